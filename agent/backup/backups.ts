@@ -222,23 +222,23 @@ export class BackupService {
    * Takes a backup and records the outcome, which is also sent as the last event.
    * @returns the record. Throws only the signal's reason.
    */
-  async take(wish: BackupSpec, signal: AbortSignal, onEvent: (event: BackupEvent) => void): Promise<RunRecord> {
+  async take(spec: BackupSpec, signal: AbortSignal, onEvent: (event: BackupEvent) => void): Promise<RunRecord> {
     const startedAt = new Date().toISOString();
-    let { cluster } = wish;
+    let { cluster } = spec;
     const startedMs = performance.now();
     const tookMs = () => Math.round(performance.now() - startedMs);
-    const { schedule, by } = wish;
+    const { schedule, by } = spec;
     // Don't list increments as running. They are quick, and older versions can't decode that kind of run.
     using run =
-      wish.open === undefined
+      spec.open === undefined
         ? this.underWay.begin({
             kind: 'backup',
             ...(schedule === undefined ? {} : { schedule: schedule.name, tick: schedule.tick }),
           })
         : undefined;
-    let label = 'name' in wish.store ? wish.store.name : '';
+    let label = 'name' in spec.store ? spec.store.name : '';
     const facts = () => ({
-      kind: wish.open === undefined ? ('backup' as const) : ('increment' as const),
+      kind: spec.open === undefined ? ('backup' as const) : ('increment' as const),
       node: this.node,
       ...(schedule === undefined ? {} : { schedule: schedule.name, tick: schedule.tick }),
       store: label,
@@ -249,13 +249,13 @@ export class BackupService {
     });
     try {
       await this.load();
-      await using opened = await this.stores.open(wish.store, signal);
+      await using opened = await this.stores.open(spec.store, signal);
       label = opened.label;
       const { store, others } =
         schedule === undefined ? this.stores.destinationOf(opened) : { store: opened.definition, others: [] };
-      const seal = chooseEncoding(wish, store, others);
+      const seal = chooseEncoding(spec, store, others);
       // Check before reading anything from etcd.
-      if (wish.withPki === true && seal.encryptTo.length === 0) throw unencryptedPkiFailure(this.node);
+      if (spec.withPki === true && seal.encryptTo.length === 0) throw unencryptedPkiFailure(this.node);
       const uid = (await this.member())?.clusterUid ?? cluster.uid;
       if (schedule !== undefined && uid !== (cluster.uid ?? uid)) throw otherClusterFailure(this.node, uid, cluster);
       cluster = { ...cluster, uid };
@@ -270,11 +270,11 @@ export class BackupService {
         store: opened.store,
         cluster,
         schedule: schedule && { ...schedule, ...(settings === undefined ? {} : { settings }) },
-        outside: wish.outside,
+        outside: spec.outside,
         signal,
         etcd: await localOrRemoteMemberEndpoint(this.parts.etcd),
         seal,
-        ...(wish.withPki === true ? { pkiOf: this.parts.operations.root } : {}),
+        ...(spec.withPki === true ? { pkiOf: this.parts.operations.root } : {}),
         own: this.owner(cluster),
         // Without a CA, the agents can't exchange their history.
         history: credentials && this.history,
@@ -284,8 +284,8 @@ export class BackupService {
         },
         credentials,
         unfinished: schedule === undefined ? undefined : this.unfinished,
-        open: wish.open ?? this.openSnapshot,
-        onPlain: wish.onPlain,
+        open: spec.open ?? this.openSnapshot,
+        onPlain: spec.onPlain,
         onEvent: (event) => {
           if (event.event === 'progress') run?.progress(event.doneBytes, event.totalBytes);
           onEvent(event);

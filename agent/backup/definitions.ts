@@ -186,21 +186,21 @@ export function requesterOf({ caller }: IncomingRequest, node: string, by: strin
  */
 export function nextScheduleRecord(
   before: StoreOrScheduleRecord | undefined,
-  wished: ScheduleSpec,
+  requested: ScheduleSpec,
   made: Pick<ScheduleRecord, 'by' | 'at'>,
 ): StoreOrScheduleRecord | (ScheduleSpec & typeof made) {
   const known = v.safeParse(scheduleRecord, before);
-  if (before === undefined || before.removed === true || !known.success) return { ...wished, ...made };
+  if (before === undefined || before.removed === true || !known.success) return { ...requested, ...made };
   const { version, by, at, since, cron, timeZone, paused, encryptTo } = known.output;
   // Keep the recipients unless the request has an explicit empty list. Older plugins omit options that the user didn't
   // type, which would otherwise leave the next backup unencrypted.
-  const wish = { ...omitUndefined({ encryptTo }), ...wished };
-  const again = { ...wish, version, by, at, ...(since === undefined ? {} : { since }) };
+  const spec = { ...omitUndefined({ encryptTo }), ...requested };
+  const again = { ...spec, version, by, at, ...(since === undefined ? {} : { since }) };
   // Compare with the raw record: a newer version may have written fields that this one doesn't know.
   if (isDeepStrictEqual(before, again)) return before;
   // No backups were due while the schedule was paused.
-  const goesOn = paused !== true && cron === wish.cron && timeZone === wish.timeZone;
-  return { ...wish, ...made, ...(goesOn ? { since: since ?? at } : {}) };
+  const goesOn = paused !== true && cron === spec.cron && timeZone === spec.timeZone;
+  return { ...spec, ...made, ...(goesOn ? { since: since ?? at } : {}) };
 }
 
 /** @throws {Failure} `declared`, exit code 5. */

@@ -69,7 +69,7 @@ export function backupRoutes(backups: BackupService): Routes {
         // Mark the backup as extra. Otherwise the `backup` role could push every old backup out of retention by
         // requesting new ones.
         const extra = asked.caller.by === 'network' && asked.caller.role === 'backup';
-        const wish = {
+        const spec = {
           store: { name: schedule.store },
           compress,
           encryptTo,
@@ -80,7 +80,7 @@ export function backupRoutes(backups: BackupService): Routes {
         };
         // The check shows whether this node has missed a change of the keys.
         if (backups.parts.installation.nodes().length > 1) await backups.checks.refresh([schedule], checkBeforeRunMs);
-        const record = await backups.take(wish, signal, tell);
+        const record = await backups.take(spec, signal, tell);
         // Use a separate time limit, as scheduled backups do: the client may disconnect once it has its backup.
         const { limitSeconds = defaultTimeLimitSeconds } = schedule;
         const tidying = backupTimeoutSignal(name, 'backup', limitSeconds * 1000);

@@ -65,8 +65,8 @@ export class FirstBackups {
 
   async #take(schedule: ScheduleRecord, signal: AbortSignal): Promise<void> {
     const { name, store, compress, encryptTo, withPki, limitSeconds = defaultTimeLimitSeconds } = schedule;
-    const wish = { store: { name: store }, compress, encryptTo, withPki, cluster: this.#backups.cluster() };
+    const spec = { store: { name: store }, compress, encryptTo, withPki, cluster: this.#backups.cluster() };
     const limited = AbortSignal.any([signal, backupTimeoutSignal(name, 'backup', limitSeconds * 1000)]);
-    await this.#backups.take({ ...wish, schedule: { name, tick: new Date().toISOString() } }, limited, () => undefined);
+    await this.#backups.take({ ...spec, schedule: { name, tick: new Date().toISOString() } }, limited, () => undefined);
   }
 }

@@ -33,8 +33,8 @@ export const scheduleRequesterPrefix = 'schedule ';
  * a risk: every member must be healthy and undamaged, and no alarm may be raised.
  * @returns a reason if it isn't safe now; undefined if there is too little to reclaim.
  */
-export function planScheduledDefrag(wish: ScheduledDefragSpec): Plan | string | undefined {
-  const { id, now, schedule, cluster, nodes, node, memberList, checked } = wish;
+export function planScheduledDefrag(spec: ScheduledDefragSpec): Plan | string | undefined {
+  const { id, now, schedule, cluster, nodes, node, memberList, checked } = spec;
   const { members, alarms } = memberList;
   const ailing = members.find(({ learner, status }) => (learner ? status === undefined : status?.readMs === undefined));
   if (ailing !== undefined) return `member ${ailing.name || ailing.id} is unhealthy`;

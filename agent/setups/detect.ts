@@ -48,7 +48,7 @@ export async function detectEtcd(options: DetectOptions): Promise<EtcdRuntimeDri
   return {
     find: async () => Promise.resolve(foundOf(choice, manifests)),
     state: () => host.state(),
-    logs: (wish) => host.logs(wish),
+    logs: (spec) => host.logs(spec),
   };
 }
 

@@ -37,14 +37,14 @@ import type { StoreConnection } from '../stores/reached-store.ts';
  */
 export async function chooseEncodingFor(
   target: ResolvedStore,
-  options: { readonly wish: EncodingSettings; readonly parts: StoreContext; readonly stores?: StoreConnections },
+  options: { readonly encoding: EncodingSettings; readonly parts: StoreContext; readonly stores?: StoreConnections },
 ): Promise<BackupEncodingOptions> {
-  const { wish, parts } = options;
+  const { encoding: requested, parts } = options;
   const { terminal } = parts.context;
   const known = await loadEncodingDefinitions(parts);
   const { store, others } = describeDestination(target.definition ?? target.openable, known);
-  const encoding = chooseEncoding(wish, store, others);
-  if (wish.encryptTo !== undefined) return encoding;
+  const encoding = chooseEncoding(requested, store, others);
+  if (requested.encryptTo !== undefined) return encoding;
   const holder = others.find(({ encryptTo }) => hasSameRecipients(encryptTo, encoding.encryptTo));
   if (holder !== undefined && (target.definition?.encryptTo ?? []).length === 0)
     terminal.note(`Encrypting to the key of ${holder.title}: ${holder.encryptTo.join(', ')}`);
@@ -113,10 +113,10 @@ async function loadEncodingDefinitions({
   const decoded = (records: readonly unknown[]) =>
     records.flatMap((record) => (v.is(storeSettings, record) && record.removed !== true ? [record] : []));
   try {
-    const reach = await open();
+    const connection = await open();
     const [{ stores }, { schedules }] = await Promise.all([
-      askAnyAgent(reach, { target: storePath.stores, schema: storesReply }, signal),
-      askAnyAgent(reach, { target: backupPath.schedules, schema: schedulesReply }, signal),
+      askAnyAgent(connection, { target: storePath.stores, schema: storesReply }, signal),
+      askAnyAgent(connection, { target: backupPath.schedules, schema: schedulesReply }, signal),
     ]);
     return { stores: decoded(stores), schedules, isCurrent: true };
   } catch (thrown) {
@@ -138,9 +138,9 @@ export async function findEncryptedBackups(
   const { terminal, signal } = parts.context;
   const look = async () => {
     const isOpen = stores?.all.every(({ node }) => node === undefined) === true;
-    const reach = target.definition === undefined || isOpen ? undefined : await catchFailure(parts.open());
-    if (reach !== undefined && !(reach instanceof Failure))
-      return await listRecentInTime(connectThroughAgents(target, reach), signal);
+    const connection = target.definition === undefined || isOpen ? undefined : await catchFailure(parts.open());
+    if (connection !== undefined && !(connection instanceof Failure))
+      return await listRecentInTime(connectThroughAgents(target, connection), signal);
     await using opened = new AsyncDisposableStack();
     return await listRecentBackups(stores ?? opened.use(await connectToStore(target, parts)), signal);
   };

@@ -7,7 +7,7 @@ import { membersFromAnyEndpointPath, agentApiPath } from '../../core/protocol/pa
 import { isAuthErrorText, authRequiredDetails } from '../../core/protocol/wants-user.ts';
 import type { AgentSession } from '../connect/agent/agent-session.ts';
 import { withAgentSession } from '../connect/agent/first-answer.ts';
-import type { ClusterNodeInfo, ClusterConnection } from '../connect/agent/reach.ts';
+import type { ClusterNodeInfo, ClusterConnection } from '../connect/agent/connection.ts';
 
 /** An agent waits 1.5 s for a silent member, at most twice. */
 export const memberListTimeoutMs = 4_500;
@@ -40,24 +40,24 @@ export async function fetchAgentReport(session: AgentSession, signal: AbortSigna
 
 /** Gets each node's agent report or failure, in parallel. */
 export async function fetchAgentReports(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   nodes: readonly ClusterNodeInfo[],
   signal: AbortSignal,
 ): Promise<Map<string, AgentReport | Failure>> {
-  const reports = await Promise.all(nodes.map((node) => queryNodeAgent(reach, node, signal, fetchAgentReport)));
+  const reports = await Promise.all(nodes.map((node) => queryNodeAgent(connection, node, signal, fetchAgentReport)));
   signal.throwIfAborted();
   return new Map(nodes.flatMap((node, index) => (reports[index] === undefined ? [] : [[node.name, reports[index]]])));
 }
 
 /** Asks one agent in a session of its own. Returns the failure if it does not answer in time. */
 export async function queryNodeAgent<Answer>(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   node: ClusterNodeInfo,
   signal: AbortSignal,
   ask: (session: AgentSession, signal: AbortSignal) => Promise<Answer>,
 ): Promise<Answer | Failure> {
   const within = AbortSignal.any([signal, AbortSignal.timeout(reportWithinMs)]);
-  return await withAgentSession(reach, node, within, ask).catch((thrown: unknown) =>
+  return await withAgentSession(connection, node, within, ask).catch((thrown: unknown) =>
     noAnswerFailure(thrown, node.name),
   );
 }

@@ -2,7 +2,7 @@
 import { catchFailure, Failure } from '../../core/failure.ts';
 import { type NodeData, testWriteQueryParam, nodeDataPath, nodeData } from '../../core/protocol/node-data.ts';
 import { askAgent, isForbidden } from '../connect/agent/ask-agents.ts';
-import type { ClusterConnection } from '../connect/agent/reach.ts';
+import type { ClusterConnection } from '../connect/agent/connection.ts';
 
 /** An agent reads up to 200 MB of log for each copy of the data. */
 const answersWithinMs = 20_000;
@@ -15,11 +15,11 @@ interface Options {
 
 /** Leaves out agents that don't answer or are too old, and nodes without an etcd. */
 export async function fetchNodeData(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   signal: AbortSignal,
   { tryWrite = false, onUnread }: Options = {},
 ): Promise<ReadonlyMap<string, NodeData>> {
-  if (reach.etcd !== undefined) return new Map();
+  if (connection.etcd !== undefined) return new Map();
   const request = {
     target: tryWrite ? `${nodeDataPath}?${testWriteQueryParam}` : nodeDataPath,
     schema: nodeData,
@@ -29,16 +29,18 @@ export async function fetchNodeData(
   const ask = (nodes: ClusterConnection['nodes']) =>
     Promise.all(
       nodes.map(async (node) => {
-        const answer = await catchFailure(askAgent(reach, node, request, signal));
+        const answer = await catchFailure(askAgent(connection, node, request, signal));
         signal.throwIfAborted();
         if (!(answer instanceof Failure)) found.set(node.name, answer);
         else if (answer.reason !== 'unknown-request' && !isForbidden(answer)) onUnread?.(node.name, answer);
       }),
     );
-  await ask(reach.nodes);
+  await ask(connection.nodes);
   // A follower that was too slow to answer still replicates, and looks ahead of members that were read before it.
   const endOf = (data: NodeData | undefined) => data?.own?.lastEntry?.index ?? 0;
   const furthest = Math.max(0, ...[...found.values()].filter(({ isServing }) => isServing !== true).map(endOf));
-  await ask(reach.nodes.filter(({ name }) => found.get(name)?.isServing === true && endOf(found.get(name)) < furthest));
+  await ask(
+    connection.nodes.filter(({ name }) => found.get(name)?.isServing === true && endOf(found.get(name)) < furthest),
+  );
   return found;
 }

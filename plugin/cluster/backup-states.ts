@@ -2,7 +2,7 @@ import { backupState, type BackupState } from '../../core/backup/node-state.ts';
 import { backupPath, chainCheckQueryParam } from '../../core/backup/paths.ts';
 import { Failure } from '../../core/failure.ts';
 import { askEachAgent } from '../connect/agent/ask-agents.ts';
-import type { ClusterConnection } from '../connect/agent/reach.ts';
+import type { ClusterConnection } from '../connect/agent/connection.ts';
 
 /** Each node's backup state, or why it could not be reached. */
 export interface BackupStates {
@@ -16,11 +16,11 @@ export interface BackupStates {
 export const backupStateWithChecksPath = `${backupPath.state}?${chainCheckQueryParam}=2000`;
 
 /** Asks every agent, because each knows only its own backups. An agent that doesn't answer doesn't fail the call. */
-export async function fetchBackupStates(reach: ClusterConnection, signal: AbortSignal): Promise<BackupStates> {
+export async function fetchBackupStates(connection: ClusterConnection, signal: AbortSignal): Promise<BackupStates> {
   const states: BackupState[] = [];
   const unreached = new Map<string, Failure>();
   for (const [node, answer] of await askEachAgent(
-    reach,
+    connection,
     { target: backupStateWithChecksPath, schema: backupState },
     signal,
   ))

@@ -11,7 +11,7 @@ import {
   preferDirectConnection,
   type ClusterNodeInfo,
   type ClusterConnection,
-} from '../connect/agent/reach.ts';
+} from '../connect/agent/connection.ts';
 import { queryNodeAgent, fetchMembers } from './ask-agent.ts';
 import { isMemberListConclusive, inspectCluster, memberListOf } from './inspect-cluster.ts';
 import { mapMembersToNodes } from './join-nodes.ts';
@@ -26,30 +26,30 @@ const outsideWithinMs = 5_000;
  * @throws {Failure} `unknown-node`; `cluster-unclear`, exit code 5; the errors of `pickBestSnapshotNode` and `inspectCluster`.
  */
 export async function resolveSnapshotSourceNode(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   from: string | undefined,
   signal: AbortSignal,
   without: ReadonlySet<string> = new Set(),
   withPki = false,
 ): Promise<ClusterNodeInfo> {
-  if (from !== undefined) return getNodeByName(reach, from);
-  const inspection = await inspectCluster(preferDirectConnection(reach), signal);
+  if (from !== undefined) return getNodeByName(connection, from);
+  const inspection = await inspectCluster(preferDirectConnection(connection), signal);
   const memberList = memberListOf(inspection);
   if (memberList === undefined) throw unclear(inspection.view);
-  const client = withPki ? await apiServerNode(reach, memberList, without, signal) : undefined;
-  return client ?? pickBestSnapshotNode(memberList, reach.nodes, without);
+  const client = withPki ? await apiServerNode(connection, memberList, without, signal) : undefined;
+  return client ?? pickBestSnapshotNode(memberList, connection.nodes, without);
 }
 
 /** Finds a node that runs no member itself but is connected to the external etcd, if there is one. */
 async function apiServerNode(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   list: MembersReply,
   without: ReadonlySet<string>,
   signal: AbortSignal,
 ) {
-  const placed = new Set(mapMembersToNodes(list, reach.nodes, new Map()).values());
-  for (const node of reach.nodes.filter(({ name }) => !placed.has(name) && !without.has(name))) {
-    const reply = await queryNodeAgent(reach, node, signal, fetchMembers);
+  const placed = new Set(mapMembersToNodes(list, connection.nodes, new Map()).values());
+  for (const node of connection.nodes.filter(({ name }) => !placed.has(name) && !without.has(name))) {
+    const reply = await queryNodeAgent(connection, node, signal, fetchMembers);
     if (!(reply instanceof Failure) && reply.isRemote === true && reply.etcdClusterId === list.etcdClusterId)
       return node;
   }
@@ -62,19 +62,24 @@ async function apiServerNode(
  * @throws as `resolveSnapshotSourceNode`.
  */
 export async function openMemberSession(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   from: string | undefined,
   signal: AbortSignal,
   withPki = false,
 ): Promise<AgentSession> {
   if (from === undefined) {
-    const { session, answer } = await openFirstRespondingSession(reach, signal, fetchMembers);
+    const { session, answer } = await openFirstRespondingSession(connection, signal, fetchMembers);
     const own = answer.members.find(({ id }) => id === answer.memberId);
-    const mayBeExternal = withPki && reach.nodes.length > answer.members.length;
-    if (!mayBeExternal && isMemberListConclusive(answer, reach) && own?.status?.readMs !== undefined) return session;
+    const mayBeExternal = withPki && connection.nodes.length > answer.members.length;
+    if (!mayBeExternal && isMemberListConclusive(answer, connection) && own?.status?.readMs !== undefined)
+      return session;
     session[Symbol.dispose]();
   }
-  return await openSession(reach, await resolveSnapshotSourceNode(reach, from, signal, new Set(), withPki), signal);
+  return await openSession(
+    connection,
+    await resolveSnapshotSourceNode(connection, from, signal, new Set(), withPki),
+    signal,
+  );
 }
 
 /**
@@ -82,13 +87,13 @@ export async function openMemberSession(
  * saved either way.
  */
 export async function whyMemberOutsideCluster(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   node: ClusterNodeInfo,
   signal: AbortSignal,
 ): Promise<string | undefined> {
   const within = AbortSignal.any([signal, AbortSignal.timeout(outsideWithinMs)]);
   try {
-    return whyOutsideCluster((await inspectCluster(preferDirectConnection(reach), within, node)).view, node.name);
+    return whyOutsideCluster((await inspectCluster(preferDirectConnection(connection), within, node)).view, node.name);
   } catch {
     return undefined;
   }

@@ -11,32 +11,32 @@ import {
   isMisconfigured,
 } from '../../core/protocol/control-plane.ts';
 import { askAgent } from '../connect/agent/ask-agents.ts';
-import { getNodeByName, type ClusterConnection } from '../connect/agent/reach.ts';
+import { getNodeByName, type ClusterConnection } from '../connect/agent/connection.ts';
 import type { ReachableNode } from './facts.ts';
 import { busyAgentTimeoutMs } from './inspect-nodes.ts';
 import type { Inspection } from './inspection.ts';
 
 /** @throws {Failure} also if the agent is too old, or the caller is no administrator. */
 export function fetchControlPlaneReport(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   node: string,
   signal: AbortSignal,
 ): Promise<ControlPlaneReport> {
   const request = { target: controlPlanePath.report, schema: controlPlaneReport, withinMs: busyAgentTimeoutMs };
-  return askAgent(reach, getNodeByName(reach, node), request, signal);
+  return askAgent(connection, getNodeByName(connection, node), request, signal);
 }
 
 /** Adds the report of each agent that gives one. */
 export async function addControlPlaneReports(
   inspection: Inspection,
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   signal: AbortSignal,
 ): Promise<Inspection> {
-  if (reach.etcd !== undefined) return inspection;
+  if (connection.etcd !== undefined) return inspection;
   const nodes = await Promise.all(
     inspection.nodes.map(async (node) => {
       if (node.details instanceof Failure || node.details.etcd?.host === 'process') return node;
-      const chain = await catchFailure(fetchControlPlaneReport(reach, node.name, signal));
+      const chain = await catchFailure(fetchControlPlaneReport(connection, node.name, signal));
       return chain instanceof Failure ? node : { ...node, chain };
     }),
   );

@@ -13,7 +13,7 @@ import { buildClusterView, type ClusterView } from '../../core/cluster-view/view
 import { Failure, refusalFailure } from '../../core/failure.ts';
 import type { AgentReport, MemberWithStatus, MembersReply } from '../../core/protocol/messages.ts';
 import { queryFirstRespondingAgent } from '../connect/agent/first-answer.ts';
-import { getNodeByName, type ClusterNodeInfo, type ClusterConnection } from '../connect/agent/reach.ts';
+import { getNodeByName, type ClusterNodeInfo, type ClusterConnection } from '../connect/agent/connection.ts';
 import { fetchAccessState, queryNodeAgent, fetchMembers, noAnswerFailure, fetchAgentReport } from './ask-agent.ts';
 import { markFencedNodes } from './left-out.ts';
 
@@ -37,16 +37,16 @@ export interface ClusterResponses {
  * @throws {Failure} if no agent can list the members; `no-agents`.
  */
 export async function inspectCluster(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   signal: AbortSignal,
   about?: ClusterNodeInfo,
 ): Promise<ClusterResponses> {
-  const { node, ...first } = await queryFirstRespondingAgent(reach, signal, async (session, either) => {
+  const { node, ...first } = await queryFirstRespondingAgent(connection, signal, async (session, either) => {
     const reply = await fetchMembers(session, either);
-    const access = isMemberListConclusive(reply, reach) ? undefined : await fetchAccessState(session, either);
+    const access = isMemberListConclusive(reply, connection) ? undefined : await fetchAccessState(session, either);
     return { node: session.node, reply, access };
   });
-  return await queryOtherAgentsIfNeeded(reach, [node, first], signal, about);
+  return await queryOtherAgentsIfNeeded(connection, [node, first], signal, about);
 }
 
 /**
@@ -54,21 +54,21 @@ export async function inspectCluster(
  * itself.
  */
 export async function queryOtherAgentsIfNeeded(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   [first, responses]: readonly [node: string, AgentResponses & { readonly reply: MembersReply }],
   signal: AbortSignal,
   about?: ClusterNodeInfo,
 ): Promise<ClusterResponses> {
-  const wanted = isMemberListConclusive(responses.reply, reach)
-    ? reach.nodes.filter((node) => node === about)
-    : reach.nodes;
+  const wanted = isMemberListConclusive(responses.reply, connection)
+    ? connection.nodes.filter((node) => node === about)
+    : connection.nodes;
   const others = wanted.filter(({ name }) => name !== first);
   const answers = await Promise.all(
-    others.map(async (node) => [node.name, await askForEverything(reach, node, signal)] as const),
+    others.map(async (node) => [node.name, await askForEverything(connection, node, signal)] as const),
   );
   signal.throwIfAborted();
   const all = new Map<string, AgentResponses>([[first, responses], ...answers]);
-  return { view: viewOfResponses(reach.nodes, all), responses: all };
+  return { view: viewOfResponses(connection.nodes, all), responses: all };
 }
 
 /**
@@ -124,12 +124,12 @@ export function viewOfResponses(
 }
 
 async function askForEverything(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   node: ClusterNodeInfo,
   signal: AbortSignal,
 ): Promise<AgentResponses> {
   const silent = (thrown: unknown) => noAnswerFailure(thrown, node.name);
-  const responses = await queryNodeAgent(reach, node, signal, async (session, either) => {
+  const responses = await queryNodeAgent(connection, node, signal, async (session, either) => {
     const [reply, access, report] = await Promise.all([
       fetchMembers(session, either).catch(silent),
       fetchAccessState(session, either),
@@ -148,10 +148,13 @@ export function isAgentReport(report: AgentReport | Failure | undefined): report
  * Finds a node whose member belongs to the cluster and can write, for cluster-wide changes.
  * @throws {Failure} `no-member-writes`.
  */
-export async function findWritableMemberNode(reach: ClusterConnection, signal: AbortSignal): Promise<ClusterNodeInfo> {
-  const memberList = memberListOf(await inspectCluster(reach, signal));
+export async function findWritableMemberNode(
+  connection: ClusterConnection,
+  signal: AbortSignal,
+): Promise<ClusterNodeInfo> {
+  const memberList = memberListOf(await inspectCluster(connection, signal));
   const own = memberList?.members.find(({ id }) => id === memberList.memberId);
-  if (memberList !== undefined && own?.status?.readMs !== undefined) return getNodeByName(reach, memberList.node);
+  if (memberList !== undefined && own?.status?.readMs !== undefined) return getNodeByName(connection, memberList.node);
   throw refusalFailure({
     reason: 'no-member-writes',
     what: 'found no member of the cluster that accepts writes now',

@@ -25,7 +25,7 @@ import {
   openShortRequestSession,
   type ClusterNodeInfo,
   type ClusterConnection,
-} from '../connect/agent/reach.ts';
+} from '../connect/agent/connection.ts';
 import { noAnswerFailure } from './ask-agent.ts';
 import { backupStateWithChecksPath } from './backup-states.ts';
 import { reachableNodes, deriveClusterFacts } from './facts.ts';
@@ -49,33 +49,33 @@ const hashEverything: Hashing = { upToBytes: Infinity, withinMs: 10 * 60_000 };
 
 /** Inspects all nodes in parallel, with one session each. Changes nothing, and doesn't fail when nodes are silent. */
 export async function inspectNodes(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   signal: AbortSignal,
   {
     hashes: hashed,
     // An exec that hangs needs time to switch to the direct connection.
-    reachWithinMs = reach.openDirect === undefined ? usuallyReachedMs : busyAgentTimeoutMs,
+    reachWithinMs = connection.openDirect === undefined ? usuallyReachedMs : busyAgentTimeoutMs,
   }: { readonly hashes?: 'all'; readonly reachWithinMs?: number } = {},
 ): Promise<Inspection> {
   const sessions = new Map<string, AgentSession>();
   try {
     const answers = await Promise.all(
-      reach.nodes.map((node) => inspectNode(reach, node, { sessions, signal, reachWithinMs })),
+      connection.nodes.map((node) => inspectNode(connection, node, { sessions, signal, reachWithinMs })),
     );
     signal.throwIfAborted();
-    const nodes = thoseWith(reach.etcd, answers);
+    const nodes = thoseWith(connection.etcd, answers);
     const [hashes, later] = await Promise.all([
       hashesOf(nodes, sessions, signal, hashed === 'all' ? hashEverything : hashSmall),
       askMembersAgain(nodes, sessions, signal),
     ]);
     return {
-      cluster: reach.cluster,
-      etcd: reach.etcd,
+      cluster: connection.cluster,
+      etcd: connection.etcd,
       nodes: nodes.map((node) => withHash(node, hashes.get(node.name))),
       later,
-      apiServerView: reach.apiServerView,
-      accessFile: reach.access,
-      expectsEnrolment: reach.etcd === undefined && shouldAgentsBeEnrolled(reach),
+      apiServerView: connection.apiServerView,
+      accessFile: connection.access,
+      expectsEnrolment: connection.etcd === undefined && shouldAgentsBeEnrolled(connection),
       nowMs: Date.now(),
       pluginVersion: programBuild,
     };
@@ -107,7 +107,7 @@ interface InspectOptions {
 }
 
 async function inspectNode(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   node: ClusterNodeInfo,
   { sessions, signal, reachWithinMs }: InspectOptions,
 ): Promise<InspectedNode> {
@@ -115,7 +115,7 @@ async function inspectNode(
   const ask = { timeoutMs: busyAgentTimeoutMs, signal };
   try {
     const session = await openShortRequestSession(
-      reach,
+      connection,
       node,
       AbortSignal.any([signal, AbortSignal.timeout(reachWithinMs)]),
     );
@@ -139,7 +139,7 @@ async function inspectNode(
         () => otherVersionOfPod(node),
       ),
     ]);
-    const { etcd } = reach;
+    const { etcd } = connection;
     if (etcd === undefined) return { name, addresses, details, clock, seen, access, backups, stores, agentVersion };
     if (details.otherEtcd !== etcd) throw knowsOneEtcd(name);
     return { name, addresses, details, clock, seen, agentVersion };

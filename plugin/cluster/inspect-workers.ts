@@ -2,7 +2,7 @@
 import { isIP } from 'node:net';
 import { parseCertificates } from '../../core/certificates/authority.ts';
 import { caIdentityOf } from '../../core/certificates/identity.ts';
-import type { ClusterConnection, WorkerSshLogin } from '../connect/agent/reach.ts';
+import type { ClusterConnection, WorkerSshLogin } from '../connect/agent/connection.ts';
 
 export interface InspectedWorker {
   /** The machine's name as given in --ssh. */

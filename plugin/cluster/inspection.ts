@@ -11,7 +11,7 @@ import type { KeySpaceHash, NodeDetails, UnreadableObjects } from '../../core/pr
 import type { KubernetesHealth } from '../../core/protocol/kubernetes-health.ts';
 import type { MembersReply } from '../../core/protocol/messages.ts';
 import type { NodeData } from '../../core/protocol/node-data.ts';
-import type { ClusterConnection } from '../connect/agent/reach.ts';
+import type { ClusterConnection } from '../connect/agent/connection.ts';
 import type { InspectedWorker } from './inspect-workers.ts';
 
 /** How far a node's clock is ahead of ours, with an uncertainty of half the round trip. */

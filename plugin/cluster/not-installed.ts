@@ -1,5 +1,5 @@
 /** What to tell a user whose cluster has no agents. Pure. */
-import type { ApiServerView } from '../connect/agent/reach.ts';
+import type { ApiServerView } from '../connect/agent/connection.ts';
 import { guessSshDestinations } from '../connect/ssh/guess-destinations.ts';
 import { formatCount } from '../report/counted.ts';
 import type { NodeAddresses } from './join-nodes.ts';

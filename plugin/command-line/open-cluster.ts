@@ -1,7 +1,7 @@
 import { exitCode, Failure, catchFailure, type ExitCode } from '../../core/failure.ts';
-import type { ClusterConnection } from '../connect/agent/reach.ts';
+import type { ClusterConnection } from '../connect/agent/connection.ts';
 import type { CommandContext, ClusterAccessFlags } from '../connect/context.ts';
-import { connectToCluster, withSelectedEtcd } from '../connect/reach.ts';
+import { connectToCluster, withSelectedEtcd } from '../connect/connect.ts';
 import type { PodUse } from '../deliver/pods/before-install.ts';
 
 /**
@@ -66,9 +66,9 @@ export async function openCluster({
   if (pods === undefined || found.unsupported !== undefined || found.fromNode !== undefined)
     return withSelectedEtcd(found, flags);
   const { connectBeforeInstall } = await import('../deliver/pods/before-install.ts');
-  const reach = await connectBeforeInstall(found, { wanted: pods, flags, context });
-  if (hasAgents(reach)) throughPods.set(program, reach);
-  return withSelectedEtcd(reach, flags);
+  const connection = await connectBeforeInstall(found, { wanted: pods, flags, context });
+  if (hasAgents(connection)) throughPods.set(program, connection);
+  return withSelectedEtcd(connection, flags);
 }
 
 /**

@@ -1,7 +1,7 @@
 import type { ExitCode } from '../../core/failure.ts';
 import type { NodeAssumption } from '../../core/operation/plan.ts';
 import type { Terminal } from '../report/terminal.ts';
-import type { ClusterConnection } from './agent/reach.ts';
+import type { ClusterConnection } from './agent/connection.ts';
 
 /** kubectl's connection flags. */
 export interface ConnectionFlags {

@@ -4,18 +4,18 @@ import { accessApiPaths } from '../../core/access/paths.ts';
 import { emptyRegistry, mergeRegistries, unchosenClusterName } from '../../core/access/register.ts';
 import { Failure } from '../../core/failure.ts';
 import { askEachAgent } from './agent/ask-agents.ts';
-import type { ClusterConnection } from './agent/reach.ts';
+import type { ClusterConnection } from './agent/connection.ts';
 
 /**
  * The name under which the agents are enrolled. Undefined if none answers, or if their name must give way.
  * @param inKubernetes the name on the agents' DaemonSet or pods, which may have come from another cluster's snapshot.
  */
 export async function fetchEnrolledName(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   inKubernetes: string | undefined,
   signal: AbortSignal,
 ): Promise<string | undefined> {
-  const withPods = { ...reach, nodes: reach.nodes.filter(({ agent }) => agent !== undefined) };
+  const withPods = { ...connection, nodes: connection.nodes.filter(({ agent }) => agent !== undefined) };
   const states = await askEachAgent(withPods, { target: accessApiPaths.state, schema: accessState }, signal);
   const { cluster } = [...states.values()].reduce(
     (all, state) => (state instanceof Failure ? all : mergeRegistries(all, state.register)),
@@ -24,5 +24,5 @@ export async function fetchEnrolledName(
   // Agents that arrived in an outage take the name that the restore has brought back.
   if (inKubernetes !== undefined) return cluster?.name === unchosenClusterName ? undefined : cluster?.name;
   // With another UID and no DaemonSet, the agents are left over from an earlier cluster on these machines.
-  return cluster?.uid === undefined || cluster.uid === reach.cluster.uid ? cluster?.name : undefined;
+  return cluster?.uid === undefined || cluster.uid === connection.cluster.uid ? cluster?.name : undefined;
 }

@@ -5,22 +5,25 @@ import { quotedCommand } from '../../core/shell.ts';
 import { loadAccessFiles, findAccessFile } from './agent/access-directory.ts';
 import { readAccessFile } from './agent/access-file.ts';
 import { withConnectionReuse } from './agent/idle-connections.ts';
-import type { ClusterNodeInfo, ClusterConnection } from './agent/reach.ts';
+import type { ClusterNodeInfo, ClusterConnection } from './agent/connection.ts';
 import type { CommandContext } from './context.ts';
 
 /**
  * Uses SSH for each agent whose port was closed during `install --ssh` and still doesn't answer. Logs in before
  * returning, because a password prompt would outlast a request's timeout.
  */
-export async function tunnelClosedPorts(reach: ClusterConnection, context: CommandContext): Promise<ClusterConnection> {
-  const access = await accessOf(reach);
-  if (access === undefined || !('authority' in access) || access.ssh === undefined) return reach;
+export async function tunnelClosedPorts(
+  connection: ClusterConnection,
+  context: CommandContext,
+): Promise<ClusterConnection> {
+  const access = await accessOf(connection);
+  if (access === undefined || !('authority' in access) || access.ssh === undefined) return connection;
   const { ssh, authority } = access;
   const ways = new Map<string, ClusterConnection['open']>();
   const findWay = async (node: ClusterNodeInfo) => {
     const destination = ssh[node.name];
-    if (destination === undefined || (reach.access === undefined && node.isOutside !== true)) return;
-    const direct = await catchFailure(reach.open(node, context.signal));
+    if (destination === undefined || (connection.access === undefined && node.isOutside !== true)) return;
+    const direct = await catchFailure(connection.open(node, context.signal));
     if (!(direct instanceof Failure)) return void direct.destroy();
     const agent = await catchFailure(
       (await import('./ssh/agent-behind.ts')).connectToAgentOverSsh(destination, context),
@@ -36,11 +39,11 @@ export async function tunnelClosedPorts(reach: ClusterConnection, context: Comma
       ways.set(node.name, fail(`${destination} is another node, or belongs to another installation`));
     else ways.set(node.name, agent.open);
   };
-  await Promise.all(reach.nodes.map(findWay));
+  await Promise.all(connection.nodes.map(findWay));
   return {
-    ...reach,
+    ...connection,
     open: withConnectionReuse<ClusterConnection['open']>((node, signal) =>
-      (ways.get(node.name) ?? reach.open)(node, signal),
+      (ways.get(node.name) ?? connection.open)(node, signal),
     ),
   };
 }

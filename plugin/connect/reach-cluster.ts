@@ -17,7 +17,7 @@ import {
 import { abortable } from './agent/dial-place.ts';
 import { connectFromNode, type LocalNode } from './agent/from-node.ts';
 import { withConnectionReuse } from './agent/idle-connections.ts';
-import { isExecTransportFailure, type ClusterConnection } from './agent/reach.ts';
+import { isExecTransportFailure, type ClusterConnection } from './agent/connection.ts';
 import { connectDirectly } from './agent/reach-directly.ts';
 import { openExecWithFallback } from './agent/with-fallback.ts';
 import type { ConnectionFlags, CommandContext } from './context.ts';
@@ -99,10 +99,10 @@ export async function connectToKubeconfigCluster(
     const silent = `API server ${apiServer.url} ${troubleOf(thrown)}`;
     if (access !== undefined && straight !== undefined) {
       noteOnce(terminal, `${silent}; reaching the agents directly (${inWords(access)})`);
-      const reach = await straight().catch((refused: unknown) =>
+      const connection = await straight().catch((refused: unknown) =>
         reachDespiteRefusal(refused, access, apiServer, context),
       );
-      return { ...reach, apiServer };
+      return { ...connection, apiServer };
     }
     if (own !== undefined) return { ...(await throughOwn(own, silent, context)), apiServer };
     throw unreachable(thrown, files, lookup);
@@ -163,11 +163,13 @@ async function throughOwn(
   because: string,
   { terminal, signal }: CommandContext,
 ): Promise<ClusterConnection> {
-  const reach = await connectFromNode(own, signal);
+  const connection = await connectFromNode(own, signal);
   const others =
-    own.state.authority === undefined ? 'only this node: it is not enrolled' : formatCount(reach.nodes.length, 'node');
+    own.state.authority === undefined
+      ? 'only this node: it is not enrolled'
+      : formatCount(connection.nodes.length, 'node');
   noteOnce(terminal, `${because}; reaching the agents from this node, ${own.state.node} (${others})`);
-  return reach;
+  return connection;
 }
 
 /**

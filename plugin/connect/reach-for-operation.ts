@@ -1,6 +1,6 @@
 import { Failure, catchFailure } from '../../core/failure.ts';
 import { withConnectionReuse } from './agent/idle-connections.ts';
-import { nodesWithAgent, openSession, type ClusterConnection } from './agent/reach.ts';
+import { nodesWithAgent, openSession, type ClusterConnection } from './agent/connection.ts';
 import type { CommandContext, ClusterAccessFlags } from './context.ts';
 import { connectWithoutApiServer } from './reach-without-api-server.ts';
 
@@ -32,8 +32,10 @@ export async function connectForOperation(
   return (await throughApiServer(flags, context)) ?? direct;
 }
 
-async function isAnyReached(reach: ClusterConnection, { signal }: CommandContext): Promise<boolean> {
-  const attempts = reach.nodes.map(async (node) => (await openSession(reach, node, signal))[Symbol.dispose]());
+async function isAnyReached(connection: ClusterConnection, { signal }: CommandContext): Promise<boolean> {
+  const attempts = connection.nodes.map(async (node) =>
+    (await openSession(connection, node, signal))[Symbol.dispose](),
+  );
   return await Promise.any(attempts).then(
     () => true,
     () => false,

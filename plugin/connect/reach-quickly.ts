@@ -6,7 +6,7 @@ import { Failure } from '../../core/failure.ts';
 import { loadAccessFiles, findAccessFile } from './agent/access-directory.ts';
 import type { NetworkAccessFile } from './agent/access-file-format.ts';
 import { dialAddress, clusterNodeFromAddress } from './agent/dial-place.ts';
-import type { ClusterConnection } from './agent/reach.ts';
+import type { ClusterConnection } from './agent/connection.ts';
 import type { CommandContext, ClusterAccessFlags } from './context.ts';
 import { apiServerOf } from './kubeconfig/api-server.ts';
 import { tryLoadKubeConfig } from './kubeconfig/without-kubeconfig.ts';

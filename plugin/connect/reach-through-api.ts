@@ -1,5 +1,5 @@
 import { Failure } from '../../core/failure.ts';
-import type { ClusterConnection } from './agent/reach.ts';
+import type { ClusterConnection } from './agent/connection.ts';
 import type { KubernetesClusterClient, DiscoveredCluster } from './kubeconfig/cluster.ts';
 
 /** The agents of a cluster, reached by exec through its API server. */

@@ -2,13 +2,13 @@ import { Failure, refusalFailure } from '../../core/failure.ts';
 import { reachByAccessFile } from './agent/access-file.ts';
 import { connectFromNode } from './agent/from-node.ts';
 import { connectDirectly } from './agent/reach-directly.ts';
-import type { ClusterConnection } from './agent/reach.ts';
+import type { ClusterConnection } from './agent/connection.ts';
 import type { ClusterAccessFlags, CommandContext } from './context.ts';
 import { resolveAccessFile } from './find-access.ts';
 import { apiServerOf } from './kubeconfig/api-server.ts';
 import { loadKubeConfig } from './kubeconfig/connection.ts';
 import { isApiServerOfLocalCluster, inspectLocalNode } from './own-node.ts';
-import { withSshFallback } from './reach.ts';
+import { withSshFallback } from './connect.ts';
 
 /**
  * Connects to the agents without the API server, for commands that stop it. Uses --access, else this node's own agent,

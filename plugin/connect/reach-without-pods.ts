@@ -1,7 +1,7 @@
 import { Failure, catchFailure } from '../../core/failure.ts';
 import type { LoadedAccessFile } from './agent/access-directory.ts';
 import { connectFromNode, type LocalNode } from './agent/from-node.ts';
-import type { ClusterConnection } from './agent/reach.ts';
+import type { ClusterConnection } from './agent/connection.ts';
 
 interface Ways {
   readonly own: LocalNode | undefined;
@@ -36,13 +36,13 @@ export async function connectToAgentsWithoutPods(
 async function answering({ own, access, direct }: Ways, signal: AbortSignal): Promise<ClusterConnection | undefined> {
   if (own !== undefined) return await connectFromNode(own, signal);
   if (access === undefined || direct === undefined) return undefined;
-  const reach = await direct();
+  const connection = await direct();
   // Agents behind a closed port are reached over SSH later.
-  if (access.access.ssh !== undefined) return reach;
+  if (access.access.ssh !== undefined) return connection;
   // The access file may be left over from agents that were uninstalled.
-  const probes = reach.nodes.map(async (node) => (await reach.open(node, signal)).destroy());
+  const probes = connection.nodes.map(async (node) => (await connection.open(node, signal)).destroy());
   return await Promise.any(probes).then(
-    () => reach,
+    () => connection,
     () => undefined,
   );
 }

@@ -2,7 +2,7 @@ import * as v from 'valibot';
 import type { NetworkAccessFile } from './agent/access-file-format.ts';
 import { abortable, dialAddress } from './agent/dial-place.ts';
 import { PreopenedAgentConnections } from './agent/first-dials.ts';
-import type { ClusterConnection } from './agent/reach.ts';
+import type { ClusterConnection } from './agent/connection.ts';
 import type { KubeConfig } from './kubeconfig/client-node.ts';
 import { agentNamespace } from './kubeconfig/cluster.ts';
 import { requestJson } from './kubeconfig/request-json.ts';

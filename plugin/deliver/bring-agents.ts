@@ -4,7 +4,7 @@ import { accessApiPaths } from '../../core/access/paths.ts';
 import type { ApiServerRecord, AgentRegistry } from '../../core/access/register.ts';
 import { asFailure, Failure, wrongUsageFailure } from '../../core/failure.ts';
 import { AgentSession } from '../connect/agent/agent-session.ts';
-import type { ClusterNodeInfo, ClusterConnection } from '../connect/agent/reach.ts';
+import type { ClusterNodeInfo, ClusterConnection } from '../connect/agent/connection.ts';
 import type { CommandContext } from '../connect/context.ts';
 import type { SshLogin } from '../connect/ssh/agent-behind.ts';
 import { withResumeHintOnInterrupt } from '../connect/ssh/resumable.ts';
@@ -21,7 +21,7 @@ import { assertNoOtherInstallation } from './refuse-second-installation.ts';
 
 export interface DeployedAgents {
   /** Uses the SSH connections, so it is valid only while they are open. */
-  readonly reach: ClusterConnection;
+  readonly connection: ClusterConnection;
   readonly access: EnrollmentResult;
   /** The nodes whose port doesn't answer from this machine. */
   readonly closed: readonly string[];
@@ -168,7 +168,7 @@ export async function deployAgents(options: {
   const others = (joined?.nodes ?? []).filter(
     ({ name, agent, isOutside }) => agent !== undefined && isOutside !== true && !ofSettled.has(name),
   );
-  const reach: ClusterConnection = {
+  const connection: ClusterConnection = {
     cluster: { name: clusterName, uid: joined?.cluster.uid ?? known?.uid ?? options.clusterUid },
     nodes: [...settled.map(({ node }) => node), ...others],
     open: async (node, aborted) => {
@@ -183,7 +183,7 @@ export async function deployAgents(options: {
     return session?.isOpen === true ? Promise.resolve(session.lend()) : undefined;
   };
   const access = await enrollNodesAndSaveAccessFile({
-    reach: { ...reach, sharedSession },
+    connection: { ...connection, sharedSession },
     clusterName,
     apiServer: apiServer?.server,
     lifeSeconds,
@@ -196,7 +196,7 @@ export async function deployAgents(options: {
     settled.flatMap(({ node, destination, isLocal }) => (isLocal ? [] : [[node.name, destination]])),
   );
   const file = await saveSshLogins(access.file, { closed, logins });
-  return { reach, access: { ...access, file }, closed, refused, apiServer, first: first.destination };
+  return { connection, access: { ...access, file }, closed, refused, apiServer, first: first.destination };
 }
 
 /** @throws {Failure} if an agent was not installed, or one of these nodes was not enrolled. */

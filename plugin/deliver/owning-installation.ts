@@ -5,9 +5,9 @@ import { membersFromAnyEndpointPath, agentApiPath } from '../../core/protocol/pa
 import { quotedCommand } from '../../core/shell.ts';
 import { hostAndPort, isLoopback } from '../../core/url.ts';
 import { askEachAgent } from '../connect/agent/ask-agents.ts';
-import { nodesWithAgent, type ClusterConnection } from '../connect/agent/reach.ts';
+import { nodesWithAgent, type ClusterConnection } from '../connect/agent/connection.ts';
 import type { CommandContext, ClusterAccessFlags } from '../connect/context.ts';
-import { connectToCluster } from '../connect/reach.ts';
+import { connectToCluster } from '../connect/connect.ts';
 import { guessSshDestination, guessSshDestinations } from '../connect/ssh/guess-destinations.ts';
 
 /**
@@ -34,37 +34,37 @@ export async function findInstallationToJoin(
   const silent = [...reports.values()].find((report) => report instanceof Failure);
   if (served.length === 0 && silent !== undefined) throw silent;
   if (served.length === 0) return undefined;
-  const reach = await catchFailure(connectToCluster(flags, context));
-  if (reach instanceof Failure) return undefined;
+  const connection = await catchFailure(connectToCluster(flags, context));
+  if (connection instanceof Failure) return undefined;
   const isNew = ({ name }: { readonly name: string }) => machines.nodes.some((node) => node.name === name);
   // On an etcd machine, we may have reached the agent that we just started. It has no installation to join.
-  if (reach.cluster.uid === undefined && reach.nodes.every(isNew)) return undefined;
+  if (connection.cluster.uid === undefined && connection.nodes.every(isNew)) return undefined;
   const [details, lists] = await Promise.all([
-    askEachAgent(reach, { target: nodeDetailsPath, schema: nodeDetails }, signal).then(answers),
-    askEachAgent(reach, { target: membersFromAnyEndpointPath, schema: membersReply }, signal).then(answers),
+    askEachAgent(connection, { target: nodeDetailsPath, schema: nodeDetails }, signal).then(answers),
+    askEachAgent(connection, { target: membersFromAnyEndpointPath, schema: membersReply }, signal).then(answers),
   ]);
   const used = [
     ...details.flatMap(({ apiServer }) => apiServer?.etcdServers ?? []),
     // Behind a load balancer, only the member list has the real addresses.
     ...lists.flatMap(({ members }) => members.flatMap(({ clientUrls }) => clientUrls)),
   ].flatMap((url) => (isLoopback(url) ? [] : [hostAndPort(url)]));
-  const [unheard] = nodesWithAgent(reach).filter((node) => !isNew(node));
-  const isAnother = flags.name !== undefined && flags.name !== reach.cluster.name;
+  const [unheard] = nodesWithAgent(connection).filter((node) => !isNew(node));
+  const isAnother = flags.name !== undefined && flags.name !== connection.cluster.name;
   if (details.length === 0 && used.length === 0 && unheard !== undefined && !isAnother)
     throw refusalFailure({
       reason: 'other-agents',
-      what: `cannot tell whether this etcd belongs to ${reach.cluster.name}`,
+      what: `cannot tell whether this etcd belongs to ${connection.cluster.name}`,
       why: "none of that cluster's agents answers",
-      next: `if this etcd belongs to ${reach.cluster.name}, add a control-plane node to --ssh: ${quotedCommand`kubectl etcd install --ssh ${[guessSshDestinations([unheard]), ...destinations].join()}`}; if it belongs to another cluster, name that cluster with --name NAME`,
+      next: `if this etcd belongs to ${connection.cluster.name}, add a control-plane node to --ssh: ${quotedCommand`kubectl etcd install --ssh ${[guessSshDestinations([unheard]), ...destinations].join()}`}; if it belongs to another cluster, name that cluster with --name NAME`,
     });
   if (!served.some((each) => used.includes(hostAndPort(each)))) return undefined;
-  if (reach.access === undefined) return reach;
-  const other = reach.nodes.find(({ name }) => name === details[0]?.node);
+  if (connection.access === undefined) return connection;
+  const other = connection.nodes.find(({ name }) => name === details[0]?.node);
   const all = [guessSshDestination(other?.addresses[0] ?? 'NODE'), ...destinations].join();
   throw refusalFailure({
     reason: 'other-agents',
-    what: `this etcd belongs to ${reach.cluster.name}, and its machines must be enrolled with that cluster's agents`,
-    why: `the agents' CA has to be fetched through the API server, ${reach.hasNoPods === true ? 'but the agents have no pods' : 'which does not answer'}`,
+    what: `this etcd belongs to ${connection.cluster.name}, and its machines must be enrolled with that cluster's agents`,
+    why: `the agents' CA has to be fetched through the API server, ${connection.hasNoPods === true ? 'but the agents have no pods' : 'which does not answer'}`,
     next: `to fetch the CA over SSH instead, add a control-plane node to --ssh: ${quotedCommand`kubectl etcd install --ssh ${all}`}`,
   });
 }

@@ -21,10 +21,10 @@ export async function assertNoOtherInstallation(
   const { found } = await loadAccessFiles(directory);
   for (const { path, access } of found) {
     if (!access.cluster.apiServers.some(({ caFingerprint }) => caFingerprint === ca)) continue;
-    const reach = await connectDirectly({ path, access, signal }).catch(() => undefined);
-    if (reach === undefined) continue;
-    const reports = await fetchAgentReports(reach, reach.nodes, signal);
-    const other = reach.nodes.find(({ name }) => isAgentReport(reports.get(name)));
+    const connection = await connectDirectly({ path, access, signal }).catch(() => undefined);
+    if (connection === undefined) continue;
+    const reports = await fetchAgentReports(connection, connection.nodes, signal);
+    const other = connection.nodes.find(({ name }) => isAgentReport(reports.get(name)));
     if (other === undefined) continue;
     throw refusalFailure({
       reason: 'other-agents',

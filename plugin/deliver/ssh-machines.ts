@@ -1,28 +1,28 @@
 import { refusalFailure } from '../../core/failure.ts';
-import type { ClusterConnection } from '../connect/agent/reach.ts';
+import type { ClusterConnection } from '../connect/agent/connection.ts';
 import type { CommandContext } from '../connect/context.ts';
 
 /**
- * Returns `reach` with these machines reached through SSH, adding any that it lacks. Removing an agent and replacing
+ * Returns `connection` with these machines reached through SSH, adding any that it lacks. Removing an agent and replacing
  * its CA are allowed only over the agent's socket, and the machines of an external etcd have no pod through which to
  * reach that socket.
  * @throws {Failure} `two-clusters`, or the reason that a login failed.
  */
 export async function withSshConnections(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   destinations: readonly string[] | undefined,
   context: CommandContext,
 ): Promise<ClusterConnection> {
-  if (destinations === undefined || destinations.length === 0) return reach;
+  if (destinations === undefined || destinations.length === 0) return connection;
   const { connectToAgentOverSsh } = await import('../connect/ssh/agent-behind.ts');
   const machines = new Map<string, ClusterConnection['open']>();
   for (const destination of destinations) {
     const { state, open } = await connectToAgentOverSsh(destination, context);
     const { cluster } = state.register;
-    if (cluster?.uid === undefined || cluster.uid !== reach.cluster.uid)
+    if (cluster?.uid === undefined || cluster.uid !== connection.cluster.uid)
       throw refusalFailure({
         reason: 'two-clusters',
-        what: `${destination} is not known to belong to ${reach.cluster.name}`,
+        what: `${destination} is not known to belong to ${connection.cluster.name}`,
         why: cluster === undefined ? 'its agent is not enrolled' : `its agent belongs to ${cluster.name}`,
         next: "nothing was touched; name only this cluster's machines in --ssh",
       });
@@ -30,13 +30,13 @@ export async function withSshConnections(
   }
   const added = [...machines.keys()].map((name) => ({
     addresses: [],
-    ...reach.nodes.find((node) => node.name === name),
+    ...connection.nodes.find((node) => node.name === name),
     name,
     agent: { pod: '', ready: true },
   }));
   return {
-    ...reach,
-    nodes: [...reach.nodes.filter(({ name }) => !machines.has(name)), ...added],
-    open: (node, signal) => (machines.get(node.name) ?? reach.open)(node, signal),
+    ...connection,
+    nodes: [...connection.nodes.filter(({ name }) => !machines.has(name)), ...added],
+    open: (node, signal) => (machines.get(node.name) ?? connection.open)(node, signal),
   };
 }

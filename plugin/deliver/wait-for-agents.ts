@@ -4,7 +4,7 @@ import type { AgentReport } from '../../core/protocol/messages.ts';
 import { programVersion } from '../../core/version.ts';
 import { fetchAgentReports } from '../cluster/ask-agent.ts';
 import { isAgentReport } from '../cluster/inspect-cluster.ts';
-import type { ClusterNodeInfo, ClusterConnection } from '../connect/agent/reach.ts';
+import type { ClusterNodeInfo, ClusterConnection } from '../connect/agent/connection.ts';
 import type { KubernetesClusterClient } from '../connect/kubeconfig/cluster.ts';
 import { connectThroughApi } from '../connect/reach-through-api.ts';
 import type { Progress } from '../report/progress.ts';
@@ -18,7 +18,7 @@ const pollEveryMs = 500;
 const successionMs = 8_000;
 
 export interface AgentRolloutStatus {
-  readonly reach: ClusterConnection;
+  readonly connection: ClusterConnection;
   readonly reports: ReadonlyMap<string, AgentReport | Failure>;
 }
 
@@ -48,20 +48,20 @@ export async function waitForAgents(options: {
   };
   for (;;) {
     const rolledOut = await cluster.isRolledOut();
-    const reach = connectThroughApi(cluster, await cluster.discover());
-    for (const { name, agent } of reach.nodes) {
+    const connection = connectThroughApi(cluster, await cluster.discover());
+    for (const { name, agent } of connection.nodes) {
       // Forget earlier responses if the pod was replaced.
       if (podOf.get(name) !== agent?.pod) for (const known of [answered, firstAnswerMs]) known.delete(name);
       podOf.set(name, agent?.pod);
     }
-    const current = reach.nodes.filter((node) => isCurrent(node, template));
+    const current = connection.nodes.filter((node) => isCurrent(node, template));
     courier?.setOut(current);
     const asked = current.filter((node) => {
       const brought = courier?.stateOf(node) ?? 'done';
       if (brought instanceof Failure) answered.set(node.name, brought);
       return brought === 'done' && !isAgentReport(answered.get(node.name));
     });
-    for (const [node, report] of await fetchAgentReports(reach, asked, signal)) {
+    for (const [node, report] of await fetchAgentReports(connection, asked, signal)) {
       const nowMs = performance.now();
       if (isAgentReport(report) && (report.installedAt ?? '') < installedAt) {
         if (!firstAnswerMs.has(node)) firstAnswerMs.set(node, nowMs);
@@ -73,13 +73,13 @@ export async function waitForAgents(options: {
       progress.state(`${node}: the agent answers`);
       told = '';
     }
-    const waiting = reach.nodes.filter((node) => !isAgentReport(answered.get(node.name)));
+    const waiting = connection.nodes.filter((node) => !isAgentReport(answered.get(node.name)));
     const isSending = courier?.showOn(progress) === true;
     if (isSending) endMs = performance.now() + timeoutMs;
     // Delivery has already been retried, so waiting longer won't help.
     const isInVain = waiting.length > 0 && waiting.every((node) => courier?.stateOf(node) instanceof Failure);
     if ((waiting.length === 0 && rolledOut) || isInVain || performance.now() > endMs)
-      return { reach, reports: answered };
+      return { connection, reports: answered };
     if (isSending) told = '';
     else {
       const names = waiting.map((node) => `${node.name}${reasonOf(node)}`).join(', ');

@@ -2,7 +2,7 @@ import type { AccessState } from '../../core/access/messages.ts';
 import { activeNodeRecords } from '../../core/access/register.ts';
 import { Failure, formatFailureSummary } from '../../core/failure.ts';
 import { isPodWaitingForAgentBinary } from '../connect/agent/link-failure.ts';
-import type { ClusterConnection } from '../connect/agent/reach.ts';
+import type { ClusterConnection } from '../connect/agent/connection.ts';
 
 export interface DirectAccessSummary {
   /** The access file used to reach the agents; null if they were reached another way. */

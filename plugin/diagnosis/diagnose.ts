@@ -14,14 +14,14 @@ import {
   certificateTroublesRule,
   sharedKeysLostRule,
 } from './rules/certificates.ts';
-import { apiEndpointDownRule, kubeconfigMisdirectedRule } from './rules/chain/address.ts';
+import { apiEndpointDownRule, kubeconfigMisdirectedRule } from './rules/control-plane/address.ts';
 import {
   apiServerNotReadyRule,
   isControlPlaneHealthy,
   componentBrokenRule,
   podDiskFullRule,
-} from './rules/chain/links.ts';
-import { nodeRenamedRule, nodeResetRule } from './rules/chain/node.ts';
+} from './rules/control-plane/links.ts';
+import { nodeRenamedRule, nodeResetRule } from './rules/control-plane/node.ts';
 import { corruptValuesRule } from './rules/corrupt-values.ts';
 import { alarmsRule, defragLeftoversRule, diskNearlyFullRule, quotaNearlyFullRule } from './rules/data.ts';
 import { diskUnwritableRule } from './rules/disk-unwritable.ts';

@@ -7,7 +7,7 @@ import { allCertificates, certificateProblems } from '../cluster/judge-certifica
 import { diskTroubleInMessage, findDiskTrouble, isFull } from './disk-trouble.ts';
 import type { Finding } from './finding.ts';
 import { canRegainQuorum } from './quorum-evidence.ts';
-import { findBrokenEtcdDependency, hasNoReadyApiServer, lacksDataMount } from './rules/chain/links.ts';
+import { findBrokenEtcdDependency, hasNoReadyApiServer, lacksDataMount } from './rules/control-plane/links.ts';
 import { diagnoseDownMember } from './why-down.ts';
 import type { StopCause } from './why-stopped.ts';
 
@@ -152,12 +152,10 @@ function blockersOfEtcd({ cause, node, inspection }: Pair): Component[] {
   return link !== undefined && link.name === cause.component ? [link] : [];
 }
 
-function isDownFor({ effect, node, inspection }: Pair, ...ailments: StopCause[]): boolean {
+function isDownFor({ effect, node, inspection }: Pair, ...causes: StopCause[]): boolean {
   const down = diagnoseDownMember(node, inspection);
   return (
-    down !== undefined &&
-    ailments.includes(down.ailment) &&
-    (effect.rule !== 'quorum-lost' || canRegainQuorum(inspection))
+    down !== undefined && causes.includes(down.cause) && (effect.rule !== 'quorum-lost' || canRegainQuorum(inspection))
   );
 }
 

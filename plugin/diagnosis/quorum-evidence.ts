@@ -38,7 +38,7 @@ export function findUnresponsiveVoters(inspection: Inspection, facts: ClusterFac
     if (facts.members.some(({ id, started }) => id === node && !started))
       return {
         node,
-        stopped: { ailment: 'data-missing', text: '' },
+        stopped: { cause: 'data-missing', text: '' },
         mayBeOff: false,
         text: 'it was added, but has never started',
         repairs: [],
@@ -59,7 +59,7 @@ export function findUnresponsiveVoters(inspection: Inspection, facts: ClusterFac
     // A member that responds but belongs to another cluster has left this one.
     const stopped = diagnoseDownMember({ ...found, details }, inspection) ?? {
       repairs: [{ args: ['member', 'rejoin', node] }],
-      ailment: 'not-a-member' as const,
+      cause: 'not-a-member' as const,
       text: `its etcd is in a cluster of its own, ${details.member?.etcdClusterId ?? ''}`,
     };
     const revision = found.data?.own?.newestRevision;
@@ -93,7 +93,7 @@ export function canRegainQuorum(inspection: Inspection): boolean {
   const returning = [
     ...members.filter(({ learner, status }) => !learner && status !== undefined).map(memberDisplayName),
     ...findUnresponsiveVoters(inspection, facts).flatMap(({ node, stopped }) =>
-      stopped !== undefined && canRestartWithData(stopped.ailment) ? node : [],
+      stopped !== undefined && canRestartWithData(stopped.cause) ? node : [],
     ),
   ];
   const outlined = main?.copies.filter(({ log }) => log !== undefined) ?? [];

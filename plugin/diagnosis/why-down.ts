@@ -9,7 +9,7 @@ import { deriveClusterFacts, type ReachableNode } from '../cluster/facts.ts';
 import type { Inspection } from '../cluster/inspection.ts';
 import { hasDamagedData } from '../repairs/unusable-data.ts';
 import { hintFromLog, isConfigRejectedByEtcd } from './log-hints.ts';
-import { findBrokenEtcdDependency, describeComponentState, lacksDataMount } from './rules/chain/links.ts';
+import { findBrokenEtcdDependency, describeComponentState, lacksDataMount } from './rules/control-plane/links.ts';
 import { stoppedMemberRepairAdvice, diagnoseStoppedMember, type StopCause, type StoppedMember } from './why-stopped.ts';
 
 export interface DownMember extends StoppedMember {
@@ -26,12 +26,12 @@ const inconclusive = new Set<StopCause>(['stopped', 'silent', 'disk-full', 'disk
 export function diagnoseDownMember(node: ReachableNode, inspection: Inspection): DownMember | undefined {
   const { name, details, state, data } = node;
   const { view } = deriveClusterFacts(inspection);
-  const without = ({ ailment, text }: StoppedMember): DownMember => ({
-    ailment,
+  const without = ({ cause, text }: StoppedMember): DownMember => ({
+    cause,
     text,
     repairs: [
       ...(isConfigRejectedByEtcd(node) ? [hintFromLog(node) ?? []].flat() : []),
-      ...stoppedMemberRepairAdvice(name, ailment, details),
+      ...stoppedMemberRepairAdvice(name, cause, details),
     ],
     mayStart: false,
   });
@@ -39,44 +39,44 @@ export function diagnoseDownMember(node: ReachableNode, inspection: Inspection):
   if (stopped === undefined) {
     if (view.cluster?.nodes.includes(name) !== false) return undefined;
     return without({
-      ailment: 'not-a-member',
+      cause: 'not-a-member',
       text: `its etcd runs apart from the cluster; ${whyUnsafeToStart(name, view) ?? `it is in cluster ${details.member?.etcdClusterId ?? ''}`}`,
     });
   }
   if (data?.missingMount !== undefined && data.own === undefined)
-    return without({ ailment: 'unmounted', text: `nothing is mounted at ${data.missingMount}` });
-  const { ailment, text } = stopped;
+    return without({ cause: 'unmounted', text: `nothing is mounted at ${data.missingMount}` });
+  const { cause, text } = stopped;
   // These causes have findings of their own, with the steps.
-  if (node.chain?.wasReset === true) return { ailment, text: 'the node was reset', repairs: [], mayStart: false };
+  if (node.chain?.wasReset === true) return { cause, text: 'the node was reset', repairs: [], mayStart: false };
   const link = findBrokenEtcdDependency(node, inspection);
   const hasUnusableData = (faultOfFiles(node) ?? lagBehindCluster(node, inspection)) !== undefined;
   if (link !== undefined && (!hasUnusableData || lacksDataMount(link)))
     return {
-      ailment: details.etcd === undefined ? ailment : 'stopped',
+      cause: details.etcd === undefined ? cause : 'stopped',
       text: `${componentDisplayName(link)} ${describeComponentState(link)}`,
       repairs: [],
       mayStart: false,
     };
-  const isInconclusive = inconclusive.has(ailment);
+  const isInconclusive = inconclusive.has(cause);
   // New certificates don't help a member whose data is unusable.
-  const mayBeData = isInconclusive || (ailment === 'certificates' && details.process?.state !== 'running');
+  const mayBeData = isInconclusive || (cause === 'certificates' && details.process?.state !== 'running');
   const fault = mayBeData ? (faultOfFiles(node) ?? lagBehindCluster(node, inspection)) : undefined;
   if (fault !== undefined) return without({ ...fault, text: `${text}; ${fault.text}` });
-  if (ailment === 'silent' && !isStuck(name, view))
-    return without({ ailment: 'waiting', text: 'etcd is running, and waits for the other members' });
+  if (cause === 'silent' && !isStuck(name, view))
+    return without({ cause: 'waiting', text: 'etcd is running, and waits for the other members' });
   // A restart would only make it begin again.
-  if (ailment === 'silent' && node.chain?.components.some(({ isLoading }) => isLoading === true) === true)
+  if (cause === 'silent' && node.chain?.components.some(({ isLoading }) => isLoading === true) === true)
     return {
-      ailment: 'loading',
+      cause: 'loading',
       text: 'etcd is still starting',
       repairs: stoppedMemberRepairAdvice(name, 'loading', details),
       mayStart: false,
     };
-  const hint = ailment === 'stopped' ? hintFromLog(node) : undefined;
+  const hint = cause === 'stopped' ? hintFromLog(node) : undefined;
   return {
-    ailment,
+    cause,
     text: [text, ...wrongOwner(state)].join('; '),
-    repairs: hint === undefined ? stoppedMemberRepairAdvice(name, ailment, details) : [hint],
+    repairs: hint === undefined ? stoppedMemberRepairAdvice(name, cause, details) : [hint],
     mayStart: isInconclusive && state?.raft !== undefined && details.diskFault === undefined,
   };
 }
@@ -92,9 +92,9 @@ function isStuck(node: string, view: ClusterView): boolean {
 
 function faultOfFiles({ state, data, details }: ReachableNode): StoppedMember | undefined {
   const { places, noRaft } = state ?? {};
-  if (places?.hasMember === false) return { ailment: 'data-missing', text: `no data in ${places.dataDir}` };
+  if (places?.hasMember === false) return { cause: 'data-missing', text: `no data in ${places.dataDir}` };
   if (state !== undefined && noRaft !== undefined && hasDamagedData(state))
-    return { ailment: 'data-damaged', text: noRaft.what };
+    return { cause: 'data-damaged', text: noRaft.what };
   // An etcd that starts on a wiped disk exits before it gets any entry from a leader (term 2 or later). If it still
   // runs, it may be receiving the leader's database.
   const { own } = data ?? {};
@@ -104,7 +104,7 @@ function faultOfFiles({ state, data, details }: ReachableNode): StoppedMember | 
     isEmptyCopy(own) &&
     details.process?.state !== 'running'
   )
-    return { ailment: 'data-missing', text: 'its database and its log are empty' };
+    return { cause: 'data-missing', text: 'its database and its log are empty' };
   return undefined;
 }
 
@@ -113,14 +113,14 @@ function lagBehindCluster(node: ReachableNode, inspection: Inspection): StoppedM
   const { details, state } = node;
   const { quorum, view } = deriveClusterFacts(inspection);
   const hazard = whyUnsafeToStart(node.name, view);
-  if (hazard !== undefined) return { ailment: 'not-a-member', text: hazard };
+  if (hazard !== undefined) return { cause: 'not-a-member', text: hazard };
   // Without a quorum, these files may be the best that are left.
   if (quorum !== 'kept' || state?.raft === undefined) return undefined;
-  if (node.data?.own?.alteredCount !== undefined) return { ailment: 'data-damaged', text: 'its database is corrupt' };
+  if (node.data?.own?.alteredCount !== undefined) return { cause: 'data-damaged', text: 'its database is corrupt' };
   const { lastEntry } = state.raft;
   const had = details.setBack?.had.index ?? 0;
   if (lastEntry === undefined || lastEntry.index >= had) return undefined;
-  return { ailment: 'data-damaged', text: `its log ends at entry ${lastEntry.index}, but it once had entry ${had}` };
+  return { cause: 'data-damaged', text: `its log ends at entry ${lastEntry.index}, but it once had entry ${had}` };
 }
 
 function wrongOwner(state: NodeState | undefined): string[] {

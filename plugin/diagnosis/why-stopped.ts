@@ -36,7 +36,7 @@ export type StopCause =
   | 'stopped';
 
 export interface StoppedMember {
-  readonly ailment: StopCause;
+  readonly cause: StopCause;
   /** A clause to follow the node's name: `etcd exits: "walpb: crc mismatch" (6 restarts)`. */
   readonly text: string;
 }
@@ -50,16 +50,16 @@ export function diagnoseStoppedMember(details: NodeDetails): StoppedMember | und
   const { restarts = 0, lastError, exitCode: code } = process ?? {};
   const often = restarts > 0 ? ` (${formatCount(restarts, 'restart')})` : '';
   const said = runs || lastError === undefined ? undefined : `etcd exits: "${lastError}"${often}`;
-  if (fencedBy !== undefined) return { ailment: 'fenced', text: `it is fenced by ${fencedBy}` };
+  if (fencedBy !== undefined) return { cause: 'fenced', text: `it is fenced by ${fencedBy}` };
   if (openOperation !== undefined && openOperation.stopsEtcd !== false && !runs)
     return {
-      ailment: 'operation',
+      cause: 'operation',
       text: (openOperation.stalledBy && said) ?? `operation ${openOperation.id} keeps etcd stopped`,
     };
-  if (keptStopped !== undefined) return { ailment: 'data-missing', text: formatFailureSummary(keptStopped) };
+  if (keptStopped !== undefined) return { cause: 'data-missing', text: formatFailureSummary(keptStopped) };
   if (noEtcd !== undefined) {
-    const ailment = noEtcd.reason === 'etcd-not-found' ? 'no-manifest' : 'unread';
-    return { ailment, text: formatFailureSummary(noEtcd) };
+    const cause = noEtcd.reason === 'etcd-not-found' ? 'no-manifest' : 'unread';
+    return { cause, text: formatFailureSummary(noEtcd) };
   }
   // A kubelet with an expired certificate exits, so it starts no static pod.
   const needsKubelet = !runs && details.etcd?.host === 'static-pod';
@@ -68,43 +68,39 @@ export function diagnoseStoppedMember(details: NodeDetails): StoppedMember | und
     ...(details.controlPlane ?? []).filter(({ role }) => needsKubelet && role === 'kubelet-client'),
   ].find(({ facts }) => facts !== undefined && facts.notAfter < details.answeredAt);
   if (!runs && disk?.hasMember === false)
-    return { ailment: 'data-missing', text: `${said ?? 'etcd is not running'}; no data in ${disk.dataDir}` };
+    return { cause: 'data-missing', text: `${said ?? 'etcd is not running'}; no data in ${disk.dataDir}` };
   if (expired !== undefined)
     return {
-      ailment: 'certificates',
+      cause: 'certificates',
       text: `${expired.file} expired${runs ? '' : `; ${said ?? 'etcd is not running'}`}`,
     };
   const peer = certificates.find(({ role }) => role === 'etcd-peer');
   const [uncovered] = peer?.facts?.notCovered ?? [];
   if (runs && lockedBy === undefined && peer !== undefined && uncovered !== undefined)
-    return {
-      ailment: 'certificates',
-      text: `${peer.file} does not cover ${uncovered}, so the other members reject it`,
-    };
+    return { cause: 'certificates', text: `${peer.file} does not cover ${uncovered}, so the other members reject it` };
   const trouble = findDiskTrouble(details);
   if (trouble !== undefined) {
     const checked = trouble.isConfirmed ? `; ${trouble.path}: ${diskCauseTexts[trouble.cause]}` : '';
     return {
-      ailment: isOutOfSpace(trouble.cause) ? 'disk-full' : 'disk-faulty',
+      cause: isOutOfSpace(trouble.cause) ? 'disk-full' : 'disk-faulty',
       text: `${said ?? (runs ? 'etcd does not answer' : 'etcd is not running')}${checked}`,
     };
   }
   if (silent?.reason.startsWith('certificate-') === true)
-    return { ailment: 'certificates', text: formatFailureSummary(silent) };
-  if (silent?.reason === 'etcd-wants-user') return { ailment: 'wants-user', text: silent.what };
+    return { cause: 'certificates', text: formatFailureSummary(silent) };
+  if (silent?.reason === 'etcd-wants-user') return { cause: 'wants-user', text: silent.what };
   if (lockedBy !== undefined)
     return {
-      ailment: 'locked',
+      cause: 'locked',
       text: `etcd is waiting for its database: process ${lockedBy.pid} (${lockedBy.command}) has locked ${lockedBy.file}`,
     };
   if (runs)
-    return { ailment: 'silent', text: `etcd is running but does not answer${inBrackets(silent?.why ?? silent?.what)}` };
-  if (said !== undefined) return { ailment: 'stopped', text: said };
+    return { cause: 'silent', text: `etcd is running but does not answer${inBrackets(silent?.why ?? silent?.what)}` };
+  if (said !== undefined) return { cause: 'stopped', text: said };
   if (process?.state === 'exited')
-    return { ailment: 'stopped', text: `etcd exited${code === undefined ? '' : ` with ${code}`}${often}` };
-  if (process?.state === 'unknown')
-    return { ailment: 'stopped', text: `etcd does not answer${inBrackets(silent?.why)}` };
-  return { ailment: 'stopped', text: 'etcd is not running' };
+    return { cause: 'stopped', text: `etcd exited${code === undefined ? '' : ` with ${code}`}${often}` };
+  if (process?.state === 'unknown') return { cause: 'stopped', text: `etcd does not answer${inBrackets(silent?.why)}` };
+  return { cause: 'stopped', text: 'etcd is not running' };
 }
 
 function inBrackets(why: string | undefined): string {
@@ -112,16 +108,16 @@ function inBrackets(why: string | undefined): string {
 }
 
 /** Whether the member returns with its data once the cause is fixed. */
-export function canRestartWithData(ailment: StopCause): boolean {
-  return !['data-damaged', 'data-missing', 'not-a-member', 'fenced'].includes(ailment);
+export function canRestartWithData(cause: StopCause): boolean {
+  return !['data-damaged', 'data-missing', 'not-a-member', 'fenced'].includes(cause);
 }
 
 /** The fix for this node, assuming that the cluster has quorum. */
-export function stoppedMemberRepairAdvice(node: string, ailment: StopCause, details: NodeDetails): Advice[] {
+export function stoppedMemberRepairAdvice(node: string, cause: StopCause, details: NodeDetails): Advice[] {
   const { openOperation, etcd, noEtcd, lockedBy } = details;
   const unit = /([^/]+)\.service$/.exec(etcd?.source ?? '')?.[1] ?? 'etcd';
   const rejoin = { args: ['member', 'rejoin', node] };
-  switch (ailment) {
+  switch (cause) {
     case 'certificates':
       return [{ args: ['certs', 'renew', node] }];
     case 'disk-full':

@@ -14,7 +14,7 @@ import {
 } from '../../core/protocol/distributions.ts';
 import { encodeFileAsBlocks } from '../../core/protocol/file-blocks.ts';
 import { sanitizeClusterName } from '../../core/snapshot/store-names.ts';
-import { getNodeByName, openSession, type ClusterConnection } from '../connect/agent/reach.ts';
+import { getNodeByName, openSession, type ClusterConnection } from '../connect/agent/connection.ts';
 
 /** Derives a shell-safe name for the unpacked snapshot, since the name appears in printed commands. */
 export function snapshotFileName(title: string): string {
@@ -37,12 +37,12 @@ const arrivedWithinMs = 3_600_000;
 
 /** @returns the snapshot's path on the node. */
 export async function uploadSnapshotToNode(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   node: string,
   delivery: SnapshotDelivery,
 ): Promise<string> {
   const { from: path, onBytes, signal, ...file } = delivery;
-  using session = await openSession(reach, getNodeByName(reach, node), signal);
+  using session = await openSession(connection, getNodeByName(connection, node), signal);
   const send = { method: 'PUT', bytes: encodeFileAsBlocks({ ...file, path, onBytes }) } as const;
   const target = `${installerRestorePath}?${encodeFileInfoQuery(file)}`;
   return (await session.get(target, snapshotUploadReply, { timeoutMs: arrivedWithinMs, signal, send })).path;

@@ -13,7 +13,7 @@ import {
   type InstallerNodeSetup,
 } from '../../core/protocol/distributions.ts';
 import type { Installer } from '../../core/protocol/messages.ts';
-import { getNodeByName, openSession, type ClusterConnection } from '../connect/agent/reach.ts';
+import { getNodeByName, openSession, type ClusterConnection } from '../connect/agent/connection.ts';
 import { formatValue } from '../report/output.ts';
 import type { Progress } from '../report/progress.ts';
 import type { Terminal } from '../report/terminal.ts';
@@ -58,10 +58,27 @@ const requests: Readonly<Record<HandoverRequest['does'], string>> = {
 };
 
 export interface HandoverContext {
-  readonly reach: ClusterConnection;
+  readonly connection: ClusterConnection;
   readonly nodeStates: readonly NodeState[];
   readonly flags: { readonly dryRun?: boolean; readonly output?: string };
   readonly context: { readonly terminal: Terminal; readonly signal: AbortSignal };
+}
+
+/** The refusal of a repair whose etcd is managed by an installer. Undefined if none manages it. */
+export function installerRefusal(wanted: HandoverRequest, seen: Pick<HandoverContext, 'connection' | 'nodeStates'>) {
+  const installer = detectEtcdInstaller(seen.nodeStates.map(({ etcd }) => etcd));
+  if (installer === undefined) return undefined;
+  const { name, manual } = distributionGuides[installer];
+  const failure = refusalFailure({
+    reason: 'managed-by-installer',
+    what: `${name} manages this etcd itself: nothing was stopped or changed`,
+    next: `the installer's own manual: ${manual}`,
+  });
+  const instead = async (run: Pick<HandoverContext, 'context'> & { format: string; isDryRun: boolean }) => {
+    const flags = { dryRun: run.isDryRun, output: run.format };
+    return (await handOverToInstaller(wanted, { ...seen, flags, context: run.context })) ?? failure;
+  };
+  return { is: 'refusal', failure, instead } as const;
 }
 
 /**
@@ -72,18 +89,18 @@ export async function handOverToInstaller(
   wanted: HandoverRequest,
   parts: HandoverContext,
 ): Promise<Failure | undefined> {
-  const { reach, nodeStates, flags, context } = parts;
+  const { connection, nodeStates, flags, context } = parts;
   const { terminal, signal } = context;
   const installer = detectEtcdInstaller(nodeStates.map(({ etcd }) => etcd));
   if (installer === undefined) return undefined;
   const guide = distributionGuides[installer];
-  const detailsByNode = await inspectServers(reach, signal);
-  const servers = toControlPlaneServers(reach.nodes, nodeStates, detailsByNode);
+  const detailsByNode = await inspectServers(connection, signal);
+  const servers = toControlPlaneServers(connection.nodes, nodeStates, detailsByNode);
   const first =
     servers.find(({ name }) => wanted.does === 'recover' && name === wanted.from) ?? chooseFirstServer(servers);
-  if (first === undefined) return noServer(guide, reach);
+  if (first === undefined) return noServer(guide, connection);
   const others = servers.filter((server) => server !== first);
-  const situation = { cluster: reach.cluster.name, stamp: formatFileTimestamp(new Date()), first, others };
+  const situation = { cluster: connection.cluster.name, stamp: formatFileTimestamp(new Date()), first, others };
   const handed =
     wanted.does === 'restore' ? await deliverSnapshot(wanted.snapshot, { ...parts, installer, first }) : undefined;
   const named = (name: string, mayBeNew = false): ControlPlaneServer => {
@@ -92,12 +109,12 @@ export async function handOverToInstaller(
     const isMember = nodeStates.some(({ members = [] }) =>
       members.some((each) => each.name === name || each.id === name),
     );
-    if (known === undefined && !mayBeNew && !isMember) getNodeByName(reach, name);
+    if (known === undefined && !mayBeNew && !isMember) getNodeByName(connection, name);
     return known ?? { name, addresses: [] };
   };
   const { missing, steps } = instructionsFor(wanted, guide, { situation, servers, handed, named });
   const document: HandoverDocument = {
-    cluster: reach.cluster.name,
+    cluster: connection.cluster.name,
     installer: guide.name,
     request: requests[wanted.does],
     manual: guide.manual,
@@ -119,14 +136,14 @@ export async function handOverToInstaller(
 
 /** Inspects each node's distribution, omitting nodes whose agents don't answer. */
 async function inspectServers(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   signal: AbortSignal,
 ): Promise<ReadonlyMap<string, InstallerNodeSetup>> {
   const detailsByNode = new Map<string, InstallerNodeSetup>();
   await Promise.all(
-    reach.nodes.map(async (node) => {
+    connection.nodes.map(async (node) => {
       try {
-        using session = await openSession(reach, node, signal);
+        using session = await openSession(connection, node, signal);
         detailsByNode.set(
           node.name,
           await session.get(installerRestorePath, installerNodeSetup, { timeoutMs: answerWithinMs, signal }),
@@ -182,7 +199,7 @@ function instructionsFor(
 async function deliverSnapshot(
   { file, localFile, sizeBytes, sha256, tokenHashes, takenAt, assertOurs, progress }: HandoverSnapshot,
   {
-    reach,
+    connection,
     nodeStates,
     flags,
     context,
@@ -206,13 +223,13 @@ async function deliverSnapshot(
   let path: string;
   if (folder === undefined) {
     const etcdVersion = nodeStates.flatMap((nodeState) => nodeState.etcdVersion ?? [])[0] ?? '';
-    const cluster = { etcdVersion, members: reach.nodes.length };
+    const cluster = { etcdVersion, members: connection.nodes.length };
     path = delivered ? await writeEtcdManagerBackup(delivery, cluster) : etcdManagerFolder(name);
   } else {
     const { freeBytes = sizeBytes } = first.details ?? {};
     if (freeBytes < sizeBytes) throw noRoom(first.name, folder, { wanted: sizeBytes, freeBytes });
     path = delivered
-      ? await uploadSnapshotToNode(reach, first.name, delivery)
+      ? await uploadSnapshotToNode(connection, first.name, delivery)
       : installerSnapshotPath(name, { installer, folder });
   }
   progress.end();

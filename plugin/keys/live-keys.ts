@@ -7,7 +7,7 @@ import { keysSourceHeader, rangePath, type KeysQuery } from '../../core/protocol
 import { quotedCommand } from '../../core/shell.ts';
 import type { AgentSession, StreamingResponse } from '../connect/agent/agent-session.ts';
 import { openFirstRespondingSession } from '../connect/agent/first-answer.ts';
-import { connectDirectlyIfAuthorized, type ClusterConnection } from '../connect/agent/reach.ts';
+import { connectDirectlyIfAuthorized, type ClusterConnection } from '../connect/agent/connection.ts';
 import type { CommandInput } from '../connect/context.ts';
 import { Progress } from '../report/progress.ts';
 import type { Terminal } from '../report/terminal.ts';
@@ -50,9 +50,9 @@ export class LiveKeyReader implements KeyReader, Disposable {
         ? undefined
         : await beginAnywhere(soon, rangePath({ ...first, revision }), signal);
     if (begun !== undefined) return new LiveKeyReader(begun.session, options, begun);
-    const reach = soon.ahead === undefined ? soon : connectDirectlyIfAuthorized(await soon.ahead.decide());
+    const connection = soon.ahead === undefined ? soon : connectDirectlyIfAuthorized(await soon.ahead.decide());
     const { openMemberSession } = await import('../cluster/choose-member.ts');
-    return new LiveKeyReader(await openMemberSession(reach, flags.from, signal, true), options, undefined);
+    return new LiveKeyReader(await openMemberSession(connection, flags.from, signal, true), options, undefined);
   }
 
   private constructor(
@@ -141,18 +141,18 @@ export class LiveKeyReader implements KeyReader, Disposable {
  * Returns undefined if a full check is needed.
  */
 async function beginAnywhere(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   target: string,
   signal: AbortSignal,
 ): Promise<Begun | undefined> {
   try {
-    const { open, isLetIn } = reach.ahead ?? { open: reach.open, isLetIn: true };
-    const { session, answer } = await openFirstRespondingSession({ ...reach, open }, signal, (asked) =>
+    const { open, isLetIn } = connection.ahead ?? { open: connection.open, isLetIn: true };
+    const { session, answer } = await openFirstRespondingSession({ ...connection, open }, signal, (asked) =>
       asked.stream(target, signal),
     );
     const { unconfirmed, members = 0 } = sourceOf(answer, session.node);
     const majority = Math.floor(members / 2) + 1;
-    if ((await isLetIn) && unconfirmed === undefined && members > 0 && 2 * majority > reach.nodes.length)
+    if ((await isLetIn) && unconfirmed === undefined && members > 0 && 2 * majority > connection.nodes.length)
       return { session, target, reply: answer };
     session[Symbol.dispose]();
   } catch {

@@ -2,7 +2,12 @@ import { snapshotOpenPath, valueDecodeResult, type ValueToDecode } from '../../c
 import { Failure, messageOf } from '../../core/failure.ts';
 import { failureFromRecord } from '../../core/protocol/failure-record.ts';
 import { truncatedResponseFailure, parseJsonLines } from '../../core/protocol/json-lines.ts';
-import { nodesWithAgent, openSession, type ClusterNodeInfo, type ClusterConnection } from '../connect/agent/reach.ts';
+import {
+  nodesWithAgent,
+  openSession,
+  type ClusterNodeInfo,
+  type ClusterConnection,
+} from '../connect/agent/connection.ts';
 import type { CommandInput } from '../connect/context.ts';
 import { Progress } from '../report/progress.ts';
 import { decodeKeyAsUtf8 } from './reader.ts';
@@ -29,9 +34,9 @@ export async function decodeValuesOnNode(
     if (!(thrown instanceof Failure) || signal.aborted) throw thrown;
     why ??= messageOf(thrown);
   };
-  const reach = await open().catch(note);
-  for (const node of reach === undefined ? [] : nodesWithAgent(reach)) {
-    const answers = reach && (await readOn(reach, node).catch(note));
+  const connection = await open().catch(note);
+  for (const node of connection === undefined ? [] : nodesWithAgent(connection)) {
+    const answers = connection && (await readOn(connection, node).catch(note));
     if (answers !== undefined) return answers;
   }
   return values.map(() => `no scratch API server could read it: ${why ?? 'no node has an agent'}`);

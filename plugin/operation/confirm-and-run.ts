@@ -2,7 +2,7 @@ import { omitUndefined } from '../../core/defined.ts';
 import { exitCode, Failure, formatFailureSummary, type ExitCode } from '../../core/failure.ts';
 import type { Plan } from '../../core/operation/plan.ts';
 import type { Cluster } from '../cluster/cluster.ts';
-import type { ClusterConnection } from '../connect/agent/reach.ts';
+import type { ClusterConnection } from '../connect/agent/connection.ts';
 import { confirmDestructiveAction, type ConfirmationFlags } from '../report/ask.ts';
 import { formatValue } from '../report/output.ts';
 import type { Terminal } from '../report/terminal.ts';
@@ -48,26 +48,27 @@ export async function confirmAndRun({
     /** Plans again. @throws {Failure} if no plan is possible any more. */
     readonly planAgain?: (() => Promise<Proposal>) | undefined;
   }): Promise<ExitCode> {
-  const { reach, plan, format, context } = parts;
+  const { connection, plan, format, context } = parts;
   const { terminal, signal } = context;
   const reviewed = review(withInitialAssumptions(plan, context.grounds?.assumes ?? []), parts.cluster, parts.consent);
   const warnings = warningLines(reviewed.warnings);
-  await runPreflightAndWarn(reach, buildPreflightRequests(plan), context);
+  await runPreflightAndWarn(connection, buildPreflightRequests(plan), context);
   // Refuse now rather than after the prompt.
-  if (reach.hasOnlyApiServer === true) chooseCoordinator(await fetchCoordinatorCandidates(reach, plan, signal), parts);
-  const shown = `${parts.lines}${warnings}${installationLines(reach)}${reach.hasOnlyApiServer === true ? onlyApiServer : ''}`;
+  if (connection.hasOnlyApiServer === true)
+    chooseCoordinator(await fetchCoordinatorCandidates(connection, plan, signal), parts);
+  const shown = `${parts.lines}${warnings}${installationLines(connection)}${connection.hasOnlyApiServer === true ? onlyApiServer : ''}`;
   if (flags.dryRun === true) {
     const isData = format === 'json' || format === 'yaml';
     if (isData && warnings !== '') terminal.note(warnings);
     const more = document && { ...document, warnings: [...document.warnings, ...reviewed.warnings] };
-    const whole = { ...plan, ...more, ...omitUndefined({ installsAgentsOn: reach.toInstall?.nodes }) };
+    const whole = { ...plan, ...more, ...omitUndefined({ installsAgentsOn: connection.toInstall?.nodes }) };
     terminal.printAdvice(isData ? formatValue(whole, format) : shown, format);
     return exitCode.done;
   }
   terminal.note(shown);
-  await confirmDestructiveAction(flags, { terminal, cluster: reach.cluster.name, warning, signal });
+  await confirmDestructiveAction(flags, { terminal, cluster: connection.cluster.name, warning, signal });
   await context.grounds?.recheck();
-  await reach.toInstall?.install();
+  await connection.toInstall?.install();
   await inspectAgain?.();
   try {
     return await runOperation({ ...parts, plan: reviewed.plan });

@@ -5,7 +5,7 @@ import { operationsPrefix } from '../../core/operation/paths.ts';
 import { anyMemberId, type Plan } from '../../core/operation/plan.ts';
 import { assertUnderstood, tooOldForPlanRefusal } from '../../core/operation/understood.ts';
 import { askAgent } from '../connect/agent/ask-agents.ts';
-import { getNodeByName, type ClusterConnection } from '../connect/agent/reach.ts';
+import { getNodeByName, type ClusterConnection } from '../connect/agent/connection.ts';
 import { fetchCoordinatorCandidates } from './coordination/candidates.ts';
 
 /**
@@ -13,13 +13,13 @@ import { fetchCoordinatorCandidates } from './coordination/candidates.ts';
  * @throws {Failure} `agent-too-old`.
  */
 export async function assertEarlyAgentUnderstands(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   node: string,
   plan: Plan,
   signal: AbortSignal,
 ): Promise<void> {
   const request = { target: `${operationsPrefix}${plan.id}`, schema: storedOperation };
-  const stored = await askAgent(reach, getNodeByName(reach, node), request, signal);
+  const stored = await askAgent(connection, getNodeByName(connection, node), request, signal);
   assertUnderstood(plan, stored.plan, { what: 'plan', node });
 
   // `anyMemberId` gave an existing field a new meaning. Only agents that can coordinate know it.
@@ -27,7 +27,9 @@ export async function assertEarlyAgentUnderstands(
     .flatMap(({ assumes = [] }) => assumes)
     .some((each) => each.node === node && each.assumes.that === 'no-quorum' && each.assumes.memberId === anyMemberId);
   if (!mustStayDown) return;
-  const answer = (await fetchCoordinatorCandidates(reach, { id: plan.id, nodes: [node], peers: [] }, signal)).get(node);
+  const answer = (await fetchCoordinatorCandidates(connection, { id: plan.id, nodes: [node], peers: [] }, signal)).get(
+    node,
+  );
   if (!(answer instanceof Failure)) return;
   throw answer.reason === 'unknown-request'
     ? tooOldForPlanRefusal(node, 'it would not check that etcd is still down')

@@ -18,7 +18,7 @@ import {
 import { failureFromRecord } from '../../core/protocol/failure-record.ts';
 import { upgradeAgentsAdvice } from '../../core/upgrade-advice.ts';
 import { askAgent, askEachNode } from '../connect/agent/ask-agents.ts';
-import type { ClusterNodeInfo, ClusterConnection } from '../connect/agent/reach.ts';
+import type { ClusterNodeInfo, ClusterConnection } from '../connect/agent/connection.ts';
 import type { CommandContext } from '../connect/context.ts';
 import { Progress } from '../report/progress.ts';
 import { combineRefusals } from '../safety/refusals.ts';
@@ -42,13 +42,13 @@ export function buildPreflightRequests(
 
 /** Asks the nodes to check their needs. A node that cannot be asked causes a warning, not a refusal. */
 export async function runPreflightChecks(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   requests: ReadonlyMap<string, PreflightRequest>,
   signal: AbortSignal,
 ): Promise<PreflightResult> {
-  const answers = await askEachNode(reach, signal, async (node) => {
+  const answers = await askEachNode(connection, signal, async (node) => {
     const request = requests.get(node.name);
-    return request === undefined ? { unmet: [], warnings: [] } : await checkOn(reach, node, request, signal);
+    return request === undefined ? { unmet: [], warnings: [] } : await checkOn(connection, node, request, signal);
   });
   return {
     unmet: [...answers.values()].flatMap((answer) => (answer instanceof Failure ? [] : answer.unmet)),
@@ -62,29 +62,29 @@ export async function runPreflightChecks(
 
 /** @returns warnings. @throws {Failure} exit code 5, with every unmet need. */
 export async function assertPreflightPasses(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   requests: ReadonlyMap<string, PreflightRequest>,
   signal: AbortSignal,
 ): Promise<readonly string[]> {
-  const { unmet, warnings } = await runPreflightChecks(reach, requests, signal);
+  const { unmet, warnings } = await runPreflightChecks(connection, requests, signal);
   if (unmet.length > 0) throw combineRefusals('the operation cannot start', unmet);
   return warnings;
 }
 
 /** Like `assertPreflightPasses`, but prints the warnings. Runs before a plan is shown. */
 export async function runPreflightAndWarn(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   requests: ReadonlyMap<string, PreflightRequest>,
   { terminal, signal }: Pick<CommandContext, 'terminal' | 'signal'>,
 ): Promise<void> {
   using progress = new Progress(terminal, 'checking disks and ports');
-  const warnings = await assertPreflightPasses(reach, requests, signal);
+  const warnings = await assertPreflightPasses(connection, requests, signal);
   progress.end();
   for (const warning of warnings) terminal.note(`warning: ${warning}`);
 }
 
 async function checkOn(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   node: ClusterNodeInfo,
   request: PreflightRequest,
   signal: AbortSignal,
@@ -92,7 +92,7 @@ async function checkOn(
   const send = { method: 'POST', json: request } as const;
   try {
     const asked = { target: preflightPath, schema: preflightReply, send, withinMs: checkedWithinMs };
-    const { unmet, warnings } = await askAgent(reach, node, asked, signal);
+    const { unmet, warnings } = await askAgent(connection, node, asked, signal);
     return {
       unmet: unmet.map((record) => failureFromRecord({ ...record, exit: exitCode.refused }, node.name)),
       warnings,
@@ -101,7 +101,7 @@ async function checkOn(
     // The fallback below uses the node state, which describes only the etcd that the API server uses.
     if (!(thrown instanceof Failure) || thrown.reason !== 'unknown-request' || request.etcd !== undefined) throw thrown;
     const asked = { target: operationPath.nodeState, schema: nodeStateReply, withinMs: checkedWithinMs };
-    return preflightFromNodeState(request, await askAgent(reach, node, asked, signal));
+    return preflightFromNodeState(request, await askAgent(connection, node, asked, signal));
   }
 }
 

@@ -19,15 +19,18 @@ export async function runOperation(parts: RunOperationOptions & { readonly plan:
   const { plan, context, format, takenUpOn = plan.nodes, closedOn = plan.nodes } = parts;
   const { terminal, signal } = context;
   // The nodes that the plan leaves out may be dead, so we must not wait for them.
-  const reach = { ...parts.reach, nodes: parts.reach.nodes.filter(({ name }) => plan.nodes.includes(name)) };
+  const connection = {
+    ...parts.connection,
+    nodes: parts.connection.nodes.filter(({ name }) => plan.nodes.includes(name)),
+  };
   const begunMs = performance.now();
   const open = () =>
-    openOperationOnAgents(reach, plan, { nodes: takenUpOn, by: plan.by, signal, mustUnderstand: true });
+    openOperationOnAgents(connection, plan, { nodes: takenUpOn, by: plan.by, signal, mustUnderstand: true });
   const ending = await executeOperation(parts, { goal: 'done', nodes: closedOn, open });
   const ranMs = Math.round(performance.now() - begunMs);
   if (ending.end === 'finished') {
     // A Ctrl-C that came too late to stop anything must not hide the result.
-    const { kept } = await fetchOperationRecords(reach, plan.id, new AbortController().signal);
+    const { kept } = await fetchOperationRecords(connection, plan.id, new AbortController().signal);
     const journals = new Map([...kept].map(([node, { journal }]) => [node, journal]));
     printReport({ plan, journals, terminal, format, ranMs });
   }

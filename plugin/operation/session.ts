@@ -21,16 +21,16 @@ import { plan as planSchema, type Plan } from '../../core/operation/plan.ts';
 import { tooOldForPlanRefusal, wholeQueryParam } from '../../core/operation/understood.ts';
 import { decode } from '../../core/protocol/decode.ts';
 import { askAgent, askEachNode } from '../connect/agent/ask-agents.ts';
-import { getNodeByName, openSession, type ClusterConnection } from '../connect/agent/reach.ts';
+import { getNodeByName, openSession, type ClusterConnection } from '../connect/agent/connection.ts';
 import { assertCanStopCoordinator } from './coordination/candidates.ts';
 import { assertEarlyAgentUnderstands } from './early-agents.ts';
 
 /** The agents as this plugin reaches them when it coordinates. */
-export function agentConnectionsOf(reach: ClusterConnection): AgentConnections {
+export function agentConnectionsOf(connection: ClusterConnection): AgentConnections {
   return {
-    ask: async (node, request, signal) => await askAgent(reach, getNodeByName(reach, node), request, signal),
+    ask: async (node, request, signal) => await askAgent(connection, getNodeByName(connection, node), request, signal),
     async *post(node, target, connecting) {
-      using session = await openSession(reach, getNodeByName(reach, node), connecting);
+      using session = await openSession(connection, getNodeByName(connection, node), connecting);
       yield* (await session.stream(target, new AbortController().signal, { method: 'POST', json: {} })).bytes;
     },
   };
@@ -41,7 +41,7 @@ export function agentConnectionsOf(reach: ClusterConnection): AgentConnections {
  * @throws {Failure} the node's refusal; `agent-too-old`.
  */
 export async function openOperationOnAgents(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   plan: Plan,
   {
     nodes,
@@ -67,16 +67,17 @@ export async function openOperationOnAgents(
       taken.add(node);
       // Ctrl-C waits for the response. Otherwise the withdrawal could overtake this request, and leave it open.
       const reply = await catchFailure(
-        askAgent(reach, getNodeByName(reach, node), request, new AbortController().signal),
+        askAgent(connection, getNodeByName(connection, node), request, new AbortController().signal),
       );
       if (reply instanceof Failure)
         throw reply.reason === 'protocol-mismatch' ? tooOldForPlanRefusal(node, unknownPartOf(reply)) : reply;
       if (!reply.taken) taken.delete(node);
       signal.throwIfAborted();
-      if (mustUnderstand && reply.isWhole !== true) await assertEarlyAgentUnderstands(reach, node, send.json, signal);
+      if (mustUnderstand && reply.isWhole !== true)
+        await assertEarlyAgentUnderstands(connection, node, send.json, signal);
     }
   } catch (thrown) {
-    await closeOperationOnAgents(reach, plan, [...taken], 'withdrawn', by).catch(() => undefined);
+    await closeOperationOnAgents(connection, plan, [...taken], 'withdrawn', by).catch(() => undefined);
     throw thrown;
   }
 }
@@ -93,27 +94,27 @@ function planAsBody(method: 'POST' | 'PUT', plan: Plan): { readonly method: 'POS
 
 /** Sends the updated plan to nodes that have an older version of it. */
 export async function updatePlanOnNodes(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   plan: Plan,
   nodes: readonly string[],
   signal: AbortSignal,
 ): Promise<void> {
   const target = `${planPath(plan.id)}?${wholeQueryParam}`;
   const request = { target, schema: storedOperation, send: planAsBody('PUT', plan) };
-  for (const node of nodes.toSorted()) await askAgent(reach, getNodeByName(reach, node), request, signal);
+  for (const node of nodes.toSorted()) await askAgent(connection, getNodeByName(connection, node), request, signal);
 }
 
 /** Each node's recorded operations, or why it didn't answer. */
 export async function fetchAllOperations(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   signal: AbortSignal,
 ): Promise<Map<string, readonly StoredOperation[] | Failure>> {
-  return await askEachNode(reach, signal, async (node) => {
+  return await askEachNode(connection, signal, async (node) => {
     const all: StoredOperation[] = [];
     // Fetch in pages, because reading thousands of operations takes an agent seconds.
     for (let after: string | undefined = ''; after !== undefined;) {
       const request = { target: operationsPagePath(after), schema: operationsReply };
-      const piece: v.InferOutput<typeof operationsReply> = await askAgent(reach, node, request, signal);
+      const piece: v.InferOutput<typeof operationsReply> = await askAgent(connection, node, request, signal);
       for (const operation of piece.operations) all.push(operation);
       after = piece.next;
     }
@@ -123,13 +124,15 @@ export async function fetchAllOperations(
 
 /** Like `fetchAllOperations`, for one operation. The list is empty for a node that doesn't know it. */
 export async function fetchOperation(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   id: string,
   signal: AbortSignal,
 ): Promise<Map<string, readonly StoredOperation[] | Failure>> {
-  return await askEachNode(reach, signal, async (node) => {
+  return await askEachNode(connection, signal, async (node) => {
     try {
-      return [await askAgent(reach, node, { target: `${operationsPrefix}${id}`, schema: storedOperation }, signal)];
+      return [
+        await askAgent(connection, node, { target: `${operationsPrefix}${id}`, schema: storedOperation }, signal),
+      ];
     } catch (thrown) {
       if (thrown instanceof Failure && thrown.reason === 'unknown-operation') return [];
       throw thrown;
@@ -146,7 +149,7 @@ const turnedWithinMs = 120_000;
  * @throws {Failure}
  */
 export async function startRollback(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   plan: Plan,
   {
     nodes,
@@ -155,12 +158,12 @@ export async function startRollback(
     signal,
   }: { readonly nodes: readonly string[]; readonly by: string; readonly force: boolean; readonly signal: AbortSignal },
 ): Promise<void> {
-  await assertCanStopCoordinator(reach, plan, signal);
+  await assertCanStopCoordinator(connection, plan, signal);
   const turn = async (node: string, way: 'back' | 'on', until: AbortSignal) => {
     const send = { method: 'POST', json: { way, by, force } } as const;
     const request = { target: setRunDirectionPath(plan.id), schema: storedOperation, send, withinMs: turnedWithinMs };
     try {
-      await ignoreUnsupportedRequest(askAgent(reach, getNodeByName(reach, node), request, until));
+      await ignoreUnsupportedRequest(askAgent(connection, getNodeByName(connection, node), request, until));
     } catch (thrown) {
       // A closed operation can't be resumed anyway.
       if (!(thrown instanceof Failure) || thrown.reason !== 'operation-closed') throw thrown;
@@ -177,26 +180,26 @@ export async function startRollback(
 }
 
 export async function closeOperationOnAgents(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   plan: Plan,
   nodes: readonly string[],
   outcome: OperationOutcome,
   by: string,
 ): Promise<Map<string, Failure>> {
-  return await closeOperationOnNodes(agentConnectionsOf(reach), { plan, nodes, outcome, by });
+  return await closeOperationOnNodes(agentConnectionsOf(connection), { plan, nodes, outcome, by });
 }
 
 /** Sends the file that a `receive` step waits for. */
 export async function sendFile(options: {
-  readonly reach: ClusterConnection;
+  readonly connection: ClusterConnection;
   readonly plan: Plan;
   readonly node: string;
   readonly file: string;
   readonly bytes: AsyncIterable<Buffer>;
   readonly signal: AbortSignal;
 }): Promise<void> {
-  const { reach, plan, node, file, bytes, signal } = options;
-  using session = await openSession(reach, getNodeByName(reach, node), signal);
+  const { connection, plan, node, file, bytes, signal } = options;
+  using session = await openSession(connection, getNodeByName(connection, node), signal);
   const reply = await session.stream(operationFilePath(plan.id, file), signal, { method: 'PUT', bytes });
   // The empty response ends once the agent has stored the whole file.
   const rest = reply.bytes[Symbol.asyncIterator]();
@@ -205,13 +208,13 @@ export async function sendFile(options: {
 
 /** Each node's record of one operation. */
 export async function fetchOperationRecords(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   id: string,
   signal: AbortSignal,
 ): Promise<{ readonly kept: Map<string, StoredOperation>; readonly unreached: Map<string, Failure> }> {
   const kept = new Map<string, StoredOperation>();
   const unreached = new Map<string, Failure>();
-  for (const [node, answer] of await fetchOperation(reach, id, signal)) {
+  for (const [node, answer] of await fetchOperation(connection, id, signal)) {
     const [found] = answer instanceof Failure ? [] : answer;
     if (answer instanceof Failure) unreached.set(node, answer);
     else if (found !== undefined) kept.set(node, found);

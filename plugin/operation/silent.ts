@@ -2,18 +2,18 @@ import { Failure, refusalFailure } from '../../core/failure.ts';
 import { allSteps, type Plan } from '../../core/operation/plan.ts';
 import type { MemberWithStatus } from '../../core/protocol/messages.ts';
 import { inspectCluster } from '../cluster/inspect-cluster.ts';
-import type { ClusterConnection } from '../connect/agent/reach.ts';
+import type { ClusterConnection } from '../connect/agent/connection.ts';
 
 /**
  * Lists every member known to any answering node, in any cluster, with its status if it answered. An etcd may be
  * running even though its agent is silent.
  */
 export async function listKnownMembers(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   silent: readonly string[],
   signal: AbortSignal,
 ): Promise<readonly MemberWithStatus[]> {
-  const answering = { ...reach, nodes: reach.nodes.filter(({ name }) => !silent.includes(name)) };
+  const answering = { ...connection, nodes: connection.nodes.filter(({ name }) => !silent.includes(name)) };
   try {
     const { responses } = await inspectCluster(answering, signal);
     const seen = [...responses.values()].flatMap(({ reply }) => (reply instanceof Failure ? [] : reply.members));
@@ -28,7 +28,7 @@ export async function listKnownMembers(
 
 /** We trust the user that a silent node is dead, unless its etcd still answers the other members. @throws {Failure} */
 export async function assertDeadMembersUnreachable(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   plan: Plan,
   dead: readonly string[],
   signal: AbortSignal,
@@ -36,7 +36,7 @@ export async function assertDeadMembersUnreachable(
   const nodeOf = new Map(
     allSteps(plan).flatMap(({ node, does }) => (does.kind === 'build' ? [[does.name, node] as const] : [])),
   );
-  for (const { name, status, otherCluster, endpoint } of await listKnownMembers(reach, dead, signal)) {
+  for (const { name, status, otherCluster, endpoint } of await listKnownMembers(connection, dead, signal)) {
     const node = nodeOf.get(name);
     if ((status ?? otherCluster) === undefined || node === undefined || !dead.includes(node)) continue;
     throw refusalFailure({

@@ -4,33 +4,33 @@ import { Failure, refusalFailure } from '../../core/failure.ts';
 import type { Phase } from '../../core/operation/plan.ts';
 import { agentApiPath } from '../../core/protocol/paths.ts';
 import { askAgent } from '../connect/agent/ask-agents.ts';
-import type { ClusterConnection } from '../connect/agent/reach.ts';
+import type { ClusterConnection } from '../connect/agent/connection.ts';
 
 const answerWithinMs = 2_000;
 
 /** Checks from this machine the nodes that a phase assumes to be dead. @throws {Failure} `cluster-changed`. */
 export async function assertDeadNodesUnreachable(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   assumed: NonNullable<Phase['assumes']>,
   signal: AbortSignal,
 ): Promise<void> {
   const dead = assumed.flatMap(({ assumes }) =>
     assumes.that === 'silent' ? assumes.nodes.map(({ node }) => node) : [],
   );
-  await Promise.all([...new Set(dead)].map((node) => assertSilentFromHere(reach, node, signal)));
+  await Promise.all([...new Set(dead)].map((node) => assertSilentFromHere(connection, node, signal)));
 }
 
 /** A node that the other nodes can't reach may still be reachable from this machine. */
-async function assertSilentFromHere(reach: ClusterConnection, node: string, signal: AbortSignal): Promise<void> {
-  const known = reach.nodes.find(({ name }) => name === node);
+async function assertSilentFromHere(connection: ClusterConnection, node: string, signal: AbortSignal): Promise<void> {
+  const known = connection.nodes.find(({ name }) => name === node);
   if (known === undefined) return;
   const request = { target: agentApiPath.agent, schema: v.unknown(), withinMs: answerWithinMs };
   try {
-    await askAgent(reach, known, request, AbortSignal.any([signal, AbortSignal.timeout(answerWithinMs)]));
+    await askAgent(connection, known, request, AbortSignal.any([signal, AbortSignal.timeout(answerWithinMs)]));
   } catch (thrown) {
     signal.throwIfAborted();
     // An error of the API server is no answer from the node.
-    if (reach.hasOnlyApiServer === true) return;
+    if (connection.hasOnlyApiServer === true) return;
     if (!(thrown instanceof Failure) || thrown.reason === 'no-agent' || isUnreachable(thrown)) return;
   }
   throw refusalFailure({

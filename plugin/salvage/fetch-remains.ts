@@ -5,7 +5,7 @@ import type { RandomAccessSource } from '../../core/files/source.ts';
 import { salvageFileQueryParam, salvageFilesPath, salvageFilesReply } from '../../core/protocol/remains.ts';
 import { openSalvageFiles } from '../../core/salvage/open-remains.ts';
 import type { SalvageFiles } from '../../core/salvage/salvage.ts';
-import { getNodeByName, openBulkTransferSession, type ClusterConnection } from '../connect/agent/reach.ts';
+import { getNodeByName, openBulkTransferSession, type ClusterConnection } from '../connect/agent/connection.ts';
 import { createPartFile } from '../snapshot-files/create-part-file.ts';
 import { streamFileFromAgent } from '../snapshot-files/node-input.ts';
 import { PrivateTempDirectory } from '../snapshot-files/private-folder.ts';
@@ -17,18 +17,18 @@ const mostTries = 3;
 /** Fetches one member's files, plus the other members' databases and kubeadm's copy to fill gaps from. */
 export async function fetchSalvageFiles(
   {
-    reach,
+    connection,
     node,
     others,
-  }: { readonly reach: ClusterConnection; readonly node: string; readonly others: readonly string[] },
+  }: { readonly connection: ClusterConnection; readonly node: string; readonly others: readonly string[] },
   parts: SalvageContext,
 ): Promise<SalvageFiles> {
   const { held, context } = parts;
-  const { folder, names } = await fetchUnchanged({ reach, node, isWanted: () => true }, parts);
+  const { folder, names } = await fetchUnchanged({ connection, node, isWanted: () => true }, parts);
   const donors: RandomAccessSource[] = [];
   for (const other of others) {
     const fetched = await catchFailure(
-      fetchUnchanged({ reach, node: other, isWanted: (file) => file === 'db' }, parts),
+      fetchUnchanged({ connection, node: other, isWanted: (file) => file === 'db' }, parts),
     );
     context.signal.throwIfAborted();
     if (fetched instanceof Failure) context.terminal.note(`warning: not using ${other}: ${fetched.message}`);
@@ -45,7 +45,7 @@ export async function fetchSalvageFiles(
 }
 
 interface Wanted {
-  readonly reach: ClusterConnection;
+  readonly connection: ClusterConnection;
   readonly node: string;
   readonly isWanted: (name: string) => boolean;
 }
@@ -59,9 +59,12 @@ async function fetchUnchanged(wanted: Wanted, parts: SalvageContext): ReturnType
     }
 }
 
-async function fetchFiles({ reach, node, isWanted }: Wanted, { held, progress, context: { signal } }: SalvageContext) {
+async function fetchFiles(
+  { connection, node, isWanted }: Wanted,
+  { held, progress, context: { signal } }: SalvageContext,
+) {
   progress.wait(`fetching the files of ${node}`);
-  using session = (await openBulkTransferSession(reach, getNodeByName(reach, node), signal)).session;
+  using session = (await openBulkTransferSession(connection, getNodeByName(connection, node), signal)).session;
   const listed = await session.get(salvageFilesPath, salvageFilesReply, { signal, timeoutMs: 30_000 });
   const files = listed.files.filter(({ name }) => isWanted(name));
   const totalBytes = files.reduce((sum, { sizeBytes }) => sum + sizeBytes, 0);

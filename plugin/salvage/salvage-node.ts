@@ -10,7 +10,7 @@ import { quotedCommand } from '../../core/shell.ts';
 import type { Cluster } from '../cluster/cluster.ts';
 import { inspectNodesAndEtcdData } from '../cluster/inspect-for-operation.ts';
 import { bestNodeToSalvage, whyLogMayBeIncomplete, hasNewestLog } from '../cluster/survivors/surviving-log.ts';
-import { getNodeByName, type ClusterConnection } from '../connect/agent/reach.ts';
+import { getNodeByName, type ClusterConnection } from '../connect/agent/connection.ts';
 import { stillDownAssumptions } from '../operation/assumptions.ts';
 import { resolveLocalSnapshot } from '../snapshot-source/local-snapshot.ts';
 import { fetchNewestBackupPerStore } from '../snapshot-source/stored-backups.ts';
@@ -36,12 +36,12 @@ export interface NodeSalvageResult extends SalvageResult {
 /** @throws {Failure} `data-in-use`, `quorum-exists`, `nothing-to-salvage`; the failures of the connection. */
 export async function salvageNode(asked: Asked, parts: SalvageContext): Promise<NodeSalvageResult> {
   const { context, progress } = parts;
-  const reach = await parts.open();
-  if (asked.node !== undefined) getNodeByName(reach, asked.node);
+  const connection = await parts.open();
+  if (asked.node !== undefined) getNodeByName(connection, asked.node);
   progress.wait('checking the nodes');
-  const cluster = await inspectNodesAndEtcdData(reach, context.signal);
+  const cluster = await inspectNodesAndEtcdData(connection, context.signal);
   const { nodeStates, unreached, view } = cluster;
-  const node = asked.node ?? bestNodeToSalvage(nodeStates)?.node ?? reach.nodes[0]?.name ?? '';
+  const node = asked.node ?? bestNodeToSalvage(nodeStates)?.node ?? connection.nodes[0]?.name ?? '';
   const silence = unreached.get(node);
   if (silence !== undefined) throw silence;
   refuseIfServing(node, cluster, asked.restore === true);
@@ -53,7 +53,7 @@ export async function salvageNode(asked: Asked, parts: SalvageContext): Promise<
     .filter(({ data }) => !haveParted(own, data?.own))
     .map((state) => state.node)
     .filter((name) => name !== node && (group === undefined || (memberGroupOfNode(name, view) ?? group) === group));
-  const fetched = await fetchSalvageFiles({ reach, node, others }, parts);
+  const fetched = await fetchSalvageFiles({ connection, node, others }, parts);
   const doubt =
     asked.isOfMemberOnly === true
       ? undefined
@@ -68,7 +68,7 @@ export async function salvageNode(asked: Asked, parts: SalvageContext): Promise<
 
   const alone = await catchFailure(withDonors([]));
   const needsBackup = alone instanceof Failure ? alone.reason === 'nothing-to-salvage' : !alone.report.isExact;
-  const answering = { ...reach, nodes: reach.nodes.filter(({ name }) => !unreached.has(name)) };
+  const answering = { ...connection, nodes: connection.nodes.filter(({ name }) => !unreached.has(name)) };
   const backup = needsBackup ? await newestBackup(answering, parts) : undefined;
   if (backup !== undefined) return await withDonors([backup]);
   if (alone instanceof Failure) throw alone;
@@ -111,8 +111,11 @@ export function refuseIfServing(node: string, { nodeStates, view }: Cluster, isR
  * Opens the newest backup with its increments. An unreadable backup only causes a warning, because salvage works
  * without it.
  */
-async function newestBackup(reach: ClusterConnection, given: SalvageContext): Promise<RandomAccessSource | undefined> {
-  const parts = { ...given, open: () => Promise.resolve(reach) };
+async function newestBackup(
+  connection: ClusterConnection,
+  given: SalvageContext,
+): Promise<RandomAccessSource | undefined> {
+  const parts = { ...given, open: () => Promise.resolve(connection) };
   const { flags, held, progress, context } = parts;
   progress.wait('looking for a backup to fill the gaps');
   const [newest] = (await fetchNewestBackupPerStore(parts))

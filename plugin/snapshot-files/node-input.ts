@@ -11,7 +11,7 @@ import {
 import { manifestPath, parseManifest, type SnapshotManifest } from '../../core/snapshot/manifest.ts';
 import type { AgentSession } from '../connect/agent/agent-session.ts';
 import { askAgent } from '../connect/agent/ask-agents.ts';
-import { getNodeByName, openBulkTransferSession } from '../connect/agent/reach.ts';
+import { getNodeByName, openBulkTransferSession } from '../connect/agent/connection.ts';
 import type { NodeLocation } from '../stores/place.ts';
 import type { StoreContext } from '../stores/reach-store.ts';
 
@@ -30,14 +30,14 @@ export async function openNodeSnapshotStream(
   { open, context }: StoreContext,
 ): Promise<NodeSnapshotStream> {
   const { signal } = context;
-  const reach = await open();
-  const agent = getNodeByName(reach, node);
+  const connection = await open();
+  const agent = getNodeByName(connection, node);
   const query = new URLSearchParams({ [pathQueryParam]: path }).toString();
   const request = { target: `${foundBackupsPath.describe}?${query}`, schema: backupDescription, withinMs: 30_000 };
-  const { modifiedAt, manifest, notApplied } = await askAgent(reach, agent, request, signal);
+  const { modifiedAt, manifest, notApplied } = await askAgent(connection, agent, request, signal);
   const title = formatNodeFileUrl(node, path);
   async function* bytes(): AsyncGenerator<Buffer, void, undefined> {
-    using session = (await openBulkTransferSession(reach, agent, signal)).session;
+    using session = (await openBulkTransferSession(connection, agent, signal)).session;
     const target = `${foundBackupsPath.read}?${query}`;
     // Copy, because the buffer is reused and a decompressor reads it asynchronously.
     for await (const piece of streamFileFromAgent(session, { target, name: path, signal })) yield Buffer.from(piece);

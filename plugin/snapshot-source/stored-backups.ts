@@ -31,16 +31,16 @@ export async function fetchNewestBackupPerStore(parts: StoreContext): Promise<Kn
     if (thrown.reason === 'not-enrolled' || thrown.reason === 'no-agents') return;
     terminal.note(`warning: ${what} may have a newer backup: ${thrown.message}`);
   };
-  const reach = await parts.open();
+  const connection = await parts.open();
   const [known, trust, { states }] = await Promise.all([
     loadKnownStores(parts).catch((thrown: unknown) => warn('a store', thrown)),
     createSignatureChecker(parts),
-    fetchBackupStates(reach, signal),
+    fetchBackupStates(connection, signal),
   ]);
   const listed = new Map<string, KnownSnapshot[]>();
   await Promise.all(
     (known?.stores ?? []).map(async (store) => {
-      await newestIn(store, { cluster: withHistory(reach.cluster, states), trust }, parts).then(
+      await newestIn(store, { cluster: withHistory(connection.cluster, states), trust }, parts).then(
         (newest) => listed.set(store.name, newest),
         (thrown: unknown) => warn(`store ${store.name}`, thrown),
       );

@@ -1,18 +1,21 @@
 import { exitCode, Failure } from '../../core/failure.ts';
 import { apiServerReply, controlPlanePath } from '../../core/protocol/control-plane.ts';
 import { queryNodeAgent } from '../cluster/ask-agent.ts';
-import type { ClusterConnection } from '../connect/agent/reach.ts';
+import type { ClusterConnection } from '../connect/agent/connection.ts';
 import type { StatusAssessment } from './assess.ts';
 
 /** True only if every node says so. Asks nobody if the agents were reached through an API server. */
-export async function areAllApiServersDown(reach: ClusterConnection, signal: AbortSignal): Promise<boolean> {
-  const isDirect = [reach.access, reach.fromNode, reach.ssh].some((way) => way !== undefined);
-  if (!isDirect || reach.etcd !== undefined) return false;
+export async function areAllApiServersDown(connection: ClusterConnection, signal: AbortSignal): Promise<boolean> {
+  const isDirect = [connection.access, connection.fromNode, connection.ssh].some((way) => way !== undefined);
+  if (!isDirect || connection.etcd !== undefined) return false;
   const settled = new AbortController();
   const answers = await Promise.all(
-    reach.nodes.map(async (node) => {
-      const answer = await queryNodeAgent(reach, node, AbortSignal.any([signal, settled.signal]), (session, stop) =>
-        session.get(controlPlanePath.apiServer, apiServerReply, { timeoutMs: 3_000, signal: stop }),
+    connection.nodes.map(async (node) => {
+      const answer = await queryNodeAgent(
+        connection,
+        node,
+        AbortSignal.any([signal, settled.signal]),
+        (session, stop) => session.get(controlPlanePath.apiServer, apiServerReply, { timeoutMs: 3_000, signal: stop }),
       );
       if (answer instanceof Failure || answer.isReady === true) settled.abort();
       return answer instanceof Failure ? undefined : answer.isReady;

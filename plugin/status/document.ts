@@ -2,7 +2,7 @@
 import type { BackupVerdict } from '../../core/backup/verdict.ts';
 import type { ReportedBackupProblem } from '../diagnosis/restorable-text.ts';
 import { exitCode, type ExitCode } from '../../core/failure.ts';
-import type { ApiServerView } from '../connect/agent/reach.ts';
+import type { ApiServerView } from '../connect/agent/connection.ts';
 import type { DirectAccessSummary, Problem } from '../diagnosis/access.ts';
 
 /**

@@ -19,7 +19,7 @@ import {
   type ClusterNodeInfo,
   type ClusterConnection,
   shouldAgentsBeEnrolled,
-} from '../connect/agent/reach.ts';
+} from '../connect/agent/connection.ts';
 import { fetchDataLossReports } from './set-back.ts';
 
 /** Wait only briefly for the other agents' states, since `status` is mainly about etcd. */
@@ -34,45 +34,50 @@ const checkStoresWithinMs = 300;
  * Inspects the cluster. Starts with one agent's member list, asks the others if that is inconclusive, and gets a report
  * from each node whose member doesn't answer.
  */
-export async function inspectStatus(reach: ClusterConnection, signal: AbortSignal): Promise<InspectedCluster> {
-  const first = await askEnrolledIfAny(reach, signal).catch((thrown: unknown) => {
+export async function inspectStatus(connection: ClusterConnection, signal: AbortSignal): Promise<InspectedCluster> {
+  const first = await askEnrolledIfAny(connection, signal).catch((thrown: unknown) => {
     signal.throwIfAborted();
     return asFailure(thrown, { reason: 'no-member-answers', what: 'no agent can list the members' });
   });
   const common = {
-    cluster: { name: reach.cluster.name, uid: reach.cluster.uid ?? null },
-    nodes: reach.nodes,
+    cluster: { name: connection.cluster.name, uid: connection.cluster.uid ?? null },
+    nodes: connection.nodes,
     pluginVersion: programBuild,
-    access: { state: undefined, peers: new Map(), file: reach.access, expected: shouldAgentsBeEnrolled(reach) },
+    access: {
+      state: undefined,
+      peers: new Map(),
+      file: connection.access,
+      expected: shouldAgentsBeEnrolled(connection),
+    },
     nowMs: Date.now(),
   };
   if (first instanceof Failure) {
     // Only now are the disks worth reading: they have the member list.
     const [reports, data] = await Promise.all([
-      fetchAgentReports(reach, nodesWithAgent(reach), signal),
-      fetchNodeData({ ...reach, nodes: nodesWithAgent(reach) }, signal),
+      fetchAgentReports(connection, nodesWithAgent(connection), signal),
+      fetchNodeData({ ...connection, nodes: nodesWithAgent(connection) }, signal),
     ]);
     const responses = new Map(
-      reach.nodes.map(({ name }) => [name, { reply: first, report: reports.get(name), data: data.get(name) }]),
+      connection.nodes.map(({ name }) => [name, { reply: first, report: reports.get(name), data: data.get(name) }]),
     );
     return {
       ...common,
       reply: first,
-      view: viewOfResponses(reach.nodes, responses),
+      view: viewOfResponses(connection.nodes, responses),
       agentReports: reports,
       agentBuilds: buildsOf([...reports]),
     };
   }
   const { node, memberList: reply, access, peers, backups, losses } = first;
-  const { view, responses } = await queryOtherAgentsIfNeeded(reach, [node, { reply, access }], signal);
+  const { view, responses } = await queryOtherAgentsIfNeeded(connection, [node, { reply, access }], signal);
   const memberList = memberListOf({ view, responses }) ?? reply;
   const known = new Map([...responses].flatMap(([name, { report }]) => (report === undefined ? [] : [[name, report]])));
-  const unclear = nodesWithAgent(reach).filter(
-    ({ name }) => !known.has(name) && !memberAnswersOn(name, memberList, reach.nodes),
+  const unclear = nodesWithAgent(connection).filter(
+    ({ name }) => !known.has(name) && !memberAnswersOn(name, memberList, connection.nodes),
   );
   const [more, differing] = await Promise.all([
-    fetchAgentReports(reach, unclear, signal),
-    dataApart(reach, memberList, signal),
+    fetchAgentReports(connection, unclear, signal),
+    dataApart(connection, memberList, signal),
   ]);
   const ofAgents = { agentReports: new Map([...known, ...more]), access: { ...common.access, state: access, peers } };
   const agentBuilds = buildsOf([[node, access], ...peers, ...ofAgents.agentReports]);
@@ -91,13 +96,13 @@ function buildsOf(
 
 /** Asks the members again if their revisions seem to differ, because on a busy cluster that may just be timing. */
 async function dataApart(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   first: MembersReply,
   signal: AbortSignal,
 ): Promise<RevisionMismatch | undefined> {
-  const node = reach.nodes.find(({ name }) => name === first.node);
+  const node = connection.nodes.find(({ name }) => name === first.node);
   if (node === undefined || !mayDataDiffer(statusesIn(first))) return undefined;
-  const again = await withAgentSession(reach, node, signal, fetchMembers).catch(() => undefined);
+  const again = await withAgentSession(connection, node, signal, fetchMembers).catch(() => undefined);
   signal.throwIfAborted();
   return again === undefined ? undefined : findRevisionMismatch([...statusesIn(first), ...statusesIn(again)]);
 }
@@ -107,22 +112,25 @@ function statusesIn({ members }: MembersReply) {
 }
 
 /** The agent on a new node knows nothing of the others, and would report a cluster without enrollment or backups. */
-async function askEnrolledIfAny(reach: ClusterConnection, signal: AbortSignal) {
-  const first = await queryFirstRespondingAgent(reach, signal, (session, stop) => askFirstAgent(session, reach, stop));
-  if (reach.apiServer === undefined || first.access === undefined || first.access.authority !== undefined) return first;
-  const others = { ...reach, nodes: reach.nodes.filter(({ name }) => name !== first.node) };
+async function askEnrolledIfAny(connection: ClusterConnection, signal: AbortSignal) {
+  const first = await queryFirstRespondingAgent(connection, signal, (session, stop) =>
+    askFirstAgent(session, connection, stop),
+  );
+  if (connection.apiServer === undefined || first.access === undefined || first.access.authority !== undefined)
+    return first;
+  const others = { ...connection, nodes: connection.nodes.filter(({ name }) => name !== first.node) };
   const limited = AbortSignal.any([signal, AbortSignal.timeout(2 * memberListTimeoutMs)]);
   const enrolled = await queryFirstRespondingAgent(others, limited, async (session, stop) => {
     if ((await fetchAccessState(session, stop))?.authority === undefined)
       throw new Error('this agent is not enrolled either');
-    return await askFirstAgent(session, reach, stop);
+    return await askFirstAgent(session, connection, stop);
   }).catch(() => undefined);
   signal.throwIfAborted();
   return enrolled ?? first;
 }
 
-async function askFirstAgent(session: AgentSession, reach: ClusterConnection, signal: AbortSignal) {
-  const others = reach.nodes.filter(({ name }) => name !== session.node);
+async function askFirstAgent(session: AgentSession, connection: ClusterConnection, signal: AbortSignal) {
+  const others = connection.nodes.filter(({ name }) => name !== session.node);
   const enough = new AbortController();
   const asked = others.map(({ name }) => askForState(session, name, AbortSignal.any([signal, enough.signal])));
   const backups = backupsOf(session, AbortSignal.any([signal, enough.signal]));

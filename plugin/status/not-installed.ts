@@ -1,11 +1,11 @@
 import { quotedCommand } from '../../core/shell.ts';
 import { describeApiServerView, waysToRun } from '../cluster/not-installed.ts';
-import type { ClusterConnection } from '../connect/agent/reach.ts';
+import type { ClusterConnection } from '../connect/agent/connection.ts';
 import type { StatusAssessment } from './assess.ts';
 
 /** Without agents, reports what the API server shows. The health stays unknown. */
-export function withApiServerView(assessed: StatusAssessment, reach: ClusterConnection): StatusAssessment {
-  const { apiServerView, nodes } = reach;
+export function withApiServerView(assessed: StatusAssessment, connection: ClusterConnection): StatusAssessment {
+  const { apiServerView, nodes } = connection;
   if (apiServerView === undefined) return assessed;
   const facts = ['there is no agent on any control-plane node', ...describeApiServerView(apiServerView)];
   const problems = [

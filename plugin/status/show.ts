@@ -64,16 +64,16 @@ async function inspectOnce(
 ): Promise<StatusAssessment> {
   const { terminal, signal } = options.context;
   using progress = options.quiet ? undefined : new Progress(terminal, 'connecting to the cluster');
-  const reach = await options.open();
-  progress?.wait(`asking ${formatCount(reach.nodes.length, 'node')}`);
+  const connection = await options.open();
+  progress?.wait(`asking ${formatCount(connection.nodes.length, 'node')}`);
   const [inspection, isApiDown] = await Promise.all([
-    inspectStatus(reach, signal),
-    areAllApiServersDown(reach, signal),
+    inspectStatus(connection, signal),
+    areAllApiServersDown(connection, signal),
   ]);
-  const { document, exit } = withApiServerView(assessStatus(inspection), reach);
+  const { document, exit } = withApiServerView(assessStatus(inspection), connection);
   const problems = document.problems.map((each) => ({
     ...each,
-    next: each.next && withEtcdFlag(each.next, reach.etcd),
+    next: each.next && withEtcdFlag(each.next, connection.etcd),
   }));
   const assessment = { document: { ...document, problems }, exit };
   return isApiDown ? withApiServerDownProblem(assessment) : assessment;

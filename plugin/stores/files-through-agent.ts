@@ -12,12 +12,12 @@ import {
   openBulkTransferSession,
   type ClusterNodeInfo,
   type ClusterConnection,
-} from '../connect/agent/reach.ts';
+} from '../connect/agent/connection.ts';
 import type { StoreFiles, StoreReader } from './reached-store.ts';
 
 interface Parts {
   readonly url: string;
-  readonly reach: ClusterConnection;
+  readonly connection: ClusterConnection;
   readonly agent: ClusterNodeInfo;
   readonly choice: StoreReference;
 }
@@ -35,12 +35,12 @@ export class AgentProxiedStoreFiles implements StoreFiles {
   }
 
   async *read(name: string, range: ReadRange | undefined, signal: AbortSignal): AsyncGenerator<Buffer> {
-    using session = await openAllowed(this.#parts.reach, this.#parts.agent, signal);
+    using session = await openAllowed(this.#parts.connection, this.#parts.agent, signal);
     yield* this.#readOn(session, name, range, signal);
   }
 
   async openReader(signal: AbortSignal): Promise<StoreReader> {
-    const session = await openAllowed(this.#parts.reach, this.#parts.agent, signal);
+    const session = await openAllowed(this.#parts.connection, this.#parts.agent, signal);
     return {
       read: (name) => this.#readOn(session, name, undefined, signal),
       [Symbol.dispose]: () => session[Symbol.dispose](),
@@ -101,8 +101,8 @@ export class AgentProxiedStoreFiles implements StoreFiles {
   }
 
   async #ask(target: string, send: RequestBody, signal: AbortSignal): Promise<string> {
-    const { reach, agent } = this.#parts;
-    using session = await ('bytes' in send ? openAllowed : openSession)(reach, agent, signal);
+    const { connection, agent } = this.#parts;
+    using session = await ('bytes' in send ? openAllowed : openSession)(connection, agent, signal);
     const { bytes } = await session.stream(target, signal, send);
     const pieces: Buffer[] = [];
     for await (const piece of bytes) pieces.push(Buffer.from(piece));
@@ -115,11 +115,11 @@ export class AgentProxiedStoreFiles implements StoreFiles {
  * straight to the caller.
  */
 async function openAllowed(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   agent: ClusterNodeInfo,
   signal: AbortSignal,
 ): Promise<AgentSession> {
-  const { session, letIn } = await openBulkTransferSession(reach, agent, signal);
+  const { session, letIn } = await openBulkTransferSession(connection, agent, signal);
   try {
     await letIn;
     return session;

@@ -6,7 +6,7 @@ import { Failure } from '../../core/failure.ts';
 import { storeDefinition, type StoreDefinition } from '../../core/store/definition.ts';
 import { askAnyAgent } from '../connect/agent/ask-agents.ts';
 import { syncAccessFileStores } from '../connect/agent/follow-stores.ts';
-import type { ClusterConnection } from '../connect/agent/reach.ts';
+import type { ClusterConnection } from '../connect/agent/connection.ts';
 import type { ClusterAccessFlags, CommandContext } from '../connect/context.ts';
 import { resolveAccessFile } from '../connect/find-access.ts';
 
@@ -32,9 +32,13 @@ export async function loadKnownStores(options: {
   const { environment, signal } = context;
   try {
     const request = { target: storePath.definitions, schema: storeDefinitionsReply };
-    const reach = await open();
-    const { stores } = await askAnyAgent(reach, request, signal);
-    return { stores: definitionsIn(stores), without: undefined, inFile: await syncAccessFileStores(reach, stores) };
+    const connection = await open();
+    const { stores } = await askAnyAgent(connection, request, signal);
+    return {
+      stores: definitionsIn(stores),
+      without: undefined,
+      inFile: await syncAccessFileStores(connection, stores),
+    };
   } catch (why) {
     signal.throwIfAborted();
     if (!(why instanceof Failure)) throw why;

@@ -6,7 +6,7 @@ import { openStore } from '../../core/store/open-store.ts';
 import { parseStoreUrl } from '../../core/store/parse-store-url.ts';
 import type { Store } from '../../core/store/store.ts';
 import { isForbidden } from '../connect/agent/ask-agents.ts';
-import { nodesWithAgent, type ClusterConnection } from '../connect/agent/reach.ts';
+import { nodesWithAgent, type ClusterConnection } from '../connect/agent/connection.ts';
 import type { ClusterAccessFlags, CommandContext } from '../connect/context.ts';
 import { storeDefinitionForAgent, storeDefinitionFromUrl } from './ad-hoc.ts';
 import { DirectStore } from './from-here.ts';
@@ -167,13 +167,13 @@ export async function openStoreDirectly(
 }
 
 /** One connection for each agent. Nothing is sent yet. Unless the store is a directory on the nodes, they all show the same files. */
-export function connectThroughAgents(found: ResolvedStore, reach: ClusterConnection): StoreConnections {
+export function connectThroughAgents(found: ResolvedStore, connection: ClusterConnection): StoreConnections {
   const { url, kind } = parseStoreUrl(found.openable.url);
   const locality = kind === 'node' ? 'node' : 'shared';
-  const agents = nodesWithAgent(reach);
+  const agents = nodesWithAgent(connection);
   if (agents.length === 0) throw noAgent(url);
   return new StoreConnections(
-    agents.map((agent) => new AgentProxiedStore({ reach, agent, choice: found.choice, url, locality })),
+    agents.map((agent) => new AgentProxiedStore({ connection, agent, choice: found.choice, url, locality })),
     found,
   );
 }
@@ -184,15 +184,15 @@ async function throughOne(
   { open, context, here }: StoreContext & { readonly here: Failure },
 ): Promise<StoreConnections> {
   const { terminal, signal } = context;
-  let reach: ClusterConnection;
+  let connection: ClusterConnection;
   try {
-    reach = await open();
+    connection = await open();
   } catch (thrown) {
     signal.throwIfAborted();
     throw withHint(here, thrown);
   }
-  for (const agent of nodesWithAgent(reach)) {
-    const store = new AgentProxiedStore({ reach, agent, choice: found.choice, url, locality: 'shared' });
+  for (const agent of nodesWithAgent(connection)) {
+    const store = new AgentProxiedStore({ connection, agent, choice: found.choice, url, locality: 'shared' });
     try {
       for await (const entry of store.list(AbortSignal.any([signal, AbortSignal.timeout(answersWithinMs)])))
         if (entry.name !== '') break;

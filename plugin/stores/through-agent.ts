@@ -2,7 +2,7 @@ import { storePath } from '../../core/backup/paths.ts';
 import { catalogLine, deleteReply, type StoreReference } from '../../core/backup/store-messages.ts';
 import { failureFromRecord } from '../../core/protocol/failure-record.ts';
 import { truncatedResponseFailure, parseJsonLines } from '../../core/protocol/json-lines.ts';
-import { openSession, type ClusterNodeInfo, type ClusterConnection } from '../connect/agent/reach.ts';
+import { openSession, type ClusterNodeInfo, type ClusterConnection } from '../connect/agent/connection.ts';
 import { AgentProxiedStoreFiles } from './files-through-agent.ts';
 import type { CatalogEntry, StoreConnection, StoreReader } from './reached-store.ts';
 
@@ -12,30 +12,30 @@ export class AgentProxiedStore implements StoreConnection {
   readonly node: string | undefined;
   readonly via: string;
   readonly files: AgentProxiedStoreFiles;
-  readonly #reach: ClusterConnection;
+  readonly #connection: ClusterConnection;
   readonly #agent: ClusterNodeInfo;
   readonly #choice: StoreReference;
   #isThere = true;
 
   constructor(options: {
-    readonly reach: ClusterConnection;
+    readonly connection: ClusterConnection;
     readonly agent: ClusterNodeInfo;
     readonly choice: StoreReference;
     readonly url: string;
     readonly locality: 'shared' | 'node';
   }) {
-    const { reach, agent, choice, url, locality } = options;
+    const { connection, agent, choice, url, locality } = options;
     this.url = url;
     this.via = agent.name;
     this.node = locality === 'node' ? agent.name : undefined;
-    this.#reach = reach;
+    this.#connection = connection;
     this.#agent = agent;
     this.#choice = choice;
-    this.files = new AgentProxiedStoreFiles({ url, reach, agent, choice });
+    this.files = new AgentProxiedStoreFiles({ url, connection, agent, choice });
   }
 
   async *list(signal: AbortSignal): AsyncGenerator<CatalogEntry, void, undefined> {
-    using session = await openSession(this.#reach, this.#agent, signal);
+    using session = await openSession(this.#connection, this.#agent, signal);
     const send = { method: 'POST', json: { store: this.#choice } } as const;
     const { bytes } = await session.stream(storePath.list, signal, send);
     for await (const line of parseJsonLines(bytes, catalogLine, { what: 'the list of a store', node: this.via })) {
@@ -66,7 +66,7 @@ export class AgentProxiedStore implements StoreConnection {
   }
 
   async delete(names: readonly string[], signal: AbortSignal): Promise<readonly string[]> {
-    using session = await openSession(this.#reach, this.#agent, signal);
+    using session = await openSession(this.#connection, this.#agent, signal);
     const deleted: (readonly string[])[] = [];
     for (let at = 0; at < names.length; at += namesInARequest) {
       const json = { store: this.#choice, names: names.slice(at, at + namesInARequest) };

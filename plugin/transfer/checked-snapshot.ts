@@ -2,7 +2,7 @@ import type { SnapshotExamination } from '../../core/backup/examine.ts';
 import { Failure, formatFailureSummary } from '../../core/failure.ts';
 import type { SortedKeys } from '../../core/keyspace/sorted-keys.ts';
 import { once } from '../../core/once.ts';
-import type { ClusterNodeInfo, ClusterConnection } from '../connect/agent/reach.ts';
+import type { ClusterNodeInfo, ClusterConnection } from '../connect/agent/connection.ts';
 import { parseSnapshotLocation } from '../stores/place.ts';
 import {
   type TrustedBackup,
@@ -29,7 +29,7 @@ interface Options extends SnapshotOptions {
    * Picks the node that fetches a stored backup, or none.
    * @param via the node through which the store was reached. Others may not have the backup.
    */
-  readonly chooseNode: (reach: ClusterConnection, via: string | undefined) => Promise<ClusterNodeInfo | undefined>;
+  readonly chooseNode: (connection: ClusterConnection, via: string | undefined) => Promise<ClusterNodeInfo | undefined>;
   /** See `fetchRequest`. */
   readonly moreCopies: number;
   /** Receives the keys if the snapshot is checked on this machine. */
@@ -67,11 +67,11 @@ async function tryOnNode(backup: TrustedBackup, options: Options): Promise<Backu
   const { signal, terminal } = options.parts.context;
   // Nodes read only the files that we wrote. Renamed files and those of other tools are judged here.
   if (choice === undefined || manifest?.stored?.name !== name) return undefined;
-  const reach = await options.parts.open();
-  const node = await options.chooseNode(reach, store.via);
+  const connection = await options.parts.open();
+  const node = await options.chooseNode(connection, store.via);
   if (node === undefined || (store.node ?? node.name) !== node.name) return undefined;
   try {
-    return await downloadBackupToNode({ ...backup, manifest, choice }, { ...options, reach, node, signal });
+    return await downloadBackupToNode({ ...backup, manifest, choice }, { ...options, connection, node, signal });
   } catch (thrown) {
     signal.throwIfAborted();
     if (!(thrown instanceof Failure) || isUnusableBackupFailure(thrown)) throw await backup.explain(thrown);

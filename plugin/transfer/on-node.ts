@@ -18,7 +18,7 @@ import type { SnapshotManifest } from '../../core/snapshot/manifest.ts';
 import type { BackupChainFile } from '../../core/unpack/join-links.ts';
 import { UnreadableChainFileFailure, chainReadFailure } from '../../core/unpack/unreadable-link.ts';
 import type { AgentSession } from '../connect/agent/agent-session.ts';
-import { type ClusterNodeInfo, type ClusterConnection, openSession } from '../connect/agent/reach.ts';
+import { type ClusterNodeInfo, type ClusterConnection, openSession } from '../connect/agent/connection.ts';
 import type { Progress } from '../report/progress.ts';
 import type { TrustedBackup } from '../snapshot-source/local-snapshot.ts';
 
@@ -103,7 +103,7 @@ export function isUnusableBackupFailure(failure: Failure): boolean {
 export async function downloadBackupToNode(
   backup: TrustedBackup & { readonly manifest: SnapshotManifest; readonly choice: StoreReference },
   how: {
-    readonly reach: ClusterConnection;
+    readonly connection: ClusterConnection;
     readonly node: ClusterNodeInfo;
     readonly moreCopies: number;
     readonly progress: Progress;
@@ -111,9 +111,9 @@ export async function downloadBackupToNode(
   },
 ): Promise<BackupOnNode> {
   const { name, manifest, choice: store, identities } = backup;
-  const { reach, node, moreCopies, progress } = how;
+  const { connection, node, moreCopies, progress } = how;
   using undo = new DisposableStack();
-  const session = undo.use(await openSession(reach, node, how.signal));
+  const session = undo.use(await openSession(connection, node, how.signal));
   const released = undo.adopt(new AbortController(), (controller) => controller.abort());
   const signal = AbortSignal.any([how.signal, released.signal]);
   const links = await decryptBackupFileKeys(backup.links ?? [{ name, manifest }], {

@@ -7,20 +7,20 @@ import {
   type ClientCertificateReply,
 } from '../../core/protocol/certificates.ts';
 import { askAgent, type AgentRequest } from '../connect/agent/ask-agents.ts';
-import type { ClusterConnection } from '../connect/agent/reach.ts';
+import type { ClusterConnection } from '../connect/agent/connection.ts';
 
 /** Generating an RSA key takes seconds on a busy node. */
 const issuedWithinMs = 30_000;
 
 /** Issues API server credentials for a node's kubelet or, if no node is given, for an administrator. */
 export async function issueClientCertificate(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   kubeletOf: string | undefined,
   signal: AbortSignal,
 ): Promise<ClientCertificateReply> {
   const send = { method: 'POST', json: omitUndefined({ kubeletOf }) } as const;
   const request = { target: certificatesPath.client, schema: clientCertificateReply, send, withinMs: issuedWithinMs };
-  return await askFirstCapableNode(reach, request, signal);
+  return await askFirstCapableNode(connection, request, signal);
 }
 
 /**
@@ -28,13 +28,13 @@ export async function issueClientCertificate(
  * @throws {Failure} the first node's error.
  */
 export async function askFirstCapableNode<Schema extends v.GenericSchema>(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   request: AgentRequest<Schema>,
   signal: AbortSignal,
 ): Promise<v.InferOutput<Schema>> {
   let first: Failure | undefined;
-  for (const node of reach.nodes) {
-    const answer = await catchFailure(askAgent(reach, node, request, signal));
+  for (const node of connection.nodes) {
+    const answer = await catchFailure(askAgent(connection, node, request, signal));
     if (!(answer instanceof Failure)) return answer;
     signal.throwIfAborted();
     first ??= answer;

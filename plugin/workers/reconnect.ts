@@ -3,7 +3,7 @@ import { Failure, catchFailure, formatFailureSummary } from '../../core/failure.
 import { keepPolling, pollUntil } from '../../core/poll.ts';
 import { certificatesPath, publicationReport, type PublicationReport } from '../../core/protocol/certificates.ts';
 import { quotedCommand } from '../../core/shell.ts';
-import type { ClusterConnection } from '../connect/agent/reach.ts';
+import type { ClusterConnection } from '../connect/agent/connection.ts';
 import type { CommandContext } from '../connect/context.ts';
 import { guessSshDestination, loginOf } from '../connect/ssh/guess-destinations.ts';
 import { Progress } from '../report/progress.ts';
@@ -15,9 +15,9 @@ const renewedBackWithinMs = 60_000;
 const othersBackWithinMs = 12_000;
 
 /** @throws {Failure} if no API server answers, or the agents are too old. */
-export function fetchPublicationReport(reach: ClusterConnection, signal: AbortSignal): Promise<PublicationReport> {
+export function fetchPublicationReport(connection: ClusterConnection, signal: AbortSignal): Promise<PublicationReport> {
   const request = { target: certificatesPath.published, schema: publicationReport, withinMs: 20_000 };
-  return askFirstCapableNode(reach, request, signal);
+  return askFirstCapableNode(connection, request, signal);
 }
 
 export function cutOffWorkers({ cutOff }: PublicationReport): PublicationReport['cutOff'] {
@@ -37,11 +37,11 @@ export function guessWorkerLogins(workers: PublicationReport['cutOff'], controlP
  * @returns `failed` if an object or a named worker is left, and `left-to-user` if only other workers may be.
  */
 export async function reconnectWorkers(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   context: CommandContext,
 ): Promise<'done' | 'left-to-user' | 'failed'> {
   const { terminal, signal } = context;
-  const report = await catchFailure(renewAndWait(reach, context)).catch((thrown: unknown) => {
+  const report = await catchFailure(renewAndWait(connection, context)).catch((thrown: unknown) => {
     if (!signal.aborted) throw thrown;
     return undefined;
   });
@@ -49,14 +49,14 @@ export async function reconnectWorkers(
     const why = signal.aborted ? 'interrupted' : formatFailureSummary(report);
     terminal.note(`warning: the workers were not checked (${why}); check them: kubectl etcd doctor`);
     signal.throwIfAborted();
-    return (reach.ssh?.workers.length ?? 0) > 0 ? 'failed' : 'left-to-user';
+    return (connection.ssh?.workers.length ?? 0) > 0 ? 'failed' : 'left-to-user';
   }
   const left = cutOffWorkers(report);
   const hasFailed =
     report.outdated.length > 0 ||
     report.outcomes.some((each) => each instanceof Failure || left.some(({ name }) => name === each));
   if (left.length === 0) return hasFailed ? 'failed' : 'done';
-  const logins = guessWorkerLogins(left, reach.ssh?.nodes ?? []);
+  const logins = guessWorkerLogins(left, connection.ssh?.nodes ?? []);
   terminal.note(
     [
       `Still to do: ${left.map(({ name }) => name).join(', ')} cannot connect to the new control plane. Kubernetes evicts a silent node's pods after five minutes.`,
@@ -68,16 +68,16 @@ export async function reconnectWorkers(
 }
 
 async function renewAndWait(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   { terminal, signal }: CommandContext,
 ): Promise<PublicationReport & { readonly outcomes: readonly (string | Failure)[] }> {
-  const before = await fetchPublicationReport(reach, signal);
+  const before = await fetchPublicationReport(connection, signal);
   if (!before.wasReplaced) return { ...before, cutOff: [], outcomes: [] };
   using progress = new Progress(terminal, 'reconnecting the workers');
-  const outcomes = [...(await renewWorkerCertificates(reach.ssh?.workers ?? [], reach, signal)).values()];
+  const outcomes = [...(await renewWorkerCertificates(connection.ssh?.workers ?? [], connection, signal)).values()];
   const begunMs = performance.now();
   const report = await pollUntil({ timeoutMs: renewedBackWithinMs, intervalMs: 1_000, signal }, async (hasTimedOut) => {
-    const now = await fetchPublicationReport(reach, signal);
+    const now = await fetchPublicationReport(connection, signal);
     const isEarly = performance.now() - begunMs < othersBackWithinMs;
     const isAwaited = cutOffWorkers(now).some(({ name }) => isEarly || outcomes.includes(name));
     return isAwaited && !hasTimedOut() ? keepPolling : now;

@@ -5,7 +5,7 @@ import { keepPolling, pollUntil } from '../../core/poll.ts';
 import { certificatesPath, kubeletLeasesReply } from '../../core/protocol/certificates.ts';
 import { quotedCommand } from '../../core/shell.ts';
 import { inspectWorker } from '../cluster/inspect-workers.ts';
-import type { ClusterConnection, WorkerSshLogin } from '../connect/agent/reach.ts';
+import type { ClusterConnection, WorkerSshLogin } from '../connect/agent/connection.ts';
 import { guessSshAsRoot } from '../connect/ssh/guess-destinations.ts';
 import { runRemoteScript } from '../connect/ssh/send-script.ts';
 import { askFirstCapableNode, issueClientCertificate } from './issue-client.ts';
@@ -24,14 +24,14 @@ const silentAfterSeconds = 60;
 /** A kubelet retries every seven seconds while the API server is down. */
 const backWithinMs = 20_000;
 
-export async function listWorkers(reach: ClusterConnection, signal: AbortSignal): Promise<WorkerNodeStatus[]> {
+export async function listWorkers(connection: ClusterConnection, signal: AbortSignal): Promise<WorkerNodeStatus[]> {
   const { kubelets } = await askFirstCapableNode(
-    reach,
+    connection,
     { target: certificatesPath.kubelets, schema: kubeletLeasesReply },
     signal,
   );
   return kubelets
-    .filter(({ node }) => !reach.nodes.some(({ name }) => name === node))
+    .filter(({ node }) => !connection.nodes.some(({ name }) => name === node))
     .map(({ node, silentSeconds }) => ({
       node,
       silentSeconds,
@@ -44,11 +44,11 @@ export async function listWorkers(reach: ClusterConnection, signal: AbortSignal)
 
 /** Lists the workers, after giving the silent ones time to notice that the API server is back. */
 export async function waitForWorkersToReconnect(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   signal: AbortSignal,
 ): Promise<WorkerNodeStatus[]> {
   return await pollUntil({ timeoutMs: backWithinMs, intervalMs: 1_000, signal }, async (hasTimedOut) => {
-    const workers = await listWorkers(reach, signal);
+    const workers = await listWorkers(connection, signal);
     if (workers.every(({ command }) => command === null) || hasTimedOut()) return workers;
     return keepPolling;
   });
@@ -57,13 +57,13 @@ export async function waitForWorkersToReconnect(
 /** Renews each machine's kubelet certificate. One failure doesn't stop the others. @returns each machine's node name. */
 export async function renewWorkerCertificates(
   workers: readonly WorkerSshLogin[],
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   signal: AbortSignal,
 ): Promise<Map<string, string | Failure>> {
   const renew = async (worker: WorkerSshLogin): Promise<string> => {
     const { node } = await inspectWorker(worker);
     if (node === undefined) throw nameless(worker.host);
-    const script = kubeletRenewalScript(node, await issueClientCertificate(reach, node, signal));
+    const script = kubeletRenewalScript(node, await issueClientCertificate(connection, node, signal));
     // The key travels on standard input, so that it never shows up in a process list.
     const input = Readable.from([Buffer.from(script)]);
     await runRemoteScript(worker, {

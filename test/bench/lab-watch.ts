@@ -50,8 +50,8 @@ export class LabWatch implements AsyncDisposable {
   async #probe(node: Node): Promise<void> {
     while (!this.#stop.signal.aborted) {
       const askedAtMs = Date.now();
-      const ailment = await apiServerAilment(node, answerWithinMs);
-      if (ailment === undefined) this.#ready.push({ node: node.name, askedAtMs, answeredAtMs: Date.now() });
+      const cause = await apiServerAilment(node, answerWithinMs);
+      if (cause === undefined) this.#ready.push({ node: node.name, askedAtMs, answeredAtMs: Date.now() });
       await sleep(Math.max(0, askedAtMs + everyMs - Date.now()));
     }
   }

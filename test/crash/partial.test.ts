@@ -259,8 +259,8 @@ testAll(
     await scene.cluster.untilHealthy('n2');
 
     const signal = AbortSignal.timeout(20_000);
-    const reach = await reachByAccessFile(scene.cluster.socketAccessFile, signal);
-    const { added } = await enrol({ reach, clusterName: 'local', apiServer: undefined, signal });
+    const connection = await reachByAccessFile(scene.cluster.socketAccessFile, signal);
+    const { added } = await enrol({ reach: connection, clusterName: 'local', apiServer: undefined, signal });
     expect(added).toEqual(['n2']);
     await sleep(nextPollMs);
     expect(runs('n2')).toBe(true);

@@ -24,7 +24,7 @@ import { agentApiPath } from '../../core/protocol/paths.ts';
 import { saveSnapshot } from '../../plugin/backups/save/save.ts';
 import { reachByAccessFile, type NetworkAccessFile } from '../../plugin/connect/agent/access-file.ts';
 import { askAgent } from '../../plugin/connect/agent/ask-agents.ts';
-import { getNodeByName, openSession } from '../../plugin/connect/agent/reach.ts';
+import { getNodeByName, openSession } from '../../plugin/connect/agent/connection.ts';
 import { enrol } from '../../plugin/deliver/enroll/enroll.ts';
 import { writeAccessFile } from '../../plugin/deliver/enroll/issue-access.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
@@ -106,7 +106,7 @@ test('discards a direct save if the API server ends up refusing the exec', async
   setTimeout(() => considered.reject(forbidden), 5_000).unref();
   const directory = mkdtempSync(join(work, 'refused-'));
   const saved = saveSnapshot({
-    reach: { ...straight, openDirect: straight.open, open: () => considered.promise },
+    connection: { ...straight, openDirect: straight.open, open: () => considered.promise },
     node: getNodeByName(straight, 'n1'),
     file: join(directory, 's.db'),
     replace: false,
@@ -287,22 +287,22 @@ describe('access files', () => {
 
 describe('requests between agents', () => {
   test('forwards a request and a complete snapshot to another node', async () => {
-    const reach = await reachByAccessFile(cluster.accessFile, signal());
-    const n1 = getNodeByName(reach, 'n1');
+    const connection = await reachByAccessFile(cluster.accessFile, signal());
+    const n1 = getNodeByName(connection, 'n1');
     const report = await askAgent(
-      reach,
+      connection,
       n1,
       { target: forwardedPath('n3', agentApiPath.agent), schema: agentReport },
       signal(),
     );
     expect(report.node).toBe('n3');
-    using session = await openSession(reach, n1, signal());
+    using session = await openSession(connection, n1, signal());
     const { bytes } = await session.stream(forwardedPath('n2', agentApiPath.snapshot), signal());
     let length = 0;
     for await (const chunk of readBlocks(bytes, { what: 'snapshot', node: 'n2' })) length += chunk.length;
     expect(length % 512).toBe(32);
     const unknown = askAgent(
-      reach,
+      connection,
       n1,
       { target: forwardedPath('n9', agentApiPath.agent), schema: agentReport },
       signal(),
@@ -316,11 +316,11 @@ describe('requests between agents', () => {
       const { agent } = cluster.member('n2');
       agent.kill(how);
       try {
-        const reach = await reachByAccessFile(cluster.accessFile, signal());
+        const connection = await reachByAccessFile(cluster.accessFile, signal());
         const begunMs = performance.now();
         const all = await askAgent(
-          reach,
-          getNodeByName(reach, 'n1'),
+          connection,
+          getNodeByName(connection, 'n1'),
           { target: `${allNodesPathPrefix}${agentApiPath.agent.slice(1)}`, schema: fanOutReply },
           signal(),
         );
@@ -355,9 +355,14 @@ describe('requests between agents', () => {
 
 describe('enrolling', () => {
   test('changes nothing when repeated', async () => {
-    const reach = await reachByAccessFile(cluster.socketAccessFile, signal());
+    const connection = await reachByAccessFile(cluster.socketAccessFile, signal());
     const before = await register('n1');
-    const { added, failures } = await enrol({ reach, clusterName: 'local', apiServer: undefined, signal: signal() });
+    const { added, failures } = await enrol({
+      reach: connection,
+      clusterName: 'local',
+      apiServer: undefined,
+      signal: signal(),
+    });
     expect(added).toEqual([]);
     expect([...failures]).toEqual([]);
     expect(await register('n1')).toEqual(before);
@@ -372,11 +377,16 @@ describe('enrolling', () => {
     await cluster.restartAgent('n2');
     const show = await plugin(['access', 'show', cluster.accessFile, '-o', 'json']);
     expectCode(show, 3);
-    const reach = await reachByAccessFile(cluster.socketAccessFile, signal());
-    const n2 = getNodeByName(reach, 'n2');
-    const seen = await askAgent(reach, n2, { target: accessApiPaths.state, schema: accessState }, signal());
+    const connection = await reachByAccessFile(cluster.socketAccessFile, signal());
+    const n2 = getNodeByName(connection, 'n2');
+    const seen = await askAgent(connection, n2, { target: accessApiPaths.state, schema: accessState }, signal());
     expect(seen).toMatchObject({ listening: false, problem: { reason: 'access-state-unreadable', node: 'n2' } });
-    const { failures } = await enrol({ reach, clusterName: 'local', apiServer: undefined, signal: signal() });
+    const { failures } = await enrol({
+      reach: connection,
+      clusterName: 'local',
+      apiServer: undefined,
+      signal: signal(),
+    });
     expect([...failures]).toEqual([]);
     expectCode(await plugin(['access', 'show', cluster.accessFile]), 0);
     expect((await register('n2')).revocations).toEqual((await register('n1')).revocations);
@@ -395,10 +405,10 @@ function lone(options: { lifeMs?: number }) {
 }
 
 async function register(node: string) {
-  const reach = await reachByAccessFile(cluster.socketAccessFile, signal());
+  const connection = await reachByAccessFile(cluster.socketAccessFile, signal());
   const state = await askAgent(
-    reach,
-    getNodeByName(reach, node),
+    connection,
+    getNodeByName(connection, node),
     { target: accessApiPaths.state, schema: accessState },
     signal(),
   );

@@ -25,8 +25,8 @@ async function start(options: Partial<LocalOptions>) {
   stack.defer(() => rmSync(directory, { recursive: true, force: true }));
   const etcdDirectory = await directoryOfEtcd();
   const cluster = stack.use(await startLocalCluster({ directory, etcdDirectory, members: 2, tls: true, ...options }));
-  const reach = await reachByAccessFile(cluster.socketAccessFile, AbortSignal.timeout(10_000));
-  const { ask } = asking(() => reach);
+  const connection = await reachByAccessFile(cluster.socketAccessFile, AbortSignal.timeout(10_000));
+  const { ask } = asking(() => connection);
   const restart = async (node: string, environment: NodeJS.ProcessEnv) => {
     await cluster.killAgent(node);
     await cluster.restartAgent(node, environment);

@@ -21,7 +21,7 @@ import { operationPath } from '../../core/operation/paths.ts';
 import { checkSignature } from '../../core/seal/sign.ts';
 import { parseManifest } from '../../core/snapshot/manifest.ts';
 import { reachByAccessFile } from '../../plugin/connect/agent/access-file.ts';
-import { getNodeByName, openSession, type ClusterConnection } from '../../plugin/connect/agent/reach.ts';
+import { getNodeByName, openSession, type ClusterConnection } from '../../plugin/connect/agent/connection.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { asking, lastOf } from '../local/ask-agents.ts';
 import { expectCode } from '../local/expect-code.ts';
@@ -35,7 +35,7 @@ import { snapshotFilesIn } from '../suites/snapshot-files.ts';
  */
 let work: string;
 let cluster: LocalCluster;
-let reach: ClusterConnection;
+let connection: ClusterConnection;
 let etcdDirectory: string;
 const nodes = ['n1', 'n2', 'n3'];
 const within = () => AbortSignal.timeout(30_000);
@@ -64,14 +64,14 @@ beforeAll(async () => {
   cluster = await startLocalCluster({ directory: join(work, 'c'), etcdDirectory, tls: true });
   for (let key = 0; key < 20; key += 1) etcdctl('put', `/registry/things/${key}`, 'v'.repeat(key));
   // Do this last: etcdctl blocks this process, which would make pending connections time out.
-  reach = await reachByAccessFile(cluster.accessFile, within());
+  connection = await reachByAccessFile(cluster.accessFile, within());
 }, 60_000);
 afterAll(async () => {
   await cluster.stop();
   rmSync(work, { recursive: true, force: true });
 });
 
-const { ask, events, drills } = asking(() => reach);
+const { ask, events, drills } = asking(() => connection);
 
 const directory = (name: string) => {
   const path = join(work, name);
@@ -292,7 +292,7 @@ describe('stores and schedules', () => {
       expect(readFileSync(file, 'utf8')).toContain(secret);
       expect(statSync(file).mode & 0o777).toBe(0o600);
       for (const path of [storePath.stores, '/v1/access', backupPath.state, '/v1/agent']) {
-        using session = await openSession(reach, getNodeByName(reach, node), within());
+        using session = await openSession(connection, getNodeByName(connection, node), within());
         let text = '';
         for await (const piece of (await session.stream(path, within())).bytes) text += piece.toString();
         expect(text).not.toContain(secret);

@@ -28,7 +28,7 @@ import { FieldDecrypter } from '../../core/seal/sealed-field.ts';
 import { KeyIndex } from '../../core/snapshot/increment/key-index.ts';
 import { parseManifest } from '../../core/snapshot/manifest.ts';
 import { reachByAccessFile } from '../../plugin/connect/agent/access-file.ts';
-import type { ClusterConnection } from '../../plugin/connect/agent/reach.ts';
+import type { ClusterConnection } from '../../plugin/connect/agent/connection.ts';
 import { readIdentityFile } from '../../plugin/snapshot-source/identity-file.ts';
 import type { ListedSnapshot } from '../../plugin/stores/catalog/listed.ts';
 import { until } from '../lab/command.ts';
@@ -47,7 +47,7 @@ let cluster: LocalCluster;
 let agent: AccessServices;
 let backups: BackupService;
 let drills: DrillService;
-let reach: ClusterConnection;
+let connection: ClusterConnection;
 const ended = new AbortController();
 
 const plugin = (...argv: string[]) => runPlugin(argv, { environment: cluster.environment, cwd: work });
@@ -71,7 +71,7 @@ async function increment(name: string): Promise<string> {
  * the agent starts no new chain.
  */
 async function chain(name: string, more: Partial<ScheduleSpec> = {}) {
-  const { ask, events } = asking(() => reach);
+  const { ask, events } = asking(() => connection);
   mkdirSync(join(work, name));
   await ask('n1', 'PUT', storePath.stores, storeReply, { store: { name, url: `node://${join(work, name)}` } });
   const schedule = { name, cron: '0 0 29 2 *', store: name, keep: {}, paused: true, ...more };
@@ -154,7 +154,7 @@ beforeAll(async () => {
       ...drillRoutes(drills, new FetchedBackupCache(backups), 'n1'),
     };
   });
-  reach = await reachByAccessFile(cluster.accessFile, ended.signal);
+  connection = await reachByAccessFile(cluster.accessFile, ended.signal);
   await new ScheduleRunner(backups, {}).keep(ended.signal);
 });
 afterAll(async () => {
@@ -300,7 +300,7 @@ test('backups taken with the backup role never make retention delete another bac
 test('increments push out older backups at the size limit, and a chain that alone exceeds it is reported', async () => {
   const { full: old } = await chain('sized', { keep: { totalBytes: 500_000 } });
   put('/sized/between');
-  await lastOf(asking(() => reach).events('n1', backupPath.run, { schedule: 'sized' }));
+  await lastOf(asking(() => connection).events('n1', backupPath.run, { schedule: 'sized' }));
   expect(await listed('sized')).toHaveProperty([old]);
   const etcdctl = ['--endpoints', cluster.member('n1').clientUrl, 'put', '/sized/large'];
   execFileSync(join(etcdDirectory, 'etcdctl'), etcdctl, { input: randomBytes(600_000) });

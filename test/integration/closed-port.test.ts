@@ -15,8 +15,14 @@ test('reports a closed port, then reaches the agent through the recorded SSH log
   await using agent = await (await LoneAgent.start()).enrol();
   await using stranger = await (await LoneAgent.start()).enrol();
   const signal = AbortSignal.timeout(100_000);
-  const { reach, directory } = agent;
-  const issued = await issueAccessFile({ reach, holder: 'anna', lifeSeconds: 3_600, apiServer: undefined, signal });
+  const { connection, directory } = agent;
+  const issued = await issueAccessFile({
+    connection,
+    holder: 'anna',
+    lifeSeconds: 3_600,
+    apiServer: undefined,
+    signal,
+  });
   expect(await probeClosedAgentPorts(issued.access, signal)).toEqual([]);
 
   const port = await freePort();

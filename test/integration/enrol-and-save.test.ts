@@ -28,10 +28,10 @@ afterAll(async () => {
 });
 
 const apiServer = { url: 'https://10.0.0.11:6443', caFingerprint: 'a'.repeat(64) };
-const reachOf = (uid: string) => ({ ...agent.reach, cluster: { name: 'prod', uid } });
+const reachOf = (uid: string) => ({ ...agent.connection, cluster: { name: 'prod', uid } });
 const run = (uid = 'uid-1', clusterName = 'prod', isWhole = true) =>
   enrollNodesAndSaveAccessFile({
-    reach: reachOf(uid),
+    connection: reachOf(uid),
     clusterName,
     apiServer,
     lifeSeconds: 3_600,
@@ -55,9 +55,17 @@ test('signs manifests through an agent when there is no access file', async () =
   const signal = AbortSignal.timeout(10_000);
   const context = { environment: {}, signal } as unknown as CommandContext;
   const nowhere = { kubeconfig: join(directory, 'none') };
-  const signer = await loadSigningCredentials({ flags: nowhere, context, open: () => Promise.resolve(agent.reach) });
+  const signer = await loadSigningCredentials({
+    flags: nowhere,
+    context,
+    open: () => Promise.resolve(agent.connection),
+  });
   if (signer === undefined) throw new Error('nobody signs');
-  const { authority } = await askAnyAgent(agent.reach, { target: accessApiPaths.state, schema: accessState }, signal);
+  const { authority } = await askAnyAgent(
+    agent.connection,
+    { target: accessApiPaths.state, schema: accessState },
+    signal,
+  );
   const signed = signManifest(manifestOf({ name: 'prod' }), signer);
   expect(checkSignature(signed, [authority?.certificate ?? ''])).toMatchObject({ by: 'root@cp1' });
   const silent = { flags: nowhere, context, open: () => Promise.reject(new Error('no cluster')) };
@@ -97,7 +105,7 @@ test('an SSH install on some nodes keeps the others enrolled', async () => {
   const json = upsertNodeRecord(emptyRegistry, { name: 'cp2', addresses: ['127.0.0.1'], port: 1, removed: false });
   const send = { method: 'PUT', json } as const;
   await askAnyAgent(
-    agent.reach,
+    agent.connection,
     { target: accessApiPaths.register, schema: agentRegistry, send },
     AbortSignal.timeout(5_000),
   );
@@ -139,7 +147,7 @@ test('replaces a revoked access file', async () => {
   const path = join(directory, 'prod.json');
   const { holder } = read(path);
   await askAnyAgent(
-    agent.reach,
+    agent.connection,
     { target: accessApiPaths.revocations, schema: revocationReply, send: { method: 'POST', json: { name: holder } } },
     AbortSignal.timeout(5_000),
   );

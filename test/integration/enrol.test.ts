@@ -17,7 +17,7 @@ import { fetchEnrolledName } from '../../plugin/connect/enrolled-name.ts';
 import { reachAgentsCa } from '../../plugin/commands/member/reach-agents-ca.ts';
 import { AgentSession, type RequestBody } from '../../plugin/connect/agent/agent-session.ts';
 import { askAgent, askAnyAgent } from '../../plugin/connect/agent/ask-agents.ts';
-import { getNodeByName, type ClusterConnection } from '../../plugin/connect/agent/reach.ts';
+import { getNodeByName, type ClusterConnection } from '../../plugin/connect/agent/connection.ts';
 import { enrol } from '../../plugin/deliver/enroll/enroll.ts';
 import { issueAccessFile, writeAccessFile } from '../../plugin/deliver/enroll/issue-access.ts';
 import type { ConfirmationFlags } from '../../plugin/report/ask.ts';
@@ -35,11 +35,15 @@ const plugin = (argv: readonly string[]) => runPlugin(argv, { environment: { ...
 test("fetches the CA through a login only if that leads to this installation's agent", async () => {
   await using ours = await (await LoneAgent.start()).enrol();
   await using namesake = await (await LoneAgent.start()).enrol();
-  const node = getNodeByName(ours.reach, 'cp1');
-  const through = ({ reach }: LoneAgent) => {
-    const root = { open: () => reach.open(node, signal()), run: () => Promise.reject(new Error('nothing is run')) };
+  const node = getNodeByName(ours.connection, 'cp1');
+  const through = ({ connection }: LoneAgent) => {
+    const root = {
+      open: () => connection.open(node, signal()),
+      run: () => Promise.reject(new Error('nothing is run')),
+    };
     return reachAgentsCa({
-      connect: () => Promise.resolve({ ...ours.reach, access: { path: 'local.json', holder: 'anna', expiresAt: '' } }),
+      connect: () =>
+        Promise.resolve({ ...ours.connection, access: { path: 'local.json', holder: 'anna', expiresAt: '' } }),
       logIn: (host) => Promise.resolve({ host, root }),
       ssh: 'cp2',
       enrolled: [node],
@@ -55,18 +59,18 @@ test('gives a later node the same CA, and reports an unresponsive node', async (
   await using first = await LoneAgent.start({}, 'cp1');
   await first.enrol();
   await using later = await LoneAgent.start({}, 'cp2');
-  const reach = both(first, later);
-  expect(await fetchEnrolledName(later.reach, undefined, signal())).toBeUndefined();
-  expect(await fetchEnrolledName({ ...reach, cluster: { name: 'default', uid: 'new' } }, undefined, signal())).toBe(
-    'local',
-  );
+  const connection = both(first, later);
+  expect(await fetchEnrolledName(later.connection, undefined, signal())).toBeUndefined();
+  expect(
+    await fetchEnrolledName({ ...connection, cluster: { name: 'default', uid: 'new' } }, undefined, signal()),
+  ).toBe('local');
   // As on staging, where a restore has brought production's DaemonSet.
-  expect(await fetchEnrolledName(reach, 'prod', signal())).toBe('local');
-  const enrolled = await enrol({ reach, clusterName: 'local', apiServer: undefined, signal: signal() });
+  expect(await fetchEnrolledName(connection, 'prod', signal())).toBe('local');
+  const enrolled = await enrol({ reach: connection, clusterName: 'local', apiServer: undefined, signal: signal() });
   expect(enrolled.added).toEqual(['cp2']);
   expect(enrolled.register.nodes.map(({ name }) => name)).toEqual(['cp1', 'cp2']);
   const { access } = await issueAccessFile({
-    reach,
+    connection,
     holder: 'x',
     lifeSeconds: 60,
     apiServer: undefined,
@@ -76,7 +80,7 @@ test('gives a later node the same CA, and reports an unresponsive node', async (
   expectCode(await plugin(['access', 'show', join(work, 'both.json')]), 0);
   first.process.kill('SIGKILL');
   await once(first.process, 'exit');
-  const again = await enrol({ reach, clusterName: 'local', apiServer: undefined, signal: signal() });
+  const again = await enrol({ reach: connection, clusterName: 'local', apiServer: undefined, signal: signal() });
   expect([...again.failures.keys()]).toEqual(['cp1']);
 }, 20_000);
 
@@ -90,7 +94,7 @@ test("refuses agents of two installations, and neither accepts the other's CA", 
     json: { ...one.authority, register: { nodes: [], certificates: [], revocations: [] } },
   };
   const target = { target: accessApiPaths.authority, schema: accessState, send: { ...send, method: 'PUT' as const } };
-  const forced = askAgent(other.reach, getNodeByName(other.reach, 'cp2'), target, signal());
+  const forced = askAgent(other.connection, getNodeByName(other.connection, 'cp2'), target, signal());
   await expect(forced).rejects.toMatchObject({ reason: 'other-authority', exit: 5 });
 }, 20_000);
 
@@ -103,12 +107,12 @@ test("doesn't give a new node a key without confirmation", async () => {
   const run = (agents: ClusterConnection, flags: ConfirmationFlags = {}) =>
     enrol({ reach: agents, clusterName: 'local', apiServer: undefined, confirmNew: asks(flags), signal: signal() });
   // The first installation needs no confirmation.
-  expect((await run(first.reach)).added).toEqual(['cp1']);
+  expect((await run(first.connection)).added).toEqual(['cp1']);
   const refused = await run(both(first, later));
   expect(refused.added).toEqual([]);
   expect(refused.failures.get('worker1')).toMatchObject({ reason: 'not-confirmed', exit: 5 });
   expect(String(nobody.stderr.read())).toContain('worker1 is new to local');
-  const state = () => askAnyAgent(later.reach, { target: accessApiPaths.state, schema: accessState }, signal());
+  const state = () => askAnyAgent(later.connection, { target: accessApiPaths.state, schema: accessState }, signal());
   expect((await state()).authority).toBeUndefined();
   expect((await run(both(first, later), { yes: true, clusterName: 'local' })).added).toEqual(['worker1']);
   expect((await state()).authority).toBeDefined();
@@ -120,8 +124,8 @@ test("doesn't give a new node a key without confirmation", async () => {
 test('replace-ca invalidates old access files and keeps the stores, also after an interrupted attempt', async () => {
   await using first = await (await LoneAgent.start({}, 'cp1')).enrol();
   await using second = await LoneAgent.start({}, 'cp2');
-  const reach = both(first, second);
-  await enrol({ reach, clusterName: 'local', apiServer: undefined, signal: signal() });
+  const connection = both(first, second);
+  await enrol({ reach: connection, clusterName: 'local', apiServer: undefined, signal: signal() });
   const file = join(work, 'sockets.json');
   const nodes = [first, second].map(({ node, directory }) => ({ name: node, socket: join(directory, 'agent.sock') }));
   writeFileSync(file, JSON.stringify({ formatVersion: 1, cluster: { name: 'local' }, nodes }), { mode: 0o600 });
@@ -136,7 +140,7 @@ test('replace-ca invalidates old access files and keeps the stores, also after a
   const replaces = readCertificate(first.authority.certificate).fingerprint;
   const json = { ...createCertificateAuthority({ clusterName: 'local' }), register: emptyRegistry, replaces };
   const half = { target: accessApiPaths.authority, schema: accessState, send: { method: 'PUT', json } as const };
-  await askAgent(first.reach, getNodeByName(first.reach, 'cp1'), half, signal());
+  await askAgent(first.connection, getNodeByName(first.connection, 'cp1'), half, signal());
 
   expect(await plugin([...replace, '--access', file])).toMatchObject({
     code: 0,
@@ -163,7 +167,11 @@ describe('an agent that missed a revocation', () => {
     first.process.kill('SIGKILL');
     await once(first.process, 'exit');
     const send = { method: 'POST', json: { name: 'thief' } } as const;
-    await askAnyAgent(second.reach, { target: accessApiPaths.revocations, schema: revocationReply, send }, signal());
+    await askAnyAgent(
+      second.connection,
+      { target: accessApiPaths.revocations, schema: revocationReply, send },
+      signal(),
+    );
   }, 30_000);
   afterAll(async () => {
     await first?.[Symbol.asyncDispose]();
@@ -195,7 +203,7 @@ describe('an agent that missed a revocation', () => {
   test('refuses the revoked access file as soon as a peer responds', async () => {
     second?.process.kill('SIGCONT');
     await using back = await again();
-    const state = () => askAnyAgent(back.reach, { target: accessApiPaths.state, schema: accessState }, signal());
+    const state = () => askAnyAgent(back.connection, { target: accessApiPaths.state, schema: accessState }, signal());
     // On a busy machine the peer's first response may time out.
     while ((await state()).problem !== undefined) await sleep(100);
     await expect(ask(accessApiPaths.state, accessState)).rejects.toMatchObject({ reason: 'access-refused' });
@@ -206,11 +214,11 @@ function both(one: LoneAgent, other: LoneAgent) {
   const of = new Map([one, other].map((agent) => [agent.node, agent]));
   return {
     cluster: { name: 'local', uid: undefined },
-    nodes: [one, other].flatMap(({ reach }) => reach.nodes),
-    open: async (node: (typeof one.reach.nodes)[number], stop: AbortSignal) => {
+    nodes: [one, other].flatMap(({ connection }) => connection.nodes),
+    open: async (node: (typeof one.connection.nodes)[number], stop: AbortSignal) => {
       const agent = of.get(node.name);
       if (agent === undefined) throw new Error(`no agent ${node.name}`);
-      return agent.reach.open(node, stop);
+      return agent.connection.open(node, stop);
     },
   };
 }

@@ -41,8 +41,8 @@ beforeAll(async () => {
   cluster = await startLocalCluster({ directory: join(work, 'c'), etcdDirectory, tls: true });
   // Record the cluster's API server, as install does.
   const signal = AbortSignal.timeout(10_000);
-  const reach = await reachByAccessFile(cluster.socketAccessFile, signal);
-  await enrol({ reach, clusterName: 'prod', apiServer, signal });
+  const connection = await reachByAccessFile(cluster.socketAccessFile, signal);
+  await enrol({ reach: connection, clusterName: 'prod', apiServer, signal });
 }, 60_000);
 afterAll(async () => {
   await cluster.stop();

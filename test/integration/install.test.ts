@@ -82,12 +82,12 @@ testAll(
   'the advice to pause Cluster API names the cluster that the Nodes in etcd belong to',
   async () => {
     const signal = AbortSignal.timeout(60_000);
-    const reach = await reachByAccessFile(kubernetes.cluster.accessFile, signal);
+    const connection = await reachByAccessFile(kubernetes.cluster.accessFile, signal);
     await withOnlyNode({ labels: controlPlane });
-    expect(await clusterApiPauseAdvice(reach, signal)).toBe('');
+    expect(await clusterApiPauseAdvice(connection, signal)).toBe('');
     const annotations = { 'cluster.x-k8s.io/cluster-name': 'prod', 'cluster.x-k8s.io/cluster-namespace': 'fleet' };
     await withOnlyNode({ labels: controlPlane, annotations });
-    expect(await clusterApiPauseAdvice(reach, signal)).toContain(
+    expect(await clusterApiPauseAdvice(connection, signal)).toContain(
       `kubectl -n fleet patch clusters.cluster.x-k8s.io prod --type merge -p '{"spec":{"paused":true}}'\n`,
     );
   },

@@ -98,7 +98,7 @@ describe('defrag', () => {
     async (node) => {
       using _ = filledUp(4 * mib);
       const signal = AbortSignal.timeout(30_000);
-      const reach = await reachByAccessFile(cluster.accessFile, signal);
+      const connection = await reachByAccessFile(cluster.accessFile, signal);
       const endpoints = [{ name: 'n2', url: cluster.member('n2').clientUrl }];
       const phase = createPhase('defragment', 'n2', [{ node, does: { kind: 'defragment', endpoints } }]);
       const plan: Plan = {
@@ -112,11 +112,11 @@ describe('defrag', () => {
         nodes: ['n1', 'n2', 'n3'],
         phases: [phase],
       };
-      await openOperationOnAgents(reach, plan, { nodes: plan.nodes, by: plan.by, signal });
+      await openOperationOnAgents(connection, plan, { nodes: plan.nodes, by: plan.by, signal });
       const running = Promise.all(
         phase.steps.map((step) =>
           runStep({
-            agents: agentConnectionsOf(reach),
+            agents: agentConnectionsOf(connection),
             plan,
             step,
             way: 'do',
@@ -124,7 +124,7 @@ describe('defrag', () => {
             interrupted: signal,
           }),
         ),
-      ).finally(() => closeOperationOnAgents(reach, plan, plan.nodes, 'abandoned', plan.by));
+      ).finally(() => closeOperationOnAgents(connection, plan, plan.nodes, 'abandoned', plan.by));
       await expect(running).rejects.toMatchObject({ reason: 'no-room', node: 'n2' });
       etcdctl(['get', 'still-serves'], '', 'n2');
     },

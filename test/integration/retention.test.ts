@@ -8,7 +8,7 @@ import { backupState } from '../../core/backup/node-state.ts';
 import { backupPath, storePath } from '../../core/backup/paths.ts';
 import { pruneReply, storeReply, type StoreReference } from '../../core/backup/store-messages.ts';
 import { reachByAccessFile } from '../../plugin/connect/agent/access-file.ts';
-import type { ClusterConnection } from '../../plugin/connect/agent/reach.ts';
+import type { ClusterConnection } from '../../plugin/connect/agent/connection.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { asking, lastOf } from '../local/ask-agents.ts';
 import { startLocalCluster } from '../local/local-cluster.ts';
@@ -22,15 +22,15 @@ import { snapshotFilesIn } from '../suites/snapshot-files.ts';
  */
 let work: string;
 let cluster: LocalCluster;
-let reach: ClusterConnection;
+let connection: ClusterConnection;
 let etcdDirectory: string;
-const { ask, events } = asking(() => reach);
+const { ask, events } = asking(() => connection);
 
 beforeAll(async () => {
   work = mkdtempSync('/tmp/krt-');
   etcdDirectory = await directoryOfEtcd();
   cluster = await startLocalCluster({ directory: join(work, 'c'), etcdDirectory, tls: true });
-  reach = await reachByAccessFile(cluster.accessFile, AbortSignal.timeout(30_000));
+  connection = await reachByAccessFile(cluster.accessFile, AbortSignal.timeout(30_000));
 }, 60_000);
 afterAll(async () => {
   await cluster.stop();

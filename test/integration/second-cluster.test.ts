@@ -34,8 +34,8 @@ beforeAll(async () => {
   const nodes = [{ name: 'n1', socket: 'n1/agent.sock' }];
   await writeFile(cluster.accessFile, JSON.stringify({ formatVersion: 1, cluster: { name: 'local' }, nodes }));
   const signal = AbortSignal.timeout(caseMs);
-  const reach = await reachByAccessFile(cluster.accessFile, signal);
-  const { failures } = await enrol({ reach, clusterName: 'local', apiServer: undefined, signal });
+  const connection = await reachByAccessFile(cluster.accessFile, signal);
+  const { failures } = await enrol({ reach: connection, clusterName: 'local', apiServer: undefined, signal });
   for (const failure of failures.values()) throw failure;
 }, caseMs);
 afterAll(async () => stack.disposeAsync());

@@ -143,9 +143,9 @@ test('notifies a webhook once about failing backups, and reports a webhook that 
     code: 0,
   });
   const { signal } = new AbortController();
-  const reach = await reachByAccessFile(join(work, 'looks.json'), signal);
+  const connection = await reachByAccessFile(join(work, 'looks.json'), signal);
   for (const target of [backupPath.schedules, backupPath.state, accessApiPaths.state]) {
-    const told = JSON.stringify(await askAnyAgent(reach, { target, schema: unknown() }, signal));
+    const told = JSON.stringify(await askAnyAgent(connection, { target, schema: unknown() }, signal));
     expect(told).not.toContain('a-secret');
   }
   const tested = await plugin('schedule', 'set', 'main', '--test-notify');

@@ -112,7 +112,7 @@ describe('client authentication', () => {
     open.resume();
     const send = { method: 'POST', json: { name: 'ben@laptop' } } as const;
     await askAnyAgent(
-      agent.reach,
+      agent.connection,
       { target: accessApiPaths.revocations, schema: revoked, send },
       AbortSignal.timeout(5_000),
     );
@@ -181,7 +181,7 @@ test('reports a port that is in use, and binds it once it is free', async () => 
   await once(server, 'listening');
   await other.enrol();
   const state = () =>
-    askAnyAgent(other.reach, { target: accessApiPaths.state, schema: accessState }, AbortSignal.timeout(5_000));
+    askAnyAgent(other.connection, { target: accessApiPaths.state, schema: accessState }, AbortSignal.timeout(5_000));
   expect(await state()).toMatchObject({ listening: false, problem: { reason: 'port-unavailable', node: 'cp1' } });
   server.close();
   const endMs = Date.now() + 10_000;

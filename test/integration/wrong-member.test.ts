@@ -26,7 +26,7 @@ import { generateAgeIdentity } from '../../core/seal/new-identity.ts';
 import { isInHistory } from '../../core/snapshot/lineage.ts';
 import { parseManifest } from '../../core/snapshot/manifest.ts';
 import { reachByAccessFile } from '../../plugin/connect/agent/access-file.ts';
-import type { ClusterConnection } from '../../plugin/connect/agent/reach.ts';
+import type { ClusterConnection } from '../../plugin/connect/agent/connection.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { asking } from '../local/ask-agents.ts';
 import { startLocalCluster, type LocalCluster } from '../local/local-cluster.ts';
@@ -36,8 +36,8 @@ const tickMs = 15 * 60_000;
 const threeHoursMs = 3 * 3_600_000;
 let work: string;
 let cluster: LocalCluster;
-let reach: ClusterConnection;
-const { ask } = asking(() => reach);
+let connection: ClusterConnection;
+const { ask } = asking(() => connection);
 const agents: AccessServices[] = [];
 const backups: BackupService[] = [];
 const ended = new AbortController();
@@ -102,7 +102,7 @@ beforeAll(async () => {
     await cluster.killAgent(name);
     await startAgentHere(name);
   }
-  reach = await reachByAccessFile(cluster.accessFile, AbortSignal.timeout(30_000));
+  connection = await reachByAccessFile(cluster.accessFile, AbortSignal.timeout(30_000));
 }, 60_000);
 afterAll(async () => {
   ended.abort(new Error('the test is over'));

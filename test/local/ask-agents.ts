@@ -4,7 +4,7 @@ import { drillEvent } from '../../core/backup/drill-messages.ts';
 import { backupEvent } from '../../core/backup/messages.ts';
 import { backupPath } from '../../core/backup/paths.ts';
 import { decodeJson } from '../../core/protocol/decode.ts';
-import { getNodeByName, openSession, type ClusterConnection } from '../../plugin/connect/agent/reach.ts';
+import { getNodeByName, openSession, type ClusterConnection } from '../../plugin/connect/agent/connection.ts';
 
 const within = () => AbortSignal.timeout(30_000);
 
@@ -12,7 +12,7 @@ const within = () => AbortSignal.timeout(30_000);
  * @param reach returns the way to reach the agents. It is called for each request, because the agents aren't running
  * yet when the tests are declared.
  */
-export function asking(reach: () => ClusterConnection) {
+export function asking(connection: () => ClusterConnection) {
   async function ask<Schema extends v.GenericSchema>(
     node: string,
     method: 'GET' | 'PUT' | 'POST',
@@ -20,7 +20,7 @@ export function asking(reach: () => ClusterConnection) {
     schema: Schema,
     json?: object,
   ) {
-    using session = await openSession(reach(), getNodeByName(reach(), node), within());
+    using session = await openSession(connection(), getNodeByName(connection(), node), within());
     const send = json === undefined || method === 'GET' ? {} : { send: { method, json } };
     return await session.get(path, schema, { timeoutMs: 20_000, ...send });
   }
@@ -29,7 +29,7 @@ export function asking(reach: () => ClusterConnection) {
     schema: Schema,
     { node, path, json, signal }: { node: string; path: string; json: object; signal: AbortSignal },
   ): AsyncGenerator<v.InferOutput<Schema>, undefined> {
-    using session = await openSession(reach(), getNodeByName(reach(), node), signal);
+    using session = await openSession(connection(), getNodeByName(connection(), node), signal);
     const { bytes } = await session.stream(path, signal, { method: 'POST', json });
     let text = '';
     for await (const piece of bytes) {

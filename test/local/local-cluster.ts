@@ -160,11 +160,11 @@ export class LocalCluster implements AsyncDisposable {
     await writeFile(this.socketAccessFile, `${JSON.stringify(bySocket, null, 2)}\n`, { mode: 0o600 });
     if (this.#options.tls !== true) return;
     const signal = AbortSignal.timeout(20_000);
-    const reach = await reachByAccessFile(this.socketAccessFile, signal);
-    const { failures } = await enrol({ reach, clusterName: 'local', apiServer: undefined, signal });
+    const connection = await reachByAccessFile(this.socketAccessFile, signal);
+    const { failures } = await enrol({ reach: connection, clusterName: 'local', apiServer: undefined, signal });
     for (const failure of failures.values()) throw failure;
     const { access } = await issueAccessFile({
-      reach,
+      connection,
       holder: 'tester@local',
       lifeSeconds: 365 * 86_400,
       apiServer: undefined,

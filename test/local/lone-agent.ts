@@ -10,7 +10,7 @@ import { caTransferMessage, certificateReply } from '../../core/access/messages.
 import { accessApiPaths } from '../../core/access/paths.ts';
 import { reachByAccessFile } from '../../plugin/connect/agent/access-file.ts';
 import { askAnyAgent } from '../../plugin/connect/agent/ask-agents.ts';
-import type { ClusterConnection } from '../../plugin/connect/agent/reach.ts';
+import type { ClusterConnection } from '../../plugin/connect/agent/connection.ts';
 import { enrol } from '../../plugin/deliver/enroll/enroll.ts';
 import { freePort } from './free-ports.ts';
 import { agentProgram } from './local-cluster.ts';
@@ -25,16 +25,16 @@ export class LoneAgent implements AsyncDisposable {
   readonly directory: string;
   readonly port: number;
   readonly process: ChildProcess;
-  readonly reach: ClusterConnection;
+  readonly connection: ClusterConnection;
   authority: CertificateAndKey = { certificate: '', key: '' };
 
-  private constructor(options: Pick<LoneAgent, 'node' | 'directory' | 'port' | 'process' | 'reach'>) {
+  private constructor(options: Pick<LoneAgent, 'node' | 'directory' | 'port' | 'process' | 'connection'>) {
     ({
       node: this.node,
       directory: this.directory,
       port: this.port,
       process: this.process,
-      reach: this.reach,
+      connection: this.connection,
     } = options);
   }
 
@@ -66,17 +66,17 @@ export class LoneAgent implements AsyncDisposable {
     const file = join(directory, 'sockets.json');
     const cluster = { name: 'local' };
     writeFileSync(file, JSON.stringify({ formatVersion: 1, cluster, nodes: [{ name: node, socket: 'agent.sock' }] }));
-    const reach = await reachByAccessFile(file, AbortSignal.timeout(10_000));
-    return new LoneAgent({ node, directory, port, process: process_, reach });
+    const connection = await reachByAccessFile(file, AbortSignal.timeout(10_000));
+    return new LoneAgent({ node, directory, port, process: process_, connection });
   }
 
   /** Enrols the agent, as `install` does. */
   async enrol(): Promise<this> {
     const signal = AbortSignal.timeout(10_000);
-    const { failures } = await enrol({ reach: this.reach, clusterName: 'local', apiServer: undefined, signal });
+    const { failures } = await enrol({ reach: this.connection, clusterName: 'local', apiServer: undefined, signal });
     for (const failure of failures.values()) throw failure;
     this.authority = await askAnyAgent(
-      this.reach,
+      this.connection,
       { target: accessApiPaths.authority, schema: caTransferMessage },
       signal,
     );
@@ -88,7 +88,7 @@ export class LoneAgent implements AsyncDisposable {
     const send = { method: 'POST', json: { publicKey, name, lifeSeconds } } as const;
     const signal = AbortSignal.timeout(10_000);
     const reply = await askAnyAgent(
-      this.reach,
+      this.connection,
       { target: accessApiPaths.certificates, schema: certificateReply, send },
       signal,
     );

@@ -73,9 +73,9 @@ export async function enrolAgents(): Promise<void> {
   };
   writeFileSync(join(root, 'sockets.json'), `${JSON.stringify(sockets, null, 2)}\n`, { mode: 0o600 });
   const signal = AbortSignal.timeout(20_000);
-  const reach = await reachByAccessFile(join(root, 'sockets.json'), signal);
+  const connection = await reachByAccessFile(join(root, 'sockets.json'), signal);
   const apiServer = { url: 'https://127.83.0.9:6443' };
-  const { failures } = await enrol({ reach, clusterName: 'demo', apiServer, signal });
+  const { failures } = await enrol({ reach: connection, clusterName: 'demo', apiServer, signal });
   for (const failure of failures.values()) throw failure;
   const save = ['access', 'save', '--access', 'sockets.json', '--life', '10y'];
   await plugin([...save, 'access.json', '--name', 'anna@laptop']);

@@ -50,8 +50,8 @@ export const compareSnapshot = outside(({ file }: { readonly file: string }): Da
 
 /** Saves through the node's agent, either from the running etcd or from a copy of its data directory. */
 export const saveSnapshot = outsideWithin(
-  async ({ reach, node, file, ofCopy, signal }: SaveOptions): Promise<unknown> => {
-    await reach.open(node, signal);
+  async ({ connection, node, file, ofCopy, signal }: SaveOptions): Promise<unknown> => {
+    await connection.open(node, signal);
     await world().clock.sleep(1_000);
     const entry = held(node.name, ofCopy === true);
     world().files.write(`${folder}/${file}`, world().snapshots.take(entry));

@@ -1,7 +1,7 @@
 /** Runs the commands that users type, each as a separate program. */
 import { PassThrough } from 'node:stream';
 import { Failure } from '../../core/failure.ts';
-import type { ClusterConnection } from '../../plugin/connect/agent/reach.ts';
+import type { ClusterConnection } from '../../plugin/connect/agent/connection.ts';
 import type { CommandContext } from '../../plugin/connect/context.ts';
 import { Terminal, type OutputStream } from '../../plugin/report/terminal.ts';
 import type { Way } from './link.ts';

@@ -223,7 +223,7 @@ standIn<typeof save>('../../plugin/backups/save/save.ts', { saveSnapshot: laptop
 
 await import('./unchecked.ts');
 // An import takes real time, during which the simulated clock would run on.
-await (await import('../../plugin/connect/agent/reach.ts')).loadAgentSessionModule();
+await (await import('../../plugin/connect/agent/connection.ts')).loadAgentSessionModule();
 
 export const { memberRoutes } = await import('../../agent/operation/member-routes.ts');
 export const { NodeOperationService } = await import('../../agent/operation/operations.ts');

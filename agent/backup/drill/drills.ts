@@ -122,14 +122,14 @@ export class DrillService {
 
   async #beforeSealing(schedule: ScheduleRecord, tick: string, signal: AbortSignal): Promise<void> {
     const { compress, encryptTo, withPki, name, store } = schedule;
-    const wish = { store: { name: store }, compress, encryptTo, withPki, schedule: { name, tick } };
+    const spec = { store: { name: store }, compress, encryptTo, withPki, schedule: { name, tick } };
     const cluster = this.#backups.cluster();
     const facts = { label: store, schedule: { name, tick } };
     const ignore = () => undefined;
     await this.#recorded(facts, ignore, signal, async (onEvent, onChosen) => {
       onChosen({ schedule: { name, tick } });
       const saved = streamBackupWhileTaking((onPlain) =>
-        this.#backups.take({ ...wish, cluster, onPlain }, signal, ignore),
+        this.#backups.take({ ...spec, cluster, onPlain }, signal, ignore),
       );
       const how = { from: 'before-sealing', manifest: undefined, signal, onEvent } as const;
       const report = await this.#run({ ...how, snapshot: 'the backup of this moment', plain: saved.plain });

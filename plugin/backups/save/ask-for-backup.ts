@@ -5,7 +5,7 @@ import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
 import { truncatedResponseFailure, parseJsonLines } from '../../../core/protocol/json-lines.ts';
 import type { BackupEncodingOptions } from '../../../core/seal/seal.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
-import { openSession, type ClusterNodeInfo, type ClusterConnection } from '../../connect/agent/reach.ts';
+import { openSession, type ClusterNodeInfo, type ClusterConnection } from '../../connect/agent/connection.ts';
 import type { Progress } from '../../report/progress.ts';
 import { formatSaveHeading } from './save.ts';
 
@@ -17,7 +17,7 @@ export type StoreSaveResult = Extract<BackupEvent, { event: 'done' }>;
  * @throws {Failure} the agent's failures; `link-lost`.
  */
 export async function requestBackup(options: {
-  readonly reach: ClusterConnection;
+  readonly connection: ClusterConnection;
   readonly node: ClusterNodeInfo;
   readonly choice: StoreReference;
   readonly seal: BackupEncodingOptions;
@@ -27,8 +27,8 @@ export async function requestBackup(options: {
   readonly progress: Progress;
   readonly signal: AbortSignal;
 }): Promise<StoreSaveResult> {
-  const { reach, node, choice, seal, withPki, outside, progress, signal } = options;
-  const { name, uid } = reach.cluster;
+  const { connection, node, choice, seal, withPki, outside, progress, signal } = options;
+  const { name, uid } = connection.cluster;
   const json = {
     store: choice,
     ...seal,
@@ -38,22 +38,22 @@ export async function requestBackup(options: {
     ...(uid === undefined ? {} : { clusterUid: uid }),
     by: defaultAccessFileOwner(),
   };
-  return await requestBackupWithProgress({ reach, node, target: backupPath.take, json, progress, signal });
+  return await requestBackupWithProgress({ connection, node, target: backupPath.take, json, progress, signal });
 }
 
 /**
  * Requests a backup and shows its progress. Stays connected through cleanup, which the agent would abort on disconnect.
  */
 export async function requestBackupWithProgress(options: {
-  readonly reach: ClusterConnection;
+  readonly connection: ClusterConnection;
   readonly node: ClusterNodeInfo;
   readonly target: string;
   readonly json: object;
   readonly progress: Progress;
   readonly signal: AbortSignal;
 }): Promise<StoreSaveResult> {
-  const { reach, node, target, json, progress, signal } = options;
-  using session = await openSession(reach, node, signal);
+  const { connection, node, target, json, progress, signal } = options;
+  using session = await openSession(connection, node, signal);
   const { bytes } = await session.stream(target, signal, { method: 'POST', json });
   const events = parseJsonLines(bytes, backupEvent, { what: "the agent's backup report", node: node.name });
   let phase = '';
@@ -62,7 +62,7 @@ export async function requestBackupWithProgress(options: {
     for await (const event of events)
       switch (event.event) {
         case 'source':
-          progress.state(formatSaveHeading(reach, node, event.source));
+          progress.state(formatSaveHeading(connection, node, event.source));
           break;
         case 'progress':
           if (event.phase === 'verify' && phase !== 'verify') progress.wait('reading it back from the store');

@@ -1,7 +1,7 @@
 import { isMemberDamaged } from '../../../core/database/member-damaged.ts';
 import { Failure } from '../../../core/failure.ts';
 import { resolveSnapshotSourceNode } from '../../cluster/choose-member.ts';
-import type { ClusterNodeInfo, ClusterConnection } from '../../connect/agent/reach.ts';
+import type { ClusterNodeInfo, ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandContext } from '../../connect/context.ts';
 
 /**
@@ -11,12 +11,12 @@ import type { CommandContext } from '../../connect/context.ts';
  */
 export async function saveFromUndamagedMember<Saved>(
   {
-    reach,
+    connection,
     from,
     withPki,
     context,
   }: {
-    readonly reach: ClusterConnection;
+    readonly connection: ClusterConnection;
     readonly from?: string | undefined;
     readonly withPki?: boolean | undefined;
     readonly context: Pick<CommandContext, 'terminal' | 'signal'>;
@@ -25,7 +25,7 @@ export async function saveFromUndamagedMember<Saved>(
 ): Promise<Saved> {
   const { terminal, signal } = context;
   const skipped = new Set<string>();
-  for (let node = await resolveSnapshotSourceNode(reach, from, signal, skipped, withPki); ;)
+  for (let node = await resolveSnapshotSourceNode(connection, from, signal, skipped, withPki); ;)
     try {
       return await save(node);
     } catch (thrown) {
@@ -34,7 +34,7 @@ export async function saveFromUndamagedMember<Saved>(
       if (!isUnreachable && !isMemberDamaged(thrown)) throw thrown;
       skipped.add(node.name);
       const trouble = isUnreachable ? `cannot reach ${node.name}` : `the database of ${node.name} is damaged`;
-      const all = (await reach.withAllNodes?.()) ?? reach;
+      const all = (await connection.withAllNodes?.()) ?? connection;
       const other = await resolveSnapshotSourceNode(
         all,
         undefined,

@@ -34,7 +34,7 @@ export async function runSnapshotImport(
   const { flags, context } = options;
   const { terminal, signal } = context;
   const format = parseOutputFormat(flags.output, ['json', 'yaml', 'name']);
-  const wish = await parseBackupEncodingFlags(flags);
+  const encoding = await parseBackupEncodingFlags(flags);
   const parts = { flags, context, open: once(options.open) };
   const begunMs = performance.now();
   using progress = new Progress(terminal, `reading ${options.file}`);
@@ -44,7 +44,7 @@ export async function runSnapshotImport(
   await using stores = await connectToStore(target, parts);
   const { files: store, node } = chooseStoreForWriting(stores, flags.node);
   const title = node === undefined ? target.title : `${target.title} on ${node}`;
-  const seal = await chooseEncodingFor(target, { wish, parts, stores });
+  const seal = await chooseEncodingFor(target, { encoding, parts, stores });
   const kept = reusableManifestFields(facts.manifest, local.verdict);
   const manifest =
     kept ??

@@ -5,7 +5,7 @@ import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
 import { whyMemberOutsideCluster } from '../../cluster/choose-member.ts';
 import { describeApiServerView } from '../../cluster/not-installed.ts';
-import type { ClusterConnection } from '../../connect/agent/reach.ts';
+import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { glyphs } from '../../report/glyphs.ts';
 import { formatNames, formatValue, parseOutputFormat } from '../../report/output.ts';
@@ -30,9 +30,9 @@ export async function runSave(
 ): Promise<ExitCode> {
   const { to, flags, context } = options;
   const format = parseOutputFormat(flags.output, ['json', 'yaml', 'name']);
-  const wish = await parseBackupEncodingFlags(flags);
+  const encoding = await parseBackupEncodingFlags(flags);
   const parts = { flags, context, open: once(async () => requireAgents(await options.open())) };
-  const target = await resolveSaveTarget(to, { flags, wish, parts });
+  const target = await resolveSaveTarget(to, { flags, encoding, parts });
   if (flags.allowDamaged === true && (target.kind === 'store' || flags.from === undefined))
     throw wrongUsageFailure(
       '--allow-damaged saves one member to a plain file',
@@ -51,9 +51,9 @@ export async function runSave(
 }
 
 /** Advises a flag instead of a whole command, which would lack the user's destination and encryption. */
-function requireAgents(reach: ClusterConnection): ClusterConnection {
-  const { apiServerView: view } = reach;
-  if (view === undefined) return reach;
+function requireAgents(connection: ClusterConnection): ClusterConnection {
+  const { apiServerView: view } = connection;
+  if (view === undefined) return connection;
   const flag = view.whyNoPods === null ? '--temporary-pods' : '--ssh root@NODE';
   throw new Failure({
     reason: 'no-agents',
@@ -77,12 +77,15 @@ async function saveIntoFile({
   const { terminal, signal } = parts.context;
   const begunMs = performance.now();
   using progress = new Progress(terminal, 'connecting to the cluster');
-  const reach = await parts.open();
+  const connection = await parts.open();
   const file =
     target.kind === 'file'
       ? target.file
       : // A kubeconfig may name a cluster by its URL, with slashes.
-        join(target.folder ?? '', `${reach.cluster.name.replaceAll('/', '-')}-${formatFileTimestamp(new Date())}.db`);
+        join(
+          target.folder ?? '',
+          `${connection.cluster.name.replaceAll('/', '-')}-${formatFileTimestamp(new Date())}.db`,
+        );
   // Create the folder as a directory store would. Path errors are reported when the file is created.
   if (target.kind === 'folder' && target.folder !== undefined)
     await mkdir(target.folder, { mode: 0o700 }).catch(() => undefined);
@@ -91,9 +94,9 @@ async function saveIntoFile({
   const saved =
     flags.stopped === true
       ? await saveSnapshotFromDataDir({ file, replace, node: flags.from }, { ...parts, progress })
-      : await saveFromUndamagedMember({ reach, from: flags.from, context: parts.context }, (node) => {
-          const outside = flags.from === undefined ? undefined : whyMemberOutsideCluster(reach, node, signal);
-          return saveSnapshot({ reach, node, file, replace, allowDamaged, outside, progress, signal });
+      : await saveFromUndamagedMember({ connection, from: flags.from, context: parts.context }, (node) => {
+          const outside = flags.from === undefined ? undefined : whyMemberOutsideCluster(connection, node, signal);
+          return saveSnapshot({ connection, node, file, replace, allowDamaged, outside, progress, signal });
         });
   progress.end();
 

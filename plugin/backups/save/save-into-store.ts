@@ -6,7 +6,7 @@ import type { BackupEncodingOptions } from '../../../core/seal/seal.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import { parseStoreUrl } from '../../../core/store/parse-store-url.ts';
 import { whyMemberOutsideCluster } from '../../cluster/choose-member.ts';
-import type { ClusterNodeInfo, ClusterConnection } from '../../connect/agent/reach.ts';
+import type { ClusterNodeInfo, ClusterConnection } from '../../connect/agent/connection.ts';
 import { formatNames, formatValue } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { formatDuration, formatSize } from '../../report/units.ts';
@@ -46,17 +46,17 @@ export async function saveSnapshotToStore(save: SaveIntoStore): Promise<ExitCode
   const { kind } = parseStoreUrl(found.openable.url);
   if (flags.withPki === true && kind === 'file') throw pkiStaysOnNodes();
   requireEncryption(save);
-  const reach = await parts.open();
+  const connection = await parts.open();
   progress.wait('choosing a member');
   const saved = await saveFromUndamagedMember(
-    { reach, from: flags.from, withPki: flags.withPki, context: parts.context },
+    { connection, from: flags.from, withPki: flags.withPki, context: parts.context },
     (node) => {
       const outside =
-        flags.from === undefined ? Promise.resolve(undefined) : whyMemberOutsideCluster(reach, node, signal);
+        flags.from === undefined ? Promise.resolve(undefined) : whyMemberOutsideCluster(connection, node, signal);
       // A temporary agent doesn't write to stores. The PKI never passes through this machine.
       const isRelayed =
-        reach.toInstall?.nodes.includes(node.name) === true && kind !== 'node' && flags.withPki !== true;
-      return (kind === 'file' || isRelayed ? byThisMachine : byItsAgent)(save, { reach, node, outside, progress });
+        connection.toInstall?.nodes.includes(node.name) === true && kind !== 'node' && flags.withPki !== true;
+      return (kind === 'file' || isRelayed ? byThisMachine : byItsAgent)(save, { connection, node, outside, progress });
     },
   );
   progress.end();
@@ -74,7 +74,7 @@ export async function saveSnapshotToStore(save: SaveIntoStore): Promise<ExitCode
 }
 
 interface Parts {
-  readonly reach: ClusterConnection;
+  readonly connection: ClusterConnection;
   readonly node: ClusterNodeInfo;
   readonly outside: Promise<string | undefined>;
   readonly progress: Progress;
@@ -92,11 +92,11 @@ const anotherWay: ReadonlySet<string> = new Set([
 
 async function byItsAgent(save: SaveIntoStore, parts: Parts): Promise<SavedInStore> {
   const { found, seal, flags } = save;
-  const { reach, node, outside, progress } = parts;
+  const { connection, node, outside, progress } = parts;
   const { terminal, signal } = save.parts.context;
   try {
     const withPki = flags.withPki === true;
-    const asked = { reach, node, choice: found.choice, seal, withPki, outside: await outside };
+    const asked = { connection, node, choice: found.choice, seal, withPki, outside: await outside };
     return await requestBackup({ ...asked, progress, signal });
   } catch (thrown) {
     if (!(thrown instanceof Failure) || !anotherWay.has(thrown.reason) || flags.withPki === true) throw thrown;
@@ -110,7 +110,10 @@ async function byItsAgent(save: SaveIntoStore, parts: Parts): Promise<SavedInSto
 }
 
 /** Saves to a plain file in a private folder first, so that its keys can be counted before it is sealed. */
-async function byThisMachine(save: SaveIntoStore, { reach, node, outside, progress }: Parts): Promise<SavedInStore> {
+async function byThisMachine(
+  save: SaveIntoStore,
+  { connection, node, outside, progress }: Parts,
+): Promise<SavedInStore> {
   const { found } = save;
   const { signal } = save.parts.context;
   const store = await openStoreDirectly(found.openable, signal);
@@ -119,7 +122,7 @@ async function byThisMachine(save: SaveIntoStore, { reach, node, outside, progre
   opened.defer(() => store.close());
   const folder = opened.use(await PrivateTempDirectory.create(0));
   const { file, manifest } = await saveSnapshot({
-    reach,
+    connection,
     node,
     outside,
     progress,

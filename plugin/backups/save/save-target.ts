@@ -35,12 +35,16 @@ export type SaveTarget =
  */
 export async function resolveSaveTarget(
   to: string | undefined,
-  { flags, wish, parts }: { readonly flags: SaveFlags; readonly wish: EncodingSettings; readonly parts: StoreContext },
+  {
+    flags,
+    encoding,
+    parts,
+  }: { readonly flags: SaveFlags; readonly encoding: EncodingSettings; readonly parts: StoreContext },
 ): Promise<SaveTarget> {
   const inStore = async (place: StoreLocation) => {
     using _ = new Progress(parts.context.terminal, 'connecting to the cluster');
     const found = await findStore(place, parts);
-    return { kind: 'store', found, seal: await chooseEncodingFor(found, { wish, parts }) } as const;
+    return { kind: 'store', found, seal: await chooseEncodingFor(found, { encoding, parts }) } as const;
   };
   if (flags.store !== undefined) {
     if (to === undefined) return await inStore(parseStoreLocation(flags.store));
@@ -69,7 +73,7 @@ export async function resolveSaveTarget(
   if (!isSealed) return { kind: 'file', file: to };
   await requireUnusedPath(to, flags.force === true);
   const found = await findStore({ kind: 'url', url: dirname(resolve(to)) }, parts);
-  return { kind: 'store', found, seal: chooseEncoding(wish, undefined), fileName: basename(to) };
+  return { kind: 'store', found, seal: chooseEncoding(encoding, undefined), fileName: basename(to) };
 }
 
 async function isStore(name: string, parts: StoreContext): Promise<boolean> {

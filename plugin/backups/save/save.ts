@@ -23,12 +23,16 @@ import {
   assertCompleteSnapshot,
   buildSnapshotManifest,
 } from '../../../core/snapshot/taken.ts';
-import { openBulkTransferSession, type ClusterNodeInfo, type ClusterConnection } from '../../connect/agent/reach.ts';
+import {
+  openBulkTransferSession,
+  type ClusterNodeInfo,
+  type ClusterConnection,
+} from '../../connect/agent/connection.ts';
 import type { Progress } from '../../report/progress.ts';
 import { createPartFile } from '../../snapshot-files/create-part-file.ts';
 
 export interface SaveOptions {
-  readonly reach: ClusterConnection;
+  readonly connection: ClusterConnection;
   readonly node: ClusterNodeInfo;
   /** The destination. The manifest is written next to it. */
   readonly file: string;
@@ -59,10 +63,10 @@ export interface SaveResult {
  * @throws {Failure} `member-damaged`, `snapshot-behind`; connection and file system failures.
  */
 export async function saveSnapshot(options: SaveOptions): Promise<SaveResult> {
-  const { reach, node, file, replace, ofCopy = false, allowDamaged = false, progress, signal } = options;
+  const { connection, node, file, replace, ofCopy = false, allowDamaged = false, progress, signal } = options;
   if (!replace) await refuseForeign(file);
   const time = new Date();
-  const { session: opened, isNarrow, letIn } = await openBulkTransferSession(reach, node, signal);
+  const { session: opened, isNarrow, letIn } = await openBulkTransferSession(connection, node, signal);
   using session = opened;
   const compression = isNarrow ? 'zstd' : 'when-slow';
   const target = ofCopy ? agentApiPath.snapshotOfStopped : agentApiPath.snapshot;
@@ -70,7 +74,7 @@ export async function saveSnapshot(options: SaveOptions): Promise<SaveResult> {
   const { headers, bytes } = await session.stream(`${target}?${query}`, signal);
   const from = { what: 'the snapshot', node: node.name };
   const source = decodeJson(snapshotSource, String(headers[snapshotSourceHeader]), from);
-  progress.state(formatSaveHeading(reach, node, source));
+  progress.state(formatSaveHeading(connection, node, source));
 
   await using part = await createPartFile(file, { expectedBytes: source.dbSizeBytes, replace });
   const { hashes, end } = await receive(readBlocks(bytes, from), part, (savedBytes) =>
@@ -92,7 +96,15 @@ export async function saveSnapshot(options: SaveOptions): Promise<SaveResult> {
   const { summary, unleased } = verdict;
   assertHasConfirmedRevision(source, summary);
   const outside = await options.outside;
-  const manifest = buildSnapshotManifest({ source, hashes, summary, unleased, cluster: reach.cluster, time, outside });
+  const manifest = buildSnapshotManifest({
+    source,
+    hashes,
+    summary,
+    unleased,
+    cluster: connection.cluster,
+    time,
+    outside,
+  });
   await commit();
   await writeManifest(file, manifest);
   return { file, manifest, summary };

@@ -22,8 +22,8 @@ export async function runScheduledBackupNow({
   const format = parseOutputFormat(flags.output, ['json', 'yaml', 'name']);
   const begunMs = performance.now();
   using progress = new Progress(terminal, 'connecting to the cluster');
-  const reach = await open();
-  const { schedules } = await askAnyAgent(reach, { target: backupPath.schedules, schema: schedulesReply }, signal);
+  const connection = await open();
+  const { schedules } = await askAnyAgent(connection, { target: backupPath.schedules, schema: schedulesReply }, signal);
   const schedule = schedules.find((one) => one.name === name);
   if (schedule === undefined)
     throw unknownScheduleFailure(
@@ -33,8 +33,8 @@ export async function runScheduledBackupNow({
   progress.wait('choosing a member');
   const json = { schedule: name, by: defaultAccessFileOwner() };
   const take = () =>
-    saveFromUndamagedMember({ reach, withPki: schedule.withPki, context }, (node) =>
-      requestBackupWithProgress({ reach, node, target: backupPath.run, json, progress, signal }),
+    saveFromUndamagedMember({ connection, withPki: schedule.withPki, context }, (node) =>
+      requestBackupWithProgress({ connection, node, target: backupPath.run, json, progress, signal }),
     );
   // After a change of key, an agent takes a backup by itself, and may pick the same name in the same second.
   const done = await take().catch((thrown: unknown) => {

@@ -20,7 +20,7 @@ import { validateStoreName } from '../../../core/store/store-name.ts';
 import { formatDurationFlag } from '../../../core/time-flag.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
-import type { ClusterConnection } from '../../connect/agent/reach.ts';
+import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import type { ClusterAccessFlags, CommandInput } from '../../connect/context.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
@@ -53,9 +53,9 @@ export async function runScheduleSet(
     store === undefined ? parseStoreLocation(undefined) : { kind: 'name' as const, name: validateStoreName(store) };
   const found = await findStore(place, { flags, context, open });
   const { definition, title } = found;
-  const wish = await scheduleSpecFromFlags(options.name, { ...flags, store: title }, before);
+  const spec = await scheduleSpecFromFlags(options.name, { ...flags, store: title }, before);
   const { stores } = await loadKnownStores({ flags, context, open });
-  const wanted = before?.store === title ? wish : enterStore(wish, { stores, schedules });
+  const wanted = before?.store === title ? spec : enterStore(spec, { stores, schedules });
   const encrypts = isEncrypted(wanted, definition);
   if (wanted.withPki === true && !encrypts) throw pkiInTheClear();
   const startsWriting = before?.store !== title || (before.paused === true && wanted.paused !== true);
@@ -86,7 +86,7 @@ export async function runScheduleSet(
     if (before !== undefined)
       for (const line of describeScheduleChanges(before, schedule)) terminal.print(`  ${line}\n`);
   }
-  if (wanted.encryptTo !== wish.encryptTo)
+  if (wanted.encryptTo !== spec.encryptTo)
     terminal.note(`Store ${title} has no key, so the schedule has its own: ${wanted.encryptTo?.join(', ') ?? ''}`);
   if (definition !== undefined && flags.encryption !== false)
     for (const note of differentKeyNotes(schedule, definition, flags.encryptTo !== undefined)) terminal.note(note);
@@ -123,18 +123,18 @@ export async function runScheduleSet(
  * from anywhere else is recorded in the schedule: the one that it has used so far, or else the one that others use there.
  * @param known the definitions before the change.
  */
-export function enterStore(wish: ScheduleSpec, known: EncodingDefinitions): ScheduleSpec {
+export function enterStore(spec: ScheduleSpec, known: EncodingDefinitions): ScheduleSpec {
   const storeOf = ({ store }: { readonly store: string }) => known.stores.find(({ name }) => name === store);
-  const store = storeOf(wish);
+  const store = storeOf(spec);
   const soFar = keyHolders(
     'schedule',
     known.schedules
-      .filter(({ name }) => name === wish.name)
+      .filter(({ name }) => name === spec.name)
       .map((before) => ({ name: before.name, ...chooseEncoding(before, storeOf(before)) })),
   );
   const others = soFar.length > 0 || store === undefined ? soFar : describeDestination(store, known).others;
-  const { encryptTo } = chooseEncoding(wish, store, others);
-  return encryptTo.length === 0 || isEncrypted(wish, store) ? wish : { ...wish, encryptTo: [...encryptTo] };
+  const { encryptTo } = chooseEncoding(spec, store, others);
+  return encryptTo.length === 0 || isEncrypted(spec, store) ? spec : { ...spec, encryptTo: [...encryptTo] };
 }
 
 function pkiInTheClear(): Failure {
@@ -149,9 +149,9 @@ function pkiInTheClear(): Failure {
  * Whether a bundle can save the nodes' PKI, which requires static pods. Installers keep their PKI elsewhere and back it
  * up themselves.
  */
-async function hasPkiToSave(reach: ClusterConnection, signal: AbortSignal): Promise<boolean> {
+async function hasPkiToSave(connection: ClusterConnection, signal: AbortSignal): Promise<boolean> {
   const { workloads, etcd } = await askAnyAgent(
-    reach,
+    connection,
     { target: operationPath.nodeState, schema: nodeStateReply },
     signal,
   );

@@ -3,7 +3,7 @@ import { backupPath } from '../../../core/backup/paths.ts';
 import { exitCode, Failure, formatFailureSummary, type ExitCode } from '../../../core/failure.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import { askAnyAgent, askEachAgent } from '../../connect/agent/ask-agents.ts';
-import type { ClusterConnection } from '../../connect/agent/reach.ts';
+import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandContext } from '../../connect/context.ts';
 import { Progress } from '../../report/progress.ts';
 
@@ -16,11 +16,11 @@ const withinMs = 75_000;
  * @returns exit code 3 unless every target has accepted every node's message.
  */
 export async function testNotifications(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   schedule: string,
   { terminal, signal }: Pick<CommandContext, 'terminal' | 'signal'>,
 ): Promise<ExitCode> {
-  const { schedules } = await askAnyAgent(reach, { target: backupPath.schedules, schema: schedulesReply }, signal);
+  const { schedules } = await askAnyAgent(connection, { target: backupPath.schedules, schema: schedulesReply }, signal);
   if ((schedules.find(({ name }) => name === schedule)?.notify ?? []).length === 0) {
     terminal.note(
       `warning: no test message was sent, because the schedule notifies nobody. To add a webhook: ${quotedCommand`kubectl etcd schedule set ${schedule} --notify FILE --test-notify`}`,
@@ -30,7 +30,7 @@ export async function testNotifications(
   using progress = new Progress(terminal, 'sending a test message from each node');
   const send = { method: 'POST', json: { schedule } } as const;
   const request = { target: backupPath.testNotify, schema: testNotifyReply, send, withinMs };
-  const answers = await askEachAgent(reach, request, signal);
+  const answers = await askEachAgent(connection, request, signal);
   progress.end();
   const failures: string[] = [];
   for (const [node, answer] of answers) {

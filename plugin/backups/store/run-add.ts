@@ -19,7 +19,7 @@ import { storesAt } from '../../../core/store/same-place.ts';
 import { validateStoreName } from '../../../core/store/store-name.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
-import type { ClusterConnection } from '../../connect/agent/reach.ts';
+import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
@@ -64,9 +64,9 @@ export async function runStoreAdd(options: RunAdd): Promise<ExitCode> {
   const store = { name, url, options: storeOptions, ...withCredentials, ...seal };
   const withoutEncryption = flags.encryption === false ? { withoutEncryption: true } : {};
   const send = { method: 'PUT', json: { store, by: defaultAccessFileOwner(), ...withoutEncryption } } as const;
-  const reach = await open();
-  const { schedules } = await askAnyAgent(reach, { target: backupPath.schedules, schema: schedulesReply }, signal);
-  const reply = await askAnyAgent(reach, { target: storePath.stores, schema: storeReply, send }, signal);
+  const connection = await open();
+  const { schedules } = await askAnyAgent(connection, { target: backupPath.schedules, schema: schedulesReply }, signal);
+  const reply = await askAnyAgent(connection, { target: storePath.stores, schema: storeReply, send }, signal);
   // Reading the stores back updates the access file. The store is defined even if this fails.
   const after = await loadKnownStores({ flags, context, open }).catch(() => undefined);
   const defined = after?.stores.find((each) => each.name === name);
@@ -92,7 +92,7 @@ export async function runStoreAdd(options: RunAdd): Promise<ExitCode> {
         `warning: the backups of schedule ${schedule.name} will fail, because the PKI is never stored unencrypted. To leave it out: kubectl etcd schedule set ${schedule.name} --no-with-pki`,
       );
   warnOfUnreachableNodes(terminal, reply.unreached, 'is not updated yet; it catches up when it is back');
-  if (after?.inFile !== true && isFromOutside(reach))
+  if (after?.inFile !== true && isFromOutside(connection))
     terminal.note(
       'Only the nodes know this store: if you lose them, you cannot restore from it by name. To add it to an access file: kubectl etcd access save',
     );

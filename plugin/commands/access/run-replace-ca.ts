@@ -7,7 +7,7 @@ import { exitCode, Failure, refusalFailure, type ExitCode } from '../../../core/
 import { quotedCommand } from '../../../core/shell.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import { askAgent, askEachAgent } from '../../connect/agent/ask-agents.ts';
-import { getNodeByName, type ClusterNodeInfo } from '../../connect/agent/reach.ts';
+import { getNodeByName, type ClusterNodeInfo } from '../../connect/agent/connection.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { guessSshDestinations } from '../../connect/ssh/guess-destinations.ts';
 import { enrollNodesAndSaveAccessFile } from '../../deliver/enroll/enroll-and-save.ts';
@@ -27,9 +27,13 @@ export async function runReplaceCa(
   const { flags, context } = options;
   const { terminal, signal } = context;
   using progress = new Progress(terminal, 'connecting to the cluster');
-  const reach = await withSshConnections(await options.open(), flags.ssh, context);
+  const connection = await withSshConnections(await options.open(), flags.ssh, context);
   // Like the replacement itself, this is allowed only over the nodes' sockets.
-  const answers = await askEachAgent(reach, { target: accessApiPaths.authority, schema: caTransferMessage }, signal);
+  const answers = await askEachAgent(
+    connection,
+    { target: accessApiPaths.authority, schema: caTransferMessage },
+    signal,
+  );
   progress.end();
   const present = new Map<string, CaTransferMessage>();
   const missed = new Map<string, Failure>();
@@ -38,9 +42,9 @@ export async function runReplaceCa(
     else present.set(node, answer);
   const overNetwork = [...missed.values()].find(({ reason }) => reason === 'socket-only');
   // When this runs on a node, only the local agent would get the new CA, and would be cut off from the other agents.
-  if (overNetwork !== undefined && (present.size === 0 || reach.fromNode !== undefined))
+  if (overNetwork !== undefined && (present.size === 0 || connection.fromNode !== undefined))
     throw onlyThroughApiServer(overNetwork);
-  const outside = reach.nodes.filter(
+  const outside = connection.nodes.filter(
     ({ name, isOutside }) => isOutside === true && missed.get(name)?.reason === 'socket-only',
   );
   if (outside.length > 0) throw needLogin(outside, flags.ssh ?? []);
@@ -53,10 +57,10 @@ export async function runReplaceCa(
     `This replaces the CA on ${nodes}. All access files stop working; stores, schedules and fences stay. You get a new access file.`,
   );
   for (const [node, { what }] of missed) terminal.note(`warning: ${node} keeps the old CA: ${what}`);
-  await confirmDestructiveAction(flags, { terminal, cluster: reach.cluster.name, signal });
+  await confirmDestructiveAction(flags, { terminal, cluster: connection.cluster.name, signal });
 
   progress.wait('replacing the CA');
-  const authority = createCertificateAuthority({ clusterName: reach.cluster.name });
+  const authority = createCertificateAuthority({ clusterName: connection.cluster.name });
   const register = withAllRevoked([...present.values()].map((each) => each.register));
   const replaced: string[] = [];
   // Sequential, so that nothing has changed if the first node refuses.
@@ -64,7 +68,7 @@ export async function runReplaceCa(
     try {
       const json = { ...authority, register, replaces: readCertificate(certificate).fingerprint };
       const request = { target: accessApiPaths.authority, schema: accessState, send: { method: 'PUT', json } } as const;
-      await askAgent(reach, getNodeByName(reach, node), request, signal);
+      await askAgent(connection, getNodeByName(connection, node), request, signal);
       replaced.push(node);
     } catch (thrown) {
       if (!(thrown instanceof Failure) || signal.aborted) throw thrown;
@@ -72,9 +76,9 @@ export async function runReplaceCa(
       missed.set(node, thrown);
     }
   const { file } = await enrollNodesAndSaveAccessFile({
-    reach: { ...reach, nodes: reach.nodes.filter(({ name }) => replaced.includes(name)) },
-    clusterName: reach.cluster.name,
-    apiServer: reach.apiServer,
+    connection: { ...connection, nodes: connection.nodes.filter(({ name }) => replaced.includes(name)) },
+    clusterName: connection.cluster.name,
+    apiServer: connection.apiServer,
     lifeSeconds: parseLifetime(defaultLifetime),
     isWhole: false,
     signal,

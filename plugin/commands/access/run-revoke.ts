@@ -18,10 +18,14 @@ export async function runAccessRevoke(
   const { terminal, signal } = context;
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
   using progress = new Progress(terminal, 'connecting to the cluster');
-  const reach = await open();
-  progress.wait(`telling ${formatCount(reach.nodes.length, 'node')}`);
+  const connection = await open();
+  progress.wait(`telling ${formatCount(connection.nodes.length, 'node')}`);
   const send = { method: 'POST', json: { name, by: defaultAccessFileOwner() } } as const;
-  const reply = await askAnyAgent(reach, { target: accessApiPaths.revocations, schema: revocationReply, send }, signal);
+  const reply = await askAnyAgent(
+    connection,
+    { target: accessApiPaths.revocations, schema: revocationReply, send },
+    signal,
+  );
   progress.end();
   const { revoked, told, unreached, issuedByThem, stores } = reply;
   if (format === 'json' || format === 'yaml') terminal.print(formatValue(reply, format));

@@ -32,15 +32,15 @@ export async function runAccessSave(
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
   const lifeSeconds = parseLifetime(flags.life);
   using progress = new Progress(terminal, 'connecting to the cluster');
-  const reach = await options.open();
-  const { apiServer } = reach;
+  const connection = await options.open();
+  const { apiServer } = connection;
   const replace = flags.force === true ? 'always' : 'never';
   // Check first, so that we don't issue a certificate that can't be saved.
-  await assertFileAbsent(file ?? defaultAccessPath(reach.cluster.name), replace);
+  await assertFileAbsent(file ?? defaultAccessPath(connection.cluster.name), replace);
   progress.wait('requesting a certificate');
   const holder = flags.name ?? defaultAccessFileOwner();
   const { role } = flags;
-  const { access, unreached } = await issueAccessFile({ reach, holder, lifeSeconds, role, apiServer, signal });
+  const { access, unreached } = await issueAccessFile({ connection, holder, lifeSeconds, role, apiServer, signal });
   const path = file ?? defaultAccessPath(access.cluster.name);
   await writeAccessFile(path, access, replace);
   progress.end();

@@ -4,7 +4,7 @@ import { fetchAgentReports } from '../../cluster/ask-agent.ts';
 import { isAgentReport } from '../../cluster/inspect-cluster.ts';
 import type { LoadedAccessFile } from '../../connect/agent/access-directory.ts';
 import { reachByAccessFile } from '../../connect/agent/access-file.ts';
-import type { ClusterNodeInfo } from '../../connect/agent/reach.ts';
+import type { ClusterNodeInfo } from '../../connect/agent/connection.ts';
 import type { CommandContext } from '../../connect/context.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
@@ -23,10 +23,10 @@ export async function runAccessShow(options: {
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
   const { path, access } = await find();
   using progress = new Progress(terminal, 'connecting to the agents');
-  const reach = await reachByAccessFile(path, signal);
-  const reports = await fetchAgentReports(reach, reach.nodes, signal);
+  const connection = await reachByAccessFile(path, signal);
+  const reports = await fetchAgentReports(connection, connection.nodes, signal);
   progress.end();
-  const rows = reach.nodes.map((node) => ({ node, report: reports.get(node.name) }));
+  const rows = connection.nodes.map((node) => ({ node, report: reports.get(node.name) }));
   if (format === 'json' || format === 'yaml') {
     const agents = rows.map(({ node, report }) => ({
       node: node.name,

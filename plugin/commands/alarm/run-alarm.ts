@@ -4,7 +4,7 @@ import { findWritableMemberNode } from '../../cluster/inspect-cluster.ts';
 import { assertAnyMemberAnswers, inspectNodes, busyAgentTimeoutMs } from '../../cluster/inspect-nodes.ts';
 import { withEtcdFlag } from '../../cluster/other-etcd.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
-import type { ClusterConnection } from '../../connect/agent/reach.ts';
+import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
 import { formatValue, parseOutputFormat, type OutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
@@ -14,8 +14,8 @@ import { assessAlarms, type AlarmAssessment } from './judge-alarms.ts';
 /** `alarm list` */
 export async function runAlarmList({ flags, context, open }: CommandInput): Promise<ExitCode> {
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
-  const { reach, alarms } = await inspectAlarms({ context, open });
-  show({ reach, alarms, context, format }, alarms.length === 0 ? 'no alarms' : `${count(alarms)} raised`);
+  const { connection, alarms } = await inspectAlarms({ context, open });
+  show({ connection, alarms, context, format }, alarms.length === 0 ? 'no alarms' : `${count(alarms)} raised`);
   return alarms.length === 0 ? exitCode.done : exitCode.degraded;
 }
 
@@ -25,7 +25,7 @@ export async function runAlarmList({ flags, context, open }: CommandInput): Prom
  */
 export async function runAlarmDisarm({ flags, context, open }: CommandInput): Promise<ExitCode> {
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
-  const { reach, alarms } = await inspectAlarms({ context, open });
+  const { connection, alarms } = await inspectAlarms({ context, open });
   const over = alarms.filter(({ isOver }) => isOver);
   const left = alarms.filter(({ isOver }) => !isOver);
   if (over.length === 0 && left[0] !== undefined)
@@ -42,44 +42,47 @@ export async function runAlarmDisarm({ flags, context, open }: CommandInput): Pr
       json: { alarms: over.map(({ memberId, alarm }) => ({ memberId, alarm })) },
     } as const;
     const request = { target: maintenancePath.disarm, schema: alarmsReply, send };
-    await askAgent(reach, await findWritableMemberNode(reach, context.signal), request, context.signal);
+    await askAgent(connection, await findWritableMemberNode(connection, context.signal), request, context.signal);
   }
   const what = alarms.length === 0 ? 'no alarms' : `${count(over)} cleared`;
-  show({ reach, alarms: left, context, format }, left.length === 0 ? what : `${what}, ${left.length} left`);
+  show({ connection, alarms: left, context, format }, left.length === 0 ? what : `${what}, ${left.length} left`);
   return left.length === 0 ? exitCode.done : exitCode.degraded;
 }
 
 /** Reads the alarms. Hashing takes a second per 200 MB, so data is compared only for a CORRUPT alarm. */
 async function inspectAlarms({ context, open }: Pick<CommandInput, 'context' | 'open'>) {
   using progress = new Progress(context.terminal, 'connecting to the nodes');
-  const reach = await open();
+  const connection = await open();
   progress.wait('looking for alarms');
-  const inspection = await inspectNodes(reach, context.signal, { reachWithinMs: busyAgentTimeoutMs });
+  const inspection = await inspectNodes(connection, context.signal, { reachWithinMs: busyAgentTimeoutMs });
   assertAnyMemberAnswers(inspection);
   const alarms = assessAlarms(inspection);
   const isUnclear = alarms.some(({ alarm, isOver }) => alarm === 'CORRUPT' && !isOver);
   if (isUnclear) progress.wait("comparing the members' data");
   const judged = isUnclear
-    ? assessAlarms(await inspectNodes(reach, context.signal, { hashes: 'all', reachWithinMs: busyAgentTimeoutMs }))
+    ? assessAlarms(await inspectNodes(connection, context.signal, { hashes: 'all', reachWithinMs: busyAgentTimeoutMs }))
     : alarms;
-  return { reach, alarms: judged.map((each) => ({ ...each, next: each.next && withEtcdFlag(each.next, reach.etcd) })) };
+  return {
+    connection,
+    alarms: judged.map((each) => ({ ...each, next: each.next && withEtcdFlag(each.next, connection.etcd) })),
+  };
 }
 
 function show(
   {
-    reach,
+    connection,
     alarms,
     context: { terminal },
     format,
   }: {
-    readonly reach: ClusterConnection;
+    readonly connection: ClusterConnection;
     readonly alarms: readonly AlarmAssessment[];
     readonly context: CommandContext;
     readonly format: OutputFormat;
   },
   headline: string,
 ): void {
-  const { name } = reach.cluster;
+  const { name } = connection.cluster;
   if (format === 'json' || format === 'yaml') {
     terminal.print(formatValue({ cluster: name, alarms }, format));
     return;

@@ -17,10 +17,10 @@ export async function runCertsAuto(
 ): Promise<ExitCode> {
   const { terminal, signal } = context;
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
-  const reach = await open();
+  const connection = await open();
   // Plan a renewal now, so that the user learns today, and not in nine months, if it would be refused.
   if (state === 'on') {
-    const inspected = await inspectForRenewal(reach, context);
+    const inspected = await inspectForRenewal(connection, context);
     const plan = await prepareRenewal(
       { ...inspected, inspection: withoutKeyCopies(inspected.inspection) },
       { all: true, only: undefined },
@@ -31,9 +31,9 @@ export async function runCertsAuto(
   }
   if (state !== undefined) {
     const send = { method: 'PUT', json: { enabled: state === 'on' } } as const;
-    await askAnyAgent(reach, { target: autoRenewalPath, schema: broadcastReply, send }, signal);
+    await askAnyAgent(connection, { target: autoRenewalPath, schema: broadcastReply, send }, signal);
   }
-  const answers = [...(await askEachAgent(reach, { target: accessApiPaths.state, schema: accessState }, signal))];
+  const answers = [...(await askEachAgent(connection, { target: accessApiPaths.state, schema: accessState }, signal))];
   const settings = answers.flatMap(([, answer]) => (answer instanceof Failure ? [] : [answer.register.autoRenewal]));
   if (settings.length === 0) for (const [, answer] of answers) if (answer instanceof Failure) throw answer;
   const enabled = settings.toSorted((one, other) => (other?.version ?? 0) - (one?.version ?? 0))[0]?.enabled ?? false;

@@ -15,9 +15,9 @@ export async function runCheck({
 }: CommandInput<{ readonly output?: string; readonly etcd?: string }>): Promise<ExitCode> {
   const format = parseOutputFormat(flags.output, ['wide', 'json', 'yaml']);
   using progress = new Progress(terminal, 'connecting to the nodes');
-  const reach = await open();
-  progress.wait(`checking ${reach.nodes.length} ${reach.nodes.length === 1 ? 'node' : 'nodes'}`);
-  const inspection = await inspectNodes(reach, signal);
+  const connection = await open();
+  progress.wait(`checking ${connection.nodes.length} ${connection.nodes.length === 1 ? 'node' : 'nodes'}`);
+  const inspection = await inspectNodes(connection, signal);
   progress.end();
   const document = buildCertificatesDocument(inspection);
   const { widthColumns, paint } = terminal;

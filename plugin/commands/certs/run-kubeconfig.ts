@@ -28,10 +28,10 @@ export async function runKubeconfig({
 }: CommandInput<KubeconfigFlags> & { readonly file: string | undefined }): Promise<ExitCode> {
   const { terminal, signal } = context;
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
-  const reach = await open();
-  const path = resolve(file ?? join(accessDirectory(), `${reach.cluster.name}.kubeconfig`));
+  const connection = await open();
+  const path = resolve(file ?? join(accessDirectory(), `${connection.cluster.name}.kubeconfig`));
   await assertFileAbsent(path, flags.force === true ? 'always' : 'never');
-  const issued = await issueClientCertificate(reach, undefined, signal);
+  const issued = await issueClientCertificate(connection, undefined, signal);
   const { name: user, notAfter } = readCertificate(issued.certificate);
   const server = serverFor(issued, flags, context);
   const kept = await save(path, kubeconfigText(user, { ...issued, server }));

@@ -20,10 +20,10 @@ export async function runPublish({ flags, context, open }: CommandInput<PublishF
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
   validateConfirmationFlags(flags);
   using progress = new Progress(terminal, 'connecting to the cluster');
-  const reach = await open();
+  const connection = await open();
   const [report, cluster] = await Promise.all([
-    fetchPublicationReport(reach, signal),
-    inspectForOperation(reach, signal),
+    fetchPublicationReport(connection, signal),
+    inspectForOperation(connection, signal),
   ]);
   progress.end();
   if (report.outdated.length === 0) {
@@ -35,14 +35,14 @@ export async function runPublish({ flags, context, open }: CommandInput<PublishF
       id: newOperationId('certs-publish'),
       now: new Date(),
       by: defaultAccessFileOwner(),
-      cluster: reach.cluster,
-      workers: (reach.ssh?.workers ?? []).map(({ machine }) => machine),
+      cluster: connection.cluster,
+      workers: (connection.ssh?.workers ?? []).map(({ machine }) => machine),
       report,
       nodeStates: cluster.nodeStates,
     });
-    await confirmAndRun({ reach, plan, cluster, context, format, flags, lines });
+    await confirmAndRun({ connection, plan, cluster, context, format, flags, lines });
   }
-  return flags.dryRun === true || (await reconnectWorkers(reach, context)) === 'done'
+  return flags.dryRun === true || (await reconnectWorkers(connection, context)) === 'done'
     ? exitCode.done
     : exitCode.degraded;
 }

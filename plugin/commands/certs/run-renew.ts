@@ -11,7 +11,7 @@ import type { Inspection } from '../../cluster/inspection.ts';
 import type { RenewScope } from '../../cluster/renew-command.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
-import { getNodeByName, type ClusterConnection } from '../../connect/agent/reach.ts';
+import { getNodeByName, type ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
 import { handOverToInstaller } from '../../distributions/hand-over.ts';
 import { confirmAndRun, type PlanFlags } from '../../operation/confirm-and-run.ts';
@@ -38,7 +38,7 @@ export interface RenewFlags extends PlanFlags {
 }
 
 interface Inspected extends Cluster {
-  readonly reach: ClusterConnection;
+  readonly connection: ClusterConnection;
   readonly inspection: Inspection;
 }
 
@@ -53,40 +53,44 @@ export async function runRenew(node: string | undefined, input: CommandInput<Ren
       what: '--automatic is reserved for renewals that the agents start',
       next: 'to renew now, omit --automatic; to turn on automatic renewal: kubectl etcd certs auto on',
     });
-  const reach = await open();
-  const inspected = await inspectForRenewal(reach, context);
+  const connection = await open();
+  const inspected = await inspectForRenewal(connection, context);
   const by = automatic && node !== undefined ? autoRenewalRequesterName(node) : defaultAccessFileOwner();
   if (automatic && !(await mayStartAutomatically(inspected, { node, by }, input))) return exitCode.done;
   const inspection = automatic ? withoutKeyCopies(inspected.inspection) : inspected.inspection;
   const plan = await prepareRenewal({ ...inspected, inspection }, { all, extendCa, only: node, by }, flags, context);
   const lines = renewalPlanLines(plan, inspected.inspection, all);
-  if (!all && (reach.ssh?.workers.length ?? 0) > 0) context.terminal.note('The workers are renewed only with --all.');
-  const exit = await confirmAndRun({ reach, plan, cluster: inspected, context, format, flags, lines });
+  if (!all && (connection.ssh?.workers.length ?? 0) > 0)
+    context.terminal.note('The workers are renewed only with --all.');
+  const exit = await confirmAndRun({ connection, plan, cluster: inspected, context, format, flags, lines });
   const hasApiServer = inspected.nodeStates.some(({ apiServer }) => apiServer !== undefined);
-  if (all && hasApiServer && !automatic && flags.dryRun !== true) await renewAndCheckWorkerCerts(reach, context);
+  if (all && hasApiServer && !automatic && flags.dryRun !== true) await renewAndCheckWorkerCerts(connection, context);
   return exit;
 }
 
 export async function inspectForRenewal(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   { terminal, signal }: CommandContext,
 ): Promise<Inspected> {
-  using _ = new Progress(terminal, `checking ${reach.nodes.length} ${reach.nodes.length === 1 ? 'node' : 'nodes'}`);
+  using _ = new Progress(
+    terminal,
+    `checking ${connection.nodes.length} ${connection.nodes.length === 1 ? 'node' : 'nodes'}`,
+  );
   const [inspection, inspected] = await Promise.all([
-    inspectNodes(reach, signal, { reachWithinMs: busyAgentTimeoutMs }),
-    inspectForOperation(reach, signal),
+    inspectNodes(connection, signal, { reachWithinMs: busyAgentTimeoutMs }),
+    inspectForOperation(connection, signal),
   ]);
   const doAllAnswer = inspected.nodeStates.every(({ etcd, status }) => etcd === undefined || status !== undefined);
-  if (doAllAnswer && deriveClusterFacts(inspection).quorum === 'kept') return { ...inspected, reach, inspection };
+  if (doAllAnswer && deriveClusterFacts(inspection).quorum === 'kept') return { ...inspected, connection, inspection };
   // Only the disks can show whether members that are down still belong to the cluster.
-  const data = await fetchNodeData(reach, signal);
+  const data = await fetchNodeData(connection, signal);
   const nodeStates = inspected.nodeStates.map((state) => ({ ...state, data: data.get(state.node) }));
-  return clusterOf({ ...inspected, nodeStates, reach, inspection });
+  return clusterOf({ ...inspected, nodeStates, connection, inspection });
 }
 
 /** Plans the renewal without changing anything on the nodes. @throws {Failure} if the renewal is refused. */
 export async function prepareRenewal(
-  { reach, ...inspected }: Inspected,
+  { connection, ...inspected }: Inspected,
   { by = defaultAccessFileOwner(), ...scope }: RenewScope & { readonly by?: string },
   flags: PlanFlags,
   context: CommandContext,
@@ -94,27 +98,27 @@ export async function prepareRenewal(
   const { nodeStates, inspection } = inspected;
   const handedOver = await handOverToInstaller(
     { does: 'renew', node: scope.only },
-    { reach, nodeStates, flags, context },
+    { connection, nodeStates, flags, context },
   );
   if (handedOver !== undefined) throw handedOver;
   const extensions = planCaValidityExtensions(inspection, scope);
-  const extended = await Promise.all(extensions.map((each) => fetchExtended(each, reach, context.signal)));
+  const extended = await Promise.all(extensions.map((each) => fetchExtended(each, connection, context.signal)));
   if (scope.extendCa === true && extended.length === 0)
     context.terminal.note('No CA is extended: each is still valid for more than nine years.');
   const id = newOperationId('certs-renew');
-  return planRenew({ id, now: new Date(), by, ...inspected, ...scope, extended, sshMachine: reach.ssh?.nodes[0] });
+  return planRenew({ id, now: new Date(), by, ...inspected, ...scope, extended, sshMachine: connection.ssh?.nodes[0] });
 }
 
 /** Whether to start an automatic renewal. False if none is due, or if an interrupted one was handled instead. */
 async function mayStartAutomatically(
-  { reach, inspection }: Inspected,
+  { connection, inspection }: Inspected,
   { node, by }: { readonly node: string | undefined; readonly by: string },
   { flags, context }: CommandInput<RenewFlags>,
 ): Promise<boolean> {
   const nodes = reachableNodes(inspection);
   const id = nodes.map(({ details }) => details.openOperation).find((open) => open?.by === by)?.id;
   if (id !== undefined) {
-    await resumeOpenOperation(reach, { id, flags, context });
+    await resumeOpenOperation(connection, { id, flags, context });
     return false;
   }
   const own = nodes.find(({ name }) => name === node);
@@ -128,7 +132,7 @@ async function mayStartAutomatically(
 
 async function fetchExtended(
   extension: CaValidityExtension,
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   signal: AbortSignal,
 ): Promise<ExtendedCaCertificate> {
   const { node, ...json } = extension.source;
@@ -137,5 +141,5 @@ async function fetchExtended(
     schema: caCertificateReply,
     send: { method: 'POST', json } as const,
   };
-  return { ...extension, ...(await askAgent(reach, getNodeByName(reach, node), request, signal)) };
+  return { ...extension, ...(await askAgent(connection, getNodeByName(connection, node), request, signal)) };
 }

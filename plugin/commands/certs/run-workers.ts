@@ -2,7 +2,7 @@ import * as v from 'valibot';
 import { exitCode, Failure, catchFailure, wrongUsageFailure, type ExitCode } from '../../../core/failure.ts';
 import { nodeName } from '../../../core/protocol/names.ts';
 import { quotedCommand } from '../../../core/shell.ts';
-import type { ClusterConnection, WorkerSshLogin } from '../../connect/agent/reach.ts';
+import type { ClusterConnection, WorkerSshLogin } from '../../connect/agent/connection.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
@@ -32,21 +32,21 @@ export async function runCertsWorkers({ flags, context, open }: CommandInput<Wor
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
   if (flags.script !== undefined) {
     assertScriptUsable(flags.script, flags, context);
-    const reach = await open();
-    if ((reach.ssh?.workers.length ?? 0) > 0)
+    const connection = await open();
+    if ((connection.ssh?.workers.length ?? 0) > 0)
       throw wrongUsageFailure({
         reason: 'wrong-usage',
         what: 'with --script, --ssh takes only control-plane nodes',
         next: "omit --script to renew these workers' certificates over SSH",
       });
-    terminal.print(kubeletRenewalScript(flags.script, await issueClientCertificate(reach, flags.script, signal)));
+    terminal.print(kubeletRenewalScript(flags.script, await issueClientCertificate(connection, flags.script, signal)));
     return exitCode.done;
   }
-  const reach = await open();
+  const connection = await open();
   // Under `doctor --fix`, --ssh may also name workers that need no renewal.
-  const named = (reach.ssh?.workers ?? []).filter(({ machine }) => flags.ssh?.includes(machine));
-  const renewed = await renewOverSsh(named, reach, context);
-  const workers = await (renewed.length === 0 ? listWorkers(reach, signal) : afterWaiting(reach, context));
+  const named = (connection.ssh?.workers ?? []).filter(({ machine }) => flags.ssh?.includes(machine));
+  const renewed = await renewOverSsh(named, connection, context);
+  const workers = await (renewed.length === 0 ? listWorkers(connection, signal) : afterWaiting(connection, context));
   const silent = workers.filter(({ command }) => command !== null);
   if (format === 'json' || format === 'yaml') terminal.print(formatValue({ workers, renewed }, format));
   else
@@ -60,9 +60,9 @@ export async function runCertsWorkers({ flags, context, open }: CommandInput<Wor
 }
 
 /** The last part of `certs renew --all`. Prints only notes, because standard output is for the operation's report. */
-export async function renewAndCheckWorkerCerts(reach: ClusterConnection, context: CommandContext): Promise<void> {
-  await renewOverSsh(reach.ssh?.workers ?? [], reach, context);
-  const workers = await catchFailure(afterWaiting(reach, context));
+export async function renewAndCheckWorkerCerts(connection: ClusterConnection, context: CommandContext): Promise<void> {
+  await renewOverSsh(connection.ssh?.workers ?? [], connection, context);
+  const workers = await catchFailure(afterWaiting(connection, context));
   context.signal.throwIfAborted();
   const lines =
     workers instanceof Failure
@@ -72,20 +72,20 @@ export async function renewAndCheckWorkerCerts(reach: ClusterConnection, context
 }
 
 async function afterWaiting(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   { terminal, signal }: CommandContext,
 ): Promise<WorkerNodeStatus[]> {
   using _ = new Progress(terminal, 'waiting for the workers to report');
-  return await waitForWorkersToReconnect(reach, signal);
+  return await waitForWorkersToReconnect(connection, signal);
 }
 
 /** @returns the renewed nodes. @throws {Failure} after trying all machines, if any failed. */
 async function renewOverSsh(
   workers: readonly WorkerSshLogin[],
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   context: CommandContext,
 ): Promise<string[]> {
-  const outcomes = [...(await renewWorkerCertificates(workers, reach, context.signal))];
+  const outcomes = [...(await renewWorkerCertificates(workers, connection, context.signal))];
   const renewed = outcomes.flatMap(([, outcome]) => (outcome instanceof Failure ? [] : [outcome]));
   for (const node of renewed) context.terminal.note(`${node}: renewed the kubelet's certificate, and restarted it`);
   const failed = outcomes.flatMap(([machine, outcome]) => (outcome instanceof Failure ? [{ machine, outcome }] : []));
@@ -98,7 +98,7 @@ async function renewOverSsh(
       ...new Set(
         failed.flatMap(({ outcome }) => (outcome.reason === 'machine-not-set-up' ? [] : (outcome.next ?? []))),
       ),
-      quotedCommand`to try again: kubectl etcd certs workers --ssh ${[...(reach.ssh?.nodes.slice(0, 1) ?? []), ...failed.map(({ machine }) => machine)].join()}`,
+      quotedCommand`to try again: kubectl etcd certs workers --ssh ${[...(connection.ssh?.nodes.slice(0, 1) ?? []), ...failed.map(({ machine }) => machine)].join()}`,
     ].join('\n'),
   });
 }

@@ -6,7 +6,7 @@ import { assertAnyMemberAnswers, inspectNodes, busyAgentTimeoutMs } from '../../
 import type { Inspection } from '../../cluster/inspection.ts';
 import { withEtcdFlag } from '../../cluster/other-etcd.ts';
 import { askAgent, askEachAgent } from '../../connect/agent/ask-agents.ts';
-import type { ClusterConnection } from '../../connect/agent/reach.ts';
+import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
@@ -27,18 +27,20 @@ export async function runCheck({ flags, context, open }: CommandInput<CheckFlags
   const { terminal, signal } = context;
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
   using progress = new Progress(terminal, 'connecting to the nodes');
-  const reach = await open();
+  const connection = await open();
   progress.wait("comparing the members' data");
-  const inspection = await inspectNodes(reach, signal, { hashes: 'all', reachWithinMs: busyAgentTimeoutMs });
+  const inspection = await inspectNodes(connection, signal, { hashes: 'all', reachWithinMs: busyAgentTimeoutMs });
   assertAnyMemberAnswers(inspection);
   const loads = async () => {
-    const answers = await askEachAgent(reach, { target: maintenancePath.load, schema: memberLoad }, signal);
+    const answers = await askEachAgent(connection, { target: maintenancePath.load, schema: memberLoad }, signal);
     return new Map([...answers].filter(([, answer]) => !isUnknownEtcdFailure(answer)));
   };
   const before = await loads();
   if (flags.writes !== false) progress.wait('writing 150 small keys a second, for 10 s');
   const writes =
-    flags.writes === false ? undefined : (whyNotWrite(inspection) ?? (await catchFailure(testWrites(reach, signal))));
+    flags.writes === false
+      ? undefined
+      : (whyNotWrite(inspection) ?? (await catchFailure(testWrites(connection, signal))));
   signal.throwIfAborted();
   const after = await loads();
   progress.end();
@@ -49,7 +51,7 @@ export async function runCheck({ flags, context, open }: CommandInput<CheckFlags
     after,
     writes,
   });
-  const { cluster, etcd } = reach;
+  const { cluster, etcd } = connection;
   const next = withEtcdFlag('kubectl etcd doctor', etcd);
   terminal.print(
     format === 'table' ? tableOf(checks, cluster.name, next) : formatValue({ cluster: cluster.name, checks }, format),
@@ -57,10 +59,10 @@ export async function runCheck({ flags, context, open }: CommandInput<CheckFlags
   return exitCodeOfChecks(checks);
 }
 
-async function testWrites(reach: ClusterConnection, signal: AbortSignal) {
+async function testWrites(connection: ClusterConnection, signal: AbortSignal) {
   const send = { method: 'POST', json: {} } as const;
   const request = { target: maintenancePath.writeTest, schema: writeBenchmarkResult, send, withinMs: writtenWithinMs };
-  return await askAgent(reach, await findWritableMemberNode(reach, signal), request, signal);
+  return await askAgent(connection, await findWritableMemberNode(connection, signal), request, signal);
 }
 
 /** The test writes two megabytes, which is too much for a database near its quota. */

@@ -16,7 +16,7 @@ import {
   firstBrokenLinks,
 } from '../../cluster/control-plane.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
-import { getNodeByName, type ClusterConnection } from '../../connect/agent/reach.ts';
+import { getNodeByName, type ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
 import { confirmAndRun, type PlanFlags } from '../../operation/confirm-and-run.ts';
 import { newOperationId } from '../../operation/kinds.ts';
@@ -43,12 +43,12 @@ export async function runRepair(
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
   validateConfirmationFlags(flags);
   using progress = new Progress(terminal, 'connecting to the nodes');
-  const reach = await input.open();
-  getNodeByName(reach, node);
+  const connection = await input.open();
+  getNodeByName(connection, node);
   progress.wait(`checking the control plane on ${node}`);
   const [report, inspection] = await Promise.all([
-    fetchControlPlaneReport(reach, node, signal),
-    inspectForRepair(reach, node, signal),
+    fetchControlPlaneReport(connection, node, signal),
+    inspectForRepair(connection, node, signal),
   ]);
   progress.end();
   const { own } = inspection;
@@ -61,7 +61,7 @@ export async function runRepair(
     terminal.print(format === 'table' ? nothing : formatValue({ outcome: 'nothing-to-do' }, format));
     return exitCode.done;
   }
-  const { cluster } = reach;
+  const { cluster } = connection;
   const made = { id: newOperationId('config-repair'), now: new Date(), by: defaultAccessFileOwner(), cluster };
   const isBlocked = !firstBrokenLinks(report, hasEtcd).includes(component);
   const plan = planRepair({ ...made, ...inspection, report, component, isBlocked });
@@ -78,12 +78,12 @@ export async function runRepair(
     ...renderPhaseTable(plan).map((line) => `  ${line}`),
     '',
   ]);
-  const exit = await confirmAndRun({ reach, plan, cluster: inspection, context, format, flags, lines });
+  const exit = await confirmAndRun({ connection, plan, cluster: inspection, context, format, flags, lines });
   const starts = allSteps(plan).some(({ does }) => does.kind === 'start-component');
   if (flags.dryRun === true) return exit;
   // Under `doctor --fix`, the other repair comes next.
   if (!starts) return context.isNested === true ? exit : exitCode.degraded;
-  await untilWorking(component, { reach, node, context });
+  await untilWorking(component, { connection, node, context });
   return exit;
 }
 
@@ -132,15 +132,15 @@ const exitsForMs = 20_000;
 async function untilWorking(
   repaired: Component,
   {
-    reach,
+    connection,
     node,
     context: { terminal, signal },
-  }: { readonly reach: ClusterConnection; readonly node: string; readonly context: CommandContext },
+  }: { readonly connection: ClusterConnection; readonly node: string; readonly context: CommandContext },
 ): Promise<void> {
   using _ = new Progress(terminal, `waiting for ${componentDisplayName(repaired)}`);
   const begunMs = performance.now();
   await pollUntil({ timeoutMs: worksWithinMs, intervalMs: 1_000, signal }, async (hasTimedOut) => {
-    const report = await fetchControlPlaneReport(reach, node, signal);
+    const report = await fetchControlPlaneReport(connection, node, signal);
     const { components } = report;
     const now = components.find(({ name }) => name === repaired.name) ?? repaired;
     const isLate = hasTimedOut() || (now.state === 'exiting' && performance.now() - begunMs > exitsForMs);

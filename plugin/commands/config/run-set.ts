@@ -40,11 +40,11 @@ export async function runSet({
   const changes = parseChanges(words);
   validateConfirmationFlags(flags);
   using progress = new Progress(terminal, 'connecting to the nodes');
-  const reach = await open();
-  progress.wait(`checking ${formatCount(reach.nodes.length, 'node')}`);
+  const connection = await open();
+  progress.wait(`checking ${formatCount(connection.nodes.length, 'node')}`);
   const [inspection, inspected] = await Promise.all([
-    inspectNodes(reach, signal, { reachWithinMs: busyAgentTimeoutMs }),
-    inspectForOperation(reach, signal),
+    inspectNodes(connection, signal, { reachWithinMs: busyAgentTimeoutMs }),
+    inspectForOperation(connection, signal),
   ]);
   progress.end();
   const id = newOperationId('config-set');
@@ -62,7 +62,7 @@ export async function runSet({
     terminal.print(format === 'table' ? nothing : formatValue({ outcome: 'nothing-to-do' }, format));
     return exitCode.done;
   }
-  const run = { reach, plan, context, format };
+  const run = { connection, plan, context, format };
   try {
     return await confirmAndRun({ ...run, flags, cluster: inspected, lines: planLines(planned, changes) });
   } catch (thrown) {
@@ -73,11 +73,11 @@ export async function runSet({
 
 /** Rolls back without asking. That is safe because, unlike other operations, this one changes no data. */
 async function rollBack(run: RunOperationOptions, cause: Failure): Promise<Failure> {
-  const { reach, plan, context } = run;
+  const { connection, plan, context } = run;
   const { terminal, signal } = context;
   terminal.note(`${cause.message}\nRolling back to the old settings.`);
-  await startRollback(reach, plan, { nodes: plan.nodes, by: plan.by, force: false, signal });
-  const { kept, unreached } = await fetchOperationRecords(reach, plan.id, signal);
+  await startRollback(connection, plan, { nodes: plan.nodes, by: plan.by, force: false, signal });
+  const { kept, unreached } = await fetchOperationRecords(connection, plan.id, signal);
   const { reason, what, node, why } = cause;
   // Stop if a node is unreachable. Its steps would look as if they had never started, so it would keep the new
   // settings.

@@ -10,7 +10,7 @@ import { fetchClusterIdentifiers } from '../../cluster/cluster-marks.ts';
 import { reachableNodes } from '../../cluster/facts.ts';
 import type { Inspection } from '../../cluster/inspection.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
-import { getNodeByName, type ClusterConnection } from '../../connect/agent/reach.ts';
+import { getNodeByName, type ClusterConnection } from '../../connect/agent/connection.ts';
 
 /** An agent searches for 5 s, and verifies for 20 s. */
 const answersWithinMs = 35_000;
@@ -19,10 +19,10 @@ const answersWithinMs = 35_000;
 export async function addNodeBackupsToInspection(
   inspection: Inspection,
   {
-    reach,
+    connection,
     scope,
     signal,
-  }: { readonly reach: ClusterConnection; readonly scope: SearchScope; readonly signal: AbortSignal },
+  }: { readonly connection: ClusterConnection; readonly scope: SearchScope; readonly signal: AbortSignal },
 ): Promise<Inspection> {
   const names = reachableNodes(inspection).map(({ name }) => name);
   const { uid } = inspection.cluster;
@@ -31,7 +31,7 @@ export async function addNodeBackupsToInspection(
   const request = { target, schema: foundBackupsReply, withinMs: answersWithinMs };
   const answers = await Promise.all(
     names.map(async (node) => {
-      const answer = await catchFailure(askAgent(reach, getNodeByName(reach, node), request, signal));
+      const answer = await catchFailure(askAgent(connection, getNodeByName(connection, node), request, signal));
       return { node, answer };
     }),
   );
@@ -42,7 +42,7 @@ export async function addNodeBackupsToInspection(
     answer instanceof Failure && answer.reason !== 'unknown-request' ? [{ node, failure: answer }] : [],
   );
   const needsMarks = uid === undefined && nodes.some(({ backups }) => backups.length > 0);
-  const marks = needsMarks ? await fetchClusterIdentifiers(reach, names, signal) : [];
+  const marks = needsMarks ? await fetchClusterIdentifiers(connection, names, signal) : [];
   const clusterUids = uid === undefined ? marks.flatMap((each) => each.uid ?? []) : [uid];
   return {
     ...inspection,

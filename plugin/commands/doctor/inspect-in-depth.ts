@@ -8,7 +8,7 @@ import { inspectWorkers } from '../../cluster/inspect-workers.ts';
 import type { Inspection } from '../../cluster/inspection.ts';
 import { inspectUntilDataReadable } from '../../cluster/survivors/unread.ts';
 import { isForbidden } from '../../connect/agent/ask-agents.ts';
-import type { ClusterConnection } from '../../connect/agent/reach.ts';
+import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import { shareConnections } from '../../connect/agent/share-connections.ts';
 import type { CommandContext, ConnectionFlags } from '../../connect/context.ts';
 import { completedReaddressPlans } from '../../repairs/readdress/earlier-moves.ts';
@@ -30,17 +30,17 @@ const readWithinMs = 5_000;
 
 export async function inspectInDepth(
   first: Inspection,
-  connection: ClusterConnection,
+  unshared: ClusterConnection,
   options: Options,
 ): Promise<Inspection> {
   const { signal } = options.context;
-  using reach = shareConnections(connection, signal);
+  using connection = shareConnections(unshared, signal);
   const [inspection, kubernetes, unreadable, onDisks, workers] = await Promise.all([
-    withControlPlane(first, reach, options),
-    fetchKubernetesHealth(first, reach, signal),
-    fetchUnreadableObjects(first, reach, signal),
-    readStatesAndData(first, reach, options),
-    inspectSshWorkers(reach, signal),
+    withControlPlane(first, connection, options),
+    fetchKubernetesHealth(first, connection, signal),
+    fetchUnreadableObjects(first, connection, signal),
+    readStatesAndData(first, connection, options),
+    inspectSshWorkers(connection, signal),
   ]);
   const nodes = inspection.nodes.map((node) => ({ ...node, ...onDisks.get(node.name) }));
   return withoutFormerNodes({ ...inspection, ...workers, nodes, kubernetes, unreadable });
@@ -49,13 +49,13 @@ export async function inspectInDepth(
 /** Adds the components' reports, and the checks that need an API server that they show to work. */
 async function withControlPlane(
   first: Inspection,
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   { flags, context }: Options,
 ): Promise<Inspection> {
-  const inspection = await addControlPlaneReports(first, reach, context.signal);
+  const inspection = await addControlPlaneReports(first, connection, context.signal);
   const [published, ownKubeconfig] = await Promise.all([
-    withPublication(inspection, reach, context.signal),
-    findKubeconfigProblem(inspection, { flags, context, isOnNode: reach.fromNode !== undefined }),
+    withPublication(inspection, connection, context.signal),
+    findKubeconfigProblem(inspection, { flags, context, isOnNode: connection.fromNode !== undefined }),
   ]);
   return { ...published, ownKubeconfig };
 }
@@ -63,11 +63,11 @@ async function withControlPlane(
 /** What the planners see, by node. This includes the files of members that are down. */
 async function readStatesAndData(
   first: Inspection,
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   { context: { signal }, progress }: Options,
 ) {
-  const names = reach.etcd === undefined ? reachableNodes(first).map(({ name }) => name) : [];
-  const asked = { ...reach, nodes: reach.nodes.filter(({ name }) => names.includes(name)) };
+  const names = connection.etcd === undefined ? reachableNodes(first).map(({ name }) => name) : [];
+  const asked = { ...connection, nodes: connection.nodes.filter(({ name }) => names.includes(name)) };
   const waiting = (nodes: readonly string[]) => progress.wait(`reading the data on ${nodes.join(', ')}`);
   const retries = { withinMs: readWithinMs, signal, waiting };
   const unread = new Map<string, Failure>();
@@ -87,8 +87,8 @@ async function readStatesAndData(
   );
 }
 
-async function inspectSshWorkers(reach: ClusterConnection, signal: AbortSignal): Promise<Pick<Inspection, 'ssh'>> {
-  if (reach.ssh === undefined || reach.ssh.workers.length === 0) return {};
-  const [workers, plans] = await Promise.all([inspectWorkers(reach), completedReaddressPlans(reach, signal)]);
-  return { ssh: { nodes: reach.ssh.nodes, workers, abandonedAddresses: mapOldAddressesToNew(plans) } };
+async function inspectSshWorkers(connection: ClusterConnection, signal: AbortSignal): Promise<Pick<Inspection, 'ssh'>> {
+  if (connection.ssh === undefined || connection.ssh.workers.length === 0) return {};
+  const [workers, plans] = await Promise.all([inspectWorkers(connection), completedReaddressPlans(connection, signal)]);
+  return { ssh: { nodes: connection.ssh.nodes, workers, abandonedAddresses: mapOldAddressesToNew(plans) } };
 }

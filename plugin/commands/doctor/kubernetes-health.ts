@@ -10,7 +10,7 @@ import { hasReadyApiServer } from '../../cluster/control-plane.ts';
 import { reachableNodes } from '../../cluster/facts.ts';
 import type { Inspection } from '../../cluster/inspection.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
-import { getNodeByName, type ClusterConnection } from '../../connect/agent/reach.ts';
+import { getNodeByName, type ClusterConnection } from '../../connect/agent/connection.ts';
 import { mayLeasesRecover, takeoverSeconds } from '../../diagnosis/rules/kubernetes/leases.ts';
 import { shouldKubernetesWork } from '../../diagnosis/rules/kubernetes/reports.ts';
 
@@ -26,11 +26,11 @@ function nodesToAsk(inspection: Inspection): string[] {
 /** Asks every node whose API server is ready, because a webhook may be unreachable from only one of them. */
 export async function fetchKubernetesHealth(
   inspection: Inspection,
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   signal: AbortSignal,
 ): Promise<ReadonlyMap<string, KubernetesHealth>> {
   const answers = nodesToAsk(inspection).map(async (node): Promise<[string, KubernetesHealth]> => {
-    const answer = await catchFailure(askAgent(reach, getNodeByName(reach, node), request, signal));
+    const answer = await catchFailure(askAgent(connection, getNodeByName(connection, node), request, signal));
     return [node, answer instanceof Failure ? { writes: [], leaders: [], unchecked: answer.what } : answer];
   });
   return new Map(await Promise.all(answers));
@@ -39,7 +39,7 @@ export async function fetchKubernetesHealth(
 /** Asks again while an expired lease may be about to be renewed. Returns at once on a healthy cluster. */
 export async function onceLeasesSettle(
   first: Inspection,
-  { reach, signal, waiting }: { reach: ClusterConnection; signal: AbortSignal; waiting: () => void },
+  { connection, signal, waiting }: { connection: ClusterConnection; signal: AbortSignal; waiting: () => void },
 ): Promise<Inspection> {
   const endMs = performance.now() + takeoverSeconds * 1000;
   let inspection = first;
@@ -48,7 +48,7 @@ export async function onceLeasesSettle(
   while (hasUnasked() || (mayLeasesRecover(inspection) && performance.now() < endMs)) {
     waiting();
     if (!hasUnasked()) await sleep(askAgainAfterMs, undefined, { signal });
-    inspection = { ...first, kubernetes: await fetchKubernetesHealth(first, reach, signal) };
+    inspection = { ...first, kubernetes: await fetchKubernetesHealth(first, connection, signal) };
   }
   return inspection;
 }

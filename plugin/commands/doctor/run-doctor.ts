@@ -3,7 +3,7 @@ import { Failure, wrongUsageFailure, type ExitCode } from '../../../core/failure
 import { deriveClusterFacts, reachableNodes } from '../../cluster/facts.ts';
 import { inspectNodes } from '../../cluster/inspect-nodes.ts';
 import type { InspectedNode, Inspection } from '../../cluster/inspection.ts';
-import { getNodeByName } from '../../connect/agent/reach.ts';
+import { getNodeByName } from '../../connect/agent/connection.ts';
 import type { CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
 import { diagnose, needsBackupSearch } from '../../diagnosis/diagnose.ts';
 import { withRemedies } from '../../diagnosis/propose.ts';
@@ -101,30 +101,34 @@ async function inspectAndDiagnose(input: Input, earlier: Inspection | undefined)
 async function inspect({ flags, context, open }: Input): Promise<Inspection> {
   const { terminal, signal } = context;
   using progress = new Progress(terminal, 'connecting to the cluster');
-  const { reach, unsupported } = recordUnsupportedChecks(await open());
-  if (reach.unsupported !== undefined) throw reach.unsupported;
-  if (reach.nodes.length === 0)
+  const { connection, unsupported } = recordUnsupportedChecks(await open());
+  if (connection.unsupported !== undefined) throw connection.unsupported;
+  if (connection.nodes.length === 0)
     throw new Failure({
       reason: 'no-control-plane-nodes',
       what: 'Kubernetes lists no control-plane nodes in this cluster',
       next: 'in a managed cluster the provider runs etcd, so this plugin cannot be used; otherwise label the nodes that run etcd with node-role.kubernetes.io/control-plane',
     });
-  progress.wait(`checking ${reach.nodes.length} ${reach.nodes.length === 1 ? 'node' : 'nodes'}`);
-  const first = await inspectNodes(reach, signal);
+  progress.wait(`checking ${connection.nodes.length} ${connection.nodes.length === 1 ? 'node' : 'nodes'}`);
+  const first = await inspectNodes(connection, signal);
   // A busy machine may miss one connection. A repair must not give up over that, or advise declaring the node dead.
   const mayBeBusy = ({ name, details }: InspectedNode) =>
     details instanceof Failure && details.reason === 'agent-unreachable' && flags.dead?.includes(name) !== true;
-  const ofNodes = flags.fix === true && first.nodes.some(mayBeBusy) ? await inspectNodes(reach, signal) : first;
-  const inDepth = await inspectInDepth(ofNodes, reach, { flags, context, progress });
-  const inspection = { ...inDepth, unsupported, sshLogins: reach.ssh?.nodes.length ? reach.ssh.nodes : undefined };
-  if (reachableNodes(inspection).length === 0 || reach.etcd !== undefined) return inspection;
+  const ofNodes = flags.fix === true && first.nodes.some(mayBeBusy) ? await inspectNodes(connection, signal) : first;
+  const inDepth = await inspectInDepth(ofNodes, connection, { flags, context, progress });
+  const inspection = {
+    ...inDepth,
+    unsupported,
+    sshLogins: connection.ssh?.nodes.length ? connection.ssh.nodes : undefined,
+  };
+  if (reachableNodes(inspection).length === 0 || connection.etcd !== undefined) return inspection;
   const whole = await onceLeasesSettle(
     { ...inspection, dead: flags.dead ?? [] },
-    { reach, signal, waiting: () => progress.wait('waiting for the controllers and kubelets to report') },
+    { connection, signal, waiting: () => progress.wait('waiting for the controllers and kubelets to report') },
   );
   if (!needsBackupSearch(whole)) return whole;
   progress.wait('looking for backups on the nodes');
-  return await addNodeBackupsToInspection(whole, { reach, scope: 'everywhere', signal });
+  return await addNodeBackupsToInspection(whole, { connection, scope: 'everywhere', signal });
 }
 
 /** Accepts members as well as nodes, because a member that died before the agents were installed has no known node. */

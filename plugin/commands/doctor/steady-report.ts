@@ -4,7 +4,7 @@ import { nodeDetails, nodeDetailsPath, type NodeDetails } from '../../../core/pr
 import { reachableNodes } from '../../cluster/facts.ts';
 import { busyAgentTimeoutMs } from '../../cluster/inspect-nodes.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
-import type { ClusterConnection } from '../../connect/agent/reach.ts';
+import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import { withAdvice, type ReportedFinding } from '../../diagnosis/finding.ts';
 import type { DiagnosisResult } from './diagnosis-result.ts';
 
@@ -32,15 +32,15 @@ export async function steadyReport(first: DiagnosisResult, { look, changedNodes 
 /** The nodes on which etcd, the API server or kubeadm has started or stopped working. */
 export async function findChangedNodes(
   { inspection, findings }: DiagnosisResult,
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   signal: AbortSignal,
 ): Promise<string[]> {
   const withinMs = findings.some(({ refusals }) => refusals !== undefined) ? busyAgentTimeoutMs : recoveredWithinMs;
   const request = { target: nodeDetailsPath, schema: nodeDetails, withinMs };
-  const changed = reach.nodes.map(async (node) => {
+  const changed = connection.nodes.map(async (node) => {
     const before = reachableNodes(inspection).find(({ name }) => name === node.name);
     if (before === undefined) return [];
-    const now = await catchFailure(askAgent(reach, node, request, signal));
+    const now = await catchFailure(askAgent(connection, node, request, signal));
     return now instanceof Failure || summaryOf(now) === summaryOf(before.details) ? [] : [node.name];
   });
   return (await Promise.all(changed)).flat();

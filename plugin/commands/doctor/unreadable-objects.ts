@@ -3,7 +3,7 @@ import { unreadableObjects, unreadableObjectsPath, type UnreadableObjects } from
 import { deriveClusterFacts } from '../../cluster/facts.ts';
 import type { Inspection } from '../../cluster/inspection.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
-import { getNodeByName, type ClusterConnection } from '../../connect/agent/reach.ts';
+import { getNodeByName, type ClusterConnection } from '../../connect/agent/connection.ts';
 
 /**
  * The unreadable objects that one agent finds. Undefined if there is no quorum, or if the agent is too old or
@@ -11,7 +11,7 @@ import { getNodeByName, type ClusterConnection } from '../../connect/agent/reach
  */
 export async function fetchUnreadableObjects(
   inspection: Inspection,
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   signal: AbortSignal,
 ): Promise<UnreadableObjects | undefined> {
   const { quorum, answering } = deriveClusterFacts(inspection);
@@ -20,7 +20,7 @@ export async function fetchUnreadableObjects(
   const node = sound.find(({ details }) => details.apiServer !== undefined) ?? sound[0];
   if (quorum !== 'kept' || node === undefined || inspection.etcd !== undefined) return undefined;
   const request = { target: unreadableObjectsPath, schema: unreadableObjects, withinMs: 10_000 };
-  const unreadable = await catchFailure(askAgent(reach, getNodeByName(reach, node.name), request, signal));
+  const unreadable = await catchFailure(askAgent(connection, getNodeByName(connection, node.name), request, signal));
   signal.throwIfAborted();
   return unreadable instanceof Failure ? undefined : unreadable;
 }

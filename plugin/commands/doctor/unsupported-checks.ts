@@ -6,7 +6,7 @@ import { unreadableObjectsPath } from '../../../core/protocol/inspection.ts';
 import { kubernetesHealthPath } from '../../../core/protocol/kubernetes-health.ts';
 import { nodeDataPath } from '../../../core/protocol/node-data.ts';
 import type { UnsupportedCheck } from '../../cluster/inspection.ts';
-import type { ClusterConnection } from '../../connect/agent/reach.ts';
+import type { ClusterConnection } from '../../connect/agent/connection.ts';
 
 /** A request that isn't listed here is reported by its path. */
 const checks: Readonly<Record<string, string>> = {
@@ -18,9 +18,9 @@ const checks: Readonly<Record<string, string>> = {
   [operationPath.nodeState]: 'which repairs are possible',
 };
 
-/** `unsupported` grows as `reach` is used. */
+/** `unsupported` grows as `connection` is used. */
 export function recordUnsupportedChecks(connection: ClusterConnection): {
-  readonly reach: ClusterConnection;
+  readonly connection: ClusterConnection;
   readonly unsupported: readonly UnsupportedCheck[];
 } {
   const unsupported: UnsupportedCheck[] = [];
@@ -28,5 +28,5 @@ export function recordUnsupportedChecks(connection: ClusterConnection): {
     const [path = ''] = target.split('?');
     unsupported.push({ node, check: checks[path] ?? path });
   };
-  return { reach: { ...connection, onUnknownRequest }, unsupported };
+  return { connection: { ...connection, onUnknownRequest }, unsupported };
 }

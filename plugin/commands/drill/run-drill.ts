@@ -14,7 +14,12 @@ import { upgradeAgentsAdvice } from '../../../core/upgrade-advice.ts';
 import { resolveSnapshotSourceNode } from '../../cluster/choose-member.ts';
 import { listSavedAgeKeyFiles, defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import type { RequestBody } from '../../connect/agent/agent-session.ts';
-import { getNodeByName, openSession, type ClusterNodeInfo, type ClusterConnection } from '../../connect/agent/reach.ts';
+import {
+  getNodeByName,
+  openSession,
+  type ClusterNodeInfo,
+  type ClusterConnection,
+} from '../../connect/agent/connection.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
@@ -44,23 +49,25 @@ export async function runDrill(options: CommandInput<DrillFlags> & { readonly sn
   const parts = { flags, context, open: once(options.open) };
   const place = parseSnapshotLocation(given, flags.store);
   using progress = new Progress(terminal, 'connecting to the cluster');
-  const reach = await parts.open();
+  const connection = await parts.open();
   const node =
     flags.node === undefined
-      ? await resolveSnapshotSourceNode(reach, undefined, signal)
-      : getNodeByName(reach, flags.node);
+      ? await resolveSnapshotSourceNode(connection, undefined, signal)
+      : getNodeByName(connection, flags.node);
   const found = place.kind === 'stored' ? await findStore(place.place, parts) : undefined;
   const query = flags.apiServer === true ? `?${apiServerCheckQueryParam}` : '';
-  const fromHere = () => withHelp(given, { flags, parts, reach, node, progress, query });
+  const fromHere = () => withHelp(given, { flags, parts, connection, node, progress, query });
   const report =
     place.kind !== 'stored' || found === undefined || isForeign(place.name) || !isForTheNode(found, flags)
       ? await fromHere()
-      : await stored(found, place.name, { reach, node, progress, query, signal }).catch(async (thrown: unknown) => {
-          // Nodes never get the private key. Unwrap the file's key here, with a saved key or one that the user enters.
-          if (!(thrown instanceof Failure) || thrown.reason !== 'seal-identity-needed') throw thrown;
-          if (terminal.canAsk || (await listSavedAgeKeyFiles()).length > 0) return await fromHere();
-          throw identityNeeded(thrown);
-        });
+      : await stored(found, place.name, { connection, node, progress, query, signal }).catch(
+          async (thrown: unknown) => {
+            // Nodes never get the private key. Unwrap the file's key here, with a saved key or one that the user enters.
+            if (!(thrown instanceof Failure) || thrown.reason !== 'seal-identity-needed') throw thrown;
+            if (terminal.canAsk || (await listSavedAgeKeyFiles()).length > 0) return await fromHere();
+            throw identityNeeded(thrown);
+          },
+        );
   progress.end();
   if (flags.apiServer === true && report.listed === undefined)
     throw new Failure({
@@ -106,7 +113,7 @@ function identityNeeded({ reason, what, why }: Failure): Failure {
 type NodeReport = DrillReport & { readonly node: string };
 
 interface Asked {
-  readonly reach: ClusterConnection;
+  readonly connection: ClusterConnection;
   readonly node: ClusterNodeInfo;
   readonly progress: Progress;
   readonly query: string;
@@ -127,8 +134,8 @@ async function withHelp(
 ): Promise<NodeReport> {
   const { signal } = parts.context;
   const { progress } = asked;
-  const chooseNode = (reach: ClusterConnection, via: string | undefined) =>
-    Promise.resolve(flags.node === undefined && via !== undefined ? getNodeByName(reach, via) : asked.node);
+  const chooseNode = (connection: ClusterConnection, via: string | undefined) =>
+    Promise.resolve(flags.node === undefined && via !== undefined ? getNodeByName(connection, via) : asked.node);
   await using checked = await checkSnapshot(given, { flags, parts, progress, refused: [], chooseNode, moreCopies: 3 });
   const { facts, onNode } = checked;
   const node = onNode?.node ?? asked.node;
@@ -149,7 +156,7 @@ async function withHelp(
 }
 
 async function follow({
-  reach,
+  connection,
   node,
   progress,
   signal,
@@ -157,7 +164,7 @@ async function follow({
   query,
   send,
 }: Asked & { readonly signal: AbortSignal; readonly target: string; readonly send: RequestBody }): Promise<NodeReport> {
-  using session = await openSession(reach, node, signal);
+  using session = await openSession(connection, node, signal);
   const { bytes } = await session.stream(`${target}${query}`, signal, send);
   let part = '';
   for await (const event of parseJsonLines(bytes, drillEvent, { what: "the agent's drill report", node: node.name })) {

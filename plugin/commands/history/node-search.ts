@@ -6,7 +6,7 @@ import { parseJsonLines } from '../../../core/protocol/json-lines.ts';
 import type { DecryptionKeys } from '../../../core/seal/unseal.ts';
 import { decodeHistoryItem, type HistoryItem } from '../../../core/snapshot/history/changes.ts';
 import { chainReadFailure } from '../../../core/unpack/unreadable-link.ts';
-import { getNodeByName, openSession } from '../../connect/agent/reach.ts';
+import { getNodeByName, openSession } from '../../connect/agent/connection.ts';
 import type { StoredBackupChainFile } from '../../stores/catalog/catalog.ts';
 import type { StoreConnections, StoreContext } from '../../stores/reach-store.ts';
 import type { StoreConnection } from '../../stores/reached-store.ts';
@@ -48,8 +48,8 @@ export class RemoteBackupSearch {
     const node = link.store.via ?? this.#usualNode;
     let hasYielded = false;
     try {
-      const reach = await this.#input.open();
-      using session = await openSession(reach, getNodeByName(reach, node), signal);
+      const connection = await this.#input.open();
+      using session = await openSession(connection, getNodeByName(connection, node), signal);
       const links = await decryptBackupFileKeys([link], { session, store, identities, signal });
       const json = { store, links, manifest: link.manifest, query, awaited: [...awaited] };
       const { bytes } = await session.stream(fetchPath.search, signal, { method: 'POST', json });

@@ -15,7 +15,7 @@ import {
 import { openMemberSession } from '../../cluster/choose-member.ts';
 import type { AgentSession } from '../../connect/agent/agent-session.ts';
 import { isForbidden } from '../../connect/agent/ask-agents.ts';
-import { nodesWithAgent, connectDirectlyIfAuthorized, openSession } from '../../connect/agent/reach.ts';
+import { nodesWithAgent, connectDirectlyIfAuthorized, openSession } from '../../connect/agent/connection.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { Progress } from '../../report/progress.ts';
 import { PrivateTempDirectory } from '../../snapshot-files/private-folder.ts';
@@ -63,8 +63,8 @@ export class HistorySearch implements AsyncDisposable {
     const { signal, terminal } = context;
     using progress = new Progress(terminal, 'searching etcd');
     await using undo = new AsyncDisposableStack();
-    const reach = connectDirectlyIfAuthorized(await input.open());
-    const session = undo.use(await openMemberSession(reach, flags.from, signal));
+    const connection = connectDirectlyIfAuthorized(await input.open());
+    const session = undo.use(await openMemberSession(connection, flags.from, signal));
     const folder = undo.use(await PrivateTempDirectory.create(0));
     const file = undo.adopt(openSync(folder.file('values'), 'wx+', 0o600), closeSync);
     const query = { patterns: [...question.patterns], etcdPrefix: flags.etcdPrefix };
@@ -103,9 +103,9 @@ export class HistorySearch implements AsyncDisposable {
       const knownAfter = gaplessHistoryStartRevision(timeline, need);
       progress.wait('searching the write-ahead logs');
       // Members rotate their log files at different times, so any of them may have the oldest entries.
-      const nodes = nodesWithAgent(reach).filter(({ name }) => (flags.from ?? name) === name);
+      const nodes = nodesWithAgent(connection).filter(({ name }) => (flags.from ?? name) === name);
       const read = async (node: (typeof nodes)[number]) => {
-        using own = await openSession(reach, node, signal);
+        using own = await openSession(connection, node, signal);
         await search.#add('log', node.name, ask(own, { ...query, source: 'log', knownAfter }, signal));
       };
       const results = await Promise.allSettled(nodes.map(read));

@@ -2,16 +2,19 @@ import { schedulesReply } from '../../../core/backup/messages.ts';
 import { backupPath } from '../../../core/backup/paths.ts';
 import { catchFailure, Failure } from '../../../core/failure.ts';
 import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
-import { nodesWithAgent, type ClusterConnection } from '../../connect/agent/reach.ts';
+import { nodesWithAgent, type ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandContext } from '../../connect/context.ts';
 import { confirmDestructiveAction, type ConfirmationFlags } from '../../report/ask.ts';
 
 /** Says what the cluster loses with its agents. Undefined if it has none. */
-export async function describeUninstall(reach: ClusterConnection, signal: AbortSignal): Promise<string | undefined> {
-  if (nodesWithAgent(reach).length === 0) return undefined;
-  const { name } = reach.cluster;
+export async function describeUninstall(
+  connection: ClusterConnection,
+  signal: AbortSignal,
+): Promise<string | undefined> {
+  if (nodesWithAgent(connection).length === 0) return undefined;
+  const { name } = connection.cluster;
   const known = await catchFailure(
-    askAnyAgent(reach, { target: backupPath.schedules, schema: schedulesReply }, signal),
+    askAnyAgent(connection, { target: backupPath.schedules, schema: schedulesReply }, signal),
   );
   signal.throwIfAborted();
   const forgotten = 'The agents forget their stores, schedules and access files. Existing backups are kept.';

@@ -49,23 +49,34 @@ export async function joinDeclaredAgents(options: {
     return exitCode.done;
   }
   progress.wait('waiting for the agents to enroll');
-  const reach = await pollUntil({ timeoutMs: enrolledWithinMs, intervalMs: 1_000, signal }, async (hasTimedOut) => {
-    const found = connectThroughApi(cluster, await cluster.discover());
-    const states = await askEachAgent(found, { target: accessApiPaths.state, schema: accessState }, signal);
-    const isEnrolled = [...states.values()].every(
-      (state) => !(state instanceof Failure) && state.authority !== undefined,
-    );
-    return isEnrolled || hasTimedOut() ? found : keepPolling;
-  });
-  const reports = await fetchAgentReports(reach, reach.nodes, signal);
-  const clusterName = flags.name ?? (await fetchEnrolledName(reach, declaredName, signal)) ?? reach.cluster.name;
+  const connection = await pollUntil(
+    { timeoutMs: enrolledWithinMs, intervalMs: 1_000, signal },
+    async (hasTimedOut) => {
+      const found = connectThroughApi(cluster, await cluster.discover());
+      const states = await askEachAgent(found, { target: accessApiPaths.state, schema: accessState }, signal);
+      const isEnrolled = [...states.values()].every(
+        (state) => !(state instanceof Failure) && state.authority !== undefined,
+      );
+      return isEnrolled || hasTimedOut() ? found : keepPolling;
+    },
+  );
+  const reports = await fetchAgentReports(connection, connection.nodes, signal);
+  const clusterName =
+    flags.name ?? (await fetchEnrolledName(connection, declaredName, signal)) ?? connection.cluster.name;
   const confirmNew = confirmNewNodes(flags, context, clusterName);
-  const access = await enrollNodesAndSaveAccessFile({ reach, clusterName, apiServer, lifeSeconds, confirmNew, signal });
+  const access = await enrollNodesAndSaveAccessFile({
+    connection,
+    clusterName,
+    apiServer,
+    lifeSeconds,
+    confirmNew,
+    signal,
+  });
   const closed = await probeClosedAgentPorts(access.file.access, signal);
   progress.end();
   const isComplete = printInstallResult(terminal, {
     clusterName,
-    agents: { reach, reports },
+    agents: { connection, reports },
     access,
     closed,
     isDeclared: true,

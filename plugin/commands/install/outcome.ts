@@ -4,7 +4,7 @@ import type { AgentReport } from '../../../core/protocol/messages.ts';
 import { buildOrderText } from '../../../core/upgrade-advice.ts';
 import { compareBuilds, programBuild } from '../../../core/version.ts';
 import { isAgentReport } from '../../cluster/inspect-cluster.ts';
-import type { ClusterNodeInfo, ClusterConnection } from '../../connect/agent/reach.ts';
+import type { ClusterNodeInfo, ClusterConnection } from '../../connect/agent/connection.ts';
 import { formatAccessFileNotes } from '../../deliver/closed-ports.ts';
 import type { EnrollmentResult } from '../../deliver/enroll/enroll-and-save.ts';
 import type { AgentRolloutStatus } from '../../deliver/wait-for-agents.ts';
@@ -24,14 +24,14 @@ export function printInstallResult(
   },
 ): boolean {
   const { clusterName, access } = outcome;
-  const { reach, reports } = outcome.agents;
+  const { connection, reports } = outcome.agents;
   // If an agent doesn't answer at all, its port is not the problem.
   const closed = outcome.closed.filter(
-    (node) => !reach.nodes.some(({ name }) => name === node) || isAgentReport(reports.get(node)),
+    (node) => !connection.nodes.some(({ name }) => name === node) || isAgentReport(reports.get(node)),
   );
-  const answering = reach.nodes.filter((node) => isAgentReport(reports.get(node.name)));
-  terminal.print(`${clusterName}: ${answering.length} of ${reach.nodes.length} agents answer\n\n`);
-  for (const line of nodeTable(reach, reports)) terminal.print(`${line}\n`);
+  const answering = connection.nodes.filter((node) => isAgentReport(reports.get(node.name)));
+  terminal.print(`${clusterName}: ${answering.length} of ${connection.nodes.length} agents answer\n\n`);
+  for (const line of nodeTable(connection, reports)) terminal.print(`${line}\n`);
   for (const [node, report] of reports)
     if (isAgentReport(report))
       for (const warning of [...notReplacedWarning(report, outcome.isDeclared), ...(report.warnings ?? [])])
@@ -44,7 +44,7 @@ export function printInstallResult(
   terminal.note(
     'Anyone who has it, or can exec into pods in the namespace kubectl-etcd, is root on the control plane.',
   );
-  return answering.length === reach.nodes.length && access.failures.size === 0;
+  return answering.length === connection.nodes.length && access.failures.size === 0;
 }
 
 function notReplacedWarning({ build, version, openOperation }: AgentReport, isDeclared = false): string[] {
@@ -59,14 +59,14 @@ function notReplacedWarning({ build, version, openOperation }: AgentReport, isDe
   return [`the agent is still ${buildOrderText[order]} this plugin; ${next}`];
 }
 
-function nodeTable(reach: ClusterConnection, reports: AgentRolloutStatus['reports']): string[] {
+function nodeTable(connection: ClusterConnection, reports: AgentRolloutStatus['reports']): string[] {
   return renderTable<ClusterNodeInfo>(
     [
       { header: 'NODE', cell: ({ name }) => name },
       { header: 'AGENT', cell: (node) => agentCell(node, reports.get(node.name)) },
       { header: 'ETCD', cell: ({ name }) => etcdCell(reports.get(name)) },
     ],
-    reach.nodes,
+    connection.nodes,
   );
 }
 

@@ -2,7 +2,7 @@ import { Failure } from '../../../core/failure.ts';
 import { agentRemovalReply } from '../../../core/protocol/messages.ts';
 import { agentApiPath } from '../../../core/protocol/paths.ts';
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
-import type { ClusterConnection } from '../../connect/agent/reach.ts';
+import type { ClusterConnection } from '../../connect/agent/connection.ts';
 
 export interface AgentRemovalResult {
   /** For each node, the names of the old data that operations have left in its state directory. */
@@ -18,10 +18,10 @@ export const manualRemovalCommands =
 
 /** Removes the agent from every node: unit, program, keys. The caller deletes the pods. A node without a pod counts as not reached. */
 export async function removeInstalledAgents(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   signal: AbortSignal,
 ): Promise<AgentRemovalResult> {
-  const withAgent = { ...reach, nodes: reach.nodes.filter(({ agent }) => agent !== undefined) };
+  const withAgent = { ...connection, nodes: connection.nodes.filter(({ agent }) => agent !== undefined) };
   const request = {
     target: agentApiPath.agent,
     schema: agentRemovalReply,
@@ -34,7 +34,7 @@ export async function removeInstalledAgents(
     else if (answer.kept.length > 0) kept.set(node, answer.kept);
   // If no node has a pod, nothing is installed on them.
   if (withAgent.nodes.some(({ agent }) => agent?.pod !== ''))
-    for (const { name, agent } of reach.nodes) if (agent === undefined) failed.set(name, withoutPod(name));
+    for (const { name, agent } of connection.nodes) if (agent === undefined) failed.set(name, withoutPod(name));
   return { kept, failed };
 }
 

@@ -94,14 +94,14 @@ async function installOn(options: Parts & ReturnType<typeof toAgentDeployTargets
   const lifeSeconds = parseLifetime(flags.life);
   using progress = new Progress(terminal, `logging in to ${destinations.join(', ')}`);
   const brought = await deployAgents({ ...options, lifeSeconds, progress });
-  const { reach, access, closed, refused, apiServer } = brought;
+  const { connection, access, closed, refused, apiServer } = brought;
   // Use a longer timeout than `status` does, because each request starts a process over SSH.
-  const reports = await askEachAgent(reach, { target: agentApiPath.agent, schema: agentReport }, signal);
+  const reports = await askEachAgent(connection, { target: agentApiPath.agent, schema: agentReport }, signal);
   progress.end();
 
   const complete = printInstallResult(terminal, {
-    clusterName: reach.cluster.name,
-    agents: { reach, reports },
+    clusterName: connection.cluster.name,
+    agents: { connection, reports },
     access,
     closed,
   });

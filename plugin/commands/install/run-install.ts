@@ -11,7 +11,7 @@ import { withExternalEtcdNodes } from '../../connect/etcd-machines.ts';
 import { KubernetesClusterClient } from '../../connect/kubeconfig/cluster.ts';
 import { apiServerOf, loadKubeConfig } from '../../connect/kubeconfig/connection.ts';
 import { connectThroughApi } from '../../connect/reach-through-api.ts';
-import { withSshFallback } from '../../connect/reach.ts';
+import { withSshFallback } from '../../connect/connect.ts';
 import { defaultClusterName, parseMetricsFlag, parsePortFlag, type AgentFlags } from '../../deliver/agent-flags.ts';
 import { probeClosedAgentPorts } from '../../deliver/closed-ports.ts';
 import { enrollNodesAndSaveAccessFile } from '../../deliver/enroll/enroll-and-save.ts';
@@ -80,7 +80,7 @@ export async function runInstall(options: {
   const declaration = present?.declaration;
   if (
     declaration !== undefined &&
-    !(await isForeignDeclaration(declaration, { reach: running, newName: flags.name }, signal))
+    !(await isForeignDeclaration(declaration, { connection: running, newName: flags.name }, signal))
   ) {
     const { joinDeclaredAgents } = await import('./join-declared.ts');
     return await joinDeclaredAgents({ flags, context, cluster, apiServer, lifeSeconds, progress });
@@ -133,27 +133,35 @@ export async function runInstall(options: {
   let agents = await install(installedAt);
   // Agents that had no working pods can be asked only now.
   if (ownName === undefined && (present?.name !== undefined || clusterName === defaultName))
-    clusterName = (await fetchEnrolledName(agents.reach, present?.name, signal)) ?? clusterName;
+    clusterName = (await fetchEnrolledName(agents.connection, present?.name, signal)) ?? clusterName;
   if (flags.name === undefined && clusterName !== (present?.name ?? choices.clusterName))
     progress.state(`keeping the name ${clusterName}, which the agents already have`);
   // After a restore, the running agents may be newer than the DaemonSet and would refuse to be replaced.
   const newest = newestOf(agents.reports);
   if (newest > installedAt || clusterName !== choices.clusterName)
     agents = await install(nextInstallTime(newest > installedAt ? newest : installedAt));
-  const { reach, reports } = agents;
+  const { connection, reports } = agents;
   const failures = [...reports.values()].filter((report) => report instanceof Failure);
   // On a first install, fail if no agent is up: there is nothing to enrol.
   const undelivered = failures.find(({ reason }) => reason !== 'agent-not-answering');
-  if (undelivered !== undefined && failures.length === reach.nodes.length && present === undefined) throw undelivered;
+  if (undelivered !== undefined && failures.length === connection.nodes.length && present === undefined)
+    throw undelivered;
   progress.wait('enrolling the nodes');
   const confirmNew = confirmNewNodes(flags, context, clusterName);
-  const access = await enrollNodesAndSaveAccessFile({ reach, clusterName, apiServer, lifeSeconds, confirmNew, signal });
+  const access = await enrollNodesAndSaveAccessFile({
+    connection,
+    clusterName,
+    apiServer,
+    lifeSeconds,
+    confirmNew,
+    signal,
+  });
   const closed = await probeClosedAgentPorts(access.file.access, signal);
   progress.end();
 
   const complete = printInstallResult(terminal, { clusterName, agents, access, closed });
   if (autoEnroll) terminal.note('New control-plane nodes are enrolled automatically; --no-auto-enroll turns that off.');
-  const noPod = reach.nodes.some(({ agent }) => agent === undefined) ? await cluster.whyNoPod() : undefined;
+  const noPod = connection.nodes.some(({ agent }) => agent === undefined) ? await cluster.whyNoPod() : undefined;
   if (noPod !== undefined) terminal.note(`warning: Kubernetes does not create the agent's pod: ${noPod}`);
   if (!complete) {
     const nexts = new Set(failures.flatMap(({ next }) => next ?? []));
@@ -163,7 +171,7 @@ export async function runInstall(options: {
     );
     return exitCode.degraded;
   }
-  const known = await withSshFallback(await withExternalEtcdNodes({ ...reach, apiServer }, signal), context);
+  const known = await withSshFallback(await withExternalEtcdNodes({ ...connection, apiServer }, signal), context);
   terminal.print('\n');
   const backups =
     flags.backupTo === undefined

@@ -6,7 +6,7 @@ import { withExternalEtcdNodes } from '../../connect/etcd-machines.ts';
 import { KubernetesClusterClient } from '../../connect/kubeconfig/cluster.ts';
 import { apiServerOf, loadKubeConfig } from '../../connect/kubeconfig/connection.ts';
 import { connectThroughApi } from '../../connect/reach-through-api.ts';
-import { withSshFallback } from '../../connect/reach.ts';
+import { withSshFallback } from '../../connect/connect.ts';
 import { guessSshDestinations } from '../../connect/ssh/guess-destinations.ts';
 import { withSshConnections } from '../../deliver/ssh-machines.ts';
 import { validateConfirmationFlags, type ConfirmationFlags } from '../../report/ask.ts';
@@ -35,11 +35,11 @@ export async function runUninstall(options: {
   validateConfirmationFlags(flags);
   const cluster = new KubernetesClusterClient(loadKubeConfig(flags, context), signal);
   using connecting = new Progress(terminal, 'connecting to the agents');
-  const reach = connectThroughApi(cluster, await cluster.discover());
+  const connection = connectThroughApi(cluster, await cluster.discover());
   const declaration = (await cluster.installed())?.declaration;
-  if (declaration !== undefined && !(await isForeignDeclaration(declaration, { reach }, signal)))
+  if (declaration !== undefined && !(await isForeignDeclaration(declaration, { connection }, signal)))
     throw deployedByAnotherTool();
-  const known = await withExternalEtcdNodes({ ...reach, apiServer: apiServerOf(cluster.config) }, signal);
+  const known = await withExternalEtcdNodes({ ...connection, apiServer: apiServerOf(cluster.config) }, signal);
   const all = await withSshConnections(await withSshFallback(known, context), flags.ssh, context);
   const loss = await describeUninstall(all, signal);
   connecting.end();

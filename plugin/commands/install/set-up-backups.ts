@@ -18,7 +18,7 @@ import { runStoreAdd } from '../../backups/store/run-add.ts';
 import { fetchBackupStates } from '../../cluster/backup-states.ts';
 import { accessDirectory, keyFileExtension } from '../../connect/agent/access-directory.ts';
 import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
-import type { ClusterConnection } from '../../connect/agent/reach.ts';
+import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import { createSecretFile } from '../../connect/agent/replace-access-file.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
 import { readIdentityFile } from '../../snapshot-source/identity-file.ts';
@@ -75,13 +75,17 @@ export async function setUpBackups(options: {
   /** The directory for the key file. */
   readonly directory?: string;
 }): Promise<ExitCode> {
-  const { flags, clusterName, reach, context, directory = accessDirectory() } = options;
+  const { flags, clusterName, reach: connection, context, directory = accessDirectory() } = options;
   const { terminal, environment, signal } = context;
   const { url, kind } = parseStoreUrl(options.url);
-  const parts = { flags: {}, context, open: () => Promise.resolve(reach) };
+  const parts = { flags: {}, context, open: () => Promise.resolve(connection) };
   const loadStore = async () => (await loadKnownStores(parts)).stores.find((store) => store.name === name);
   const loadSchedule = async () => {
-    const { schedules } = await askAnyAgent(reach, { target: backupPath.schedules, schema: schedulesReply }, signal);
+    const { schedules } = await askAnyAgent(
+      connection,
+      { target: backupPath.schedules, schema: schedulesReply },
+      signal,
+    );
     return schedules.find((schedule) => schedule.name === name);
   };
 
@@ -122,7 +126,7 @@ export async function setUpBackups(options: {
   const isProven =
     scheduleBefore?.store === name &&
     isDeepStrictEqual(settingsOf(before), settingsOf(store)) &&
-    newestVerifiedRestorePoint((await fetchBackupStates(reach, signal)).states) !== undefined;
+    newestVerifiedRestorePoint((await fetchBackupStates(connection, signal)).states) !== undefined;
   const backedUp = isProven ? exitCode.done : await firstBackup(parts);
 
   // Name the key that the schedule really uses.

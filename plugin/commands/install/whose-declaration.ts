@@ -1,5 +1,5 @@
 import { declaredClusterName } from '../../../core/access/declared-name.ts';
-import type { ClusterConnection } from '../../connect/agent/reach.ts';
+import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import { fetchEnrolledName } from '../../connect/enrolled-name.ts';
 
 /**
@@ -9,11 +9,11 @@ import { fetchEnrolledName } from '../../connect/enrolled-name.ts';
  */
 export async function isForeignDeclaration(
   declaration: string,
-  { reach, newName }: { readonly reach: ClusterConnection; readonly newName?: string | undefined },
+  { connection, newName }: { readonly connection: ClusterConnection; readonly newName?: string | undefined },
   signal: AbortSignal,
 ): Promise<boolean> {
   const declared = declaredClusterName(declaration);
   if (declared === undefined || declared === newName) return false;
-  const enrolled = await fetchEnrolledName(reach, declared, signal);
+  const enrolled = await fetchEnrolledName(connection, declared, signal);
   return enrolled !== undefined && enrolled !== declared;
 }

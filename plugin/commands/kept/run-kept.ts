@@ -6,7 +6,7 @@ import { membersReply } from '../../../core/protocol/messages.ts';
 import { agentApiPath } from '../../../core/protocol/paths.ts';
 import { inspectForOperation } from '../../cluster/inspect-for-operation.ts';
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
-import type { ClusterConnection } from '../../connect/agent/reach.ts';
+import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
 import { ancestorClusterIds } from '../../repairs/member/check-rejoin.ts';
 import { confirmDestructiveAction, type ConfirmationFlags } from '../../report/ask.ts';
@@ -53,7 +53,7 @@ export async function runRetainedDataDelete(
 ): Promise<ExitCode> {
   const { context, open, flags } = parts;
   const { terminal, signal } = context;
-  const { kept: all, reach } = await ask(context, open, undefined);
+  const { kept: all, connection } = await ask(context, open, undefined);
   const kept = all.filter(({ held }) => held !== true);
   const ids = flags.all === true ? [...new Set(kept.map(({ operation }) => operation))] : parts.ids;
   if (ids.length === 0 && flags.all !== true)
@@ -75,9 +75,9 @@ export async function runRetainedDataDelete(
     return exitCode.done;
   }
   terminal.note(`To be deleted, ${sum(doomed)} in total:\n${table(doomed, context)}`);
-  await confirmDestructiveAction(flags, { terminal, cluster: reach.cluster.name, signal });
-  const served = await servedNow(reach, signal);
-  const deleted = await ask(context, () => Promise.resolve(reach), { ids, served });
+  await confirmDestructiveAction(flags, { terminal, cluster: connection.cluster.name, signal });
+  const served = await servedNow(connection, signal);
+  const deleted = await ask(context, () => Promise.resolve(connection), { ids, served });
   const [needed] = deleted.needed;
   // The agents refused every deletion.
   if (needed !== undefined && deleted.needed.length === doomed.length)
@@ -93,10 +93,10 @@ export async function runRetainedDataDelete(
  * The cluster and revision that a quorum is serving right now. Read after confirmation, because disks may fail while
  * the user decides.
  */
-async function servedNow(reach: ClusterConnection, signal: AbortSignal): Promise<Served> {
+async function servedNow(connection: ClusterConnection, signal: AbortSignal): Promise<Served> {
   const [answers, { nodeStates }] = await Promise.all([
-    askEachAgent(reach, { target: agentApiPath.members, schema: membersReply }, signal),
-    inspectForOperation(reach, signal),
+    askEachAgent(connection, { target: agentApiPath.members, schema: membersReply }, signal),
+    inspectForOperation(connection, signal),
   ]);
   const serving = [...answers.values()].flatMap((answer) => {
     if (answer instanceof Failure) return [];
@@ -118,8 +118,8 @@ async function ask(
   doomed: { readonly ids: readonly string[]; readonly served: Served } | undefined,
 ) {
   using progress = new Progress(terminal, 'connecting to the nodes');
-  const reach = await open();
-  progress.wait(`asking ${formatCount(reach.nodes.length, 'node')}`);
+  const connection = await open();
+  progress.wait(`asking ${formatCount(connection.nodes.length, 'node')}`);
   const query = new URLSearchParams((doomed?.ids ?? []).map((id): [string, string] => ['operation', id]));
   if (doomed !== undefined) {
     const { revision, members, clusters } = doomed.served;
@@ -135,14 +135,14 @@ async function ask(
   const kept: Kept[] = [];
   const needed: Failure[] = [];
   const unreached = new Map<string, Failure>();
-  for (const [node, answer] of await askEachAgent(reach, request, signal))
+  for (const [node, answer] of await askEachAgent(connection, request, signal))
     if (answer instanceof Failure) unreached.set(node, answer);
     else {
       for (const each of answer.kept) kept.push({ ...each, node });
       for (const record of answer.needed ?? []) needed.push(failureFromRecord(record, node));
     }
-  if (unreached.size === reach.nodes.length) for (const failure of unreached.values()) throw failure;
-  return { kept, needed, unreached, reach };
+  if (unreached.size === connection.nodes.length) for (const failure of unreached.values()) throw failure;
+  return { kept, needed, unreached, connection };
 }
 
 function table(kept: readonly Kept[], { terminal }: CommandContext): string {

@@ -77,11 +77,11 @@ async function valueOf({ value, flags, context }: Parameters<typeof runPut>[0]):
 async function change(options: Options, given: Buffer | undefined): Promise<ExitCode> {
   const { flags, context } = options;
   const { terminal, signal } = context;
-  const reach = await options.open();
+  const connection = await options.open();
   using reader = await LiveKeyReader.open({
     ...options,
     flags: {},
-    open: () => Promise.resolve(reach),
+    open: () => Promise.resolve(connection),
     revision: undefined,
   });
   const { key, before } = await findKey(reader, options, given !== undefined);
@@ -95,7 +95,7 @@ async function change(options: Options, given: Buffer | undefined): Promise<Exit
       why: toSingleLine(dangers.join('; also, ')),
       next: 'nothing was touched; use kubectl while the API server answers; if there is no other way, add --allow-dangerous',
     });
-  const { name: cluster } = reach.cluster;
+  const { name: cluster } = connection.cluster;
   const keepsLease = value !== undefined && flags.lease === undefined;
   const oldLease = keepsLease ? undefined : (before?.lease ?? (value && '0'));
   const how = inspected.isEncryptedHere ? ", encrypted with the API server's key" : '';

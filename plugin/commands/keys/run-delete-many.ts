@@ -12,7 +12,7 @@ import { quotedCommand } from '../../../core/shell.ts';
 import { parseDurationFlag } from '../../../core/time-flag.ts';
 import { saveFromUndamagedMember } from '../../backups/save/from-sound-member.ts';
 import { saveSnapshot } from '../../backups/save/save.ts';
-import type { ClusterConnection } from '../../connect/agent/reach.ts';
+import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandContext, CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
 import { connectWithoutApiServer } from '../../connect/reach-without-api-server.ts';
 import { matchingCustomResources, resolveResourceName } from '../../keys/custom-resources.ts';
@@ -50,18 +50,18 @@ export async function runDeleteMany(options: Options): Promise<ExitCode> {
   const { olderThan, etcdPrefix } = flags;
   const beforeMs =
     olderThan === undefined ? undefined : Date.now() - 1000 * parseDurationFlag('--older-than', olderThan);
-  const reach = await options.open();
+  const connection = await options.open();
   using reader = await LiveKeyReader.open({
     context,
     flags: {},
-    open: () => Promise.resolve(reach),
+    open: () => Promise.resolve(connection),
     revision: undefined,
   });
   const selection = { prefixes: await prefixesOf(options, reader), beforeMs, etcdPrefix };
   await using selected = new SelectedKeys();
   const found = await measureSelection(selection, reader, selected);
   assertDeletable(found, options);
-  const { name: cluster } = reach.cluster;
+  const { name: cluster } = connection.cluster;
   const file = `${cluster.replaceAll('/', '-')}-before-del-${formatFileTimestamp(new Date())}.db`;
   const lines = joinWithNewlines([
     `Delete ${formatCount(found.keys, 'key')} (about ${formatSize(found.sizeBytes)}) from ${cluster}: ${describe(options)}`,
@@ -80,7 +80,7 @@ export async function runDeleteMany(options: Options): Promise<ExitCode> {
   await confirmDestructiveAction(flags, { terminal, cluster, signal });
   // Send an empty request first, so that an agent that is too old fails before the slow snapshot.
   const { mostRanges } = await send(reader, { ranges: [], revision: 0 });
-  await save(reach, file, found, context);
+  await save(connection, file, found, context);
   const deleted = await deleteAll(batchSelectedKeyRanges(selected, found, mostRanges), found, {
     reader,
     file,
@@ -96,7 +96,7 @@ export async function runDeleteMany(options: Options): Promise<ExitCode> {
   const left = found.keys - deleted;
   if (left > 0)
     terminal.note(`warning: ${left} keys were changed or deleted by others in the meantime; run this again`);
-  await offerToReclaim(options, reach);
+  await offerToReclaim(options, connection);
   return left > 0 ? exitCode.degraded : exitCode.done;
 }
 
@@ -175,15 +175,15 @@ function assertDeletable({ keys, ageless, dangers, resources }: SelectionTotals,
 }
 
 async function save(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   file: string,
   { revision }: SelectionTotals,
   context: CommandContext,
 ): Promise<void> {
   const { terminal, signal } = context;
   using progress = new Progress(terminal, 'saving a snapshot');
-  const { manifest } = await saveFromUndamagedMember({ reach, from: undefined, context }, (node) =>
-    saveSnapshot({ reach, node, file, replace: false, progress, signal }),
+  const { manifest } = await saveFromUndamagedMember({ connection, from: undefined, context }, (node) =>
+    saveSnapshot({ connection, node, file, replace: false, progress, signal }),
   );
   if (manifest.revision < revision)
     throw refusalFailure({
@@ -233,7 +233,7 @@ async function deleteAll(
  * Offers to compact and defragment. Deleted keys take up space until compaction, and the file keeps its size until
  * defragmentation.
  */
-async function offerToReclaim({ flags, context }: Options, reach: ClusterConnection): Promise<void> {
+async function offerToReclaim({ flags, context }: Options, connection: ClusterConnection): Promise<void> {
   const question = 'Compact, defragment and clear a NOSPACE alarm now? Each member pauses briefly. [y/N] ';
   const asked = flags.reclaim === true || flags.yes === true ? undefined : await askLine(question, context);
   if (flags.reclaim !== true && !/^y(es)?$/i.test(asked ?? '')) {
@@ -242,8 +242,8 @@ async function offerToReclaim({ flags, context }: Options, reach: ClusterConnect
     );
     return;
   }
-  const agreed = { yes: true, clusterName: reach.cluster.name };
-  const open = () => Promise.resolve(reach);
+  const agreed = { yes: true, clusterName: connection.cluster.name };
+  const open = () => Promise.resolve(connection);
   await runCompact({ flags: { ...agreed, revision: 'latest' }, context, open });
   // Defragmenting a member also pauses its API server.
   await runDefrag({ nodes: [], flags: agreed, context, open: () => connectWithoutApiServer(flags, context) });

@@ -16,8 +16,8 @@ export async function runUsage({ flags, context, open }: CommandInput<LiveUsageF
   const { terminal, signal } = context;
   parseOutputFormat(flags.output, ['json', 'yaml']);
   using progress = new Progress(terminal, 'connecting to etcd');
-  const reach = await open();
-  using session = await openMemberSession(reach, flags.from, signal);
+  const connection = await open();
+  using session = await openMemberSession(connection, flags.from, signal);
   progress.wait(`reading the database on ${session.node}`);
   const usage = await readLiveUsage(session, {
     etcdPrefix: flags.etcdPrefix,
@@ -25,7 +25,7 @@ export async function runUsage({ flags, context, open }: CommandInput<LiveUsageF
     onProgress: (doneBytes, totalBytes) => progress.bytes(doneBytes, totalBytes),
   });
   progress.end();
-  await printStorageUsage(usage, { of: { title: reach.cluster.name, at: new Date() }, flags, terminal });
+  await printStorageUsage(usage, { of: { title: connection.cluster.name, at: new Date() }, flags, terminal });
   return exitCode.done;
 }
 

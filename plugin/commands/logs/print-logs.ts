@@ -1,7 +1,7 @@
 import { exitCode, wrongUsageFailure, type ExitCode } from '../../../core/failure.ts';
 import { readBlocks } from '../../../core/protocol/block-reader.ts';
 import { logsPath } from '../../../core/protocol/paths.ts';
-import { getNodeByName, openSession } from '../../connect/agent/reach.ts';
+import { getNodeByName, openSession } from '../../connect/agent/connection.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { Progress } from '../../report/progress.ts';
 
@@ -16,10 +16,10 @@ export async function printLogs(
   const { terminal, signal } = context;
   const tailLines = flags.tail === undefined ? undefined : lineCount(flags.tail);
   using progress = new Progress(terminal, 'connecting to the cluster');
-  const reach = await options.open();
-  const node = getNodeByName(reach, options.node);
+  const connection = await options.open();
+  const node = getNodeByName(connection, options.node);
   const end = AbortSignal.any([signal, terminal.resultsClosed]);
-  using session = await openSession(reach, node, end);
+  using session = await openSession(connection, node, end);
   const { bytes } = await session.stream(
     logsPath({ previous: flags.previous === true, follow: flags.follow === true, tailLines }, component),
     end,

@@ -12,9 +12,9 @@ import { memberPath } from '../../../core/operation/member-requests.ts';
 import { keepPolling, pollUntil } from '../../../core/poll.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
-import { getNodeByName, openSession, type ClusterConnection } from '../../connect/agent/reach.ts';
+import { getNodeByName, openSession, type ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandContext, ClusterAccessFlags } from '../../connect/context.ts';
-import { connectToCluster } from '../../connect/reach.ts';
+import { connectToCluster } from '../../connect/connect.ts';
 import { SshLoginPool, type SshLogin } from '../../connect/ssh/agent-behind.ts';
 import { withResumeHintOnInterrupt } from '../../connect/ssh/resumable.ts';
 import { runRemoteScript } from '../../connect/ssh/send-script.ts';
@@ -48,9 +48,9 @@ export async function setUpEtcdService(bringing: ServiceSetupOptions): Promise<s
   const { node, target, ssh, open, flags, context } = bringing;
   const { terminal, signal } = context;
   using progress = new Progress(terminal, 'connecting to the nodes');
-  const reach = await open();
-  if (flags.dryRun !== true) assertCanConfirm(flags, terminal, reach.cluster.name);
-  const inspection = await inspectMembers(reach, signal);
+  const connection = await open();
+  if (flags.dryRun !== true) assertCanConfirm(flags, terminal, connection.cluster.name);
+  const inspection = await inspectMembers(connection, signal);
   const [unfinished] = inspection.nodeStates.flatMap(openOperationRefusals);
   if (unfinished !== undefined) throw unfinished;
   const { members, through } = readMembership(inspection, node);
@@ -73,13 +73,13 @@ export async function setUpEtcdService(bringing: ServiceSetupOptions): Promise<s
       .filter((member) => member.node !== node && !own.includes(member))
       .map((member) => ({ name: member.name, peerUrls: [...member.peerUrls] })),
   };
-  const { from } = await templateWithKey(reach, { inspection, node, through: through.node, json: wanted }, signal);
+  const { from } = await templateWithKey(connection, { inspection, node, through: through.node, json: wanted }, signal);
   const copied = isPod ? '' : `etcd's programs, unit, configuration and certificates from ${from}, and `;
   if (flags.dryRun === true)
     return `${ssh} gets ${copied}an agent. Then the plan for the member is shown, and nothing starts before you confirm it.`;
   if (!isPod) {
     progress.state(`copying etcd's programs, unit and configuration from ${from} to ${target}`);
-    using session = await openSession(reach, getNodeByName(reach, from), signal);
+    using session = await openSession(connection, getNodeByName(connection, from), signal);
     const { bytes } = await session.stream(memberPath.service, signal, { method: 'POST', json: wanted });
     const sent = runRemoteScript(machine, {
       ...withFiles(script, readTar(bytes)),
@@ -90,12 +90,12 @@ export async function setUpEtcdService(bringing: ServiceSetupOptions): Promise<s
   }
   const connect = () => connectToCluster(flags, context);
   const onWait = () => progress.wait('waiting for the API server');
-  const enrolled = reach.nodes.filter((each) => inspection.memberLists.has(each.name));
+  const enrolled = connection.nodes.filter((each) => inspection.memberLists.has(each.name));
   using automatic = new SshLoginPool(context, false);
   const brought = await deployAgents({
     destinations: [ssh],
     logIn: logins.to,
-    flags: { name: reach.cluster.name },
+    flags: { name: connection.cluster.name },
     lifeSeconds: parseLifetime('365d'),
     others: () => reachAgentsCa({ connect, logIn: automatic.to, ssh, enrolled, onWait, signal }),
     progress,
@@ -103,7 +103,7 @@ export async function setUpEtcdService(bringing: ServiceSetupOptions): Promise<s
   });
   checkDeployedAgents(brought, [target]);
   progress.wait(`waiting until all agents know ${target}`);
-  await untilKnown(target, { ...reach, nodes: enrolled }, signal);
+  await untilKnown(target, { ...connection, nodes: enrolled }, signal);
   return undefined;
 }
 
@@ -111,11 +111,11 @@ export async function setUpEtcdService(bringing: ServiceSetupOptions): Promise<s
  * Waits until every responding agent knows the new node. The machines of an external etcd learn of it from the other
  * agents, which takes a few seconds.
  */
-async function untilKnown(node: string, reach: ClusterConnection, signal: AbortSignal): Promise<void> {
+async function untilKnown(node: string, connection: ClusterConnection, signal: AbortSignal): Promise<void> {
   await pollUntil({ timeoutMs: 20_000, intervalMs: 500, signal }, async (hasTimedOut) => {
     if (hasTimedOut()) return undefined;
     const states = [
-      ...(await askEachAgent(reach, { target: accessApiPaths.state, schema: accessState }, signal)).values(),
+      ...(await askEachAgent(connection, { target: accessApiPaths.state, schema: accessState }, signal)).values(),
     ];
     const knows = ({ register }: AccessState) => activeNodeRecords(register).some(({ name }) => name === node);
     return states.every((state) => state instanceof Failure || knows(state)) ? undefined : keepPolling;

@@ -7,7 +7,7 @@ import { rangePath } from '../../../core/protocol/paths.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import type { AgentSession } from '../../connect/agent/agent-session.ts';
 import { queryFirstRespondingAgent } from '../../connect/agent/first-answer.ts';
-import type { ClusterConnection } from '../../connect/agent/reach.ts';
+import type { ClusterConnection } from '../../connect/agent/connection.ts';
 
 /** The advice must not hold up a repair. */
 const answerWithinMs = 3_000;
@@ -22,10 +22,10 @@ const managedNode = v.object({
  * Lines for the plan of a member operation, which advise pausing Cluster API. Reads the Nodes from etcd, because the
  * API server may be down. Empty if they aren't Cluster API's, or can't be read.
  */
-export async function clusterApiPauseAdvice(reach: ClusterConnection, signal: AbortSignal): Promise<string> {
-  const keys = reach.nodes.map(({ name }) => `/registry/minions/${name}`);
+export async function clusterApiPauseAdvice(connection: ClusterConnection, signal: AbortSignal): Promise<string> {
+  const keys = connection.nodes.map(({ name }) => `/registry/minions/${name}`);
   const limited = AbortSignal.any([signal, AbortSignal.timeout(answerWithinMs)]);
-  const found = await queryFirstRespondingAgent(reach, limited, (session, stop) =>
+  const found = await queryFirstRespondingAgent(connection, limited, (session, stop) =>
     findManaged(session, keys, stop),
   ).catch(() => undefined);
   signal.throwIfAborted();

@@ -6,7 +6,7 @@ import { keepPolling, pollUntil } from '../../../core/poll.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import { scaledDelayMs } from '../../../core/time-scale.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
-import type { ClusterConnection, ClusterNodeInfo } from '../../connect/agent/reach.ts';
+import type { ClusterConnection, ClusterNodeInfo } from '../../connect/agent/connection.ts';
 import { agentBinaryPath, identifyAgent, type SshLogin } from '../../connect/ssh/agent-behind.ts';
 
 /** An API server hangs for up to a minute on an etcd machine that has just died, until its keepalive gives up. */
@@ -33,12 +33,12 @@ export async function reachAgentsCa(ways: Ways): Promise<ClusterConnection> {
   const { connect, ssh, enrolled, onWait, signal } = ways;
   let hasTriedSsh = false;
   return await pollUntil({ timeoutMs: answersWithinMs, intervalMs: pollEveryMs, signal }, async (hasTimedOut) => {
-    const reach = await connect();
-    if (reach.access === undefined) return reach;
-    const bySsh = hasTriedSsh ? undefined : await overSsh(reach, ways);
+    const connection = await connect();
+    if (connection.access === undefined) return connection;
+    const bySsh = hasTriedSsh ? undefined : await overSsh(connection, ways);
     if (bySsh !== undefined) return bySsh;
     hasTriedSsh = true;
-    const isApiDown = reach.apiServer !== undefined && reach.hasNoPods !== true;
+    const isApiDown = connection.apiServer !== undefined && connection.hasNoPods !== true;
     if (isApiDown && !hasTimedOut()) {
       onWait();
       return keepPolling;
@@ -54,13 +54,18 @@ export async function reachAgentsCa(ways: Ways): Promise<ClusterConnection> {
 }
 
 async function overSsh(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   { logIn, ssh, enrolled, signal }: Ways,
 ): Promise<ClusterConnection | undefined> {
   const attempt = async (node: ClusterNodeInfo, destination: string) => {
     const { host, root } = await logIn(destination);
     const { state, open } = await identifyAgent({ host, open: () => root.open([agentBinaryPath, 'bridge']) }, signal);
-    const { authority } = await askAgent(reach, node, { target: accessApiPaths.state, schema: accessState }, signal);
+    const { authority } = await askAgent(
+      connection,
+      node,
+      { target: accessApiPaths.state, schema: accessState },
+      signal,
+    );
     // In the user's SSH configuration, the name may stand for a machine of another cluster.
     return state.node === node.name && state.authority?.fingerprint === authority?.fingerprint ? open : undefined;
   };
@@ -68,7 +73,7 @@ async function overSsh(
     for (const destination of destinationsOf(node, ssh)) {
       const open = await catchFailure(attempt(node, destination));
       signal.throwIfAborted();
-      if (typeof open === 'function') return { ...reach, nodes: [node], open };
+      if (typeof open === 'function') return { ...connection, nodes: [node], open };
     }
   return undefined;
 }

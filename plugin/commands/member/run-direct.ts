@@ -2,7 +2,7 @@
 import { exitCode, refusalFailure, type ExitCode, type Failure } from '../../../core/failure.ts';
 import { memberChangeReply, memberPath } from '../../../core/operation/member-requests.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
-import { getNodeByName } from '../../connect/agent/reach.ts';
+import { getNodeByName } from '../../connect/agent/connection.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { filterMembersByNode, readMembership, type MemberOnNode } from '../../repairs/member/membership.ts';
 import { inspectAllMembers } from './run-join.ts';
@@ -35,14 +35,14 @@ export async function runPromote(options: OfNode): Promise<ExitCode> {
 }
 
 async function found({ node, context, open }: OfNode) {
-  const { reach, inspection } = await inspectAllMembers(open, context, { node });
+  const { connection, inspection } = await inspectAllMembers(open, context, { node });
   const { members, through } = readMembership(inspection);
   const [member] = filterMembersByNode(members, node);
   if (member === undefined) throw refused('no-member-here', node, 'no member is listed for this node');
   const ask = async (target: string) => {
     const send = { method: 'POST', json: { id: member.id, name: member.name || node } } as const;
     const request = { target, schema: memberChangeReply, send };
-    return (await askAgent(reach, getNodeByName(reach, through.node), request, context.signal)).changed;
+    return (await askAgent(connection, getNodeByName(connection, through.node), request, context.signal)).changed;
   };
   return { member: withNodeName(member, node), ask };
 }

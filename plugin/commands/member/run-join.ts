@@ -4,7 +4,7 @@ import { exitCode, wrongUsageFailure, type ExitCode } from '../../../core/failur
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { inspectNodes } from '../../cluster/inspect-nodes.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
-import { getNodeByName, type ClusterConnection } from '../../connect/agent/reach.ts';
+import { getNodeByName, type ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandContext, CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
 import { dataHashMismatchRule, revisionsDifferRule } from '../../diagnosis/rules/same-data.ts';
 import { handOverToInstaller, type HandoverRequest } from '../../distributions/hand-over.ts';
@@ -69,8 +69,8 @@ export async function runReplace(asked: Asked): Promise<ExitCode> {
   if (!(await setUpBySsh(asked, other ?? node))) return exitCode.done;
   if (other === undefined || other === node)
     return await join(asked, { does: 'replace', node }, () => ({ kind: 'replace', leaving: undefined }));
-  return await join({ ...asked, node: other }, { does: 'replace', node, by: other }, (inspection, reach) => {
-    getNodeByName(reach, node);
+  return await join({ ...asked, node: other }, { does: 'replace', node, by: other }, (inspection, connection) => {
+    getNodeByName(connection, node);
     return { kind: 'replace', leaving: findLeavingMember(node, inspection, dead) };
   });
 }
@@ -93,7 +93,7 @@ async function setUpBySsh({ node, flags, context, open }: Asked, target: string)
 async function join(
   { node, flags, context, open }: Asked,
   wanted: HandoverRequest,
-  joinOf: (inspection: MembersInspection, reach: ClusterConnection) => JoinSpec,
+  joinOf: (inspection: MembersInspection, connection: ClusterConnection) => JoinSpec,
 ): Promise<ExitCode> {
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
   const planAgain = () => planned({ node, flags, context, open }, wanted, joinOf);
@@ -103,19 +103,20 @@ async function join(
 async function planned(
   { node, flags, context, open }: Asked,
   wanted: HandoverRequest,
-  joinOf: (inspection: MembersInspection, reach: ClusterConnection) => JoinSpec,
+  joinOf: (inspection: MembersInspection, connection: ClusterConnection) => JoinSpec,
 ) {
-  const { reach, inspection, joins, host } = await inspectAllNodes({ node, flags, context, open }, wanted, joinOf);
+  const { connection, inspection, joins, host } = await inspectAllNodes({ node, flags, context, open }, wanted, joinOf);
   const checked = checkJoin(node, joins, host);
   const nodeState = inspection.nodeStates.find((each) => each.node === node);
-  const apart = joins.kind === 'member-add' ? [] : await writtenWithoutOthers(reach, nodeState, { flags, context });
-  const { name, uid } = reach.cluster;
+  const apart =
+    joins.kind === 'member-add' ? [] : await writtenWithoutOthers(connection, nodeState, { flags, context });
+  const { name, uid } = connection.cluster;
   const mayCacheItsData = nodeState?.status !== undefined && controlPlaneKeepsServing(checked, host.inspection);
   const plan = planJoin(joins, {
     checked,
     inspection: host.inspection,
     apart,
-    hasDifferentData: mayCacheItsData && (await membersDiffer(reach, context)),
+    hasDifferentData: mayCacheItsData && (await membersDiffer(connection, context)),
     now: new Date(),
     id: newOperationId(joins.kind),
     by: defaultAccessFileOwner(),
@@ -123,7 +124,7 @@ async function planned(
   });
   const warnings = [...checked.warnings, ...apart];
   const lines = formatMemberPlan(plan, { says: titleOf(joins, node, name), checked: { ...checked, warnings } });
-  const { fetch } = host.furnishing;
+  const { fetch } = host.setup;
   const warning =
     fetch === undefined ? undefined : `This copies the private key of etcd's CA from ${fetch.from} to ${node}.`;
   const givenUp = givenUpClusterIds(checked.membership, inspection);
@@ -133,34 +134,39 @@ async function planned(
     isAutomatic: context.grounds !== undefined,
     givenUp,
   };
-  const advice = await clusterApiPauseAdvice(reach, context.signal);
-  return { reach, plan, cluster: host.inspection, consent, lines: lines + advice, warning };
+  const advice = await clusterApiPauseAdvice(connection, context.signal);
+  return { connection, plan, cluster: host.inspection, consent, lines: lines + advice, warning };
 }
 
-async function membersDiffer(reach: ClusterConnection, { terminal, signal }: CommandContext): Promise<boolean> {
+async function membersDiffer(connection: ClusterConnection, { terminal, signal }: CommandContext): Promise<boolean> {
   using _ = new Progress(terminal, "comparing the members' data");
-  const inspection = await inspectNodes(reach, signal, { hashes: 'all' });
+  const inspection = await inspectNodes(connection, signal, { hashes: 'all' });
   return [dataHashMismatchRule, revisionsDifferRule].flatMap((rule) => rule(inspection)).length > 0;
 }
 
 async function inspectAllNodes(
   { node, flags, context, open }: Asked,
   wanted: HandoverRequest,
-  joinOf: (inspection: MembersInspection, reach: ClusterConnection) => JoinSpec,
+  joinOf: (inspection: MembersInspection, connection: ClusterConnection) => JoinSpec,
 ) {
   const { terminal, signal } = context;
   const [peerUrls, clientUrls] = [urlFlag('--peer-url', flags.peerUrl), urlFlag('--client-url', flags.clientUrl)];
   using progress = new Progress(terminal, 'connecting to the nodes');
-  const reach = await open();
-  progress.wait(`checking ${formatCount(reach.nodes.length, 'node')}`);
-  const inspection = { ...(await inspectMembers(reach, signal, flags.wiped)), dropped: flags.dropCluster ?? [] };
-  const handedOver = await handOverToInstaller(wanted, { reach, nodeStates: inspection.nodeStates, flags, context });
+  const connection = await open();
+  progress.wait(`checking ${formatCount(connection.nodes.length, 'node')}`);
+  const inspection = { ...(await inspectMembers(connection, signal, flags.wiped)), dropped: flags.dropCluster ?? [] };
+  const handedOver = await handOverToInstaller(wanted, {
+    connection,
+    nodeStates: inspection.nodeStates,
+    flags,
+    context,
+  });
   if (handedOver !== undefined) throw handedOver;
-  getNodeByName(reach, node);
-  const joins = joinOf(inspection, reach);
+  getNodeByName(connection, node);
+  const joins = joinOf(inspection, connection);
   const { leaving } = joins;
   progress.wait(`checking the member on ${node}`);
-  const host = await inspectJoiningNode(reach, inspection, {
+  const host = await inspectJoiningNode(connection, inspection, {
     node,
     replaces: leaving?.node,
     peerUrls,
@@ -169,7 +175,7 @@ async function inspectAllNodes(
     signal,
     leaving: leaving === undefined || leaving.whenAdded ? [] : leaving.members.map(({ id }) => id),
   });
-  return { reach, inspection, joins, host };
+  return { connection, inspection, joins, host };
 }
 
 function checkJoin(node: string, { kind, leaving }: JoinSpec, host: JoiningNode): RejoinCheckResult {
@@ -191,12 +197,12 @@ function titleOf({ kind, leaving }: JoinSpec, node: string, cluster: string): st
  * @throws {Failure} if doctor proposed this as lossless, but writes may be lost.
  */
 async function writtenWithoutOthers(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   nodeState: NodeState | undefined,
   { flags, context }: Pick<Asked, 'flags' | 'context'>,
 ): Promise<string[]> {
   if (nodeState?.fencedBy === undefined) return [];
-  const { kept } = await fetchOperationRecords(reach, nodeState.fencedBy, context.signal);
+  const { kept } = await fetchOperationRecords(connection, nodeState.fencedBy, context.signal);
   const [fencing] = kept.values();
   if (context.isNested === true && flags.allowDataLoss !== true) assertFencedDataIsKept(nodeState, fencing?.plan);
   const apart = fencing === undefined ? undefined : findDivergedWrites(nodeState, fencing.plan);
@@ -218,10 +224,10 @@ export async function inspectAllMembers(
   open: () => Promise<ClusterConnection>,
   { terminal, signal }: CommandContext,
   { node, wiped }: { readonly node?: string } & Pick<MemberFlags, 'wiped'>,
-): Promise<{ readonly reach: ClusterConnection; readonly inspection: MembersInspection }> {
+): Promise<{ readonly connection: ClusterConnection; readonly inspection: MembersInspection }> {
   using progress = new Progress(terminal, 'connecting to the nodes');
-  const reach = await open();
-  if (node !== undefined) getNodeByName(reach, node);
-  progress.wait(`checking ${formatCount(reach.nodes.length, 'node')}`);
-  return { reach, inspection: await inspectMembers(reach, signal, wiped) };
+  const connection = await open();
+  if (node !== undefined) getNodeByName(connection, node);
+  progress.wait(`checking ${formatCount(connection.nodes.length, 'node')}`);
+  return { connection, inspection: await inspectMembers(connection, signal, wiped) };
 }

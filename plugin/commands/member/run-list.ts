@@ -4,7 +4,7 @@ import { membersReply, type MembersReply } from '../../../core/protocol/messages
 import { agentApiPath } from '../../../core/protocol/paths.ts';
 import { authRequiredText } from '../../../core/protocol/wants-user.ts';
 import { askAnyAgent, isForbidden } from '../../connect/agent/ask-agents.ts';
-import type { ClusterConnection } from '../../connect/agent/reach.ts';
+import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
 import {
   inspectMembers,
@@ -81,35 +81,37 @@ export async function runMemberList(options: CommandInput): Promise<ExitCode> {
 
 async function listed(open: () => Promise<ClusterConnection>, { terminal, signal }: CommandContext) {
   using progress = new Progress(terminal, 'connecting to the nodes');
-  const reach = await open();
-  progress.wait(`asking ${formatCount(reach.nodes.length, 'node')}`);
-  const inspection = await inspectMembers(reach, signal).catch(async (thrown: unknown): Promise<MembersInspection> => {
-    if (!isForbidden(thrown)) throw thrown;
-    // Only admins may inspect the nodes, but every role may list the members.
-    return clusterOf({
-      nodes: reach.nodes,
-      nodeStates: [],
-      unreached: new Map(),
-      memberLists: await memberListsByNode(reach, signal),
-    });
-  });
+  const connection = await open();
+  progress.wait(`asking ${formatCount(connection.nodes.length, 'node')}`);
+  const inspection = await inspectMembers(connection, signal).catch(
+    async (thrown: unknown): Promise<MembersInspection> => {
+      if (!isForbidden(thrown)) throw thrown;
+      // Only admins may inspect the nodes, but every role may list the members.
+      return clusterOf({
+        nodes: connection.nodes,
+        nodeStates: [],
+        unreached: new Map(),
+        memberLists: await memberListsByNode(connection, signal),
+      });
+    },
+  );
   try {
     return readMembership(inspection);
   } catch (thrown) {
     if (!(thrown instanceof Failure) || !['no-quorum', 'two-clusters', 'etcd-wants-user'].includes(thrown.reason))
       throw thrown;
     terminal.note(`warning: ${thrown.message}`);
-    const view = await largestView(inspection, reach, signal);
+    const view = await largestView(inspection, connection, signal);
     terminal.note('warning: this list comes from one member and may be out of date');
     return view;
   }
 }
 
 /** The longest member list, which may be stale or from another cluster. @throws {Failure} if no member responds. */
-async function largestView(inspection: MembersInspection, reach: ClusterConnection, signal: AbortSignal) {
+async function largestView(inspection: MembersInspection, connection: ClusterConnection, signal: AbortSignal) {
   const [first] = [...inspection.memberLists.values()].sort((one, other) => other.members.length - one.members.length);
   const view: MembersReply =
-    first ?? (await askAnyAgent(reach, { target: agentApiPath.members, schema: membersReply }, signal));
+    first ?? (await askAnyAgent(connection, { target: agentApiPath.members, schema: membersReply }, signal));
   const members: MemberOnNode[] = view.members.map((member) => ({ ...member, isWell: false }));
   return { members, clusterId: view.etcdClusterId, leader: '0' };
 }

@@ -2,7 +2,7 @@ import { omitUndefined } from '../../../core/defined.ts';
 import type { ExitCode } from '../../../core/failure.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
-import type { ClusterConnection } from '../../connect/agent/reach.ts';
+import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { handOverToInstaller } from '../../distributions/hand-over.ts';
 import { nodeOfMemberId } from '../../distributions/servers.ts';
@@ -30,16 +30,16 @@ export async function runRemove({
 async function planned(
   target: string,
   { flags, context, open }: Omit<Parameters<typeof runRemove>[0], 'target'>,
-): Promise<Proposal & { readonly reach: ClusterConnection }> {
-  const { reach, inspection } = await inspectAllMembers(open, context, { wiped: flags.wiped ?? [] });
+): Promise<Proposal & { readonly connection: ClusterConnection }> {
+  const { connection, inspection } = await inspectAllMembers(open, context, { wiped: flags.wiped ?? [] });
   const node = nodeOfMemberId(target, inspection.nodeStates) ?? target;
   const handedOver = await handOverToInstaller(
     { does: 'remove', node },
-    { reach, nodeStates: inspection.nodeStates, flags, context },
+    { connection, nodeStates: inspection.nodeStates, flags, context },
   );
   if (handedOver !== undefined) throw handedOver;
   const checked = checkRemove(target, inspection);
-  const { name, uid } = reach.cluster;
+  const { name, uid } = connection.cluster;
   const plan = planRemove(target, {
     checked,
     inspection,
@@ -49,8 +49,8 @@ async function planned(
     cluster: { name, ...omitUndefined({ uid }) },
   });
   const consent = { allowDataLoss: flags.allowDataLoss, isStrict: context.isNested };
-  const advice = await clusterApiPauseAdvice(reach, context.signal);
-  return { reach, plan, cluster: inspection, consent, lines: planLines(plan, checked) + advice };
+  const advice = await clusterApiPauseAdvice(connection, context.signal);
+  return { connection, plan, cluster: inspection, consent, lines: planLines(plan, checked) + advice };
 }
 
 function planLines(plan: Plan, { members, membership, warnings }: RemoveCheckResult): string {

@@ -5,7 +5,7 @@ import { quotedCommand } from '../../../core/shell.ts';
 import { clusterOf } from '../../cluster/cluster.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
-import { getNodeByName, type ClusterConnection } from '../../connect/agent/reach.ts';
+import { getNodeByName, type ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { confirmAndRun } from '../../operation/confirm-and-run.ts';
 import { newOperationId } from '../../operation/kinds.ts';
@@ -19,14 +19,14 @@ import { inspectAllMembers, type MemberFlags } from './run-join.ts';
 export async function runStart(input: CommandInput<MemberFlags> & { readonly node: string }): Promise<ExitCode> {
   const { node, flags, context, open } = input;
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
-  const { reach, inspection } = await inspectAllMembers(open, context, { node });
+  const { connection, inspection } = await inspectAllMembers(open, context, { node });
   const { nodeStates, unreached } = inspection;
   const own = nodeStates.find((each) => each.node === node);
   if (own === undefined) {
     const { message: why, next } = unreached.get(node) ?? {};
     throw refusalFailure({ reason: 'node-not-reached', node, what: 'its agent does not answer', why, next });
   }
-  const { cluster } = reach;
+  const { cluster } = connection;
   const id = newOperationId('member-start');
   // doctor has already weighed the silent nodes, and knows which of them are declared dead.
   const seen = context.isNested === true ? clusterOf({ nodeStates, unreached: new Map() }) : inspection;
@@ -38,8 +38,8 @@ export async function runStart(input: CommandInput<MemberFlags> & { readonly nod
     ...table,
     '',
   ]);
-  const exit = await confirmAndRun({ reach, plan, cluster: seen, context, format, flags, lines });
-  if (flags.dryRun !== true) await assertStaysUp(reach, node, context.signal);
+  const exit = await confirmAndRun({ connection, plan, cluster: seen, context, format, flags, lines });
+  if (flags.dryRun !== true) await assertStaysUp(connection, node, context.signal);
   return exit;
 }
 
@@ -50,11 +50,11 @@ const staysUpMs = 4_000;
  * Checks that etcd keeps running. This isn't a step of the operation, because a failure would leave the operation open
  * and block the next repair.
  */
-async function assertStaysUp(reach: ClusterConnection, node: string, signal: AbortSignal): Promise<void> {
+async function assertStaysUp(connection: ClusterConnection, node: string, signal: AbortSignal): Promise<void> {
   await pollUntil({ timeoutMs: staysUpMs, intervalMs: 200, signal }, async (hasTimedOut) => {
     if (hasTimedOut()) return undefined;
     const request = { target: nodeDetailsPath, schema: nodeDetails };
-    const { member, process } = await askAgent(reach, getNodeByName(reach, node), request, signal);
+    const { member, process } = await askAgent(connection, getNodeByName(connection, node), request, signal);
     if (member !== undefined) return undefined;
     if (process?.state === 'exited')
       throw new Failure({

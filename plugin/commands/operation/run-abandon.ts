@@ -13,7 +13,7 @@ import { confirmDestructiveAction, type ConfirmationFlags } from '../../report/a
 export async function runAbandon(options: OperationCommandInput<ConfirmationFlags>): Promise<ExitCode> {
   const { id, context, flags } = options;
   const { terminal, signal } = context;
-  const { found, reach } = await findOperation(options);
+  const { found, connection } = await findOperation(options);
   const { plan } = found;
   assertOperationOpen(found);
   terminal.note(
@@ -24,8 +24,8 @@ export async function runAbandon(options: OperationCommandInput<ConfirmationFlag
   // Stop running steps first. They would block closing, and a partly closed operation can be neither resumed nor rolled
   // back.
   const open = known.filter((node) => !found.state.closed.has(node));
-  await startRollback(reach, plan, { nodes: open, by: defaultAccessFileOwner(), force: true, signal });
-  const failures = await closeOperationOnAgents(reach, plan, known, 'abandoned', defaultAccessFileOwner());
+  await startRollback(connection, plan, { nodes: open, by: defaultAccessFileOwner(), force: true, signal });
+  const failures = await closeOperationOnAgents(connection, plan, known, 'abandoned', defaultAccessFileOwner());
   for (const failure of failures.values()) throw failure;
   for (const node of found.unreached.keys())
     terminal.note(`warning: ${node} was not reached, and still has ${id} open`);

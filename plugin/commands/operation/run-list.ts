@@ -1,5 +1,5 @@
 import { exitCode, type ExitCode } from '../../../core/failure.ts';
-import type { ClusterConnection } from '../../connect/agent/reach.ts';
+import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
 import {
   connectAndReadOperation,
@@ -54,8 +54,11 @@ export async function runList({ context, open, flags }: CommandInput): Promise<E
 
 async function readAll(context: CommandContext, open: () => Promise<ClusterConnection>) {
   const { signal } = context;
-  const { found } = await connectAndReadOperation(context, open, async (reach) => {
-    const [operations, fences] = await Promise.all([fetchMergedOperations(reach, signal), listFences(reach, signal)]);
+  const { found } = await connectAndReadOperation(context, open, async (connection) => {
+    const [operations, fences] = await Promise.all([
+      fetchMergedOperations(connection, signal),
+      listFences(connection, signal),
+    ]);
     return { operations, fences };
   });
   return { found: found.operations, fences: found.fences };

@@ -21,8 +21,8 @@ export async function runShow(options: OperationCommandInput): Promise<ExitCode>
   const { context, flags } = options;
   const { terminal, signal } = context;
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
-  const { found, reach } = await findOperation(options);
-  const fences = (await listFences(reach, signal)).filter(({ operation }) => operation === found.plan.id);
+  const { found, connection } = await findOperation(options);
+  const fences = (await listFences(connection, signal)).filter(({ operation }) => operation === found.plan.id);
   if (format === 'json' || format === 'yaml') {
     const journals = Object.fromEntries(found.journals);
     terminal.print(formatValue({ ...operationToJsonOutput(found), plan: found.plan, journals, fences }, format));

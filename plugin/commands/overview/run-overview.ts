@@ -3,7 +3,7 @@ import { omitUndefined } from '../../../core/defined.ts';
 import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
 import { fetchBackupStates } from '../../cluster/backup-states.ts';
 import { openCluster } from '../../command-line/open-cluster.ts';
-import type { ClusterConnection } from '../../connect/agent/reach.ts';
+import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandContext } from '../../connect/context.ts';
 import { Progress } from '../../report/progress.ts';
 import { showStatus } from '../../status/show.ts';

@@ -7,7 +7,7 @@ import type { Plan } from '../../../core/operation/plan.ts';
 import { nodeDetailsPath, nodeDetails } from '../../../core/protocol/inspection.ts';
 import type { InspectedWorker } from '../../cluster/inspect-workers.ts';
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
-import type { ClusterConnection, WorkerSshLogin } from '../../connect/agent/reach.ts';
+import type { ClusterConnection, WorkerSshLogin } from '../../connect/agent/connection.ts';
 import type { CommandContext } from '../../connect/context.ts';
 import { runRemoteScript } from '../../connect/ssh/send-script.ts';
 import { completedReaddressPlans } from '../../repairs/readdress/earlier-moves.ts';
@@ -29,7 +29,7 @@ export interface WorkerChange {
  * @throws {Failure} `two-clusters`, `address-unclear`; exit code 5.
  */
 export async function planWorkerAddressChanges(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   {
     workers,
     given,
@@ -43,10 +43,10 @@ export async function planWorkerAddressChanges(
 ): Promise<WorkerChange[]> {
   if (workers.length === 0) return [];
   const abandoned = mapOldAddressesToNew([
-    ...(await completedReaddressPlans(reach, signal)),
+    ...(await completedReaddressPlans(connection, signal)),
     ...(plan === undefined ? [] : [plan]),
   ]);
-  const ours = [...(await askEachAgent(reach, { target: nodeDetailsPath, schema: nodeDetails }, signal)).values()]
+  const ours = [...(await askEachAgent(connection, { target: nodeDetailsPath, schema: nodeDetails }, signal)).values()]
     .flatMap((details) => (details instanceof Failure ? [] : (details.controlPlane ?? [])))
     .flatMap(({ role, facts }) => (role === 'kubernetes-ca' ? (facts?.identity ?? []) : []));
   return workers.flatMap((worker) => {

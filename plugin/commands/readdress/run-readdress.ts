@@ -8,7 +8,7 @@ import { inspectForOperation } from '../../cluster/inspect-for-operation.ts';
 import { inspectWorkers } from '../../cluster/inspect-workers.ts';
 import { loadAccessFiles, defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
-import { getNodeByName, type ClusterConnection } from '../../connect/agent/reach.ts';
+import { getNodeByName, type ClusterConnection } from '../../connect/agent/connection.ts';
 import { replaceAccessFile } from '../../connect/agent/replace-access-file.ts';
 import type { CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
 import { confirmAndRun, type PlanFlags } from '../../operation/confirm-and-run.ts';
@@ -47,28 +47,28 @@ export async function runReaddress(
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
   const given = parseAddresses(words);
   validateConfirmationFlags(flags);
-  const reach = await open();
+  const connection = await open();
   using progress = new Progress(terminal, "comparing the nodes' addresses");
-  const workers = await inspectWorkers(reach);
+  const workers = await inspectWorkers(connection);
   const ofNodes = new Map([...given].filter(([name]) => !workers.some(({ node }) => node === name)));
-  for (const node of [...ofNodes.keys(), ...flags.dead]) getNodeByName(reach, node);
-  const move = (changes: readonly WorkerChange[]) => readdressWorkers(changes, reach.ssh?.workers ?? [], context);
-  const { nodeStates } = await inspectForOperation(reach, signal);
+  for (const node of [...ofNodes.keys(), ...flags.dead]) getNodeByName(connection, node);
+  const move = (changes: readonly WorkerChange[]) => readdressWorkers(changes, connection.ssh?.workers ?? [], context);
+  const { nodeStates } = await inspectForOperation(connection, signal);
   const interrupted = nodeStates
     .flatMap(({ openOperation }) => openOperation ?? [])
     .find((id) => isOperationIdOfKind('readdress', id));
   if (interrupted !== undefined && flags.dryRun !== true) {
     progress.end();
     terminal.note(`Continuing ${interrupted}, which was interrupted`);
-    if (await resumeOpenOperation(reach, { id: interrupted, flags: { ...flags, dead: [] }, context })) {
-      await move(await planWorkerAddressChanges(reach, { workers, given }, signal));
+    if (await resumeOpenOperation(connection, { id: interrupted, flags: { ...flags, dead: [] }, context })) {
+      await move(await planWorkerAddressChanges(connection, { workers, given }, signal));
       return exitCode.done;
     }
   }
   const { dead, ignoreSnapshots = false } = flags;
   const backupsOf = (answering: ClusterConnection) =>
     fetchNewestBackupPerStore({ flags, context, open: () => Promise.resolve(answering) });
-  const moving = await inspectAddressChanges(reach, { given: ofNodes, dead, ignoreSnapshots, backupsOf }, signal);
+  const moving = await inspectAddressChanges(connection, { given: ofNodes, dead, ignoreSnapshots, backupsOf }, signal);
   const plan =
     moving &&
     planReaddress({
@@ -76,9 +76,9 @@ export async function runReaddress(
       id: newOperationId('readdress'),
       now: new Date(),
       by: defaultAccessFileOwner(),
-      cluster: reach.cluster,
+      cluster: connection.cluster,
     });
-  const changes = await planWorkerAddressChanges(reach, { workers, given, plan }, signal);
+  const changes = await planWorkerAddressChanges(connection, { workers, given, plan }, signal);
   progress.end();
   if (moving === undefined || plan === undefined) {
     const say = (text: string, outcome: string) => {
@@ -93,14 +93,14 @@ export async function runReaddress(
     else if (flags.dryRun === true) say(formatWorkerChanges(changes).join('\n'), 'planned');
     else {
       terminal.note(formatWorkerChanges(changes).join('\n'));
-      await confirmDestructiveAction(flags, { terminal, cluster: reach.cluster.name, signal });
+      await confirmDestructiveAction(flags, { terminal, cluster: connection.cluster.name, signal });
       await move(changes);
       say('Updated the workers; the control plane needed no change\n', 'workers-moved');
     }
     return exitCode.done;
   }
   const exit = await confirmAndRun({
-    reach,
+    connection,
     plan,
     cluster: moving.seen,
     context,
@@ -111,7 +111,7 @@ export async function runReaddress(
     // can reach them.
     inspectAgain: () =>
       announce(
-        { ...reach, nodes: reach.nodes.filter(({ name }) => plan.nodes.includes(name)) },
+        { ...connection, nodes: connection.nodes.filter(({ name }) => plan.nodes.includes(name)) },
         moving.nodeMoves,
         signal,
       ),
@@ -125,13 +125,15 @@ export async function runReaddress(
 
 /** Tells the agents and this machine's access files about the new addresses. They keep the old ones too. */
 async function announce(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   moves: readonly NodeAddressChange[],
   signal: AbortSignal,
 ): Promise<void> {
   const send = { method: 'POST', json: { moves } } as const;
   const schema = v.object({ authority: v.optional(v.string()) });
-  const answers = [...(await askEachAgent(reach, { target: accessApiPaths.moved, schema, send }, signal)).values()];
+  const answers = [
+    ...(await askEachAgent(connection, { target: accessApiPaths.moved, schema, send }, signal)).values(),
+  ];
   for (const answer of answers) if (answer instanceof Failure) throw answer;
   for (const { path, access } of (await loadAccessFiles()).found) {
     if (!answers.some((answer) => !(answer instanceof Failure) && answer.authority === access.authority)) continue;

@@ -109,23 +109,23 @@ export async function runRebuild({
   await confirmDestructiveAction(flags, { terminal, cluster: rebuild.name, signal });
 
   const parts = { logins, stock, port: flags.port, context };
-  let reach = await provisionMachines(rebuild, { ...parts, isUnderWay });
+  let connection = await provisionMachines(rebuild, { ...parts, isUnderWay });
   const [id] = machines.flatMap(({ operation }) => operation ?? []);
   try {
-    const isResumed = id !== undefined && (await resumeOpenOperation(reach, { id, flags, context }));
+    const isResumed = id !== undefined && (await resumeOpenOperation(connection, { id, flags, context }));
     // The earlier attempt was discarded, and this one may have other keys.
     if (!isResumed && isUnderWay && keys !== undefined)
-      reach = await provisionMachines(rebuild, { ...parts, isUnderWay: false });
-    if (!isResumed) await restoreData(reach, rebuild, { context, format });
+      connection = await provisionMachines(rebuild, { ...parts, isUnderWay: false });
+    if (!isResumed) await restoreData(connection, rebuild, { context, format });
   } catch (thrown) {
     if (signal.aborted) terminal.note('The machines stay set up. To continue, run the same command again.');
     // The webhook that has rejected a change may be waiting for the workers.
     if (thrown instanceof Failure && thrown.cause instanceof Failure && thrown.cause.reason === 'records-not-updated')
-      await finishWorkers(rebuild, { reach, logins, context });
+      await finishWorkers(rebuild, { connection, logins, context });
     throw thrown;
   }
   if (settings === undefined && flags.rehearse !== true) terminal.note(declarationWaits);
-  return await finishRebuild(rebuild, { reach, logins, context });
+  return await finishRebuild(rebuild, { connection, logins, context });
 }
 
 const declarationWaits =

@@ -1,7 +1,7 @@
 import { chooseSurvivor } from '../../cluster/survivors/choose-survivor.ts';
 import { newerSnapshotRefusals } from '../../cluster/survivors/newer-snapshot.ts';
 import { dataBeingWrittenRefusals } from '../../cluster/survivors/unread.ts';
-import type { ClusterConnection } from '../../connect/agent/reach.ts';
+import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandContext } from '../../connect/context.ts';
 import { handOverToInstaller } from '../../distributions/hand-over.ts';
 import { detectEtcdInstaller } from '../../distributions/servers.ts';
@@ -18,7 +18,7 @@ export async function showInstallerRecoveryGuide(
   { from, dead, ignoreSnapshots = false }: RecoveryRequest,
   inspection: RecoveryInspection,
   parts: {
-    readonly reach: ClusterConnection;
+    readonly connection: ClusterConnection;
     readonly flags: { readonly dryRun?: boolean; readonly output?: string };
     readonly context: CommandContext;
   },

@@ -5,7 +5,7 @@ import type { KnownSnapshot } from '../../cluster/survivors/newer-snapshot.ts';
 import { findLogNewerThanBackup } from '../../cluster/survivors/surviving-log.ts';
 import { inspectUntilDataReadable } from '../../cluster/survivors/unread.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
-import { getNodeByName, type ClusterConnection } from '../../connect/agent/reach.ts';
+import { getNodeByName, type ClusterConnection } from '../../connect/agent/connection.ts';
 import {
   withAssumptions,
   type CommandContext,
@@ -61,37 +61,46 @@ export interface RecoverFlags extends PlanFlags, ClusterAccessFlags, DecryptionK
 export async function runRecover({ flags, context, open }: CommandInput<RecoverFlags>): Promise<ExitCode> {
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
   const method = parseMethod(flags.method);
-  const { reach, inspection, backups } = await inspectAllNodes({ flags, context, open });
+  const { connection, inspection, backups } = await inspectAllNodes({ flags, context, open });
   const log = flags.from === undefined ? findLogNewerThanBackup(inspection.nodeStates, backups) : undefined;
   if (log !== undefined) {
     context.terminal.note(`The log on ${log.node} has writes that are newer than ${log.backup.called}: replaying it`);
     const salvageFlags = { ...flags, node: log.node, exact: true, restore: true };
-    return await runSalvage({ flags: salvageFlags, context, open: () => Promise.resolve(reach), source: undefined });
+    return await runSalvage({
+      flags: salvageFlags,
+      context,
+      open: () => Promise.resolve(connection),
+      source: undefined,
+    });
   }
-  const recovery = await possibleRecovery({ reach, inspection }, flags, context.signal);
+  const recovery = await possibleRecovery({ connection, inspection }, flags, context.signal);
   if (method === 'restore' || needsRestoreMethod(recovery))
-    return await recoverByRestore({ flags, context, reach, recovery: adjustForRestoreMethod(recovery), format });
+    return await recoverByRestore({ flags, context, connection, recovery: adjustForRestoreMethod(recovery), format });
   return await confirmAndRun({
-    ...(await planned(reach, recovery, context.signal)),
-    reach,
+    ...(await planned(connection, recovery, context.signal)),
+    connection,
     context,
     format,
     flags,
     planAgain: async () => {
-      const again = await inspectAllNodes({ flags, context, open: () => Promise.resolve(reach) }, backups);
-      return await planned(reach, await possibleRecovery(again, flags, context.signal), context.signal);
+      const again = await inspectAllNodes({ flags, context, open: () => Promise.resolve(connection) }, backups);
+      return await planned(connection, await possibleRecovery(again, flags, context.signal), context.signal);
     },
   });
 }
 
-async function planned(reach: ClusterConnection, possible: RecoveryInput, signal: AbortSignal) {
+async function planned(connection: ClusterConnection, possible: RecoveryInput, signal: AbortSignal) {
   const facts = {
     id: newOperationId('recover'),
     now: new Date(),
     by: defaultAccessFileOwner(),
-    cluster: reach.cluster,
+    cluster: connection.cluster,
   };
-  const recovery = await excludeUnreadyNodes(possible, { reach, plan: planRecover({ ...possible, ...facts }), signal });
+  const recovery = await excludeUnreadyNodes(possible, {
+    connection,
+    plan: planRecover({ ...possible, ...facts }),
+    signal,
+  });
   const plan = planRecover({ ...recovery, ...facts });
   return { plan, cluster: recovery.seen, lines: formatRecoveryPlan(plan, recovery) };
 }
@@ -105,34 +114,34 @@ const readWithinMs = 12_000;
 async function inspectAllNodes({ flags, context, open }: CommandInput<RecoverFlags>, known?: readonly KnownSnapshot[]) {
   const { terminal, signal } = context;
   using progress = new Progress(terminal, 'connecting to the nodes');
-  const reach = await open();
-  if (flags.from !== undefined) getNodeByName(reach, flags.from);
-  progress.wait(`checking ${formatCount(reach.nodes.length, 'node')}`);
-  const cluster = await inspectUntilDataReadable(async () => inspectMembers(reach, signal), {
+  const connection = await open();
+  if (flags.from !== undefined) getNodeByName(connection, flags.from);
+  progress.wait(`checking ${formatCount(connection.nodes.length, 'node')}`);
+  const cluster = await inspectUntilDataReadable(async () => inspectMembers(connection, signal), {
     withinMs: readWithinMs,
     signal,
     waiting: (nodes) => progress.wait(`waiting until the data on ${nodes.join(', ')} can be read`),
   });
   const { from, dead, ignoreSnapshots = false } = flags;
   progress.wait('looking for newer backups');
-  const answering = { ...reach, nodes: reach.nodes.filter(({ name }) => !cluster.unreached.has(name)) };
+  const answering = { ...connection, nodes: connection.nodes.filter(({ name }) => !cluster.unreached.has(name)) };
   const backups =
     known ??
     (ignoreSnapshots
       ? []
       : await fetchNewestBackupPerStore({ flags, context, open: () => Promise.resolve(answering) }));
   const inspection = recoveryInspectionOf(cluster, backups);
-  await showInstallerRecoveryGuide({ from, dead, ignoreSnapshots }, inspection, { reach, flags, context });
-  return { reach, inspection, backups };
+  await showInstallerRecoveryGuide({ from, dead, ignoreSnapshots }, inspection, { connection, flags, context });
+  return { connection, inspection, backups };
 }
 
 async function possibleRecovery(
-  { reach, inspection }: { readonly reach: ClusterConnection; readonly inspection: RecoveryInspection },
+  { connection, inspection }: { readonly connection: ClusterConnection; readonly inspection: RecoveryInspection },
   { from, dead, ignoreSnapshots = false }: RecoverFlags,
   signal: AbortSignal,
 ): Promise<RecoveryInput> {
   const recovery = checkRecoverable({ from, dead, ignoreSnapshots }, inspection);
-  await assertNoPartialReaddress(reach, recovery.here, signal);
+  await assertNoPartialReaddress(connection, recovery.here, signal);
   return recovery;
 }
 
@@ -140,14 +149,14 @@ async function possibleRecovery(
 export async function recoverByRestore(parts: {
   readonly flags: RecoverFlags;
   readonly context: CommandContext;
-  readonly reach: ClusterConnection;
+  readonly connection: ClusterConnection;
   readonly recovery: RecoveryInput;
   readonly format: OutputFormat;
 }): Promise<ExitCode> {
-  const { flags, context, reach, recovery, format } = parts;
+  const { flags, context, connection, recovery, format } = parts;
   const { survivor, others, held } = recovery;
   const { terminal, signal } = context;
-  const file = `${reach.cluster.name.replaceAll('/', '-')}-recover-${formatFileTimestamp(new Date())}.db`;
+  const file = `${connection.cluster.name.replaceAll('/', '-')}-recover-${formatFileTimestamp(new Date())}.db`;
   const onto = [survivor.name, ...others.map(({ name }) => name).filter((name) => !held.has(name))];
   // The restore is reviewed too, but only after the data is saved, and it doesn't know where its snapshot came from.
   const effects = expectedEffects({
@@ -156,9 +165,13 @@ export async function recoverByRestore(parts: {
     'declare-dead': flags.dead,
   });
   for (const warning of reviewEffects(effects, recovery.seen)) terminal.note(`warning: ${warning}`);
-  await assertPreflightPasses(reach, buildPreflightRequests(estimateRestorePlan(recovery, reach.cluster)), signal);
+  await assertPreflightPasses(
+    connection,
+    buildPreflightRequests(estimateRestorePlan(recovery, connection.cluster)),
+    signal,
+  );
   if (flags.dryRun === true) {
-    const would = { cluster: reach.cluster.name, file, onto };
+    const would = { cluster: connection.cluster.name, file, onto };
     const isForPrograms = format === 'json' || format === 'yaml';
     terminal.print(
       isForPrograms
@@ -171,11 +184,11 @@ export async function recoverByRestore(parts: {
   for (const line of recoveryLossWarnings(recovery)) terminal.note(`warning: ${line}`);
   {
     using progress = new Progress(terminal, `saving the data of ${survivor.name} to ${file}`);
-    const node = getNodeByName(reach, survivor.name);
+    const node = getNodeByName(connection, survivor.name);
     // Take the snapshot from a copy of the data if the log has entries above the commit index. A running member
     // wouldn't serve those entries, and they may include the last acknowledged write.
     const ofCopy = survivor.nodeState.status === undefined || (survivor.raft.entriesAboveCommit ?? 0) > 0;
-    await saveSnapshot({ reach, node, file, replace: false, ofCopy, progress, signal });
+    await saveSnapshot({ connection, node, file, replace: false, ofCopy, progress, signal });
   }
   const { yes, clusterName, output } = flags;
   // Members that drop writes still confirm reads, as if they had a quorum.
@@ -185,6 +198,6 @@ export async function recoverByRestore(parts: {
     isJustSaved: true,
     flags: { bumpRevision: 'auto', nodes: onto, dead: flags.dead, ...omitUndefined({ yes, clusterName, output }) },
     context: withAssumptions(context, stillLost),
-    open: () => Promise.resolve(reach),
+    open: () => Promise.resolve(connection),
   });
 }

@@ -20,9 +20,9 @@ export async function runScheduleStatus({
   const { terminal, signal } = context;
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
   using progress = new Progress(terminal, 'connecting to the cluster');
-  const reach = await open();
-  progress.wait(`asking ${formatCount(reach.nodes.length, 'node')}`);
-  const { states, unreached } = await fetchBackupStates(reach, signal);
+  const connection = await open();
+  progress.wait(`asking ${formatCount(connection.nodes.length, 'node')}`);
+  const { states, unreached } = await fetchBackupStates(connection, signal);
   if (states.length === 0) for (const failure of unreached.values()) throw failure;
   progress.end();
   const nowMs = Date.now();

@@ -59,7 +59,7 @@ export async function runSnapshotCopy(
   const { flags, context } = options;
   const { terminal, signal } = context;
   const format = parseOutputFormat(flags.output, ['json', 'yaml', 'name']);
-  const wish = await parseBackupEncodingFlags(flags);
+  const encoding = await parseBackupEncodingFlags(flags);
   const parts = { flags, context, open: once(options.open) };
   const begunMs = performance.now();
   using progress = new Progress(terminal, 'connecting to the stores');
@@ -71,7 +71,7 @@ export async function runSnapshotCopy(
   const { needs, from, ...source } = await sourceOf(options.given, { store: flags.store, parts, opened });
   const all = [...needs, source];
   const isPlain = ({ manifest }: Source) => recipientsIn(manifest).length === 0;
-  const chosen = all.some(isPlain) ? await chooseEncodingFor(target, { wish, parts, stores }) : undefined;
+  const chosen = all.some(isPlain) ? await chooseEncodingFor(target, { encoding, parts, stores }) : undefined;
   const seal = chosen?.encryptTo.length === 0 ? undefined : chosen;
   if (seal !== undefined && !all.every(isPlain)) throw partlyEncrypted(source.name);
   const signerOf = once(() => loadSigningCredentials(parts));
@@ -114,7 +114,7 @@ export async function runSnapshotCopy(
     terminal.note(
       `warning: the encrypted copy is not signed, because only an administrator of the installation that signed ${source.name} can sign it again. Reading the copy needs --allow-unsigned`,
     );
-  const expected = wish.encryptTo ?? target.definition?.encryptTo ?? [];
+  const expected = encoding.encryptTo ?? target.definition?.encryptTo ?? [];
   if (!isPlain(source) && expected.length > 0 && !hasSameRecipients(recipientsIn(manifest), expected))
     terminal.note(
       `warning: ${name} stays encrypted to ${recipientsIn(manifest).join(', ')}, not to ${expected.join(', ')}. To change the key of a snapshot, use snapshot import with --identity`,

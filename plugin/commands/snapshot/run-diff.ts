@@ -8,7 +8,7 @@ import { resolveSnapshotSourceNode } from '../../cluster/choose-member.ts';
 import { importanceRankOf } from '../../compare/importance.ts';
 import { dataLossLines } from '../../compare/lost-lines.ts';
 import { compareSnapshotWithLiveEtcd } from '../../compare/lost.ts';
-import { openSession } from '../../connect/agent/reach.ts';
+import { openSession } from '../../connect/agent/connection.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
 import { warnIfReadMayBeStale } from '../../keys/live-keys.ts';
 import { glyphs } from '../../report/glyphs.ts';
@@ -49,17 +49,17 @@ async function compare({ given, flags, context, ...options }: Parameters<typeof 
   // Report a mistyped name before connecting.
   await (await openFile(file))[Symbol.asyncDispose]();
   progress.wait('connecting to the cluster');
-  const reach = await open();
+  const connection = await open();
   progress.wait('choosing a member');
-  const node = await resolveSnapshotSourceNode(reach, flags.from, signal);
-  using session = await openSession(reach, node, signal);
+  const node = await resolveSnapshotSourceNode(connection, flags.from, signal);
+  using session = await openSession(connection, node, signal);
   progress.wait(`reading ${title}`);
   return await compareSnapshotWithLiveEtcd({
     session,
     title,
     snapshotFile: file,
     signal,
-    clusterUid: reach.cluster.uid,
+    clusterUid: connection.cluster.uid,
     etcdPrefix: flags.etcdPrefix,
     // Don't cache key names from encrypted snapshots.
     ...resolveKeyIndexOptions({ index: flags.index && file === title }, context),

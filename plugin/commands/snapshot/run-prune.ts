@@ -39,13 +39,13 @@ export async function runSnapshotPrune(
   const rules = parseRetentionFlags(flags);
   const parts = { flags, context, open: once(options.open) };
   using progress = new Progress(terminal, 'connecting to the cluster');
-  const reach = await parts.open();
-  const { cluster } = reach;
+  const connection = await parts.open();
+  const { cluster } = connection;
   const found = await findStore(parseStoreLocation(options.store), parts);
   await using stores = await connectToStore(found, parts);
   progress.wait(`listing ${found.title}`);
   const catalog = await readCatalog(stores, signal);
-  const [grounds, { states }] = await Promise.all([loadTrustAnchors(parts), fetchBackupStates(reach, signal)]);
+  const [grounds, { states }] = await Promise.all([loadTrustAnchors(parts), fetchBackupStates(connection, signal)]);
   const reading = new Set(states.flatMap((state) => state.reading));
   // If no agent says which backups are this cluster's, the numbered ones all stay.
   const own = { cluster, ...grounds, history: historyOf(states) ?? emptyHistory };

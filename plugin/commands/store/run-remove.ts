@@ -25,16 +25,16 @@ export async function runStoreRemove(
   const name = validateStoreName(options.name);
   const open = once(options.open);
   using progress = new Progress(terminal, 'connecting to the cluster');
-  const reach = await open();
+  const connection = await open();
   const { openable } = await findStore({ kind: 'name', name }, { flags, context, open });
-  const { schedules } = await askAnyAgent(reach, { target: backupPath.schedules, schema: schedulesReply }, signal);
+  const { schedules } = await askAnyAgent(connection, { target: backupPath.schedules, schema: schedulesReply }, signal);
   const using = schedules.filter(({ store }) => store === name).map((schedule) => schedule.name);
   if (using.length > 0) throw inUse(name, using);
   progress.end();
   terminal.note(`This removes store ${name} (${openable.url}) and its credentials from all nodes; its snapshots stay.`);
-  await confirmDestructiveAction(flags, { terminal, cluster: reach.cluster.name, signal });
+  await confirmDestructiveAction(flags, { terminal, cluster: connection.cluster.name, signal });
   const send = { method: 'POST', json: { name, by: defaultAccessFileOwner() } } as const;
-  const reply = await askAnyAgent(reach, { target: storePath.remove, schema: broadcastReply, send }, signal);
+  const reply = await askAnyAgent(connection, { target: storePath.remove, schema: broadcastReply, send }, signal);
   // Reading the stores back also removes the credentials from the access file.
   await loadKnownStores({ flags, context, open }).catch(() => undefined);
   if (format === 'json' || format === 'yaml') terminal.print(formatValue({ name, ...reply }, format));

@@ -7,7 +7,7 @@ import { parseStoreUrl } from '../../../core/store/parse-store-url.ts';
 import { testStore, type StoreTestResult } from '../../../core/store/try-store.ts';
 import type { StoreFlags } from '../../backups/store/run-add.ts';
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
-import type { ClusterConnection } from '../../connect/agent/reach.ts';
+import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
@@ -88,9 +88,9 @@ async function fromNodes(
 ): Promise<Row[]> {
   if (parseStoreUrl(openable.url).kind === 'file') return [];
   const { signal } = context;
-  let reach: ClusterConnection;
+  let connection: ClusterConnection;
   try {
-    reach = await open();
+    connection = await open();
   } catch (thrown) {
     signal.throwIfAborted();
     const failure = asFailure(thrown, { reason: 'no-agents', what: 'no node could be reached' });
@@ -98,7 +98,7 @@ async function fromNodes(
   }
   const send = { method: 'POST', json: { store: choice } } as const;
   const request = { target: storePath.test, schema: storeTestReply, send, withinMs: triesWithinMs };
-  return [...(await askEachAgent(reach, request, signal))].map(([from, answer]): Row => {
+  return [...(await askEachAgent(connection, request, signal))].map(([from, answer]): Row => {
     if (answer instanceof Failure) return { from, tried: undefined, failure: answer, skipped: undefined };
     return { from, tried: answer, failure: undefined, skipped: undefined };
   });

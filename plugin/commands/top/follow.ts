@@ -9,7 +9,7 @@ import { openMemberSession } from '../../cluster/choose-member.ts';
 import { isUnknownEtcdFailure } from '../../cluster/inspect-cluster.ts';
 import type { AgentSession } from '../../connect/agent/agent-session.ts';
 import { isForbidden } from '../../connect/agent/ask-agents.ts';
-import { openSession, type ClusterNodeInfo, type ClusterConnection } from '../../connect/agent/reach.ts';
+import { openSession, type ClusterNodeInfo, type ClusterConnection } from '../../connect/agent/connection.ts';
 import { WriteRateCounter, type WriterStats } from '../../keys/busy-writers.ts';
 import type { MemberLoadByNode } from './measure.ts';
 import { parseSlowRequest, type SlowRequest } from './slow-requests.ts';
@@ -23,7 +23,7 @@ const tailLines = 200;
 
 /** Keeps one session per node open, because an exec for every poll would cost more than the load being measured. */
 export class LoadPoller implements Disposable {
-  readonly #reach: ClusterConnection;
+  readonly #connection: ClusterConnection;
   readonly #etcdPrefix: string;
   readonly #ended = new AbortController();
   readonly #signal: AbortSignal;
@@ -37,10 +37,10 @@ export class LoadPoller implements Disposable {
   whyNoWriters: string | undefined;
 
   constructor(
-    reach: ClusterConnection,
+    connection: ClusterConnection,
     { etcdPrefix, signal }: { readonly etcdPrefix: string; readonly signal: AbortSignal },
   ) {
-    this.#reach = reach;
+    this.#connection = connection;
     this.#etcdPrefix = etcdPrefix;
     this.#writers = new WriteRateCounter(etcdPrefix);
     this.#signal = AbortSignal.any([signal, this.#ended.signal]);
@@ -48,13 +48,13 @@ export class LoadPoller implements Disposable {
     void this.#followWrites().catch((thrown: unknown) => {
       if (isForbidden(thrown)) this.whyNoWriters = thrown.what;
     });
-    for (const node of reach.nodes) void this.#followLog(node).catch(() => undefined);
+    for (const node of connection.nodes) void this.#followLog(node).catch(() => undefined);
   }
 
   async loads(): Promise<MemberLoadByNode> {
     const ask = { timeoutMs: answerWithinMs, signal: this.#signal };
     const answers = await Promise.all(
-      this.#reach.nodes.map(async (node) => {
+      this.#connection.nodes.map(async (node) => {
         try {
           const session = await this.#sessionWith(node);
           return [node.name, await session.get(maintenancePath.load, memberLoad, ask)] as const;
@@ -87,20 +87,20 @@ export class LoadPoller implements Disposable {
   async #sessionWith(node: ClusterNodeInfo): Promise<AgentSession> {
     const known = this.#sessions.get(node.name);
     if (known !== undefined) return known;
-    const session = await openSession(this.#reach, node, this.#signal);
+    const session = await openSession(this.#connection, node, this.#signal);
     this.#sessions.set(node.name, session);
     return session;
   }
 
   async #followWrites(): Promise<void> {
-    using session = await openMemberSession(this.#reach, undefined, this.#signal);
+    using session = await openMemberSession(this.#connection, undefined, this.#signal);
     const { bytes } = await session.stream(`${watchWritesPath}?prefix=`, this.#signal);
     const from = { what: "etcd's changes", node: session.node };
     for await (const write of parseJsonLines(bytes, keyWriteEvent, from)) this.#writers.add(write);
   }
 
   async #followLog(node: ClusterNodeInfo): Promise<void> {
-    using session = await openSession(this.#reach, node, this.#signal);
+    using session = await openSession(this.#connection, node, this.#signal);
     const { bytes } = await session.stream(logsPath({ previous: false, follow: true, tailLines }), this.#signal);
     let rest = '';
     for await (const block of readBlocks(bytes, { what: "etcd's log", node: node.name })) {

@@ -24,8 +24,8 @@ export async function runTop({ flags, context, open }: CommandInput<TopFlags>): 
   const left = new AbortController();
   const end = AbortSignal.any([signal, left.signal]);
   using progress = new Progress(terminal, 'connecting to the nodes');
-  const reach = await open();
-  using following = new LoadPoller(reach, { etcdPrefix: flags.etcdPrefix, signal: end });
+  const connection = await open();
+  using following = new LoadPoller(connection, { etcdPrefix: flags.etcdPrefix, signal: end });
   progress.wait('measuring');
   let before = await following.loads();
   const takeSample = async (waitMs: number): Promise<TopDocument> => {
@@ -35,7 +35,7 @@ export async function runTop({ flags, context, open }: CommandInput<TopFlags>): 
     before = after;
     const { slowRequests, whyNoWriters } = following;
     return {
-      cluster: reach.cluster.name,
+      cluster: connection.cluster.name,
       members,
       writers: following.writers(),
       slowRequests,
@@ -57,7 +57,7 @@ export async function runTop({ flags, context, open }: CommandInput<TopFlags>): 
   progress.end();
   // In raw mode Ctrl-C arrives as a key, and it is a normal way to quit.
   using screen = terminal.takeScreen((key) => ['q', 'Q', '\u0003', '\u001b'].includes(key) && left.abort());
-  screen.draw([`${reach.cluster.name}   measuring`]);
+  screen.draw([`${connection.cluster.name}   measuring`]);
   try {
     for (let waitMs = refreshMs / 2; ; waitMs = refreshMs)
       screen.draw([...formatTopScreen(await takeSample(waitMs), terminal), '', terminal.paint('dim', 'q quits')]);

@@ -5,7 +5,7 @@ import { compareBuilds, programBuild, type BuildOrder, programVersion } from '..
 import { fetchAgentReports } from '../../cluster/ask-agent.ts';
 import { inspectCluster, localMemberOfAgent, memberListOf } from '../../cluster/inspect-cluster.ts';
 import { mapMembersToNodes } from '../../cluster/join-nodes.ts';
-import { nodesWithAgent } from '../../connect/agent/reach.ts';
+import { nodesWithAgent } from '../../connect/agent/connection.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { formatCount } from '../../report/counted.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
@@ -66,17 +66,17 @@ function versions(
 async function askNodes({ context, open }: Pick<CommandInput, 'context' | 'open'>): Promise<NodeVersions[]> {
   const { terminal, signal } = context;
   using progress = new Progress(terminal, 'connecting to the cluster');
-  const reach = await open();
-  progress.wait(`asking ${formatCount(reach.nodes.length, 'node')}`);
+  const connection = await open();
+  progress.wait(`asking ${formatCount(connection.nodes.length, 'node')}`);
   const [reports, inspection] = await Promise.all([
-    fetchAgentReports(reach, nodesWithAgent(reach), signal),
-    inspectCluster(reach, signal).catch(() => undefined),
+    fetchAgentReports(connection, nodesWithAgent(connection), signal),
+    inspectCluster(connection, signal).catch(() => undefined),
   ]);
   signal.throwIfAborted();
   const memberList = inspection === undefined ? undefined : memberListOf(inspection);
   const nodeOf =
-    memberList === undefined ? new Map<string, string>() : mapMembersToNodes(memberList, reach.nodes, new Map());
-  return reach.nodes.map(({ name, agent }) => {
+    memberList === undefined ? new Map<string, string>() : mapMembersToNodes(memberList, connection.nodes, new Map());
+  return connection.nodes.map(({ name, agent }) => {
     const report = reports.get(name);
     // Prefer what the node reports about its own member, so that a member that has split off still shows its version.
     const member =

@@ -14,7 +14,7 @@ import {
   type SocketAccessFile,
 } from './access-file-format.ts';
 import { isRootOwnedGroupFile, isReadableByOthers } from './file-owner.ts';
-import type { ClusterConnection } from './reach.ts';
+import type { ClusterConnection } from './connection.ts';
 import { openSocketStream } from './socket-stream.ts';
 
 export type { NetworkAccessFile, SocketAccessFile };

@@ -2,7 +2,7 @@ import type * as v from 'valibot';
 import { omitUndefined } from '../../../core/defined.ts';
 import { Failure } from '../../../core/failure.ts';
 import type { RequestBody } from './agent-session.ts';
-import { nodesWithAgent, openShortRequestSession, type ClusterNodeInfo, type ClusterConnection } from './reach.ts';
+import { nodesWithAgent, openShortRequestSession, type ClusterNodeInfo, type ClusterConnection } from './connection.ts';
 
 export interface AgentRequest<Schema extends v.GenericSchema> {
   readonly target: string;
@@ -20,17 +20,18 @@ const answerWithinMs = 8_000;
  * @throws {Failure} any that the agent reports, or the reason it was unreachable.
  */
 export async function askAgent<Schema extends v.GenericSchema>(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   node: ClusterNodeInfo,
   request: AgentRequest<Schema>,
   signal: AbortSignal,
 ): Promise<v.InferOutput<Schema>> {
-  using session = await openShortRequestSession(reach, node, signal);
+  using session = await openShortRequestSession(connection, node, signal);
   const { target, schema, send, withinMs = answerWithinMs } = request;
   try {
     return await session.get(target, schema, { timeoutMs: withinMs, signal, ...omitUndefined({ send }) });
   } catch (thrown) {
-    if (thrown instanceof Failure && thrown.reason === 'unknown-request') reach.onUnknownRequest?.(node.name, target);
+    if (thrown instanceof Failure && thrown.reason === 'unknown-request')
+      connection.onUnknownRequest?.(node.name, target);
     throw thrown;
   }
 }
@@ -41,11 +42,11 @@ export async function askAgent<Schema extends v.GenericSchema>(
  * would mistake it for an outage.
  */
 export async function askEachAgent<Schema extends v.GenericSchema>(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   request: AgentRequest<Schema>,
   signal: AbortSignal,
 ): Promise<Map<string, v.InferOutput<Schema> | Failure>> {
-  return await askEachNode(reach, signal, (node) => askAgent(reach, node, request, signal));
+  return await askEachNode(connection, signal, (node) => askAgent(connection, node, request, signal));
 }
 
 /** Like `askEachAgent`, for questions that take several requests. */
@@ -89,14 +90,14 @@ const isWorthAskingAnother = new Set([
 
 /** Tries the agents in turn until one answers. @throws {Failure} the last agent's failure; `no-agents`. */
 export async function askAnyAgent<Schema extends v.GenericSchema>(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   request: AgentRequest<Schema>,
   signal: AbortSignal,
 ): Promise<v.InferOutput<Schema>> {
   let last: Failure | undefined;
-  for (const node of nodesWithAgent(reach)) {
+  for (const node of nodesWithAgent(connection)) {
     try {
-      return await askAgent(reach, node, request, signal);
+      return await askAgent(connection, node, request, signal);
     } catch (thrown) {
       signal.throwIfAborted();
       if (!(thrown instanceof Failure) || !isWorthAskingAnother.has(thrown.reason)) throw thrown;

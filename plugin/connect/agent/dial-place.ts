@@ -1,7 +1,7 @@
 import type { TLSSocket } from 'node:tls';
 import { dialAgent, type DialCredentials } from '../../../core/access/dial.ts';
 import { Failure } from '../../../core/failure.ts';
-import type { ClusterNodeInfo } from './reach.ts';
+import type { ClusterNodeInfo } from './connection.ts';
 
 /** Agents answer in milliseconds, so a short timeout stops a dead node from delaying the others. */
 const openWithinMs = 2_500;

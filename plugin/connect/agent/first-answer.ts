@@ -1,7 +1,7 @@
 /** Gets an answer from whichever agent can give one first. */
 import { Failure } from '../../../core/failure.ts';
 import type { AgentSession } from './agent-session.ts';
-import { nodesWithAgent, openSession, type ClusterNodeInfo, type ClusterConnection } from './reach.ts';
+import { nodesWithAgent, openSession, type ClusterNodeInfo, type ClusterConnection } from './connection.ts';
 
 /** If an agent hasn't answered by then, ask the next one in parallel. */
 const patienceMs = 700;
@@ -11,30 +11,30 @@ const patienceMs = 700;
  * @throws {Failure} one of the agents' failures, if none answers; `no-agents`.
  */
 export async function queryFirstRespondingAgent<Answer>(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   signal: AbortSignal,
   ask: (session: AgentSession, signal: AbortSignal) => Promise<Answer>,
 ): Promise<Answer> {
-  const { session, answer } = await openFirstRespondingSession(reach, signal, ask);
+  const { session, answer } = await openFirstRespondingSession(connection, signal, ask);
   session[Symbol.dispose]();
   return answer;
 }
 
 /** Like `queryFirstRespondingAgent`, but keeps the session open for further requests. Dispose of it when done. */
 export async function openFirstRespondingSession<Answer>(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   signal: AbortSignal,
   ask: (session: AgentSession, signal: AbortSignal) => Promise<Answer>,
 ): Promise<{ readonly session: AgentSession; readonly answer: Answer }> {
-  const nodes = nodesWithAgent(reach);
-  if (nodes.length === 0) throw noAgents(reach);
+  const nodes = nodesWithAgent(connection);
+  if (nodes.length === 0) throw noAgents(connection);
   const enough = new AbortController();
   const either = AbortSignal.any([signal, enough.signal]);
   let turn: Promise<unknown> = Promise.resolve();
   const attempts = nodes.map((node) => {
     const attempt = turn.then(async () => {
       either.throwIfAborted();
-      const session = await openSession(reach, node, either);
+      const session = await openSession(connection, node, either);
       try {
         return { session, answer: await ask(session, either) };
       } catch (thrown) {
@@ -63,13 +63,13 @@ function mostTelling(failures: readonly unknown[]): unknown {
 }
 
 export async function withAgentSession<Answer>(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   node: ClusterNodeInfo,
   signal: AbortSignal,
   ask: (session: AgentSession, signal: AbortSignal) => Promise<Answer>,
 ): Promise<Answer> {
   signal.throwIfAborted();
-  using session = await openSession(reach, node, signal);
+  using session = await openSession(connection, node, signal);
   return await ask(session, signal);
 }
 
@@ -88,9 +88,9 @@ export function waitAtMost(timeoutMs: number, signal: AbortSignal, sooner?: Prom
   });
 }
 
-function noAgents(reach: ClusterConnection): Failure {
-  if (reach.unsupported !== undefined) return reach.unsupported;
-  if (reach.nodes.length === 0)
+function noAgents(connection: ClusterConnection): Failure {
+  if (connection.unsupported !== undefined) return connection.unsupported;
+  if (connection.nodes.length === 0)
     return new Failure({
       reason: 'no-control-plane-nodes',
       what: 'Kubernetes lists no control-plane nodes in this cluster',

@@ -3,7 +3,7 @@ import type { StoreOrScheduleRecord } from '../../../core/access/register.ts';
 import { accessDirectory, loadAccessFiles, findAccessFile, type LoadedAccessFile } from './access-directory.ts';
 import { readAccessFile } from './access-file.ts';
 import { syncAccessFile } from './follow-agents.ts';
-import type { ClusterConnection } from './reach.ts';
+import type { ClusterConnection } from './connection.ts';
 
 /**
  * Updates the stores in this cluster's access file, so that they can be found if all nodes are lost. Needed only when
@@ -11,11 +11,11 @@ import type { ClusterConnection } from './reach.ts';
  * @returns whether an up-to-date file exists.
  */
 export async function syncAccessFileStores(
-  reach: Pick<ClusterConnection, 'access' | 'apiServer' | 'cluster'>,
+  connection: Pick<ClusterConnection, 'access' | 'apiServer' | 'cluster'>,
   stores: readonly StoreOrScheduleRecord[],
   directory = accessDirectory(),
 ): Promise<boolean> {
-  const file = await fileFor(reach, directory).catch(() => undefined);
+  const file = await fileFor(connection, directory).catch(() => undefined);
   if (file === undefined) return false;
   if (isDeepStrictEqual(stores, file.access.stores ?? [])) return true;
   return await syncAccessFile(file.path, file.access, { places: [], stores });

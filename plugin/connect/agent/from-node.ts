@@ -8,7 +8,7 @@ import { AgentSession } from './agent-session.ts';
 import { abortable, dialAddress, clusterNodeFromAddress } from './dial-place.ts';
 import { PreopenedAgentConnections } from './first-dials.ts';
 import { withConnectionReuse } from './idle-connections.ts';
-import type { ClusterConnection } from './reach.ts';
+import type { ClusterConnection } from './connection.ts';
 import { openSocketStream } from './socket-stream.ts';
 
 const answersWithinMs = 2_500;

@@ -12,7 +12,7 @@ import { abortable, dialAddress, clusterNodeFromAddress, type AgentAddress } fro
 import { PreopenedAgentConnections } from './first-dials.ts';
 import { syncAccessFile } from './follow-agents.ts';
 import { IdleConnectionPool, withConnectionReuse } from './idle-connections.ts';
-import type { ClusterConnection } from './reach.ts';
+import type { ClusterConnection } from './connection.ts';
 
 const askWithinMs = 1_500;
 

@@ -1,5 +1,5 @@
 import { Failure, catchFailure } from '../../../core/failure.ts';
-import type { ApiServerView } from '../agent/reach.ts';
+import type { ApiServerView } from '../agent/connection.ts';
 import { isEtcdFailing } from '../etcd-behind.ts';
 import { isReady, kubeletReports, podList } from './api-objects.ts';
 import type { KubernetesClusterClient } from './cluster.ts';

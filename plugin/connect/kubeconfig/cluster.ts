@@ -6,7 +6,7 @@ import { compareNames } from '../../../core/compare-names.ts';
 import { Failure, catchFailure, messageOf } from '../../../core/failure.ts';
 import { clusterName } from '../../../core/protocol/names.ts';
 import type { ExecTarget } from '../agent/exec-stream.ts';
-import type { ClusterNodeInfo } from '../agent/reach.ts';
+import type { ClusterNodeInfo } from '../agent/connection.ts';
 import { etcdEmptyFailure, etcdUnresponsiveFailure, isEtcdFailing } from '../etcd-behind.ts';
 import {
   agentsDaemonSet,

@@ -15,7 +15,7 @@ import {
 } from '../../connect/agent/access-directory.ts';
 import type { NetworkAccessFile } from '../../connect/agent/access-file-format.ts';
 import { mergeReportedNodes } from '../../connect/agent/follow-agents.ts';
-import type { ClusterConnection } from '../../connect/agent/reach.ts';
+import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import { enrol } from './enroll.ts';
 import { issueAccessFile, agentAddressesOf, writeAccessFile } from './issue-access.ts';
 
@@ -35,7 +35,7 @@ export interface EnrollmentResult {
  * @throws {Failure} `two-authorities`; failures of issueAccessFile and writeAccessFile.
  */
 export async function enrollNodesAndSaveAccessFile(options: {
-  readonly reach: ClusterConnection;
+  readonly connection: ClusterConnection;
   readonly clusterName: string;
   readonly apiServer: ApiServerRecord | undefined;
   readonly lifeSeconds: number;
@@ -45,19 +45,25 @@ export async function enrollNodesAndSaveAccessFile(options: {
   readonly signal: AbortSignal;
   readonly directory?: string;
 }): Promise<EnrollmentResult> {
-  const { reach, apiServer, lifeSeconds, signal, directory = accessDirectory() } = options;
-  const { authority, register, failures } = await enrol(options);
+  const { connection, apiServer, lifeSeconds, signal, directory = accessDirectory() } = options;
+  const { authority, register, failures } = await enrol({ ...options, reach: connection });
   const enrolled = activeNodeRecords(register).map(({ name }) => name);
   const { found } = await loadAccessFiles(directory);
   const revoked = new Set(register.revocations.map(({ serial }) => serial));
   const good = found.find(({ access }) => access.authority === authority && isGoodForLong(access, revoked));
   if (good !== undefined) {
-    const access = broughtUpToDate(good.access, register, reach);
+    const access = broughtUpToDate(good.access, register, connection);
     if (!isDeepStrictEqual(access, good.access)) await writeAccessFile(good.path, access, 'always');
     return { enrolled, failures, file: { path: good.path, access }, written: false };
   }
 
-  const issued = await issueAccessFile({ reach, holder: defaultAccessFileOwner(), lifeSeconds, apiServer, signal });
+  const issued = await issueAccessFile({
+    connection,
+    holder: defaultAccessFileOwner(),
+    lifeSeconds,
+    apiServer,
+    signal,
+  });
   const path = chooseAccessFilePath(issued.access, found, directory);
   const access = { ...issued.access, ...omitUndefined({ ssh: found.find((file) => file.path === path)?.access.ssh }) };
   await writeAccessFile(path, access, 'always');
@@ -78,14 +84,14 @@ function isGoodForLong({ certificate, issuedAt, expiresAt }: NetworkAccessFile, 
 function broughtUpToDate(
   access: NetworkAccessFile,
   register: AgentRegistry,
-  reach: ClusterConnection,
+  connection: ClusterConnection,
 ): NetworkAccessFile {
   const { name, uid, apiServers } = register.cluster ?? access.cluster;
   const others = access.cluster.apiServers.filter(({ url }) => !apiServers.some((known) => known.url === url));
   return {
     ...access,
     cluster: { ...access.cluster, name, ...(uid === undefined ? {} : { uid }), apiServers: [...others, ...apiServers] },
-    nodes: mergeReportedNodes(access.nodes, agentAddressesOf(activeNodeRecords(register), reach)) ?? access.nodes,
+    nodes: mergeReportedNodes(access.nodes, agentAddressesOf(activeNodeRecords(register), connection)) ?? access.nodes,
   };
 }
 

@@ -15,7 +15,7 @@ import { Failure, refusalFailure } from '../../../core/failure.ts';
 import { agentReport, membersReply } from '../../../core/protocol/messages.ts';
 import { membersFromAnyEndpointPath, agentApiPath } from '../../../core/protocol/paths.ts';
 import { askAgent, askEachAgent } from '../../connect/agent/ask-agents.ts';
-import { getNodeByName, type ClusterConnection } from '../../connect/agent/reach.ts';
+import { getNodeByName, type ClusterConnection } from '../../connect/agent/connection.ts';
 import { departedNodes } from './departed-nodes.ts';
 import { reusesFencedNodeName, unfenceReplacedMachines } from './new-machines.ts';
 
@@ -46,8 +46,8 @@ export async function enrol(options: {
   readonly confirmNew?: ((nodes: readonly string[]) => Promise<void>) | undefined;
   readonly signal: AbortSignal;
 }): Promise<Enrollment> {
-  const { reach, isWhole = true, confirmNew, signal } = options;
-  const states = await askEachAgent(reach, { target: accessApiPaths.state, schema: accessState }, signal);
+  const { reach: connection, isWhole = true, confirmNew, signal } = options;
+  const states = await askEachAgent(connection, { target: accessApiPaths.state, schema: accessState }, signal);
   const failures = new Map<string, Failure>();
   for (const [node, state] of states) if (state instanceof Failure) failures.set(node, state);
   const answering = [...states].flatMap(([node, state]) => (state instanceof Failure ? [] : [{ node, state }]));
@@ -59,14 +59,14 @@ export async function enrol(options: {
     first === undefined
       ? createCertificateAuthority({ clusterName: options.clusterName })
       : await askAgent(
-          reach,
-          getNodeByName(reach, first.node),
+          connection,
+          getNodeByName(connection, first.node),
           { target: accessApiPaths.authority, schema: caTransferMessage },
           signal,
         );
   const known = enrolled.reduce((all, { state }) => mergeRegistries(all, state.register), emptyRegistry);
-  const named = withThisCluster(known, options);
-  let register = isWhole ? await withoutLeft(named, reach, signal) : named;
+  const named = withThisCluster(known, { ...options, connection });
+  let register = isWhole ? await withoutLeft(named, connection, signal) : named;
 
   const without = answering.filter(({ state }) => state.authority === undefined).map(({ node }) => node);
   const enrolledBefore = new Set(activeNodeRecords(known).map(({ name }) => name));
@@ -78,7 +78,7 @@ export async function enrol(options: {
     });
   const added = without.filter((node) => !failures.has(node));
   if (reusesFencedNodeName(register, added)) {
-    const asked = { ...reach, nodes: reach.nodes.filter(({ name }) => !failures.has(name)) };
+    const asked = { ...connection, nodes: connection.nodes.filter(({ name }) => !failures.has(name)) };
     const answers = await askEachAgent(asked, { target: agentApiPath.members, schema: membersReply }, signal);
     const members = new Map([...answers].flatMap(([node, reply]) => (reply instanceof Failure ? [] : [[node, reply]])));
     // Lift fences before the new agents get the register, because they would enforce them at once.
@@ -86,7 +86,7 @@ export async function enrol(options: {
   }
   // Go one node at a time, so that if the first node refuses, there is nothing to undo on the other nodes.
   for (const node of added) {
-    const state = await deliver(reach, node, { authority, register }, signal).catch((thrown: unknown) => {
+    const state = await deliver(connection, node, { authority, register }, signal).catch((thrown: unknown) => {
       signal.throwIfAborted();
       if (!(thrown instanceof Failure)) throw thrown;
       failures.set(node, thrown);
@@ -95,7 +95,7 @@ export async function enrol(options: {
   }
   // Every node has now reported its address, so distribute the complete register.
   const told = await askEachAgent(
-    { ...reach, nodes: reach.nodes.filter(({ name }) => !failures.has(name)) },
+    { ...connection, nodes: connection.nodes.filter(({ name }) => !failures.has(name)) },
     { target: accessApiPaths.register, schema: registerSchema, send: { method: 'PUT', json: register } },
     signal,
   );
@@ -107,7 +107,7 @@ export async function enrol(options: {
 }
 
 async function deliver(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   node: string,
   { authority, register }: { readonly authority: CertificateAndKey; readonly register: AgentRegistry },
   signal: AbortSignal,
@@ -115,8 +115,8 @@ async function deliver(
   const json = { certificate: authority.certificate, key: authority.key, register };
   const send = { method: 'PUT', json } as const;
   return askAgent(
-    reach,
-    getNodeByName(reach, node),
+    connection,
+    getNodeByName(connection, node),
     { target: accessApiPaths.authority, schema: accessState, send },
     signal,
   );
@@ -125,15 +125,15 @@ async function deliver(
 function withThisCluster(
   register: AgentRegistry,
   {
-    reach,
+    connection,
     clusterName: name,
     apiServer,
-  }: { reach: ClusterConnection; clusterName: string; apiServer: ApiServerRecord | undefined },
+  }: { connection: ClusterConnection; clusterName: string; apiServer: ApiServerRecord | undefined },
 ): AgentRegistry {
   const before = register.cluster;
   const others = (before?.apiServers ?? []).filter(({ url }) => url !== apiServer?.url);
   const apiServers = apiServer === undefined ? others : [...others, apiServer];
-  const { uid } = reach.cluster;
+  const { uid } = connection.cluster;
   const wanted = { name, ...(uid === undefined ? {} : { uid }), apiServers };
   const same =
     before?.name === name && before.uid === uid && JSON.stringify(before.apiServers) === JSON.stringify(apiServers);
@@ -143,17 +143,19 @@ function withThisCluster(
 /** Marks the nodes that have left the cluster as removed, so that nothing waits for them. */
 async function withoutLeft(
   register: AgentRegistry,
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   signal: AbortSignal,
 ): Promise<AgentRegistry> {
-  const unlisted = activeNodeRecords(register).filter(({ name }) => !reach.nodes.some((node) => node.name === name));
+  const unlisted = activeNodeRecords(register).filter(
+    ({ name }) => !connection.nodes.some((node) => node.name === name),
+  );
   if (unlisted.length === 0) return register;
   const [reports, lists] = await Promise.all([
-    askEachAgent(reach, { target: agentApiPath.agent, schema: agentReport }, signal),
-    askEachAgent(reach, { target: membersFromAnyEndpointPath, schema: membersReply }, signal),
+    askEachAgent(connection, { target: agentApiPath.agent, schema: agentReport }, signal),
+    askEachAgent(connection, { target: membersFromAnyEndpointPath, schema: membersReply }, signal),
   ]);
   return departedNodes(unlisted, {
-    nodes: reach.nodes,
+    nodes: connection.nodes,
     reports: [...reports.values()],
     lists: [...lists.values()],
   }).reduce(

@@ -10,7 +10,7 @@ import { quotedCommand } from '../../../core/shell.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import { accessFileVersion, type NetworkAccessFile } from '../../connect/agent/access-file-format.ts';
 import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
-import type { ClusterConnection } from '../../connect/agent/reach.ts';
+import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import { replaceAccessFile } from '../../connect/agent/replace-access-file.ts';
 
 export interface IssuedAccessFile {
@@ -25,7 +25,7 @@ export interface IssuedAccessFile {
  * @throws {Failure} `not-enrolled`, `too-many-certificates`, or a connection failure.
  */
 export async function issueAccessFile(options: {
-  readonly reach: ClusterConnection;
+  readonly connection: ClusterConnection;
   readonly holder: string;
   readonly lifeSeconds: number;
   /** Default: admin. */
@@ -34,11 +34,11 @@ export async function issueAccessFile(options: {
   readonly apiServer: ApiServerRecord | undefined;
   readonly signal: AbortSignal;
 }): Promise<IssuedAccessFile> {
-  const { reach, holder, lifeSeconds, role = 'admin', apiServer, signal } = options;
+  const { connection, holder, lifeSeconds, role = 'admin', apiServer, signal } = options;
   const { key, publicKey } = generatePemKeyPair();
   const json = { publicKey, name: holder, lifeSeconds, role, by: defaultAccessFileOwner() };
   const reply = await askAnyAgent(
-    reach,
+    connection,
     { target: accessApiPaths.certificates, schema: certificateReply, send: { method: 'POST', json } },
     signal,
   );
@@ -52,7 +52,7 @@ export async function issueAccessFile(options: {
       uid: cluster.uid,
       apiServers: apiServer === undefined ? known : [...known, apiServer],
     },
-    nodes: agentAddressesOf(reply.nodes, reach),
+    nodes: agentAddressesOf(reply.nodes, connection),
     holder,
     issuedAt: record.issuedAt,
     expiresAt: record.expiresAt,
@@ -78,8 +78,11 @@ function withoutRoles(holder: string): Failure {
 }
 
 /** The addresses that the agents report, followed by any that only Kubernetes knows. */
-export function agentAddressesOf(nodes: readonly NodeRecord[], reach: ClusterConnection): NetworkAccessFile['nodes'] {
-  const inKubernetes = new Map(reach.nodes.map(({ name, addresses }) => [name, addresses]));
+export function agentAddressesOf(
+  nodes: readonly NodeRecord[],
+  connection: ClusterConnection,
+): NetworkAccessFile['nodes'] {
+  const inKubernetes = new Map(connection.nodes.map(({ name, addresses }) => [name, addresses]));
   return nodes.map(({ name, addresses, port }) => ({
     name,
     addresses: [...new Set([...addresses, ...(inKubernetes.get(name) ?? [])])],

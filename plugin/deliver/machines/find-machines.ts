@@ -1,6 +1,6 @@
 import { activeNodeRecords } from '../../../core/access/register.ts';
 import { Failure, refusalFailure, formatFailureSummary } from '../../../core/failure.ts';
-import type { WorkerSshLogin } from '../../connect/agent/reach.ts';
+import type { WorkerSshLogin } from '../../connect/agent/connection.ts';
 import type { CommandContext } from '../../connect/context.ts';
 import { haveDifferentCaCertificates } from '../node-api-server.ts';
 import { findPeers, type UnknownNode } from './find-peers.ts';

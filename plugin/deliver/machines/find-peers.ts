@@ -3,7 +3,7 @@ import { Failure, catchFailure, formatFailureSummary } from '../../../core/failu
 import { peersReply, type Peer, type PeersReply } from '../../../core/protocol/messages.ts';
 import { agentApiPath } from '../../../core/protocol/paths.ts';
 import { hostOf, isLoopback } from '../../../core/url.ts';
-import type { ClusterNodeInfo } from '../../connect/agent/reach.ts';
+import type { ClusterNodeInfo } from '../../connect/agent/connection.ts';
 import type { SshLogin } from '../../connect/ssh/agent-behind.ts';
 import { loginOf, loginsFromThisMachine } from '../../connect/ssh/guess-destinations.ts';
 import { readKubeletApiServer, haveDifferentCaCertificates } from '../node-api-server.ts';

@@ -2,7 +2,7 @@ import { once } from 'node:events';
 import { connect } from 'node:net';
 import { defaultAgentPort } from '../../../core/access/names.ts';
 import { refusalFailure } from '../../../core/failure.ts';
-import type { ClusterConnection } from '../../connect/agent/reach.ts';
+import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandContext, ConnectionFlags } from '../../connect/context.ts';
 import { Progress } from '../../report/progress.ts';
 import { deployAgents, checkDeployedAgents } from '../bring-agents.ts';
@@ -19,9 +19,9 @@ const answersWithinMs = 1_500;
  */
 export async function installMissingAgents(
   found: FoundMachines,
-  parts: { readonly reach: ClusterConnection; readonly flags: ConnectionFlags; readonly context: CommandContext },
+  parts: { readonly connection: ClusterConnection; readonly flags: ConnectionFlags; readonly context: CommandContext },
 ): Promise<void> {
-  const { reach, flags, context } = parts;
+  const { connection, flags, context } = parts;
   const { terminal, signal } = context;
   const lacking = found.nodes.filter(({ isEnrolled }) => !isEnrolled);
   if (lacking.length === 0) return;
@@ -30,10 +30,10 @@ export async function installMissingAgents(
   const names = lacking.map(({ node }) => node);
   using progress = new Progress(terminal, `installing the agent on ${names.join(', ')}`);
   await Promise.all(lacking.map(async ({ temporary }) => await temporary?.leaveProgram()));
-  const others = { ...reach, nodes: reach.nodes.filter(({ name }) => enrolled.includes(name)) };
+  const others = { ...connection, nodes: connection.nodes.filter(({ name }) => enrolled.includes(name)) };
   const brought = await deployAgents({
     ...toAgentDeployTargets(lacking),
-    flags: { ...flags, name: reach.cluster.name },
+    flags: { ...flags, name: connection.cluster.name },
     lifeSeconds: accessLifeSeconds,
     ...(enrolled.length === 0 ? {} : { others: () => Promise.resolve(others) }),
     progress,

@@ -2,7 +2,7 @@ import { omitUndefined } from '../../../core/defined.ts';
 import { Failure } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
 import { connectThroughAgent } from '../../connect/agent/from-node.ts';
-import type { ClusterNodeInfo, ClusterConnection } from '../../connect/agent/reach.ts';
+import type { ClusterNodeInfo, ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandContext, ConnectionFlags } from '../../connect/context.ts';
 import { rememberWorkingDestination } from '../../connect/ssh/guess-destinations.ts';
 import { defaultClusterName } from '../agent-flags.ts';
@@ -47,7 +47,7 @@ export async function connectToMachines(destinations: readonly string[], parts: 
       };
   for (const { node, destination, login } of nodes)
     if (login.isLocal !== true) rememberWorkingDestination(node, destination);
-  const reach: ClusterConnection = {
+  const connection: ClusterConnection = {
     cluster,
     nodes: nodesOf(found, first.isEnrolled ? byPort.nodes : []),
     ssh,
@@ -60,14 +60,14 @@ export async function connectToMachines(destinations: readonly string[], parts: 
     sharedSession: (node) => machines.get(node.name)?.agent.shared(),
   };
   const lacking = nodes.filter(({ isEnrolled }) => !isEnrolled).map(({ node }) => node);
-  if (lacking.length === 0) return reach;
+  if (lacking.length === 0) return connection;
   const temporary = nodes.flatMap((machine) => (machine.temporary === undefined ? [] : [machine.node]));
   if (temporary.length > 0)
     MachineConnections.of(context).noteOnce(`No agent is installed on ${temporary.join(', ')}; using a temporary one`);
-  const install = once(() => installMissingAgents(found, { reach, flags, context }));
+  const install = once(() => installMissingAgents(found, { connection, flags, context }));
   const text = await connectionFlagsHint(found);
   const hint = () => (nodes.every(({ isEnrolled }) => isEnrolled) ? undefined : text);
-  return { ...reach, toInstall: { nodes: lacking, install, hint } };
+  return { ...connection, toInstall: { nodes: lacking, install, hint } };
 }
 
 function nodesOf({ nodes, unknown }: FoundMachines, enrolled: readonly ClusterNodeInfo[]): ClusterNodeInfo[] {

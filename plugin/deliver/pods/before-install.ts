@@ -1,6 +1,6 @@
 /** Connects read-only commands to a cluster whose API server works, but that has no agents. */
 import { Failure, catchFailure } from '../../../core/failure.ts';
-import { getNodeByName, type ClusterConnection } from '../../connect/agent/reach.ts';
+import { getNodeByName, type ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandContext, ConnectionFlags } from '../../connect/context.ts';
 import { readApiServerView } from '../../connect/kubeconfig/api-server-view.ts';
 import { KubernetesClusterClient } from '../../connect/kubeconfig/cluster.ts';

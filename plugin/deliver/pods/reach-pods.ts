@@ -2,7 +2,7 @@ import { Failure, asFailure } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
 import { fetchMembers, queryNodeAgent } from '../../cluster/ask-agent.ts';
 import { isMemberListConclusive, localMemberOfAgent } from '../../cluster/inspect-cluster.ts';
-import { getNodeByName, type ClusterConnection } from '../../connect/agent/reach.ts';
+import { getNodeByName, type ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandContext } from '../../connect/context.ts';
 import type { KubernetesClusterClient, NodePlatform } from '../../connect/kubeconfig/cluster.ts';
 import type { Machine } from '../machines/machine.ts';
@@ -46,20 +46,20 @@ export async function connectThroughPods(listed: ClusterConnection, parts: Parts
   };
   const first = platforms.find(({ kubeletReports }) => kubeletReports);
   if (wanted === 'any' && first !== undefined) {
-    const reach = await add([first]);
-    if (await hasHealthyMember(reach, first.name, context.signal))
-      return { ...reach, withAllNodes: once(() => add(platforms)) };
+    const connection = await add([first]);
+    if (await hasHealthyMember(connection, first.name, context.signal))
+      return { ...connection, withAllNodes: once(() => add(platforms)) };
   }
-  const reach = await add(platforms.filter(({ name }) => typeof wanted === 'string' || name === wanted.node));
+  const connection = await add(platforms.filter(({ name }) => typeof wanted === 'string' || name === wanted.node));
   const failures = [...opened.values()].filter((each) => each instanceof Failure);
-  if (failures[0] === undefined || failures.length < opened.size) return reach;
+  if (failures[0] === undefined || failures.length < opened.size) return connection;
   await pods[Symbol.asyncDispose]();
   throw failures[0];
 }
 
-async function hasHealthyMember(reach: ClusterConnection, node: string, signal: AbortSignal): Promise<boolean> {
-  const reply = await queryNodeAgent(reach, getNodeByName(reach, node), signal, fetchMembers);
-  if (reply instanceof Failure || !isMemberListConclusive(reply, reach)) return false;
+async function hasHealthyMember(connection: ClusterConnection, node: string, signal: AbortSignal): Promise<boolean> {
+  const reply = await queryNodeAgent(connection, getNodeByName(connection, node), signal, fetchMembers);
+  if (reply instanceof Failure || !isMemberListConclusive(reply, connection)) return false;
   return localMemberOfAgent({ reply })?.status?.readMs !== undefined;
 }
 

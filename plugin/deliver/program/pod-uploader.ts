@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { asFailure, type Failure } from '../../../core/failure.ts';
 import { openExecStream } from '../../connect/agent/exec-stream.ts';
-import type { ClusterNodeInfo } from '../../connect/agent/reach.ts';
+import type { ClusterNodeInfo } from '../../connect/agent/connection.ts';
 import type { KubernetesClusterClient } from '../../connect/kubeconfig/cluster.ts';
 import type { Progress } from '../../report/progress.ts';
 import { programReceiverCommand, uploadProgram } from './deliver.ts';

@@ -36,7 +36,7 @@ export function hasNoUsableData(inspection: Inspection): boolean {
     nodes.length > 0 &&
     nodes.every((node) => {
       const down = diagnoseDownMember(node, inspection);
-      return down === undefined ? node.backups?.damage !== undefined : !canRestartWithData(down.ailment);
+      return down === undefined ? node.backups?.damage !== undefined : !canRestartWithData(down.cause);
     })
   );
 }

@@ -84,7 +84,7 @@ export const wouldStartNewClusterRule: Rule = (inspection) => {
   // If the data is already gone, the node will form a separate cluster at its next start.
   const imminent = alone.filter(({ details }) => {
     const stopped = diagnoseStoppedMember(details);
-    return details.disk?.hasMember === false || stopped?.ailment === 'data-missing';
+    return details.disk?.hasMember === false || stopped?.cause === 'data-missing';
   });
   const where = alone.map(({ name }) => name);
   return {

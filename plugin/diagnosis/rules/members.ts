@@ -21,7 +21,7 @@ import { votersDownAdvice, safetySnapshotAdvice, powerOnAdvice } from '../first-
 import { findPreviousClusterEvidence } from '../older-cluster.ts';
 import { diagnoseDownMember } from '../why-down.ts';
 import { canRestartWithData, type StoppedMember } from '../why-stopped.ts';
-import { unexplainedExitLines } from './chain/links.ts';
+import { unexplainedExitLines } from './control-plane/links.ts';
 
 /** A member that has run before but doesn't respond. */
 export const memberDownRule: Rule = (inspection) => {
@@ -109,7 +109,7 @@ function ofMember(member: MemberObservation, inspection: Inspection, facts: Clus
       commands: [...first, { args: ['member', 'rejoin', name] }],
     };
   // Without repairs, another finding names the cause.
-  if ((stopped.ailment === 'unread' || stopped.ailment === 'no-manifest') && stopped.repairs.length > 0)
+  if ((stopped.cause === 'unread' || stopped.cause === 'no-manifest') && stopped.repairs.length > 0)
     return {
       ...common,
       what: `the member on ${name} does not answer, and its etcd configuration cannot be read`,
@@ -120,12 +120,12 @@ function ofMember(member: MemberObservation, inspection: Inspection, facts: Clus
   return {
     ...common,
     what: `the member on ${name} is down${loops}: ${stopped.text}`,
-    evidence: [...(stopped.ailment === 'stopped' ? unexplainedExitLines(node.name, inspection) : []), quorum],
+    evidence: [...(stopped.cause === 'stopped' ? unexplainedExitLines(node.name, inspection) : []), quorum],
     commands: [
       ...first,
       ...othersFirst(member, stopped, facts),
       ...stopped.repairs,
-      ...(stopped.ailment === 'waiting'
+      ...(stopped.cause === 'waiting'
         ? [{ when: 'if it keeps waiting although the network is sound', args: ['member', 'rejoin', name] }]
         : []),
     ],
@@ -143,12 +143,12 @@ function wasAsked({ id }: MemberObservation, inspection: Inspection): boolean {
 }
 
 /** A rejoin adds a new member, which most etcd versions refuse while another voter is down. */
-function othersFirst(member: MemberObservation, { ailment }: StoppedMember, { members }: ClusterFacts): Advice[] {
+function othersFirst(member: MemberObservation, { cause }: StoppedMember, { members }: ClusterFacts): Advice[] {
   const others = members.filter((other) => other !== member);
   const voters = others.filter(({ learner }) => !learner);
   const there = voters.flatMap(({ status }) => status?.version ?? []);
   const counts = { voters: voters.length, well: there.length };
-  if (canRestartWithData(ailment) || there.every((version) => canAddMemberWithVotersDown({ ...counts, version })))
+  if (canRestartWithData(cause) || there.every((version) => canAddMemberWithVotersDown({ ...counts, version })))
     return [];
   return votersDownAdvice(others);
 }

@@ -57,7 +57,7 @@ export const noLeaderRule: Rule = (inspection) => {
 export const noReachableQuorumRule: Rule = (inspection) => {
   const facts = deriveClusterFacts(inspection);
   if (facts.quorum !== 'unseen') return [];
-  const others = findUnresponsiveVoters(inspection, facts).filter(({ stopped }) => stopped?.ailment !== 'waiting');
+  const others = findUnresponsiveVoters(inspection, facts).filter(({ stopped }) => stopped?.cause !== 'waiting');
   const here = facts.members
     .filter(({ status, standing }) => status !== undefined || standing === 'leaderless')
     .map(memberDisplayName);
@@ -143,7 +143,7 @@ function inspectAgain(nodes: readonly UnresponsiveVoter[], inspection: Inspectio
   return [
     // Skip repairs that would set a member's data aside.
     ...nodes
-      .filter(({ stopped }) => stopped === undefined || canRestartWithData(stopped.ailment))
+      .filter(({ stopped }) => stopped === undefined || canRestartWithData(stopped.cause))
       .flatMap(({ repairs }) => repairs),
     ...(silent.length === 0 ? [] : powerOnOrMarkDeadAdvice(silent, inspection)),
   ];

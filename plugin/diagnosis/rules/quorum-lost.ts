@@ -17,7 +17,7 @@ import {
 } from '../quorum-evidence.ts';
 import { checkUnknownPeersAdvice } from '../unknown-peers.ts';
 import { canRestartWithData, resumeOrRollbackAdvice, type StopCause, type StoppedMember } from '../why-stopped.ts';
-import { findBrokenEtcdDependency, unexplainedExitLines } from './chain/links.ts';
+import { findBrokenEtcdDependency, unexplainedExitLines } from './control-plane/links.ts';
 import { canSuggestBackupRestore } from './found-backups.ts';
 import { salvageableRule } from './salvage.ts';
 
@@ -33,23 +33,23 @@ export const quorumLostRule: Rule = (inspection) => {
   if (facts.quorum !== 'lost') return [];
   const lost = findUnresponsiveVoters(inspection, facts);
   const dead = lost.filter(({ stopped }) => stopped === undefined).map(({ node }) => node);
-  const mendable = lost.filter(({ stopped }) => stopped !== undefined && canRestartWithData(stopped.ailment));
-  const unread = mendable.filter(({ stopped }) => stopped !== undefined && isUnread(stopped));
+  const repairable = lost.filter(({ stopped }) => stopped !== undefined && canRestartWithData(stopped.cause));
+  const unread = repairable.filter(({ stopped }) => stopped !== undefined && isUnread(stopped));
   const survivors = snapshotSourceNodes(facts);
   const canMend = canRegainQuorum(inspection);
-  const hasData = survivors.length > 0 || mendable.some(({ stopped }) => stopped?.ailment !== 'unmounted');
+  const hasData = survivors.length > 0 || repairable.some(({ stopped }) => stopped?.cause !== 'unmounted');
   const sound = intactDatabaseAdvice(inspection.nodes.flatMap(({ state }) => state ?? []));
   const open = openOperations(inspection);
   // A stopped kubelet or a broken manifest has its own finding and its own cure.
   const isExplained =
     canMend &&
-    mendable.length > 0 &&
+    repairable.length > 0 &&
     reachableNodes(inspection)
-      .filter(({ name }) => mendable.some(({ node }) => node === name))
+      .filter(({ name }) => repairable.some(({ node }) => node === name))
       .every((node) => findBrokenEtcdDependency(node, inspection) !== undefined);
   // `recover` starts etcd on the same node, with the same settings and data. If enough members have their data, it
   // helps only by leaving out those that may not come back, and only if another one runs.
-  const ails = (...causes: StopCause[]) => mendable.some(({ stopped }) => stopped && causes.includes(stopped.ailment));
+  const ails = (...causes: StopCause[]) => repairable.some(({ stopped }) => stopped && causes.includes(stopped.cause));
   const mayLeaveOut =
     (survivors.length > 0 || ails('waiting')) && ails('stopped', 'silent', 'waiting', 'disk-full', 'disk-faulty');
   const isPointless = canMend && open.length === 0 && !mayLeaveOut;
@@ -77,8 +77,8 @@ export const quorumLostRule: Rule = (inspection) => {
     evidence: [
       ...describeMembers(facts),
       ...lost.map(({ node, text }) => `${node}: ${text}`),
-      ...mendable
-        .flatMap(({ node, stopped }) => (stopped?.ailment === 'stopped' ? unexplainedExitLines(node, inspection) : []))
+      ...repairable
+        .flatMap(({ node, stopped }) => (stopped?.cause === 'stopped' ? unexplainedExitLines(node, inspection) : []))
         .slice(0, mostQuotedLines),
       ...apiServerEvidenceLines(inspection),
       unread.length > 0
@@ -96,7 +96,7 @@ export const quorumLostRule: Rule = (inspection) => {
     commands: [
       ...safetySnapshotAdvice(survivors),
       ...(isExplained ? ['repair the causes shown above, and the members return by themselves'] : []),
-      ...(canMend || unread.length > 0 ? combineRepairs(mendable) : []),
+      ...(canMend || unread.length > 0 ? combineRepairs(repairable) : []),
       ...(dead.length > 0 && !canMend ? powerOnAdvice(dead, inspection) : []),
       ...(facts.main === undefined && !hasData ? checkUnknownPeersAdvice(inspection) : []),
       ...open.flatMap(resumeOrRollbackAdvice),
@@ -115,15 +115,15 @@ function openOperations(inspection: Inspection) {
 }
 
 /** Deduplicates repairs: an operation spans all nodes, and one renewal covers all expired certificates. */
-function combineRepairs(mendable: readonly UnresponsiveVoter[]): Advice[] {
-  const expired = mendable.filter(({ stopped }) => stopped?.ailment === 'certificates');
-  const others = mendable.filter((each) => expired.length < 2 || !expired.includes(each));
+function combineRepairs(repairable: readonly UnresponsiveVoter[]): Advice[] {
+  const expired = repairable.filter(({ stopped }) => stopped?.cause === 'certificates');
+  const others = repairable.filter((each) => expired.length < 2 || !expired.includes(each));
   return [...(expired.length < 2 ? [] : [{ args: ['certs', 'renew'] }]), ...others.flatMap(({ repairs }) => repairs)];
 }
 
 /** We couldn't find out whether or how etcd runs on the node. */
-function isUnread({ ailment }: StoppedMember): boolean {
-  return ailment === 'unread' || ailment === 'no-manifest';
+function isUnread({ cause }: StoppedMember): boolean {
+  return cause === 'unread' || cause === 'no-manifest';
 }
 
 /**

@@ -16,10 +16,10 @@ export const salvageableRule: Rule = (inspection) => {
   )
     return [];
   const damaged = nodes.filter(
-    (node) => node.details.disk?.hasMember && diagnoseDownMember(node, inspection)?.ailment === 'data-damaged',
+    (node) => node.details.disk?.hasMember && diagnoseDownMember(node, inspection)?.cause === 'data-damaged',
   );
   const emptied = nodes.filter((node) =>
-    ['data-missing', 'not-a-member'].includes(diagnoseDownMember(node, inspection)?.ailment ?? ''),
+    ['data-missing', 'not-a-member'].includes(diagnoseDownMember(node, inspection)?.cause ?? ''),
   );
   if (damaged.length === 0 || damaged.length + emptied.length < nodes.length) return [];
   const where = damaged.map(({ name }) => name);

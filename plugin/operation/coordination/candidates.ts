@@ -6,7 +6,7 @@ import {
 import { Failure, refusalFailure, formatFailureSummary, wrongUsageFailure } from '../../../core/failure.ts';
 import { allSteps, type Plan } from '../../../core/operation/plan.ts';
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
-import type { ClusterConnection } from '../../connect/agent/reach.ts';
+import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandContext } from '../../connect/context.ts';
 
 /** Each node's answer. An older agent's is the failure `unknown-request`. */
@@ -16,7 +16,7 @@ const coordinatorVariable = 'KUBECTL_ETCD_COORDINATOR';
 
 /** Asks `nodes` which of `peers` they can reach, and who has coordinated the operation. */
 export async function fetchCoordinatorCandidates(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   {
     id,
     nodes,
@@ -26,7 +26,7 @@ export async function fetchCoordinatorCandidates(
 ): Promise<CoordinatorCandidates> {
   const query = new URLSearchParams({ operation: id });
   for (const peer of peers) query.append('peer', peer);
-  const asked = { ...reach, nodes: reach.nodes.filter(({ name }) => nodes.includes(name)) };
+  const asked = { ...connection, nodes: connection.nodes.filter(({ name }) => nodes.includes(name)) };
   return await askEachAgent(
     asked,
     { target: `${coordinatorCandidatePath}?${query.toString()}`, schema: coordinatorCandidate },
@@ -48,14 +48,18 @@ export function chooseCoordinator(
   candidates: CoordinatorCandidates,
   {
     plan,
-    reach,
+    connection,
     context,
-  }: { readonly plan: Plan; readonly reach: ClusterConnection; readonly context: CommandContext },
+  }: {
+    readonly plan: Plan;
+    readonly connection: ClusterConnection;
+    readonly context: Pick<CommandContext, 'environment'>;
+  },
 ): { readonly node: string } | { readonly whyNot: string } {
   const choice = isPluginWanted(context.environment)
     ? { whyNot: `${coordinatorVariable} is set` }
     : bestOf(candidates, plan);
-  if ('node' in choice || reach.hasOnlyApiServer !== true) return choice;
+  if ('node' in choice || connection.hasOnlyApiServer !== true) return choice;
   throw refusalFailure({
     reason: 'no-way-past-api-server',
     what: 'this operation would stop the API server, which is your only connection to the nodes',
@@ -66,16 +70,16 @@ export function chooseCoordinator(
 
 /** Halting a coordinator could leave the API server stopped. @throws {Failure} if we depend on that server. */
 export async function assertCanStopCoordinator(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   plan: Plan,
   signal: AbortSignal,
 ): Promise<void> {
   const isThroughApiServer =
-    reach.apiServer !== undefined && (reach.access ?? reach.fromNode ?? reach.ssh) === undefined;
-  if (reach.hasOnlyApiServer !== true && !isThroughApiServer) return;
-  const running = respondingCandidates(await fetchCoordinatorCandidates(reach, { ...plan, peers: [] }, signal)).find(
-    ({ coordinates }) => coordinates !== undefined,
-  );
+    connection.apiServer !== undefined && (connection.access ?? connection.fromNode ?? connection.ssh) === undefined;
+  if (connection.hasOnlyApiServer !== true && !isThroughApiServer) return;
+  const running = respondingCandidates(
+    await fetchCoordinatorCandidates(connection, { ...plan, peers: [] }, signal),
+  ).find(({ coordinates }) => coordinates !== undefined);
   if (running === undefined) return;
   throw refusalFailure({
     reason: 'no-way-past-api-server',

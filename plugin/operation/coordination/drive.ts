@@ -9,7 +9,7 @@ import { claimOperationOnNodes } from '../../../core/coordination/requests.ts';
 import { allSteps, type NodeStep, type Plan } from '../../../core/operation/plan.ts';
 import { operationStateOf, type StepState } from '../../../core/operation/state.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
-import type { ClusterConnection } from '../../connect/agent/reach.ts';
+import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandContext } from '../../connect/context.ts';
 import { buildPreflightRequests, assertPreflightPasses } from '../needs.ts';
 import { agentConnectionsOf, fetchOperationRecords } from '../session.ts';
@@ -20,7 +20,7 @@ import { CoordinatorWatcher, type CoordinatorLostResult } from './follow.ts';
 import { AgentConnectionRelay } from './relay.ts';
 
 export interface ExecuteOperationOptions extends Pick<CoordinatorContext, 'plan' | 'before'> {
-  readonly reach: ClusterConnection;
+  readonly connection: ClusterConnection;
   readonly context: CommandContext;
   /** The steps for which `before` must run. A node takes over only after their phases. Default: the uploads. */
   readonly needsPlugin?: ((step: NodeStep) => boolean) | undefined;
@@ -42,17 +42,20 @@ interface Task {
 
 /** Brings an operation to its goal: a node coordinates it if one can, and otherwise this plugin does. */
 export async function executeOperation(parts: ExecuteOperationOptions, task: Task): Promise<OperationResult> {
-  const { reach, plan, context } = parts;
+  const { connection, plan, context } = parts;
   const { terminal, signal } = context;
   const { goal, nodes } = task;
-  const candidates = await fetchCoordinatorCandidates(reach, { id: plan.id, nodes }, signal);
+  const candidates = await fetchCoordinatorCandidates(connection, { id: plan.id, nodes }, signal);
   const known = respondingCandidates(candidates);
   const running =
     parts.coordinator ??
     known.find(({ coordinates }) => coordinates?.goal === goal && coordinates.version === (plan.version ?? 0))?.node;
   const choice = running === undefined ? chooseCoordinator(candidates, parts) : { node: running };
   // Created first, so that a Ctrl-C while the operation is being opened gets an answer too.
-  using view = new OperationProgressDisplay(terminal, plan, { signal, mayContinue: reach.hasOnlyApiServer === true });
+  using view = new OperationProgressDisplay(terminal, plan, {
+    signal,
+    mayContinue: connection.hasOnlyApiServer === true,
+  });
   await task.open?.();
 
   const lastTerm = Math.max(0, ...known.map(({ term }) => term));
@@ -62,7 +65,7 @@ export async function executeOperation(parts: ExecuteOperationOptions, task: Tas
   if (isAllDone && running === undefined) return await coordinateOperation(run);
   if ('whyNot' in choice) {
     terminal.note(`Keep this command running: it coordinates ${plan.id} itself (${choice.whyNot}).`);
-    using relay = new AgentConnectionRelay(reach);
+    using relay = new AgentConnectionRelay(connection);
     const isCutOff = ({ unreached }: CoordinatorCandidate) => known.some(({ node }) => unreached.includes(node));
     await relay.offerTo(known.filter(isCutOff).map(({ node }) => node));
     const objection = lastTerm > 0 ? (await claimOperationOnNodes(run.agents, run)).objection : undefined;
@@ -78,14 +81,15 @@ export async function executeOperation(parts: ExecuteOperationOptions, task: Tas
     goal,
     nodes: [...nodes],
     asksBeforeStopping,
-    mustFinish: reach.hasOnlyApiServer === true,
+    mustFinish: connection.hasOnlyApiServer === true,
   };
-  const following = { ...run, ...choice, reach, terminal, job: running === undefined ? job : undefined };
+  const following = { ...run, ...choice, connection, terminal, job: running === undefined ? job : undefined };
   const ending = await new CoordinatorWatcher(following).untilEnd();
   if (ending.end !== 'lost') return ending;
   const claim = { ...run.claim, term: (running === undefined ? job.term : lastTerm) + 1 };
-  const mayTakeOver = ending.isRecent && reach.hasOnlyApiServer !== true && parts.coordinator === undefined;
-  if (!mayTakeOver && !(signal.aborted && reach.hasOnlyApiServer !== true)) return await readEnding(reach, run, ending);
+  const mayTakeOver = ending.isRecent && connection.hasOnlyApiServer !== true && parts.coordinator === undefined;
+  if (!mayTakeOver && !(signal.aborted && connection.hasOnlyApiServer !== true))
+    return await readEnding(connection, run, ending);
   if (signal.aborted && ending.failure.reason !== 'coordinator-lost')
     terminal.note(
       `warning: ${choice.node} was not told to stop, and may continue with its own steps until it hears from another node`,
@@ -97,7 +101,7 @@ export async function executeOperation(parts: ExecuteOperationOptions, task: Tas
 
 /** This plugin as the coordinator. Its `states` stay up to date, also while a node coordinates. */
 function fromHere(
-  { reach, plan, context: { signal }, before, beforeStopping, states: earlier }: ExecuteOperationOptions,
+  { connection, plan, context: { signal }, before, beforeStopping, states: earlier }: ExecuteOperationOptions,
   { goal, nodes, view, term }: Task & { readonly view: OperationProgressDisplay; readonly term: number },
 ): CoordinatorContext {
   const states = new Map(earlier);
@@ -108,17 +112,21 @@ function fromHere(
     states,
     before,
     signal,
-    agents: agentConnectionsOf(reach),
+    agents: agentConnectionsOf(connection),
     claim: { term, by: `${defaultAccessFileOwner()} (process ${process.pid})` },
     tell: (event) => {
       if (event.event === 'step-done') states.set(event.step, event.way === 'do' ? 'done' : 'undone');
       view.show(event);
     },
-    requireNeeds: (steps) => assertPreflightPasses(reach, buildPreflightRequests(plan, steps), signal),
+    requireNeeds: (steps) => assertPreflightPasses(connection, buildPreflightRequests(plan, steps), signal),
     askPlugin: async ({ about, phase }) => {
       if (about === 'stopping') await beforeStopping?.();
       else
-        await assertDeadNodesUnreachable(reach, plan.phases.find(({ name }) => name === phase)?.assumes ?? [], signal);
+        await assertDeadNodesUnreachable(
+          connection,
+          plan.phases.find(({ name }) => name === phase)?.assumes ?? [],
+          signal,
+        );
     },
   };
 }
@@ -149,11 +157,11 @@ async function takeOver(run: CoordinatorContext): Promise<OperationResult> {
 
 /** Finds out from the journals how far a lost coordinator came. */
 async function readEnding(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   { plan, goal, nodes }: CoordinatorContext,
   lost: CoordinatorLostResult,
 ): Promise<OperationResult> {
-  const { kept } = await fetchOperationRecords(reach, plan.id, new AbortController().signal);
+  const { kept } = await fetchOperationRecords(connection, plan.id, new AbortController().signal);
   const { closed, phase, served } = operationStateOf(
     plan,
     new Map([...kept].map(([node, { journal }]) => [node, journal])),

@@ -14,7 +14,7 @@ import { exitCode, Failure, catchFailure, formatFailureSummary } from '../../../
 import { wholeQueryParam } from '../../../core/operation/understood.ts';
 import { truncatedResponseFailure, parseJsonLines } from '../../../core/protocol/json-lines.ts';
 import { scaledDelayMs } from '../../../core/time-scale.ts';
-import { getNodeByName, openSession, type ClusterConnection } from '../../connect/agent/reach.ts';
+import { getNodeByName, openSession, type ClusterConnection } from '../../connect/agent/connection.ts';
 import type { Terminal } from '../../report/terminal.ts';
 import { isHungUp } from '../hang-up.ts';
 import { respondingCandidates, fetchCoordinatorCandidates } from './candidates.ts';
@@ -30,7 +30,7 @@ export interface CoordinatorWatchOptions extends Pick<
   CoordinatorContext,
   'agents' | 'plan' | 'goal' | 'nodes' | 'tell' | 'askPlugin' | 'signal'
 > {
-  readonly reach: ClusterConnection;
+  readonly connection: ClusterConnection;
   readonly terminal: Terminal;
   /** The coordinator. */
   readonly node: string;
@@ -65,8 +65,8 @@ export class CoordinatorWatcher {
 
   /** @throws {Failure} `not-followed` if the command ends before the operation. */
   async untilEnd(): Promise<OperationResult | CoordinatorLostResult> {
-    const { reach, signal, terminal, node } = this.#run;
-    const isDirect = reach.hasOnlyApiServer !== true;
+    const { connection, signal, terminal, node } = this.#run;
+    const isDirect = connection.hasOnlyApiServer !== true;
     for (;;) {
       const failure = await catchFailure(this.#listen());
       if (!(failure instanceof Failure)) return failure;
@@ -92,8 +92,8 @@ export class CoordinatorWatcher {
   }
 
   async #listen(): Promise<OperationResult> {
-    const { reach, plan, node, signal, tell, terminal } = this.#run;
-    using session = await openSession(reach, getNodeByName(reach, node), this.#left.signal);
+    const { connection, plan, node, signal, tell, terminal } = this.#run;
+    using session = await openSession(connection, getNodeByName(connection, node), this.#left.signal);
     if (this.#unsent !== undefined && this.#isRecent && !signal.aborted) {
       const send = { method: 'POST', json: this.#unsent } as const;
       const target = `${coordinatorPath(plan.id, 'job')}?${wholeQueryParam}`;
@@ -157,9 +157,9 @@ export class CoordinatorWatcher {
 
   /** If the other nodes still reach the coordinator, only our own connection is broken, and taking over would stall it. */
   async #isReplaceable(): Promise<boolean> {
-    const { reach, plan, node, nodes, signal } = this.#run;
+    const { connection, plan, node, nodes, signal } = this.#run;
     const asked = { id: plan.id, nodes: nodes.filter((each) => each !== node), peers: [node] };
-    const others = respondingCandidates(await fetchCoordinatorCandidates(reach, asked, this.#left.signal));
+    const others = respondingCandidates(await fetchCoordinatorCandidates(connection, asked, this.#left.signal));
     return others.length > 0 && (signal.aborted || others.every(({ unreached }) => unreached.includes(node)));
   }
 

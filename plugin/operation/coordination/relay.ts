@@ -2,7 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { relayConnectRequest, relayPath, type RelayConnectRequest } from '../../../core/access/relay.ts';
 import { parseJsonLines } from '../../../core/protocol/json-lines.ts';
 import type { AgentSession } from '../../connect/agent/agent-session.ts';
-import { getNodeByName, openSession, type ClusterConnection } from '../../connect/agent/reach.ts';
+import { getNodeByName, openSession, type ClusterConnection } from '../../connect/agent/connection.ts';
 
 const againAfterMs = 1_000;
 
@@ -11,12 +11,12 @@ const againAfterMs = 1_000;
  * errors: an agent that needs a connection says so in the step that fails.
  */
 export class AgentConnectionRelay implements Disposable {
-  readonly #reach: ClusterConnection;
+  readonly #connection: ClusterConnection;
   readonly #ended = new AbortController();
   readonly #sessions = new Map<string, Promise<AgentSession | undefined>>();
 
-  constructor(reach: ClusterConnection) {
-    this.#reach = reach;
+  constructor(connection: ClusterConnection) {
+    this.#connection = connection;
   }
 
   /** Resolves once each of these agents has accepted the offer or failed. */
@@ -73,7 +73,7 @@ export class AgentConnectionRelay implements Disposable {
     const session = await known;
     if (session?.isOpen === true) return session;
     if (this.#sessions.get(node) !== known) return await this.#sessionWith(node);
-    const opening = openSession(this.#reach, getNodeByName(this.#reach, node), this.#ended.signal);
+    const opening = openSession(this.#connection, getNodeByName(this.#connection, node), this.#ended.signal);
     this.#sessions.set(
       node,
       opening.catch(() => undefined),

@@ -3,12 +3,12 @@ import { accessApiPaths } from '../../../core/access/paths.ts';
 import { activeFences, type FenceRecord } from '../../../core/access/register.ts';
 import { Failure } from '../../../core/failure.ts';
 import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
-import type { ClusterConnection } from '../../connect/agent/reach.ts';
+import type { ClusterConnection } from '../../connect/agent/connection.ts';
 
 /** Lists the nodes that must not run etcd, according to the first agent that answers. Empty if none answers. */
-export async function listFences(reach: ClusterConnection, signal: AbortSignal): Promise<FenceRecord[]> {
+export async function listFences(connection: ClusterConnection, signal: AbortSignal): Promise<FenceRecord[]> {
   try {
-    const { register } = await askAnyAgent(reach, { target: accessApiPaths.state, schema: accessState }, signal);
+    const { register } = await askAnyAgent(connection, { target: accessApiPaths.state, schema: accessState }, signal);
     return activeFences(register);
   } catch (thrown) {
     signal.throwIfAborted();

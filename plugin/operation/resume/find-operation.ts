@@ -1,6 +1,6 @@
 /** Lookups and checks shared by the `operation` commands. */
 import { refusalFailure, formatFailureSummary, wrongUsageFailure } from '../../../core/failure.ts';
-import type { ClusterConnection } from '../../connect/agent/reach.ts';
+import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
 import { formatCount } from '../../report/counted.ts';
 import { Progress } from '../../report/progress.ts';
@@ -19,17 +19,19 @@ export type OperationCommandInput<Flags extends object = { readonly output?: str
 export async function connectAndReadOperation<Found>(
   { terminal }: CommandContext,
   open: () => Promise<ClusterConnection>,
-  inspect: (reach: ClusterConnection) => Promise<Found>,
-): Promise<{ found: Found; reach: ClusterConnection }> {
+  inspect: (connection: ClusterConnection) => Promise<Found>,
+): Promise<{ found: Found; connection: ClusterConnection }> {
   using progress = new Progress(terminal, 'connecting to the nodes');
-  const reach = await open();
-  progress.wait(`asking ${formatCount(reach.nodes.length, 'node')}`);
-  return { found: await inspect(reach), reach };
+  const connection = await open();
+  progress.wait(`asking ${formatCount(connection.nodes.length, 'node')}`);
+  return { found: await inspect(connection), connection };
 }
 
 /** Reads one operation's current state from its nodes. @throws {Failure} `unknown-operation`. */
 export async function findOperation({ id, context, open }: Pick<OperationCommandInput, 'id' | 'context' | 'open'>) {
-  return connectAndReadOperation(context, open, async (reach) => fetchMergedOperation(reach, id, context.signal));
+  return connectAndReadOperation(context, open, async (connection) =>
+    fetchMergedOperation(connection, id, context.signal),
+  );
 }
 
 export function assertOperationOpen({ plan, open, state }: MergedOperation): void {

@@ -5,7 +5,7 @@ import type { StoredOperation } from '../../../core/operation/messages.ts';
 import { isNewerPlan, type Plan } from '../../../core/operation/plan.ts';
 import { operationStateOf, type OperationState } from '../../../core/operation/state.ts';
 import { operationId } from '../../../core/protocol/names.ts';
-import type { ClusterConnection } from '../../connect/agent/reach.ts';
+import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import { fetchAllOperations, fetchOperation } from '../session.ts';
 
 /** An operation, merged from the records on its nodes. */
@@ -30,8 +30,11 @@ export interface MergedOperation {
  * All operations that the agents have recorded, newest first.
  * @throws {Failure} the first node's error, if no agent answers.
  */
-export async function fetchMergedOperations(reach: ClusterConnection, signal: AbortSignal): Promise<MergedOperation[]> {
-  return joinByOperation(await fetchAllOperations(reach, signal));
+export async function fetchMergedOperations(
+  connection: ClusterConnection,
+  signal: AbortSignal,
+): Promise<MergedOperation[]> {
+  return joinByOperation(await fetchAllOperations(connection, signal));
 }
 
 function joinByOperation(answers: ReadonlyMap<string, readonly StoredOperation[] | Failure>): MergedOperation[] {
@@ -92,11 +95,11 @@ function unknownAddress(node: string): Failure {
 
 /** @throws {Failure} `unknown-operation`. */
 export async function fetchMergedOperation(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   id: string,
   signal: AbortSignal,
 ): Promise<MergedOperation> {
-  const [found] = v.is(operationId, id) ? joinByOperation(await fetchOperation(reach, id, signal)) : [];
+  const [found] = v.is(operationId, id) ? joinByOperation(await fetchOperation(connection, id, signal)) : [];
   if (found !== undefined) return found;
   throw wrongUsageFailure({
     reason: 'unknown-operation',

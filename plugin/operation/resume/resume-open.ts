@@ -1,4 +1,4 @@
-import type { ClusterConnection } from '../../connect/agent/reach.ts';
+import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandContext } from '../../connect/context.ts';
 import type { ConfirmationFlags } from '../../report/ask.ts';
 import { isPastPreparation } from './find-operation.ts';
@@ -11,7 +11,7 @@ import { runRollback } from './run-rollback.ts';
  * @returns false if the operation was only prepared, in which case it is discarded.
  */
 export async function resumeOpenOperation(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   {
     id,
     flags,
@@ -22,8 +22,8 @@ export async function resumeOpenOperation(
     readonly context: CommandContext;
   },
 ): Promise<boolean> {
-  const asked = { id, flags, context, open: () => Promise.resolve(reach) };
-  const found = await fetchMergedOperation(reach, id, context.signal);
+  const asked = { id, flags, context, open: () => Promise.resolve(connection) };
+  const found = await fetchMergedOperation(connection, id, context.signal);
   if (isPastPreparation(found)) {
     await runResume(asked);
     return true;

@@ -1,5 +1,5 @@
 import { inspectForOperation } from '../../cluster/inspect-for-operation.ts';
-import type { ClusterConnection } from '../../connect/agent/reach.ts';
+import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import { reviewEffects } from '../../safety/review.ts';
 import type { MergedOperation } from './gather.ts';
 
@@ -9,10 +9,10 @@ import type { MergedOperation } from './gather.ts';
  * @throws {Failure} `kubeadm-running`, exit code 5.
  */
 export async function assertSafeToContinue(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   { plan, unreached }: MergedOperation,
   signal: AbortSignal,
 ): Promise<void> {
-  const nodes = reach.nodes.filter(({ name }) => plan.nodes.includes(name) && !unreached.has(name));
-  reviewEffects([], await inspectForOperation({ ...reach, nodes }, signal));
+  const nodes = connection.nodes.filter(({ name }) => plan.nodes.includes(name) && !unreached.has(name));
+  reviewEffects([], await inspectForOperation({ ...connection, nodes }, signal));
 }

@@ -32,7 +32,7 @@ export async function runResume(
   const { terminal, signal } = context;
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
   const { dead = [] } = flags;
-  const { found, reach } = await findOperation(options);
+  const { found, connection } = await findOperation(options);
   if (isAlreadyDone(found))
     return flags.dryRun === true
       ? printDryRun(found.plan, format, terminal, 'is done already')
@@ -43,7 +43,7 @@ export async function runResume(
     if (flags.dryRun === true) return printDryRun(found.plan, format, terminal);
     terminal.note(`${id} is still running, coordinated by ${coordinator}; following it.`);
     return await runOperation({
-      reach,
+      connection,
       plan: reviewedEarlier(found.plan),
       context,
       format,
@@ -62,17 +62,17 @@ export async function runResume(
     });
   // A plan that was only prepared is stale if the cluster has changed since.
   const isPrepared = !isPastPreparation(found);
-  if (isPrepared && !(await isSafetySnapshotCurrent(reach, found, signal))) throw nothingStopped(found.plan, dead);
+  if (isPrepared && !(await isSafetySnapshotCurrent(connection, found, signal))) throw nothingStopped(found.plan, dead);
   const given = [...found.state.closed].filter(([, outcome]) => outcome === 'abandoned').map(([node]) => node);
   if (given.length > 0) throw abandonedOn(found.plan, given);
   const plan = dead.length === 0 ? found.plan : planWithoutDeadNodes(found.plan, dead, found.state.steps);
   if (dead.length > 0) {
-    await assertDeadMembersUnreachable(reach, found.plan, dead, signal);
+    await assertDeadMembersUnreachable(connection, found.plan, dead, signal);
     terminal.note(
       `${id} continues without ${dead.join(', ')}: fenced, and not in the new cluster. The others: ${plan.nodes.join(', ')}.`,
     );
   }
-  await assertSafeToContinue(reach, found, signal);
+  await assertSafeToContinue(connection, found, signal);
   const warning = isPrepared ? undefined : writesWarning(found, plan);
   if (warning !== undefined) terminal.note(warning);
   if (flags.dryRun === true) return printDryRun(plan, format, terminal);
@@ -81,11 +81,11 @@ export async function runResume(
   for (const node of silent)
     terminal.note(`warning: ${node} cannot be reached; it has nothing left to do, but may keep ${id} open afterwards`);
   const assertUnchanged = async () => {
-    if (!(await isSafetySnapshotCurrent(reach, found, signal))) throw writtenMeanwhile();
+    if (!(await isSafetySnapshotCurrent(connection, found, signal))) throw writtenMeanwhile();
   };
-  await updatePlanOnNodes(reach, plan, holdersOfOlder(found, plan), signal);
+  await updatePlanOnNodes(connection, plan, holdersOfOlder(found, plan), signal);
   return await runOperation({
-    reach,
+    connection,
     plan: reviewedEarlier(plan),
     context,
     format,

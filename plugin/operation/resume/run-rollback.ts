@@ -32,14 +32,14 @@ export async function runRollback(
   const { terminal, signal } = context;
   const { dead = [] } = flags;
   const before = await findOperation(options);
-  const { reach } = before;
+  const { connection } = before;
   const { plan } = before.found;
   if (isAlreadyRolledBack(before.found)) return reportAlreadyRolledBack(before.found, dead, terminal);
   const silent = assertCanRollBack(before.found, flags, dead);
   const assertSafe = async () => {
-    if (isPastPreparation(before.found)) await assertSafeToContinue(reach, before.found, signal);
+    if (isPastPreparation(before.found)) await assertSafeToContinue(connection, before.found, signal);
     if (flags.force !== true)
-      await assertRollbackKeepsQuorum(before.found, () => inspectForOperation(reach, signal), signal);
+      await assertRollbackKeepsQuorum(before.found, () => inspectForOperation(connection, signal), signal);
   };
   await assertSafe();
   if (flags.dryRun === true) {
@@ -52,15 +52,24 @@ export async function runRollback(
     // The cluster may have changed during the prompt.
     await assertSafe();
   }
-  if (dead.length > 0) await assertDeadMembersUnreachable(reach, plan, dead, signal);
+  if (dead.length > 0) await assertDeadMembersUnreachable(connection, plan, dead, signal);
   // Open the operation on nodes that never received it, so that no other operation can start there meanwhile.
-  await openOperationOnAgents(reach, plan, { nodes: before.found.unknown, by: defaultAccessFileOwner(), signal });
+  await openOperationOnAgents(connection, plan, { nodes: before.found.unknown, by: defaultAccessFileOwner(), signal });
   const closed = before.found.state.closed;
   const going = plan.nodes.filter((node) => !dead.includes(node) && !silent.includes(node) && !closed.has(node));
   // Refuse before the operation is turned, if no node could coordinate the rollback.
-  if (reach.hasOnlyApiServer === true)
-    chooseCoordinator(await fetchCoordinatorCandidates(reach, { id, nodes: going }, signal), { plan, reach, context });
-  await startRollback(reach, plan, { nodes: going, by: defaultAccessFileOwner(), force: flags.force === true, signal });
+  if (connection.hasOnlyApiServer === true)
+    chooseCoordinator(await fetchCoordinatorCandidates(connection, { id, nodes: going }, signal), {
+      plan,
+      connection,
+      context,
+    });
+  await startRollback(connection, plan, {
+    nodes: going,
+    by: defaultAccessFileOwner(),
+    force: flags.force === true,
+    signal,
+  });
   // Reread the state: someone may have resumed the operation during the prompt, or a node may have finished the rollback.
   const { found } = await findOperation(options);
   if (isAlreadyRolledBack(found)) return reportAlreadyRolledBack(found, dead, terminal);
@@ -68,7 +77,7 @@ export async function runRollback(
   const { state } = found;
   const part = restrictPlanToNodes(plan, going);
   await rollBackAndCloseOperation(
-    { reach, plan: part, context, format: 'table', states: state.steps },
+    { connection, plan: part, context, format: 'table', states: state.steps },
     hasEverTouched(found) ? 'rolled-back' : 'withdrawn',
   );
   const stopped = nodesLeftStopped(part, state.steps);

@@ -1,6 +1,6 @@
 import * as v from 'valibot';
 import { inspectForOperation } from '../../cluster/inspect-for-operation.ts';
-import type { ClusterConnection } from '../../connect/agent/reach.ts';
+import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import type { MergedOperation } from './gather.ts';
 
 /**
@@ -25,13 +25,13 @@ export function safetySnapshotRevision({ journals }: Pick<MergedOperation, 'jour
  * tell counts as changed.
  */
 export async function isSafetySnapshotCurrent(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   found: MergedOperation,
   signal: AbortSignal,
 ): Promise<boolean> {
   const revision = safetySnapshotRevision(found);
   if (revision === undefined) return false;
-  const { nodeStates } = await inspectForOperation(reach, signal);
+  const { nodeStates } = await inspectForOperation(connection, signal);
   const revisions = new Map(nodeStates.map(({ node, raft }) => [node, raft?.revision]));
   return found.plan.nodes.every((node) => [revision, emptyRevision].includes(revisions.get(node) ?? NaN));
 }

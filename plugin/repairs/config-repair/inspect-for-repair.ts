@@ -6,7 +6,7 @@ import { nodeData } from '../../../core/protocol/node-data.ts';
 import { fetchNodeData } from '../../cluster/ask-data.ts';
 import { inspectForOperation } from '../../cluster/inspect-for-operation.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
-import { type ClusterConnection, getNodeByName } from '../../connect/agent/reach.ts';
+import { type ClusterConnection, getNodeByName } from '../../connect/agent/connection.ts';
 
 const answersWithinMs = 60_000;
 
@@ -16,20 +16,20 @@ const answersWithinMs = 60_000;
  * @throws {Failure} if the node to repair doesn't answer.
  */
 export async function inspectForRepair(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   node: string,
   signal: AbortSignal,
 ): Promise<Cluster & { readonly own: NodeState }> {
   const earlierState = (name: string) =>
     askAgent(
-      reach,
-      getNodeByName(reach, name),
+      connection,
+      getNodeByName(connection, name),
       { target: controlPlanePath.earlierState, schema: nodeStateReply, withinMs: answersWithinMs },
       signal,
     );
   const earlierData = async (name: string) => {
     const request = { target: controlPlanePath.earlierData, schema: nodeData, withinMs: answersWithinMs };
-    const data = await catchFailure(askAgent(reach, getNodeByName(reach, name), request, signal));
+    const data = await catchFailure(askAgent(connection, getNodeByName(connection, name), request, signal));
     return data instanceof Failure ? undefined : data;
   };
   const withManifest = async (now: NodeState): Promise<NodeState> => {
@@ -39,8 +39,8 @@ export async function inspectForRepair(
   };
   const [ownState, { nodeStates, unreached }, data] = await Promise.all([
     earlierState(node),
-    inspectForOperation({ ...reach, nodes: reach.nodes.filter(({ name }) => name !== node) }, signal),
-    fetchNodeData(reach, signal),
+    inspectForOperation({ ...connection, nodes: connection.nodes.filter(({ name }) => name !== node) }, signal),
+    fetchNodeData(connection, signal),
   ]);
   const others = await Promise.all(nodeStates.map((state) => withManifest({ ...state, data: data.get(state.node) })));
   const own = { ...ownState, data: data.get(node) ?? (await earlierData(node)) };

@@ -27,11 +27,11 @@ export async function runCompact({ flags, context, open }: CommandInput<CompactF
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
   validateConfirmationFlags(flags);
   using progress = new Progress(terminal, 'connecting to the cluster');
-  const reach = await open();
-  const node = await findWritableMemberNode(reach, signal);
-  const before = await askAgent(reach, node, { target: maintenancePath.history, schema: revisionHistory }, signal);
+  const connection = await open();
+  const node = await findWritableMemberNode(connection, signal);
+  const before = await askAgent(connection, node, { target: maintenancePath.history, schema: revisionHistory }, signal);
   progress.end();
-  const { name } = reach.cluster;
+  const { name } = connection.cluster;
   const plan = planCompact(before, flags.revision);
   const print = (outcome: string, now: RevisionHistory, text: string) =>
     terminal.printAdvice(
@@ -45,10 +45,10 @@ export async function runCompact({ flags, context, open }: CommandInput<CompactF
   }
   const needs: PreflightRequest = {
     purpose: 'the compaction',
-    ...omitUndefined({ etcd: reach.etcd }),
+    ...omitUndefined({ etcd: connection.etcd }),
     needs: [{ need: 'space-to-compact' }],
   };
-  await runPreflightAndWarn(reach, new Map(reach.nodes.map((each) => [each.name, needs])), context);
+  await runPreflightAndWarn(connection, new Map(connection.nodes.map((each) => [each.name, needs])), context);
   const lines = planLines(plan, before, name);
   if (flags.dryRun === true) {
     print('dry-run', { ...before, nextRevision: plan.revision }, lines);
@@ -59,9 +59,9 @@ export async function runCompact({ flags, context, open }: CommandInput<CompactF
   using working = new Progress(terminal, `removing history up to revision ${plan.revision}`);
   const send = { method: 'POST', json: { revision: plan.revision } } as const;
   const request = { target: maintenancePath.compact, schema: revisionHistory, send, withinMs: compactedWithinMs };
-  const after = await askAgent(reach, node, request, signal);
+  const after = await askAgent(connection, node, request, signal);
   working.end();
-  const nodes = reach.nodes.map((each) => each.name);
+  const nodes = connection.nodes.map((each) => each.name);
   print(
     'compacted',
     after,

@@ -6,7 +6,7 @@ import { findWritableMemberNode } from '../../cluster/inspect-cluster.ts';
 import { inspectNodes, busyAgentTimeoutMs } from '../../cluster/inspect-nodes.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
-import type { ClusterConnection } from '../../connect/agent/reach.ts';
+import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { confirmAndRun, type PlanFlags } from '../../operation/confirm-and-run.ts';
 import { newOperationId } from '../../operation/kinds.ts';
@@ -33,9 +33,9 @@ export async function runDefrag({
   const { terminal, signal } = context;
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
   using progress = new Progress(terminal, 'connecting to the nodes');
-  const reach = await open();
-  progress.wait(`checking ${formatCount(reach.nodes.length, 'node')}`);
-  const inspection = await inspectNodes(reach, signal, { reachWithinMs: busyAgentTimeoutMs });
+  const connection = await open();
+  progress.wait(`checking ${formatCount(connection.nodes.length, 'node')}`);
+  const inspection = await inspectNodes(connection, signal, { reachWithinMs: busyAgentTimeoutMs });
   progress.end();
   const planned = planDefrag({
     id: newOperationId('defrag'),
@@ -48,7 +48,7 @@ export async function runDefrag({
     const { answering } = deriveClusterFacts(inspection);
     const voters = answering.filter(({ details }) => details.member?.status.learner !== true);
     const nothing = nothingToDefragmentText(
-      await historyIfKnown(reach, signal),
+      await historyIfKnown(connection, signal),
       voters.map(({ name }) => name),
     );
     terminal.print(
@@ -58,13 +58,16 @@ export async function runDefrag({
   }
   const { plan } = planned;
   const cluster = clusterOfInspection(inspection);
-  return await confirmAndRun({ reach, plan, cluster, context, format, flags, lines: planLines(planned) });
+  return await confirmAndRun({ connection, plan, cluster, context, format, flags, lines: planLines(planned) });
 }
 
-async function historyIfKnown(reach: ClusterConnection, signal: AbortSignal): Promise<RevisionHistory | undefined> {
+async function historyIfKnown(
+  connection: ClusterConnection,
+  signal: AbortSignal,
+): Promise<RevisionHistory | undefined> {
   try {
-    const node = await findWritableMemberNode(reach, signal);
-    return await askAgent(reach, node, { target: maintenancePath.history, schema: revisionHistory }, signal);
+    const node = await findWritableMemberNode(connection, signal);
+    return await askAgent(connection, node, { target: maintenancePath.history, schema: revisionHistory }, signal);
   } catch (thrown) {
     signal.throwIfAborted();
     if (thrown instanceof Failure) return undefined;

@@ -38,7 +38,7 @@ export interface JoinReplacementOptions {
    */
   readonly replaces: 'own' | 'none' | { readonly node: string; readonly whenAdded: boolean };
   /** What the node lacks, and what an earlier operation set aside there. */
-  readonly host?: Pick<JoiningNode, 'furnishing' | 'parked'>;
+  readonly host?: Pick<JoiningNode, 'setup' | 'parked'>;
 }
 
 /** @throws {Failure} exit code 5, with every reason. */
@@ -67,7 +67,7 @@ export function checkRejoin(
     ...largerCluster(inspection, membership),
     ...(replaces === 'own' ? [] : memberExists(target, members)),
     ...nameTaken(node, others),
-    ...urlTaken(node, others, host?.furnishing.draft !== undefined),
+    ...urlTaken(node, others, host?.setup.draft !== undefined),
     ...inspection.nodeStates.flatMap(openOperationRefusals),
     ...obstaclesToRefusals(target, nodeState.obstacles),
     ...(hasUneditableFlags(node) ? [uneditableFlagsRefusal(target)] : []),
@@ -90,7 +90,7 @@ export function checkRejoin(
         peerUrls,
       })),
       others,
-      ...(host === undefined ? {} : { furnishing: host.furnishing }),
+      ...(host === undefined ? {} : { setup: host.setup }),
       asLearner: shouldJoinAsLearner(members.flatMap(({ status }) => status?.version ?? [])),
       removeFirst: stale.some(({ learner }) => !learner) && well < quorumSize(voters.length),
     },

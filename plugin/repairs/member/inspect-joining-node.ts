@@ -20,7 +20,7 @@ import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
 import { hostOf, isLoopback } from '../../../core/url.ts';
 import { fetchEtcdProcess } from '../../cluster/inspect-for-operation.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
-import { getNodeByName, type ClusterConnection } from '../../connect/agent/reach.ts';
+import { getNodeByName, type ClusterConnection } from '../../connect/agent/connection.ts';
 import { filterMembersByNode, readMembership, type MembersInspection } from './membership.ts';
 import { planJoiningNodeSetup, type NodeSetup } from './plan-setup.ts';
 import { currentEtcdConfigPath, etcdNotConfiguredFailure } from './rejoining-node.ts';
@@ -43,12 +43,12 @@ export interface JoiningNode {
   /** The inspection, updated with the node as it will be once set up. */
   readonly inspection: MembersInspection;
   readonly parked: MemberHostState['parked'];
-  readonly furnishing: NodeSetup;
+  readonly setup: NodeSetup;
 }
 
 /** @throws {Failure} if the node can't be inspected; the errors of `planJoiningNodeSetup`. */
 export async function inspectJoiningNode(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   inspection: MembersInspection,
   options: JoinOptions,
 ): Promise<JoiningNode> {
@@ -56,26 +56,31 @@ export async function inspectJoiningNode(
   const unreached = inspection.unreached.get(node);
   if (unreached !== undefined) throw notReached(node, unreached);
   const { through } = readMembership(inspection, options.replaces ?? node);
-  const found = await askHost(reach, node, {}, signal);
+  const found = await askHost(connection, node, {}, signal);
   assertUrlFlagsMatchConfig(options, found);
-  const json = newMember(reach, inspection, found, options);
-  const { template, from } = await templateWithKey(reach, { inspection, node, through: through.node, json }, signal);
+  const json = newMember(connection, inspection, found, options);
+  const { template, from } = await templateWithKey(
+    connection,
+    { inspection, node, through: through.node, json },
+    signal,
+  );
   // If the node has no etcd configuration, draft one and inspect the node again as if the draft were installed.
   const draft = found.survey.etcd === undefined ? draftFor(found.survey, template, from) : undefined;
   const {
     survey: nodeState,
     certificates,
     parked,
-  } = draft === undefined ? found : await askHost(reach, node, { draft }, signal);
+  } = draft === undefined ? found : await askHost(connection, node, { draft }, signal);
   if (nodeState.etcd === undefined) throw etcdNotConfiguredFailure(nodeState);
   // The node's second answer doesn't repeat what is on its disk.
   const { data, noData } = inspection.nodeStates.find((each) => each.node === node) ?? {};
-  const process = draft === undefined && mayRestart(found) ? await fetchEtcdProcess(reach, node, signal) : undefined;
+  const process =
+    draft === undefined && mayRestart(found) ? await fetchEtcdProcess(connection, node, signal) : undefined;
   const others = inspection.nodeStates.filter((each) => each.node !== node);
   return {
     inspection: clusterOf({ ...inspection, nodeStates: [...others, { ...nodeState, data, noData, process }] }),
     parked,
-    furnishing: planJoiningNodeSetup({
+    setup: planJoiningNodeSetup({
       node,
       template,
       from,
@@ -92,7 +97,7 @@ export async function inspectJoiningNode(
  * only the first machine has the key.
  */
 export async function templateWithKey(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   {
     inspection,
     node,
@@ -104,7 +109,7 @@ export async function templateWithKey(
   const request = { target: memberPath.template, schema: memberTemplate, send: { method: 'POST', json } as const };
   const ask = async (from: string) => ({
     from,
-    template: await askAgent(reach, getNodeByName(reach, from), request, signal),
+    template: await askAgent(connection, getNodeByName(connection, from), request, signal),
   });
   const lacksKey = ({ certificates }: MemberTemplate) =>
     certificates.some(({ role, facts }) => role === 'etcd-ca' && facts?.key !== 'matches');
@@ -146,7 +151,7 @@ export function assertUrlFlagsMatchConfig(
 
 /** Describes the new member and its peers, for the template request. */
 function newMember(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   inspection: MembersInspection,
   found: MemberHostState,
   { node, replaces, leaving, peerUrls, clientUrls }: JoinOptions,
@@ -160,7 +165,7 @@ function newMember(
     member: listed?.name === undefined || listed.name === '' ? node : listed.name,
     ...urlsFor('peerUrls', peerUrls ?? listed?.peerUrls),
     ...urlsFor('clientUrls', clientUrls ?? listed?.clientUrls),
-    ...addressOf(reach, node, found),
+    ...addressOf(connection, node, found),
     others: others.map(({ name, peerUrls: urls }) => ({ name, peerUrls: [...urls] })),
   };
 }
@@ -185,13 +190,13 @@ function draftFor(nodeState: NodeState, { draft, noDraft }: MemberTemplate, from
 }
 
 async function askHost(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   node: string,
   json: object,
   signal: AbortSignal,
 ): Promise<MemberHostState> {
   const request = { target: memberPath.host, schema: memberHostReply, send: { method: 'POST', json } as const };
-  return await askAgent(reach, getNodeByName(reach, node), request, signal);
+  return await askAgent(connection, getNodeByName(connection, node), request, signal);
 }
 
 /** Whether we let etcd start. If we don't, its last error would stay even after the user has corrected the cause. */
@@ -205,12 +210,12 @@ function urlsFor(name: 'peerUrls' | 'clientUrls', urls: readonly string[] | unde
 
 /** The address that the node's API server advertises, or else the node's first known address. */
 function addressOf(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   node: string,
   { survey: { apiServer } }: MemberHostState,
 ): { readonly address?: string } {
   const advertised = apiServer === undefined || isLoopback(apiServer.url) ? undefined : hostOf(apiServer.url);
-  const address = advertised ?? getNodeByName(reach, node).addresses[0];
+  const address = advertised ?? getNodeByName(connection, node).addresses[0];
   return omitUndefined({ address });
 }
 

@@ -5,7 +5,7 @@ import { usesOtherMember } from './update-etcd-servers.ts';
 
 /** Whether the joining node's control plane can be left alone, because its API server also uses a healthy member. Pure. */
 export function controlPlaneKeepsServing(
-  { facts: { node, stale, furnishing }, membership }: RejoinCheckResult,
+  { facts: { node, stale, setup }, membership }: RejoinCheckResult,
   { nodeStates, memberLists }: MembersInspection,
 ): boolean {
   const nodeState = nodeStates.find((each) => each.node === node.name);
@@ -22,7 +22,7 @@ export function controlPlaneKeepsServing(
     damage !== undefined ||
     node.wouldSplit === true ||
     clusterIds.some((id) => id !== undefined && id !== membership.clusterId);
-  if (!runs || mayHaveWrongData || (furnishing?.exchanged ?? []).length > 0) return false;
+  if (!runs || mayHaveWrongData || (setup?.exchanged ?? []).length > 0) return false;
   const staying = membership.members.filter(({ id }) => !stale.some((gone) => gone.id === id));
   return usesOtherMember(
     nodeState,

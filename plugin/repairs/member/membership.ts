@@ -10,7 +10,7 @@ import { agentApiPath } from '../../../core/protocol/paths.ts';
 import { inspectNodesAndEtcdData } from '../../cluster/inspect-for-operation.ts';
 import { mapMembersToNodes, type NodeAddresses } from '../../cluster/join-nodes.ts';
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
-import { getNodeByName, type ClusterConnection } from '../../connect/agent/reach.ts';
+import { getNodeByName, type ClusterConnection } from '../../connect/agent/connection.ts';
 import { etcdAuthRefusal } from '../../safety/refusals.ts';
 import type { MembershipApiNode } from './plan-rejoin.ts';
 
@@ -43,25 +43,28 @@ export interface MembersInspection extends Cluster {
  * @param wiped nodes to ignore, because they lost their data and started their own clusters.
  */
 export async function inspectMembers(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   signal: AbortSignal,
   wiped: readonly string[] = [],
 ): Promise<MembersInspection> {
-  for (const node of wiped) getNodeByName(reach, node);
-  const cluster = await inspectNodesAndEtcdData(reach, signal);
+  for (const node of wiped) getNodeByName(connection, node);
+  const cluster = await inspectNodesAndEtcdData(connection, signal);
   const answering = new Set(cluster.nodeStates.flatMap(({ node, status }) => (status === undefined ? [] : [node])));
-  const asked = { ...reach, nodes: reach.nodes.filter(({ name }) => answering.has(name) && !wiped.includes(name)) };
-  return { ...cluster, nodes: reach.nodes, memberLists: await memberListsByNode(asked, signal) };
+  const asked = {
+    ...connection,
+    nodes: connection.nodes.filter(({ name }) => answering.has(name) && !wiped.includes(name)),
+  };
+  return { ...cluster, nodes: connection.nodes, memberLists: await memberListsByNode(asked, signal) };
 }
 
 /** Each member's list of members, by node. Leaves out nodes that do not answer. */
 export async function memberListsByNode(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   signal: AbortSignal,
 ): Promise<Map<string, MembersReply>> {
   const memberLists = new Map<string, MembersReply>();
   for (const [node, answer] of await askEachAgent(
-    reach,
+    connection,
     { target: agentApiPath.members, schema: membersReply },
     signal,
   ))

@@ -48,7 +48,7 @@ export interface RejoinPlanInput {
   /** Suffix for phase names, such as `-cp2`, when a plan rejoins several nodes. */
   readonly suffix?: string;
   /** What the node lacks. It is supplied before anything is stopped. */
-  readonly furnishing?: NodeSetup;
+  readonly setup?: NodeSetup;
   /** The new --etcd-servers for the node's API server; absent if unchanged. */
   readonly etcdServers?: EtcdServers | undefined;
 }
@@ -113,9 +113,9 @@ export function buildRejoinPhases(facts: RejoinPlanInput): Phase[] {
 
 /** Runs before anything is stopped: checks that files can be moved and edited, and supplies what the node lacks. */
 export function preparationPhases(facts: RejoinPlanInput): Phase[] {
-  const { node, furnishing } = facts;
+  const { node, setup } = facts;
   const on = (...steps: readonly Step[]) => steps.map((does) => ({ node: node.name, does }));
-  const { fetch, pairs = [] } = furnishing ?? {};
+  const { fetch, pairs = [] } = setup ?? {};
   return [
     createPhase('prepare', 'check that everything can be moved and edited', on(fileChangeDryRunStep(facts))),
     createPhase(
@@ -139,12 +139,12 @@ export function fileChangeDryRunStep({ id, node, ...facts }: RejoinPlanInput): S
     places,
     workloads: [...rejoiningNodeWorkloads({ id, node })],
     // A drafted configuration already has the right flags.
-    ...(facts.furnishing?.draft === undefined ? { etcdFlags: flagsOf({ node, ...facts }) } : {}),
+    ...(facts.setup?.draft === undefined ? { etcdFlags: flagsOf({ node, ...facts }) } : {}),
   };
 }
 
-function setUpSteps({ id, node, furnishing }: RejoinPlanInput): Step[] {
-  const { draft, exchanged = [] } = furnishing ?? {};
+function setUpSteps({ id, node, setup }: RejoinPlanInput): Step[] {
+  const { draft, exchanged = [] } = setup ?? {};
   const [etcd] = rejoiningNodeWorkloads({ id, node }).filter(isEtcd);
   return [
     ...(exchanged.length === 0 ? [] : [{ kind: 'exchange-certificates', pairs: [...exchanged] } satisfies Step]),
@@ -154,21 +154,18 @@ function setUpSteps({ id, node, furnishing }: RejoinPlanInput): Step[] {
   ];
 }
 
-function setUpWords({ furnishing, through }: RejoinPlanInput): string {
+function setUpWords({ setup, through }: RejoinPlanInput): string {
   return [
-    ...((furnishing?.exchanged ?? []).length === 0 ? [] : ['move the new certificates into place']),
-    ...(furnishing?.draft === undefined ? [] : [`an etcd manifest, based on the one on ${through.node}`]),
+    ...((setup?.exchanged ?? []).length === 0 ? [] : ['move the new certificates into place']),
+    ...(setup?.draft === undefined ? [] : [`an etcd manifest, based on the one on ${through.node}`]),
   ].join('; ');
 }
 
-function stopSteps({ id, node, furnishing }: RejoinPlanInput): Step[] {
+function stopSteps({ id, node, setup }: RejoinPlanInput): Step[] {
   // Whether a rollback should restart etcd. False if the node was fenced, has no data (etcd would start a new cluster),
   // has only a drafted configuration, or would split the cluster.
-  const hadEtcd = node.places.hasMember && furnishing?.draft === undefined;
-  const canRun = {
-    etcd: hadEtcd && node.wouldSplit !== true,
-    controlPlane: hadEtcd || furnishing?.draft !== undefined,
-  };
+  const hadEtcd = node.places.hasMember && setup?.draft === undefined;
+  const canRun = { etcd: hadEtcd && node.wouldSplit !== true, controlPlane: hadEtcd || setup?.draft !== undefined };
   const all = rejoiningNodeWorkloads({ id, node });
   const stopped = (workloads: readonly Workload[], startsAgain: boolean): Step[] =>
     workloads.length === 0
@@ -198,7 +195,7 @@ function startEtcd(facts: RejoinPlanInput): Step {
     kind: 'start',
     workloads,
     // A drafted configuration already has the right flags.
-    ...(facts.furnishing?.draft === undefined ? { etcdFlags: flagsOf(facts) } : {}),
+    ...(facts.setup?.draft === undefined ? { etcdFlags: flagsOf(facts) } : {}),
     ...(copiesLong(facts) ? { copiesFirst: true } : {}),
   };
 }

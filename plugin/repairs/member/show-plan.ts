@@ -27,7 +27,7 @@ export function formatMemberPlan(
     '',
     ...renderPhaseTable(plan).map((line) => `  ${line}`),
     '',
-    ...furnishingLines(facts),
+    ...setupLines(facts),
     `  It copies ${formatSize(through.dbSizeBytes)} from the others. ` +
       (node.places.hasMember
         ? `Its old data (${formatSize(node.places.usedBytes)}) stays there until you delete it.`
@@ -43,12 +43,8 @@ export function formatMemberPlan(
 }
 
 /** Lists the files that the node will receive, calling out any private key. */
-function furnishingLines({
-  node,
-  through,
-  furnishing,
-}: Pick<RejoinPlanInput, 'node' | 'through' | 'furnishing'>): string[] {
-  const { draft, fetch, pairs = [] } = furnishing ?? {};
+function setupLines({ node, through, setup }: Pick<RejoinPlanInput, 'node' | 'through' | 'setup'>): string[] {
+  const { draft, fetch, pairs = [] } = setup ?? {};
   return [
     ...(draft === undefined
       ? []

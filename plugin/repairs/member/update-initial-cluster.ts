@@ -45,8 +45,8 @@ export function planInitialClusterUpdate({
 }: InitialClusterUpdateInput): InitialClusterUpdate {
   const flags = { 'initial-cluster': formatInitialClusterFlag(members), 'initial-cluster-state': 'existing' };
   const wrong = nodeStates.filter(({ etcd }) => etcd !== undefined && !isUpToDate(etcd.initial, members));
-  const mendable = wrong.filter((each) => whyNotEdited(each) === undefined);
-  const [spared, left] = allWell && members.length >= enoughMembers ? [mendable, []] : [[], mendable];
+  const repairable = wrong.filter((each) => whyNotEdited(each) === undefined);
+  const [spared, left] = allWell && members.length >= enoughMembers ? [repairable, []] : [[], repairable];
   const endpoints = members.flatMap(({ name, url }) => (url === undefined ? [] : [{ name, url }]));
   const inOrder = [...spared].sort((one, other) => Number(one.node === leader) - Number(other.node === leader));
   return {

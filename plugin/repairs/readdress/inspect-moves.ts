@@ -15,7 +15,7 @@ import type { Cluster } from '../../cluster/cluster.ts';
 import type { KnownSnapshot } from '../../cluster/survivors/newer-snapshot.ts';
 import { inspectUntilDataReadable } from '../../cluster/survivors/unread.ts';
 import { askAgent, askEachAgent } from '../../connect/agent/ask-agents.ts';
-import { getNodeByName, type ClusterConnection } from '../../connect/agent/reach.ts';
+import { getNodeByName, type ClusterConnection } from '../../connect/agent/connection.ts';
 import { deadPeerUrlRefusal, unverifiedPeerUrlRefusals } from '../../safety/peer-urls.ts';
 import {
   combineRefusals,
@@ -52,14 +52,14 @@ const cannotStart = 'the nodes cannot be moved';
 
 /** @returns undefined if nothing has to change. @throws {Failure} exit code 5, with every reason. */
 export async function inspectAddressChanges(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   { given, dead, ignoreSnapshots, backupsOf }: AskedMoves,
   signal: AbortSignal,
 ): Promise<ReaddressInspection | undefined> {
-  const inspect = async () => inspectMembers(reach, signal);
+  const inspect = async () => inspectMembers(connection, signal);
   const seen = await inspectUntilDataReadable(inspect, { withinMs: readWithinMs, signal, waiting: () => undefined });
   const { nodeStates, unreached, view } = seen;
-  const answering = { ...reach, nodes: reach.nodes.filter(({ name }) => !unreached.has(name)) };
+  const answering = { ...connection, nodes: connection.nodes.filter(({ name }) => !unreached.has(name)) };
   const answers = await askEachAgent(answering, { target: nodeDetailsPath, schema: nodeDetails }, signal);
   const reasons: Failure[] = nodeStates.flatMap(openOperationRefusals);
   const outsiders = [...nodesOutsideServingCluster(view), ...nodesWithCopiedData(seen)];
@@ -82,7 +82,7 @@ export async function inspectAddressChanges(
   const hasData = !nodes.every(({ node }) => hasUnusableData(node.nodeState));
   // A member that was added just before etcd was killed is only in the log.
   const hasPeerInLog = startable.some(({ nodeState }) => (nodeState.data?.own?.members?.length ?? 0) > 1);
-  const isAlone = members.length === 1 && reach.nodes.length === 1 && !hasPeerInLog;
+  const isAlone = members.length === 1 && connection.nodes.length === 1 && !hasPeerInLog;
   const needsRecovery = hasData && serving.length === 0 && !isAlone;
   for (const [node, failure] of unreached)
     if (given.has(node) || (serving.length === 0 && !dead.includes(node))) reasons.push(notReached(node, failure));
@@ -115,7 +115,7 @@ export async function inspectAddressChanges(
   const shared = nodeMoves.filter(({ node, from }) => !isUsedBesides(from, node));
   const addresses = [...new Set(nodeMoves.flatMap(({ from, to }) => [from, to]))];
   const onNodes = await Promise.all(
-    nodes.map(async (each) => ({ ...each, found: await findOn(reach, each.node.name, addresses, signal) })),
+    nodes.map(async (each) => ({ ...each, found: await findOn(connection, each.node.name, addresses, signal) })),
   );
   const has = (name: string, address: string) =>
     onNodes.some(({ node, found: { own: all } }) => node.name === name && all.includes(address));
@@ -221,15 +221,15 @@ function movedByHand(node: RestorableNode, members: readonly MemberIdentity[]): 
 }
 
 async function findOn(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   node: string,
   addresses: readonly string[],
   signal: AbortSignal,
 ): Promise<AddressesReply> {
   const send = { method: 'POST', json: { addresses } } as const;
   return await askAgent(
-    reach,
-    getNodeByName(reach, node),
+    connection,
+    getNodeByName(connection, node),
     { target: addressesPath, schema: addressesReply, send, withinMs: readWithinMs },
     signal,
   );

@@ -2,7 +2,7 @@ import { accessApiPaths } from '../../../core/access/paths.ts';
 import { agentRegistry } from '../../../core/access/register.ts';
 import { Failure } from '../../../core/failure.ts';
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
-import type { ClusterConnection } from '../../connect/agent/reach.ts';
+import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandContext } from '../../connect/context.ts';
 import type { SshLoginPool } from '../../connect/ssh/agent-behind.ts';
 import { deployAgents, checkDeployedAgents } from '../../deliver/bring-agents.ts';
@@ -84,12 +84,20 @@ export async function provisionMachines(
   );
   // Machines that an earlier run has set up keep their files, but this run may know more, or have other recipients.
   if (settings !== undefined && machines.some(({ begun, operation }) => (begun ?? operation) !== undefined))
-    await sendSettings(brought.reach, settings, context.signal);
+    await sendSettings(brought.connection, settings, context.signal);
   return await connectToNewMachines(brought, context.signal);
 }
 
-async function sendSettings(reach: ClusterConnection, { register }: AgentSettings, signal: AbortSignal): Promise<void> {
+async function sendSettings(
+  connection: ClusterConnection,
+  { register }: AgentSettings,
+  signal: AbortSignal,
+): Promise<void> {
   const send = { method: 'PUT', json: settingsIn(register) } as const;
-  const answers = await askEachAgent(reach, { target: accessApiPaths.register, schema: agentRegistry, send }, signal);
+  const answers = await askEachAgent(
+    connection,
+    { target: accessApiPaths.register, schema: agentRegistry, send },
+    signal,
+  );
   for (const answer of answers.values()) if (answer instanceof Failure) throw answer;
 }

@@ -6,7 +6,7 @@ import { requestBackupWithProgress } from '../../backups/save/ask-for-backup.ts'
 import { saveFromUndamagedMember } from '../../backups/save/from-sound-member.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
-import type { ClusterConnection } from '../../connect/agent/reach.ts';
+import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandContext } from '../../connect/context.ts';
 import type { SshLoginPool } from '../../connect/ssh/agent-behind.ts';
 import { guessSshAsRoot } from '../../connect/ssh/guess-destinations.ts';
@@ -15,7 +15,7 @@ import { reconnectWorkers } from '../../workers/reconnect.ts';
 import type { RebuildInputs } from './rebuild.ts';
 
 interface Parts {
-  readonly reach: ClusterConnection;
+  readonly connection: ClusterConnection;
   readonly logins: SshLoginPool;
   readonly context: CommandContext;
 }
@@ -50,7 +50,7 @@ function finishRehearsal({ name, machines }: RebuildInputs, { terminal }: Comman
 }
 
 /** @returns false if a worker still lacks its new credentials, or one in --ssh its new address. */
-export async function finishWorkers(rebuild: RebuildInputs, { reach, logins, context }: Parts): Promise<boolean> {
+export async function finishWorkers(rebuild: RebuildInputs, { connection, logins, context }: Parts): Promise<boolean> {
   const { backup, machines, keys, old, endpoint } = rebuild;
   // The workers belong to the original.
   if (rebuild.rehearsal !== undefined) return true;
@@ -62,7 +62,7 @@ export async function finishWorkers(rebuild: RebuildInputs, { reach, logins, con
   // An interrupted run may have generated a CA, even if this run has found the old one.
   const isResumed = machines.some(({ operation }) => operation !== undefined);
   if (keys !== undefined && (keys.generated.includes('ca') || isResumed))
-    return (await reconnectWorkers({ ...reach, ssh: { nodes, workers } }, context)) === 'done';
+    return (await reconnectWorkers({ ...connection, ssh: { nodes, workers } }, context)) === 'done';
   if (endpoint === old.endpoint) return true;
   const edit = `s#https://${old.endpoint.replace(/[[\]]/g, '\\$&')}#https://${endpoint}#`;
   const line = quotedCommand`sed -i.before-rebuild ${edit} /etc/kubernetes/kubelet.conf && grep -F ${`https://${endpoint}`} /etc/kubernetes/kubelet.conf && systemctl restart kubelet`;
@@ -81,13 +81,13 @@ export async function finishWorkers(rebuild: RebuildInputs, { reach, logins, con
 }
 
 /** Runs one of the old cluster's backup schedules now. Later runs happen automatically. */
-async function backUp({ reach, context }: Parts): Promise<boolean> {
+async function backUp({ connection, context }: Parts): Promise<boolean> {
   const { terminal, signal } = context;
   using progress = new Progress(terminal, 'saving a first backup');
   let next = 'kubectl etcd schedule status';
   try {
     const known = { target: backupPath.schedules, schema: schedulesReply };
-    const { schedules } = await askAnyAgent(reach, known, signal);
+    const { schedules } = await askAnyAgent(connection, known, signal);
     const schedule = schedules.find(({ paused }) => paused !== true);
     if (schedule === undefined) {
       progress.end();
@@ -98,8 +98,8 @@ async function backUp({ reach, context }: Parts): Promise<boolean> {
     }
     next = quotedCommand`kubectl etcd schedule run ${schedule.name}`;
     const json = { schedule: schedule.name, by: defaultAccessFileOwner() };
-    const { name } = await saveFromUndamagedMember({ reach, context }, (node) =>
-      requestBackupWithProgress({ reach, node, target: backupPath.run, json, progress, signal }),
+    const { name } = await saveFromUndamagedMember({ connection, context }, (node) =>
+      requestBackupWithProgress({ connection, node, target: backupPath.run, json, progress, signal }),
     );
     progress.end();
     terminal.note(`Saved ${name} to ${schedule.store}; scheduled backups continue: kubectl etcd schedule status`);

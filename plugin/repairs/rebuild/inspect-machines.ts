@@ -7,7 +7,7 @@ import { memberPath } from '../../../core/operation/member-requests.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { keepPolling, pollUntil } from '../../../core/poll.ts';
 import { askAgent, askEachNode } from '../../connect/agent/ask-agents.ts';
-import type { ClusterNodeInfo, ClusterConnection } from '../../connect/agent/reach.ts';
+import type { ClusterNodeInfo, ClusterConnection } from '../../connect/agent/connection.ts';
 import { draftEtcdManifest } from './files-for.ts';
 import type { RebuildTarget } from './target.ts';
 
@@ -29,14 +29,14 @@ const stillStarting = new Set(['kubelet-not-running', 'runtime-unavailable', 'ru
  * @throws {Failure} `etcd-not-started`, or why an agent doesn't answer.
  */
 export async function inspectMachines(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   options: Options,
 ): Promise<{ readonly nodeStates: readonly NodeState[]; readonly drafts: ReadonlyMap<string, string> }> {
   const { signal } = options;
-  const answers = await askEachNode(reach, signal, (node) =>
+  const answers = await askEachNode(connection, signal, (node) =>
     pollUntil({ timeoutMs: startedWithinMs, intervalMs: pollEveryMs, signal }, async (hasTimedOut) => {
       try {
-        return await inspectMachine(reach, node, options);
+        return await inspectMachine(connection, node, options);
       } catch (thrown) {
         if (!(thrown instanceof Failure) || hasTimedOut()) throw thrown;
       }
@@ -54,14 +54,14 @@ export async function inspectMachines(
 }
 
 async function inspectMachine(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   node: ClusterNodeInfo,
   { target, oldVersion, signal }: Options,
 ) {
   const ask = async (json: object) => {
     const send = { method: 'POST', json } as const;
     const request = { target: memberPath.host, schema: memberHostReply, send, withinMs: startedWithinMs };
-    return (await askAgent(reach, node, request, signal)).survey;
+    return (await askAgent(connection, node, request, signal)).survey;
   };
   const found = await ask({});
   const machine = target.machines.find(({ name }) => name === node.name);

@@ -1,5 +1,5 @@
 import { clusterOf } from '../../cluster/cluster.ts';
-import type { ClusterConnection } from '../../connect/agent/reach.ts';
+import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import { review } from '../../safety/review.ts';
 import { chooseRestoreRevisionBump } from '../restore/bump.ts';
 import { selectNodes } from '../restore/left-out.ts';
@@ -10,7 +10,7 @@ import type { RebuildTarget } from './target.ts';
 
 /** Inspects the machines that were set up, and plans the restore. @throws {Failure} if it can't be planned. */
 export async function planDataRestore(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   {
     signal,
     files,
@@ -21,10 +21,14 @@ export async function planDataRestore(
   > & { readonly files: RebuildTarget['files']; readonly signal: AbortSignal },
 ): Promise<ReturnType<typeof review>> {
   const { snapshot } = given;
-  const { cluster } = reach;
+  const { cluster } = connection;
   const target = { ...given, files, cluster: given.recorded };
-  const { nodeStates, drafts } = await inspectMachines(reach, { target, oldVersion: snapshot.etcdVersion, signal });
-  const part = selectNodes({ nodes: undefined, dead: [] }, { known: reach.nodes, nodeStates });
+  const { nodeStates, drafts } = await inspectMachines(connection, {
+    target,
+    oldVersion: snapshot.etcdVersion,
+    signal,
+  });
+  const part = selectNodes({ nodes: undefined, dead: [] }, { known: connection.nodes, nodeStates });
   const nodes = requireRestorableNodes({
     cluster,
     snapshot,
@@ -44,7 +48,7 @@ export async function planDataRestore(
     aftermath: [],
     restartKubelets: false,
     now: new Date(),
-    first: reach.nodes.map(({ name }) => name).sort()[0] ?? '',
+    first: connection.nodes.map(({ name }) => name).sort()[0] ?? '',
     isBumpChosen: bump !== undefined,
   });
   return review(plan, clusterOf({ nodeStates, unreached: new Map() }));

@@ -1,5 +1,5 @@
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
-import type { ClusterConnection } from '../../connect/agent/reach.ts';
+import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandContext } from '../../connect/context.ts';
 import { newOperationId } from '../../operation/kinds.ts';
 import { runPreflightAndWarn, buildPreflightRequests } from '../../operation/needs.ts';
@@ -12,7 +12,7 @@ import type { RebuildInputs } from './rebuild.ts';
 
 /** Restores the snapshot to all machines in one operation, which ends by starting the control plane. */
 export async function restoreData(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   { backup, machines, old, endpoint, keys, rehearsal }: RebuildInputs,
   { context, format }: { readonly context: CommandContext; readonly format: OutputFormat },
 ): Promise<void> {
@@ -30,18 +30,18 @@ export async function restoreData(
     newKeys: keys?.generated,
     isRehearsal: rehearsal !== undefined,
   };
-  const { plan, warnings } = await planDataRestore(reach, { ...facts, files, signal });
+  const { plan, warnings } = await planDataRestore(connection, { ...facts, files, signal });
   waiting.end();
   for (const warning of warnings) terminal.note(`warning: ${warning}`);
-  await runPreflightAndWarn(reach, buildPreflightRequests(plan), context);
+  await runPreflightAndWarn(connection, buildPreflightRequests(plan), context);
   await runOperation({
-    reach,
+    connection,
     plan,
     context,
     format,
     before: async ({ node, does }, onBytes) => {
       if (does.kind !== 'receive' || does.from !== undefined) return;
-      await sendSnapshot({ reach, plan, node, snapshot, path: local.file, file: does.file, onBytes, signal });
+      await sendSnapshot({ connection, plan, node, snapshot, path: local.file, file: does.file, onBytes, signal });
     },
   });
 }

@@ -3,7 +3,7 @@ import type { NodeState } from '../../../core/operation/messages.ts';
 import { nodeDetailsPath, nodeDetails } from '../../../core/protocol/inspection.ts';
 import { hostOf } from '../../../core/url.ts';
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
-import type { ClusterConnection } from '../../connect/agent/reach.ts';
+import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import { isSameUrls, wantedPeerUrls } from '../readdress/moves.ts';
 
 /**
@@ -12,7 +12,7 @@ import { isSameUrls, wantedPeerUrls } from '../readdress/moves.ts';
  * @throws {Failure} `address-not-certified`, or `address-missing` or `peer-url-dead` for a stale flag; exit code 5.
  */
 export async function assertNoPartialReaddress(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   nodeStates: readonly NodeState[],
   signal: AbortSignal,
 ): Promise<void> {
@@ -20,9 +20,9 @@ export async function assertNoPartialReaddress(
     const listed = members?.find(({ id }) => id === raft?.memberId)?.peerUrls;
     return etcd !== undefined && listed !== undefined && !isSameUrls(wantedPeerUrls(etcd, listed), listed);
   });
-  const nodes = reach.nodes.filter(({ name }) => moved.some(({ node }) => node === name));
+  const nodes = connection.nodes.filter(({ name }) => moved.some(({ node }) => node === name));
   for (const [node, details] of await askEachAgent(
-    { ...reach, nodes },
+    { ...connection, nodes },
     { target: nodeDetailsPath, schema: nodeDetails },
     signal,
   )) {

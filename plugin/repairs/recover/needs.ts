@@ -1,7 +1,7 @@
 /** What the nodes need for a recovery, by either method. */
 import type { Failure } from '../../../core/failure.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
-import type { ClusterConnection } from '../../connect/agent/reach.ts';
+import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import { runPreflightChecks, buildPreflightRequests } from '../../operation/needs.ts';
 import { planRestore } from '../restore/plan-restore.ts';
 import type { RecoveryInput } from './refusals.ts';
@@ -9,10 +9,14 @@ import type { RecoveryInput } from './refusals.ts';
 /** Leaves out the nodes that could not rejoin, so that they don't block the recovery. */
 export async function excludeUnreadyNodes(
   recovery: RecoveryInput,
-  { reach, plan, signal }: { readonly reach: ClusterConnection; readonly plan: Plan; readonly signal: AbortSignal },
+  {
+    connection,
+    plan,
+    signal,
+  }: { readonly connection: ClusterConnection; readonly plan: Plan; readonly signal: AbortSignal },
 ): Promise<RecoveryInput> {
   const ofOthers = [...buildPreflightRequests(plan)].filter(([node]) => node !== recovery.survivor.name);
-  const { unmet } = await runPreflightChecks(reach, new Map(ofOthers), signal);
+  const { unmet } = await runPreflightChecks(connection, new Map(ofOthers), signal);
   const held = new Map<string, readonly Failure[]>(recovery.held);
   for (const [node, failures] of Map.groupBy(unmet, (failure) => failure.node ?? ''))
     held.set(node, [...(held.get(node) ?? []), ...failures]);

@@ -4,7 +4,7 @@ import { accessState } from '../../../core/access/messages.ts';
 import { accessApiPaths } from '../../../core/access/paths.ts';
 import { Failure } from '../../../core/failure.ts';
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
-import type { ClusterConnection } from '../../connect/agent/reach.ts';
+import type { ClusterConnection } from '../../connect/agent/connection.ts';
 
 export interface NamingHistory {
   /** The names that this installation has had. */
@@ -14,11 +14,11 @@ export interface NamingHistory {
 }
 
 export async function fetchNamingHistory(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   nodes: readonly string[],
   signal: AbortSignal,
 ): Promise<NamingHistory> {
-  const asked = { ...reach, nodes: reach.nodes.filter(({ name }) => nodes.includes(name)) };
+  const asked = { ...connection, nodes: connection.nodes.filter(({ name }) => nodes.includes(name)) };
   const answers = await askEachAgent(asked, { target: accessApiPaths.state, schema: accessState }, signal);
   const states = [...answers.values()].flatMap((state) => (state instanceof Failure ? [] : state));
   const [failure] = answers.values();

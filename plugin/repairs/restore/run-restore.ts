@@ -92,11 +92,11 @@ export async function runRestore(
     keys,
     // The plan checks the rest of the space.
     moreCopies: 0,
-    chooseNode: (reach, via) => chooseDownloadNode(reach, { ...asked, via, signal }),
+    chooseNode: (connection, via) => chooseDownloadNode(connection, { ...asked, via, signal }),
   });
   const makePlan = () => inspectAndPlan({ ...options, asked, checked, keys, open, progress });
   const planned = await makePlan();
-  const { plan, reach, snapshot, warnings, lost, doubt } = planned;
+  const { plan, connection, snapshot, warnings, lost, doubt } = planned;
   progress.end();
   const before = async ({ node, does }: NodeStep, onBytes: (done: number) => void) => {
     if (does.kind !== 'receive' || does.from !== undefined) return;
@@ -106,10 +106,10 @@ export async function runRestore(
       const uploads = allSteps(plan).map((step) =>
         step.does.kind === 'receive' ? { ...step, does: { ...step.does, isFetched: false } } : step,
       );
-      await assertPreflightPasses(reach, buildPreflightRequests(plan, uploads), context.signal);
+      await assertPreflightPasses(connection, buildPreflightRequests(plan, uploads), context.signal);
     }
     await sendSnapshot({
-      reach,
+      connection,
       plan,
       node,
       snapshot,
@@ -120,7 +120,7 @@ export async function runRestore(
     });
   };
   const exit = await confirmAndRun({
-    reach,
+    connection,
     plan,
     before,
     context,
@@ -134,7 +134,7 @@ export async function runRestore(
     document: { compared: lost, warnings: [...checked.warnings, ...warnings] },
   });
   if (planned.publication === undefined || flags.dryRun === true) return exit;
-  return (await reconnectWorkers(reach, context)) === 'failed' ? exitCode.degraded : exit;
+  return (await reconnectWorkers(connection, context)) === 'failed' ? exitCode.degraded : exit;
 }
 
 async function inspectAndPlan({
@@ -156,17 +156,17 @@ async function inspectAndPlan({
   const { signal } = context;
   const { facts: snapshot, localFile, onNode } = checked;
   progress.wait('connecting to the nodes');
-  const reach = await open();
-  progress.wait(`checking ${formatCount(reach.nodes.length, 'node')}`);
-  const seen = await inspectNodesAndEtcdData(reach, signal);
+  const connection = await open();
+  progress.wait(`checking ${formatCount(connection.nodes.length, 'node')}`);
+  const seen = await inspectNodesAndEtcdData(connection, signal);
   const { nodeStates, unreached } = seen;
-  const { cluster } = reach;
+  const { cluster } = connection;
   const answering = nodeStates.map(({ node }) => node);
   const origin = { cluster, snapshot, isFromNodes: isJustSaved || salvagedNode !== undefined };
   const identities = {
     ...origin,
-    marks: needsClusterIdentifiers(origin) ? await fetchClusterIdentifiers(reach, answering, signal) : [],
-    naming: needsNamingHistory(origin) ? await fetchNamingHistory(reach, answering, signal) : undefined,
+    marks: needsClusterIdentifiers(origin) ? await fetchClusterIdentifiers(connection, answering, signal) : [],
+    naming: needsNamingHistory(origin) ? await fetchNamingHistory(connection, answering, signal) : undefined,
     peerUrls: nodeStates.flatMap(({ etcd }) => etcd?.peerUrls ?? []),
     differentCluster: flags.differentCluster,
     allowNonKubernetes: flags.allowNonKubernetes,
@@ -175,12 +175,12 @@ async function inspectAndPlan({
   const handed = { ...snapshot, localFile, takenAt: snapshot.manifest?.time, assertOurs, progress };
   const handedOver = await handOverToInstaller(
     { does: 'restore', snapshot: handed },
-    { reach, nodeStates, flags, context },
+    { connection, nodeStates, flags, context },
   );
   if (handedOver !== undefined) throw handedOver;
   const isPartial = asked.nodes !== undefined || asked.dead.length > 0;
-  const live = isPartial && unreached.size > 0 ? await listKnownMembers(reach, [...unreached.keys()], signal) : [];
-  const roles = nodesByRole(asked, { known: reach.nodes, nodeStates, unreached });
+  const live = isPartial && unreached.size > 0 ? await listKnownMembers(connection, [...unreached.keys()], signal) : [];
+  const roles = nodesByRole(asked, { known: connection.nodes, nodeStates, unreached });
   const { apiServerNodes } = roles;
   const verdict = identifySnapshotCluster(identities);
   const hints = collectUnverifiedMemberLists(
@@ -204,7 +204,7 @@ async function inspectAndPlan({
   const losesNothing = hasAllAcknowledgedWrites(snapshot.manifest?.salvaged, { nodeStates, memberCount, salvagedNode });
   const doubt = snapshotOriginWarning(identities);
   progress.wait('comparing with the current data');
-  const lost = await computeDataLoss(checked, { reach, nodes, keys, signal });
+  const lost = await computeDataLoss(checked, { connection, nodes, keys, signal });
   const replaced = nodes.map(({ name }) => name).filter((name) => name !== salvagedNode);
   const restored = [...nodes.map(({ nodeState }) => nodeState), ...apiServerNodes];
   const gap = kubernetesVersionGap(snapshot, restored);
@@ -213,12 +213,12 @@ async function inspectAndPlan({
     snapshot,
     isOurs: verdict.whose === 'ours',
     nodeStates: restored,
-    keep: [...reach.nodes.map(({ name }) => name), ...leftOut.map(({ node }) => node)],
+    keep: [...connection.nodes.map(({ name }) => name), ...leftOut.map(({ node }) => node)],
   });
   const warnings = [
     ...publicationWarnings(
       publication,
-      (reach.ssh?.workers ?? []).map(({ machine }) => machine),
+      (connection.ssh?.workers ?? []).map(({ machine }) => machine),
     ),
     ...(doubt === undefined ? [] : [doubt]),
     ...(gap === undefined ? [] : [gap.warning]),
@@ -228,7 +228,7 @@ async function inspectAndPlan({
     ...(losesNothing || lost.live === null ? [] : uncomparedDataWarnings(seen.view, replaced, lost.live.node)),
   ];
   const installedAt = nodes.flatMap(({ nodeState }) => nodeState.installedAt ?? []);
-  const first = firstNode(onNode?.node.name ?? reach.fromNode, nodes);
+  const first = firstNode(onNode?.node.name ?? connection.fromNode, nodes);
   const restore = planRestore({
     id: newOperationId('restore'),
     now: new Date(),
@@ -247,7 +247,7 @@ async function inspectAndPlan({
     restartKubelets: flags.restartKubelets,
     publication,
     aftermath: [
-      ...(publication?.hasNewCa === true ? [newCaFollowUp(reach.ssh?.nodes[0])] : []),
+      ...(publication?.hasNewCa === true ? [newCaFollowUp(connection.ssh?.nodes[0])] : []),
       ...missing,
       ...(gap === undefined ? [] : [gap.followUp]),
       ...restoreFollowUps(snapshot, rest, {
@@ -257,12 +257,12 @@ async function inspectAndPlan({
         registered: publication?.step.nodes ?? [],
         hasNewCa: publication?.hasNewCa === true,
         controlPlane:
-          apiServerNodes.length > 0 ? apiServerNodes.map(({ node }) => node) : reach.nodes.map(({ name }) => name),
+          apiServerNodes.length > 0 ? apiServerNodes.map(({ node }) => node) : connection.nodes.map(({ name }) => name),
       }),
     ],
   });
   const plan = salvagedNode === undefined ? restore : { ...restore, salvagedFrom: salvagedNode };
-  const planned = { plan, reach, snapshot, nodes, warnings, lost, losesNothing, verdict, doubt, publication };
+  const planned = { plan, connection, snapshot, nodes, warnings, lost, losesNothing, verdict, doubt, publication };
   return { ...planned, cluster: seen, lines: renderRestorePlan({ ...planned, lost: rest, builtInRoles }) };
 }
 

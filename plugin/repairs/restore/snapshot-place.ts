@@ -16,7 +16,7 @@ import {
   nodesWithAgent,
   getNodeByName,
   openSession,
-} from '../../connect/agent/reach.ts';
+} from '../../connect/agent/connection.ts';
 import type { CommandContext } from '../../connect/context.ts';
 import { detectEtcdInstaller } from '../../distributions/servers.ts';
 import type { CheckedSnapshot } from '../../transfer/checked-snapshot.ts';
@@ -31,21 +31,21 @@ const stageWithinMs = 60_000;
 
 /** The first node that answers and will take part in the restore as a member. */
 export async function chooseDownloadNode(
-  reach: ClusterConnection,
-  wish: {
+  connection: ClusterConnection,
+  spec: {
     readonly nodes?: readonly string[] | undefined;
     readonly dead: readonly string[];
     readonly via: string | undefined;
     readonly signal: AbortSignal;
   },
 ): Promise<ClusterNodeInfo | undefined> {
-  const { nodes, dead, via = reach.fromNode, signal } = wish;
-  const candidates = nodesWithAgent(reach)
+  const { nodes, dead, via = connection.fromNode, signal } = spec;
+  const candidates = nodesWithAgent(connection)
     .filter(({ name }) => (nodes?.includes(name) ?? true) && !dead.includes(name))
     .sort((one, other) => Number(other.name === via) - Number(one.name === via));
   for (const node of candidates) {
     const request = { target: agentApiPath.agent, schema: agentReport, withinMs: answerWithinMs };
-    const report = await catchFailure(askAgent(reach, node, request, signal));
+    const report = await catchFailure(askAgent(connection, node, request, signal));
     signal.throwIfAborted();
     if (report instanceof Failure || report.etcd === undefined) continue;
     // For an installer's own restore, the file is delivered from this machine.
@@ -61,22 +61,22 @@ export async function chooseDownloadNode(
 export async function computeDataLoss(
   { facts, onNode }: CheckedSnapshot,
   parts: {
-    readonly reach: ClusterConnection;
+    readonly connection: ClusterConnection;
     readonly nodes: readonly RestorableNode[];
     readonly keys: SortedKeys;
     readonly signal: AbortSignal;
   },
 ): Promise<DataLossDocument> {
-  const { reach, signal } = parts;
+  const { connection, signal } = parts;
   // The member that is worth saving is also the one to compare with: one that lags would hide part of the loss.
   const [node = parts.nodes[0]?.name] = safetySnapshotNodes(parts.nodes, onNode?.node.name ?? '');
   if (node === undefined) throw new Error('a restore needs at least one node');
-  const clusterUid = reach.cluster.uid;
+  const clusterUid = connection.cluster.uid;
   if (node === onNode?.node.name) {
     const options = { send: { method: 'POST', json: { clusterUid } }, timeoutMs: compareWithinMs, signal } as const;
     return await onNode.session.get(`${fetchPath.compare}?${onNode.query}`, dataLossDocumentSchema, options);
   }
-  using session = await openSession(reach, getNodeByName(reach, node), signal);
+  using session = await openSession(connection, getNodeByName(connection, node), signal);
   return await compareSnapshot({
     ...facts,
     revision: facts.lastRevision,

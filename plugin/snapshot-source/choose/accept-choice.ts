@@ -47,10 +47,10 @@ export async function findWantedCluster({ parts, flags, signal }: Opening): Prom
   if (flags.differentCluster !== undefined) return { uids: [flags.differentCluster], authorities: [] };
   const cluster = parts && (await tryGetClusterIdentity(parts));
   if (parts === undefined || cluster === undefined) return anyCluster;
-  const reach = await parts.open();
+  const connection = await parts.open();
   const marks = await fetchClusterIdentifiers(
-    reach,
-    reach.nodes.map(({ name }) => name),
+    connection,
+    connection.nodes.map(({ name }) => name),
     signal,
   );
   return {

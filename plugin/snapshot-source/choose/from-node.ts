@@ -14,7 +14,7 @@ import { chooseBackup } from '../../../core/survey/choose.ts';
 import { backupName } from '../../../core/survey/describe.ts';
 import { splitEntry } from '../../../core/unpack/entry-name.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
-import { getNodeByName } from '../../connect/agent/reach.ts';
+import { getNodeByName } from '../../connect/agent/connection.ts';
 import { checkFileSignature } from '../../stores/catalog/trust.ts';
 import type { NodeLocation } from '../../stores/place.ts';
 import { openNodeSnapshotStream } from '../../snapshot-files/node-input.ts';
@@ -66,15 +66,15 @@ export async function surveyOnNode(
   const { parts, flags, progress, signal, warn } = opening;
   const title = formatNodeFileUrl(node, path);
   progress.wait(`examining ${title}`);
-  const reach = await parts.open();
-  const cluster = flags.differentCluster ?? reach.cluster.uid ?? '';
+  const connection = await parts.open();
+  const cluster = flags.differentCluster ?? connection.cluster.uid ?? '';
   const query = new URLSearchParams({ [pathQueryParam]: path, [clusterQueryParam]: cluster }).toString();
   const request = {
     target: `${foundBackupsPath.folder}?${query}`,
     schema: foundBackupsReply,
     withinMs: surveyedWithinMs,
   };
-  const reply = await catchFailure(askAgent(reach, getNodeByName(reach, node), request, signal));
+  const reply = await catchFailure(askAgent(connection, getNodeByName(connection, node), request, signal));
   // An older agent serves only files and data directories.
   if (reply instanceof Failure && reply.reason === 'unknown-request') return { backups: [] };
   if (reply instanceof Failure) throw reply;

@@ -32,8 +32,10 @@ export async function tryGetClusterHistory(parts: StoreContext): Promise<Cluster
   if (cluster === undefined) return undefined;
   const { signal } = parts.context;
   // Agents of earlier versions have no history, and the command works without one.
-  const reach = { ...(await parts.open()), onUnknownRequest: () => undefined };
-  const replies = await catchFailure(askEachAgent(reach, { target: backupPath.history, schema: historyReply }, signal));
+  const connection = { ...(await parts.open()), onUnknownRequest: () => undefined };
+  const replies = await catchFailure(
+    askEachAgent(connection, { target: backupPath.history, schema: historyReply }, signal),
+  );
   signal.throwIfAborted();
   if (replies instanceof Failure) return cluster;
   return withHistory(

@@ -4,7 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { createAgentServer } from '../../../agent/serve/server.ts';
 import { Failure } from '../../../core/failure.ts';
 import { nodeDetailsPath } from '../../../core/protocol/inspection.ts';
-import type { ClusterConnection } from '../../../plugin/connect/agent/reach.ts';
+import type { ClusterConnection } from '../../../plugin/connect/agent/connection.ts';
 import { inspectNodes } from '../../../plugin/cluster/inspect-nodes.ts';
 import { details } from '../diagnosis/inspections.ts';
 
@@ -16,7 +16,7 @@ test('applies the connect timeout only to connecting, not to the response', asyn
     await sleep(3 * reachWithinMs);
     return { json: answer };
   };
-  const reach: ClusterConnection = {
+  const connection: ClusterConnection = {
     cluster: { name: 'prod-eu1', uid: undefined },
     nodes: ['cp1', 'cp2'].map((name) => ({ name, addresses: [], agent: { pod: name, ready: true } })),
     open: async ({ name }, signal) => {
@@ -26,7 +26,7 @@ test('applies the connect timeout only to connecting, not to the response', asyn
       return near;
     },
   };
-  const { nodes } = await inspectNodes(reach, new AbortController().signal, { reachWithinMs });
+  const { nodes } = await inspectNodes(connection, new AbortController().signal, { reachWithinMs });
   expect(nodes.map((node) => node.details)).toEqual([answer, expect.any(Failure)]);
   expect(nodes[1]?.details).toMatchObject({ reason: 'agent-silent' });
 });
@@ -38,13 +38,13 @@ test('waits longer than the usual 3 s if a hanging exec can switch to a direct c
     createAgentServer({ [nodeDetailsPath]: () => Promise.resolve({ json: answer }) }, name).emit('connection', far);
     return near;
   };
-  const reach: ClusterConnection = {
+  const connection: ClusterConnection = {
     cluster: { name: 'prod-eu1', uid: undefined },
     nodes: [{ name: 'cp1', addresses: [], agent: { pod: 'cp1', ready: true } }],
     open,
   };
   const inspected = await Promise.all(
-    [reach, { ...reach, openDirect: open }].map((each) => inspectNodes(each, new AbortController().signal)),
+    [connection, { ...connection, openDirect: open }].map((each) => inspectNodes(each, new AbortController().signal)),
   );
   expect(inspected.map(({ nodes }) => nodes[0]?.details)).toEqual([expect.any(Failure), answer]);
 });

@@ -1,6 +1,6 @@
 import { expect, test } from '@jest/globals';
 import { Failure } from '../../../core/failure.ts';
-import type { ApiServerView } from '../../../plugin/connect/agent/reach.ts';
+import type { ApiServerView } from '../../../plugin/connect/agent/connection.ts';
 import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
 import { found, inspected } from './inspections.ts';
 

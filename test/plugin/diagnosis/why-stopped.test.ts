@@ -55,7 +55,7 @@ test.each([
     details(0, { ...exits('x'), etcd: undefined, noEtcd: { reason: 'etcd-not-found', what: 'none' } }),
     'no-manifest',
   ],
-])('whyStopped %s', (_, seen, ailment) => {
+])('whyStopped %s', (_, seen, cause) => {
   const plain = JSON.parse(JSON.stringify(seen)) as typeof seen;
-  expect(diagnoseStoppedMember(plain)?.ailment).toBe(ailment);
+  expect(diagnoseStoppedMember(plain)?.cause).toBe(cause);
 });

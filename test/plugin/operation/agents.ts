@@ -21,7 +21,7 @@ import { operationPath } from '../../../core/operation/paths.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import { decodeJson } from '../../../core/protocol/decode.ts';
 import { reachByAccessFile } from '../../../plugin/connect/agent/access-file.ts';
-import { getNodeByName, openSession, type ClusterConnection } from '../../../plugin/connect/agent/reach.ts';
+import { getNodeByName, openSession, type ClusterConnection } from '../../../plugin/connect/agent/connection.ts';
 import type { CommandContext } from '../../../plugin/connect/context.ts';
 import { pluginCoordinates } from '../../local/plugin-coordinates.ts';
 import { openScreen } from '../report/screen.ts';
@@ -147,7 +147,7 @@ export class Agents implements AsyncDisposable {
     rmSync(join(this.folder, `${node}.sock`), { force: true });
   }
 
-  async reach(): Promise<ClusterConnection> {
+  async connection(): Promise<ClusterConnection> {
     return reachByAccessFile(join(this.folder, 'access.json'), AbortSignal.timeout(10_000));
   }
 
@@ -196,8 +196,8 @@ export class Agents implements AsyncDisposable {
   ): AsyncGenerator<Buffer, void, undefined> {
     if (this.closedToPeers.has(node))
       throw new Failure({ reason: 'agent-unreachable', what: 'the port is closed', node });
-    const reach = await this.reach();
-    using session = await openSession(reach, getNodeByName(reach, node), signal);
+    const connection = await this.connection();
+    using session = await openSession(connection, getNodeByName(connection, node), signal);
     yield* (await session.stream(path, signal, method === 'POST' ? { method, json } : undefined)).bytes;
   }
 

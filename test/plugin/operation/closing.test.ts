@@ -28,14 +28,14 @@ afterEach(() => agents[Symbol.asyncDispose]());
 
 /** Runs the plan. n2 goes silent once its journal ends with `silentAfter`. */
 async function run(silentAfter: string) {
-  const reach = await agents.reach();
-  const open: typeof reach.open = async (node, stop) => {
+  const connection = await agents.connection();
+  const open: typeof connection.open = async (node, stop) => {
     if (node.name === 'n2' && (await agents.journal('n2', plan))?.endsWith(silentAfter) === true)
       throw new Failure({ reason: 'agent-unreachable', what: 'the agent does not answer', node: 'n2' });
-    return await reach.open(node, stop);
+    return await connection.open(node, stop);
   };
   return await runOperation({
-    reach: { ...reach, open },
+    connection: { ...connection, open },
     plan: reviewedEarlier(plan),
     context: agents.context(),
     format: 'table',
@@ -74,7 +74,12 @@ test('withdraws the operation from the other nodes if a node stops answering dur
   agents.gates.set('n2 a', new Promise(() => undefined));
   const interrupted = new AbortController();
   const context = agents.context(interrupted.signal);
-  const ended = runOperation({ reach: await agents.reach(), plan: reviewedEarlier(plan), context, format: 'table' });
+  const ended = runOperation({
+    connection: await agents.connection(),
+    plan: reviewedEarlier(plan),
+    context,
+    format: 'table',
+  });
   ended.catch(() => undefined);
   await agents.until(() => agents.fetched.includes('n2 a'));
   await agents.stopOne('n2');
@@ -102,10 +107,10 @@ test('keeps the safety snapshot when abandoning, but deletes it if it is incompl
   const places = { dataDir: '/etcd', besideData: '/etcd-kubectl-etcd/r-2222' };
   const does = { kind: 'safeguard', file: 'before.db', places } as const;
   const saving = { ...plan, phases: [{ name: 'prepare', what: '', steps: [{ id: 'prepare.n1', node: 'n1', does }] }] };
-  const reach = await agents.reach();
-  await openOperationOnAgents(reach, saving, { nodes: ['n1'], by: 'anna', signal });
+  const connection = await agents.connection();
+  await openOperationOnAgents(connection, saving, { nodes: ['n1'], by: 'anna', signal });
   const folder = agents.store('n1').folderOf(plan.id);
   for (const name of ['before.db', 'before.db.part']) writeFileSync(join(folder, name), '');
-  expect(await closeOperationOnAgents(reach, saving, ['n1'], 'abandoned', 'anna')).toEqual(new Map());
+  expect(await closeOperationOnAgents(connection, saving, ['n1'], 'abandoned', 'anna')).toEqual(new Map());
   expect(readdirSync(folder).sort()).toEqual(['before.db', 'journal.jsonl', 'plan.json']);
 });

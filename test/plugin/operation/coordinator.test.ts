@@ -8,7 +8,7 @@ import { coordinatorCandidatePath, coordinatorPath, appendClaimQuery } from '../
 import { claimOperationOnNodes } from '../../../core/coordination/requests.ts';
 import { Failure, catchFailure, refusalFailure } from '../../../core/failure.ts';
 import { applyStepPath } from '../../../core/operation/paths.ts';
-import type { ClusterConnection } from '../../../plugin/connect/agent/reach.ts';
+import type { ClusterConnection } from '../../../plugin/connect/agent/connection.ts';
 import { fetchMergedOperation, describeOperationState } from '../../../plugin/operation/resume/gather.ts';
 import { runResume } from '../../../plugin/operation/resume/run-resume.ts';
 import { runRollback } from '../../../plugin/operation/resume/run-rollback.ts';
@@ -22,14 +22,15 @@ beforeEach(() => {
   agents.environment = {};
 });
 
-const state = async () => describeOperationState(await fetchMergedOperation(await agents.reach(), plan.id, signal));
+const state = async () =>
+  describeOperationState(await fetchMergedOperation(await agents.connection(), plan.id, signal));
 const untilState = (text: RegExp) => until(async () => text.test(await state()));
 const everyStep = ['n1 a', 'n1 b', 'n1 c', 'n1 d', 'n2 a', 'n2 b', 'n3 a', 'n3 c'];
 
 /** Starts the operation, and holds it in the step `gate`. */
 async function startUntil(gate: string, more: Partial<RunOperationOptions> = {}, way: Partial<ClusterConnection> = {}) {
   const held = shutGate(gate);
-  const direct = await agents.reach();
+  const direct = await agents.connection();
   const streams: Duplex[] = [];
   let isOnline = true;
   const open: ClusterConnection['open'] = async (node, wanted) => {
@@ -42,7 +43,7 @@ async function startUntil(gate: string, more: Partial<RunOperationOptions> = {},
   const context = agents.context(interrupted.signal);
   const ended = catchFailure(
     runOperation({
-      reach: { ...direct, ...way, open },
+      connection: { ...direct, ...way, open },
       context,
       format: 'table',
       ...more,
@@ -170,7 +171,7 @@ describe('through the API server alone', () => {
 
   test('a rollback is refused while a node coordinates', async () => {
     const { ended, release } = await startUntil('n2 b', {}, way);
-    const open = async () => ({ ...(await agents.reach()), ...way });
+    const open = async () => ({ ...(await agents.connection()), ...way });
     await expect(runRollback({ ...parts(plan.id), open })).rejects.toMatchObject({ reason: 'no-way-past-api-server' });
     release();
     expect(await ended).toBe(0);
@@ -178,9 +179,9 @@ describe('through the API server alone', () => {
 
   test('does not start unless a node can coordinate the operation', async () => {
     agents.closedToPeers.add('n3');
-    const reach = { ...(await agents.reach()), ...way };
+    const connection = { ...(await agents.connection()), ...way };
     await expect(
-      runOperation({ reach, plan: reviewedEarlier(plan), context: agents.context(), format: 'table' }),
+      runOperation({ connection, plan: reviewedEarlier(plan), context: agents.context(), format: 'table' }),
     ).rejects.toMatchObject({
       reason: 'no-way-past-api-server',
       why: 'the nodes cannot finish the operation on their own (n1 cannot reach the agent on n3)',
@@ -192,7 +193,7 @@ describe('through the API server alone', () => {
 describe('one coordinator at a time', () => {
   test('a node refuses the steps of a replaced coordinator, also after a restart', async () => {
     const { ended, release } = await startUntil('n2 b');
-    await claimOperationOnNodes(agentConnectionsOf(await agents.reach()), {
+    await claimOperationOnNodes(agentConnectionsOf(await agents.connection()), {
       plan,
       nodes: ['n3'],
       goal: 'done',
@@ -205,7 +206,7 @@ describe('one coordinator at a time', () => {
     expect(agents.fetched.filter((step) => step.endsWith(' c'))).toEqual([]);
     const stale = appendClaimQuery(applyStepPath(plan.id, 'c.n3'), { term: 2, by: 'n1' });
     await expect(
-      Array.fromAsync(agentConnectionsOf(await agents.reach()).post('n3', stale, signal)),
+      Array.fromAsync(agentConnectionsOf(await agents.connection()).post('n3', stale, signal)),
     ).rejects.toMatchObject({ reason: 'taken-over' });
   });
 
@@ -225,7 +226,7 @@ describe('one coordinator at a time', () => {
     const back = runRollback(parts(plan.id));
     await until(async () => (await journals()).filter((text) => text?.includes('turned back') === true).length === 2);
     const late = { plan, nodes: ['n1'], goal: 'done', claim: { term: 9, by: 'ben' } } as const;
-    expect((await claimOperationOnNodes(agentConnectionsOf(await agents.reach()), late)).objection?.reason).toBe(
+    expect((await claimOperationOnNodes(agentConnectionsOf(await agents.connection()), late)).objection?.reason).toBe(
       'being-rolled-back',
     );
     release();

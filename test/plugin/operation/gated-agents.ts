@@ -43,7 +43,7 @@ export const until = (condition: () => boolean | Promise<boolean>) => agents.unt
 export const journals = async (of: Plan = plan) => Promise.all(agents.nodes.map((node) => agents.journal(node, of)));
 export const run = async (of: Plan = plan, on = signal) =>
   runOperation({
-    reach: await agents.reach(),
+    connection: await agents.connection(),
     plan: reviewedEarlier(of),
     context: agents.context(on),
     format: 'table',
@@ -51,8 +51,8 @@ export const run = async (of: Plan = plan, on = signal) =>
 export const parts = (id: string) => ({
   id,
   context: agents.context(),
-  open: () => agents.reach(),
+  open: () => agents.connection(),
   flags: { yes: true, clusterName: 'demo' } as ConfirmationFlags & { readonly output?: string },
 });
 export const takeUpAll = async (of: Plan) =>
-  openOperationOnAgents(await agents.reach(), of, { nodes: of.nodes, by: 'anna', signal });
+  openOperationOnAgents(await agents.connection(), of, { nodes: of.nodes, by: 'anna', signal });

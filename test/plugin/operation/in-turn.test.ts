@@ -17,7 +17,12 @@ test('runs an `inTurn` phase on one node at a time', async () => {
   const plan = planWith('r-2222', 'a: n1 n2 n3');
   const inTurn = { ...plan, phases: plan.phases.map((phase) => ({ ...phase, inTurn: true })) };
   const context = agents.context(new AbortController().signal);
-  const ended = runOperation({ reach: await agents.reach(), plan: reviewedEarlier(inTurn), context, format: 'table' });
+  const ended = runOperation({
+    connection: await agents.connection(),
+    plan: reviewedEarlier(inTurn),
+    context,
+    format: 'table',
+  });
   await agents.until(() => agents.fetched.length > 0);
   await sleep(200);
   expect(agents.fetched).toEqual(['n1 a']);
@@ -34,7 +39,7 @@ async function stopHalfWay(agents: Agents): Promise<Plan> {
   const plan = { ...made, phases: made.phases.map((phase) => ({ ...phase, undoneInTurn: true })) };
   await expect(
     runOperation({
-      reach: await agents.reach(),
+      connection: await agents.connection(),
       plan: reviewedEarlier(plan),
       context: agents.context(),
       format: 'table',

@@ -6,13 +6,13 @@ import { operationPath } from '../../../core/operation/paths.ts';
 import { anyMemberId, type Plan } from '../../../core/operation/plan.ts';
 import { assertUnderstood } from '../../../core/operation/understood.ts';
 import { askAgent } from '../../../plugin/connect/agent/ask-agents.ts';
-import { getNodeByName } from '../../../plugin/connect/agent/reach.ts';
+import { getNodeByName } from '../../../plugin/connect/agent/connection.ts';
 import { agents, journals, plan, run, signal, takeUpAll } from './gated-agents.ts';
 
 async function post(target: string, json: unknown): Promise<unknown> {
-  const reach = await agents.reach();
+  const connection = await agents.connection();
   const request = { target, schema: v.unknown(), send: { method: 'POST', json } } as const;
-  return await askAgent(reach, getNodeByName(reach, 'n1'), request, signal);
+  return await askAgent(connection, getNodeByName(connection, 'n1'), request, signal);
 }
 
 async function makeEarly(node: string, ...unknownFields: string[]): Promise<void> {

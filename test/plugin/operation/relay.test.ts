@@ -14,7 +14,7 @@ import { dialAgent } from '../../../core/access/dial.ts';
 import { agentServerName } from '../../../core/access/names.ts';
 import { relayPath } from '../../../core/access/relay.ts';
 import { freeChunksAfterUse, joinChunks } from '../../../core/protocol/block-buffers.ts';
-import type { ClusterConnection } from '../../../plugin/connect/agent/reach.ts';
+import type { ClusterConnection } from '../../../plugin/connect/agent/connection.ts';
 import { AgentConnectionRelay } from '../../../plugin/operation/coordination/relay.ts';
 
 const host = '127.0.0.1';
@@ -49,7 +49,7 @@ function agentOf(node: string) {
 }
 
 const [n1, n2] = [agentOf('n1'), agentOf('n2')];
-const reach: ClusterConnection = {
+const connection: ClusterConnection = {
   cluster: { name: 'x', uid: undefined },
   // The plugin's way to n3 leads to n2.
   nodes: ['n1', 'n2', 'n3'].map((name) => ({ name, addresses: [], agent: { pod: '', ready: true } })),
@@ -80,7 +80,7 @@ async function get(node: string, path: string): Promise<AsyncIterable<Buffer>> {
 }
 
 test('carries several large files at once', async () => {
-  using relay = new AgentConnectionRelay(reach);
+  using relay = new AgentConnectionRelay(connection);
   await relay.offerTo(['n1']);
   const fetchFile = async () =>
     Buffer.concat(
@@ -90,7 +90,7 @@ test('carries several large files at once', async () => {
 });
 
 test("keeps the calling agent's identity, over more calls than a session has streams", async () => {
-  using relay = new AgentConnectionRelay(reach);
+  using relay = new AgentConnectionRelay(connection);
   await relay.offerTo(['n1']);
   for (let count = 0; count < 35; count += 1)
     expect(JSON.parse(String(await buffer(await get('n2', '/caller'))))).toMatchObject({ role: 'agent', name: 'n1' });
@@ -100,13 +100,13 @@ test.each([
   ['n3', 'agent-untrusted'],
   ['n9', 'agent-unreachable'],
 ])('a call to %s, which the plugin does not reach, fails with %s', async (node, reason) => {
-  using relay = new AgentConnectionRelay(reach);
+  using relay = new AgentConnectionRelay(connection);
   await relay.offerTo(['n1']);
   await expect(get(node, '/caller')).rejects.toMatchObject({ reason });
 });
 
 test('a transfer fails when the plugin disconnects', async () => {
-  const relay = new AgentConnectionRelay(reach);
+  const relay = new AgentConnectionRelay(connection);
   await relay.offerTo(['n1']);
   const bytes = await get('n2', '/file');
   relay[Symbol.dispose]();

@@ -98,7 +98,7 @@ describe('running an operation', () => {
 
 describe('one operation at a time', () => {
   test("withdraws the operation from the first node if the second node refuses it, and leaves the second node's open operation alone", async () => {
-    await openOperationOnAgents(await agents.reach(), other, { nodes: ['n2'], by: 'ben', signal });
+    await openOperationOnAgents(await agents.connection(), other, { nodes: ['n2'], by: 'ben', signal });
     await expect(run()).rejects.toMatchObject({ reason: 'operation-open', node: 'n2', exit: 5 });
     expect(await journals()).toEqual(['closed withdrawn', undefined, undefined]);
     expect(await journals(other)).toEqual([undefined, '', undefined]);
@@ -300,7 +300,7 @@ describe('an operation that stopped half-way', () => {
     await expect(run()).rejects.toMatchObject({ exit: 6 });
     const folder = agents.store('n3').folderOf(plan.id);
     renameSync(folder, join(agents.folder, 'away'));
-    await openOperationOnAgents(await agents.reach(), other, { nodes: ['n3'], by: 'ben', signal });
+    await openOperationOnAgents(await agents.connection(), other, { nodes: ['n3'], by: 'ben', signal });
     const before = await journals();
     for (const again of [runResume, runRollback])
       await expect(again(parts(plan.id))).rejects.toMatchObject({ reason: 'operation-open', node: 'n3' });
@@ -321,12 +321,12 @@ describe('an operation that stopped half-way', () => {
   test('continues an interrupted rollback without undoing any step twice', async () => {
     spoil('n3 c');
     await expect(run()).rejects.toMatchObject({ exit: 6 });
-    const { state } = await fetchMergedOperation(await agents.reach(), plan.id, signal);
+    const { state } = await fetchMergedOperation(await agents.connection(), plan.id, signal);
     // The plugin dies after undoing one phase.
     const [, , c] = plan.phases;
     await rollBackAndCloseOperation(
       {
-        reach: await agents.reach(),
+        connection: await agents.connection(),
         context: agents.context(),
         format: 'table',
         states: state.steps,
@@ -361,11 +361,11 @@ describe('an operation that stopped half-way', () => {
   test('refuses rollback if the new data was served while the prompt was open', async () => {
     spoil('n2 b');
     await expect(run()).rejects.toMatchObject({ exit: 6 });
-    const reach = await agents.reach();
+    const connection = await agents.connection();
     const at = plan.createdAt;
     await agents.store('n1').append(plan.id, { event: 'begun', step: 'd.n1', at });
     await expect(
-      startRollback(reach, plan, { nodes: plan.nodes, by: 'anna', force: false, signal }),
+      startRollback(connection, plan, { nodes: plan.nodes, by: 'anna', force: false, signal }),
     ).rejects.toMatchObject({ reason: 'already-served', node: 'n1', exit: 5 });
     // The refused rollback leaves the other nodes ready for a resume.
     expect((await journals()).map((journal) => journal?.split(', ').at(-1))).toEqual([
@@ -392,7 +392,7 @@ describe('an operation that stopped half-way', () => {
     spoil('n2 b');
     await expect(run()).rejects.toMatchObject({ exit: 6 });
     for (const outcome of ['done', 'withdrawn', 'rolled-back'] as const) {
-      const failures = await closeOperationOnAgents(await agents.reach(), plan, ['n1', 'n2'], outcome, 'anna');
+      const failures = await closeOperationOnAgents(await agents.connection(), plan, ['n1', 'n2'], outcome, 'anna');
       expect([...failures.keys()].sort()).toEqual(['n1', 'n2']);
     }
     for (const node of agents.nodes) expect(await agents.store(node).open()).toBeDefined();

@@ -9,7 +9,7 @@ import { applyStepPath, operationFilePath, operationPath, undoStepPath } from '.
 import type { Plan } from '../../../core/operation/plan.ts';
 import { writeBlocks } from '../../../core/protocol/block-writer.ts';
 import { failureToRecord } from '../../../core/protocol/failure-record.ts';
-import { getNodeByName, openSession } from '../../../plugin/connect/agent/reach.ts';
+import { getNodeByName, openSession } from '../../../plugin/connect/agent/connection.ts';
 import { runOperation } from '../../../plugin/operation/run-operation.ts';
 import {
   agentConnectionsOf,
@@ -63,15 +63,15 @@ function blocksOf(bytes: Buffer, announced = bytes): AsyncIterable<Buffer> {
 }
 
 const send = async (bytes: AsyncIterable<Buffer>, file = 'snapshot.db') =>
-  sendFile({ reach: await agents.reach(), plan, node: 'n1', file, bytes, signal });
+  sendFile({ connection: await agents.connection(), plan, node: 'n1', file, bytes, signal });
 const folder = () => readdirSync(agents.store('n1').folderOf(plan.id)).sort();
 const takeUpHere = async (of = plan) =>
-  openOperationOnAgents(await agents.reach(), of, { nodes: ['n1'], by: 'anna', signal });
+  openOperationOnAgents(await agents.connection(), of, { nodes: ['n1'], by: 'anna', signal });
 
 test('stores the sent file, and deletes it when the operation closes', async () => {
   let held: string[] = [];
   const code = await runOperation({
-    reach: await agents.reach(),
+    connection: await agents.connection(),
     plan: reviewedEarlier(plan),
     context: agents.context(),
     format: 'table',
@@ -88,7 +88,7 @@ test('stores the sent file, and deletes it when the operation closes', async () 
 test('the reported total includes the upload, which happens before the first step begins', async () => {
   let uploadMs = 0;
   await runOperation({
-    reach: await agents.reach(),
+    connection: await agents.connection(),
     plan: reviewedEarlier(plan),
     context: agents.context(),
     format: 'json',
@@ -132,8 +132,8 @@ describe("the agent doesn't store", () => {
 
 describe('the agent refuses', () => {
   const ask = async (target: string, send_?: { method: 'POST' | 'PUT'; json: unknown }) => {
-    const reach = await agents.reach();
-    using session = await openSession(reach, getNodeByName(reach, 'n1'), signal);
+    const connection = await agents.connection();
+    using session = await openSession(connection, getNodeByName(connection, 'n1'), signal);
     const { bytes } = await session.stream(target, signal, send_);
     const rest = bytes[Symbol.asyncIterator]();
     while ((await rest.next()).done !== true);
@@ -181,7 +181,9 @@ describe('the agent refuses', () => {
 
   test('any request for a closed operation', async () => {
     await takeUpHere();
-    expect(await closeOperationOnAgents(await agents.reach(), plan, ['n1'], 'withdrawn', 'anna')).toEqual(new Map());
+    expect(await closeOperationOnAgents(await agents.connection(), plan, ['n1'], 'withdrawn', 'anna')).toEqual(
+      new Map(),
+    );
     for (const target of [applyStepPath(plan.id, 'stage.n1'), undoStepPath(plan.id, 'stage.n1')])
       await expect(ask(target, post)).rejects.toMatchObject({ reason: 'operation-closed', exit: 5 });
     await expect(send(blocksOf(snapshot))).rejects.toMatchObject({ reason: 'operation-closed' });
@@ -193,7 +195,7 @@ describe('the agent refuses', () => {
     const [step] = plan.phases[0]?.steps ?? [];
     if (step === undefined) throw new Error('no step');
     const ran = runStep({
-      agents: agentConnectionsOf(await agents.reach()),
+      agents: agentConnectionsOf(await agents.connection()),
       plan,
       step,
       way: 'do',

@@ -5,7 +5,7 @@ import { accessApiPaths } from '../../../core/access/paths.ts';
 import { emptyRegistry } from '../../../core/access/register.ts';
 import { Failure, wrongUsageFailure } from '../../../core/failure.ts';
 import { agentApiPath } from '../../../core/protocol/paths.ts';
-import type { ClusterConnection } from '../../../plugin/connect/agent/reach.ts';
+import type { ClusterConnection } from '../../../plugin/connect/agent/connection.ts';
 import { inspectCluster, findWritableMemberNode } from '../../../plugin/cluster/inspect-cluster.ts';
 import { inspectStatus } from '../../../plugin/status/inspect-status.ts';
 import { listed, member } from '../diagnosis/inspections.ts';
@@ -74,7 +74,7 @@ describe('asking any agent', () => {
         return [node, createAgentServer({ [agentApiPath.members]: reply }, node)];
       }),
     );
-    const reach: ClusterConnection = {
+    const connection: ClusterConnection = {
       ...reachOf({ cp1: 0, cp2: 0, cp3: 0 }),
       etcd: 'events.yaml',
       open: ({ name }) => {
@@ -83,7 +83,7 @@ describe('asking any agent', () => {
         return Promise.resolve(ours);
       },
     };
-    expect((await findWritableMemberNode(reach, never)).name).toBe('cp2');
+    expect((await findWritableMemberNode(connection, never)).name).toBe('cp2');
   });
 
   test('takes the state of the installation from an enrolled agent, even if a new one answers first', async () => {
@@ -99,7 +99,7 @@ describe('asking any agent', () => {
         node,
       );
     };
-    const reach: ClusterConnection = {
+    const connection: ClusterConnection = {
       ...reachOf({ cp1: 0, cp2: 0, cp3: 0 }),
       apiServer: { url: 'https://api.example.com:6443' },
       open: ({ name }) => {
@@ -108,7 +108,7 @@ describe('asking any agent', () => {
         return Promise.resolve(ours);
       },
     };
-    expect((await inspectStatus(reach, never)).access?.state).toMatchObject({ node: 'cp3', authority });
+    expect((await inspectStatus(connection, never)).access?.state).toMatchObject({ node: 'cp3', authority });
   });
 
   test('includes failures in the inspection instead of throwing', async () => {

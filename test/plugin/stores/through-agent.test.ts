@@ -13,7 +13,7 @@ import { readConfiguration } from '../../../agent/configuration.ts';
 import { NodeOperationService } from '../../../agent/operation/operations.ts';
 import { createLocalEtcdAccessor } from '../../../agent/serve/node-etcd.ts';
 import { createAgentServer } from '../../../agent/serve/server.ts';
-import type { ClusterConnection } from '../../../plugin/connect/agent/reach.ts';
+import type { ClusterConnection } from '../../../plugin/connect/agent/connection.ts';
 import { AgentProxiedStore } from '../../../plugin/stores/through-agent.ts';
 
 const node = 'cp1';
@@ -58,11 +58,11 @@ test('deletes more snapshots than an agent accepts in one request', async () => 
     const names = Array.from({ length: 1050 }, (_, at) => `prod-${at}.db`);
     for (const name of [...names, 'stays.db'])
       for (const file of [name, `${name}.json`]) writeFileSync(join(directory, file), '{}');
-    const reach = reachAgent(join(work, 'state'));
-    const [agent] = reach.nodes;
+    const connection = reachAgent(join(work, 'state'));
+    const [agent] = connection.nodes;
     if (agent === undefined) throw new Error('no agent');
     const url = `node://${directory}`;
-    const store = new AgentProxiedStore({ reach, agent, url, choice: { definition: { url } }, locality: 'node' });
+    const store = new AgentProxiedStore({ connection, agent, url, choice: { definition: { url } }, locality: 'node' });
     expect(await store.delete(names, AbortSignal.timeout(60_000))).toEqual(names);
     expect(readdirSync(directory)).toEqual(['stays.db', 'stays.db.json']);
   } finally {

@@ -16,7 +16,7 @@ import {
   getNodeByName,
   openBulkTransferSession,
   type ClusterConnection,
-} from '../../../connect/agent/reach.ts';
+} from '../../../connect/agent/connection.ts';
 import type { CommandContext, CommandInput } from '../../../connect/context.ts';
 import { formatValue, parseOutputFormat } from '../../../report/output.ts';
 import { Progress } from '../../../report/progress.ts';
@@ -43,18 +43,18 @@ export async function runOpen(options: CommandInput<OpenFlags> & { readonly snap
   const parts = { flags, context, open: onlyOnce(options.open) };
   using progress = new Progress(terminal, `reading ${options.snapshot}`);
   await using unpacked = new AsyncDisposableStack();
-  const chooseNode = async (reach: ClusterConnection, via?: string) => {
+  const chooseNode = async (connection: ClusterConnection, via?: string) => {
     const name = flags.node ?? via;
-    return name === undefined ? await anyNode(reach, signal) : getNodeByName(reach, name);
+    return name === undefined ? await anyNode(connection, signal) : getNodeByName(connection, name);
   };
   const checked = unpacked.use(
     await checkSnapshot(options.snapshot, { flags, parts, progress, chooseNode, moreCopies: 2 }),
   );
   const { facts, onNode } = checked;
   const [title, etcdVersion] = [facts.file, facts.manifest?.etcdVersion];
-  const reach = await parts.open();
-  const node = onNode?.node ?? (await chooseNode(reach));
-  const wide = await openBulkTransferSession(reach, node, signal);
+  const connection = await parts.open();
+  const node = onNode?.node ?? (await chooseNode(connection));
+  const wide = await openBulkTransferSession(connection, node, signal);
   using session = wide.session;
   await wide.letIn;
   if (onNode === undefined) progress.wait(`sending it to ${node.name}`);
@@ -111,9 +111,9 @@ export async function runOpen(options: CommandInput<OpenFlags> & { readonly snap
 }
 
 /** Picks a node without requiring a healthy member, which opening a snapshot doesn't need. */
-async function anyNode(reach: ClusterConnection, signal: AbortSignal) {
-  return await resolveSnapshotSourceNode(reach, undefined, signal).catch((thrown: unknown) => {
-    const [first] = nodesWithAgent(reach);
+async function anyNode(connection: ClusterConnection, signal: AbortSignal) {
+  return await resolveSnapshotSourceNode(connection, undefined, signal).catch((thrown: unknown) => {
+    const [first] = nodesWithAgent(connection);
     if (first === undefined || signal.aborted) throw thrown;
     return first;
   });

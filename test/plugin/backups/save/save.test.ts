@@ -12,7 +12,7 @@ afterEach(() => rmSync(work, { recursive: true, force: true }));
 const node = { name: 'cp1', addresses: [], agent: { pod: '', ready: true } };
 const save = (replace: boolean) =>
   saveSnapshot({
-    reach: {
+    connection: {
       cluster: { name: 'c', uid: undefined },
       nodes: [node],
       open: () => Promise.reject(new Error('was asked')),

@@ -15,7 +15,7 @@ import {
 import { etcdVersionFileName } from '../../../../agent/operation/keep-tools.ts';
 import { Failure } from '../../../../core/failure.ts';
 import { manualRemovalCommands, removeInstalledAgents } from '../../../../plugin/commands/install/remove-residents.ts';
-import type { ClusterNodeInfo } from '../../../../plugin/connect/agent/reach.ts';
+import type { ClusterNodeInfo } from '../../../../plugin/connect/agent/connection.ts';
 
 let work: string;
 beforeEach(() => {

@@ -22,13 +22,13 @@ test.each<[agents: string, isForeign: boolean, name: string | undefined, newName
   const server = createAgentServer({ [accessApiPaths.state]: () => Promise.resolve({ json }) }, 'cp1');
   try {
     await listenOnSocket(server, socket, 'cp1');
-    const reach = {
+    const connection = {
       cluster: { name: 'prod', uid: undefined },
       nodes: [{ name: 'cp1', addresses: [], agent: { pod: 'agent-cp1', ready: true } }],
       open: () => Promise.resolve(createConnection(socket)),
     };
     const signal = AbortSignal.timeout(5_000);
-    expect(await isForeignDeclaration('clusterName: prod', { reach, newName }, signal)).toBe(isForeign);
+    expect(await isForeignDeclaration('clusterName: prod', { connection, newName }, signal)).toBe(isForeign);
   } finally {
     server.close();
     rmSync(work, { recursive: true, force: true });

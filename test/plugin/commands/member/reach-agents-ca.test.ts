@@ -1,7 +1,7 @@
 import { afterEach, expect, jest, test } from '@jest/globals';
 import { Failure } from '../../../../core/failure.ts';
 import { reachAgentsCa } from '../../../../plugin/commands/member/reach-agents-ca.ts';
-import type { ClusterConnection } from '../../../../plugin/connect/agent/reach.ts';
+import type { ClusterConnection } from '../../../../plugin/connect/agent/connection.ts';
 
 const throughApi: ClusterConnection = {
   cluster: { name: 'demo', uid: undefined },

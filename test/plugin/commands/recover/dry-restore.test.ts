@@ -3,14 +3,14 @@ import { clusterOf } from '../../../../plugin/cluster/cluster.ts';
 import { expect, test } from '@jest/globals';
 import { exitCode } from '../../../../core/failure.ts';
 import { recoverByRestore } from '../../../../plugin/commands/recover/run-recover.ts';
-import type { ClusterConnection } from '../../../../plugin/connect/agent/reach.ts';
+import type { ClusterConnection } from '../../../../plugin/connect/agent/connection.ts';
 import { checkRecoverable } from '../../../../plugin/repairs/recover/refusals.ts';
 import { known, leftOver, unread, wiped } from '../../repairs/recover/facts.ts';
 import { prod } from '../../repairs/restore/facts.ts';
 import { openScreen } from '../../report/screen.ts';
 
 /** Fails any attempt to contact an agent. */
-const reach: ClusterConnection = {
+const connection: ClusterConnection = {
   cluster: prod,
   nodes: [],
   open: () => Promise.reject(new Error('an agent was asked')),
@@ -30,7 +30,7 @@ async function dry(format: 'table' | 'json'): Promise<string> {
     run: () => Promise.reject(new Error('not asked for')),
   };
   const flags = { dead: [], dryRun: true };
-  expect(await recoverByRestore({ flags, context, reach, recovery, format })).toBe(exitCode.done);
+  expect(await recoverByRestore({ flags, context, connection, recovery, format })).toBe(exitCode.done);
   return written.stdout;
 }
 

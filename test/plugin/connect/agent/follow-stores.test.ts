@@ -47,8 +47,8 @@ test('records an added store, credentials that changed without a new version num
 });
 
 test('updates the access file in use, wherever it is stored', async () => {
-  const reach = { cluster: { name: 'prod', uid: 'uid-2' }, access: { path, holder: 'anna', expiresAt: '' } };
-  expect(await syncAccessFileStores(reach, first, '/nowhere')).toBe(true);
+  const connection = { cluster: { name: 'prod', uid: 'uid-2' }, access: { path, holder: 'anna', expiresAt: '' } };
+  expect(await syncAccessFileStores(connection, first, '/nowhere')).toBe(true);
   expect(inFile().stores).toEqual(first);
 });
 
@@ -61,8 +61,8 @@ test.each<[string, Parameters<typeof syncAccessFileStores>[0], () => void]>([
   ],
   ['the file is read-only', through, () => chmodSync(path, 0o400)],
   ['the agents run as local processes', { cluster: through.cluster }, () => undefined],
-])("doesn't update the access file, and doesn't fail, when %s", async (_why, reach, make) => {
+])("doesn't update the access file, and doesn't fail, when %s", async (_why, connection, make) => {
   make();
-  expect(await syncAccessFileStores(reach, first, directory)).toBe(false);
+  expect(await syncAccessFileStores(connection, first, directory)).toBe(false);
   expect(inFile()).toEqual(access);
 });

@@ -4,26 +4,26 @@ import { expect, jest, test } from '@jest/globals';
 import * as v from 'valibot';
 import { applyStepPath, operationPath } from '../../../../core/operation/paths.ts';
 import { withConnectionReuse } from '../../../../plugin/connect/agent/idle-connections.ts';
-import { getNodeByName, openSession } from '../../../../plugin/connect/agent/reach.ts';
+import { getNodeByName, openSession } from '../../../../plugin/connect/agent/connection.ts';
 import { runOperation } from '../../../../plugin/operation/run-operation.ts';
 import { reviewedEarlier } from '../../../../plugin/safety/review.ts';
 import { plan, shutGate, signal, takeUpAll, agents } from '../../operation/gated-agents.ts';
 
 async function counting() {
-  const direct = await agents.reach();
+  const direct = await agents.connection();
   const open = withConnectionReuse(jest.fn(direct.open));
-  const reach = { ...direct, open };
-  return { reach, open, session: () => openSession(reach, getNodeByName(reach, 'n1'), signal) };
+  const connection = { ...direct, open };
+  return { connection, open, session: () => openSession(connection, getNodeByName(connection, 'n1'), signal) };
 }
 
 const list = [operationPath.operations, v.unknown(), { timeoutMs: 10_000 }] as const;
 
 test.each(['node', 'plugin'])('an operation that a %s coordinates takes one connection to each node', async (who) => {
   agents.environment = { KUBECTL_ETCD_COORDINATOR: who };
-  const { reach, open } = await counting();
-  expect(await runOperation({ reach, plan: reviewedEarlier(plan), context: agents.context(), format: 'table' })).toBe(
-    0,
-  );
+  const { connection, open } = await counting();
+  expect(
+    await runOperation({ connection, plan: reviewedEarlier(plan), context: agents.context(), format: 'table' }),
+  ).toBe(0);
   expect(open).toHaveBeenCalledTimes(3);
 });
 
@@ -62,11 +62,11 @@ test('connects again after the agent has restarted', async () => {
 });
 
 test('concurrent requests share one connection, which is kept for later', async () => {
-  const { reach, open, session } = await counting();
+  const { connection, open, session } = await counting();
   {
-    using shared = shareConnections(reach, signal);
+    using shared = shareConnections(connection, signal);
     const request = { target: operationPath.operations, schema: v.unknown() };
-    await Promise.all([1, 2, 3].map(() => askAgent(shared, getNodeByName(reach, 'n1'), request, signal)));
+    await Promise.all([1, 2, 3].map(() => askAgent(shared, getNodeByName(connection, 'n1'), request, signal)));
   }
   await Promise.resolve();
   using _ = await session();

@@ -9,7 +9,7 @@ import {
   openSession,
   openBulkTransferSession,
   type ClusterConnection,
-} from '../../../../plugin/connect/agent/reach.ts';
+} from '../../../../plugin/connect/agent/connection.ts';
 
 const node = { name: 'cp1', addresses: ['127.0.0.1'], agent: { pod: 'p', ready: true } };
 const never = new AbortController().signal;
@@ -44,27 +44,27 @@ describe('a large transfer', () => {
 
   const cases: readonly {
     readonly what: string;
-    readonly reach: () => Partial<ClusterConnection>;
+    readonly connection: () => Partial<ClusterConnection>;
     readonly expected: { readonly way: string; readonly isNarrow: boolean };
   }[] = [
     {
       what: 'goes through the API server if there is no access file',
-      reach: () => ({ open: through }),
+      connection: () => ({ open: through }),
       expected: { way: 'through', isNarrow: true },
     },
     {
       what: "goes directly to the node if the node's port is open",
-      reach: () => ({ open: through, openDirect: past }),
+      connection: () => ({ open: through, openDirect: past }),
       expected: { way: 'past', isNarrow: false },
     },
     {
       what: "goes through the API server if the node's port is closed",
-      reach: () => ({ open: through, openDirect: () => Promise.reject(new Error('ECONNREFUSED')) }),
+      connection: () => ({ open: through, openDirect: () => Promise.reject(new Error('ECONNREFUSED')) }),
       expected: { way: 'through', isNarrow: true },
     },
     {
       what: 'goes through the API server if a firewall drops the packets',
-      reach: () => ({
+      connection: () => ({
         open: through,
         openDirect: (_, signal) => once(signal, 'abort').then(() => Promise.reject(new Error('aborted'))),
       }),
@@ -72,15 +72,15 @@ describe('a large transfer', () => {
     },
     {
       what: 'uses the existing route if that route is already direct',
-      reach: () => ({ open: past, access: { path: '', holder: '', expiresAt: '' } }),
+      connection: () => ({ open: past, access: { path: '', holder: '', expiresAt: '' } }),
       expected: { way: 'past', isNarrow: false },
     },
   ];
-  for (const { what, reach, expected } of cases)
+  for (const { what, connection, expected } of cases)
     test(what, async () => {
       const cluster = { name: 'demo', uid: undefined };
       const { session, isNarrow } = await openBulkTransferSession(
-        { cluster, nodes: [node], open: through, ...reach() },
+        { cluster, nodes: [node], open: through, ...connection() },
         node,
         never,
       );

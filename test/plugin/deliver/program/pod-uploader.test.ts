@@ -3,7 +3,7 @@ import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { afterEach, expect, test } from '@jest/globals';
 import { WebSocketServer } from 'ws';
-import type { ClusterNodeInfo } from '../../../../plugin/connect/agent/reach.ts';
+import type { ClusterNodeInfo } from '../../../../plugin/connect/agent/connection.ts';
 import type { KubernetesClusterClient } from '../../../../plugin/connect/kubeconfig/cluster.ts';
 import { PodProgramUploader } from '../../../../plugin/deliver/program/pod-uploader.ts';
 import type { ProgramCache } from '../../../../plugin/deliver/program/program-cache.ts';

@@ -17,24 +17,24 @@ afterEach(() => agents[Symbol.asyncDispose]());
 
 describe('gathering operations', () => {
   test('distinguishes unreachable nodes from nodes that have no record', async () => {
-    await openOperationOnAgents(await agents.reach(), plan, { nodes: ['n1', 'n2'], by: 'anna', signal });
+    await openOperationOnAgents(await agents.connection(), plan, { nodes: ['n1', 'n2'], by: 'anna', signal });
     await agents.stopOne('n2');
-    const [found] = await fetchMergedOperations(await agents.reach(), signal);
+    const [found] = await fetchMergedOperations(await agents.connection(), signal);
     expect(found).toMatchObject({ plan, open: true, unknown: ['n3'] });
     expect([...(found?.unreached.keys() ?? [])]).toEqual(['n2']);
   });
 
   test('treats a node missing from the access file as unreachable', async () => {
     const wider = { ...plan, nodes: [...plan.nodes, 'n4'] };
-    await openOperationOnAgents(await agents.reach(), wider, { nodes: plan.nodes, by: 'anna', signal });
-    const found = await fetchMergedOperation(await agents.reach(), plan.id, signal);
+    await openOperationOnAgents(await agents.connection(), wider, { nodes: plan.nodes, by: 'anna', signal });
+    const found = await fetchMergedOperation(await agents.connection(), plan.id, signal);
     expect([...found.unreached]).toMatchObject([['n4', { reason: 'unknown-node' }]]);
     expect(found.unknown).toEqual([]);
   });
 
   test('fails instead of listing no operations when no agent answers', async () => {
     for (const node of agents.nodes) await agents.stopOne(node);
-    await expect(fetchMergedOperations(await agents.reach(), signal)).rejects.toMatchObject({
+    await expect(fetchMergedOperations(await agents.connection(), signal)).rejects.toMatchObject({
       reason: 'agent-unreachable',
     });
     expect(await runAgainst(agents, 'operation', 'list')).toMatchObject({

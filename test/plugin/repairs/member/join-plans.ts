@@ -22,7 +22,7 @@ export const bare: NodeSetup = {
 };
 
 export interface Case extends Cluster {
-  readonly furnishing?: NodeSetup;
+  readonly setup?: NodeSetup;
   readonly parked?: MemberHostState['parked'];
 }
 
@@ -41,16 +41,16 @@ export function truthful(cluster: Cluster, count: number, initial = { state: 'ex
   return clusterOf({ ...inspection, nodeStates });
 }
 
-export function added({ furnishing = complete, parked = [], ...cluster }: Case, target = 'cp3', members = 3): Plan {
+export function added({ setup = complete, parked = [], ...cluster }: Case, target = 'cp3', members = 3): Plan {
   const inspection = truthful(cluster, members);
-  const checked = checkRejoin(target, inspection, { replaces: 'none', host: { furnishing, parked } });
+  const checked = checkRejoin(target, inspection, { replaces: 'none', host: { setup, parked } });
   return planJoin({ kind: 'member-add', leaving: undefined }, { ...common, checked, inspection });
 }
 
 export function replaced(cluster: Cluster, dead: readonly string[] = []): Plan {
   const inspection = truthful(cluster, 3);
   const leaving = findLeavingMember('cp3', inspection, dead);
-  const checked = checkRejoin('cp4', inspection, { replaces: leaving, host: { furnishing: complete, parked: [] } });
+  const checked = checkRejoin('cp4', inspection, { replaces: leaving, host: { setup: complete, parked: [] } });
   return planJoin({ kind: 'replace', leaving }, { ...common, checked, inspection });
 }
 

@@ -22,7 +22,7 @@ describe('adding a member', () => {
     ],
     [
       'issues certificates for a bare node before stopping anything',
-      { ...unlisted, furnishing: bare },
+      { ...unlisted, setup: bare },
       `prepare@cp3 authority@cp3 certificates@cp3 stop@cp3 set-aside@cp3 set-up@cp3 ${on('cp3')}`,
     ],
     [
@@ -96,7 +96,7 @@ describe('adding a member', () => {
   });
 
   test("starts etcd from a newly generated configuration without editing its flags, and doesn't let a rollback start that etcd", () => {
-    const steps = added({ ...unlisted, furnishing: bare }).phases.flatMap((phase) => phase.steps);
+    const steps = added({ ...unlisted, setup: bare }).phases.flatMap((phase) => phase.steps);
     const start = steps.find(({ id }) => id === 'start-etcd.cp3.start')?.does;
     expect(start).not.toHaveProperty('etcdFlags');
     expect(steps.find(({ does }) => does.kind === 'rehearse')?.does).not.toHaveProperty('etcdFlags');
@@ -156,7 +156,7 @@ describe('adding a member', () => {
     };
     expect(next({})).toMatch(/in \/etc\/kubernetes\/manifests\/etcd\.yaml$/);
     expect(next({ parked: [{ ...podOf('etcd', 'cp3'), aside: at } as MemberHostState['parked'][number]] })).toMatch(at);
-    expect(next({ furnishing: bare })).toContain('--peer-url https://ADDRESS:2380');
+    expect(next({ setup: bare })).toContain('--peer-url https://ADDRESS:2380');
   });
 
   test('warns about adding a fourth member', () => {
@@ -317,7 +317,7 @@ describe('replacing a member with another node', () => {
 describe('stopping the member that runs on the joining node', () => {
   const rejoined = (cluster: Cluster, nodes: number) => {
     const inspection = truthful(cluster, nodes);
-    const checked = checkRejoin('cp2', inspection, { replaces: 'own', host: { furnishing: complete, parked: [] } });
+    const checked = checkRejoin('cp2', inspection, { replaces: 'own', host: { setup: complete, parked: [] } });
     return planJoin({ kind: 'rejoin', leaving: undefined }, { ...common, checked, inspection });
   };
   const begins = (plan: Plan) => plan.phases.slice(0, 4).map(({ name }) => name);

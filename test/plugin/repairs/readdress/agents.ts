@@ -7,7 +7,7 @@ import type { NodeState } from '../../../../core/operation/messages.ts';
 import { operationPath } from '../../../../core/operation/paths.ts';
 import { nodeDetailsPath, type NodeDetails } from '../../../../core/protocol/inspection.ts';
 import { nodeDataPath, type NodeData } from '../../../../core/protocol/node-data.ts';
-import type { ClusterConnection } from '../../../../plugin/connect/agent/reach.ts';
+import type { ClusterConnection } from '../../../../plugin/connect/agent/connection.ts';
 import { details, member } from '../../diagnosis/inspections.ts';
 import { raftOf } from '../recover/facts.ts';
 import { nodeStateOf } from '../restore/facts.ts';

@@ -112,7 +112,7 @@ const headStartMs = 250;
 
 /** Opens a session with the agent of `node`; dispose of it when done. */
 export async function openSession(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   node: ClusterNodeInfo,
   signal: AbortSignal,
 ): Promise<AgentSession> {
@@ -120,9 +120,12 @@ export async function openSession(
     throw new Failure({ reason: 'no-agent', what: 'there is no agent', node: node.name, next: 'kubectl etcd install' });
   const timeout = AbortSignal.timeout(openWithinMs);
   try {
-    const idle = signal.aborted ? undefined : getIdleConnectionPool(reach.open);
-    const opened = idle?.take(node.name) ?? (await reach.open(node, AbortSignal.any([signal, timeout])));
-    return new (await loadAgentSessionModule()).AgentSession(opened, node.name, { etcd: reach.etcd, keep: idle?.keep });
+    const idle = signal.aborted ? undefined : getIdleConnectionPool(connection.open);
+    const opened = idle?.take(node.name) ?? (await connection.open(node, AbortSignal.any([signal, timeout])));
+    return new (await loadAgentSessionModule()).AgentSession(opened, node.name, {
+      etcd: connection.etcd,
+      keep: idle?.keep,
+    });
   } catch (thrown) {
     if (!timeout.aborted || signal.aborted) throw thrown;
     throw new Failure({
@@ -137,12 +140,12 @@ export async function openSession(
 
 /** Like `openSession`, for requests that end by themselves: disposing of the session may not cancel them. */
 export async function openShortRequestSession(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   node: ClusterNodeInfo,
   signal: AbortSignal,
 ): Promise<AgentSession> {
-  const shared = reach.etcd === undefined ? reach.sharedSession?.(node) : undefined;
-  return await (shared ?? openSession(reach, node, signal));
+  const shared = connection.etcd === undefined ? connection.sharedSession?.(node) : undefined;
+  return await (shared ?? openSession(connection, node, signal));
 }
 
 /** Whether an exec failed on its way through the API server, the kubelet or the pod. The agent may still be healthy. */
@@ -153,18 +156,18 @@ export function isExecTransportFailure({ reason }: Failure): boolean {
 /** Loads HTTP/2 lazily: it takes 10 ms, which can overlap with opening the connection. */
 export const loadAgentSessionModule = once(() => import('./agent-session.ts'));
 
-async function talkTo(stream: Duplex, { name }: ClusterNodeInfo, reach: ClusterConnection): Promise<AgentSession> {
-  return new (await loadAgentSessionModule()).AgentSession(stream, name, reach);
+async function talkTo(stream: Duplex, { name }: ClusterNodeInfo, connection: ClusterConnection): Promise<AgentSession> {
+  return new (await loadAgentSessionModule()).AgentSession(stream, name, connection);
 }
 
 /**
  * For quick requests: bypasses the API server if a direct connection opens quickly. An exec takes a third of a second.
  */
-export function preferDirectConnection(reach: ClusterConnection): ClusterConnection {
-  const { open, openDirect } = reach;
-  if (openDirect === undefined) return reach;
+export function preferDirectConnection(connection: ClusterConnection): ClusterConnection {
+  const { open, openDirect } = connection;
+  if (openDirect === undefined) return connection;
   return {
-    ...reach,
+    ...connection,
     open: async (node, signal) => {
       const late = AbortSignal.timeout(headStartMs);
       const past = await openDirect(node, AbortSignal.any([signal, late])).catch(() => undefined);
@@ -177,11 +180,11 @@ export function preferDirectConnection(reach: ClusterConnection): ClusterConnect
  * For data that needs the API server's authorization: opens the exec, then switches to a direct connection if one is
  * ready. This is faster because the API server accepts an exec before the slow part, starting the process.
  */
-export function connectDirectlyIfAuthorized(reach: ClusterConnection): ClusterConnection {
-  const { open, openDirect } = reach;
-  if (openDirect === undefined) return reach;
+export function connectDirectlyIfAuthorized(connection: ClusterConnection): ClusterConnection {
+  const { open, openDirect } = connection;
+  if (openDirect === undefined) return connection;
   return {
-    ...reach,
+    ...connection,
     open: async (node, signal) => {
       const late = AbortSignal.any([signal, AbortSignal.timeout(headStartMs)]);
       const past = openDirect(node, late).catch(() => undefined);
@@ -215,15 +218,15 @@ export interface BulkTransferSession {
  * opens the exec, for authorization and the audit log.
  */
 export async function openBulkTransferSession(
-  reach: ClusterConnection,
+  connection: ClusterConnection,
   node: ClusterNodeInfo,
   signal: AbortSignal,
 ): Promise<BulkTransferSession> {
   const refused = new AbortController();
   const soon = AbortSignal.any([signal, refused.signal, AbortSignal.timeout(openDirectWithinMs)]);
   // Never a reused connection: the audit log is to show each transfer.
-  const through = openSession({ ...reach, open: (...to) => reach.open(...to) }, node, signal);
-  const past = reach.openDirect?.(node, soon).catch(() => undefined);
+  const through = openSession({ ...connection, open: (...to) => connection.open(...to) }, node, signal);
+  const past = connection.openDirect?.(node, soon).catch(() => undefined);
   const letIn = through.then(
     () => undefined,
     (thrown: unknown) => {
@@ -236,21 +239,21 @@ export async function openBulkTransferSession(
   const shorter = await past;
   if (shorter === undefined || refused.signal.aborted) {
     shorter?.destroy();
-    const isNarrow = reach.access === undefined && reach.fromNode === undefined;
+    const isNarrow = connection.access === undefined && connection.fromNode === undefined;
     return { session: await through, isNarrow, letIn };
   }
   void through.then((session) => session[Symbol.dispose]()).catch(() => undefined);
-  return { session: await talkTo(shorter, node, reach), isNarrow: false, letIn };
+  return { session: await talkTo(shorter, node, connection), isNarrow: false, letIn };
 }
 
 /** @throws {Failure} `unknown-node`, listing the known nodes. */
-export function getNodeByName(reach: ClusterConnection, name: string): ClusterNodeInfo {
-  const found = reach.nodes.find((node) => node.name === name);
+export function getNodeByName(connection: ClusterConnection, name: string): ClusterNodeInfo {
+  const found = connection.nodes.find((node) => node.name === name);
   if (found !== undefined) return found;
   throw wrongUsageFailure({
     reason: 'unknown-node',
     what: `there is no control-plane node "${name}"`,
-    next: `use one of: ${reach.nodes.map((node) => node.name).join(', ')}`,
+    next: `use one of: ${connection.nodes.map((node) => node.name).join(', ')}`,
   });
 }
 
@@ -260,8 +263,8 @@ export function shouldAgentsBeEnrolled({ apiServer, fromNode, toInstall }: Clust
 }
 
 /** Nodes that have an agent, ready ones first. */
-export function nodesWithAgent(reach: ClusterConnection): readonly ClusterNodeInfo[] {
-  return reach.nodes
+export function nodesWithAgent(connection: ClusterConnection): readonly ClusterNodeInfo[] {
+  return connection.nodes
     .filter((node) => node.agent !== undefined)
     .sort((one, other) => Number(other.agent?.ready) - Number(one.agent?.ready));
 }

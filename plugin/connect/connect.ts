@@ -1,4 +1,4 @@
-import type { ClusterConnection } from './agent/reach.ts';
+import type { ClusterConnection } from './agent/connection.ts';
 import type { ClusterAccessFlags, CommandContext } from './context.ts';
 
 type Shortcut = 'quickly' | 'inspecting';
