@@ -19,6 +19,11 @@ const lineEveryMs = 10_000;
 const longWaitMs = 2_000;
 const barColumns = 36;
 
+type Display = Pick<Terminal, 'isLive' | 'showLive' | 'note'>;
+
+/** For work that runs in the background of another display. */
+export const noDisplay: Display = { isLive: false, showLive: () => undefined, note: () => undefined };
+
 interface Transfer {
   doneBytes: number;
   totalBytes: number | undefined;
@@ -30,7 +35,7 @@ interface Transfer {
  * after a failure or Ctrl-C.
  */
 export class Progress implements Disposable {
-  readonly #terminal: Terminal;
+  readonly #terminal: Display;
   readonly #startedMs = performance.now();
   readonly #timer: NodeJS.Timeout;
   #text: string;
@@ -41,7 +46,7 @@ export class Progress implements Disposable {
   #frame = 0;
 
   /** @param text the activity, such as `asking 3 nodes`. It appears after half a second. */
-  constructor(terminal: Terminal, text: string) {
+  constructor(terminal: Display, text: string) {
     this.#terminal = terminal;
     this.#text = toSingleLine(text);
     this.#timer = setInterval(() => this.#tick(), redrawMs);

@@ -1,0 +1,140 @@
+/**
+ * A repair is a function from a request to a proposal or a refusal. Proposing changes nothing and prints nothing, so a
+ * command, `doctor` and another repair can all ask for it.
+ */
+import { catchFailure, type ExitCode, Failure } from '../../core/failure.ts';
+import type { NodeAssumption, Plan } from '../../core/operation/plan.ts';
+import type { Cluster } from '../cluster/cluster.ts';
+import type { ClusterConnection } from '../connect/agent/connection.ts';
+import type { CommandContext } from '../connect/context.ts';
+import type { ConfirmationFlags } from '../report/ask.ts';
+import type { OutputFormat } from '../report/output.ts';
+import type { Progress } from '../report/progress.ts';
+import { type Effect, effectsOf } from '../safety/effects.ts';
+import type { Objection } from '../safety/guard.ts';
+import { type Consent, objectionsTo, review, type ReviewedPlan, reviewEffects } from '../safety/review.ts';
+import { withInitialAssumptions } from './assumptions.ts';
+import { chooseCoordinator, fetchCoordinatorCandidates } from './coordination/candidates.ts';
+import type { ExecuteOperationOptions } from './coordination/drive.ts';
+import { assertPreflightPasses, buildPreflightRequests } from './needs.ts';
+
+/** What a repair may read while it plans. There is no terminal here. */
+export interface Sources extends Pick<CommandContext, 'environment' | 'signal'> {
+  /** Connects to the agents. Every call returns the same connection. */
+  readonly open: () => Promise<ClusterConnection>;
+  /** Says what the planner is waiting for. The caller decides whether anybody sees it. */
+  readonly progress: Progress;
+  /** For files that the proposal needs until it has run. */
+  readonly held: AsyncDisposableStack;
+  readonly consent: Consent;
+}
+
+/** What a repair is given once it runs. */
+export interface RunContext {
+  readonly context: CommandContext;
+  readonly format: OutputFormat;
+  readonly flags: ConfirmationFlags;
+}
+
+interface Shown {
+  /** The repair as text. */
+  readonly lines: string;
+  /** What `--dry-run -o json` prints, besides the plan. */
+  readonly document?: { readonly warnings?: readonly string[]; readonly [field: string]: unknown } | undefined;
+  /** Remarks for standard error, before the text. */
+  readonly notes?: readonly string[] | undefined;
+}
+
+/** A plan that the agents run and journal. */
+export interface OperationDraft
+  extends Shown, Pick<ExecuteOperationOptions, 'before' | 'needsPlugin' | 'beforeStopping'> {
+  readonly is: 'operation';
+  readonly connection: ClusterConnection;
+  readonly plan: Plan;
+  /** The cluster that the plan was made for. */
+  readonly cluster: Cluster;
+  /** Facts that must still hold when the first phase touches a node. */
+  readonly assumes?: readonly NodeAssumption[];
+  /** Adds to the caller's consent. */
+  readonly consent?: Consent;
+  /** A warning repeated just before the prompt. */
+  readonly warning?: string | undefined;
+  /** Runs after confirmation, which may have taken a long time. @throws if the plan shown is out of date. */
+  readonly inspectAgain?: (() => Promise<unknown>) | undefined;
+  /** Plans for the cluster as it is now, to show the user what has changed. */
+  readonly planAgain?: (() => Promise<Draft>) | undefined;
+  /** Runs after the operation has finished, and decides the exit code. */
+  readonly afterwards?: (run: RunContext) => Promise<ExitCode>;
+}
+
+/** A repair whose plan needs something that a dry run must not make, such as a snapshot file. */
+export interface PreparationDraft extends Shown {
+  readonly is: 'preparation';
+  /** What the plan will do to the data, so that the guards can refuse before the work. */
+  readonly expects?: { readonly effects: readonly Effect[]; readonly cluster: Cluster };
+  readonly prepare: (run: RunContext, sources: Sources) => Promise<Draft>;
+}
+
+/** A repair without a new plan, such as clearing an alarm. It asks for confirmation itself, if it needs any. */
+export interface ActionDraft extends Shown {
+  readonly is: 'action';
+  readonly run: (run: RunContext) => Promise<ExitCode>;
+}
+
+export interface Refusal {
+  readonly is: 'refusal';
+  readonly failure: Failure;
+  /** What a command does instead, such as printing an installer's own steps. @returns the failure to end with. */
+  readonly instead?: (run: RunContext & { readonly isDryRun: boolean }) => Promise<Failure>;
+}
+
+/** A repair that has yet to be reviewed. One repair builds on another through its draft. */
+export type Draft = OperationDraft | PreparationDraft | ActionDraft | Refusal;
+
+/** A repair that the guards accept, and for which the nodes have what it needs. */
+export type Proposal = ((OperationDraft & { readonly reviewed: ReviewedPlan }) | PreparationDraft | ActionDraft) & {
+  readonly effects: readonly Effect[];
+  /** The objections that the caller's consent covers. */
+  readonly objections: readonly Objection[];
+  readonly warnings: readonly string[];
+};
+
+export type Propose<Request> = (request: Request, sources: Sources) => Promise<Proposal | Refusal>;
+
+/** Makes a repair's `propose` from its planner. A Failure that the planner throws becomes a refusal. */
+export function proposing<Request>(draft: (request: Request, sources: Sources) => Promise<Draft>): Propose<Request> {
+  return async (request, sources) => {
+    const outcome = await catchFailure(draft(request, sources).then((made) => reviewDraft(made, sources)));
+    sources.signal.throwIfAborted();
+    return outcome instanceof Failure ? { is: 'refusal', failure: outcome } : outcome;
+  };
+}
+
+async function reviewDraft(draft: Draft, sources: Sources): Promise<Proposal | Refusal> {
+  if (draft.is === 'refusal') return draft;
+  if (draft.is === 'operation') return await reviewOperation(draft, sources);
+  if (draft.is === 'action' || draft.expects === undefined)
+    return { ...draft, effects: [], objections: [], warnings: [] };
+  const { effects, cluster } = draft.expects;
+  const warnings = reviewEffects(effects, cluster, sources.consent);
+  return { ...draft, effects, objections: objectionsTo(effects, cluster), warnings };
+}
+
+async function reviewOperation(draft: OperationDraft, sources: Sources): Promise<Proposal> {
+  const { connection, plan, cluster, assumes = [], notes = [] } = draft;
+  const { progress, signal } = sources;
+  const consent = { ...sources.consent, ...draft.consent };
+  const { plan: reviewed, warnings } = review(withInitialAssumptions(plan, assumes), cluster, consent);
+  progress.wait('checking disks and ports');
+  const ofNodes = await assertPreflightPasses(connection, buildPreflightRequests(plan), signal);
+  // Refuse now rather than after the prompt.
+  if (connection.hasOnlyApiServer === true)
+    chooseCoordinator(await fetchCoordinatorCandidates(connection, plan, signal), {
+      plan,
+      connection,
+      context: sources,
+    });
+  const effects = effectsOf(plan, cluster);
+  const allNotes = [...notes, ...ofNodes.map((warning) => `warning: ${warning}`)];
+  return { ...draft, reviewed, effects, objections: objectionsTo(effects, cluster), warnings, notes: allNotes };
+}

@@ -1,0 +1,132 @@
+/** What every repair goes through: propose, show, confirm, run. */
+import { omitUndefined } from '../../core/defined.ts';
+import { exitCode, Failure, formatFailureSummary, type ExitCode } from '../../core/failure.ts';
+import { once } from '../../core/once.ts';
+import type { NodeAssumption } from '../../core/operation/plan.ts';
+import type { ClusterConnection } from '../connect/agent/connection.ts';
+import type { CommandInput } from '../connect/context.ts';
+import { confirmDestructiveAction, type ConfirmationFlags } from '../report/ask.ts';
+import { formatValue, parseOutputFormat } from '../report/output.ts';
+import { Progress } from '../report/progress.ts';
+import type { Terminal } from '../report/terminal.ts';
+import { type Consent, reviewedEarlier } from '../safety/review.ts';
+import { withInitialAssumptions } from './assumptions.ts';
+import { type Proposal, type Propose, proposing, type Refusal, type RunContext } from './propose.ts';
+import { runOperation } from './run-operation.ts';
+
+export interface RepairFlags extends ConfirmationFlags {
+  readonly dryRun?: boolean;
+  readonly allowDataLoss?: boolean;
+  readonly output?: string;
+}
+
+/** The conditions under which a caller has chosen a repair. */
+export interface Conditions {
+  /** Adds to what the flags allow. */
+  readonly consent?: Consent;
+  /** Become assumptions of the plan's first phase that touches a node. */
+  readonly assumes?: readonly NodeAssumption[];
+  /** Runs after the confirmation. @throws {Failure} `cluster-changed` if the repair is no longer the right one. */
+  readonly recheck?: () => Promise<void>;
+}
+
+/** @throws {Failure} if the repair is refused, isn't confirmed, or fails. */
+export async function runRepair<Request>(
+  propose: Propose<Request>,
+  request: Request,
+  input: CommandInput<RepairFlags> & Conditions,
+): Promise<ExitCode> {
+  const { flags, context } = input;
+  const { terminal, signal, environment } = context;
+  const run = { context, flags, format: parseOutputFormat(flags.output, ['json', 'yaml']) };
+  const isDryRun = flags.dryRun === true;
+  await using held = new AsyncDisposableStack();
+  const ofDoctor = { isStrict: context.isNested, isAutomatic: context.grounds !== undefined };
+  const consent = { allowDataLoss: flags.allowDataLoss, ...ofDoctor, ...input.consent };
+  const open = once(input.open);
+  const ask = async <Asked>(proposer: Propose<Asked>, asked: Asked) => {
+    using progress = new Progress(terminal, 'connecting to the nodes');
+    return await proposer(asked, { open, progress, held, consent, signal, environment });
+  };
+  for (let proposal = await ask(propose, request); ; proposal = await ask(proposing(proposal.prepare), run)) {
+    if (proposal.is === 'refusal') throw (await proposal.instead?.({ ...run, isDryRun })) ?? proposal.failure;
+    for (const note of proposal.notes ?? []) terminal.note(note);
+    if (proposal.is !== 'operation') for (const warning of proposal.warnings) terminal.note(`warning: ${warning}`);
+    if (isDryRun) return printDryRun(proposal, run);
+    if (proposal.is === 'action') return await proposal.run(run);
+    if (proposal.is === 'preparation') continue;
+    try {
+      return await confirmAndRun(proposal, run, { ...context.grounds, ...input });
+    } catch (thrown) {
+      const isUntouched =
+        thrown instanceof Failure && thrown.reason === 'cluster-changed' && thrown.exit === exitCode.refused;
+      if (isUntouched && proposal.planAgain !== undefined)
+        showNewPlan(terminal, await ask(proposing(proposal.planAgain), run));
+      throw thrown;
+    }
+  }
+}
+
+function printDryRun(proposal: Proposal, { context: { terminal }, format }: RunContext): ExitCode {
+  const isData = format === 'json' || format === 'yaml';
+  if (isData && proposal.is === 'operation' && proposal.warnings.length > 0) terminal.note(warningLines(proposal));
+  terminal.printAdvice(isData ? formatValue(documentOf(proposal), format) : textOf(proposal), format);
+  return exitCode.done;
+}
+
+async function confirmAndRun(
+  proposal: Proposal & { readonly is: 'operation' },
+  run: RunContext,
+  { assumes = [], recheck }: Conditions,
+): Promise<ExitCode> {
+  const { connection, warning } = proposal;
+  const { terminal, signal } = run.context;
+  terminal.note(textOf(proposal));
+  await confirmDestructiveAction(run.flags, { terminal, cluster: connection.cluster.name, warning, signal });
+  await recheck?.();
+  await connection.toInstall?.install();
+  await proposal.inspectAgain?.();
+  // Assumptions can only make a plan stricter, so it needs no second review.
+  const plan = reviewedEarlier(withInitialAssumptions(proposal.reviewed, assumes));
+  const exit = await runOperation({ ...proposal, ...run, plan });
+  return (await proposal.afterwards?.(run)) ?? exit;
+}
+
+function documentOf(proposal: Proposal): object {
+  if (proposal.is !== 'operation') return proposal.document ?? {};
+  const { plan, document, warnings, connection } = proposal;
+  const more = document && { ...document, warnings: [...(document.warnings ?? []), ...warnings] };
+  return { ...plan, ...more, ...omitUndefined({ installsAgentsOn: connection.toInstall?.nodes }) };
+}
+
+function textOf(proposal: Proposal): string {
+  if (proposal.is !== 'operation') return proposal.lines;
+  const { lines, connection } = proposal;
+  return `${lines}${warningLines(proposal)}${installationLines(connection)}${connection.hasOnlyApiServer === true ? onlyApiServer : ''}`;
+}
+
+function warningLines({ warnings }: Proposal): string {
+  return warnings.map((warning) => `  warning: ${warning}\n`).join('');
+}
+
+const onlyApiServer = `
+This machine reaches the nodes only through the API server. Once that is stopped, a node finishes the operation, and Ctrl-C cannot stop it.
+If a step fails while the API server is down, you need a root shell on a control-plane node to resume or roll back.
+`;
+
+function installationLines({ toInstall }: ClusterConnection): string {
+  if (toInstall === undefined) return '';
+  return `
+Before that, the agent is installed on ${toInstall.nodes.join(', ')}: a systemd service, with its files in /var/lib/kubectl-etcd.
+It runs the steps, and keeps the journal that lets you resume or roll back.
+`;
+}
+
+/** Shows the new plan, or why none is possible, if the cluster changed before the operation touched anything. */
+function showNewPlan(terminal: Terminal, again: Proposal | Refusal): void {
+  const now =
+    again.is === 'refusal'
+      ? `There is no longer a plan: ${formatFailureSummary(again.failure)}`
+      : `The plan would now be:\n\n${again.lines}${warningLines(again)}`;
+  terminal.note(`The cluster has changed; nothing was touched. ${now}`);
+}
