@@ -7,7 +7,15 @@ each() { while read -r line; do say "$1" "$line"; done; }
 
 say name "$(hostname | tr '[:upper:]' '[:lower:]')"
 say time "$(date +%s)"
-ip -o address show scope global 2> /dev/null | awk '{ sub("/.*", "", $4); print $4 }' | each address
+ip -o address show scope global 2> /dev/null | awk '{ print $4, $2 }' | each address
+{ ip route show default; ip -6 route show default; } 2> /dev/null | sed -n 's/.* dev \([^ ]*\).*/\1/p' | each gateway
+# sudo hides SSH_CONNECTION, but a parent process still has it.
+pid=$$
+while [ "${pid:-0}" -gt 1 ]; do
+  tr '\0' '\n' < "/proc/$pid/environ" | awk '/^SSH_CONNECTION=/ { print $3 }'
+  pid=$(awk '$1 == "PPid:" { print $2 }' "/proc/$pid/status")
+done 2> /dev/null | each login
+! systemctl is-active --quiet systemd-resolved 2> /dev/null || say resolvconf /run/systemd/resolve/resolv.conf
 say kubelet "$(kubelet --version 2> /dev/null | awk '{ print $2 }')"
 say kubeadm "$(kubeadm version -o short 2> /dev/null)"
 for socket in /run/containerd/containerd.sock /run/crio/crio.sock /run/cri-dockerd.sock; do
@@ -36,8 +44,9 @@ parked=/etc/kubernetes/kubectl-etcd/rebuild
 ! ls $parked/kube-apiserver.* > /dev/null 2>&1 || say begun "$(cat $parked/ready 2> /dev/null || echo half)"
 [ ! -e $parked/rehearsal ] || say rehearsal yes
 [ ! -e /var/lib/kubectl-etcd/access/ca.crt ] || say agentkeys yes
-[ ! -x /usr/local/bin/kubectl-etcd ] ||
-  say operations "$(timeout 20 kubectl-etcd operation list -o json 2> /dev/null < /dev/null | tr -d '\n')"
+# The link in /usr/local/bin is missing where /usr is read-only.
+plugin=/var/lib/kubectl-etcd/program/current/kubectl-etcd
+[ ! -x $plugin ] || say operations "$(timeout 20 $plugin operation list -o json 2> /dev/null < /dev/null | tr -d '\n')"
 case $1 in
   *:*) say endpoint "$1" ;;
   *) getent ahosts "$1" | awk '{ print $1 }' | sort -u | each endpoint ;;

@@ -1,9 +1,17 @@
 /** A machine in --ssh, as reported by inspect.sh. */
+import { BlockList, isIP } from 'node:net';
 import * as v from 'valibot';
 import { findUnmountedFstabEntry, parseMountPoints } from '../../../core/files/mount-table.ts';
 import script from './inspect.sh';
 import type { BackedUpNode } from './old-node.ts';
 import type { ClusterInSnapshot } from './recorded-cluster.ts';
+
+export interface InterfaceAddress {
+  readonly address: string;
+  readonly prefixLength: number;
+  /** Such as `eth0`. */
+  readonly interface: string;
+}
 
 export interface Machine {
   /** As typed: `root@new1`. */
@@ -13,10 +21,19 @@ export interface Machine {
   /** The address that the other nodes will use. */
   readonly address: string;
   readonly addresses: readonly string[];
+  /** The same addresses, with their subnets and interfaces. */
+  readonly networks: readonly InterfaceAddress[];
+  /** The machine's end of our SSH connection. */
+  readonly sshAddress: string | undefined;
+  /** The file that kubeadm would give its kubelet: systemd-resolved's if that runs, and otherwise /etc/resolv.conf. */
+  readonly resolvConf: string;
   /** Such as `v1.30.1`; undefined if not installed. */
   readonly kubelet: string | undefined;
   readonly kubeadm: string | undefined;
+  /** The sockets of its container runtimes. The kubelet is to use the first. */
   readonly runtimes: readonly string[];
+  /** The cgroup driver of that runtime, if known. */
+  readonly cgroupDriver?: 'systemd' | 'cgroupfs' | undefined;
   /** Undefined if the images couldn't be listed. */
   readonly images: ReadonlySet<string> | undefined;
   /** Ports in use. */
@@ -81,21 +98,21 @@ export function machineInspectionCommand(
   ];
 }
 
-/**
- * Parses the output of inspect.sh. If the machine has several addresses, prefers `host` (the SSH target), then an address
- * of an old node in `nodes`.
- */
+/** Parses the output of inspect.sh, and chooses the machine's address. */
 export function parseMachineInspection(
   text: string,
   {
     destination,
     host,
     nodes,
+    oldAddress,
     nowMs,
   }: {
     readonly destination: string;
     readonly host: string;
     readonly nodes: ClusterInSnapshot['nodes'];
+    /** The old API server's address. */
+    readonly oldAddress?: string;
     readonly nowMs: number;
   },
 ): Machine {
@@ -105,15 +122,29 @@ export function parseMachineInspection(
     facts.set(fact, [...(facts.get(fact) ?? []), value]);
   }
   const all = (fact: string) => facts.get(fact) ?? [];
-  const [addresses, images, name = ''] = [all('address'), all('image'), ...all('name')];
+  const [images, name = ''] = [all('image'), ...all('name')];
   const rebuilds = rebuildsIn(all('operations')[0]);
   const old = new Set(nodes.flatMap((node) => node.addresses));
-  const address =
-    addresses.find((each) => each === host) ?? addresses.find((each) => old.has(each)) ?? addresses[0] ?? host;
+  const networks = all('address').map(parseInterfaceAddress);
+  const [sshAddress] = all('login');
+  // The old network comes first: the workers are there, and the login may have come in on a public interface.
+  const preferences: ((each: InterfaceAddress) => boolean)[] = [
+    (each) => isInSubnet(oldAddress ?? '', each),
+    (each) => isIP(each.address) === isIP(oldAddress ?? ''),
+    (each) => each.address === host,
+    (each) => old.has(each.address),
+    (each) => each.address === sshAddress,
+    (each) => all('gateway').includes(each.interface),
+  ];
+  const [chosen] = preferences.reduce((left, fits) => (left.some(fits) ? left.filter(fits) : left), networks);
+  const address = chosen?.address ?? host;
   return {
     destination,
     name,
-    addresses,
+    addresses: networks.map((each) => each.address),
+    networks,
+    sshAddress,
+    resolvConf: all('resolvconf')[0] ?? '/etc/resolv.conf',
     address,
     kubelet: all('kubelet')[0],
     kubeadm: all('kubeadm')[0],
@@ -144,6 +175,21 @@ export function parseMachineInspection(
     endpoint: all('endpoint').map((each) => (/^(127\.|::1$)/.test(each) ? address : each)),
     aheadMs: Number(all('time')[0] ?? 0) * 1000 - nowMs,
   };
+}
+
+/** @param text such as `10.0.0.1/24 eth0`. A point-to-point address has no prefix length. */
+function parseInterfaceAddress(text: string): InterfaceAddress {
+  const [subnet = '', name = ''] = text.split(' ');
+  const [address = '', length = isIP(address) === 6 ? 128 : 32] = subnet.split('/');
+  return { address, prefixLength: Number(length), interface: name };
+}
+
+export function isInSubnet(other: string, { address, prefixLength }: InterfaceAddress): boolean {
+  if (isIP(other) === 0 || isIP(other) !== isIP(address)) return false;
+  const family = isIP(address) === 6 ? 'ipv6' : 'ipv4';
+  const subnet = new BlockList();
+  subnet.addSubnet(address, prefixLength, family);
+  return subnet.check(other, family);
 }
 
 /** A machine that was a worker stays one, also if it joined after the snapshot, or has been reinstalled. */

@@ -36,7 +36,7 @@ async function inspect(destination: string, { logins, backup, old, endpoint }: O
   const nowMs = Date.now();
   const wanted = (backup.derived?.missing ?? []).map(({ path }) => path);
   const { stdout } = await root.run(machineInspectionCommand(hostOf(`https://${endpoint}`), old, wanted));
-  const machine = parseMachineInspection(stdout, { destination, host, nodes, nowMs });
+  const machine = parseMachineInspection(stdout, { destination, host, nodes, oldAddress: old.address, nowMs });
   if (machine.hasKubeletConf !== true || machine.begun !== undefined || machine.operation !== undefined) return machine;
   const { node = machine.name, authorities } = await inspectWorker({ ...login, machine: destination });
   const own = caIdentitiesInPemBundle(authority);

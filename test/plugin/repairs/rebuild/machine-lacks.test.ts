@@ -157,3 +157,14 @@ test("warns if the disk for etcd's data is not mounted", () => {
   ]);
   expect(machineWarnings([machine(`${text}\nmount 2 1 8:2 / /var/lib/etcd`)], wanted)).toEqual([]);
 });
+
+test.each([
+  ["the old node's subnet, whatever the login", '192.168.56.11', 'login 10.0.2.15', '192.168.56.21'],
+  ['the address that a host name has led to', '172.16.0.1', 'login 192.168.56.21\ngateway eth0', '192.168.56.21'],
+  ["the default route's interface, behind a proxy", '172.16.0.1', 'login 127.0.0.1\ngateway eth1', '192.168.56.21'],
+  ["the old node's address family", 'fd01::11', 'login 10.0.2.15', 'fd02::21'],
+])('of several addresses, chooses %s', (_, oldAddress, facts, expected) => {
+  const text = `address 10.0.2.15/24 eth0\naddress 192.168.56.21/24 eth1\naddress fd02::21/64 eth1\n${facts}`;
+  const given = { destination: 'ubuntu@new1', host: 'new1', nodes: [], oldAddress, nowMs: 0 };
+  expect(parseMachineInspection(text, given).address).toBe(expected);
+});
