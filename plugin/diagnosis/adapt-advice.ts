@@ -10,7 +10,7 @@ import { broaderRenewalAdvice } from '../repairs/certs/renew-advice.ts';
 import { objectionsTo } from '../safety/review.ts';
 import { brokenDisksInTheWay } from './disk-trouble.ts';
 import { type ReportedFinding, withAdvice, type Finding } from './finding.ts';
-import { toFlags } from './repair.ts';
+import { repairStep, type RepairStep } from '../repairs/repair.ts';
 import { effectsOfRepair, joinFlags, needsChoiceOfData } from './weigh-remedy.ts';
 
 export function adaptAdviceToCluster(findings: readonly Finding[], inspection: Inspection): ReportedFinding[] {
@@ -47,17 +47,17 @@ const rulesAboutFiles = new Set([
 const operations = ['member add', 'member rejoin', 'member remove', 'member replace', 'defrag'];
 
 /** Says what a join loses. Drops it if that data is the better one: another finding then offers the choice. */
-function joinStep(step: AdviceStep, inspection: Inspection): AdviceStep[] {
-  if (step.args === undefined || !stepRunsAnyCommand(step, 'member rejoin', 'member add')) return [step];
-  const [, verb, node = ''] = step.args;
-  const repair = { kind: verb === 'add' ? 'add' : 'rejoin', node } as const;
+function joinStep(step: RepairStep, inspection: Inspection): RepairStep[] {
+  const { repair } = step;
+  if (repair?.kind !== 'rejoin' && repair?.kind !== 'add') return [step];
+  const { node } = repair;
   const objections = objectionsTo(effectsOfRepair(repair, inspection), clusterOfInspection(inspection));
-  const isAccepted = step.args.includes('--allow-data-loss');
+  const isAccepted = repair.allowDataLoss === true;
   const loses = !isAccepted && objections.some((each) => 'loses' in each);
-  const args = [...step.args, ...toFlags(joinFlags(node, loses, inspection), 'wiped', 'allowDataLoss')];
+  const command = repairStep({ ...repair, ...joinFlags(node, loses, inspection) });
   if (!isAccepted && (objections.some(({ level }) => level === 'consent') || needsChoiceOfData(repair, inspection)))
     return [];
-  return [{ ...step, args, ...(loses && { note: `give up the writes that only ${node} has` }) }];
+  return [{ ...step, ...command, ...(loses && { note: `give up the writes that only ${node} has` }) }];
 }
 
 function afterDiskRepair(step: AdviceStep, inspection: Inspection): AdviceStep {
@@ -83,9 +83,9 @@ function duringOperation(step: AdviceStep, inspection: Inspection): AdviceStep[]
   return [isBlocked ? withCondition(`if still needed once ${first.id} is finished`, step) : step];
 }
 
-function forOtherEtcd(step: AdviceStep, etcd: string | undefined): AdviceStep {
+function forOtherEtcd(step: RepairStep, etcd: string | undefined): AdviceStep {
   if (etcd === undefined || step.run !== undefined) return step;
-  const { args, ...words } = step;
+  const { args, repair: _, ...words } = step;
   return args === undefined
     ? { note: withEtcdFlag(adviceText(step), etcd) }
     : { ...words, run: withEtcdFlag(adviceText({ args }), etcd) };

@@ -1,6 +1,7 @@
-import { distinctSteps, adviceText, type AdviceStep, type Advice } from '../../core/advice.ts';
+import { distinctSteps, adviceText, type Advice } from '../../core/advice.ts';
 import { exitCode, type ExitCode, type Failure } from '../../core/failure.ts';
 import type { Inspection } from '../cluster/inspection.ts';
+import type { RepairStep } from '../repairs/repair.ts';
 import type { Remedy } from './remedy.ts';
 
 /**
@@ -33,7 +34,7 @@ export interface Finding {
 export interface ReportedFinding extends Finding {
   /** `advice` as text. */
   readonly commands: readonly string[];
-  readonly advice: readonly AdviceStep[];
+  readonly advice: readonly RepairStep[];
   /** The commands that a dry run refused, each with the failure's reason and its line in `evidence`. */
   readonly refusals?: readonly {
     readonly args: readonly string[];

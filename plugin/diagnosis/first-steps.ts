@@ -4,6 +4,7 @@ import type { MemberGroup } from '../../core/cluster-view/member-groups.ts';
 import { memberDisplayName, type ClusterFacts, type MemberObservation } from '../cluster/facts.ts';
 import type { Inspection } from '../cluster/inspection.ts';
 import { guessSshDestination } from '../connect/ssh/guess-destinations.ts';
+import { repairStep } from '../repairs/repair.ts';
 
 /** Commands that save a safety snapshot. They need no quorum or leader, and come first in any disaster. */
 export function safetySnapshotAdvice(nodes: readonly string[]): Advice[] {
@@ -24,7 +25,9 @@ export function votersDownAdvice(
     .filter(({ learner, status }) => !learner && status === undefined)
     .flatMap((away) => [
       `${memberDisplayName(away)} has to return first`,
-      ...(mayRemove(away) ? [{ when: 'if it cannot', args: ['member', 'remove', away.node ?? away.id] }] : []),
+      ...(mayRemove(away)
+        ? [{ when: 'if it cannot', ...repairStep({ kind: 'remove', member: away.node ?? away.id }) }]
+        : []),
     ]);
 }
 
@@ -37,7 +40,7 @@ export function rejoinIfStuckAdvice(nodes: readonly string[], { members, needed 
   const sound = members.filter((member) => !isStuck(member) && !member.learner && member.status?.readMs !== undefined);
   return (sound.length < needed ? [] : members.filter(isStuck)).map((member) => ({
     when: 'if this lasts although its disk and the network are sound',
-    args: ['member', 'rejoin', memberDisplayName(member)],
+    ...repairStep({ kind: 'rejoin', node: memberDisplayName(member) }),
   }));
 }
 

@@ -9,7 +9,7 @@ import type { Inspection } from '../cluster/inspection.ts';
 import { chooseSurvivor } from '../cluster/survivors/choose-survivor.ts';
 import { formatFileTimestamp } from '../report/units.ts';
 import { unfencedNodeStates } from './new-cluster.ts';
-import { type Repair, repairArguments } from './repair.ts';
+import { type Repair, repairStep } from '../repairs/repair.ts';
 
 /** The `member` folders that somebody has moved aside, newest data first. */
 export function findMovedMemberDirectories({ nodes }: Inspection): NodeDataCopy[] {
@@ -20,7 +20,7 @@ export function findMovedMemberDirectories({ nodes }: Inspection): NodeDataCopy[
 
 export function keepCopyAdvice(copy: NodeDataCopy, inspection: Inspection, when?: string): Advice[] {
   when ??= `if you want only the data of ${copy.node}`;
-  return repairsFromDataCopy(copy, inspection).map((repair) => ({ when, args: repairArguments(repair) }));
+  return repairsFromDataCopy(copy, inspection).map((repair) => ({ when, ...repairStep(repair) }));
 }
 
 export function repairsFromDataCopy({ node, folder, uid }: NodeDataCopy, inspection: Inspection): Repair[] {

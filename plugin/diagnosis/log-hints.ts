@@ -7,6 +7,7 @@ import { correctSettingAdvice, rejectedSettingError, settingRejected } from '../
 import { quotedCommand } from '../../core/shell.ts';
 import { diskCauseInMessage } from '../../core/system-errors.ts';
 import type { ReachableNode } from '../cluster/facts.ts';
+import { repairStep } from '../repairs/repair.ts';
 
 type Hint = (node: ReachableNode) => Advice;
 
@@ -40,7 +41,7 @@ const hints: readonly (readonly [said: RegExp, hint: Hint])[] = [
   ],
   [
     /certificate has expired|not yet valid|x509:|tls: (?:bad|failed)|failed to find any PEM data|private key does not match|open \S+\.(?:crt|key|pem): no such file/i,
-    ({ name }) => ({ args: ['certs', 'renew', name] }),
+    ({ name }) => repairStep({ kind: 'renew', only: name }),
   ],
   [
     /address already in use|already locked|flocked by another process|resource temporarily unavailable/i,
@@ -95,6 +96,6 @@ function giveFilesBack({ name, details, state }: ReachableNode): Advice {
 function replaceData({ name, state }: ReachableNode): Advice {
   return {
     when: 'doctor found no fault in the data, but if etcd keeps exiting with this error',
-    args: state?.members?.length === 1 ? ['salvage', '--restore'] : ['member', 'rejoin', name],
+    ...repairStep(state?.members?.length === 1 ? { kind: 'salvage' } : { kind: 'rejoin', node: name }),
   };
 }

@@ -9,7 +9,7 @@ import { deriveClusterFacts, reachableNodes } from '../cluster/facts.ts';
 import type { Inspection } from '../cluster/inspection.ts';
 import { backupsOnNodes } from './found-backups.ts';
 import { findMovedMemberDirectories, differentClusterUid, repairsFromDataCopy } from './keep-copy.ts';
-import type { Repair } from './repair.ts';
+import type { Repair } from '../repairs/repair.ts';
 
 export interface PreviousClusterEvidence {
   readonly text: string;

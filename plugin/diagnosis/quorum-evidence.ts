@@ -7,6 +7,7 @@ import { Failure, formatFailureSummary } from '../../core/failure.ts';
 import { deriveClusterFacts, memberDisplayName, reachableNodes, type ClusterFacts } from '../cluster/facts.ts';
 import type { Inspection } from '../cluster/inspection.ts';
 import { isPodWaitingForAgentBinary } from '../connect/agent/link-failure.ts';
+import { repairStep } from '../repairs/repair.ts';
 import { diagnoseDownMember } from './why-down.ts';
 import { type StoppedMember, canRestartWithData } from './why-stopped.ts';
 
@@ -58,7 +59,7 @@ export function findUnresponsiveVoters(inspection: Inspection, facts: ClusterFac
     }
     // A member that responds but belongs to another cluster has left this one.
     const stopped = diagnoseDownMember({ ...found, details }, inspection) ?? {
-      repairs: [{ args: ['member', 'rejoin', node] }],
+      repairs: [repairStep({ kind: 'rejoin', node })],
       cause: 'not-a-member' as const,
       text: `its etcd is in a cluster of its own, ${details.member?.etcdClusterId ?? ''}`,
     };

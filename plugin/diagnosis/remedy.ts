@@ -1,7 +1,7 @@
 /** A fix that `doctor --fix` can run: one of our own commands. */
 import { omitUndefined } from '../../core/defined.ts';
 import { quotedCommand } from '../../core/shell.ts';
-import { type Repair, needsNoConfirmation, repairArguments, repairStep } from './repair.ts';
+import { type Repair, needsNoConfirmation, repairArguments } from '../repairs/repair.ts';
 
 /**
  * Rules only propose remedies. Before one is shown or run, its command is tried with `--dry-run`, so the command's own
@@ -24,7 +24,7 @@ export function formatRemedyCommand(repair: Repair): string {
 export function reportRemedy(remedy: Remedy) {
   const { loses, keepsRevision, prevents } = remedy;
   const unconfirmed = needsNoConfirmation(remedy) || undefined;
-  return { ...repairStep(remedy), ...omitUndefined({ loses, keepsRevision, prevents, unconfirmed }) };
+  return { args: repairArguments(remedy), ...omitUndefined({ loses, keepsRevision, prevents, unconfirmed }) };
 }
 
 /** Sorts lossless remedies first, in their given order, then lossy ones by how much data they keep. */

@@ -12,7 +12,7 @@ import { objectionsTo } from '../safety/review.ts';
 import { describeRecoveryLoss, unfencedNodeStates } from './new-cluster.ts';
 import { findPreviousClusterEvidence } from './older-cluster.ts';
 import type { Remedy } from './remedy.ts';
-import type { Repair } from './repair.ts';
+import type { Repair } from '../repairs/repair.ts';
 import { wouldCopyDoubtfulData } from './rules/same-data.ts';
 
 /** Whether the remedy stops every member, and starts a new cluster from one copy of the data. */

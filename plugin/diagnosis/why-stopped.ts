@@ -6,6 +6,7 @@ import { etcdAuthHint } from '../../core/protocol/wants-user.ts';
 import { quotedCommand } from '../../core/shell.ts';
 import { diskCauseTexts } from '../../core/system-advice.ts';
 import { isOutOfSpace } from '../../core/system-errors.ts';
+import { repairStep } from '../repairs/repair.ts';
 import { formatCount } from '../report/counted.ts';
 import { diskTroubleAdvice, findDiskTrouble } from './disk-trouble.ts';
 
@@ -116,10 +117,10 @@ export function canRestartWithData(cause: StopCause): boolean {
 export function stoppedMemberRepairAdvice(node: string, cause: StopCause, details: NodeDetails): Advice[] {
   const { openOperation, etcd, noEtcd, lockedBy } = details;
   const unit = /([^/]+)\.service$/.exec(etcd?.source ?? '')?.[1] ?? 'etcd';
-  const rejoin = { args: ['member', 'rejoin', node] };
+  const rejoin = repairStep({ kind: 'rejoin', node });
   switch (cause) {
     case 'certificates':
-      return [{ args: ['certs', 'renew', node] }];
+      return [repairStep({ kind: 'renew', only: node })];
     case 'disk-full':
     case 'disk-faulty':
       return diskTroubleAdvice(node, details);
@@ -164,9 +165,9 @@ export function stoppedMemberRepairAdvice(node: string, cause: StopCause, detail
 }
 
 export function resumeOrRollbackAdvice({ id, undoing }: NonNullable<NodeDetails['openOperation']>): Advice[] {
-  const rollback = { args: ['operation', 'rollback', id] };
+  const rollback = repairStep({ kind: 'rollback', id });
   return [
     { args: ['operation', 'show', id] },
-    ...(undoing ? [rollback] : [{ args: ['operation', 'resume', id] }, { note: 'or undo it', ...rollback }]),
+    ...(undoing ? [rollback] : [repairStep({ kind: 'resume', id }), { note: 'or undo it', ...rollback }]),
   ];
 }

@@ -6,7 +6,7 @@ import { SerialQueue } from '../../../core/serial-queue.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import type { CommandContext, CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
 import { withAdvice, type ReportedFinding, type Finding } from '../../diagnosis/finding.ts';
-import { continuesOperation, needsNoConfirmation, repairStep, toFlags } from '../../diagnosis/repair.ts';
+import { continuesOperation, needsNoConfirmation, repairStep, toFlags } from '../../repairs/repair.ts';
 import { Terminal } from '../../report/terminal.ts';
 import { sortByDataLoss, formatRemedyCommand, type Remedy } from '../../diagnosis/remedy.ts';
 

@@ -10,7 +10,7 @@ import { deriveClusterFacts, snapshotSourceNodes } from '../../cluster/facts.ts'
 import type { Inspection } from '../../cluster/inspection.ts';
 import type { Finding } from '../../diagnosis/finding.ts';
 import { sortByDataLoss, formatRemedyCommand, type Remedy } from '../../diagnosis/remedy.ts';
-import { continuesOperation, needsNoConfirmation, repairArguments } from '../../diagnosis/repair.ts';
+import { continuesOperation, needsNoConfirmation, repairArguments } from '../../repairs/repair.ts';
 import { remedyAssumptions, recreatesCluster } from '../../diagnosis/weigh-remedy.ts';
 import { assertCanConfirm, confirmDestructiveAction, type ConfirmationFlags } from '../../report/ask.ts';
 import type { Terminal } from '../../report/terminal.ts';

@@ -6,7 +6,7 @@ import type { InspectedNode, Inspection } from '../../cluster/inspection.ts';
 import { getNodeByName } from '../../connect/agent/connection.ts';
 import type { CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
 import { diagnose, needsBackupSearch } from '../../diagnosis/diagnose.ts';
-import { withRemedies } from '../../diagnosis/propose.ts';
+import { withRemedies } from '../../diagnosis/suggest-remedies.ts';
 import { validateConfirmationFlags, type ConfirmationFlags } from '../../report/ask.ts';
 import { parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';

@@ -23,6 +23,7 @@ export function renderDiagnosis(
   if (format === 'json' || format === 'yaml') {
     const findings = diagnosis.findings.map((each) => ({
       ...each,
+      advice: each.advice.map(({ repair: _, ...step }) => step),
       ...omitUndefined({ remedies: each.remedies?.map(reportRemedy) }),
     }));
     const ran = diagnosis.ran?.map((each) => ({ ...reportRemedy(each), ...omitUndefined({ failure: each.failure }) }));

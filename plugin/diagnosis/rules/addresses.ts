@@ -5,7 +5,7 @@ import { isClusterAmbiguous } from '../../../core/cluster-view/view.ts';
 import { deriveClusterFacts, reachableNodes, type ReachableNode } from '../../cluster/facts.ts';
 import { hasAddressChanged, isSameUrls, proposeAddressChange, wantedPeerUrls } from '../../repairs/readdress/moves.ts';
 import type { Rule } from '../finding.ts';
-import { repairStep } from '../repair.ts';
+import { repairStep } from '../../repairs/repair.ts';
 
 /** etcd is configured for an address that is on none of its machine's interfaces. */
 export const addressLostRule: Rule = (inspection) => {
@@ -60,7 +60,7 @@ export const memberListOutdatedRule: Rule = (inspection) => {
       ({ name, details: { etcd, storedPeerUrls = [] } }) =>
         `${name}: ${storedPeerUrls.join(', ')} in the data, ${etcd?.peerUrls.join(', ') ?? ''} in the configuration`,
     ),
-    commands: [{ args: ['readdress'] }],
+    commands: [repairStep({ kind: 'readdress' })],
     remedies: [{ kind: 'readdress' }],
   };
 };
@@ -74,7 +74,7 @@ export const addressesUnrecordedRule: Rule = (inspection) => {
     what: "kubeadm's ConfigMaps and kube-proxy may still use the nodes' old addresses",
     where: [],
     evidence: ['no API server was running when the nodes were moved'],
-    commands: [{ args: ['readdress'] }],
+    commands: [repairStep({ kind: 'readdress' })],
     remedies: [{ kind: 'readdress' }],
   };
 };

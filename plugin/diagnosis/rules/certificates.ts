@@ -17,7 +17,7 @@ import { isFixedByRenewal } from '../../cluster/renew-command.ts';
 import { findLostKeys, planKeyCopy, withCopiedKeys } from '../../repairs/certs/lost-keys.ts';
 import { chooseRenewalScopes, wouldChooseSide } from '../../repairs/certs/renew-advice.ts';
 import type { Rule, Severity, Findings } from '../finding.ts';
-import { repairStep } from '../repair.ts';
+import { repairStep } from '../../repairs/repair.ts';
 
 interface Judged extends CertificateProblem {
   readonly node: string;
@@ -158,7 +158,7 @@ function repairCertificate(
   // Renewal is refused on a fenced node. It gets new certificates when it rejoins.
   const fenced = reachableNodes(inspection).filter(({ details }) => details.fencedBy !== undefined);
   const where = all.filter((node) => !fenced.some(({ name }) => name === node));
-  if (where.length === 0) return all.map((node) => ({ args: ['member', 'rejoin', node] }));
+  if (where.length === 0) return all.map((node) => repairStep({ kind: 'rejoin', node }));
   if (trouble === 'not-yet-valid') return where.map((node) => ({ on: node, run: 'timedatectl' }));
   // Renewal keeps the usages, so these certificates must be recreated. One renewal per node follows all the moves.
   if (trouble === 'usage')
@@ -170,18 +170,18 @@ function repairCertificate(
       ),
       ...found
         .filter(({ report }) => isEtcdCertificate(report.role))
-        .map(({ node }) => ({ when: 'once the files are moved', args: ['certs', 'renew', node] })),
+        .map(({ node }) => ({ when: 'once the files are moved', ...repairStep({ kind: 'renew', only: node }) })),
     ];
   const isChoice = fenced.length === 0 && where.some((node) => wouldChooseSide(node, inspection));
   return isChoice || (where.length > 1 && where.length === nodes.length)
-    ? [{ args: ['certs', 'renew'] }]
-    : where.map((node) => ({ args: ['certs', 'renew', node] }));
+    ? [repairStep({ kind: 'renew', only: undefined })]
+    : where.map((node) => repairStep({ kind: 'renew', only: node }));
 }
 
 function mendAuthority(trouble: CertificateProblemKind, found: readonly Judged[]): Advice[] {
   if (trouble === 'not-yet-valid') return found.map(({ node }) => ({ on: node, run: 'timedatectl' }));
-  if (trouble === 'expired') return [{ args: ['certs', 'renew'] }];
-  if (trouble === 'soon') return [{ args: ['certs', 'renew', '--extend-ca'] }];
+  if (trouble === 'expired') return [repairStep({ kind: 'renew', only: undefined })];
+  if (trouble === 'soon') return [repairStep({ kind: 'renew', only: undefined, extendCa: true })];
   return found.map(({ report }) => `copy ${report.file} and its key from a control-plane node that has them`);
 }
 
@@ -204,7 +204,7 @@ export const memberCaMismatchRule: Rule = (inspection) => {
     ),
     commands: [
       `copy etcd's ca.crt and ca.key from ${known.find((each) => !odd.includes(each))?.name ?? ''} to that node`,
-      { when: 'once they are copied', args: ['certs', 'renew', odd[0]?.name ?? ''] },
+      { when: 'once they are copied', ...repairStep({ kind: 'renew', only: odd[0]?.name ?? '' }) },
     ],
   };
 };

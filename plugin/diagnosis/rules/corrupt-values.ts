@@ -5,7 +5,7 @@ import { quotedCommand } from '../../../core/shell.ts';
 import { deriveClusterFacts, reachableNodes } from '../../cluster/facts.ts';
 import type { Inspection } from '../../cluster/inspection.ts';
 import type { Finding, Findings, Rule } from '../finding.ts';
-import { repairStep } from '../repair.ts';
+import { repairStep } from '../../repairs/repair.ts';
 
 export const corruptValuesRule: Rule = (inspection) => {
   // Data that isn't the cluster's must not be salvaged over it. Other findings say what to do with that data.

@@ -15,7 +15,7 @@ import {
 import { formatPercent, formatSize } from '../../report/units.ts';
 import type { Rule, Findings } from '../finding.ts';
 import { votersDownAdvice, safetySnapshotAdvice } from '../first-steps.ts';
-import { repairStep } from '../repair.ts';
+import { repairStep } from '../../repairs/repair.ts';
 import { raiseQuotaRemedies } from './raise-quota.ts';
 
 /** Warn once the database reaches this fraction of the quota. At the quota, etcd refuses all writes. */
@@ -56,7 +56,7 @@ function noSpace(raised: Raised, facts: ClusterFacts): Findings {
       ...promoteFirst(facts),
       // Each member pauses while it is defragmented, which would break quorum if another is down.
       ...(facts.voters > 2 && facts.alive - 1 < facts.needed ? votersDownAdvice(facts.members, facts.view.others) : []),
-      { args: ['defrag'] },
+      repairStep({ kind: 'defrag' }),
     ],
   };
 }
@@ -91,7 +91,7 @@ function corrupt(raised: Raised, facts: ClusterFacts): Findings {
     evidence: raised.map(({ id }) => `raised for member ${id}`),
     commands: [
       ...safetySnapshotAdvice(first),
-      ...where.map((node) => ({ args: ['member', 'rejoin', node] })),
+      ...where.map((node) => repairStep({ kind: 'rejoin', node })),
       // An alarm for a removed member, or for member `0` (etcd before 3.5.5), stays until it is disarmed.
       ...(raised.every(({ id }) => facts.members.some((member) => member.id === id))
         ? []
@@ -150,7 +150,7 @@ export const quotaNearlyFullRule: Rule = (inspection) => {
           },
           ...raised.map((remedy) => ({ note: 'or raise the quota', ...repairStep(remedy) })),
         ]
-      : [{ args: ['defrag'] }],
+      : [repairStep({ kind: 'defrag' })],
     remedies: inUse
       ? raised.map((remedy) => (refusesWrites ? remedy : { ...remedy, prevents: true }))
       : [{ kind: 'defrag' }],

@@ -2,7 +2,7 @@
 import type { PublicationReport } from '../../../core/protocol/certificates.ts';
 import { cutOffWorkers, guessWorkerLogins } from '../../workers/reconnect.ts';
 import type { Rule } from '../finding.ts';
-import { repairStep, type Repair } from '../repair.ts';
+import { repairStep, type Repair } from '../../repairs/repair.ts';
 
 const evidenceOf: Readonly<Record<PublicationReport['outdated'][number], string>> = {
   ca: 'the new CA has not reached all objects; without it in cluster-info, kubeadm join fails',

@@ -9,7 +9,7 @@ import { formatAge, formatSize } from '../../report/units.ts';
 import type { Rule } from '../finding.ts';
 import { backupsOnNodes, type NodeBackup } from '../found-backups.ts';
 import type { Remedy } from '../remedy.ts';
-import { repairStep } from '../repair.ts';
+import { repairStep } from '../../repairs/repair.ts';
 import { diagnoseDownMember } from '../why-down.ts';
 import { canRestartWithData } from '../why-stopped.ts';
 import { salvageableRule } from './salvage.ts';

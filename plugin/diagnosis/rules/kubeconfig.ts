@@ -1,6 +1,6 @@
 import { reachableNodes } from '../../cluster/facts.ts';
 import type { Rule } from '../finding.ts';
-import { repairStep } from '../repair.ts';
+import { repairStep } from '../../repairs/repair.ts';
 
 /**
  * The user's kubeconfig is usually a copy of admin.conf, so it expires with the cluster's certificates, and renewing those

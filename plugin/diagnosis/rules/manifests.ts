@@ -4,7 +4,7 @@ import { quotedCommand } from '../../../core/shell.ts';
 import { reachableNodes, deriveClusterFacts } from '../../cluster/facts.ts';
 import type { Rule, Findings } from '../finding.ts';
 import type { Remedy } from '../remedy.ts';
-import { repairStep } from '../repair.ts';
+import { repairStep } from '../../repairs/repair.ts';
 import { diagnoseStoppedMember } from '../why-stopped.ts';
 
 const setExisting: Remedy = { kind: 'config-set', setting: 'initial-cluster-state', value: 'existing', prevents: true };
@@ -100,7 +100,7 @@ export const wouldStartNewClusterRule: Rule = (inspection) => {
         `${name}: --initial-cluster=${etcd?.initial?.cluster ?? ''}, without --initial-cluster-state=existing`,
     ),
     commands: [
-      ...imminent.map(({ name }) => ({ args: ['member', 'rejoin', name] })),
+      ...imminent.map(({ name }) => repairStep({ kind: 'rejoin', node: name })),
       { when: 'once all members are healthy, at a quiet time', ...repairStep(setExisting) },
     ],
     remedies: [setExisting],

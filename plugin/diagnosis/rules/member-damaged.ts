@@ -1,5 +1,6 @@
 /** A member whose database failed the page check. Its etcd looks healthy until it reads the bad page. */
 import { deriveClusterFacts, snapshotSourceNodes } from '../../cluster/facts.ts';
+import { repairStep } from '../../repairs/repair.ts';
 import type { Findings, Rule } from '../finding.ts';
 import { safetySnapshotAdvice } from '../first-steps.ts';
 
@@ -30,14 +31,14 @@ export const memberDamagedRule: Rule = (inspection) =>
           : 'no undamaged member is left, so no new backup can be taken',
       ],
       commands: isSoundLeft
-        ? [...safetySnapshotAdvice(sound.slice(0, 1)), disk, { args: ['member', 'rejoin', name] }]
+        ? [...safetySnapshotAdvice(sound.slice(0, 1)), disk, repairStep({ kind: 'rejoin', node: name })]
         : [
             {
               note: 'to keep what is still readable',
               args: ['snapshot', 'save', '--node', name, '--allow-damaged', 'damaged.db'],
             },
             disk,
-            { args: ['restore', 'latest'] },
+            repairStep({ kind: 'restore', snapshot: 'latest' }),
           ],
     };
   });

@@ -14,6 +14,7 @@ import {
 } from '../../cluster/facts.ts';
 import type { Inspection } from '../../cluster/inspection.ts';
 import { guessSshDestination } from '../../connect/ssh/guess-destinations.ts';
+import { repairStep } from '../../repairs/repair.ts';
 import { evenMemberCountWarning } from '../../report/even-count.ts';
 import { guessSshDestinations } from '../../connect/ssh/guess-destinations.ts';
 import type { Finding, Rule } from '../finding.ts';
@@ -55,7 +56,7 @@ function ofMember(member: MemberObservation, inspection: Inspection, facts: Clus
       commands: [
         ...first,
         `switch ${name} on or reconnect it: its etcd rejoins by itself`,
-        { when: 'if it is gone for good', args: ['member', 'remove', member.id] },
+        { when: 'if it is gone for good', ...repairStep({ kind: 'remove', member: member.id }) },
       ],
     };
   if (node.details instanceof Failure && node.details.reason === 'no-pod')
@@ -96,7 +97,7 @@ function ofMember(member: MemberObservation, inspection: Inspection, facts: Clus
         `its URLs: ${[...member.clientUrls, ...member.peerUrls].join(', ')}; ${name} runs ${own.memberId}`,
         quorum,
       ],
-      commands: [...first, { when: 'if it is gone for good', args: ['member', 'remove', member.id] }],
+      commands: [...first, { when: 'if it is gone for good', ...repairStep({ kind: 'remove', member: member.id }) }],
     };
   if (stopped === undefined)
     return {
@@ -106,7 +107,7 @@ function ofMember(member: MemberObservation, inspection: Inspection, facts: Clus
         `it is in a cluster of its own, ${own?.etcdClusterId ?? ''}; the others are in ${facts.main?.clusterId ?? ''}`,
         quorum,
       ],
-      commands: [...first, { args: ['member', 'rejoin', name] }],
+      commands: [...first, repairStep({ kind: 'rejoin', node: name })],
     };
   // Without repairs, another finding names the cause.
   if ((stopped.cause === 'unread' || stopped.cause === 'no-manifest') && stopped.repairs.length > 0)
@@ -126,7 +127,7 @@ function ofMember(member: MemberObservation, inspection: Inspection, facts: Clus
       ...othersFirst(member, stopped, facts),
       ...stopped.repairs,
       ...(stopped.cause === 'waiting'
-        ? [{ when: 'if it keeps waiting although the network is sound', args: ['member', 'rejoin', name] }]
+        ? [{ when: 'if it keeps waiting although the network is sound', ...repairStep({ kind: 'rejoin', node: name }) }]
         : []),
     ],
   };
@@ -169,7 +170,9 @@ export const neverStartedRule: Rule = (inspection) => {
         `member ${member.id} at ${member.peerUrls.join(', ')}, unnamed: a failed join leaves one behind`,
         ...(member.learner ? [] : [`${facts.voting} of ${facts.voters} vote, ${facts.needed} needed`]),
       ],
-      commands: [{ when: 'unless this member is still being added', args: ['member', 'remove', member.id] }],
+      commands: [
+        { when: 'unless this member is still being added', ...repairStep({ kind: 'remove', member: member.id }) },
+      ],
     }));
 };
 
@@ -206,7 +209,7 @@ export const evenVoterCountRule: Rule = (inspection) => {
       ? [{ note: 'add an etcd machine', args: ['member', 'add', 'NAME', '--ssh', guessSshDestination('NAME')] }]
       : [
           { note: 'add a control-plane node, and install its agent', args: ['install'] },
-          { args: ['member', 'add', 'NODE'] },
+          repairStep({ kind: 'add', node: 'NODE' }),
         ],
   };
 };

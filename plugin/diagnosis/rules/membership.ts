@@ -11,6 +11,7 @@ import {
   type ReachableNode,
   type ClusterFacts,
 } from '../../cluster/facts.ts';
+import { repairStep } from '../../repairs/repair.ts';
 import type { Rule, Findings } from '../finding.ts';
 import { findPreviousClusterEvidence } from '../older-cluster.ts';
 import { checkUnknownPeersAdvice, unknownPeersOf } from '../unknown-peers.ts';
@@ -66,7 +67,7 @@ export const memberWithoutNodeRule: Rule = (inspection) =>
               args: ['install', '--ssh', `root@${member.peerUrls.map(hostOf)[0] ?? 'HOST'}`],
             }
           : { run: 'kubectl get nodes -o wide' },
-        { when: 'if it should not be there', args: ['member', 'remove', member.id] },
+        { when: 'if it should not be there', ...repairStep({ kind: 'remove', member: member.id }) },
       ],
     }));
 
@@ -97,7 +98,7 @@ export const nodeWithoutMemberRule: Rule = (inspection) => {
       ],
       commands: [
         ...(error === undefined ? [] : [correctSettingAdvice(name, etcd)]),
-        { note: 'unless you are retiring this node', args: ['member', 'add', name] },
+        { note: 'unless you are retiring this node', ...repairStep({ kind: 'add', node: name }) },
       ],
     };
   });
@@ -118,7 +119,7 @@ export const peerUrlMismatchRule: Rule = (inspection) => {
       what: `the peer URLs of ${name} differ between etcd's member list and its manifest`,
       where: [name],
       evidence: [`listed: ${known}`, `${etcd.source}: ${wanted}`],
-      commands: [{ args: ['logs', name] }, { args: ['readdress'] }],
+      commands: [{ args: ['logs', name] }, repairStep({ kind: 'readdress' })],
       remedies: listensAsAdvertised(name, facts.view) ? [{ kind: 'readdress' }] : [],
     };
   });

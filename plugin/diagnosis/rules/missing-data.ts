@@ -15,7 +15,7 @@ import { safetySnapshotAdvice, deadNodeArguments } from '../first-steps.ts';
 import { keepCopyAdvice, findMovedMemberDirectories } from '../keep-copy.ts';
 import { backupAheadOf } from '../new-cluster.ts';
 import { findPreviousClusterEvidence, findDataOfNewCluster } from '../older-cluster.ts';
-import { repairStep } from '../repair.ts';
+import { repairStep } from '../../repairs/repair.ts';
 import { checkUnknownPeersAdvice } from '../unknown-peers.ts';
 
 /** After this long, a folder that was moved aside is only a leftover. */
@@ -67,7 +67,7 @@ export const mountMissingRule: Rule = (inspection) => {
       ...(deriveClusterFacts(inspection).quorum === 'kept' && findPreviousClusterEvidence(inspection).length === 0
         ? where
         : []
-      ).map((node) => ({ when: 'if the disk is lost', args: ['member', 'rejoin', node] })),
+      ).map((node) => ({ when: 'if the disk is lost', ...repairStep({ kind: 'rejoin', node }) })),
     ],
   };
 };
@@ -147,7 +147,7 @@ export const memberAheadOfClusterRule: Rule = (inspection) => {
       ...keepCopyAdvice(best.copy, inspection),
       ...where.map((node) => ({
         when: "if you want only the running cluster's data",
-        args: ['member', 'rejoin', node, '--allow-data-loss'],
+        ...repairStep({ kind: 'rejoin', node, allowDataLoss: true }),
       })),
     ],
   };

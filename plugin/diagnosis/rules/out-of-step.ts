@@ -4,6 +4,7 @@ import { parseAlarm } from '../../../core/protocol/alarm-text.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import { deriveClusterFacts, memberDisplayName, faultToleranceText, reachableNodes } from '../../cluster/facts.ts';
 import { stuckMembers } from '../../cluster/lag.ts';
+import { repairStep } from '../../repairs/repair.ts';
 import type { Rule, Findings } from '../finding.ts';
 import { rejoinIfStuckAdvice, votersDownAdvice } from '../first-steps.ts';
 
@@ -54,7 +55,7 @@ export const memberLaggingRule: Rule = (inspection) => {
         `${entries} log entries behind the leader, and ${entriesLater} some seconds later; the leader is not sending it a snapshot to catch up`,
         faultToleranceText(facts),
       ],
-      commands: [...votersDownAdvice(facts.members), { args: ['member', 'rejoin', member.node] }],
+      commands: [...votersDownAdvice(facts.members), repairStep({ kind: 'rejoin', node: member.node })],
     };
   });
 };

@@ -7,6 +7,7 @@ import { deriveClusterFacts, memberDisplayName, snapshotSourceNodes } from '../.
 import type { InspectedNode, Inspection } from '../../cluster/inspection.ts';
 import { isAgentMissing } from '../../connect/agent/link-failure.ts';
 import { guessSshDestination, guessSshDestinations } from '../../connect/ssh/guess-destinations.ts';
+import { repairStep } from '../../repairs/repair.ts';
 import { findNoAgentRunningProblems } from '../access.ts';
 import type { Rule } from '../finding.ts';
 import { safetySnapshotAdvice, powerOnOrMarkDeadAdvice } from '../first-steps.ts';
@@ -45,7 +46,9 @@ export const noLeaderRule: Rule = (inspection) => {
       `on each control-plane node: can the others be reached? ${peers}`,
       ...facts.answering.slice(0, 1).map(({ name }) => ({ args: ['logs', name] })),
       ...inspectAgain(silent, inspection),
-      ...(isNetworkSound ? [{ when: 'if they still elect no leader after a minute', args: ['recover'] }] : []),
+      ...(isNetworkSound
+        ? [{ when: 'if they still elect no leader after a minute', ...repairStep({ kind: 'recover' }) }]
+        : []),
     ],
   };
 };

@@ -3,6 +3,7 @@ import { withCondition, type AdviceStep, type Advice } from '../../../core/advic
 import { deriveClusterFacts, reachableNodes, snapshotSourceNodes } from '../../cluster/facts.ts';
 import type { Inspection } from '../../cluster/inspection.ts';
 import { chooseSurvivor, intactDatabaseAdvice } from '../../cluster/survivors/choose-survivor.ts';
+import { repairStep, type Repair } from '../../repairs/repair.ts';
 import type { Finding, Rule } from '../finding.ts';
 import { safetySnapshotAdvice, powerOnAdvice, deadNodeArguments } from '../first-steps.ts';
 import { keepCopyAdvice } from '../keep-copy.ts';
@@ -118,7 +119,10 @@ function openOperations(inspection: Inspection) {
 function combineRepairs(repairable: readonly UnresponsiveVoter[]): Advice[] {
   const expired = repairable.filter(({ stopped }) => stopped?.cause === 'certificates');
   const others = repairable.filter((each) => expired.length < 2 || !expired.includes(each));
-  return [...(expired.length < 2 ? [] : [{ args: ['certs', 'renew'] }]), ...others.flatMap(({ repairs }) => repairs)];
+  return [
+    ...(expired.length < 2 ? [] : [repairStep({ kind: 'renew', only: undefined })]),
+    ...others.flatMap(({ repairs }) => repairs),
+  ];
 }
 
 /** We couldn't find out whether or how etcd runs on the node. */
@@ -132,15 +136,15 @@ function isUnread({ cause }: StoppedMember): boolean {
  */
 function recover(inspection: Inspection, dead: readonly string[]): Advice[] {
   const node = corruptSurvivor(inspection);
-  const args = node === undefined ? ['recover'] : ['salvage', '--node', node, '--restore'];
-  const step = (words: readonly string[]) => ({ ...off(dead), args: [...words, ...deadNodeArguments(dead)] });
+  const repair: Repair = node === undefined ? { kind: 'recover', dead } : { kind: 'salvage', node, dead };
+  const step = (each: Repair) => ({ ...off(dead), ...repairStep(each) });
   const backup = backupAheadOfSurvivor(inspection);
-  if (backup === undefined) return [step(args)];
+  if (backup === undefined) return [step(repair)];
   return [
-    step(['restore', 'latest', '--store', backup.store]),
+    step({ kind: 'restore', snapshot: 'latest', store: backup.store, dead }),
     {
       when: "if you want the member's older data instead",
-      ...step(node === undefined ? [...args, '--ignore-snapshots'] : args),
+      ...step(repair.kind === 'recover' ? { ...repair, ignoreSnapshots: true } : repair),
     },
   ];
 }

@@ -3,7 +3,7 @@ import { isClusterAmbiguous } from '../../../core/cluster-view/view.ts';
 import { reachableNodes, deriveClusterFacts, unreachableNodesNotMarkedDead } from '../../cluster/facts.ts';
 import type { Rule } from '../finding.ts';
 import { inexactSalvageLoss as loses } from '../new-cluster.ts';
-import { repairStep } from '../repair.ts';
+import { repairStep } from '../../repairs/repair.ts';
 import { diagnoseDownMember } from '../why-down.ts';
 
 export const salvageableRule: Rule = (inspection) => {

@@ -9,7 +9,7 @@ import type { Inspection } from '../../cluster/inspection.ts';
 import type { Finding, Findings, Rule } from '../finding.ts';
 import { safetySnapshotAdvice } from '../first-steps.ts';
 import { keepCopyAdvice } from '../keep-copy.ts';
-import { toFlags } from '../repair.ts';
+import { toFlags, repairStep } from '../../repairs/repair.ts';
 
 /** Hashes are comparable only at the same revision and compaction point. */
 export const dataHashMismatchRule = (inspection: Inspection): readonly Finding[] => {
@@ -92,7 +92,7 @@ function differ(inspection: Inspection, { rule, held, evidence, revision }: Held
     commands: [
       ...safetySnapshotAdvice(snapshotSourceNodes(facts)),
       ...(sure
-        ? odd.map((node) => ({ args: ['member', 'rejoin', node] }))
+        ? odd.map((node) => repairStep({ kind: 'rejoin', node }))
         : [
             ...others.map(([other]) => compareValues(most[0]?.name ?? '', other?.name ?? '', revision, inspection)),
             ...chooseData(

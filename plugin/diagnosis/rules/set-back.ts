@@ -3,6 +3,7 @@ import { memberGroupOfNode } from '../../../core/cluster-view/view.ts';
 import type { MemberDataRegression } from '../../../core/protocol/messages.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import { reachableNodes, deriveClusterFacts, snapshotSourceNodes } from '../../cluster/facts.ts';
+import { repairStep } from '../../repairs/repair.ts';
 import type { Rule, Severity, Findings } from '../finding.ts';
 import { safetySnapshotAdvice } from '../first-steps.ts';
 import { findPreviousClusterEvidence } from '../older-cluster.ts';
@@ -51,7 +52,7 @@ export const memberDataRegressedRule: Rule = (inspection) =>
               { note: 'compare the cluster with an earlier backup', args: ['snapshot', 'diff', 'SNAPSHOT'] },
               isAlone
                 ? { when: 'if the backup has what you need', args: ['restore', 'SNAPSHOT'] }
-                : { args: ['member', 'rejoin', name] },
+                : repairStep({ kind: 'rejoin', node: name }),
             ],
     };
   });

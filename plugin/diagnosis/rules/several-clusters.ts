@@ -13,6 +13,7 @@ import {
   unreachableNodesNotMarkedDead,
 } from '../../cluster/facts.ts';
 import type { Inspection } from '../../cluster/inspection.ts';
+import { repairStep } from '../../repairs/repair.ts';
 import type { Rule } from '../finding.ts';
 import { powerOnOrMarkDeadAdvice, safetySnapshotAdvice } from '../first-steps.ts';
 import { keepCopyAdvice } from '../keep-copy.ts';
@@ -38,7 +39,7 @@ export const accidentalNewClusterRule: Rule = (inspection) => {
       ],
       commands: [
         ...safetySnapshotAdvice([...nodes, ...cluster.nodes]),
-        ...nodes.map((node) => ({ args: ['member', 'rejoin', node] })),
+        ...nodes.map((node) => repairStep({ kind: 'rejoin', node })),
       ],
     }));
 };

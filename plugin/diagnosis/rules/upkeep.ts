@@ -5,6 +5,7 @@ import { isWarningOf } from '../../../core/protocol/node-warnings.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import { reachableNodes, deriveClusterFacts } from '../../cluster/facts.ts';
 import { isAgentMissing } from '../../connect/agent/link-failure.ts';
+import { repairStep } from '../../repairs/repair.ts';
 import { findDirectAccessProblems, summarizeDirectAccess, findNoAgentRunningProblems } from '../access.ts';
 import type { Finding, Rule, Findings } from '../finding.ts';
 import { resumeOrRollbackAdvice } from '../why-stopped.ts';
@@ -102,7 +103,7 @@ export const fencedRule: Rule = (inspection) => {
     what: `${name} is fenced: its agent keeps etcd and the API server stopped`,
     where: [name],
     evidence: [`operation ${fencedBy} left this node out, so it still has the old data`],
-    commands: [{ args: ['operation', 'show', fencedBy] }, { args: ['member', 'rejoin', name] }],
+    commands: [{ args: ['operation', 'show', fencedBy] }, repairStep({ kind: 'rejoin', node: name })],
   }));
 };
 

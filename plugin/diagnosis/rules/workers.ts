@@ -3,7 +3,7 @@
  */
 import { describeWorkerAddressChanges, workerAddressChanges } from '../../repairs/readdress/worker-moves.ts';
 import type { Finding, Rule } from '../finding.ts';
-import { type Repair, repairStep } from '../repair.ts';
+import { type Repair, repairStep } from '../../repairs/repair.ts';
 
 export const workersDisconnectedRule: Rule = (inspection) => {
   const { ssh, nowMs } = inspection;

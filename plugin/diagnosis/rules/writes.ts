@@ -3,7 +3,7 @@ import { deriveClusterFacts } from '../../cluster/facts.ts';
 import type { Rule } from '../finding.ts';
 import { rejoinIfStuckAdvice } from '../first-steps.ts';
 import type { Remedy } from '../remedy.ts';
-import { repairStep } from '../repair.ts';
+import { repairStep } from '../../repairs/repair.ts';
 
 /** etcd has begun a new log under its old database, and skips every entry that the database seems to have. */
 export const writesDroppedRule: Rule = (inspection) => {

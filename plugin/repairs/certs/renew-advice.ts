@@ -4,7 +4,8 @@ import { Failure } from '../../../core/failure.ts';
 import { parseAdviceSteps } from '../../../core/read-advice.ts';
 import { deriveClusterFacts, reachableNodes } from '../../cluster/facts.ts';
 import type { Inspection } from '../../cluster/inspection.ts';
-import { minimalRenewalScope, type RenewScope, renewArguments } from '../../cluster/renew-command.ts';
+import { minimalRenewalScope, type RenewScope } from '../../cluster/renew-command.ts';
+import { repairStep } from '../repair.ts';
 import { planCaValidityExtensions } from './extended-authorities.ts';
 import { findLostKeys, isKeyOfEtcd, keyCopyFor } from './lost-keys.ts';
 import { controlPlaneRenewalFiles } from './renewed-control-plane.ts';
@@ -29,7 +30,7 @@ export function broaderRenewalAdvice(inspection: Inspection): Advice[] | undefin
   return chooseRenewalScopes(
     inspection,
     nodes.map(({ name }) => name),
-  ).map((each) => ({ args: renewArguments(each) }));
+  ).map((each) => repairStep({ kind: 'renew', ...each }));
 }
 
 /**

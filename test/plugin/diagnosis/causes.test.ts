@@ -5,7 +5,7 @@ import { renderDiagnosis } from '../../../plugin/commands/doctor/view.ts';
 import { groupByCause } from '../../../plugin/diagnosis/causes.ts';
 import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
 import { explanations } from '../../../plugin/diagnosis/explanations.ts';
-import { withRemedies } from '../../../plugin/diagnosis/propose.ts';
+import { withRemedies } from '../../../plugin/diagnosis/suggest-remedies.ts';
 import { chainOf, edited } from '../repairs/config-repair/chains.ts';
 import { certificate, certificates, type Change, exits, inDays, inspected, withDamagedLog } from './inspections.ts';
 

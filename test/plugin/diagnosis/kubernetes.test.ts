@@ -2,7 +2,7 @@ import { describe, expect, test } from '@jest/globals';
 import { Failure } from '../../../core/failure.ts';
 import type { KubernetesHealth, Leader, TestWrite, Webhook } from '../../../core/protocol/kubernetes-health.ts';
 import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
-import { withRemedies } from '../../../plugin/diagnosis/propose.ts';
+import { withRemedies } from '../../../plugin/diagnosis/suggest-remedies.ts';
 import { mayLeasesRecover } from '../../../plugin/diagnosis/rules/kubernetes/leases.ts';
 import { chainOf, type Troubles } from '../repairs/config-repair/chains.ts';
 import { certificate, exits, found, inDays, inspected, member, now, rulesIn, type Change } from './inspections.ts';

@@ -1,6 +1,6 @@
 /** What doctor advises without a quorum, if a backup may be newer than the surviving member. */
 import { expect, test } from '@jest/globals';
-import { withRemedies } from '../../../plugin/diagnosis/propose.ts';
+import { withRemedies } from '../../../plugin/diagnosis/suggest-remedies.ts';
 import { copy, inspectionOf, node } from '../repairs/nodes-with-data.ts';
 import { found, inDays } from './inspections.ts';
 

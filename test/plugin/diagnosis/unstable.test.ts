@@ -1,7 +1,7 @@
 import { expect, test } from '@jest/globals';
 import type { Component } from '../../../core/protocol/control-plane.ts';
 import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
-import { withRemedies } from '../../../plugin/diagnosis/propose.ts';
+import { withRemedies } from '../../../plugin/diagnosis/suggest-remedies.ts';
 import { chainOf, edited, type Troubles } from '../repairs/config-repair/chains.ts';
 import { exits, found, inspected, rulesIn, type Change } from './inspections.ts';
 

@@ -4,7 +4,7 @@ import type { NodeState } from '../../../core/operation/messages.ts';
 import type { NodeDetails } from '../../../core/protocol/inspection.ts';
 import type { MemberDataCopy, NodeData } from '../../../core/protocol/node-data.ts';
 import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
-import { withRemedies } from '../../../plugin/diagnosis/propose.ts';
+import { withRemedies } from '../../../plugin/diagnosis/suggest-remedies.ts';
 import { reportRemedy } from '../../../plugin/diagnosis/remedy.ts';
 import {
   certificate,

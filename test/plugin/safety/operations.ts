@@ -1,6 +1,6 @@
 /** Every operation, planned by its real planner for three nodes. cp1 leads, and cp3 is the node to repair. */
 import type { Plan } from '../../../core/operation/plan.ts';
-import type { Repair } from '../../../plugin/diagnosis/repair.ts';
+import type { Repair } from '../../../plugin/repairs/repair.ts';
 import { clusterOf } from '../../../plugin/cluster/cluster.ts';
 import { planRenew } from '../../../plugin/repairs/certs/plan-renew.ts';
 import { planConfigChange } from '../../../plugin/repairs/config/plan-config.ts';

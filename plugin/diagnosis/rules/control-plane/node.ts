@@ -3,6 +3,7 @@ import type { Advice } from '../../../../core/advice.ts';
 import { quotedCommand } from '../../../../core/shell.ts';
 import { hasReadyApiServer } from '../../../cluster/control-plane.ts';
 import { deriveClusterFacts, reachableNodes } from '../../../cluster/facts.ts';
+import { repairStep } from '../../../repairs/repair.ts';
 import type { Findings, Rule } from '../../finding.ts';
 
 export const nodeRenamedRule: Rule = (inspection) =>
@@ -38,7 +39,7 @@ export const nodeResetRule: Rule = (inspection) => {
     if (chain?.wasReset !== true) return [];
     const isMember = members.some(({ node }) => node === name);
     const remove: Advice[] = isMember
-      ? [{ note: "remove the node's old etcd member", args: ['member', 'remove', name] }]
+      ? [{ note: "remove the node's old etcd member", ...repairStep({ kind: 'remove', member: name }) }]
       : [];
     return {
       severity: 'warning',

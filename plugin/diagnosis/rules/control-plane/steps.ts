@@ -13,7 +13,7 @@ import { isStarting } from '../../../cluster/control-plane.ts';
 import { rejectsAnonymousProbes } from '../../../repairs/config-repair/explain-history.ts';
 import { whyNotRepairable } from '../../../repairs/config-repair/plan-repair.ts';
 import { diskTroubleInMessage } from '../../disk-trouble.ts';
-import { type Repair, repairStep } from '../../repair.ts';
+import { type Repair, repairStep } from '../../../repairs/repair.ts';
 import { keepAnonymousOff, stepsToStayUp } from './history-steps.ts';
 
 export function componentRepair(node: string, { name }: Component): Repair {
@@ -108,7 +108,9 @@ function stepsForFault(
   switch (fault.kind) {
     case 'manifest-missing':
       return [
-        ...(role === 'etcd' ? [{ when: 'if the other members have a quorum', args: ['member', 'rejoin', on] }] : []),
+        ...(role === 'etcd'
+          ? [{ when: 'if the other members have a quorum', ...repairStep({ kind: 'rejoin', node: on }) }]
+          : []),
         { ...(role === 'etcd' ? { when: 'otherwise, if its data is in place' } : {}), ...writeManifest },
       ];
     case 'manifests-not-read':
@@ -226,7 +228,7 @@ function stepsForFault(
 /** A CA or the service account key can't be replaced, so those get no such step. */
 function regenerate(file: string, on: string): Advice[] {
   if (/\/pki\/(?:etcd\/(?:server|peer)|apiserver-etcd-client)\./.test(file))
-    return [{ when: 'if the file is lost', args: ['certs', 'renew', on] }];
+    return [{ when: 'if the file is lost', ...repairStep({ kind: 'renew', only: on }) }];
   if (file !== '/var/lib/kubelet/config.yaml') return [];
   return [
     {

@@ -7,7 +7,7 @@ import { applyRemedies } from '../../../../plugin/commands/doctor/fix.ts';
 import type { CommandContext } from '../../../../plugin/connect/context.ts';
 import { diagnose } from '../../../../plugin/diagnosis/diagnose.ts';
 import type { ReportedFinding } from '../../../../plugin/diagnosis/finding.ts';
-import { withRemedies } from '../../../../plugin/diagnosis/propose.ts';
+import { withRemedies } from '../../../../plugin/diagnosis/suggest-remedies.ts';
 import { agentSilent, certificate, certificates, inDays, inspected, type Change } from '../../diagnosis/inspections.ts';
 
 /** A cluster where cp1's certificate has 10 days left. */

@@ -1,5 +1,4 @@
-/** Proposes remedies for findings about members, quorum and operations. Pure. */
-import { stepRunsAnyCommand } from '../../core/advice.ts';
+/** Suggests remedies for findings about members, quorum and operations. Pure. */
 import { Failure } from '../../core/failure.ts';
 import { isOperationIdOfKind } from '../../core/operation/kinds.ts';
 import { isMisconfigured } from '../../core/protocol/control-plane.ts';
@@ -17,7 +16,7 @@ import type { Finding, ReportedFinding } from './finding.ts';
 import { clusterRecreationRemedies } from './new-cluster.ts';
 import { canRegainQuorum } from './quorum-evidence.ts';
 import type { Remedy } from './remedy.ts';
-import { repairStep } from './repair.ts';
+import { repairStep } from '../repairs/repair.ts';
 import { remediesFromBackups } from './rules/found-backups.ts';
 import { dataHashMismatchRule } from './rules/same-data.ts';
 import { assessRemedyDataLoss } from './weigh-remedy.ts';
@@ -32,7 +31,7 @@ const disarm: Remedy = { kind: 'disarm' };
 const rejoinAsAdvised = ({ where, advice }: ReportedFinding) =>
   where
     .filter((node) =>
-      advice.some((step) => step.when === undefined && stepRunsAnyCommand(step, `member rejoin ${node}`)),
+      advice.some(({ when, repair }) => when === undefined && repair?.kind === 'rejoin' && repair.node === node),
     )
     .map((node) => ({ kind: 'rejoin', node }) as const);
 

@@ -1,4 +1,5 @@
 /** The repairs that `doctor` can choose. Decisions use these values; the command line is derived from them. Pure. */
+import type { AdviceStep } from '../../core/advice.ts';
 import { renewArguments, type RenewScope } from '../cluster/renew-command.ts';
 
 type Names = readonly string[] | undefined;
@@ -9,7 +10,7 @@ export type Repair = Readonly<
   | { kind: 'start' | 'move-leader'; node: string }
   | { kind: 'rejoin' | 'add'; node: string; wiped?: Names; allowDataLoss?: true }
   | { kind: 'remove'; member: string }
-  | { kind: 'recover'; node?: string; method?: 'restore'; dead?: Names }
+  | { kind: 'recover'; node?: string; method?: 'restore'; ignoreSnapshots?: true; dead?: Names }
   | { kind: 'restore'; snapshot: string; store?: string; differentCluster?: Text; dead?: Names }
   | {
       kind: 'salvage';
@@ -44,7 +45,7 @@ export function repairArguments(repair: Repair): string[] {
     case 'remove':
       return ['member', 'remove', repair.member];
     case 'recover':
-      return ['recover', ...toFlags(repair, 'node', 'method', 'dead')];
+      return ['recover', ...toFlags(repair, 'node', 'method', 'ignoreSnapshots', 'dead')];
     case 'restore':
       return ['restore', repair.snapshot, ...toFlags(repair, 'store', 'differentCluster', 'dead')];
     case 'salvage': {
@@ -90,9 +91,13 @@ export function toFlags<Fields>(values: Fields, ...fields: readonly (keyof Field
   });
 }
 
-/** The repair as a step of a finding's advice. */
-export function repairStep(repair: Repair): { readonly args: readonly string[] } {
-  return { args: repairArguments(repair) };
+/** A step of a finding's advice. If it runs a repair, it keeps that as a value, so that its words are never parsed. */
+export interface RepairStep extends AdviceStep {
+  readonly repair?: Repair;
+}
+
+export function repairStep(repair: Repair): { readonly args: readonly string[]; readonly repair: Repair } {
+  return { args: repairArguments(repair), repair };
 }
 
 /** Whether the command destroys nothing, and so has neither `--dry-run` nor `--yes`. */

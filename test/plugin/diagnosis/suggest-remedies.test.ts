@@ -6,7 +6,7 @@ import type { NodeState } from '../../../core/operation/messages.ts';
 import type { NodeDetails } from '../../../core/protocol/inspection.ts';
 import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
 import { isConfigRejectedByEtcd } from '../../../plugin/diagnosis/log-hints.ts';
-import { withRemedies } from '../../../plugin/diagnosis/propose.ts';
+import { withRemedies } from '../../../plugin/diagnosis/suggest-remedies.ts';
 import { sortByDataLoss, reportRemedy } from '../../../plugin/diagnosis/remedy.ts';
 import { reachableNodes } from '../../../plugin/cluster/facts.ts';
 import {
