@@ -28,8 +28,8 @@ import { RaftLogPositionTracker } from './data-guard/member-memory.ts';
 import { followDeclaration } from './declaration/start.ts';
 import { DistributionRestoreService } from './distributions/routes.ts';
 import { createHostCommandRunner } from './host/host-commands.ts';
+import { agentRoutes } from './inspect/agent-routes.ts';
 import { backupDiscoveryRoutes } from './inspect/found-backups/routes.ts';
-
 import { etcdEvenIfHeld } from './inspect/held-etcd.ts';
 import { inspectPeers } from './inspect/peers.ts';
 import { inspectDataWithManifest, inspectionRoutes } from './inspect/routes.ts';
@@ -48,10 +48,9 @@ import { createControlPlaneContext } from './operation/control-plane-host.ts';
 import { memberRoutes } from './operation/member-routes.ts';
 import { NodeOperationService } from './operation/operations.ts';
 import { createOperationCoordinator, operationRoutes } from './operation/routes.ts';
-import { createLocalEtcdAccessor } from './serve/node-etcd.ts';
-import { agentRoutes, withCachedEtcd } from './serve/routes.ts';
 import { createAgentServer, listenOnSocket } from './serve/server.ts';
 import { temporaryAgentRoutes } from './serve/temporary.ts';
+import { createLocalEtcdAccessor, withCachedEtcd } from './setups/local-etcd.ts';
 
 /** How long running work may take to finish at shutdown. The kubelet waits 30 s. */
 const lingerMs = 25_000;

@@ -7,7 +7,7 @@ import { createGzip } from 'node:zlib';
 import * as v from 'valibot';
 import { Failure } from '../core/failure.ts';
 import { decodeJson } from '../core/protocol/decode.ts';
-import { downloadNodeJs, type NodeJsPackage } from '../plugin/deliver/program/fetch-node.ts';
+import { downloadNodeJs, type NodeJsPackage } from '../plugin/deliver/program/node-program.ts';
 
 const lockFile = v.object({
   packages: v.record(v.string(), v.object({ version: v.optional(v.string()), integrity: v.optional(v.string()) })),

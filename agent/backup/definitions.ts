@@ -3,24 +3,24 @@ import { isDeepStrictEqual } from 'node:util';
 import * as v from 'valibot';
 import { declaredFailure } from '../../core/access/declaration.ts';
 import type { BroadcastReply } from '../../core/access/messages.ts';
+import { activeStoresOrSchedules, type StoreOrScheduleRecord } from '../../core/access/register.ts';
+import { CronSchedule } from '../../core/backup/cron.ts';
+import { isEncrypted } from '../../core/backup/encoding.ts';
 import {
   removeByNameRequest,
   scheduleRequest,
   type ScheduleReply,
   type SchedulesReply,
 } from '../../core/backup/messages.ts';
+import { redactedSchedule } from '../../core/backup/notify-url.ts';
+import { backupPath, storePath } from '../../core/backup/paths.ts';
+import { readSchedules, scheduleRecord, type ScheduleRecord, type ScheduleSpec } from '../../core/backup/schedule.ts';
 import {
   storeSpec,
   type StoreDefinitionsReply,
   type StoreReply,
   type StoresReply,
 } from '../../core/backup/store-messages.ts';
-import { activeStoresOrSchedules, type StoreOrScheduleRecord } from '../../core/access/register.ts';
-import { CronSchedule } from '../../core/backup/cron.ts';
-import { isEncrypted } from '../../core/backup/encoding.ts';
-import { redactedSchedule } from '../../core/backup/notify-url.ts';
-import { backupPath, storePath } from '../../core/backup/paths.ts';
-import { readSchedules, scheduleRecord, type ScheduleRecord, type ScheduleSpec } from '../../core/backup/schedule.ts';
 import { omitUndefined } from '../../core/defined.ts';
 import { messageOf, refusalFailure, wrongUsageFailure, type Failure } from '../../core/failure.ts';
 import { decode } from '../../core/protocol/decode.ts';
@@ -28,8 +28,8 @@ import { redactStoreDefinition, storeDefinition, type StoreDefinition } from '..
 import { parseStoreUrl } from '../../core/store/parse-store-url.ts';
 import type { IncomingRequest } from '../serve/asked.ts';
 import { mayReadSecrets } from '../serve/permissions.ts';
-import type { LocalEtcdAccessor } from '../serve/routes.ts';
 import type { Routes } from '../serve/server.ts';
+import type { LocalEtcdAccessor } from '../setups/local-etcd.ts';
 import { unencryptedPkiFailure, getScheduleByName, type BackupService } from './backups.ts';
 import { unknownStoreFailure } from './node-stores.ts';
 

@@ -7,8 +7,8 @@ import type { InstallationClient } from '../access/installation.ts';
 import { reservedBytes } from '../host/fs/disk.ts';
 import { PersistentCache } from '../host/fs/persistent-cache.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
-import { backupRecordsFolder } from '../install/places.ts';
-import type { LocalEtcdAccessor } from '../serve/routes.ts';
+import type { LocalEtcdAccessor } from '../setups/local-etcd.ts';
+import { backupRecordsFolder } from './records.ts';
 
 export interface BackupDiskGuardDependencies {
   readonly node: string;

@@ -1,6 +1,6 @@
 import { findClusterUidInChunk, kubeSystemKey } from '../../core/keyspace/cluster-uid.ts';
 import { MemberClient } from '../etcd/member-client.ts';
-import { localOrRemoteMemberEndpoint, type LocalEtcdAccessor } from '../serve/routes.ts';
+import { localOrRemoteMemberEndpoint, type LocalEtcdAccessor } from '../setups/local-etcd.ts';
 
 const answerWithinMs = 1_000;
 

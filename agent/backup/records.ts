@@ -6,7 +6,6 @@ import { systemErrorCode } from '../../core/failure.ts';
 import { SerialQueue } from '../../core/serial-queue.ts';
 import { parseBackupFileName } from '../../core/snapshot/store-names.ts';
 import { isInFuture } from '../../core/snapshot/taken-at.ts';
-import { backupRecordsFolder } from '../install/places.ts';
 
 /** Enough records for half a year of an hourly schedule. At about 600 bytes each, they take a few megabytes. */
 const keptRecords = 4_000;
@@ -137,3 +136,6 @@ function decoded(line: string): RunRecord[] {
     return [];
   }
 }
+
+/** The agent's records of its backups. */
+export const backupRecordsFolder = 'backup';

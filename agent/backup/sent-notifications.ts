@@ -2,7 +2,7 @@ import { join } from 'node:path';
 import * as v from 'valibot';
 import { lastNotification, type LastNotification } from '../../core/backup/node-state.ts';
 import { PersistentCache } from '../host/fs/persistent-cache.ts';
-import { backupRecordsFolder } from '../install/places.ts';
+import { backupRecordsFolder } from './records.ts';
 
 /** The last notification sent for each schedule, as far as this node knows. Prevents duplicates. */
 export class SentNotifications {

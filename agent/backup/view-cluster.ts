@@ -4,7 +4,7 @@ import { asFailure } from '../../core/failure.ts';
 import { membersReply } from '../../core/protocol/messages.ts';
 import { membersFromAnyEndpointPath } from '../../core/protocol/paths.ts';
 import type { InstallationClient } from '../access/installation.ts';
-import { listMembersFromAnyEndpoint, type LocalEtcdAccessor } from '../serve/routes.ts';
+import { listMembersFromAnyEndpoint, type LocalEtcdAccessor } from '../setups/local-etcd.ts';
 
 /**
  * Works out which members form the cluster, by combining what every member reports. One member's view isn't enough: a

@@ -13,7 +13,7 @@ import type { HostNode } from '../host/fs/root.ts';
 import { readProcStrings } from '../host/proc.ts';
 import { findListeningProcesses } from '../inspect/needs/port-holders.ts';
 import { readManifests } from '../runtime/manifest-directory.ts';
-import type { LocalEtcdAccessor } from '../serve/routes.ts';
+import type { LocalEtcdAccessor } from '../setups/local-etcd.ts';
 import type { ProcessState } from './component-state.ts';
 import type { ConfiguredComponent } from './components.ts';
 

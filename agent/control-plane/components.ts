@@ -17,7 +17,7 @@ import { kubeletConfigurationFiles } from '../runtime/kubelet.ts';
 import { defaultManifestFolder, readManifests } from '../runtime/manifest-directory.ts';
 import { findSystemdUnitFile, readSystemdService } from '../runtime/service.ts';
 import { findRuntimeSocket } from '../runtime/socket.ts';
-import type { LocalEtcdAccessor } from '../serve/routes.ts';
+import type { LocalEtcdAccessor } from '../setups/local-etcd.ts';
 import { listContainerConfigFiles } from './configuration-files.ts';
 
 export interface ConfiguredComponent {

@@ -14,7 +14,7 @@ import { ContainerRuntime } from '../runtime/cri.ts';
 import { readManifests } from '../runtime/manifest-directory.ts';
 import { snapServiceOf } from '../runtime/snap.ts';
 import { findRuntimeSocket } from '../runtime/socket.ts';
-import type { LocalEtcdAccessor } from '../serve/routes.ts';
+import type { LocalEtcdAccessor } from '../setups/local-etcd.ts';
 import {
   ageMs,
   previousContainerError,

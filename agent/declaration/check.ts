@@ -9,7 +9,7 @@ import { formatFailureSummary, messageOf, type FailureDetails } from '../../core
 import { keepPolling, pollUntil } from '../../core/poll.ts';
 import { decode } from '../../core/protocol/decode.ts';
 import { scaledDelayMs } from '../../core/time-scale.ts';
-import { askAgentOnSocket } from '../install/ask-agent.ts';
+import { askAgentOnSocket } from '../serve/ask-agent.ts';
 
 /** Helm waits five minutes. */
 const backedUpWithinMs = 4 * 60_000;

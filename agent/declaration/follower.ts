@@ -11,7 +11,7 @@ import type { BackupService } from '../backup/backups.ts';
 import type { AgentConfiguration } from '../configuration.ts';
 import { MemberClient } from '../etcd/member-client.ts';
 import { readManifests } from '../runtime/manifest-directory.ts';
-import { localOrRemoteMemberEndpoint } from '../serve/routes.ts';
+import { localOrRemoteMemberEndpoint } from '../setups/local-etcd.ts';
 import { FirstBackups } from './first-backups.ts';
 import { digestOf } from './follow-object.ts';
 import { FollowedMark } from './followed-mark.ts';

@@ -2,6 +2,7 @@
 import { stat } from 'node:fs/promises';
 import { join, posix } from 'node:path';
 import { omitUndefined } from '../../core/defined.ts';
+import { findUnmountedFstabEntry } from '../../core/files/mount-table.ts';
 import { clusterCreationTime, findClusterUidInChunk, kubeSystemKey } from '../../core/keyspace/cluster-uid.ts';
 import { findRecoverySource } from '../../core/operation/plan.ts';
 import type { EtcdSetup } from '../../core/protocol/messages.ts';
@@ -16,13 +17,12 @@ import { hasMemberFolder } from '../host/fs/durable.ts';
 import { findLockHolderPid } from '../host/fs/lock-holder.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 import type { StaticPodManifests } from '../runtime/manifest-directory.ts';
-import type { LocalEtcdAccessor } from '../serve/routes.ts';
+import type { LocalEtcdAccessor } from '../setups/local-etcd.ts';
 import { countAlteredValues } from './altered-values.ts';
 import { backupLocations } from './found-backups/places.ts';
 import { searchLocationsForBackups } from './found-backups/search.ts';
 import { findEtcdIncludingStopped } from './inspect-for-operation.ts';
 import type { InspectionDependencies } from './inspect-node.ts';
-import { findUnmountedFstabEntry } from '../../core/files/mount-table.ts';
 import { mountPoints } from './mounts.ts';
 import { inspectDataCopy, readDatabaseSummary } from './read-copy.ts';
 

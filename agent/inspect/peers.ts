@@ -8,7 +8,7 @@ import { readMembersFromDisk } from '../data-dir/stored-members.ts';
 import { MemberClient } from '../etcd/member-client.ts';
 import type { HostNode } from '../host/fs/root.ts';
 import { readManifests } from '../runtime/manifest-directory.ts';
-import type { LocalEtcdAccessor } from '../serve/routes.ts';
+import type { LocalEtcdAccessor } from '../setups/local-etcd.ts';
 
 const answerWithinMs = 1_500;
 

@@ -13,8 +13,8 @@ import {
 } from '../../core/protocol/remains.ts';
 import { resolveMemberPaths } from '../data-dir/copy-member.ts';
 import type { HostNode } from '../host/fs/root.ts';
-import type { LocalEtcdAccessor } from '../serve/routes.ts';
 import type { Routes } from '../serve/server.ts';
+import type { LocalEtcdAccessor } from '../setups/local-etcd.ts';
 import { encodeAsBlockStream, readFileInChunks } from './file-blocks.ts';
 
 const kubeadmFolder = '/etc/kubernetes/tmp';

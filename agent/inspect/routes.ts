@@ -8,8 +8,8 @@ import { etcdAddressQueryParam, agentApiPath } from '../../core/protocol/paths.t
 import { checkMemberDatabase } from '../etcd/check-member.ts';
 import { MemberClient } from '../etcd/member-client.ts';
 import { memberNotRespondingFailure } from '../etcd/silent-member.ts';
-import { selectEtcdFromQuery, withCachedEtcd } from '../serve/routes.ts';
 import type { Routes } from '../serve/server.ts';
+import { selectEtcdFromQuery, withCachedEtcd } from '../setups/local-etcd.ts';
 import { readClusterIdentifiers } from './cluster-marks.ts';
 import { withHeldEtcd, etcdEvenIfHeld } from './held-etcd.ts';
 import { inspectMemberData, dropsWrites } from './inspect-data.ts';

@@ -1,18 +1,21 @@
+import { execFile } from 'node:child_process';
 import { readdir, readFile, readlink, realpath, rm, stat } from 'node:fs/promises';
-import { dirname, join } from 'node:path';
+import { dirname, join, posix } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { promisify } from 'node:util';
 import { declaredVariable } from '../../core/access/declaration.ts';
 import { Failure, messageOf, formatFailureSummary } from '../../core/failure.ts';
 import { keepPolling, pollUntil } from '../../core/poll.ts';
+import { quotedCommand } from '../../core/shell.ts';
 import { programVersion } from '../../core/version.ts';
 import { readEnvironmentFile } from '../config-files/environment-file.ts';
 import type { AgentConfiguration } from '../configuration.ts';
 import { pathExists } from '../host/fs/durable.ts';
 import { HostFilesystem } from '../host/fs/root.ts';
 import { isSocketListening } from '../runtime/socket.ts';
-import { replaceWithIdleShell } from './doze.ts';
+import script from './doze.sh';
 import { detectNodeName } from './node-name.ts';
-import { environmentFile, installTimeFileName } from './places.ts';
+import { environmentFile, installTimeFileName, unitName } from './places.ts';
 import {
   copyPodIdentityTokens,
   hasPodIdentityTokens,
@@ -23,8 +26,7 @@ import { isProgramInstalled, installAgentProgram, createCommandSymlink, type Age
 import { chooseSupervisor, type AgentSupervisor } from './supervisor.ts';
 import { supersedeDaemonSet, adoptInstalledAgent, whyAgentNotReplaceable } from './take-over.ts';
 import { isUninstalling, uninstallMarkerPath } from './uninstall-marker.ts';
-import { waitForAgent } from './wait-for-agent.ts';
-import { whyFolderNotExecutable } from './why-not-runnable.ts';
+import { stopTimeoutSeconds } from './unit.ts';
 
 const pollEveryMs = 5_000;
 /** Restart the agent after this many failed checks in a row. */
@@ -245,4 +247,81 @@ async function countBridges(): Promise<number> {
 
 function say(line: string): void {
   process.stdout.write(`kubectl-etcd-agent keeper: ${line}\n`);
+}
+
+const shell = '/bin/sh';
+
+/**
+ * Replaces this process with a shell loop, which needs a thirtieth of its memory. The loop starts the keeper again as
+ * `keep awake` when the agent is gone, and as `keep stopping` on SIGTERM.
+ *
+ * Returns only if the loop can't work here, as in our own image, which has no shell, or if the pod is being stopped.
+ * @param keeper the paths of Node.js and of the agent's program.
+ */
+async function replaceWithIdleShell(
+  socketPath: string,
+  keeper: readonly [string, string],
+  told: AbortSignal,
+): Promise<void> {
+  const argv = ['-c', script.replace(/^ *#.*\n/gm, ''), 'kubectl-etcd-keeper', socketPath];
+  try {
+    await promisify(execFile)(shell, argv);
+  } catch {
+    return;
+  }
+  if (!told.aborted) process.execve?.(shell, [shell, ...argv, uninstallMarkerPath(socketPath), ...keeper], process.env);
+}
+
+const startWithinSeconds = 30;
+
+/** The keeper and `reside` may restart the agent at the same time, so allow time for it to stop first. */
+const answerWithinSeconds = stopTimeoutSeconds + startWithinSeconds;
+
+/**
+ * Waits until an agent that was just started accepts connections.
+ * @throws {Failure} `resident-silent`.
+ */
+export async function waitForAgent(socketPath: string): Promise<void> {
+  await pollUntil({ timeoutMs: answerWithinSeconds * 1000, intervalMs: 50 }, async (hasTimedOut) => {
+    if (await isSocketListening(socketPath)) return undefined;
+    if (hasTimedOut())
+      throw new Failure({
+        reason: 'resident-silent',
+        what: `the agent did not answer within ${answerWithinSeconds} s after it started`,
+        next: `on the node: ${quotedCommand`journalctl -u ${unitName}`}`,
+      });
+    return keepPolling;
+  });
+}
+
+/**
+ * Explains why programs in `folder` can't run on the host, and what to do there. Undefined if no cause is known.
+ * arrive.sh has the same checks.
+ */
+export async function whyFolderNotExecutable(root: HostFilesystem, folder: string): Promise<string | undefined> {
+  const read = (path: string) => root.readTextIfThere(path).catch(() => undefined);
+  const noexec = noexecMountOf(folder, (await read('/proc/1/mountinfo')) ?? '');
+  if (noexec !== undefined)
+    return [
+      `${noexec} is mounted with noexec. Allow programs in our folder (in /etc/fstab: bind,nosuid,nodev,exec), then delete the agent's pod:`,
+      quotedCommand`mount --bind ${folder} ${folder} && mount -o remount,bind,exec ${folder}`,
+    ].join('\n');
+  if ((await read('/run/fapolicyd.pid')) === undefined) return undefined;
+  return [
+    "fapolicyd is running, and denies programs that no package owns. Allow ours, then delete the agent's pod:",
+    quotedCommand`echo ${`allow perm=any all : dir=${folder}`} > /etc/fapolicyd/rules.d/10-kubectl-etcd.rules && fagenrules --load && systemctl restart fapolicyd`,
+  ].join('\n');
+}
+
+/** The mount point that holds `path`, if it has the noexec option (proc_pid_mountinfo(5)). */
+function noexecMountOf(path: string, mountinfo: string): string | undefined {
+  const holder = mountinfo
+    .split('\n')
+    .map((line) => line.split(' '))
+    .map(([, , , , point = '', options = '']) => ({ point, options: options.split(',') }))
+    .filter(({ point }) => point !== '' && !posix.relative(point, path).startsWith('..'))
+    // The sort is stable, so of two mounts on one folder, the later one wins.
+    .sort((one, other) => one.point.length - other.point.length)
+    .at(-1);
+  return holder?.options.includes('noexec') === true ? holder.point : undefined;
 }

@@ -10,7 +10,7 @@ import { AccessStateStore } from '../access/store.ts';
 import { AgentsNamespace } from '../api-server/agents-namespace.ts';
 import type { AgentConfiguration } from '../configuration.ts';
 import { isSocketListening } from '../runtime/socket.ts';
-import { askAgentOnSocket } from './ask-agent.ts';
+import { askAgentOnSocket } from '../serve/ask-agent.ts';
 import { agentAccessStateFolder } from './places.ts';
 import { removeEndedAgent } from './remove.ts';
 import { isUninstalling } from './uninstall-marker.ts';

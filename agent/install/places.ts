@@ -12,8 +12,6 @@ export const environmentFile = 'agent.env';
 /** Holds the time of this agent's installation; empty if unknown. */
 export const installTimeFileName = 'installed';
 export const agentAccessStateFolder = 'access';
-/** The agent's records of its backups. */
-export const backupRecordsFolder = 'backup';
 
 /** The exit code of an agent that was uninstalled. systemd restarts it after any other exit. */
 export const uninstalledExitCode = 86;

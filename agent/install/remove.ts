@@ -2,6 +2,7 @@ import { readdir, rm, rmdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { messageOf } from '../../core/failure.ts';
 import { apiServerFolder, scratchClustersFolder } from '../api-server/api-server-program.ts';
+import { backupRecordsFolder } from '../backup/records.ts';
 import type { AgentConfiguration } from '../configuration.ts';
 import { knownGoodConfigFolder } from '../control-plane/working-versions.ts';
 import { lastKnownMemberFile, withMemberRecordLock } from '../data-guard/known-member.ts';
@@ -12,7 +13,6 @@ import { closedOperationsFileName, OperationStore } from '../operation/store.ts'
 import { etcdInstanceCacheFile } from '../setups/other-etcds.ts';
 import {
   agentAccessStateFolder,
-  backupRecordsFolder,
   commandSymlinkPath,
   environmentFile,
   installTimeFileName,

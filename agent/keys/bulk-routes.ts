@@ -1,8 +1,8 @@
 import { unreadableObjectsPath } from '../../core/protocol/inspection.ts';
 import { maxRangesPerDelete, rangeDeletion, deleteRangesPath } from '../../core/protocol/key-changes.ts';
 import type { HostNode } from '../host/fs/root.ts';
-import { selectEtcdFromQuery, type LocalEtcdAccessor } from '../serve/routes.ts';
 import type { Routes } from '../serve/server.ts';
+import { selectEtcdFromQuery, type LocalEtcdAccessor } from '../setups/local-etcd.ts';
 import { deleteRanges } from './delete-ranges.ts';
 import { findUnreadableObjects } from './unreadable-objects.ts';
 

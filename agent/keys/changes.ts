@@ -14,7 +14,7 @@ import { resolveMemberPaths } from '../data-dir/copy-member.ts';
 import { describeSnapshotSource } from '../etcd/describe-source.ts';
 import { openLiveDatabase, type LiveDatabase } from '../etcd/live-database.ts';
 import type { HostNode } from '../host/fs/root.ts';
-import type { LocalEtcdAccessor } from '../serve/routes.ts';
+import type { LocalEtcdAccessor } from '../setups/local-etcd.ts';
 
 interface Asking extends HostNode {
   readonly etcd: LocalEtcdAccessor;

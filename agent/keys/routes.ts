@@ -8,13 +8,9 @@ import { readEncryptionFile } from '../api-server/encryption-config.ts';
 import { openLiveKeyStream } from '../etcd/live-keys.ts';
 import type { HostNode } from '../host/fs/root.ts';
 import { mayReadSecrets } from '../serve/permissions.ts';
-import {
-  selectEtcdFromQuery,
-  keysReply,
-  localOrRemoteMemberEndpoint,
-  type LocalEtcdAccessor,
-} from '../serve/routes.ts';
 import type { Routes } from '../serve/server.ts';
+import { keysReply } from '../serve/stream-replies.ts';
+import { selectEtcdFromQuery, localOrRemoteMemberEndpoint, type LocalEtcdAccessor } from '../setups/local-etcd.ts';
 import { putOrDeleteKey } from './change-key.ts';
 import { streamKeyChanges } from './changes.ts';
 import { inspectKeyBeforeChange } from './key-facts.ts';

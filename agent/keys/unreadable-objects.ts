@@ -8,7 +8,7 @@ import { readEncryptionFile } from '../api-server/encryption-config.ts';
 import { openLiveKeyStream } from '../etcd/live-keys.ts';
 import type { MemberEndpoint } from '../etcd/member-client.ts';
 import type { HostNode } from '../host/fs/root.ts';
-import { keysReply } from '../serve/routes.ts';
+import { keysReply } from '../serve/stream-replies.ts';
 
 /** Time limit, so that a large database doesn't delay the diagnosis. */
 const scanForMs = 5_000;

@@ -10,7 +10,7 @@ import type { RaftLogPositionTracker } from '../data-guard/member-memory.ts';
 import { inspectMembers } from '../etcd/inspect-member.ts';
 import type { NodeOperationService } from '../operation/operations.ts';
 import { readManifests } from '../runtime/manifest-directory.ts';
-import type { LocalEtcdAccessor } from '../serve/routes.ts';
+import type { LocalEtcdAccessor } from '../setups/local-etcd.ts';
 import { computeScheduleMetrics, type BackupMetricsInput, type ScheduleMetrics } from './backup-signals.ts';
 
 /** The data for one scrape. Anything that couldn't be read in time is undefined or missing. */

@@ -15,7 +15,7 @@ import {
 } from '../etcd-tools/keep-tools.ts';
 import { MemberClient } from '../etcd/member-client.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
-import type { LocalEtcdAccessor } from '../serve/routes.ts';
+import type { LocalEtcdAccessor } from '../setups/local-etcd.ts';
 
 const answerWithinMs = 2_000;
 const pollEveryMs = 60_000;

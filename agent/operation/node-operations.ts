@@ -4,7 +4,7 @@ import type { FencedNodeRegistry } from '../access/fences.ts';
 import type { StreamingPeerRequestFn, ClusterUidBroadcaster } from '../access/open-access.ts';
 import type { AgentConfiguration } from '../configuration.ts';
 import type { HostNode } from '../host/fs/root.ts';
-import type { LocalEtcdAccessor } from '../serve/routes.ts';
+import type { LocalEtcdAccessor } from '../setups/local-etcd.ts';
 import type { FenceEnforcer } from './fence-keeper.ts';
 import type { StepRunner } from './runner.ts';
 import type { OperationStore } from './store.ts';

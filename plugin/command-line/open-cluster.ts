@@ -46,7 +46,7 @@ export async function openCluster({
   if (known !== undefined) return withSelectedEtcd(known, flags);
   const machines = named.length > 0 ? named : (startedFrom.get(program) ?? []);
   if (machines.length > 0) {
-    const { connectToMachines } = await import('../deliver/machines/reach-machines.ts');
+    const { connectToMachines } = await import('../deliver/machines/connect.ts');
     // Default to a direct connection, because `doctor` hands it to remedies that stop the API server.
     const usual = () =>
       connectBy(connect === 'prefer-direct' || connect === 'quickly' ? connect : 'direct', flags, context);
@@ -63,7 +63,7 @@ export async function openCluster({
     return await openCluster({ connect, flags, context });
   }
   if (found instanceof Failure) throw found;
-  if (pods === undefined || found.unsupported !== undefined || found.fromNode !== undefined)
+  if (pods === undefined || found.route !== 'api-server' || found.unsupported !== undefined)
     return withSelectedEtcd(found, flags);
   const { connectBeforeInstall } = await import('../deliver/pods/before-install.ts');
   const connection = await connectBeforeInstall(found, { wanted: pods, flags, context });
@@ -105,8 +105,8 @@ async function connectBy(
   if (connect === undefined || connect === 'quickly' || connect === 'inspecting')
     return connectToCluster(flags, context, connect);
   if (connect === 'direct')
-    return (await import('../connect/reach-without-api-server.ts')).connectWithoutApiServer(flags, context);
-  const { connectForOperation } = await import('../connect/reach-for-operation.ts');
+    return (await import('../connect/without-api-server.ts')).connectWithoutApiServer(flags, context);
+  const { connectForOperation } = await import('../connect/for-operation.ts');
   try {
     return await connectForOperation(flags, context, { needsAccessFile: connect === 'prefer-direct' });
   } catch (thrown) {

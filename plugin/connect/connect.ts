@@ -20,17 +20,17 @@ export async function connectToCluster(
   context: CommandContext,
   shortcut?: Shortcut,
 ): Promise<ClusterConnection> {
-  return await withSshFallback(await reachWithoutSsh(flags, context, shortcut), context);
+  return await withSshFallback(await connectWithoutSsh(flags, context, shortcut), context);
 }
 
 /** Falls back to SSH for agents whose port this machine can't reach. */
 export async function withSshFallback(found: ClusterConnection, context: CommandContext): Promise<ClusterConnection> {
-  const usesPorts = found.access !== undefined || found.nodes.some(({ isOutside }) => isOutside === true);
+  const usesPorts = found.route === 'access-file' || found.nodes.some(({ isOutside }) => isOutside === true);
   if (!usesPorts || found.ahead !== undefined) return found;
-  return await (await import('./past-firewall.ts')).tunnelClosedPorts(found, context);
+  return await (await import('./ssh-fallback.ts')).tunnelClosedPorts(found, context);
 }
 
-async function reachWithoutSsh(
+async function connectWithoutSsh(
   flags: ClusterAccessFlags,
   context: CommandContext,
   shortcut: Shortcut | undefined,
@@ -38,9 +38,9 @@ async function reachWithoutSsh(
   // An empty variable counts as unset, as with KUBECONFIG.
   if (flags.access !== undefined && flags.access !== '')
     return (await import('./agent/access-file.ts')).reachByAccessFile(flags.access, context.signal);
-  if (shortcut === 'quickly') return (await import('./reach-quickly.ts')).connectForQuickRead(flags, context);
+  if (shortcut === 'quickly') return (await import('./quick-read.ts')).connectForQuickRead(flags, context);
   const found = await (
-    await import('./reach-cluster.ts')
+    await import('./from-kubeconfig.ts')
   ).connectToKubeconfigCluster(flags, context, shortcut === 'inspecting');
   return (await import('./etcd-machines.ts')).withExternalEtcdNodes(found, context.signal);
 }

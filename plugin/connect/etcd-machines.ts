@@ -3,7 +3,7 @@ import { agentReport } from '../../core/protocol/messages.ts';
 import { agentApiPath } from '../../core/protocol/paths.ts';
 import { loadAccessFiles, findAccessFile } from './agent/access-directory.ts';
 import { askAnyAgent } from './agent/ask-agents.ts';
-import { connectDirectly } from './agent/reach-directly.ts';
+import { connectDirectly } from './agent/direct.ts';
 import { preferDirectConnection, type ClusterNodeInfo, type ClusterConnection } from './agent/connection.ts';
 
 /**
@@ -14,8 +14,7 @@ export async function withExternalEtcdNodes(
   connection: ClusterConnection,
   signal: AbortSignal,
 ): Promise<ClusterConnection> {
-  if (connection.apiServer === undefined || connection.access !== undefined || connection.fromNode !== undefined)
-    return connection;
+  if (connection.route !== 'api-server' || connection.apiServer === undefined) return connection;
   const found = findAccessFile(connection.apiServer, (await loadAccessFiles()).found);
   const isOutside = ({ name }: Pick<ClusterNodeInfo, 'name'>) => !connection.nodes.some((node) => node.name === name);
   if (found?.access.nodes.some(isOutside) !== true) return connection;

@@ -2,22 +2,31 @@ import type { Duplex } from 'node:stream';
 import { accessState } from '../../core/access/messages.ts';
 import { accessApiPaths } from '../../core/access/paths.ts';
 import type { ApiServerRecord, AgentRegistry } from '../../core/access/register.ts';
-import { asFailure, Failure, wrongUsageFailure } from '../../core/failure.ts';
+import { asFailure, Failure, wrongUsageFailure, catchFailure, refusalFailure } from '../../core/failure.ts';
+import { nodeDetailsPath, nodeDetails } from '../../core/protocol/inspection.ts';
+import { agentReport, membersReply } from '../../core/protocol/messages.ts';
+import { membersFromAnyEndpointPath, agentApiPath } from '../../core/protocol/paths.ts';
+import { quotedCommand } from '../../core/shell.ts';
+import { hostAndPort, isLoopback } from '../../core/url.ts';
+import { fetchAgentReports } from '../cluster/ask-agent.ts';
+import { isAgentReport } from '../cluster/inspect-cluster.ts';
+import { accessDirectory, loadAccessFiles } from '../connect/agent/access-directory.ts';
 import { AgentSession } from '../connect/agent/agent-session.ts';
-import type { ClusterNodeInfo, ClusterConnection } from '../connect/agent/connection.ts';
-import type { CommandContext } from '../connect/context.ts';
+import { askEachAgent } from '../connect/agent/ask-agents.ts';
+import { type ClusterNodeInfo, type ClusterConnection, nodesWithAgent } from '../connect/agent/connection.ts';
+import { connectDirectly } from '../connect/agent/direct.ts';
+import { connectToCluster } from '../connect/connect.ts';
+import type { CommandContext, ClusterAccessFlags } from '../connect/context.ts';
 import type { SshLogin } from '../connect/ssh/agent-behind.ts';
+import { guessSshDestination, guessSshDestinations } from '../connect/ssh/guess-destinations.ts';
 import { withResumeHintOnInterrupt } from '../connect/ssh/resumable.ts';
 import type { Progress } from '../report/progress.ts';
 import { defaultClusterName, parseMetricsFlag, parsePortFlag, type AgentFlags } from './agent-flags.ts';
 import { probeClosedAgentPorts, saveSshLogins } from './closed-ports.ts';
 import { enrollNodesAndSaveAccessFile, type EnrollmentResult } from './enroll/enroll-and-save.ts';
 import { chooseApiServerToRecord, readKubeletApiServer } from './node-api-server.ts';
-import { findInstallationToJoin } from './owning-installation.ts';
 import { programReceiverCommand, uploadProgram, agentProgramsDirectory } from './program/deliver.ts';
 import { ProgramCache } from './program/program-cache.ts';
-import { UploadProgress } from './program/upload-progress.ts';
-import { assertNoOtherInstallation } from './refuse-second-installation.ts';
 
 export interface DeployedAgents {
   /** Uses the SSH connections, so it is valid only while they are open. */
@@ -140,6 +149,7 @@ export async function deployAgents(options: {
   progress.wait('enrolling the nodes');
   const ofMachine = (node: ClusterNodeInfo) => settled.find((each) => each.node.name === node.name);
   const machines: ClusterConnection = {
+    route: 'shell',
     cluster: { name: '', uid: undefined },
     nodes: settled.map(({ node }) => node),
     open: (node) => (ofMachine(node) ?? first).open(),
@@ -169,6 +179,7 @@ export async function deployAgents(options: {
     ({ name, agent, isOutside }) => agent !== undefined && isOutside !== true && !ofSettled.has(name),
   );
   const connection: ClusterConnection = {
+    route: 'shell',
     cluster: { name: clusterName, uid: joined?.cluster.uid ?? known?.uid ?? options.clusterUid },
     nodes: [...settled.map(({ node }) => node), ...others],
     open: async (node, aborted) => {
@@ -228,4 +239,125 @@ function noNodesNamed(): Failure {
     what: '--ssh has no hosts',
     next: 'kubectl etcd install --ssh root@cp1,root@cp2,root@cp3',
   });
+}
+
+/**
+ * Finds the installation that these etcd machines must join. That is the installation in the kubeconfig's cluster, but
+ * only if that cluster's API servers use the etcd on these machines, since the kubeconfig could point anywhere.
+ * @param machines the new agents, which are not enrolled yet.
+ * @throws {Failure} `other-agents` if that cluster's agents don't answer, or if its API server is down: the agents' CA
+ * can be fetched only through the API server or SSH.
+ */
+async function findInstallationToJoin(
+  machines: ClusterConnection,
+  {
+    destinations,
+    flags,
+  }: { readonly destinations: readonly string[]; readonly flags: ClusterAccessFlags & { readonly name?: string } },
+  context: CommandContext,
+): Promise<ClusterConnection | undefined> {
+  const { signal } = context;
+  const reports = await askEachAgent(machines, { target: agentApiPath.agent, schema: agentReport }, signal);
+  const served = answers(reports)
+    .flatMap(({ etcd }) => etcd?.advertisedClientUrls ?? [])
+    .filter((url) => !isLoopback(url));
+  // Every agent must answer, or we might start a second installation in one cluster.
+  const silent = [...reports.values()].find((report) => report instanceof Failure);
+  if (served.length === 0 && silent !== undefined) throw silent;
+  if (served.length === 0) return undefined;
+  const connection = await catchFailure(connectToCluster(flags, context));
+  if (connection instanceof Failure) return undefined;
+  const isNew = ({ name }: { readonly name: string }) => machines.nodes.some((node) => node.name === name);
+  // On an etcd machine, we may have reached the agent that we just started. It has no installation to join.
+  if (connection.cluster.uid === undefined && connection.nodes.every(isNew)) return undefined;
+  const [details, lists] = await Promise.all([
+    askEachAgent(connection, { target: nodeDetailsPath, schema: nodeDetails }, signal).then(answers),
+    askEachAgent(connection, { target: membersFromAnyEndpointPath, schema: membersReply }, signal).then(answers),
+  ]);
+  const used = [
+    ...details.flatMap(({ apiServer }) => apiServer?.etcdServers ?? []),
+    // Behind a load balancer, only the member list has the real addresses.
+    ...lists.flatMap(({ members }) => members.flatMap(({ clientUrls }) => clientUrls)),
+  ].flatMap((url) => (isLoopback(url) ? [] : [hostAndPort(url)]));
+  const [unheard] = nodesWithAgent(connection).filter((node) => !isNew(node));
+  const isAnother = flags.name !== undefined && flags.name !== connection.cluster.name;
+  if (details.length === 0 && used.length === 0 && unheard !== undefined && !isAnother)
+    throw refusalFailure({
+      reason: 'other-agents',
+      what: `cannot tell whether this etcd belongs to ${connection.cluster.name}`,
+      why: "none of that cluster's agents answers",
+      next: `if this etcd belongs to ${connection.cluster.name}, add a control-plane node to --ssh: ${quotedCommand`kubectl etcd install --ssh ${[guessSshDestinations([unheard]), ...destinations].join()}`}; if it belongs to another cluster, name that cluster with --name NAME`,
+    });
+  if (!served.some((each) => used.includes(hostAndPort(each)))) return undefined;
+  if (connection.route !== 'access-file') return connection;
+  const other = connection.nodes.find(({ name }) => name === details[0]?.node);
+  const all = [guessSshDestination(other?.addresses[0] ?? 'NODE'), ...destinations].join();
+  throw refusalFailure({
+    reason: 'other-agents',
+    what: `this etcd belongs to ${connection.cluster.name}, and its machines must be enrolled with that cluster's agents`,
+    why: `the agents' CA has to be fetched through the API server, ${connection.hasNoPods === true ? 'but the agents have no pods' : 'which does not answer'}`,
+    next: `to fetch the CA over SSH instead, add a control-plane node to --ssh: ${quotedCommand`kubectl etcd install --ssh ${all}`}`,
+  });
+}
+
+function answers<Answer>(all: ReadonlyMap<string, Answer | Failure>): Answer[] {
+  return [...all.values()].filter((each): each is Answer => !(each instanceof Failure));
+}
+
+/**
+ * Refuses to create a second CA if agents of the same cluster already answer elsewhere. @param apiServer its CA identifies the cluster. @throws
+ * {Failure} `other-agents`, exit code 5
+ */
+export async function assertNoOtherInstallation(
+  { machines, apiServer }: { readonly machines: readonly string[]; readonly apiServer: ApiServerRecord | undefined },
+  signal: AbortSignal,
+  directory = accessDirectory(),
+): Promise<void> {
+  const ca = apiServer?.caFingerprint;
+  if (ca === undefined) return;
+  const { found } = await loadAccessFiles(directory);
+  for (const { path, access } of found) {
+    if (!access.cluster.apiServers.some(({ caFingerprint }) => caFingerprint === ca)) continue;
+    const connection = await connectDirectly({ path, access, signal }).catch(() => undefined);
+    if (connection === undefined) continue;
+    const reports = await fetchAgentReports(connection, connection.nodes, signal);
+    const other = connection.nodes.find(({ name }) => isAgentReport(reports.get(name)));
+    if (other === undefined) continue;
+    throw refusalFailure({
+      reason: 'other-agents',
+      what: `this cluster already has an agent on ${other.name}, and ${machines.join(', ')} must be enrolled through that agent`,
+      why: `the access file ${path} lists that agent`,
+      next: `add that node to --ssh: ${quotedCommand`kubectl etcd install --ssh ${[guessSshDestination(other.addresses[0] ?? other.name), ...machines].join()}`}`,
+    });
+  }
+}
+
+/** Shows transfers to several machines as one progress line. */
+class UploadProgress {
+  readonly #progress: Progress;
+  readonly #under = new Map<string, readonly [sentBytes: number, totalBytes: number]>();
+  readonly #left: Set<string>;
+
+  constructor(destinations: readonly string[], progress: Progress) {
+    this.#left = new Set(destinations);
+    this.#progress = progress;
+    this.tell();
+  }
+
+  bytes(destination: string, sentBytes: number, totalBytes: number): void {
+    this.#under.set(destination, [sentBytes, totalBytes]);
+    const sum = (at: 0 | 1) => [...this.#under.values()].reduce((all, each) => all + each[at], 0);
+    this.#progress.bytes(sum(0), sum(1));
+  }
+
+  done(destination: string): void {
+    this.#left.delete(destination);
+    this.tell();
+  }
+
+  /** Redraws the progress line, for example after other output. */
+  tell(): void {
+    const left = [...this.#left].join(', ');
+    this.#progress.wait(left === '' ? 'starting the agents' : `sending the program to ${left}`);
+  }
 }

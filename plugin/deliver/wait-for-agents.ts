@@ -6,7 +6,7 @@ import { fetchAgentReports } from '../cluster/ask-agent.ts';
 import { isAgentReport } from '../cluster/inspect-cluster.ts';
 import type { ClusterNodeInfo, ClusterConnection } from '../connect/agent/connection.ts';
 import type { KubernetesClusterClient } from '../connect/kubeconfig/cluster.ts';
-import { connectThroughApi } from '../connect/reach-through-api.ts';
+import { connectThroughApi } from '../connect/through-api-server.ts';
 import type { Progress } from '../report/progress.ts';
 import type { PodProgramUploader } from './program/pod-uploader.ts';
 

@@ -106,7 +106,13 @@ test('discards a direct save if the API server ends up refusing the exec', async
   setTimeout(() => considered.reject(forbidden), 5_000).unref();
   const directory = mkdtempSync(join(work, 'refused-'));
   const saved = saveSnapshot({
-    connection: { ...straight, openDirect: straight.open, open: () => considered.promise },
+    connection: {
+      route: 'api-server',
+      cluster: straight.cluster,
+      nodes: straight.nodes,
+      openDirect: straight.open,
+      open: () => considered.promise,
+    },
     node: getNodeByName(straight, 'n1'),
     file: join(directory, 's.db'),
     replace: false,

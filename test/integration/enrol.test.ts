@@ -36,6 +36,7 @@ test("fetches the CA through a login only if that leads to this installation's a
   await using ours = await (await LoneAgent.start()).enrol();
   await using namesake = await (await LoneAgent.start()).enrol();
   const node = getNodeByName(ours.connection, 'cp1');
+  const { cluster, nodes, open } = ours.connection;
   const through = ({ connection }: LoneAgent) => {
     const root = {
       open: () => connection.open(node, signal()),
@@ -43,7 +44,13 @@ test("fetches the CA through a login only if that leads to this installation's a
     };
     return reachAgentsCa({
       connect: () =>
-        Promise.resolve({ ...ours.connection, access: { path: 'local.json', holder: 'anna', expiresAt: '' } }),
+        Promise.resolve({
+          route: 'access-file',
+          cluster,
+          nodes,
+          open,
+          access: { path: 'local.json', holder: 'anna', expiresAt: '' },
+        }),
       logIn: (host) => Promise.resolve({ host, root }),
       ssh: 'cp2',
       enrolled: [node],
@@ -213,6 +220,7 @@ describe('an agent that missed a revocation', () => {
 function both(one: LoneAgent, other: LoneAgent) {
   const of = new Map([one, other].map((agent) => [agent.node, agent]));
   return {
+    route: 'sockets' as const,
     cluster: { name: 'local', uid: undefined },
     nodes: [one, other].flatMap(({ connection }) => connection.nodes),
     open: async (node: (typeof one.connection.nodes)[number], stop: AbortSignal) => {

@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { PassThrough } from 'node:stream';
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from '@jest/globals';
-import { SshDialer } from '../../plugin/connect/ssh/dialer.ts';
+import { SshDialer } from '../../plugin/connect/ssh/logins.ts';
 import { Prompter } from '../../plugin/connect/ssh/prompter.ts';
 import { RootShell } from '../../plugin/connect/ssh/root-shell.ts';
 import { Terminal } from '../../plugin/report/terminal.ts';

@@ -3,11 +3,11 @@ import { chmod, mkdir, mkdtemp, readFile, rm, utimes, writeFile } from 'node:fs/
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
-import { type Header, list } from 'tar';
 import { pluginContent, writeArchive } from '../../krew/archive.ts';
 import { lockedNode } from '../../krew/node-binary.ts';
-import { checkIntegrity } from '../../plugin/deliver/program/fetch-node.ts';
+import { type Header, list } from 'tar';
 import nodePackages from '../../plugin/deliver/program/node-packages.json' with { type: 'json' };
+import { checkIntegrity } from '../../plugin/deliver/program/node-program.ts';
 
 let directory: string;
 beforeAll(async () => {

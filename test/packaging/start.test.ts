@@ -18,8 +18,8 @@ function packagesLoadedWith(source: string): string[] {
 test.each([
   'plugin/status/show.ts',
   'plugin/commands/doctor/run-doctor.ts',
-  'plugin/connect/reach-cluster.ts',
-  'plugin/connect/agent/reach-directly.ts',
+  'plugin/connect/from-kubeconfig.ts',
+  'plugin/connect/agent/direct.ts',
   'plugin/backups/save/run-save.ts',
   'plugin/commands/snapshot/run-verify.ts',
   'plugin/repairs/restore/run-restore.ts',

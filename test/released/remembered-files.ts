@@ -9,7 +9,7 @@ import { findLastWorkingConfig } from '../../agent/control-plane/earlier-version
 import { saveKnownGoodConfig } from '../../agent/control-plane/remember.ts';
 import { readPreviousFileVersion } from '../../agent/control-plane/working-versions.ts';
 import { HostFilesystem } from '../../agent/host/fs/root.ts';
-import { createLocalEtcdAccessor } from '../../agent/serve/node-etcd.ts';
+import { createLocalEtcdAccessor } from '../../agent/setups/local-etcd.ts';
 import { root } from './processes.ts';
 import type { Trial } from './trial.ts';
 

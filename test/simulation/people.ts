@@ -55,6 +55,7 @@ export function type(world: World, title: string, command: (typed: Typed) => Pro
 
 function reachOf(world: World): ClusterConnection {
   return {
+    route: 'sockets',
     cluster: { name: clusterName, uid: 'the only one' },
     nodes: [...world.machines.values()].map(({ name, address }) => ({
       name,

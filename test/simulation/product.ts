@@ -228,13 +228,13 @@ await (await import('../../plugin/connect/agent/connection.ts')).loadAgentSessio
 export const { memberRoutes } = await import('../../agent/operation/member-routes.ts');
 export const { NodeOperationService } = await import('../../agent/operation/operations.ts');
 export const { createOperationCoordinator, operationRoutes } = await import('../../agent/operation/routes.ts');
-const asked = await import('../../agent/serve/node-etcd.ts');
+const asked = await import('../../agent/setups/local-etcd.ts');
 /** Caches how to reach a node's etcd, which depends only on its manifest. */
 export const createLocalEtcdAccessor: typeof asked.createLocalEtcdAccessor = (configuration) => {
   const etcd = asked.createLocalEtcdAccessor(configuration);
   return { ...etcd, find: untilChanged(() => etcd.find()), endpoint: untilChanged(() => etcd.endpoint()) };
 };
-export const { agentRoutes } = await import('../../agent/serve/routes.ts');
+export const { agentRoutes } = await import('../../agent/inspect/agent-routes.ts');
 
 export const { runAdd, runRejoin, runReplace } = await import('../../plugin/commands/member/run-join.ts');
 export const { runRemove } = await import('../../plugin/commands/member/run-remove.ts');

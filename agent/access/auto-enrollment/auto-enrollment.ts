@@ -4,7 +4,7 @@ import { asFailure, refusalFailure, formatFailureSummary, type Failure } from '.
 import { failureFromRecord, failureToRecord } from '../../../core/protocol/failure-record.ts';
 import { generateAgeIdentity } from '../../../core/seal/new-identity.ts';
 import { scaledDelayMs } from '../../../core/time-scale.ts';
-import { localOrRemoteMemberEndpoint, type LocalEtcdAccessor } from '../../serve/routes.ts';
+import { localOrRemoteMemberEndpoint, type LocalEtcdAccessor } from '../../setups/local-etcd.ts';
 import type { AgentIdentity } from '../access.ts';
 import type { PeerAgentClient } from '../peers.ts';
 import { removeDepartedNodes } from './forget-departed.ts';

@@ -29,14 +29,13 @@ import { isInFuture, snapshotTimestampMs } from '../../../core/snapshot/taken-at
 import type { Store } from '../../../core/store/store.ts';
 import type { InstallationClient } from '../../access/installation.ts';
 import { PersistentCache } from '../../host/fs/persistent-cache.ts';
-import { backupRecordsFolder } from '../../install/places.ts';
 import { markBackupIfDamaged } from '../damage.ts';
 import type { BackupHistoryKeeper } from '../history.ts';
 import { settingsVersionOf, withNewerSettings } from '../newer-settings.ts';
 import type { BackupStoreManager } from '../node-stores.ts';
 import type { PeerBackupState } from '../peer-states.ts';
 import type { MemberFacts } from '../read-member.ts';
-import { prefixesInRuns, type BackupRunHistory } from '../records.ts';
+import { backupRecordsFolder, prefixesInRuns, type BackupRunHistory } from '../records.ts';
 import { readNamedSnapshot, type StoredSnapshot } from '../retain.ts';
 import { findPrefixes } from './find-prefixes.ts';
 import { assessBackupChain, type BackupChainInputs, type BackupChainAssessment } from './judge-chain.ts';

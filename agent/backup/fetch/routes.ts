@@ -17,8 +17,9 @@ import { KeyRecordWriter, readKeyStream } from '../../../core/protocol/key-recor
 import { UnreadableChainFileFailure } from '../../../core/unpack/unreadable-link.ts';
 import type { NodeOperationService } from '../../operation/operations.ts';
 import { alreadyClosedRefusal } from '../../operation/store.ts';
-import { selectEtcdFromQuery, encodeKeyStream, listAllKeys } from '../../serve/routes.ts';
 import { type Routes, jsonLinesReply } from '../../serve/server.ts';
+import { encodeKeyStream } from '../../serve/stream-replies.ts';
+import { selectEtcdFromQuery, listAllKeys } from '../../setups/local-etcd.ts';
 import type { BackupService } from '../backups.ts';
 import { eventStreamReply } from '../event-stream.ts';
 import { readAgeHeaders } from './download.ts';

@@ -10,7 +10,7 @@ import { askEachAgent } from '../../connect/agent/ask-agents.ts';
 import type { CommandContext } from '../../connect/context.ts';
 import { fetchEnrolledName } from '../../connect/enrolled-name.ts';
 import type { KubernetesClusterClient } from '../../connect/kubeconfig/cluster.ts';
-import { connectThroughApi } from '../../connect/reach-through-api.ts';
+import { connectThroughApi } from '../../connect/through-api-server.ts';
 import type { AgentFlags } from '../../deliver/agent-flags.ts';
 import { probeClosedAgentPorts } from '../../deliver/closed-ports.ts';
 import { enrollNodesAndSaveAccessFile } from '../../deliver/enroll/enroll-and-save.ts';

@@ -7,7 +7,8 @@ import type { CommandContext } from '../../connect/context.ts';
 import { SshLoginPool } from '../../connect/ssh/agent-behind.ts';
 import { deployAgents } from '../../deliver/bring-agents.ts';
 import { parseLifetime } from '../../deliver/enroll/life-flag.ts';
-import { findMachines, toAgentDeployTargets, assertNoExistingAgents } from '../../deliver/machines/reach-machines.ts';
+import { toAgentDeployTargets, assertNoExistingAgents } from '../../deliver/machines/connect.ts';
+import { findMachines } from '../../deliver/machines/find-machines.ts';
 import { suggestedSshFlag } from '../../deliver/machines/ways-in.ts';
 import {
   isLocalDestination,

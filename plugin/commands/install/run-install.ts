@@ -10,7 +10,7 @@ import { fetchEnrolledName } from '../../connect/enrolled-name.ts';
 import { withExternalEtcdNodes } from '../../connect/etcd-machines.ts';
 import { KubernetesClusterClient } from '../../connect/kubeconfig/cluster.ts';
 import { apiServerOf, loadKubeConfig } from '../../connect/kubeconfig/connection.ts';
-import { connectThroughApi } from '../../connect/reach-through-api.ts';
+import { connectThroughApi } from '../../connect/through-api-server.ts';
 import { withSshFallback } from '../../connect/connect.ts';
 import { defaultClusterName, parseMetricsFlag, parsePortFlag, type AgentFlags } from '../../deliver/agent-flags.ts';
 import { probeClosedAgentPorts } from '../../deliver/closed-ports.ts';

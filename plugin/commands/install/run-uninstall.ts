@@ -5,7 +5,7 @@ import type { ConnectionFlags, CommandContext } from '../../connect/context.ts';
 import { withExternalEtcdNodes } from '../../connect/etcd-machines.ts';
 import { KubernetesClusterClient } from '../../connect/kubeconfig/cluster.ts';
 import { apiServerOf, loadKubeConfig } from '../../connect/kubeconfig/connection.ts';
-import { connectThroughApi } from '../../connect/reach-through-api.ts';
+import { connectThroughApi } from '../../connect/through-api-server.ts';
 import { withSshFallback } from '../../connect/connect.ts';
 import { guessSshDestinations } from '../../connect/ssh/guess-destinations.ts';
 import { withSshConnections } from '../../deliver/ssh-machines.ts';

@@ -14,7 +14,7 @@ import { saveFromUndamagedMember } from '../../backups/save/from-sound-member.ts
 import { saveSnapshot } from '../../backups/save/save.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandContext, CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
-import { connectWithoutApiServer } from '../../connect/reach-without-api-server.ts';
+import { connectWithoutApiServer } from '../../connect/without-api-server.ts';
 import { matchingCustomResources, resolveResourceName } from '../../keys/custom-resources.ts';
 import { LiveKeyReader } from '../../keys/live-keys.ts';
 import { encodeKeyAsByteString } from '../../keys/reader.ts';

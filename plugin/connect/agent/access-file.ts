@@ -36,8 +36,8 @@ export async function reachByAccessFile(path: string, signal: AbortSignal): Prom
     if (own !== undefined) return connectFromNode(own, signal);
   }
   const access = await readAccessFile(path);
-  if (!('authority' in access)) return reachBySockets(access, path);
-  return await (await import('./reach-directly.ts')).connectDirectly({ access, path, signal });
+  if (!('authority' in access)) return connectToSockets(access, path);
+  return await (await import('./direct.ts')).connectDirectly({ access, path, signal });
 }
 
 /** Reads an access file. @throws {Failure} `access-file-unreadable`, `access-file-exposed`, `access-file-version`, `access-file-expired`; exit code 2. */
@@ -102,12 +102,13 @@ function refuseExpired(access: NetworkAccessFile, path: string): void {
   });
 }
 
-function reachBySockets(
+function connectToSockets(
   { cluster, nodes }: v.InferOutput<typeof socketAccessFileSchema>,
   path: string,
 ): ClusterConnection {
   const sockets = new Map(nodes.map(({ name, socket }) => [name, resolve(dirname(path), socket)]));
   return {
+    route: 'sockets',
     cluster: { name: cluster.name, uid: cluster.uid },
     nodes: nodes.map(({ name, addresses }) => ({ name, addresses, agent: { pod: '', ready: true } })),
     open: ({ name }, signal) => openSocketStream(sockets.get(name) ?? '', name, signal),

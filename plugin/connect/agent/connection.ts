@@ -48,61 +48,96 @@ export interface WorkerSshLogin extends SshLogin {
   readonly machine: string;
 }
 
-/** A connected cluster: its identity, its nodes, and a way to reach each node's agent. */
-export interface ClusterConnection {
+/** Opens a stream to a node's agent. Rejects with a Failure that names the node. */
+type OpenStream = (node: ClusterNodeInfo, signal: AbortSignal) => Promise<Duplex>;
+
+/** What a connection has on every route. */
+interface ConnectedCluster {
   readonly cluster: { readonly name: string; readonly uid: string | undefined };
   readonly nodes: readonly ClusterNodeInfo[];
-  /**
-   * Set if no node has an agent and `install` would refuse: what kind of cluster this is, and what to do instead. Its
-   * exit code is 1.
-   */
-  readonly unsupported?: Failure | undefined;
+  readonly open: OpenStream;
   /** The kubeconfig's API server, if a kubeconfig was used. Set even if the server doesn't answer. */
   readonly apiServer?: ApiServerRecord;
   /** Selects an etcd on each node other than the cluster's own. Only read-only commands support this. */
   readonly etcd?: string;
-  /** The access file in use; absent when connected through the API server or a socket. */
-  readonly access?: { readonly path: string; readonly holder: string; readonly expiresAt: string };
-  /** Set if the API server answers, but the agents were installed without it and have no pods. */
-  readonly hasNoPods?: boolean;
-  /** Set for a command that may stop the API server, although it has no other way to the agents. */
-  readonly hasOnlyApiServer?: boolean;
-  /** The local node's name, when connected through its agent. */
-  readonly fromNode?: string;
-  /** Set if that agent has no CA, for example because its installation was interrupted. It then knows no other node. */
-  readonly isUnenrolled?: boolean;
-  /** The machines named in --ssh: control-plane nodes as they were given, and workers. */
+  /** The machines named in --ssh: control-plane nodes as they were given, and workers, which go with any route. */
   readonly ssh?: { readonly nodes: readonly string[]; readonly workers: readonly WorkerSshLogin[] };
-  /** Set while some nodes have only a temporary agent, which can inspect but can't run an operation. */
-  readonly toInstall?: {
-    readonly nodes: readonly string[];
-    /** Installs their agents. `open` then reaches those. Does nothing the second time. */
-    readonly install: () => Promise<void>;
-    /** How the user has to change the commands that we advise until then. Undefined if they work as printed. */
-    readonly hint: () => string | undefined;
-  };
-  /** Set if no node has an agent, and a command that could use temporary pods has none. */
-  readonly apiServerView?: ApiServerView;
-  /** Set if only one node got a temporary pod. Starts the others, which `open` then reaches too. */
-  readonly withAllNodes?: () => Promise<ClusterConnection>;
   /** Called when `askAgent` sends a request that the agent is too old for, whatever the caller does about it. */
   readonly onUnknownRequest?: (node: string, target: string) => void;
-  /** Opens a stream to a node's agent. Rejects with a Failure that names the node. */
-  readonly open: (node: ClusterNodeInfo, signal: AbortSignal) => Promise<Duplex>;
   /** A session that is already open, for nodes where opening one is slow. Disposing of it leaves it open. */
   readonly sharedSession?: (node: ClusterNodeInfo) => Promise<AgentSession> | undefined;
-  /** Connects directly with an access file, when `open` goes through the API server. A firewall may block this. */
-  readonly openDirect?: (node: ClusterNodeInfo, signal: AbortSignal) => Promise<Duplex>;
-  /**
-   * Lets read-only commands connect before the API server has authorized them. Callers must show no results unless
-   * `isLetIn` is true; if it isn't, `decide` returns the fallback connection.
-   */
-  readonly ahead?: {
-    readonly open: ClusterConnection['open'];
-    readonly isLetIn: Promise<boolean>;
-    readonly decide: () => Promise<ClusterConnection>;
-  };
 }
+
+/** The routes to the agents, and what only that route has. */
+interface Routes {
+  /** An exec into each agent's pod. */
+  'api-server': {
+    /**
+     * Set if no node has an agent and `install` would refuse: what kind of cluster this is, and what to do instead. Its
+     * exit code is 1.
+     */
+    readonly unsupported?: Failure | undefined;
+    /** Set if no node has an agent, and a command that could use temporary pods has none. */
+    readonly apiServerView?: ApiServerView;
+    /** Set for a command that may stop the API server, although it has no other way to the agents. */
+    readonly hasOnlyApiServer?: boolean;
+    /** Connects directly with an access file. A firewall may block this. */
+    readonly openDirect?: OpenStream;
+  };
+  /** Mutual TLS to each agent's port. */
+  'access-file': WithoutPods & {
+    readonly access: { readonly path: string; readonly holder: string; readonly expiresAt: string };
+    /**
+     * Lets read-only commands connect before the API server has authorized them. Callers must show no results unless
+     * `isLetIn` is true; if it isn't, `decide` returns the fallback connection.
+     */
+    readonly ahead?: {
+      readonly open: OpenStream;
+      readonly isLetIn: Promise<boolean>;
+      readonly decide: () => Promise<ClusterConnection>;
+    };
+  };
+  /** The socket of this node's agent, which issues a certificate for the other agents' ports. */
+  'local-agent': WithoutPods & {
+    readonly fromNode: string;
+    /** The agent has no CA, for example because its installation was interrupted. It then knows no other node. */
+    readonly isUnenrolled: boolean;
+  };
+  /** Root shells: over SSH, and on this machine if it is the node `fromNode`. */
+  shell: { readonly fromNode?: string; readonly toInstall?: PendingInstallation };
+  'temporary-pods': {
+    readonly toInstall: PendingInstallation;
+    /** Set if only one node got a pod. Starts the others, which `open` then reaches too. */
+    readonly withAllNodes?: () => Promise<ClusterConnection>;
+  };
+  /** The sockets of a test cluster on this machine. */
+  sockets: object;
+}
+
+interface WithoutPods {
+  /** Set if the API server answers, but the agents were installed without it and have no pods. */
+  readonly hasNoPods?: boolean;
+}
+
+/** Nodes that have only a temporary agent, which can inspect but can't run an operation. */
+interface PendingInstallation {
+  readonly nodes: readonly string[];
+  /** Installs their agents. `open` then reaches those. Does nothing the second time. */
+  readonly install: () => Promise<void>;
+  /** How the user has to change the commands that we advise until then. Undefined if they work as printed. */
+  readonly hint: () => string | undefined;
+}
+
+type RouteField = { [Route in keyof Routes]: keyof Routes[Route] }[keyof Routes];
+
+/** The fields of other routes are `never`, because TypeScript would otherwise let a spread bring them in. */
+export type ConnectionBy<Route extends keyof Routes> = Route extends unknown
+  ? { readonly route: Route } & ConnectedCluster &
+      Routes[Route] & { readonly [Field in Exclude<RouteField, keyof Routes[Route]>]?: never }
+  : never;
+
+/** A connected cluster: its identity, its nodes, and a route to each node's agent. */
+export type ClusterConnection = ConnectionBy<keyof Routes>;
 
 const openWithinMs = 10_000;
 /** A reachable agent answers in milliseconds, while a firewall may never answer. */

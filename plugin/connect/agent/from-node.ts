@@ -5,10 +5,10 @@ import { accessApiPaths } from '../../../core/access/paths.ts';
 import { activeNodeRecords } from '../../../core/access/register.ts';
 import { Failure, systemErrorCode } from '../../../core/failure.ts';
 import { AgentSession } from './agent-session.ts';
+import type { ClusterConnection, ConnectionBy } from './connection.ts';
 import { abortable, dialAddress, clusterNodeFromAddress } from './dial-place.ts';
 import { PreopenedAgentConnections } from './first-dials.ts';
 import { withConnectionReuse } from './idle-connections.ts';
-import type { ClusterConnection } from './connection.ts';
 import { openSocketStream } from './socket-stream.ts';
 
 const answersWithinMs = 2_500;
@@ -41,10 +41,11 @@ export async function findLocalNode(socketPath: string, signal: AbortSignal): Pr
 export async function connectFromNode(
   { socketPath, state }: LocalNode,
   signal: AbortSignal,
-): Promise<ClusterConnection> {
+): Promise<ConnectionBy<'local-agent'>> {
   const open = (stop: AbortSignal) => openSocketStream(socketPath, state.node, stop);
   return {
     ...(await connectThroughAgent(state, open, signal)),
+    route: 'local-agent',
     fromNode: state.node,
     isUnenrolled: state.authority === undefined,
   };
@@ -59,7 +60,7 @@ export async function connectThroughAgent(
   openOwn: (signal: AbortSignal) => Promise<Duplex>,
   signal: AbortSignal,
   reachedOtherwise: readonly string[] = [],
-): Promise<ClusterConnection> {
+): Promise<Pick<ClusterConnection, 'cluster' | 'nodes' | 'open'>> {
   const own = state.node;
   const { cluster } = state.register;
   const enrolled = state.authority === undefined ? [] : activeNodeRecords(state.register);

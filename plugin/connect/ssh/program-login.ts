@@ -1,16 +1,20 @@
 /** Logs in with the user's ssh program. */
+import { spawn, type ChildProcessWithoutNullStreams, type ChildProcess } from 'node:child_process';
 import { existsSync } from 'node:fs';
+import { readFile } from 'node:fs/promises';
+import { Duplex, Readable, Writable } from 'node:stream';
+import { text } from 'node:stream/consumers';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { Failure } from '../../../core/failure.ts';
+import { Failure, refusalFailure } from '../../../core/failure.ts';
+import { quotedCommand } from '../../../core/shell.ts';
+import { findPrivateKeyProblem } from '../../../core/store/sftp/private-key.ts';
 import { raceAbort } from '../../../core/store/until-aborted.ts';
-import { answersWithinMs, type SshConnection } from './connection.ts';
-import { loginFailure, unreachable } from './failures.ts';
-import { mentionLockedKey } from './locked-key.ts';
-import { ProgramConnection, type SshProcess } from './program-connection.ts';
+import { answersWithinMs, type SshConnection, keepaliveMs, type CommandResult } from './connection.ts';
+import { loginFailure, unreachable, commandFailed, loginRefused } from './failures.ts';
+import type { LocalUser } from './local-user.ts';
 import type { Prompter } from './prompter.ts';
-import { SshQuestions } from './questions.ts';
 import type { SshSettings } from './settings.ts';
-import { startSupervisor } from './supervisor.ts';
+import script from './supervisor.sh';
 
 const pollMs = 10;
 const showsMessagesAfterMs = 2_000;
@@ -116,4 +120,273 @@ async function versionOf(connection: ProgramConnection): Promise<string> {
   const { exitCode, stderr } = connection.start(['-V']);
   await exitCode;
   return stderr();
+}
+
+const sshFailedCode = 255;
+const stderrLimitChars = 64 * 1024;
+
+interface SshProcess {
+  readonly child: ChildProcessWithoutNullStreams;
+  /** Never rejects. */
+  readonly exitCode: Promise<number | undefined>;
+  readonly stderr: () => string;
+}
+
+interface ProgramOptions {
+  /** For every ssh process. */
+  readonly flags: readonly string[];
+  readonly env?: NodeJS.ProcessEnv;
+  readonly supervisor?: Supervisor;
+}
+
+/**
+ * Runs each command with the user's ssh program. If there is no shared connection, or the server allows no further
+ * session on it, ssh logs in again by itself.
+ */
+class ProgramConnection implements SshConnection {
+  readonly settings: SshSettings;
+  readonly #options: ProgramOptions;
+  readonly #running = new Set<ChildProcessWithoutNullStreams>();
+  #isClosed = false;
+
+  constructor(settings: SshSettings, options: ProgramOptions) {
+    this.settings = settings;
+    this.#options = options;
+  }
+
+  async open(command: string): Promise<Duplex> {
+    const { child, exitCode, stderr } = this.start(['-oControlMaster=no', '-oLogLevel=ERROR'], { command });
+    const { host } = this.settings;
+    async function* output(): AsyncGenerator<Buffer> {
+      yield* child.stdout as AsyncIterable<Buffer>;
+      const code = (await exitCode) ?? sshFailedCode;
+      const ending =
+        code === sshFailedCode ? 'it was killed, or the connection was lost' : `it exited with code ${code}`;
+      if (code !== 0) throw commandFailed(host, stderr().trim() || ending);
+    }
+    // Ignore write errors, so that a broken pipe doesn't hide the command's own error.
+    const writable = new Writable({
+      write: (chunk: Buffer, _encoding, done) => void child.stdin.write(chunk, () => done()),
+      final: (done) => {
+        child.stdin.end();
+        done();
+      },
+    });
+    // Node discards the output of a process that exits before anything listens.
+    child.stdout.on('readable', () => undefined);
+    const stream = Duplex.from({ readable: Readable.from(output(), { objectMode: false }), writable });
+    stream.once('close', () => {
+      child.stdin.destroy();
+      child.stdout.destroy();
+      child.kill();
+    });
+    return await Promise.resolve(stream);
+  }
+
+  async run(command: string, input = ''): Promise<CommandResult> {
+    const { child, exitCode, stderr } = this.start(['-oControlMaster=no', '-oLogLevel=ERROR'], { command });
+    child.stdin.end(input);
+    const [stdout, code] = await Promise.all([text(child.stdout), exitCode]);
+    // A lost connection must not pass for the command's answer, such as "this file doesn't exist".
+    if (code === undefined || code === sshFailedCode) throw loginFailure(this.settings, stderr());
+    return { code, stdout, stderr: stderr() };
+  }
+
+  /** Starts ssh so that Ctrl-C doesn't reach it, because an interrupted command needs the connection to clean up. */
+  start(
+    flags: readonly string[],
+    { command, keepsTerminal = false }: { readonly command?: string; readonly keepsTerminal?: boolean } = {},
+  ): SshProcess {
+    const { destination, target, localUser } = this.settings;
+    if (this.#isClosed) throw unreachable(destination, 'the connection was lost');
+    const words = [...flags, ...this.#options.flags, ...commonFlags(this.settings), ...target];
+    if (command !== undefined) words.push(command);
+    const options = { ...localUser, env: { ...localUser.env, ...this.#options.env }, windowsHide: true };
+    const child = keepsTerminal
+      ? spawn('/bin/sh', ['-c', 'trap "" INT HUP; exec ssh "$@"', 'ssh', ...words], options)
+      : spawn('ssh', words, { ...options, detached: process.platform !== 'win32' });
+    this.#options.supervisor?.watch(child);
+    this.#running.add(child);
+    let said = '';
+    for (const stream of [child.stdin, child.stdout, child.stderr]) stream.on('error', () => undefined);
+    child.stderr.setEncoding('utf8').on('data', (chunk: string) => (said = (said + chunk).slice(-stderrLimitChars)));
+    child.on('error', (error) => (said += error.message));
+    const exitCode = new Promise<number | undefined>((resolve) => {
+      const end = (code: number | null) => {
+        this.#running.delete(child);
+        resolve(code === null || code < 0 ? undefined : code);
+      };
+      // A ProxyCommand may keep the standard error open after ssh has ended.
+      child.once('close', end).once('exit', (code) => setTimeout(end, 1_000, code).unref());
+    });
+    return { child, exitCode, stderr: () => said.replace(/^mux_client_request_session: .*\r?\n/gm, '') };
+  }
+
+  [Symbol.dispose](): void {
+    this.#isClosed = true;
+    const { supervisor } = this.#options;
+    if (supervisor === undefined) for (const child of this.#running) child.kill();
+    else supervisor[Symbol.dispose]();
+  }
+}
+
+/** Turns off what is meant for interactive logins, as scp does, and sets time limits. */
+function commonFlags({ options, isProxied }: SshSettings): string[] {
+  // Older versions reject these options.
+  const newer = ['RemoteCommand=none', 'ForkAfterAuthentication=no', 'StdinNull=no'].filter((option) =>
+    options.has(option.replace(/=.*/, '').toLowerCase()),
+  );
+  // With a jump host, the limit would include the time that it takes to type that host's password.
+  const needsLimit = !isProxied && !options.has('connecttimeout');
+  return [
+    'RequestTTY=no',
+    'ForwardX11=no',
+    'ClearAllForwardings=yes',
+    'PermitLocalCommand=no',
+    `ServerAliveInterval=${keepaliveMs / 1000}`,
+    'ServerAliveCountMax=3',
+    ...newer,
+    ...(needsLimit ? [`ConnectTimeout=${answersWithinMs / 1000}`] : []),
+  ].map((option) => `-o${option}`);
+}
+
+/** Without a terminal, ssh silently skips a key that has a passphrase. Adds that to a refused login. */
+async function mentionLockedKey(failure: Failure, { identityFiles }: SshSettings): Promise<Failure> {
+  if (failure.reason !== 'ssh-refused') return failure;
+  for (const file of identityFiles) {
+    const text = await readFile(file, 'utf8').catch(() => '');
+    if (!text.includes('BEGIN ENCRYPTED') && findPrivateKeyProblem(text)?.isLocked !== true) continue;
+    return refusalFailure({
+      reason: 'ssh-refused',
+      what: failure.what,
+      why: `${failure.why ?? ''}\n${file} has a passphrase, and there is no terminal to ask for it`.trim(),
+      next: quotedCommand`if this login needs that key, use a terminal, or add the key to your SSH agent: ssh-add ${file}`,
+      cause: failure,
+    });
+  }
+  return failure;
+}
+
+/** A shell that cleans up after one login, even if this program is killed. */
+interface Supervisor extends Disposable {
+  readonly controlPath: string;
+  /** The program for SSH_ASKPASS. */
+  readonly askpassPath: string;
+  /** Ends this process, with its group, on disposal or when this program ends. */
+  readonly watch: (child: ChildProcess) => void;
+}
+
+/**
+ * @param answer must not reject.
+ * @returns undefined on Windows, and if no folder is usable.
+ */
+async function startSupervisor(
+  user: LocalUser,
+  answer: (question: SshQuestion) => Promise<string>,
+): Promise<Supervisor | undefined> {
+  if (process.platform === 'win32') return undefined;
+  const shell = spawn('/bin/sh', ['-c', script.replace(/^ *#.*\n/gm, ''), 'kubectl-etcd'], {
+    ...user,
+    detached: true,
+    stdio: ['pipe', 'pipe', 'ignore'],
+  });
+  const started = Promise.withResolvers<string | undefined>();
+  for (const event of ['error', 'exit']) shell.on(event, () => started.resolve(undefined));
+  for (const stream of [shell.stdin, shell.stdout]) stream.on('error', () => undefined);
+  const send = (line: string) => {
+    if (shell.stdin.writable) shell.stdin.write(`${line.replaceAll('\n', '')}\n`);
+  };
+  let unread = '';
+  shell.stdout.setEncoding('utf8').on('data', (chunk: string) => {
+    const records = (unread + chunk).split('\0');
+    unread = records.pop() ?? '';
+    for (const record of records) {
+      const [, id, asker = '', kind = '', text = ''] = /^(\d+) (\d+) (\w+) (.*)$/s.exec(record) ?? [];
+      if (id === undefined) started.resolve(record);
+      else void answer({ asker, kind, text }).then((line) => send(`${id} ${line}`));
+    }
+  });
+  const folder = await started.promise;
+  if (folder === undefined) return undefined;
+  const running = new Set<ChildProcess>();
+  const report = () => send(`running ${[...running].map(({ pid }) => pid).join(' ')}`);
+  return {
+    controlPath: `${folder}/socket`,
+    askpassPath: `${folder}/askpass`,
+    watch: (child) => {
+      running.add(child);
+      report();
+      // Its ID may be reused from now on.
+      child.once('exit', () => running.delete(child) && report());
+    },
+    [Symbol.dispose]: () => void shell.stdin.end(),
+  };
+}
+
+interface SshQuestion {
+  /** The ID of the ssh process. If the same process asks again, the answer was wrong. */
+  readonly asker: string;
+  /** SSH_ASKPASS_PROMPT: `confirm`, or `none` for a notice such as "touch your key". */
+  readonly kind: string;
+  readonly text: string;
+}
+
+/** From ssh itself, or from PAM. Newer versions of ssh put `(USER@HOST)` before a server's question. */
+const passwordPattern = /^(?:(\S+)@(\S+)'s password|(?:\((\S+)@(\S+)\) )?(?:LDAP )?Password(?: for \S+)?): ?$/i;
+
+/** The versions that do so: 8.5 and later. */
+const marksServerQuestions = /OpenSSH_(?:8\.[5-9]|9\.|\d\d)/;
+
+/** Answers the questions of one login. Passwords and passphrases are shared with other logins; one-time codes aren't. */
+class SshQuestions {
+  readonly #settings: SshSettings;
+  readonly #people: Prompter;
+  readonly #version: () => Promise<string>;
+  readonly #attempts = new Map<string, AsyncGenerator<string>>();
+  readonly #latest = new Map<string, string>();
+
+  /** @param version gives the output of `ssh -V`. */
+  constructor(settings: SshSettings, people: Prompter, version: () => Promise<string>) {
+    this.#version = version;
+    this.#settings = settings;
+    this.#people = people;
+  }
+
+  /** @throws {Failure} `ssh-refused` without an answer: ssh would try empty passwords, which can lock the account. */
+  async answer(question: SshQuestion): Promise<string> {
+    const { kind, text } = question;
+    if (kind === 'none') {
+      this.#people.note(text);
+      return '';
+    }
+    if (kind === 'confirm' || text.includes('(yes/no'))
+      return (await this.#people.agreeTo(`${text.replace('/[fingerprint]', '').trimEnd()} `)) ? 'yes' : 'no';
+    // After an empty passphrase, ssh goes on to the next key.
+    if (text.startsWith('Enter passphrase for ')) return (await this.#passphrase(question)) ?? '';
+    const match = passwordPattern.exec(text);
+    const user = match?.[1] ?? match?.[3] ?? this.#settings.user;
+    const host = match?.[2] ?? match?.[4] ?? this.#settings.host;
+    const secret = await (match === null
+      ? this.#people.secretOnce(text.startsWith('(') ? text : `(${user}@${host}) ${text}`)
+      : this.#next(question, `password of ${user}`, `Password of ${user}@${host}: `));
+    if (secret !== undefined) return secret;
+    throw loginRefused({ ...this.#settings, user, host }, `no valid answer to ${JSON.stringify(text.trim())}`);
+  }
+
+  /** With an older ssh the question may be the server's, which must never get a remembered passphrase. */
+  async #passphrase(question: SshQuestion): Promise<string | undefined> {
+    const { text } = question;
+    const isFromSsh = marksServerQuestions.test(await this.#version());
+    return await (isFromSsh ? this.#next(question, text, text) : this.#people.secretOnce(text));
+  }
+
+  async #next({ asker }: SshQuestion, about: string, prompt: string): Promise<string | undefined> {
+    const key = `${asker} ${prompt}`;
+    const attempts = this.#attempts.get(key) ?? this.#people.secrets(about, prompt, this.#latest.get(prompt));
+    this.#attempts.set(key, attempts);
+    const next = await attempts.next();
+    if (next.done === true) return undefined;
+    this.#latest.set(prompt, next.value);
+    return next.value;
+  }
 }

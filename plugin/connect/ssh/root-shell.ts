@@ -1,10 +1,10 @@
-import type { Duplex } from 'node:stream';
+import { randomUUID } from 'node:crypto';
+import { Duplex, Readable, Writable } from 'node:stream';
 import { refusalFailure, type Failure } from '../../../core/failure.ts';
 import type { CommandResult, SshConnection } from './connection.ts';
 import { sshTo } from './failures.ts';
 import type { Prompter } from './prompter.ts';
 import type { SshSettings } from './settings.ts';
-import { skippingGreeting, type CommandRunner } from './skip-greeting.ts';
 
 const commandNotFound = 127;
 
@@ -97,4 +97,45 @@ function noCommands({ user, host, destination }: SshSettings, { stdout, stderr }
 /** Single-quotes each argument, which is safe in any login shell. */
 function quoted(argv: readonly string[]): string {
   return argv.map((word) => `'${word.replaceAll("'", "'\\''")}'`).join(' ');
+}
+
+type CommandRunner = Pick<SshConnection, 'open' | 'run'>;
+
+/** Drops what the shell's start-up files print before each command's own output. */
+function skippingGreeting(connection: CommandRunner): CommandRunner {
+  const marker = randomUUID();
+  const line = `${marker}\n`;
+  return {
+    run: async (command, input) => {
+      const result = await connection.run(`echo ${marker}; ${command}`, input);
+      const at = result.stdout.indexOf(line);
+      return at === -1 ? result : { ...result, stdout: result.stdout.slice(at + line.length) };
+    },
+    open: async (command) => {
+      const stream = await connection.open(`echo ${marker}; ${command}`);
+      // Reading reports the error.
+      stream.on('error', () => undefined);
+      const writable = new Writable({
+        write: (chunk: Buffer, _encoding, done) => void stream.write(chunk, () => done()),
+        final: (done) => void stream.end(() => done()),
+      });
+      const readable = Readable.from(bytesAfter(line, stream), { objectMode: false });
+      return Duplex.from({ readable, writable }).once('close', () => stream.destroy());
+    },
+  };
+}
+
+async function* bytesAfter(line: string, stream: Duplex): AsyncGenerator<Buffer> {
+  let skipped: Buffer | undefined = Buffer.alloc(0);
+  for await (const chunk of stream.iterator({ destroyOnReturn: false }) as AsyncIterable<Buffer>) {
+    if (skipped === undefined) {
+      yield chunk;
+      continue;
+    }
+    skipped = Buffer.concat([skipped.subarray(-line.length), chunk]);
+    const at = skipped.indexOf(line);
+    if (at === -1) continue;
+    yield skipped.subarray(at + line.length);
+    skipped = undefined;
+  }
 }

@@ -10,14 +10,15 @@ import {
   upsertNodeRecord,
   type ApiServerRecord,
   type AgentRegistry,
+  activeFences,
 } from '../../../core/access/register.ts';
+import { mayHaveEtcdMachines } from '../../../core/cluster-view/etcd-machines.ts';
+import { nodeByAddress, type NodeAddresses } from '../../../core/cluster-view/node-of-member.ts';
 import { Failure, refusalFailure } from '../../../core/failure.ts';
-import { agentReport, membersReply } from '../../../core/protocol/messages.ts';
+import { agentReport, membersReply, type AgentReport, type MembersReply } from '../../../core/protocol/messages.ts';
 import { membersFromAnyEndpointPath, agentApiPath } from '../../../core/protocol/paths.ts';
 import { askAgent, askEachAgent } from '../../connect/agent/ask-agents.ts';
 import { getNodeByName, type ClusterConnection } from '../../connect/agent/connection.ts';
-import { departedNodes } from './departed-nodes.ts';
-import { reusesFencedNodeName, unfenceReplacedMachines } from './new-machines.ts';
 
 export interface Enrollment {
   /** The CA certificate. */
@@ -178,4 +179,70 @@ function refuseTwoAuthorities(enrolled: readonly { readonly node: string; readon
     why: groups.map(([fingerprint, nodes]) => `${nodes.join(', ')}: CA ${fingerprint.slice(0, 16)}`).join('; '),
     next: 'give all of them a new CA, which invalidates all access files: kubectl etcd access replace-ca',
   });
+}
+
+interface ControlPlaneAnswers {
+  readonly nodes: readonly NodeAddresses[];
+  readonly reports: readonly (Pick<AgentReport, 'etcd' | 'noEtcd'> | Failure)[];
+  readonly lists: readonly (Pick<MembersReply, 'members'> | Failure)[];
+}
+
+/**
+ * Picks the nodes that have left the cluster. Where etcd may run outside Kubernetes, a machine stays until a member list
+ * shows that it has no member. Pure.
+ * @param unlisted the enrolled nodes that Kubernetes doesn't list as control-plane nodes.
+ */
+export function departedNodes<Node extends NodeAddresses>(
+  unlisted: readonly Node[],
+  { nodes, reports, lists }: ControlPlaneAnswers,
+): readonly Node[] {
+  const mayBeOutside = reports.flatMap((report) => (report instanceof Failure ? [] : [mayHaveEtcdMachines(report)]));
+  if (mayBeOutside.length > 0 && !mayBeOutside.includes(true)) return unlisted;
+  const members = lists.flatMap((list) => (list instanceof Failure ? [] : list.members));
+  const hasMachine = (member: (typeof members)[number]) =>
+    [...nodes, ...unlisted].some((node) => node.name === member.name || nodeByAddress(member, [node]) !== undefined);
+  // A member that goes by a DNS alias could be on any of them.
+  if (members.length === 0 || !members.every(hasMachine)) return [];
+  const withMember = new Set(members.flatMap((member) => [member.name, nodeByAddress(member, unlisted)]));
+  return unlisted.filter(({ name }) => !withMember.has(name));
+}
+
+interface NewlyEnrolledMachines {
+  /** Nodes whose agents aren't enrolled yet. */
+  readonly added: readonly string[];
+  /** The member list reported by each responding node, new or not. */
+  readonly members: ReadonlyMap<string, MembersReply>;
+  readonly at: Date;
+}
+
+/** Whether a newly enrolled node has the name of a fenced one. */
+function reusesFencedNodeName(register: AgentRegistry, added: readonly string[]): boolean {
+  return activeFences(register).some(({ node }) => added.includes(node));
+}
+
+/**
+ * Lifts the fences of replacement machines. Fences apply by node name, but a reinstalled machine with the same name may
+ * run a member that the quorum depends on. A fence is lifted only if another node, neither new nor fenced, lists the
+ * machine's member in the same cluster. A member that was left out of the cluster is never listed there. Pure.
+ */
+export function unfenceReplacedMachines(
+  register: AgentRegistry,
+  { added, members, at }: NewlyEnrolledMachines,
+): AgentRegistry {
+  const standing = activeFences(register);
+  const witnesses = [...members].flatMap(([node, reply]) =>
+    added.includes(node) || standing.some((fence) => fence.node === node) ? [] : [reply],
+  );
+  const belongs = (node: string) => {
+    const own = members.get(node);
+    return witnesses.some(
+      ({ etcdClusterId, members: listed }) =>
+        etcdClusterId === own?.etcdClusterId && listed.some(({ id }) => id === own.memberId),
+    );
+  };
+  const lifted = { at: at.toISOString(), by: 'install: a new machine, with a member of the current cluster' };
+  const fences = standing
+    .filter(({ node }) => added.includes(node) && belongs(node))
+    .map((fence) => ({ ...fence, lifted }));
+  return mergeRegistries(register, { ...emptyRegistry, fences });
 }

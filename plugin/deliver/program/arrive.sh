@@ -42,7 +42,7 @@ without_tar() (
   rm .archive
 )
 unpack() { if [ -x "$(command -v tar)" ]; then tar -xzf - -C "$1"; else without_tar "$1"; fi; }
-# agent/install/why-not-runnable.ts gives the same advice, for a program that only systemd can't run.
+# agent/install/keep.ts gives the same advice, for a program that only systemd can't run.
 fail() { printf '%s\n' "$@" >&2; exit 1; }
 ours=${1%/*}
 check_exec() {

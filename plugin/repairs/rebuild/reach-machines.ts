@@ -1,4 +1,4 @@
-import { connectDirectly } from '../../connect/agent/reach-directly.ts';
+import { connectDirectly } from '../../connect/agent/direct.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import type { DeployedAgents } from '../../deliver/bring-agents.ts';
 

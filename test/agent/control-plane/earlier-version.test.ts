@@ -8,7 +8,7 @@ import { findLastWorkingConfig } from '../../../agent/control-plane/earlier-vers
 import { saveKnownGoodConfig } from '../../../agent/control-plane/remember.ts';
 import { HostFilesystem } from '../../../agent/host/fs/root.ts';
 import { revertFilesStep } from '../../../agent/operation/steps/put-back-files.ts';
-import { createLocalEtcdAccessor } from '../../../agent/serve/node-etcd.ts';
+import { createLocalEtcdAccessor } from '../../../agent/setups/local-etcd.ts';
 import type { StepOfKind } from '../../../core/operation/steps.ts';
 
 const file = '/etc/kubernetes/manifests/kube-apiserver.yaml';

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import type { InspectionDependencies } from '../../../agent/inspect/inspect-node.ts';
 import { inspectDataWithManifest } from '../../../agent/inspect/routes.ts';
 import { readManifests } from '../../../agent/runtime/manifest-directory.ts';
-import { createLocalEtcdAccessor } from '../../../agent/serve/node-etcd.ts';
+import { createLocalEtcdAccessor } from '../../../agent/setups/local-etcd.ts';
 import { readFixture } from '../../core/snapshot/fixtures/fixtures.ts';
 import { podWith } from '../config-files/manifests.ts';
 import { scratchRoot } from '../host/fs/scratch-root.ts';

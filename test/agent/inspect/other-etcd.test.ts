@@ -1,7 +1,7 @@
 import { expect, test } from '@jest/globals';
 import { inspectionRoutes } from '../../../agent/inspect/routes.ts';
 import type { IncomingRequest } from '../../../agent/serve/asked.ts';
-import { createLocalEtcdAccessor } from '../../../agent/serve/node-etcd.ts';
+import { createLocalEtcdAccessor } from '../../../agent/setups/local-etcd.ts';
 import { nodeDetailsPath } from '../../../core/protocol/inspection.ts';
 import { podWith } from '../config-files/manifests.ts';
 import { scratchRoot } from '../host/fs/scratch-root.ts';

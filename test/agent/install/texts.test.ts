@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { describe, expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import { HostFilesystem } from '../../../agent/host/fs/root.ts';
-import { renderAgentStaticPod } from '../../../agent/install/static-pod.ts';
+import { renderAgentStaticPod } from '../../../agent/install/supervisor.ts';
 import { renderEnvironmentFile, renderAgentSystemdUnit } from '../../../agent/install/unit.ts';
 import { detectEtcd } from '../../../agent/setups/detect.ts';
 

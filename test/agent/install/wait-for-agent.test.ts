@@ -1,10 +1,10 @@
-import { afterEach, beforeEach, expect, jest, test } from '@jest/globals';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { afterEach, beforeEach, expect, jest, test } from '@jest/globals';
+import { waitForAgent } from '../../../agent/install/keep.ts';
 import { renderAgentSystemdUnit } from '../../../agent/install/unit.ts';
-import { waitForAgent } from '../../../agent/install/wait-for-agent.ts';
 
 let work: string;
 let socket: string;

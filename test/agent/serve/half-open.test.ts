@@ -1,6 +1,6 @@
 import { describe, expect, test } from '@jest/globals';
 import fc from 'fast-check';
-import { PendingHandshakes } from '../../../agent/serve/pending-handshakes.ts';
+import { PendingHandshakes } from '../../../agent/serve/tls-listener.ts';
 
 class Connection {
   destroyed = false;

@@ -1,5 +1,5 @@
 import { expect, test } from '@jest/globals';
-import { createLocalEtcdAccessor } from '../../../agent/serve/node-etcd.ts';
+import { createLocalEtcdAccessor } from '../../../agent/setups/local-etcd.ts';
 import { podWith } from '../config-files/manifests.ts';
 import { scratchRoot } from '../host/fs/scratch-root.ts';
 

@@ -17,6 +17,7 @@ test('applies the connect timeout only to connecting, not to the response', asyn
     return { json: answer };
   };
   const connection: ClusterConnection = {
+    route: 'api-server',
     cluster: { name: 'prod-eu1', uid: undefined },
     nodes: ['cp1', 'cp2'].map((name) => ({ name, addresses: [], agent: { pod: name, ready: true } })),
     open: async ({ name }, signal) => {
@@ -39,6 +40,7 @@ test('waits longer than the usual 3 s if a hanging exec can switch to a direct c
     return near;
   };
   const connection: ClusterConnection = {
+    route: 'api-server',
     cluster: { name: 'prod-eu1', uid: undefined },
     nodes: [{ name: 'cp1', addresses: [], agent: { pod: 'cp1', ready: true } }],
     open,

@@ -28,7 +28,11 @@ const untilState = (text: RegExp) => until(async () => text.test(await state()))
 const everyStep = ['n1 a', 'n1 b', 'n1 c', 'n1 d', 'n2 a', 'n2 b', 'n3 a', 'n3 c'];
 
 /** Starts the operation, and holds it in the step `gate`. */
-async function startUntil(gate: string, more: Partial<RunOperationOptions> = {}, way: Partial<ClusterConnection> = {}) {
+async function startUntil(
+  gate: string,
+  more: Partial<RunOperationOptions> = {},
+  way = (direct: ClusterConnection) => direct,
+) {
   const held = shutGate(gate);
   const direct = await agents.connection();
   const streams: Duplex[] = [];
@@ -43,7 +47,7 @@ async function startUntil(gate: string, more: Partial<RunOperationOptions> = {},
   const context = agents.context(interrupted.signal);
   const ended = catchFailure(
     runOperation({
-      connection: { ...direct, ...way, open },
+      connection: way({ ...direct, open }),
       context,
       format: 'table',
       ...more,
@@ -150,7 +154,13 @@ describe('Ctrl-C', () => {
 });
 
 describe('through the API server alone', () => {
-  const way = { hasOnlyApiServer: true };
+  const way = ({ cluster, nodes, open }: ClusterConnection): ClusterConnection => ({
+    route: 'api-server',
+    cluster,
+    nodes,
+    open,
+    hasOnlyApiServer: true,
+  });
 
   test('Ctrl-C before the first stop withdraws the operation', async () => {
     const { ended, release, send } = await startUntil('n2 a', {}, way);
@@ -171,7 +181,7 @@ describe('through the API server alone', () => {
 
   test('a rollback is refused while a node coordinates', async () => {
     const { ended, release } = await startUntil('n2 b', {}, way);
-    const open = async () => ({ ...(await agents.connection()), ...way });
+    const open = async () => way(await agents.connection());
     await expect(runRollback({ ...parts(plan.id), open })).rejects.toMatchObject({ reason: 'no-way-past-api-server' });
     release();
     expect(await ended).toBe(0);
@@ -179,7 +189,7 @@ describe('through the API server alone', () => {
 
   test('does not start unless a node can coordinate the operation', async () => {
     agents.closedToPeers.add('n3');
-    const connection = { ...(await agents.connection()), ...way };
+    const connection = way(await agents.connection());
     await expect(
       runOperation({ connection, plan: reviewedEarlier(plan), context: agents.context(), format: 'table' }),
     ).rejects.toMatchObject({

@@ -50,6 +50,7 @@ function agentOf(node: string) {
 
 const [n1, n2] = [agentOf('n1'), agentOf('n2')];
 const connection: ClusterConnection = {
+  route: 'sockets',
   cluster: { name: 'x', uid: undefined },
   // The plugin's way to n3 leads to n2.
   nodes: ['n1', 'n2', 'n3'].map((name) => ({ name, addresses: [], agent: { pod: '', ready: true } })),

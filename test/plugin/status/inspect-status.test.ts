@@ -18,6 +18,7 @@ function reachOf(
   opened: string[] = [],
 ): ClusterConnection {
   return {
+    route: 'sockets',
     cluster: { name: 'c', uid: 'u' },
     nodes: Object.entries(nodes).map(([name, how]) => ({
       name,

@@ -11,7 +11,7 @@ import { BackupService } from '../../../agent/backup/backups.ts';
 import { backupRoutes } from '../../../agent/backup/routes.ts';
 import { readConfiguration } from '../../../agent/configuration.ts';
 import { NodeOperationService } from '../../../agent/operation/operations.ts';
-import { createLocalEtcdAccessor } from '../../../agent/serve/node-etcd.ts';
+import { createLocalEtcdAccessor } from '../../../agent/setups/local-etcd.ts';
 import { createAgentServer } from '../../../agent/serve/server.ts';
 import type { ClusterConnection } from '../../../plugin/connect/agent/connection.ts';
 import { AgentProxiedStore } from '../../../plugin/stores/through-agent.ts';
@@ -40,6 +40,7 @@ function reachAgent(stateDirectory: string): ClusterConnection {
   const backups = new BackupService({ ...configuration, etcd, operations, installation, say });
   const server = createAgentServer(backupRoutes(backups), node);
   return {
+    route: 'sockets',
     cluster: { name: 'prod', uid: undefined },
     nodes: [{ name: node, addresses: [], agent: { pod: 'agent-1', ready: true } }],
     open: () => {

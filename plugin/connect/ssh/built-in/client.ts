@@ -1,22 +1,29 @@
 /** An SSH client for machines whose ssh program is missing, or can't share a connection. */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
+import { appendFile, mkdir, readFile } from 'node:fs/promises';
 import { createConnection } from 'node:net';
-import { Duplex } from 'node:stream';
+import { dirname } from 'node:path';
+import { Duplex, Readable, Writable } from 'node:stream';
 import { text } from 'node:stream/consumers';
 import ssh2 from 'ssh2';
-import type { Client, ClientChannel } from 'ssh2';
+import type { Client, ClientChannel, AnyAuthMethod, BaseAgent, ParsedKey } from 'ssh2';
 import { messageOf, type Failure } from '../../../../core/failure.ts';
 import { once as lazily } from '../../../../core/once.ts';
 import { ciphers } from '../../../../core/store/sftp/ciphers.ts';
-import { hostKeyAlgorithms } from '../../../../core/store/sftp/host-keys.ts';
+import {
+  hostKeyAlgorithms,
+  hostKeyFingerprint,
+  keyTypeOf,
+  parseKnownHosts,
+  verifyHostKey,
+  type KnownHostKey,
+} from '../../../../core/store/sftp/host-keys.ts';
+import { findPrivateKeyProblem } from '../../../../core/store/sftp/private-key.ts';
 import { answersWithinMs, keepaliveMs, type CommandResult, type SshConnection } from '../connection.ts';
-import { loginRefused, unreachable } from '../failures.ts';
-import { sshChannelToDuplex } from './command-stream.ts';
-import { checkHostKey, loadKnownHostKeys } from './known-host.ts';
+import { loginRefused, unreachable, commandFailed, hostKeyFailure } from '../failures.ts';
 import type { Prompter } from '../prompter.ts';
 import { resolveSshSettings, type SshSettings } from '../settings.ts';
-import { loginMethods } from './ways-in.ts';
 
 class BuiltInConnection implements SshConnection {
   readonly settings: SshSettings;
@@ -192,4 +199,144 @@ function failureOf(settings: SshSettings, error: Error & { level?: string }, wit
   return error.level === 'client-authentication'
     ? loginRefused(settings, `${messageOf(error)}${withoutAgent}`, error)
     : unreachable(settings.destination, messageOf(error), error);
+}
+
+/** A remote command's standard input and output. If it exits non-zero, reading fails with its standard error. */
+function sshChannelToDuplex(channel: ClientChannel, host: string): Duplex {
+  const readable = Readable.from(outputOf(channel, host), { objectMode: false });
+  return Duplex.from({ readable, writable: inputOf(channel) }).once('close', () => channel.destroy());
+}
+
+/**
+ * Drops what is written after the command has exited. The channel itself would fail with "premature close", and so hide
+ * the command's own error.
+ */
+function inputOf(channel: ClientChannel): Writable {
+  let waiting: (() => void) | undefined;
+  const release = () => {
+    const done = waiting;
+    waiting = undefined;
+    done?.();
+  };
+  channel.once('close', release);
+  return new Writable({
+    write: (chunk: Buffer, _encoding, done) => {
+      waiting = done;
+      if (channel.writableEnded) release();
+      else channel.write(chunk, release);
+    },
+    final: (done) => {
+      channel.end();
+      done();
+    },
+  });
+}
+
+async function* outputOf(channel: ClientChannel, host: string): AsyncGenerator<Buffer> {
+  const closed = once(channel, 'close') as Promise<[code?: number | null, signal?: string]>;
+  const complaints = text(channel.stderr);
+  // Avoid unhandled rejections: if the channel fails, the `yield*` below throws and these promises are never awaited.
+  for (const pending of [closed, complaints]) pending.catch(() => undefined);
+  yield* channel as AsyncIterable<Buffer>;
+  const [code, signal] = await closed;
+  if (code === 0) return;
+  throw commandFailed(host, (await complaints).trim() || `it exited with ${signal ?? `code ${code ?? 'unknown'}`}`);
+}
+
+async function loadKnownHostKeys({ knownHostsFiles, knownAs }: SshSettings): Promise<KnownHostKey[]> {
+  const texts = await Promise.all(knownHostsFiles.map((file) => readFile(file, 'utf8').catch(() => '')));
+  const [, host = knownAs, port = '22'] = /^\[(.+)\]:(\d+)$/.exec(knownAs) ?? [];
+  return texts.flatMap((text) => parseKnownHosts(text, host, Number(port)));
+}
+
+/**
+ * Checks the host key against known_hosts. Like ssh, prompts for an unknown key and adds it.
+ * @throws {Failure} `ssh-host-key`, exit code 5, before anything is sent.
+ */
+async function checkHostKey(
+  settings: SshSettings,
+  known: readonly KnownHostKey[],
+  key: Buffer,
+  people: Prompter,
+): Promise<void> {
+  const { host, knownAs, knownHostsFiles, onUnknownHost } = settings;
+  const shown = `${keyTypeOf(key)} ${hostKeyFingerprint(key)}`;
+  const [file = ''] = knownHostsFiles;
+  const state = verifyHostKey(known, key);
+  if (state === 'known') return;
+  const question = `The host key of ${host} is not known yet: ${shown}\nIs it correct? Type yes to continue: `;
+  const isAccepted =
+    state === 'unknown' &&
+    (onUnknownHost === 'accept' || (onUnknownHost === 'ask' && (await people.agreeTo(question))));
+  if (!isAccepted) throw hostKeyFailure(settings, state, `the server presents ${shown}`);
+  await recordHostKey(file, `${knownAs} ${keyTypeOf(key)} ${key.toString('base64')}\n`).catch((thrown: unknown) =>
+    people.note(`warning: cannot write the host key of ${host} to ${file}: ${messageOf(thrown)}`),
+  );
+}
+
+async function recordHostKey(file: string, line: string): Promise<void> {
+  await mkdir(dirname(file), { recursive: true, mode: 0o700 });
+  const text = await readFile(file, 'utf8').catch(() => '');
+  await appendFile(file, text === '' || text.endsWith('\n') ? line : `\n${line}`, { mode: 0o600 });
+}
+
+/** Yields login methods in ssh's order: the SSH agent, the identity files, then password prompts. */
+async function* loginMethods(settings: SshSettings, people: Prompter): AsyncGenerator<AnyAuthMethod> {
+  const { user: username, host, agent, identityFiles, identitiesOnly } = settings;
+  // The server responds to `none` with the methods it supports.
+  yield { type: 'none', username };
+  const texts = await Promise.all(identityFiles.map((file) => readFile(file, 'utf8').catch(() => undefined)));
+  const keys = identityFiles.flatMap((file, index) => {
+    const text = texts[index];
+    return text === undefined ? [] : [{ file, text, problem: findPrivateKeyProblem(text) }];
+  });
+  const named = (await Promise.all(identityFiles.map(publicKeyOf))).flatMap((key) => key ?? []);
+  if (agent !== undefined) yield { type: 'agent', username, agent: agentWith(agent, named, identitiesOnly) };
+  for (const { text, problem } of keys) if (problem === undefined) yield { type: 'publickey', username, key: text };
+  for (const { file, text, problem } of keys) {
+    if (problem?.isLocked !== true) continue;
+    for await (const passphrase of people.secrets(file, `Passphrase of ${file}: `)) {
+      if (findPrivateKeyProblem(text, passphrase) !== undefined) continue;
+      yield { type: 'publickey', username, key: text, passphrase };
+      break;
+    }
+  }
+  for await (const password of people.secrets(`password of ${username}`, `Password of ${username}@${host}: `)) {
+    yield { type: 'password', username, password };
+    // Many servers accept passwords only through keyboard-interactive.
+    const prompt = (...[, , , prompts, finish]: Parameters<KeyboardPrompt>) => finish(prompts.map(() => password));
+    yield { type: 'keyboard-interactive', username, prompt };
+  }
+}
+type KeyboardPrompt = Extract<AnyAuthMethod, { type: 'keyboard-interactive' }>['prompt'];
+
+/**
+ * Offers the keys of the identity files first, because servers allow only a few attempts. With IdentitiesOnly, offers
+ * no others.
+ */
+function agentWith(path: string, named: readonly Buffer[], namedOnly: boolean): BaseAgent {
+  const agent = ssh2.createAgent(path);
+  const ask = agent.getIdentities.bind(agent);
+  const isNamed = (key: ParsedKey) => named.some((other) => other.equals(key.getPublicSSH()));
+  agent.getIdentities = (tell) => {
+    ask((error, found = []) => {
+      const keys = (found as ParsedKey[]).map((key) => ({ key, first: isNamed(key) }));
+      const chosen = [...keys.filter(({ first }) => first), ...(namedOnly ? [] : keys.filter(({ first }) => !first))];
+      tell(
+        error,
+        chosen.map(({ key }) => key),
+      );
+    });
+  };
+  return agent;
+}
+
+/** Reads an identity's public key from FILE.pub, or from FILE itself if only the SSH agent holds the private key. */
+async function publicKeyOf(file: string): Promise<Buffer | undefined> {
+  for (const path of [`${file}.pub`, file]) {
+    const text = await readFile(path, 'utf8').catch(() => undefined);
+    const base64 = /^(?:ssh|ecdsa|sk)-\S+ ([A-Za-z0-9+/=]+)/.exec(text ?? '')?.[1];
+    if (base64 !== undefined) return Buffer.from(base64, 'base64');
+  }
+  return undefined;
 }

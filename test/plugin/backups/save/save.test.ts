@@ -13,6 +13,7 @@ const node = { name: 'cp1', addresses: [], agent: { pod: '', ready: true } };
 const save = (replace: boolean) =>
   saveSnapshot({
     connection: {
+      route: 'sockets' as const,
       cluster: { name: 'c', uid: undefined },
       nodes: [node],
       open: () => Promise.reject(new Error('was asked')),

@@ -2,10 +2,10 @@ import { execFileSync } from 'node:child_process';
 import { mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { afterEach, beforeEach, expect, test } from '@jest/globals';
+import { backupRecordsFolder } from '../../../../agent/backup/records.ts';
 import { toolsFolder } from '../../../../agent/etcd-tools/keep-tools.ts';
 import {
   agentAccessStateFolder,
-  backupRecordsFolder,
   commandSymlinkPath,
   environmentFile,
   installTimeFileName,
@@ -40,7 +40,7 @@ test.each<[string, ClusterNodeInfo[], string[]]>([
 ])('removing the agents %s', async (_, nodes, named) => {
   const open = () => Promise.reject(new Failure({ reason: 'agent-gone', what: 'it is gone' }));
   const { failed } = await removeInstalledAgents(
-    { cluster: { name: 'c', uid: undefined }, nodes, open },
+    { route: 'sockets' as const, cluster: { name: 'c', uid: undefined }, nodes, open },
     AbortSignal.timeout(5_000),
   );
   expect([...failed.keys()]).toEqual(named);

@@ -23,6 +23,7 @@ test.each<[agents: string, isForeign: boolean, name: string | undefined, newName
   try {
     await listenOnSocket(server, socket, 'cp1');
     const connection = {
+      route: 'sockets' as const,
       cluster: { name: 'prod', uid: undefined },
       nodes: [{ name: 'cp1', addresses: [], agent: { pod: 'agent-cp1', ready: true } }],
       open: () => Promise.resolve(createConnection(socket)),

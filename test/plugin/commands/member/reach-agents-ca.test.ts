@@ -3,14 +3,16 @@ import { Failure } from '../../../../core/failure.ts';
 import { reachAgentsCa } from '../../../../plugin/commands/member/reach-agents-ca.ts';
 import type { ClusterConnection } from '../../../../plugin/connect/agent/connection.ts';
 
-const throughApi: ClusterConnection = {
+const demo = {
   cluster: { name: 'demo', uid: undefined },
   apiServer: { url: 'https://cp1:6443' },
   nodes: [{ name: 'etcd1', addresses: ['10.0.0.21'], agent: { pod: '', ready: true } }],
   open: () => Promise.reject(new Error('nothing is opened')),
 };
+const throughApi: ClusterConnection = { ...demo, route: 'api-server' };
 const direct: ClusterConnection = {
-  ...throughApi,
+  ...demo,
+  route: 'access-file',
   access: { path: 'demo.json', holder: 'anna', expiresAt: '2030-01-01' },
 };
 const ways = {

@@ -11,6 +11,7 @@ import { openScreen } from '../../report/screen.ts';
 
 /** Fails any attempt to contact an agent. */
 const connection: ClusterConnection = {
+  route: 'sockets',
   cluster: prod,
   nodes: [],
   open: () => Promise.reject(new Error('an agent was asked')),

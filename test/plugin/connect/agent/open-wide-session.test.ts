@@ -42,29 +42,37 @@ describe('a large transfer', () => {
     for (const listener of listeners) listener.close();
   });
 
+  const demo = { cluster: { name: 'demo', uid: undefined }, nodes: [node] };
   const cases: readonly {
     readonly what: string;
-    readonly connection: () => Partial<ClusterConnection>;
+    readonly connection: () => ClusterConnection;
     readonly expected: { readonly way: string; readonly isNarrow: boolean };
   }[] = [
     {
       what: 'goes through the API server if there is no access file',
-      connection: () => ({ open: through }),
+      connection: () => ({ ...demo, route: 'api-server', open: through }),
       expected: { way: 'through', isNarrow: true },
     },
     {
       what: "goes directly to the node if the node's port is open",
-      connection: () => ({ open: through, openDirect: past }),
+      connection: () => ({ ...demo, route: 'api-server', open: through, openDirect: past }),
       expected: { way: 'past', isNarrow: false },
     },
     {
       what: "goes through the API server if the node's port is closed",
-      connection: () => ({ open: through, openDirect: () => Promise.reject(new Error('ECONNREFUSED')) }),
+      connection: () => ({
+        ...demo,
+        route: 'api-server',
+        open: through,
+        openDirect: () => Promise.reject(new Error('ECONNREFUSED')),
+      }),
       expected: { way: 'through', isNarrow: true },
     },
     {
       what: 'goes through the API server if a firewall drops the packets',
       connection: () => ({
+        ...demo,
+        route: 'api-server',
         open: through,
         openDirect: (_, signal) => once(signal, 'abort').then(() => Promise.reject(new Error('aborted'))),
       }),
@@ -72,24 +80,25 @@ describe('a large transfer', () => {
     },
     {
       what: 'uses the existing route if that route is already direct',
-      connection: () => ({ open: past, access: { path: '', holder: '', expiresAt: '' } }),
+      connection: () => ({
+        ...demo,
+        route: 'access-file',
+        open: past,
+        access: { path: '', holder: '', expiresAt: '' },
+      }),
       expected: { way: 'past', isNarrow: false },
     },
   ];
   for (const { what, connection, expected } of cases)
     test(what, async () => {
-      const cluster = { name: 'demo', uid: undefined };
-      const { session, isNarrow } = await openBulkTransferSession(
-        { cluster, nodes: [node], open: through, ...connection() },
-        node,
-        never,
-      );
+      const { session, isNarrow } = await openBulkTransferSession(connection(), node, never);
       using asked = session;
       const { way } = await asked.get('/v1/way', v.object({ way: v.string() }), { timeoutMs: 2_000 });
       expect({ way, isNarrow }).toEqual(expected);
     });
 
   const refusing = (open: ClusterConnection['open']): ClusterConnection => ({
+    route: 'api-server',
     cluster: { name: 'demo', uid: undefined },
     nodes: [node],
     open,

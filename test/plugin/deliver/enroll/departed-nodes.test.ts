@@ -1,7 +1,7 @@
 import { expect, test } from '@jest/globals';
 import { Failure } from '../../../../core/failure.ts';
 import type { EtcdSetup } from '../../../../core/protocol/messages.ts';
-import { departedNodes } from '../../../../plugin/deliver/enroll/departed-nodes.ts';
+import { departedNodes } from '../../../../plugin/deliver/enroll/enroll.ts';
 import { memberOf } from '../../repairs/member/inspections.ts';
 import { nodeStateOf } from '../../repairs/restore/facts.ts';
 

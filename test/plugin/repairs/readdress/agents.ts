@@ -43,6 +43,7 @@ export function serving(number: number, listed: readonly number[] = [1, 2, 3]): 
 
 export function connectTo(agents: readonly Agent[]): ClusterConnection {
   return {
+    route: 'sockets',
     cluster: { name: 'prod-eu1', uid: undefined },
     nodes: agents.map(({ state: { node }, addresses }) => ({
       name: node,

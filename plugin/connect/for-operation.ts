@@ -2,7 +2,7 @@ import { Failure, catchFailure } from '../../core/failure.ts';
 import { withConnectionReuse } from './agent/idle-connections.ts';
 import { nodesWithAgent, openSession, type ClusterConnection } from './agent/connection.ts';
 import type { CommandContext, ClusterAccessFlags } from './context.ts';
-import { connectWithoutApiServer } from './reach-without-api-server.ts';
+import { connectWithoutApiServer } from './without-api-server.ts';
 
 /** Pods are looked up again after this long: a restore brings back the pods of the snapshot, under their old names. */
 const podsValidMs = 2_000;
@@ -27,7 +27,7 @@ export async function connectForOperation(
     return through;
   }
   // A file named in --access may belong to another cluster than the kubeconfig.
-  if (direct.access === undefined || (flags.access ?? '') !== '' || (await isAnyReached(direct, context)))
+  if (direct.route !== 'access-file' || (flags.access ?? '') !== '' || (await isAnyReached(direct, context)))
     return direct;
   return (await throughApiServer(flags, context)) ?? direct;
 }
@@ -46,7 +46,7 @@ async function throughApiServer(
   flags: ClusterAccessFlags,
   context: CommandContext,
 ): Promise<ClusterConnection | undefined> {
-  const { connectThroughApiNoFallback } = await import('./reach-cluster.ts');
+  const { connectThroughApiNoFallback } = await import('./from-kubeconfig.ts');
   // Read once: the user may switch to another context while the operation runs.
   const config = (await import('./kubeconfig/without-kubeconfig.ts')).tryLoadKubeConfig(flags, context);
   if (config instanceof Failure) return undefined;

@@ -2,7 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { readCertificate } from '../../core/access/read-certificate.ts';
 import type { ApiServerRecord } from '../../core/access/register.ts';
 import { accessRoleOf } from '../../core/access/roles.ts';
-import { Failure } from '../../core/failure.ts';
+import { Failure, catchFailure } from '../../core/failure.ts';
 import { once } from '../../core/once.ts';
 import { quotedCommand } from '../../core/shell.ts';
 import { formatCount } from '../report/counted.ts';
@@ -14,11 +14,11 @@ import {
   type AccessFiles,
   type LoadedAccessFile,
 } from './agent/access-directory.ts';
+import { isExecTransportFailure, type ClusterConnection, type ConnectionBy } from './agent/connection.ts';
 import { abortable } from './agent/dial-place.ts';
+import { connectDirectly } from './agent/direct.ts';
 import { connectFromNode, type LocalNode } from './agent/from-node.ts';
 import { withConnectionReuse } from './agent/idle-connections.ts';
-import { isExecTransportFailure, type ClusterConnection } from './agent/connection.ts';
-import { connectDirectly } from './agent/reach-directly.ts';
 import { openExecWithFallback } from './agent/with-fallback.ts';
 import type { ConnectionFlags, CommandContext } from './context.ts';
 import { isCertificateExpiredFailure, isNoResponseFailure } from './kubeconfig/api-failure.ts';
@@ -27,9 +27,8 @@ import type { KubeConfig } from './kubeconfig/client-node.ts';
 import { KubernetesClusterClient, type DiscoveredCluster } from './kubeconfig/cluster.ts';
 import { failureAsHint, tryLoadKubeConfig, requireSingleAccessFile } from './kubeconfig/without-kubeconfig.ts';
 import { isApiServerOfLocalCluster, inspectLocalNode, type LocalNodeLookup } from './own-node.ts';
-import { connectThroughApi } from './reach-through-api.ts';
-import { connectToAgentsWithoutPods } from './reach-without-pods.ts';
 import { preconnectToAgents } from './skip-exec.ts';
+import { connectThroughApi } from './through-api-server.ts';
 
 /** How long to wait for the API server when a fallback exists. Without a fallback, the normal timeout applies. */
 const apiWithinMs = 2_000;
@@ -100,7 +99,7 @@ export async function connectToKubeconfigCluster(
     if (access !== undefined && straight !== undefined) {
       noteOnce(terminal, `${silent}; reaching the agents directly (${inWords(access)})`);
       const connection = await straight().catch((refused: unknown) =>
-        reachDespiteRefusal(refused, access, apiServer, context),
+        connectDespiteRefusal(refused, access, apiServer, context),
       );
       return { ...connection, apiServer };
     }
@@ -110,7 +109,10 @@ export async function connectToKubeconfigCluster(
 }
 
 /** Like `connectToKubeconfigCluster`, without any fallback. */
-export async function connectThroughApiNoFallback(config: KubeConfig, signal: AbortSignal): Promise<ClusterConnection> {
+export async function connectThroughApiNoFallback(
+  config: KubeConfig,
+  signal: AbortSignal,
+): Promise<ConnectionBy<'api-server'>> {
   const cluster = new KubernetesClusterClient(config, signal);
   return { ...connectThroughApi(cluster, await cluster.discover()), apiServer: apiServerOf(config) };
 }
@@ -123,7 +125,7 @@ function troubleOf({ reason }: Failure): string {
 }
 
 /** Falls back to the local agent when the agents reject the access file. The local agent can also issue a new file. */
-async function reachDespiteRefusal(
+async function connectDespiteRefusal(
   refused: unknown,
   { path }: LoadedAccessFile,
   apiServer: ApiServerRecord,
@@ -256,4 +258,51 @@ function noteOnce(terminal: Terminal, text: string): void {
   if (before.has(text)) return;
   before.add(text);
   terminal.note(text);
+}
+
+interface DirectRoutes {
+  readonly own: LocalNode | undefined;
+  readonly access: LoadedAccessFile | undefined;
+  /** Connects with that access file. */
+  readonly direct: (() => Promise<ConnectionBy<'access-file'>>) | undefined;
+}
+
+/**
+ * Finds agents that were installed while the API server was down. They have no DaemonSet, so Kubernetes doesn't know them.
+ * @param listed the cluster according to its API server.
+ * @returns undefined if there are agent pods, or if no agent answers.
+ */
+async function connectToAgentsWithoutPods(
+  listed: ClusterConnection,
+  routes: DirectRoutes,
+  signal: AbortSignal,
+): Promise<ClusterConnection | undefined> {
+  if (listed.nodes.some(({ agent }) => agent !== undefined)) return undefined;
+  const found = await catchFailure(connectIfAnyAnswers(routes, signal));
+  signal.throwIfAborted();
+  if (found === undefined || found instanceof Failure) return undefined;
+  const others = listed.nodes.filter(({ name }) => !found.nodes.some((node) => node.name === name));
+  return {
+    ...found,
+    hasNoPods: true,
+    cluster: { ...found.cluster, uid: listed.cluster.uid },
+    nodes: [...found.nodes, ...others],
+  };
+}
+
+async function connectIfAnyAnswers(
+  { own, access, direct }: DirectRoutes,
+  signal: AbortSignal,
+): Promise<ConnectionBy<'access-file' | 'local-agent'> | undefined> {
+  if (own !== undefined) return await connectFromNode(own, signal);
+  if (access === undefined || direct === undefined) return undefined;
+  const connection = await direct();
+  // Agents behind a closed port are reached over SSH later.
+  if (access.access.ssh !== undefined) return connection;
+  // The access file may be left over from agents that were uninstalled.
+  const probes = connection.nodes.map(async (node) => (await connection.open(node, signal)).destroy());
+  return await Promise.any(probes).then(
+    () => connection,
+    () => undefined,
+  );
 }

@@ -1,13 +1,14 @@
 import { Failure } from '../../core/failure.ts';
-import type { ClusterConnection } from './agent/connection.ts';
+import type { ConnectionBy } from './agent/connection.ts';
 import type { KubernetesClusterClient, DiscoveredCluster } from './kubeconfig/cluster.ts';
 
 /** The agents of a cluster, reached by exec through its API server. */
 export function connectThroughApi(
   cluster: KubernetesClusterClient,
   { name, uid, nodes, unsupported }: DiscoveredCluster,
-): ClusterConnection {
+): ConnectionBy<'api-server'> {
   return {
+    route: 'api-server',
     cluster: { name: name ?? cluster.config.getCurrentCluster()?.name ?? 'kubernetes', uid },
     nodes,
     unsupported: unsupported && asFailed(unsupported),

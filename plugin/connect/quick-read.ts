@@ -26,15 +26,15 @@ export async function connectForQuickRead(
   flags: ClusterAccessFlags & { readonly from?: string },
   context: CommandContext,
 ): Promise<ClusterConnection> {
-  const usual = async () => (await import('./reach-cluster.ts')).connectToKubeconfigCluster(flags, context);
+  const usual = async () => (await import('./from-kubeconfig.ts')).connectToKubeconfigCluster(flags, context);
   // Skip the fast path if a node is named, since the access file may not list it yet, or with --etcd, which `decide`
   // doesn't pass on.
   const isPlain = flags.from === undefined && flags.etcd === undefined;
-  const past = isPlain ? await reachPast(flags, context, usual) : undefined;
-  return past ?? (await usual());
+  const direct = isPlain ? await connectEarly(flags, context, usual) : undefined;
+  return direct ?? (await usual());
 }
 
-async function reachPast(
+async function connectEarly(
   flags: ClusterAccessFlags,
   context: CommandContext,
   usual: () => Promise<ClusterConnection>,
@@ -66,7 +66,8 @@ async function reachPast(
     const { node, socket } = dialled;
     const places = new Map(access.nodes.map((place) => [place.name, place]));
     let unused: TLSSocket | undefined = socket;
-    const past: ClusterConnection = {
+    const direct: ClusterConnection = {
+      route: 'access-file',
       apiServer,
       cluster: { name: access.cluster.name, uid: access.cluster.uid },
       access: { path, holder: access.holder, expiresAt: access.expiresAt },
@@ -80,11 +81,11 @@ async function reachPast(
         return opened ?? (await dialAddress(places.get(name), access, signal));
       },
     };
-    const decide = async () => ((await isLetIn) ? past : await usual());
+    const decide = async () => ((await isLetIn) ? direct : await usual());
     return {
-      ...past,
+      ...direct,
       open: async (node, signal) => (await decide()).open(node, signal),
-      ahead: { open: past.open, isLetIn, decide },
+      ahead: { open: direct.open, isLetIn, decide },
     };
   } catch {
     signal.throwIfAborted();

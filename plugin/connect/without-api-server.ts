@@ -1,7 +1,7 @@
 import { Failure, refusalFailure } from '../../core/failure.ts';
 import { reachByAccessFile } from './agent/access-file.ts';
 import { connectFromNode } from './agent/from-node.ts';
-import { connectDirectly } from './agent/reach-directly.ts';
+import { connectDirectly } from './agent/direct.ts';
 import type { ClusterConnection } from './agent/connection.ts';
 import type { ClusterAccessFlags, CommandContext } from './context.ts';
 import { resolveAccessFile } from './find-access.ts';
@@ -19,10 +19,10 @@ export async function connectWithoutApiServer(
   flags: ClusterAccessFlags,
   context: CommandContext,
 ): Promise<ClusterConnection> {
-  return await withSshFallback(await reachOnPorts(flags, context), context);
+  return await withSshFallback(await connectOnPorts(flags, context), context);
 }
 
-async function reachOnPorts(flags: ClusterAccessFlags, context: CommandContext): Promise<ClusterConnection> {
+async function connectOnPorts(flags: ClusterAccessFlags, context: CommandContext): Promise<ClusterConnection> {
   const { environment, signal } = context;
   if (flags.access !== undefined && flags.access !== '') return reachByAccessFile(flags.access, signal);
   const { own } = await inspectLocalNode(environment, signal);

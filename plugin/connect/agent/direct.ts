@@ -8,11 +8,11 @@ import { Failure } from '../../../core/failure.ts';
 import type { NetworkAccessFile } from './access-file-format.ts';
 import { AgentConnection } from './agent-connection.ts';
 import { AgentSession } from './agent-session.ts';
+import type { ClusterConnection, ConnectionBy } from './connection.ts';
 import { abortable, dialAddress, clusterNodeFromAddress, type AgentAddress } from './dial-place.ts';
 import { PreopenedAgentConnections } from './first-dials.ts';
 import { syncAccessFile } from './follow-agents.ts';
 import { IdleConnectionPool, withConnectionReuse } from './idle-connections.ts';
-import type { ClusterConnection } from './connection.ts';
 
 const askWithinMs = 1_500;
 
@@ -24,7 +24,7 @@ export async function connectDirectly(options: {
   readonly access: NetworkAccessFile;
   readonly path: string;
   readonly signal: AbortSignal;
-}): Promise<ClusterConnection> {
+}): Promise<ConnectionBy<'access-file'>> {
   const { access, path, signal } = options;
   const byName = new Map(access.nodes.map((place) => [place.name, place]));
   const first = new PreopenedAgentConnections([...byName.keys()], (name) =>
@@ -36,6 +36,7 @@ export async function connectDirectly(options: {
   const known = told?.places ?? access.nodes;
   const places = new Map(known.map((place) => [place.name, withFormerAddresses(place, byName.get(place.name))]));
   return {
+    route: 'access-file',
     // Prefer the agent's answer: the cluster may have been renamed, or restored from another cluster's snapshot.
     cluster: { name: told?.name ?? access.cluster.name, uid: told?.uid ?? access.cluster.uid },
     access: { path, holder: access.holder, expiresAt: access.expiresAt },

@@ -1,0 +1,195 @@
+import { posix } from 'node:path';
+import { memberDamagedFailure } from '../../core/database/member-damaged.ts';
+import { omitUndefined } from '../../core/defined.ts';
+import { Failure, messageOf } from '../../core/failure.ts';
+import { once } from '../../core/once.ts';
+import type { EtcdProcess, MembersReply } from '../../core/protocol/messages.ts';
+import { etcdAddressQueryParam, type LogsQuery } from '../../core/protocol/paths.ts';
+import { sortLoopbackLast, isLoopback } from '../../core/url.ts';
+import { findApiServer } from '../api-server/api-server.ts';
+import type { TlsFiles } from '../config-files/options.ts';
+import type { AgentConfiguration } from '../configuration.ts';
+import { chooseCredentials } from '../etcd/credentials.ts';
+import { inspectMembers } from '../etcd/inspect-member.ts';
+import { openLiveKeyStream, type LiveKeyStream } from '../etcd/live-keys.ts';
+import { type MemberEndpoint, isReadConfirmedByQuorum, MemberClient } from '../etcd/member-client.ts';
+import type { TlsCredentials } from '../grpc/session.ts';
+import { DatabaseDamageMarker } from '../host/damage-mark.ts';
+import { HostFilesystem, type HostNode } from '../host/fs/root.ts';
+import { openScratchFile } from '../host/fs/scratch-file.ts';
+import { readManifests } from '../runtime/manifest-directory.ts';
+import { detectEtcd, listEtcdsAndInstallers, type NodeEtcdInventory } from './detect.ts';
+import type { EtcdRuntimeDriver, DetectedEtcdConfig } from './host.ts';
+import { openEtcdInstanceCache } from './other-etcds.ts';
+import { createMissingManifestDriver } from './static-pod.ts';
+
+type Told = Pick<AgentConfiguration, 'node' | 'hostRoot' | 'processDirectory'> &
+  Partial<Pick<AgentConfiguration, 'stateDirectory' | 'etcd'>>;
+
+/** This node's etcd for the routes: detects how it is run, and picks the matching credentials. */
+export function createLocalEtcdAccessor(told: Told, isCached = false): LocalEtcdAccessor {
+  const { node, hostRoot, processDirectory, stateDirectory, etcd: wanted } = told;
+  const root = isCached ? new HostFilesystem(hostRoot).cached() : new HostFilesystem(hostRoot);
+  const otherEtcds = stateDirectory === undefined ? undefined : openEtcdInstanceCache(stateDirectory);
+  const cache = <Value>(read: () => Promise<Value>) => (isCached ? once(read) : read);
+  const host = cache(() => detectEtcd({ root, node, processDirectory, wanted, otherEtcds }));
+  const databaseIn = (dataDir: string) => root.here(posix.join(dataDir, 'member/snap/db'));
+  const findDatabase = async () => databaseIn((await (await host()).find()).etcd.dataDir);
+  const damage = stateDirectory === undefined ? undefined : new DatabaseDamageMarker(stateDirectory, findDatabase);
+  const openScratch = async (sizeBytes: number) =>
+    stateDirectory === undefined ? undefined : await openScratchFile(stateDirectory, sizeBytes);
+  return {
+    damage,
+    remote: async () => ({ ...(await findRemoteMemberEndpoint({ root, node })), openScratch }),
+    find: async () => (await host()).find(),
+    survey: cache(() => listEtcdsAndInstallers({ root, node, processDirectory })),
+    cached: () => createLocalEtcdAccessor(told, true),
+    process: async () => (await host()).state(),
+    endpoint: cache(async () => {
+      const { etcd, tls } = await (await host()).find();
+      const url = etcd.clientUrl;
+      return {
+        url,
+        isShared: isCached,
+        credentials: tls === undefined ? {} : await credentialsFor(url, tls, root),
+        findDatabase: () => databaseIn(etcd.dataDir),
+        openScratch,
+        onChecked: async (why) => await damage?.record(why),
+        ...(etcd.others === undefined || wanted !== undefined ? {} : { without: etcd.others.map(etcdFlagOf) }),
+      };
+    }),
+    logs: async function* (query, signal) {
+      const log = (await host().catch((thrown: unknown) => hostOfLogs(thrown, root, node))).logs({ ...query, signal });
+      for await (const chunk of log as AsyncIterable<Buffer | string>) yield Buffer.from(chunk);
+    },
+    // Pass no state directory, so that a one-off request can't change the saved list of etcds that don't belong to the
+    // cluster.
+    named: (etcd) => createLocalEtcdAccessor({ node, hostRoot, processDirectory, etcd }),
+  };
+}
+
+/** The value for `--etcd`: the file name of the unit or manifest. */
+function etcdFlagOf({ source }: { readonly source: string }): string {
+  return posix.basename(source);
+}
+
+/**
+ * If the local member uses plain HTTP, credentials are only needed for other members, so missing ones aren't an error.
+ */
+async function credentialsFor(clientUrl: string, tls: TlsFiles, root: HostFilesystem): Promise<TlsCredentials> {
+  const chosen = chooseCredentials({ root, tls, clientUrl });
+  if (clientUrl.startsWith('https:')) return await chosen;
+  return await chosen.catch((thrown: unknown) => {
+    if (thrown instanceof Failure) return {};
+    throw thrown;
+  });
+}
+
+/** Container logs outlive a manifest that was moved away, and that is when they are needed most. */
+function hostOfLogs(thrown: unknown, root: HostFilesystem, node: string): EtcdRuntimeDriver {
+  if (thrown instanceof Failure && thrown.reason === 'etcd-not-found')
+    return createMissingManifestDriver({ root, node });
+  throw thrown;
+}
+
+/**
+ * etcd on this node, however it is run. Inspected again for every request, because manifests and certificates change
+ * while the agent runs.
+ */
+export interface LocalEtcdAccessor {
+  /** @throws {Failure} such as `etcd-not-found`, listing the places searched. */
+  find(): Promise<DetectedEtcdConfig>;
+  /** How to connect. @throws {Failure} naming the unusable certificate. */
+  endpoint(): Promise<MemberEndpoint>;
+  /** Finds a member of the external etcd that this node's API server uses. */
+  readonly remote?: () => Promise<MemberEndpoint>;
+  process(): Promise<EtcdProcess>;
+  logs(query: LogsQuery, signal: AbortSignal): AsyncIterable<Buffer>;
+  /** Whether its database failed the page check. Only kept for the cluster's own etcd. */
+  readonly damage?: DatabaseDamageMarker | undefined;
+  /** Lists all etcds and installers on this node. */
+  readonly survey?: () => Promise<NodeEtcdInventory>;
+  /** The same etcd, with its configuration read only once. */
+  readonly cached?: () => LocalEtcdAccessor;
+  /** Selects another etcd on this node by address, unit or manifest. Absent in local mode. */
+  readonly named?: (wanted: string) => LocalEtcdAccessor;
+}
+
+/** The etcd that a request refers to: the API server's, unless the query names another. */
+export function selectEtcdFromQuery(etcd: LocalEtcdAccessor, query: URLSearchParams): LocalEtcdAccessor {
+  const wanted = query.get(etcdAddressQueryParam);
+  return wanted === null || etcd.named === undefined ? etcd : etcd.named(wanted);
+}
+
+/** The member to read from: this node's own, or a member of the external etcd that its API server uses. */
+export async function localOrRemoteMemberEndpoint(
+  etcd: LocalEtcdAccessor,
+): Promise<MemberEndpoint & { readonly isRemote?: true }> {
+  try {
+    return await etcd.endpoint();
+  } catch (thrown) {
+    if (!(thrown instanceof Failure) || thrown.reason !== 'etcd-external' || etcd.remote === undefined) throw thrown;
+    return { ...(await etcd.remote()), isRemote: true };
+  }
+}
+
+/** The member list from `localOrRemoteMemberEndpoint`. */
+export async function listMembersFromAnyEndpoint(etcd: LocalEtcdAccessor, node: string): Promise<MembersReply> {
+  const member = await localOrRemoteMemberEndpoint(etcd);
+  return { ...(await inspectMembers(member, node)), ...omitUndefined({ isRemote: member.isRemote }) };
+}
+
+export async function listAllKeys(etcd: LocalEtcdAccessor, node: string, signal: AbortSignal): Promise<LiveKeyStream> {
+  // Check for known damage first: etcd reads every page to list all keys, and crashes on a bad one.
+  const damage = await etcd.damage?.current();
+  if (damage !== undefined) throw memberDamagedFailure(node, damage.why);
+  return await openLiveKeyStream(await localOrRemoteMemberEndpoint(etcd), { node, signal });
+}
+
+/** For a request that changes nothing: reads etcd's configuration once, instead of for each of its parts. */
+export function withCachedEtcd<Parts extends { readonly etcd: Pick<LocalEtcdAccessor, 'cached'> }>(
+  parts: Parts,
+): Parts {
+  return { ...parts, etcd: parts.etcd.cached?.() ?? parts.etcd };
+}
+
+const answerWithinMs = 1_000;
+
+/**
+ * Gets the member list through any of the API server's --etcd-servers, with its client certificate, and returns the
+ * endpoint of a member that confirms reads. Prefers the member's own address to a load balancer's, which may send
+ * each connection to another member.
+ * @throws {Failure} `etcd-silent`.
+ */
+async function findRemoteMemberEndpoint({ root, node }: HostNode): Promise<MemberEndpoint> {
+  const { etcdServers = '', etcdTls } = (await findApiServer(await readManifests(root), { root, node })) ?? {};
+  const servers = etcdServers.split(',').filter(Boolean);
+  const [ca, certificate, key] = await Promise.all(
+    [etcdTls?.caFile, etcdTls?.certFile, etcdTls?.keyFile].map(async (file) =>
+      file === undefined ? undefined : await root.readFile(file),
+    ),
+  );
+  const at = (url: string): MemberEndpoint => ({ url, credentials: omitUndefined({ ca, certificate, key }) });
+  const list = async (url: string) => {
+    using client = new MemberClient(at(url));
+    return { url, ...(await client.members(answerWithinMs)) };
+  };
+  const confirm = async (url: string) => {
+    using client = new MemberClient(at(url));
+    if (!isReadConfirmedByQuorum(await client.confirmRead(answerWithinMs)))
+      throw new Error('it does not confirm reads');
+    return url;
+  };
+  const listed = await Promise.any(servers.map(list)).catch((thrown: unknown) => {
+    const errors: unknown[] = thrown instanceof AggregateError ? thrown.errors : [];
+    throw new Failure({
+      reason: 'etcd-silent',
+      what: 'the external etcd does not answer',
+      node,
+      why: servers.map((url, index) => `${url}: ${messageOf(errors[index])}`).join('; '),
+      next: 'kubectl etcd doctor',
+    });
+  });
+  const own = listed.members.flatMap(({ clientUrls }) => sortLoopbackLast(clientUrls).slice(0, 1));
+  return at(await Promise.any(own.filter((url) => !isLoopback(url)).map(confirm)).catch(() => listed.url));
+}
