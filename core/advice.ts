@@ -12,7 +12,36 @@ export interface AdviceStep {
   readonly args?: readonly string[];
   /** Any other command, quoted for the shell. */
   readonly run?: string;
+  /** Set if the step only says that nothing was touched, or offers the flags of a Failure's `overrule`. */
+  readonly role?: 'untouched' | 'flags';
 }
+
+export const partKinds = ['text', 'separator', 'command', 'untouched', 'flags'] as const;
+
+export interface MessagePart {
+  readonly kind: (typeof partKinds)[number];
+  readonly text: string;
+}
+
+/** Text that knows where its steps and commands are. Write it with `advise`. As a string or JSON, it is plain text. */
+export class Instructions {
+  readonly parts: readonly MessagePart[];
+
+  constructor(parts: readonly MessagePart[]) {
+    this.parts = parts.filter(({ text }) => text !== '');
+  }
+
+  toString(): string {
+    return this.parts.map(({ text }) => text).join('');
+  }
+
+  toJSON(): string {
+    return this.toString();
+  }
+}
+
+/** Anything that we tell the user. A string is shown as it is. */
+export type Message = Instructions | string;
 
 /** A string is short for a step that has only a note. */
 export type Advice = AdviceStep | string;
@@ -26,6 +55,12 @@ export function stepRunsAnyCommand({ args = [] }: AdviceStep, ...commands: reado
   return commands.some((command) => command.split(' ').every((word, at) => args[at] === word));
 }
 
+/** The step's command, ready to paste. */
+export function stepCommand({ on, args, run }: AdviceStep): string | undefined {
+  const quoted = on === undefined ? userCommand : nodeCommand;
+  return args === undefined ? run : quoted`kubectl etcd ${args}`;
+}
+
 /** Adds a condition to a step. */
 export function withCondition(condition: string, advice: Advice): AdviceStep {
   const step = toAdviceStep(advice);
@@ -34,9 +69,9 @@ export function withCondition(condition: string, advice: Advice): AdviceStep {
 
 /** The explanation, then the command on a line of its own. Either may be missing. */
 export function adviceLines(advice: Advice): string[] {
-  const { when, on, note, args, run } = toAdviceStep(advice);
-  const quoted = on === undefined ? userCommand : nodeCommand;
-  const command = args === undefined ? run : quoted`kubectl etcd ${args}`;
+  const step = toAdviceStep(advice);
+  const { when, on, note } = step;
+  const command = stepCommand(step);
   const parts = [when, on && `on ${on}`, note].filter((part) => part !== undefined);
   if (command !== undefined) return parts.length === 0 ? [command] : [`${parts.join(', ')}:`, command];
   return [[parts.slice(0, -1).join(', '), parts.at(-1)].filter(Boolean).join(': ')];
@@ -55,4 +90,48 @@ export function formatAdviceSteps(steps: readonly Advice[]): string {
 /** Leaves out repeated steps. */
 export function distinctSteps(advice: readonly Advice[]): AdviceStep[] {
   return [...new Map(advice.map((each) => [adviceText(each), toAdviceStep(each)])).values()];
+}
+
+export function partsOf(advice: Advice | Message): readonly MessagePart[] {
+  if (advice instanceof Instructions) return advice.parts;
+  if (typeof advice === 'string') return [{ kind: 'text', text: advice }];
+  const [text, command = ''] = [adviceText(advice), stepCommand(advice)];
+  return [
+    { kind: advice.role ?? 'text', text: text.slice(0, text.length - command.length) },
+    { kind: 'command', text: command },
+  ];
+}
+
+/** Like `Array.join`, but keeps the steps and commands, and skips missing items. */
+export function joinAdvice(items: readonly (Advice | Message | undefined)[], separator = '; '): Instructions {
+  const between: MessagePart = { kind: separator === '; ' ? 'separator' : 'text', text: separator };
+  return new Instructions(items.flatMap((item) => (item === undefined ? [] : [between, ...partsOf(item)])).slice(1));
+}
+
+export function splitLines(message: Message): Instructions[] {
+  const lines: MessagePart[][] = [[]];
+  for (const { kind, text: whole } of partsOf(message))
+    for (const [at, text] of whole.split('\n').entries()) {
+      if (at > 0) lines.push([]);
+      lines.at(-1)?.push({ kind, text });
+    }
+  return lines.map((parts) => new Instructions(parts));
+}
+
+/** Splits a message at its separators and line ends. The steps have no `args`, so they are shown but never run. */
+export function stepsOf(message: Message): AdviceStep[] {
+  return splitLines(message).flatMap(({ parts }) => {
+    let separators = 0;
+    const clauses = Map.groupBy(parts, ({ kind }) => (kind === 'separator' ? ++separators : separators));
+    return [...clauses.values()].map((clause) => stepOf(clause.filter(({ kind }) => kind !== 'separator')));
+  });
+}
+
+function stepOf(parts: readonly MessagePart[]): AdviceStep {
+  const text = (from: number, to?: number) => String(new Instructions(parts.slice(from, to)));
+  const start = parts.findIndex(({ kind }) => kind === 'command');
+  if (start === 0) return { run: text(0) };
+  if (start > 0) return { note: text(0, start).replace(/:? $/, ''), run: text(start) };
+  const role = parts.map(({ kind }) => kind).find((kind) => kind === 'untouched' || kind === 'flags');
+  return { note: text(0), ...(role && { role }) };
 }

@@ -2,8 +2,9 @@
  * One class for everything that can go wrong: what failed, on which node, why, and what to do next, with an exit code.
  * A `reason` is a stable identifier that scripts can match on.
  */
-import { type Advice, formatAdviceSteps } from './advice.ts';
+import { type Advice, type AdviceStep, Instructions, joinAdvice, type Message, partsOf, stepsOf } from './advice.ts';
 import { explainLibraryError } from './library-errors.ts';
+import { quotedCommand } from './shell.ts';
 
 /** The documented exit codes of every command. */
 export const exitCode = {
@@ -27,8 +28,8 @@ export interface FailureDetails {
   readonly node?: string | undefined;
   /** The cause, as reported by the kernel, etcd or the API server. */
   readonly why?: string | undefined;
-  /** What to do next, as steps or in their one-line form: `purpose: command; next step`. */
-  readonly next?: readonly Advice[] | string | undefined;
+  /** What to do next, written with `advise` if it has a command or several steps. */
+  readonly next?: readonly (Advice | Message)[] | Message | undefined;
   /** The flags that `next` offers to overrule a refusal, so that `doctor` can print the whole command. */
   readonly overrule?: { readonly when: string; readonly flags: readonly string[] } | undefined;
   /** Set if the peer didn't answer in time, as opposed to refusing or rejecting the request. */
@@ -44,6 +45,8 @@ export class Failure extends Error {
   readonly what: string;
   readonly node: string | undefined;
   readonly why: string | undefined;
+  readonly advice: Message | undefined;
+  /** The advice as plain text, for logs and JSON. To pass it on or show it, use `advice`. */
   readonly next: string | undefined;
   readonly overrule: FailureDetails['overrule'];
   readonly timedOut: boolean | undefined;
@@ -57,11 +60,55 @@ export class Failure extends Error {
     this.what = details.what;
     this.node = details.node;
     this.why = details.why;
-    this.next = typeof details.next === 'object' ? formatAdviceSteps(details.next) : details.next;
+    this.advice =
+      typeof details.next === 'object' && 'length' in details.next ? joinAdvice(details.next) : details.next;
+    this.next = this.advice?.toString();
     this.overrule = details.overrule;
     this.timedOut = details.timedOut;
     this.exit = details.exit ?? exitCode.failed;
   }
+
+  get steps(): AdviceStep[] {
+    return stepsOf(this.advice ?? '');
+  }
+}
+
+type Inserted = Advice | Message | number | readonly string[];
+
+/**
+ * Writes advice: advise`bring it back: $ kubectl etcd member rejoin ${node}; then try again`.
+ *
+ * `; ` outside parentheses ends a step, as does a newline. `$ ` starts a command, which runs to the end of its step. Values
+ * in a command are quoted as by `quotedCommand`, except in `$ ${command}`, which takes a command that is already quoted.
+ * Inserted advice keeps its steps. Inserted strings are never searched for this notation.
+ */
+export function advise(texts: TemplateStringsArray, ...values: readonly Inserted[]): Instructions {
+  const wordOf = (value: Inserted) =>
+    typeof value === 'object' && !('length' in value) ? String(joinAdvice([value])) : value;
+  const pieces = texts.join('\0').split(/(; (?![^(]*\))|\n|\$ .*?(?=; |\n|$))/);
+  const unused = [...values];
+  return new Instructions(
+    pieces.flatMap((piece) => {
+      if (piece === '; ') return [{ kind: 'separator', text: piece }];
+      const literals = piece.replace(/^\$ /, '').split('\0');
+      const inserted = unused.splice(0, literals.length - 1);
+      if (piece.startsWith('$ ')) {
+        const words = inserted.map(wordOf);
+        return [{ kind: 'command', text: piece === '$ \0' ? words.join('') : quotedCommand(literals, ...words) }];
+      }
+      return literals
+        .flatMap((literal, at) => [literal, inserted[at] ?? ''])
+        .flatMap((value) => partsOf(typeof value === 'object' && !('length' in value) ? value : String(value)));
+    }),
+  );
+}
+
+/** The first step of a refusal's advice. `doctor` leaves it out, because the user has run nothing yet. */
+export const nothingTouched: Instructions = new Instructions([{ kind: 'untouched', text: 'nothing was touched' }]);
+
+/** The flags of an `overrule`, to insert into the step that offers them. */
+export function offeredFlags(flags: readonly string[]): Instructions {
+  return new Instructions([{ kind: 'flags', text: quotedCommand`${flags}` }]);
 }
 
 /** A failure with exit code 5: the command was refused, and nothing was changed. */

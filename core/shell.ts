@@ -9,18 +9,18 @@ const typedByUser = /^(?:[^']*: )?(?:kubectl|ssh|ssh-keygen|aws|gcloud) |^--/;
  * machines may contain spaces or semicolons. kubectl and other clients are quoted for the user's shell, and all other
  * commands for a node's.
  */
-export function quotedCommand(texts: TemplateStringsArray, ...values: readonly Value[]): string {
+export function quotedCommand(texts: readonly string[], ...values: readonly Value[]): string {
   const forNode = nodeCommand(texts, ...values);
   return typedByUser.test(forNode) ? userCommand(texts, ...values) : forNode;
 }
 
 /** Like `quotedCommand`, but always for a node's shell. */
-export function nodeCommand(texts: TemplateStringsArray, ...values: readonly Value[]): string {
+export function nodeCommand(texts: readonly string[], ...values: readonly Value[]): string {
   return fillIn('posix', texts, values);
 }
 
 /** Like `quotedCommand`, but always for the user's shell. */
-export function userCommand(texts: TemplateStringsArray, ...values: readonly Value[]): string {
+export function userCommand(texts: readonly string[], ...values: readonly Value[]): string {
   return fillIn(userShell(), texts, values);
 }
 
@@ -40,7 +40,7 @@ function userShell(): Shell {
   return /\\(?:Users\\[^;]*|Documents\\\w*)PowerShell\\Modules/i.test(modules) ? 'powershell' : 'cmd';
 }
 
-function fillIn(shell: Shell, texts: TemplateStringsArray, values: readonly Value[]): string {
+function fillIn(shell: Shell, texts: readonly string[], values: readonly Value[]): string {
   const quote = (word: string) => (shell === 'posix' ? posixWord(word) : windowsWord(word, shell));
   const words = values.map((value) => (typeof value === 'object' ? value.map(quote).join(' ') : quote(String(value))));
   return String.raw({ raw: texts }, ...words);

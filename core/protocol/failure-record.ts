@@ -1,3 +1,4 @@
+import { Instructions, type Message } from '../advice.ts';
 import { omitUndefined } from '../defined.ts';
 import { exitCode, Failure, messageOf, type ExitCode } from '../failure.ts';
 import type { FailureRecord } from './messages.ts';
@@ -6,13 +7,28 @@ import type { FailureRecord } from './messages.ts';
 export function failureToRecord(thrown: unknown, node: string): FailureRecord {
   if (!(thrown instanceof Failure))
     return { reason: 'agent-defect', what: 'the agent failed', node, why: messageOf(thrown) };
-  const { reason, what, why, next, exit, timedOut } = thrown;
-  return { reason, what, node: thrown.node ?? node, exit, ...omitUndefined({ why, next, timedOut }) };
+  const { reason, what, why, next, advice, exit, timedOut } = thrown;
+  const nextParts = advice instanceof Instructions ? [...advice.parts] : undefined;
+  return { reason, what, node: thrown.node ?? node, exit, ...omitUndefined({ why, next, nextParts, timedOut }) };
 }
 
 /** Deserializes the other side's failure. An unknown exit code becomes 1. */
 export function failureFromRecord(record: FailureRecord, node: string | undefined): Failure {
-  return new Failure({ ...record, node: record.node ?? node, exit: knownExit(record.exit) });
+  return new Failure({
+    ...record,
+    next: recordedAdvice(record),
+    node: record.node ?? node,
+    exit: knownExit(record.exit),
+  });
+}
+
+/** A record's advice, with its steps if the sender marked them. */
+export function recordedAdvice({
+  next,
+  nextParts = [],
+}: Pick<FailureRecord, 'next' | 'nextParts'>): Message | undefined {
+  const marked = new Instructions(nextParts);
+  return String(marked) === next ? marked : next;
 }
 
 function knownExit(code: number | undefined): ExitCode {

@@ -3,6 +3,7 @@
  * strings because they exceed 2^53; revisions, indexes and sizes are numbers.
  */
 import * as v from 'valibot';
+import { partKinds } from '../advice.ts';
 import { redactMessage } from '../redact.ts';
 import { nodeName, operationId } from './names.ts';
 import { withDecodedTimeout } from './no-answer.ts';
@@ -27,6 +28,8 @@ export const failureRecord = v.pipe(
     node: v.optional(v.string()),
     why: v.optional(v.string()),
     next: v.optional(v.string()),
+    /** `next`, split into its steps and commands. Older agents don't send it, and newer ones may know more kinds. */
+    nextParts: v.optional(v.array(v.object({ kind: v.fallback(v.picklist(partKinds), 'text'), text: v.string() }))),
     exit: v.optional(v.number()),
     timedOut: v.optional(v.boolean()),
   }),

@@ -4,6 +4,7 @@
  */
 import { once } from 'node:events';
 import type { Readable, Writable } from 'node:stream';
+import type { Message } from '../../core/advice.ts';
 import { Failure, messageOf, systemErrorCode } from '../../core/failure.ts';
 import { putCommandsOnOwnLines } from '../../core/advice-layout.ts';
 import { adaptGlyphsToLocale } from './glyphs.ts';
@@ -122,7 +123,8 @@ export class Terminal {
   }
 
   /** Writes a result that gives advice. On a terminal, each command gets a line of its own, except in JSON and YAML. */
-  printAdvice(text: string, format = 'table'): void {
+  printAdvice(message: Message, format = 'table'): void {
+    const text = String(message);
     this.print(this.isTerminal && format !== 'json' && format !== 'yaml' ? putCommandsOnOwnLines(text) : text);
   }
 
@@ -144,7 +146,8 @@ export class Terminal {
    * Writes a message to standard error, adding a final newline if it is missing. On a terminal, each command in it gets
    * a line of its own. In a log, the message stays on one line, where grep finds all of it.
    */
-  note(message: string): void {
+  note(advice: Message): void {
+    const message = String(advice);
     if (this.#stderrGone) return;
     this.#hasShownCommand ||= message.includes('kubectl etcd');
     const text = this.#stderr.isTTY === true ? putCommandsOnOwnLines(message) : message;
