@@ -108,6 +108,11 @@ export function joinAdvice(items: readonly (Advice | Message | undefined)[], sep
   return new Instructions(items.flatMap((item) => (item === undefined ? [] : [between, ...partsOf(item)])).slice(1));
 }
 
+/** Puts each item on its own line, and skips missing ones. */
+export function inLines(items: readonly (Advice | Message | undefined)[]): Instructions {
+  return joinAdvice(items, '\n');
+}
+
 export function splitLines(message: Message): Instructions[] {
   const lines: MessagePart[][] = [[]];
   for (const { kind, text: whole } of partsOf(message))

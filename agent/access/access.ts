@@ -20,7 +20,7 @@ import {
   type AgentRegistry,
 } from '../../core/access/register.ts';
 import { omitUndefined } from '../../core/defined.ts';
-import { Failure, refusalFailure } from '../../core/failure.ts';
+import { advise, Failure, refusalFailure } from '../../core/failure.ts';
 import { decode } from '../../core/protocol/decode.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import { SerialQueue } from '../../core/serial-queue.ts';
@@ -153,7 +153,7 @@ export class AgentIdentity {
           what: 'the agent belongs to another kubectl-etcd installation',
           node: this.node,
           why: `the agent trusts the CA ${readCertificate(present).fingerprint.slice(0, 16)}, but this installation uses the CA ${readCertificate(certificate).fingerprint.slice(0, 16)}`,
-          next: 'compare the CAs of all agents: kubectl etcd access show; to move the agent to this installation, delete /var/lib/kubectl-etcd/access on its node; then: kubectl etcd install',
+          next: advise`compare the CAs of all agents: $ kubectl etcd access show; to move the agent to this installation, delete /var/lib/kubectl-etcd/access on its node; then: $ kubectl etcd install`,
         });
       const merged = this.#merged(register);
       await this.#store.writeAll({ certificate, key }, merged);
@@ -265,6 +265,6 @@ function notEnrolled(node: string): Failure {
     reason: 'not-enrolled',
     what: 'the agent has no CA yet, so it is only reachable through the API server, and cannot issue access files',
     node,
-    next: 'kubectl etcd install',
+    next: advise`$ kubectl etcd install`,
   });
 }

@@ -11,7 +11,7 @@ import {
   type StoreOrScheduleRecord,
   type AgentRegistry,
 } from '../../core/access/register.ts';
-import { refusalFailure, type Failure } from '../../core/failure.ts';
+import { advise, refusalFailure, type Failure } from '../../core/failure.ts';
 import { failureFromRecord } from '../../core/protocol/failure-record.ts';
 import type { AgentIdentity } from './access.ts';
 import type { PeerRequest, PeerAgentClient } from './peers.ts';
@@ -112,7 +112,7 @@ function tooMany(kind: 'stores' | 'schedules', known: readonly StoreOrScheduleRe
     why: `the agents store up to ${maxStoresOrSchedules}, and a removed one still counts for 90 days`,
     next:
       kind === 'stores'
-        ? 'list the stores: kubectl etcd store list; reuse an existing name: kubectl etcd store add NAME URL --overwrite'
-        : 'list the schedules: kubectl etcd schedule list; change an existing one: kubectl etcd schedule set NAME',
+        ? advise`list the stores: $ kubectl etcd store list; reuse an existing name: $ kubectl etcd store add NAME URL --overwrite`
+        : advise`list the schedules: $ kubectl etcd schedule list; change an existing one: $ kubectl etcd schedule set NAME`,
   });
 }

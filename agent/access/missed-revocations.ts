@@ -1,4 +1,4 @@
-import { refusalFailure, type Failure } from '../../core/failure.ts';
+import { advise, refusalFailure, type Failure } from '../../core/failure.ts';
 
 /**
  * Tracks whether this agent may have missed revocations while it was down. The agent syncs with the other agents before
@@ -38,7 +38,7 @@ export class RevocationSyncTracker {
       what: 'the agent may still accept revoked access files',
       node: this.#node,
       why: 'it learns of revocations from the other agents, and none has answered since it started',
-      next: 'if you need a new access file before another agent answers, request it through the API server; or as root on this node: kubectl-etcd access save',
+      next: advise`if you need a new access file before another agent answers, request it through the API server; or as root on this node: $ kubectl-etcd access save`,
     });
   }
 }

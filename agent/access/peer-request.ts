@@ -9,7 +9,7 @@ import {
 import { finished } from 'node:stream';
 import type { TLSSocket } from 'node:tls';
 import { dialAgent, type DialCredentials, type DialTarget } from '../../core/access/dial.ts';
-import { Failure, messageOf } from '../../core/failure.ts';
+import { advise, Failure, messageOf } from '../../core/failure.ts';
 import { ChunkQueue } from '../../core/protocol/chunk-queue.ts';
 
 /** Flow-control window, kept small so that a forwarded snapshot doesn't pile up in memory. */
@@ -125,7 +125,7 @@ function broken(node: string, thrown: unknown): Failure {
     what: 'the connection to the agent was lost',
     node,
     why: messageOf(thrown),
-    next: 'see which nodes answer: kubectl etcd status',
+    next: advise`see which nodes answer: $ kubectl etcd status`,
     cause: thrown,
   });
 }

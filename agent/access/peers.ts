@@ -2,7 +2,7 @@ import type * as v from 'valibot';
 import type { UnreachableNode } from '../../core/access/messages.ts';
 import { activeNodeRecords, type NodeRecord, type AgentRegistry } from '../../core/access/register.ts';
 import type { DialCredentials } from '../../core/access/dial.ts';
-import { Failure } from '../../core/failure.ts';
+import { advise, Failure } from '../../core/failure.ts';
 import { decodeJson } from '../../core/protocol/decode.ts';
 import { failureFromRecord, failureToRecord } from '../../core/protocol/failure-record.ts';
 import { failureRecord } from '../../core/protocol/messages.ts';
@@ -140,7 +140,7 @@ function silent(node: string): Failure {
     reason: 'agent-silent',
     what: `the agent does not answer within ${peersWithinMs / 1000} s`,
     node,
-    next: 'check that the node is up: kubectl etcd status',
+    next: advise`check that the node is up: $ kubectl etcd status`,
   });
 }
 

@@ -20,7 +20,7 @@ import {
   type CertificateRecord,
   type AgentRegistry,
 } from '../../core/access/register.ts';
-import { exitCode, Failure } from '../../core/failure.ts';
+import { advise, exitCode, Failure } from '../../core/failure.ts';
 import { snapshotSourceHeader } from '../../core/protocol/paths.ts';
 import { programBuild } from '../../core/version.ts';
 import { requireAgentCaller, requireLocalSocket, type IncomingRequest } from '../serve/asked.ts';
@@ -170,7 +170,7 @@ async function revokeEverywhere(
     throw new Failure({
       reason: 'unknown-certificate',
       what: `there is no access file named "${name}"`,
-      next: 'list the existing ones: kubectl etcd access list',
+      next: advise`list the existing ones: $ kubectl etcd access list`,
       exit: exitCode.usage,
     });
   let reached = await syncRegisterWithPeers(parts, signal);
@@ -210,7 +210,7 @@ function revokedMeanwhile({ issuedBy }: CertificateRecord): Failure {
   return new Failure({
     reason: 'access-refused',
     what: `the access file of ${issuedBy} was revoked, along with all access files issued with it`,
-    next: 'get a new one through the API server or on a control-plane node: kubectl etcd access save',
+    next: advise`get a new one through the API server or on a control-plane node: $ kubectl etcd access save`,
     exit: exitCode.refused,
   });
 }

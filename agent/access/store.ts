@@ -3,7 +3,7 @@ import { readFile, rename } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { CertificateAndKey } from '../../core/access/certificates.ts';
 import { emptyRegistry, agentRegistry, type AgentRegistry } from '../../core/access/register.ts';
-import { Failure, messageOf, systemErrorCode } from '../../core/failure.ts';
+import { advise, Failure, messageOf, systemErrorCode } from '../../core/failure.ts';
 import { decodeJson } from '../../core/protocol/decode.ts';
 import { writeDurably } from '../host/fs/durable.ts';
 
@@ -92,7 +92,7 @@ export class AccessStateStore {
       reason: 'access-state-unreadable',
       what: `the agent cannot use ${path}`,
       why,
-      next: 'the agent is only reachable through the API server for now; to restore its settings from the other agents: kubectl etcd install',
+      next: advise`the agent is only reachable through the API server for now; to restore its settings from the other agents: $ kubectl etcd install`,
       cause,
     });
   }

@@ -2,7 +2,7 @@ import type { CertificateRequest } from '../../core/access/messages.ts';
 import { issueCertificate } from '../../core/access/certificates.ts';
 import { emptyRegistry, type CertificateRecord, type RevocationRecord } from '../../core/access/register.ts';
 import { certificateRoleNames } from '../../core/access/roles.ts';
-import { refusalFailure } from '../../core/failure.ts';
+import { advise, refusalFailure } from '../../core/failure.ts';
 import type { AgentIdentity } from './access.ts';
 
 /** Limit on user certificates that are valid at once. More than this suggests a runaway script. */
@@ -63,7 +63,7 @@ function refuseTooMany(access: AgentIdentity, nowMs: number): void {
     reason: 'too-many-certificates',
     what: `there are already ${good.length} access files, and ${revocations.length} that were revoked`,
     why: `the limit is ${mostCertificates} valid files, and ${mostRevocations} revoked ones that have not expired`,
-    next: 'kubectl etcd access list; then revoke unused ones: kubectl etcd access revoke',
+    next: advise`$ kubectl etcd access list; then revoke unused ones: $ kubectl etcd access revoke`,
   });
 }
 

@@ -2,7 +2,7 @@
 import { randomUUID } from 'node:crypto';
 import * as v from 'valibot';
 import { declarationAnnotation } from '../../core/access/declaration.ts';
-import { Failure, messageOf } from '../../core/failure.ts';
+import { advise, Failure, messageOf } from '../../core/failure.ts';
 import { requestText } from '../../core/http.ts';
 import { decodeJson } from '../../core/protocol/decode.ts';
 import { clientTlsContext } from '../../core/tls-context.ts';
@@ -194,7 +194,7 @@ export class AgentsNamespace {
       what: 'the agent cannot read its declaration from the API server',
       node: this.#node,
       why,
-      next: 'check the control plane: kubectl etcd doctor',
+      next: advise`check the control plane: $ kubectl etcd doctor`,
     });
   }
 }

@@ -1,6 +1,6 @@
 import { copyFile, mkdir, readFile, rename, rm, stat, writeFile } from 'node:fs/promises';
 import { join, posix } from 'node:path';
-import { Failure } from '../../core/failure.ts';
+import { advise, Failure } from '../../core/failure.ts';
 import { SerialQueue } from '../../core/serial-queue.ts';
 import type { EtcdOptions } from '../config-files/flags.ts';
 import { findContainerByProgram } from '../config-files/static-manifest.ts';
@@ -52,7 +52,7 @@ export async function findApiServerProgram(search: ApiServerSearchOptions): Prom
     why: found
       ? 'the agent copies the program from a running API server, and none has run here since the agent was installed'
       : 'no static pod or systemd unit runs one',
-    next: 'use a node that runs an API server; or read objects without one: kubectl etcd snapshot get SNAPSHOT RESOURCE NAME',
+    next: advise`use a node that runs an API server; or read objects without one: $ kubectl etcd snapshot get SNAPSHOT RESOURCE NAME`,
   });
 }
 

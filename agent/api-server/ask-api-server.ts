@@ -1,6 +1,6 @@
 import { clientTlsContext } from '../../core/tls-context.ts';
 import { Agent } from 'node:https';
-import { Failure, messageOf } from '../../core/failure.ts';
+import { advise, Failure, messageOf } from '../../core/failure.ts';
 import { requestText } from '../../core/http.ts';
 import type { ApiServerEndpoint } from '../../core/operation/plan.ts';
 import { keepPolling, pollUntil } from '../../core/poll.ts';
@@ -45,7 +45,7 @@ export async function waitForApiServerReady(
         what: `the API server is not ready after ${readyWithinMs / 1000} s`,
         node,
         why: extractFailedHealthChecks(answer.body),
-        next: "on the node: crictl ps -a --name kube-apiserver; read the newest container's log: crictl logs ID; then resume the operation",
+        next: advise`on the node: $ crictl ps -a --name kube-apiserver; read the newest container's log: $ crictl logs ID; then resume the operation`,
       });
     return keepPolling;
   });

@@ -1,6 +1,6 @@
 /** Asks this node's API server which kubelets report, and which were left behind by a former control plane. */
 import { omitUndefined } from '../../core/defined.ts';
-import { Failure, catchFailure } from '../../core/failure.ts';
+import { advise, Failure, catchFailure } from '../../core/failure.ts';
 import { nodeRecord } from '../../core/kubernetes/node.ts';
 import type { FormerControlPlane, PublicationReport } from '../../core/protocol/certificates.ts';
 import type { SilentKubelet } from '../../core/protocol/kubernetes-health.ts';
@@ -95,7 +95,7 @@ async function connect(host: HostNode, signal: AbortSignal): Promise<KubernetesC
       what: 'cannot list the nodes',
       node,
       why,
-      next: 'kubectl etcd doctor',
+      next: advise`$ kubectl etcd doctor`,
     });
   const server = await findApiServer(await readManifests(root), host);
   if (server === undefined) throw failure('there is no API server here');

@@ -7,7 +7,7 @@ import { posix } from 'node:path';
 import type { BundleFile } from '../../core/bundle/bundle.ts';
 import { bundleIndexPath, type BundleEntry } from '../../core/bundle/contents.ts';
 import { accessStateFolder } from '../../core/bundle/lacks.ts';
-import { Failure, messageOf } from '../../core/failure.ts';
+import { advise, Failure, messageOf } from '../../core/failure.ts';
 import { containersOf } from '../config-files/static-manifest.ts';
 import {
   listContainerConfigFiles,
@@ -146,6 +146,6 @@ function tooMuch(node: string): Failure {
     what: "this node's configuration is too large for a recovery bundle",
     node,
     why: `it has more than ${maxConfigurationFiles} files or ${mostBytes / 1024 ** 2} MiB`,
-    next: 'look for files that do not belong there: du -a /etc/kubernetes | sort -n | tail',
+    next: advise`look for files that do not belong there: $ du -a /etc/kubernetes | sort -n | tail`,
   });
 }

@@ -3,7 +3,7 @@ import { activeStoresOrSchedules } from '../../core/access/register.ts';
 import { describeDestination, type Destination } from '../../core/backup/encoding.ts';
 import { readSchedules } from '../../core/backup/schedule.ts';
 import type { StoreReference } from '../../core/backup/store-messages.ts';
-import { wrongUsageFailure, type Failure } from '../../core/failure.ts';
+import { advise, wrongUsageFailure, type Failure } from '../../core/failure.ts';
 import { decode } from '../../core/protocol/decode.ts';
 import { storeDefinition, type StoreDefinition } from '../../core/store/definition.ts';
 import { openStore } from '../../core/store/open-store.ts';
@@ -116,6 +116,6 @@ export function unknownStoreFailure(name: string, known: readonly string[]): Fai
     reason: 'unknown-store',
     what: `there is no store named "${name}"`,
     why: known.length === 0 ? 'no store is defined' : `defined: ${known.join(', ')}`,
-    next: 'kubectl etcd store add NAME URL',
+    next: advise`$ kubectl etcd store add NAME URL`,
   });
 }

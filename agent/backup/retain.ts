@@ -1,4 +1,4 @@
-import { Failure } from '../../core/failure.ts';
+import { advise, Failure } from '../../core/failure.ts';
 import {
   planRetention,
   type CatalogCandidate,
@@ -109,7 +109,7 @@ function notDeleted(url: string, refused: ReadonlyMap<string, Failure>): Failure
     reason: 'snapshots-not-deleted',
     what: `${refused.size} expired ${refused.size === 1 ? 'snapshot' : 'snapshots'} could not be deleted from ${url}`,
     why: first.message,
-    next: 'if the bucket is locked, a later backup deletes them once the lock expires; otherwise give the credentials permission to delete',
+    next: advise`if the bucket is locked, a later backup deletes them once the lock expires; otherwise give the credentials permission to delete`,
     cause: first,
   });
 }

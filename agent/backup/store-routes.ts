@@ -12,7 +12,7 @@ import {
   type PruneReply,
   type StoreTestReply,
 } from '../../core/backup/store-messages.ts';
-import { refusalFailure, type Failure } from '../../core/failure.ts';
+import { advise, refusalFailure, type Failure } from '../../core/failure.ts';
 import { writeBlocks } from '../../core/protocol/block-writer.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import type { RetentionCandidate } from '../../core/retention/candidate.ts';
@@ -229,6 +229,6 @@ function operationOpen(id: string, node: string): Failure {
     what: `nothing can be deleted while operation ${id} is unfinished`,
     node,
     why: 'the operation may still need to read a snapshot',
-    next: `kubectl etcd operation show ${id}`,
+    next: advise`$ kubectl etcd operation show ${id}`,
   });
 }

@@ -7,10 +7,9 @@ import { damageFromError } from '../../core/database/check-pages.ts';
 import { SnapshotHasher, type FileHashes } from '../../core/database/checksum.ts';
 import { memberDamagedFailure } from '../../core/database/member-damaged.ts';
 import { omitUndefined } from '../../core/defined.ts';
-import { Failure } from '../../core/failure.ts';
+import { advise, Failure } from '../../core/failure.ts';
 import type { SnapshotOwner } from '../../core/retention/own.ts';
 import { encodedFileExtension, type BackupEncodingOptions } from '../../core/seal/seal.ts';
-import { quotedCommand } from '../../core/shell.ts';
 import { incrementalManifestFormat, manifestPath, type SnapshotManifest } from '../../core/snapshot/manifest.ts';
 import { snapshotNamePrefix, formatBackupFileName } from '../../core/snapshot/store-names.ts';
 import {
@@ -179,7 +178,7 @@ function unchecked(node: string): Failure {
     what: "cannot check the member's database, so the backup was discarded",
     node,
     why: "the agent cannot read etcd's database file, and its state directory has no room for a temporary copy",
-    next: 'free some space on the node, or save to a file on your machine: kubectl etcd snapshot save FILE',
+    next: advise`free some space on the node, or save to a file on your machine: $ kubectl etcd snapshot save FILE`,
   });
 }
 
@@ -227,7 +226,7 @@ async function freeName(
     reason: 'backup-names-taken',
     what: `cannot find an unused file name for this backup in ${store.url}`,
     why: `${mostNames} were tried`,
-    next: quotedCommand`kubectl etcd snapshot list ${store.url}`,
+    next: advise`$ kubectl etcd snapshot list ${store.url}`,
   });
 }
 

@@ -1,6 +1,6 @@
 import { isDeepStrictEqual } from 'node:util';
 import { isMap, isScalar } from 'yaml';
-import { refusalFailure } from '../../core/failure.ts';
+import { advise, refusalFailure, nothingTouched } from '../../core/failure.ts';
 import { parseBoundedYamlDocument } from '../../core/files/bounded-yaml.ts';
 import { replaceYamlScalar } from './edit-yaml.ts';
 import { etcdOptionsFromConfigFile } from './flags.ts';
@@ -47,7 +47,7 @@ export function setConfigFileOptions(
     reason: 'config-file-not-editable',
     what: `cannot set ${[...options.keys()].join(', ')} in ${file}`,
     why: 'the edited file would not have the intended values, or would change others too',
-    next: `write ${file} in plain style, with one option and its value per line; nothing was touched`,
+    next: advise`write ${file} in plain style, with one option and its value per line; ${nothingTouched}`,
   });
 
   /** An edit that removes the lines from the key to the end of its value. */

@@ -1,5 +1,5 @@
 import { isDeepStrictEqual } from 'node:util';
-import { refusalFailure } from '../../core/failure.ts';
+import { advise, refusalFailure, nothingTouched } from '../../core/failure.ts';
 import { readEnvironmentFile } from './environment-file.ts';
 
 /**
@@ -61,7 +61,7 @@ export function setEnvironmentFileVariables(
     reason: 'environment-not-editable',
     what: `cannot set ${[...variables.keys()].join(', ')} in ${file}`,
     why: 'the edited file would not have the intended values, or would change others too',
-    next: `write ${file} in plain style, with one NAME=value per line and no continuation lines; nothing was touched`,
+    next: advise`write ${file} in plain style, with one NAME=value per line and no continuation lines; ${nothingTouched}`,
   });
 }
 

@@ -1,4 +1,4 @@
-import { Failure, messageOf } from '../../core/failure.ts';
+import { advise, Failure, messageOf } from '../../core/failure.ts';
 import { parseBoundedYaml } from '../../core/files/bounded-yaml.ts';
 
 /**
@@ -112,7 +112,7 @@ function unreadableConfig(file: string, why: string, cause?: unknown): Failure {
     reason: 'etcd-config-unreadable',
     what: `cannot read etcd's configuration file ${file}`,
     why,
-    next: `fix ${file} on the node, since etcd would not start with it; to see etcd's own error: kubectl etcd logs`,
+    next: advise`fix ${file} on the node, since etcd would not start with it; to see etcd's own error: $ kubectl etcd logs`,
     cause,
   });
 }

@@ -1,5 +1,5 @@
 import { isAlias, isMap, isNode, isScalar, isSeq, type Node, type YAMLMap } from 'yaml';
-import { messageOf, refusalFailure, type Failure } from '../../core/failure.ts';
+import { advise, messageOf, refusalFailure, type Failure, nothingTouched } from '../../core/failure.ts';
 import { parseBoundedYamlDocument } from '../../core/files/bounded-yaml.ts';
 import { findEtcdContainer, parseManifest, type EtcdContainer, type Pod } from './static-manifest.ts';
 
@@ -119,7 +119,8 @@ export function notEditableRefusal(file: string, why: string, cause?: unknown, n
     reason: 'manifest-not-editable',
     what: `cannot edit etcd's command in ${file} without changing other parts of the file`,
     why,
-    next: next ?? `write ${file} in plain style, with each word of etcd's command on its own line; nothing was touched`,
+    next:
+      next ?? advise`write ${file} in plain style, with each word of etcd's command on its own line; ${nothingTouched}`,
     cause,
   });
 }

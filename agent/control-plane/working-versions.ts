@@ -4,7 +4,7 @@ import { readdir, readFile, rm, stat, utimes } from 'node:fs/promises';
 import { join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import * as v from 'valibot';
-import { Failure, systemErrorCode } from '../../core/failure.ts';
+import { advise, Failure, systemErrorCode } from '../../core/failure.ts';
 import { previousFileVersion, type PreviousFileVersion } from '../../core/protocol/control-plane.ts';
 import { SerialQueue } from '../../core/serial-queue.ts';
 import { withLongerStartupProbe } from '../config-files/edit-probe.ts';
@@ -162,6 +162,6 @@ export function fileChangedFailure(path: string): Failure {
   return new Failure({
     reason: 'cluster-changed',
     what: `${path} has changed since the plan was made`,
-    next: 'roll this operation back; then diagnose again: kubectl etcd doctor',
+    next: advise`roll this operation back; then diagnose again: $ kubectl etcd doctor`,
   });
 }

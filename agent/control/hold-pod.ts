@@ -1,6 +1,5 @@
-import { Failure } from '../../core/failure.ts';
+import { advise, Failure } from '../../core/failure.ts';
 import type { Workload } from '../../core/operation/workload.ts';
-import { quotedCommand } from '../../core/shell.ts';
 import { pathExists, renameDurably } from '../host/fs/durable.ts';
 import { listAllPids } from '../host/proc.ts';
 import { assertNotDistributionManaged } from '../setups/distributions/installer-of.ts';
@@ -24,7 +23,7 @@ export async function holdPodWithoutRuntime(
       reason: 'data-in-use',
       what: `etcd still runs as process ${pid}, and may have the last copy of its data`,
       node,
-      next: `leave the runtime stopped until you have copied the files that etcd has open, or the kubelet may kill it\nto list them on the node: ${quotedCommand`ls -l /proc/${pid}/fd`}`,
+      next: advise`leave the runtime stopped until you have copied the files that etcd has open, or the kubelet may kill it\nto list them on the node: $ ls -l /proc/${pid}/fd`,
     });
   }
   for (const pod of pods) {

@@ -1,10 +1,9 @@
 import { rename, rm } from 'node:fs/promises';
 import { posix } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { Failure } from '../../core/failure.ts';
+import { advise, Failure } from '../../core/failure.ts';
 import { yamlLimitBytes } from '../../core/files/bounded-yaml.ts';
 import type { Workload } from '../../core/operation/workload.ts';
-import { quotedCommand } from '../../core/shell.ts';
 import { parseManifest } from '../config-files/static-manifest.ts';
 import { pathExists, renameDurably, writeDurably } from '../host/fs/durable.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
@@ -246,7 +245,7 @@ export class StaticPodControl implements WorkloadControl {
       what: `the manifest ${this.#pod.file} has reappeared`,
       node: this.#parts.node,
       why: `the original is still at ${this.#pod.aside}, and someone has put another in its place`,
-      next: `on the node, keep the right one as ${this.#pod.aside}, and delete the other; then resume the operation`,
+      next: advise`on the node, keep the right one as ${this.#pod.aside}, and delete the other; then resume the operation`,
     });
   }
 
@@ -256,7 +255,7 @@ export class StaticPodControl implements WorkloadControl {
       what: `there is no manifest for starting ${this.#pod.component}`,
       node: this.#parts.node,
       why: `neither ${this.#pod.file} nor ${this.#pod.aside} exists`,
-      next: `on the node: put the manifest at ${this.#pod.aside}; then resume the operation`,
+      next: advise`on the node: put the manifest at ${this.#pod.aside}; then resume the operation`,
     });
   }
 
@@ -266,7 +265,7 @@ export class StaticPodControl implements WorkloadControl {
       what: `${this.#pod.component} does not stop`,
       node: this.#parts.node,
       why: `${containers} containers and ${sandboxes} sandboxes of ${this.#pod.pod} are still there`,
-      next: 'on the node: systemctl status containerd kubelet; then resume the operation, or roll it back',
+      next: advise`on the node: $ systemctl status containerd kubelet; then resume the operation, or roll it back`,
     });
   }
 
@@ -280,11 +279,11 @@ export class StaticPodControl implements WorkloadControl {
       ...(image === undefined
         ? {
             why: state.lastError ?? `the kubelet has not started it: its newest container is ${state.state}`,
-            next: 'on the node: journalctl -u kubelet; then resume the operation, or roll it back',
+            next: advise`on the node: $ journalctl -u kubelet; then resume the operation, or roll it back`,
           }
         : {
             why: `its image ${image} is no longer on the node: when the disk is nearly full, the kubelet deletes unused images`,
-            next: `on the node, free up space; then: ${quotedCommand`crictl pull ${image}`}; or without a registry: ctr -n k8s.io images import FILE; then resume the operation`,
+            next: advise`on the node, free up space; then: $ crictl pull ${image}; or without a registry: $ ctr -n k8s.io images import FILE; then resume the operation`,
           }),
     });
   }

@@ -1,8 +1,7 @@
 import { mkdir, rmdir } from 'node:fs/promises';
 import { posix } from 'node:path';
-import { Failure, messageOf, catchFailure } from '../../core/failure.ts';
+import { advise, Failure, messageOf, catchFailure } from '../../core/failure.ts';
 import type { Workload } from '../../core/operation/workload.ts';
-import { quotedCommand } from '../../core/shell.ts';
 import { pathExists } from '../host/fs/durable.ts';
 import type { HostNode } from '../host/fs/root.ts';
 import type { HostCommandRunner } from '../host/host-commands.ts';
@@ -48,14 +47,14 @@ async function checkKubelet(pods: readonly StaticPod[], { root, node }: Parts): 
       reason: 'kubelet-not-running',
       what: 'the kubelet is not running, and has no certificates, as after kubeadm reset',
       node,
-      next: 'see how to join the node again:\nkubectl etcd doctor',
+      next: advise`see how to join the node again:\n$ kubectl etcd doctor`,
     });
   if (running === undefined)
     throw new Failure({
       reason: 'kubelet-not-running',
       what: 'the kubelet is not running, so etcd could not be restarted',
       node,
-      next: 'on the node: systemctl start kubelet; to see why it stopped: journalctl -u kubelet',
+      next: advise`on the node: $ systemctl start kubelet; to see why it stopped: $ journalctl -u kubelet`,
     });
   const told = await readKubeletSetting(root, staticPodPathSetting, running);
   const reads = told === undefined ? undefined : await root.canonical(told);
@@ -66,7 +65,7 @@ async function checkKubelet(pods: readonly StaticPod[], { root, node }: Parts): 
         what: `the kubelet does not read the manifests in ${folder}`,
         node,
         why: told === undefined ? 'it has no manifest folder configured' : `it reads those in ${told}`,
-        next: "check staticPodPath in the kubelet's configuration, and restart the kubelet if it has changed; to see its flags on the node: ps -o args= -C kubelet",
+        next: advise`check staticPodPath in the kubelet's configuration, and restart the kubelet if it has changed; to see its flags on the node: $ ps -o args= -C kubelet`,
       });
 }
 
@@ -85,7 +84,7 @@ async function checkRuntime(pods: readonly StaticPod[], { root, node }: Parts): 
     what: `the container runtime has no pods, but ${pods.map(({ component }) => component).join(', ')} should run here`,
     node,
     why: `${runtimeName} on ${runtime.socketPath}: another runtime may run them, or the kubelet has not started yet`,
-    next: "on the node, check the kubelet's --container-runtime-endpoint: ps -o args= -C kubelet; read its log: journalctl -u kubelet",
+    next: advise`on the node, check the kubelet's --container-runtime-endpoint: $ ps -o args= -C kubelet; read its log: $ journalctl -u kubelet`,
   });
 }
 
@@ -98,7 +97,7 @@ async function checkNodeName(pods: readonly StaticPod[], { root, node }: Parts):
     what: `the kubelet now calls this node ${other}`,
     node,
     why: "the node's host name has changed",
-    next: 'see how to fix the name: kubectl etcd doctor',
+    next: advise`see how to fix the name: $ kubectl etcd doctor`,
   });
 }
 
@@ -110,7 +109,7 @@ async function checkUnit(unit: string, { root, node, run }: Parts): Promise<void
       what: `kubectl etcd cannot stop and start ${unit}`,
       node,
       why,
-      next: `on the node: ${quotedCommand`systemctl status ${unit}`}`,
+      next: advise`on the node: $ systemctl status ${unit}`,
       cause,
     });
   const shown = await run(['systemctl', 'show', '--property=LoadState,CanStart,CanStop', unit]);

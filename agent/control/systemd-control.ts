@@ -1,8 +1,7 @@
 import { mkdir, rmdir } from 'node:fs/promises';
 import { dirname } from 'node:path';
-import { asFailure, Failure } from '../../core/failure.ts';
+import { advise, asFailure, Failure } from '../../core/failure.ts';
 import { systemdNoStartDropIn, type Workload } from '../../core/operation/workload.ts';
-import { quotedCommand } from '../../core/shell.ts';
 import { removeDurably, writeDurably } from '../host/fs/durable.ts';
 import { restoreOriginal, editFileWithBackup } from './edit-file.ts';
 import type { ControlOptions, ControlDependencies, WorkloadControl } from './workload-control.ts';
@@ -54,7 +53,7 @@ export class SystemdControl implements WorkloadControl {
         reason: 'not-stopped',
         what: `${this.#unit} does not stop`,
         node: this.#parts.node,
-        next: `on the node: ${quotedCommand`systemctl status ${this.#unit}`}`,
+        next: advise`on the node: $ systemctl status ${this.#unit}`,
       });
   }
 

@@ -1,7 +1,7 @@
 import { readdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { readSummary, type SnapshotSummary } from '../../core/database/summary.ts';
-import { Failure, systemErrorCode } from '../../core/failure.ts';
+import { advise, Failure, systemErrorCode } from '../../core/failure.ts';
 import { openFile } from '../../core/files/source.ts';
 import { readWal, type WalReadResult, type WalFolder } from '../../core/wal/read-wal.ts';
 
@@ -53,7 +53,7 @@ export async function readMemberFileState({ member, wal }: MemberDataPaths): Pro
       reason: 'database-stale',
       what: "etcd's database file is older than the rest of its data directory",
       why: `the database has the changes up to log entry ${appliedIndex}, but etcd had already applied entry ${snapshot}`,
-      next: 'kubectl etcd doctor',
+      next: advise`$ kubectl etcd doctor`,
     });
   return { wal: facts, summary, commitIndex, appliedIndex };
 }

@@ -1,6 +1,6 @@
 import { lstat } from 'node:fs/promises';
 import { join } from 'node:path';
-import { refusalFailure, type Failure } from '../../core/failure.ts';
+import { advise, refusalFailure, type Failure } from '../../core/failure.ts';
 import type { EtcdSetup } from '../../core/protocol/messages.ts';
 import type { WalEndState } from '../../core/wal/log-end.ts';
 import type { WalFolder } from '../../core/wal/read-wal.ts';
@@ -128,7 +128,7 @@ export class EmptyDataGuard {
       what: `etcd is kept from starting: its data in ${dataDir} is gone, and starting without it could make the cluster lose writes`,
       node,
       ...(isMounted
-        ? { next: `kubectl etcd member rejoin ${node}` }
+        ? { next: advise`$ kubectl etcd member rejoin ${node}` }
         : {
             why: `the file system that was mounted at ${mountPoint} is missing`,
             next: `on the node: mount ${mountPoint}; etcd then starts by itself; if the disk is lost: kubectl etcd member rejoin ${node}`,

@@ -5,6 +5,7 @@ import {
   type AgentRegistry,
   type StoreOrScheduleRecord,
 } from '../../core/access/register.ts';
+import { advise } from '../../core/failure.ts';
 import { nextScheduleRecord } from '../backup/definitions.ts';
 import { digestOf } from './follow-object.ts';
 import type { DeclaredSettings } from './resolve.ts';
@@ -43,7 +44,7 @@ export function withDeclared(register: AgentRegistry, wanted: DeclaredSettings, 
     if (user !== undefined && !wanted.stores.some((store) => store.name === name))
       throw badDeclaration(
         `backups.stores.${name} is gone, but schedule ${user.name} uses it`,
-        `declare the store again, or: kubectl etcd schedule remove ${user.name}`,
+        advise`declare the store again, or: $ kubectl etcd schedule remove ${user.name}`,
       );
   }
   return next;

@@ -4,10 +4,10 @@ import * as v from 'valibot';
 import type { DeclarationRecord, FollowedObject } from '../../core/access/declaration.ts';
 import { declaredClusterName } from '../../core/access/declared-name.ts';
 import { unchosenClusterName, upsertClusterRecord, type AgentRegistry } from '../../core/access/register.ts';
+import type { Message } from '../../core/advice.ts';
 import { omitUndefined } from '../../core/defined.ts';
-import { catchFailure, Failure } from '../../core/failure.ts';
+import { advise, catchFailure, Failure } from '../../core/failure.ts';
 import { decodeJson } from '../../core/protocol/decode.ts';
-import { quotedCommand } from '../../core/shell.ts';
 import type { ObjectVersion } from '../api-server/agents-namespace.ts';
 import { declaredIn, withDeclared, withoutDeclaration } from './apply.ts';
 import { followObject, isRestored } from './follow-object.ts';
@@ -118,7 +118,7 @@ function otherClusterNamedIn(found: ObjectVersion, register: AgentRegistry, clus
 function ofOtherCluster(name: string, { cluster }: AgentRegistry): Failure {
   return notInCluster(
     `the declaration is for the cluster ${name}, but this is ${cluster?.name ?? ''}`,
-    `apply this cluster's own values; or, to rename this cluster: ${quotedCommand`kubectl etcd install --name ${name}`}`,
+    advise`apply this cluster's own values; or, to rename this cluster: $ kubectl etcd install --name ${name}`,
   );
 }
 
@@ -271,7 +271,7 @@ function restoredProblem({ daemonSet, secrets }: Unversioned, missing: readonly 
   if (daemonSet.restored === '')
     return notInCluster(
       'a restore has brought back a DaemonSet without a declaration',
-      'delete it: kubectl -n kubectl-etcd delete daemonset kubectl-etcd-agent; then deploy your current values again, or run: kubectl etcd install',
+      advise`delete it: $ kubectl -n kubectl-etcd delete daemonset kubectl-etcd-agent; then deploy your current values again, or run: $ kubectl etcd install`,
     );
   if (isRestored(daemonSet)) return notInCluster('a restore has brought back an older declaration', applyAgainAdvice);
   const used = secretsOf(daemonSet.accepted);
@@ -285,7 +285,7 @@ function restoredProblem({ daemonSet, secrets }: Unversioned, missing: readonly 
   );
 }
 
-function notInCluster(why: string, next = 'apply your current values again'): Failure {
+function notInCluster(why: string, next: Message = 'apply your current values again'): Failure {
   return new Failure({
     reason: 'declaration-outdated',
     what: 'the agents do not follow the declaration in the cluster',

@@ -2,7 +2,7 @@
 import { createHash } from 'node:crypto';
 import { readFile, rm, rmdir, stat } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
-import { refusalFailure } from '../../core/failure.ts';
+import { advise, refusalFailure } from '../../core/failure.ts';
 import { readFileWithReusedBuffer } from '../../core/protocol/block-buffers.ts';
 import type { UploadedFileInfo } from '../../core/protocol/distributions.ts';
 import { pathExists, makeFolders, writeDurably } from '../host/fs/durable.ts';
@@ -46,7 +46,7 @@ export async function receiveSnapshot({
       reason: 'file-exists',
       what: `a different file already exists at the snapshot's destination: ${hostPath}`,
       node,
-      next: 'move that file away, or rename the snapshot; then run the same command again',
+      next: advise`move that file away, or rename the snapshot; then run the same command again`,
     });
   const folder = dirname(path);
   const record = recordIn(stateDirectory);

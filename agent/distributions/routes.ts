@@ -1,4 +1,4 @@
-import { refusalFailure, type Failure } from '../../core/failure.ts';
+import { advise, refusalFailure, type Failure } from '../../core/failure.ts';
 import { readBlocks } from '../../core/protocol/block-reader.ts';
 import { installerSnapshotPath } from '../../core/protocol/delivery-place.ts';
 import { parseFileInfoQuery, type InstallerNodeSetup } from '../../core/protocol/distributions.ts';
@@ -66,7 +66,7 @@ export class DistributionRestoreService {
       reason: 'handover-refused',
       what,
       node: this.#node,
-      next: 'kubectl etcd status -o wide; then run the same command again',
+      next: advise`$ kubectl etcd status -o wide; then run the same command again`,
     });
   }
 }

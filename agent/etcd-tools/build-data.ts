@@ -2,9 +2,8 @@ import { randomBytes } from 'node:crypto';
 import { chmod, mkdir, readdir, rename, rm, stat } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
 import { readSummary } from '../../core/database/summary.ts';
-import { asFailure, Failure, messageOf } from '../../core/failure.ts';
+import { advise, asFailure, Failure, messageOf } from '../../core/failure.ts';
 import { openFile } from '../../core/files/source.ts';
-import { quotedCommand } from '../../core/shell.ts';
 import { fsyncPath, fsyncTree } from '../host/fs/durable.ts';
 import { runBuiltInRestore } from './built-in/restore.ts';
 import { nameOfTool, type EtcdRestoreTool } from './find-tool.ts';
@@ -117,7 +116,7 @@ async function restore(options: DataDirBuildOptions, suffix: string): Promise<vo
     reason: 'restore-failed',
     what: `${nameOfTool(tool)} cannot build a data directory from ${snapshot}`,
     why,
-    next: `on the node: ${quotedCommand`kubectl-etcd snapshot verify ${snapshot}`}; check the free space: ${quotedCommand`df ${dirname(into)}`}`,
+    next: advise`on the node: $ kubectl-etcd snapshot verify ${snapshot}; check the free space: $ df ${dirname(into)}`,
   });
 }
 

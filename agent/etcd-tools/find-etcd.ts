@@ -1,7 +1,7 @@
 import { stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { parseVersion } from '../../core/etcd-versions.ts';
-import { Failure } from '../../core/failure.ts';
+import { advise, Failure } from '../../core/failure.ts';
 import { probeToolVersion, toolDirectories, type FindToolOptions } from './find-tool.ts';
 import { librariesFolder } from './keep-tools.ts';
 import { dynamicLoaderArguments } from './shared-libraries.ts';
@@ -35,7 +35,7 @@ export async function findEtcdProgram(options: Omit<FindToolOptions, 'needsBump'
     reason: 'no-etcd-program',
     what: `the etcd ${version} binary is missing on this node`,
     why: said.length === 0 ? "the agent couldn't copy it from etcd's image, and the host has none" : said.join('; '),
-    next: `put the etcd ${version} binary in /usr/local/bin on the node; you can copy it from etcd's release archive or image`,
+    next: advise`put the etcd ${version} binary in /usr/local/bin on the node; you can copy it from etcd's release archive or image`,
   });
 }
 

@@ -1,7 +1,7 @@
 import { readdir, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { compareVersions, etcdVersionHasBehavior, parseVersion, type EtcdVersion } from '../../core/etcd-versions.ts';
-import { Failure } from '../../core/failure.ts';
+import { advise, Failure } from '../../core/failure.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 import { readToolVersion } from './ask-version.ts';
 import { librariesFolder, toolsFolder } from './keep-tools.ts';
@@ -74,7 +74,7 @@ export async function findRestoreTool(options: FindToolOptions): Promise<EtcdRes
     reason: 'no-etcd-tool',
     what: `no etcdutl or etcdctl on this node can build data for etcd ${version}${needsBump ? ' and bump its revision' : ''}`,
     why: [...unfit, ...nowhere, "the built-in restore doesn't know this version"].join('; '),
-    next: `put etcdutl ${wantedVersion(version)} in /usr/local/bin on the node; you can copy it from etcd's release archive or image`,
+    next: advise`put etcdutl ${wantedVersion(version)} in /usr/local/bin on the node; you can copy it from etcd's release archive or image`,
   });
 }
 

@@ -2,6 +2,7 @@ import { spawn } from 'node:child_process';
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
+import type { Message } from '../../core/advice.ts';
 import { Failure, messageOf, systemErrorCode } from '../../core/failure.ts';
 import { keepPolling, pollUntil } from '../../core/poll.ts';
 import { MemberClient, type MemberEndpoint } from '../etcd/member-client.ts';
@@ -38,7 +39,7 @@ export interface StandaloneMember {
   /** Run at low priority, so as not to starve the node's real member. */
   readonly isPatient?: boolean | undefined;
   /** The hint to show if it fails to start. */
-  readonly next: string;
+  readonly next: Message;
   readonly signal: AbortSignal;
 }
 

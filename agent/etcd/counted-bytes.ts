@@ -1,4 +1,4 @@
-import { Failure } from '../../core/failure.ts';
+import { advise, Failure } from '../../core/failure.ts';
 import type { BlockStreamTrailer } from '../../core/protocol/messages.ts';
 
 const checksumBytes = 32;
@@ -30,7 +30,7 @@ export class ByteCounter implements AsyncIterable<Buffer> {
       throw new Failure({
         reason: 'snapshot-interrupted',
         what: 'etcd sent an empty snapshot',
-        next: 'kubectl etcd logs NODE',
+        next: advise`$ kubectl etcd logs NODE`,
       });
     return { lengthBytes: this.#lengthBytes, sha256: this.#tail.toString('hex') };
   }

@@ -1,7 +1,7 @@
 import { createPrivateKey, type X509Certificate } from 'node:crypto';
 import { posix } from 'node:path';
 import { omitUndefined } from '../../core/defined.ts';
-import { Failure, messageOf } from '../../core/failure.ts';
+import { advise, Failure, messageOf } from '../../core/failure.ts';
 import type { TlsFiles } from '../config-files/options.ts';
 import { parsePemCertificates, certificateUnreadableFailure } from '../config-files/read-certificates.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
@@ -65,7 +65,7 @@ export async function chooseCredentials(options: {
       why: `none of these exists: ${candidates(tls)
         .map(({ certFile }) => certFile)
         .join(', ')}`,
-      next: 'on the node: kubeadm init phase certs etcd-healthcheck-client',
+      next: advise`on the node: $ kubeadm init phase certs etcd-healthcheck-client`,
     })
   );
 }
@@ -178,7 +178,7 @@ function assertValid(certificate: X509Certificate, file: string, now: Date): voi
       reason: 'certificate-expired',
       what: `the certificate ${file} has expired`,
       why: `it was valid until ${dateOf(validToDate)}`,
-      next: 'kubectl etcd certs check; then: kubectl etcd certs renew',
+      next: advise`$ kubectl etcd certs check; then: $ kubectl etcd certs renew`,
     });
   }
   if (now < validFromDate) {
@@ -186,7 +186,7 @@ function assertValid(certificate: X509Certificate, file: string, now: Date): voi
       reason: 'certificate-not-yet-valid',
       what: `the certificate ${file} is not valid yet`,
       why: `it is valid from ${dateOf(validFromDate)}, but this node's clock says ${dateOf(now)}`,
-      next: 'on the node: timedatectl; correct its clock if it is wrong',
+      next: advise`on the node: $ timedatectl; correct its clock if it is wrong`,
     });
   }
 }

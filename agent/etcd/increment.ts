@@ -1,7 +1,7 @@
 import type { Database } from '../../core/bbolt/database.ts';
 import { openDatabase } from '../../core/database/open-database.ts';
 import { summarizeDatabase, type SnapshotSummary } from '../../core/database/summary.ts';
-import { Failure } from '../../core/failure.ts';
+import { advise, Failure } from '../../core/failure.ts';
 import {
   effectiveCompactRevision,
   compareFingerprints,
@@ -148,7 +148,7 @@ function mayLackWrites(node: string, why: string | undefined): Failure {
     what: 'the member may be missing writes, so it cannot provide an incremental backup',
     node,
     why,
-    next: 'kubectl etcd status',
+    next: advise`$ kubectl etcd status`,
   });
 }
 
@@ -158,6 +158,6 @@ function outOfReach(node: string): Failure {
     what: "cannot read the member's database file, so this node cannot take incremental backups",
     node,
     why: 'the agent cannot find the file that etcd has open',
-    next: 'to take full backups only: kubectl etcd schedule set NAME --no-increments',
+    next: advise`to take full backups only: $ kubectl etcd schedule set NAME --no-increments`,
   });
 }

@@ -1,7 +1,7 @@
 import { decodeLiveKeyValue } from '../../core/database/key-value-stream.ts';
 import { openDatabase } from '../../core/database/open-database.ts';
 import { omitUndefined } from '../../core/defined.ts';
-import { Failure } from '../../core/failure.ts';
+import { advise, Failure } from '../../core/failure.ts';
 import { readKeyBatches, readKeyValue } from '../../core/keyspace/keyspace.ts';
 import { encodeCreationTimeStub } from '../../core/kubernetes/created-seconds.ts';
 import { KeyRecordWriter } from '../../core/protocol/key-records.ts';
@@ -233,7 +233,7 @@ function whyUnlisted(thrown: unknown, node: string, revision?: number): unknown 
           node,
           why: thrown.message,
           cause: thrown,
-          next: 'a snapshot may have it: kubectl etcd snapshot list',
+          next: advise`a snapshot may have it: $ kubectl etcd snapshot list`,
         });
       return new Failure({
         reason: 'keys-compacted',
@@ -249,7 +249,7 @@ function whyUnlisted(thrown: unknown, node: string, revision?: number): unknown 
         what: 'etcd cannot list its keys',
         node,
         why: thrown.message,
-        next: `kubectl etcd logs ${node}`,
+        next: advise`$ kubectl etcd logs ${node}`,
         cause: thrown,
       });
   }

@@ -1,4 +1,4 @@
-import { Failure } from '../../core/failure.ts';
+import { advise, Failure } from '../../core/failure.ts';
 import { isAuthErrorText, authRequiredDetails } from '../../core/protocol/wants-user.ts';
 import { connectionCauseOf } from '../../core/system-errors.ts';
 import { GrpcError, grpcStatus } from '../grpc/session.ts';
@@ -16,7 +16,7 @@ export function memberNotRespondingFailure(thrown: unknown, node: string): unkno
     node,
     why: thrown.message,
     ...(connectionCauseOf(thrown.cause) === 'timeout' && { timedOut: true }),
-    next: `kubectl etcd logs ${node}`,
+    next: advise`$ kubectl etcd logs ${node}`,
     cause: thrown,
   });
 }

@@ -1,5 +1,5 @@
 import { constants, type ClientHttp2Stream } from 'node:http2';
-import { Failure, messageOf } from '../../core/failure.ts';
+import { advise, Failure, messageOf } from '../../core/failure.ts';
 import { BufferRing, freeChunksAfterUse } from '../../core/protocol/block-buffers.ts';
 import { ChunkQueue } from '../../core/protocol/chunk-queue.ts';
 import { beginCall, openSession, waitForCallStatus } from '../grpc/session.ts';
@@ -61,7 +61,7 @@ export function brokenStreamFailure(thrown: unknown, signal: AbortSignal): unkno
     reason: 'snapshot-interrupted',
     what: 'etcd interrupted the snapshot',
     why: messageOf(thrown),
-    next: 'see which members answer: kubectl etcd status; to save from another, add --node NODE',
+    next: advise`see which members answer: $ kubectl etcd status; to save from another, add --node NODE`,
     cause: thrown,
   });
 }

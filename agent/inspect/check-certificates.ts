@@ -1,5 +1,5 @@
 import { X509Certificate } from 'node:crypto';
-import { Failure } from '../../core/failure.ts';
+import { advise, Failure } from '../../core/failure.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import type { FailureRecord } from '../../core/protocol/messages.ts';
 import type { HostNode, HostFilesystem } from '../host/fs/root.ts';
@@ -31,6 +31,8 @@ async function problemOf(file: string, root: HostFilesystem, now: Date): Promise
     reason: expired ? 'certificate-expired' : 'certificate-not-yet-valid',
     what: `certificate ${file} ${expired ? 'has expired' : 'is not valid yet'}, so nothing can start with it`,
     why: `it is valid from ${validFromDate.toISOString()} to ${validToDate.toISOString()}`,
-    next: expired ? 'kubectl etcd certs renew --all' : 'on the node: timedatectl; correct its clock if it is wrong',
+    next: expired
+      ? advise`$ kubectl etcd certs renew --all`
+      : advise`on the node: $ timedatectl; correct its clock if it is wrong`,
   });
 }

@@ -1,5 +1,5 @@
 import { posix } from 'node:path';
-import { Failure, catchFailure, refusalFailure } from '../../core/failure.ts';
+import { advise, Failure, catchFailure, refusalFailure } from '../../core/failure.ts';
 import type { ConfigurationDraft, MemberHostState } from '../../core/operation/member-host.ts';
 import type { Workload } from '../../core/operation/workload.ts';
 import { findApiServer } from '../api-server/api-server.ts';
@@ -97,6 +97,6 @@ function cannotRunHere(node: string, why: string): Failure {
     what: 'etcd cannot run here the way it does on the other node',
     node,
     why,
-    next: 'see how each node runs etcd: kubectl etcd status -o wide',
+    next: advise`see how each node runs etcd: $ kubectl etcd status -o wide`,
   });
 }

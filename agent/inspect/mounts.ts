@@ -1,5 +1,5 @@
 import { posix } from 'node:path';
-import { Failure } from '../../core/failure.ts';
+import { advise, Failure } from '../../core/failure.ts';
 import { parseMountPoints } from '../../core/files/mount-table.ts';
 import type { EtcdSetup } from '../../core/protocol/messages.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
@@ -30,7 +30,7 @@ function cannotMove(dataDir: string, why: string): Failure {
     reason: 'cannot-move',
     what: `cannot replace the data, because ${dataDir}/member cannot be moved aside`,
     why,
-    next: 'make member a plain directory, and mount its disk at the data directory or above; if you set --wal-dir, use a directory outside member that is not itself a mount point',
+    next: advise`make member a plain directory, and mount its disk at the data directory or above; if you set --wal-dir, use a directory outside member that is not itself a mount point`,
   });
 }
 

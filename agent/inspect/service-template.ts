@@ -1,6 +1,6 @@
 import { stat } from 'node:fs/promises';
 import { posix } from 'node:path';
-import { refusalFailure } from '../../core/failure.ts';
+import { advise, refusalFailure } from '../../core/failure.ts';
 import type { FileToArchive } from '../../core/files/archive/write-tar.ts';
 import type { MemberTemplateRequest } from '../../core/operation/member-host.ts';
 import { systemdNoStartDropIn } from '../../core/operation/workload.ts';
@@ -44,7 +44,7 @@ export async function archiveEtcdService(
       reason: 'host-not-supported',
       what: 'etcd is not a plain systemd service here, so its files cannot be copied to another node',
       node,
-      next: 'see how each node runs etcd: kubectl etcd status -o wide',
+      next: advise`see how each node runs etcd: $ kubectl etcd status -o wide`,
     });
   const flags = flagsForTargetMember(unit.options, wanted, etcd.source);
   const exchanged = { flags, hosts: hostReplacements(unit.options, flags) };

@@ -1,6 +1,6 @@
 import { rm, rmdir } from 'node:fs/promises';
 import { join, posix } from 'node:path';
-import { Failure } from '../../core/failure.ts';
+import { advise, Failure } from '../../core/failure.ts';
 import { requireFreeSpace } from '../../core/files/room.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
 import { keepPolling, pollUntil } from '../../core/poll.ts';
@@ -106,7 +106,7 @@ export class OfflineSnapshotter {
       // Raise the commit index as `recover` does, because the value on disk lags behind acknowledged writes.
       await advanceWalCommitIndex(memberPathsInCopy(copy).wal, wal, wal.last.index);
       await makeFolders(folder);
-      const next = `the data itself is unchanged; save a snapshot from another member; to see what is wrong here: kubectl etcd logs ${node}`;
+      const next = advise`the data itself is unchanged; save a snapshot from another member; to see what is wrong here: $ kubectl etcd logs ${node}`;
       await withStandaloneMember(
         { data: 'copy', program, ...copy, ...member, folder, next, signal },
         async (_, endpoint) => {
@@ -139,7 +139,7 @@ function stoppedMember(nodeState: NodeState) {
       what: 'cannot tell which etcd version runs here',
       node,
       why: 'etcd has not answered since the agent was installed here',
-      next: `kubectl etcd logs ${node}`,
+      next: advise`$ kubectl etcd logs ${node}`,
     });
   requireFreeSpace(
     places,
@@ -150,7 +150,7 @@ function stoppedMember(nodeState: NodeState) {
         what: `not enough space to copy the data on the file system of ${places.dataDir}`,
         node,
         why,
-        next: 'to find old data to delete: kubectl etcd kept list',
+        next: advise`to find old data to delete: $ kubectl etcd kept list`,
       }),
   );
   const listed = members.find(({ id }) => id === raft.memberId)?.peerUrls ?? [];
@@ -186,7 +186,7 @@ async function copyWhole(
         what: "cannot copy the member's data: a process is writing to it, or did so a moment ago",
         node,
         why: pid === undefined ? undefined : `process ${pid} has locked its database`,
-        next: `run the command again in a few seconds; if it fails again: kubectl etcd logs ${node}`,
+        next: advise`run the command again in a few seconds; if it fails again: $ kubectl etcd logs ${node}`,
       });
     return keepPolling;
   });

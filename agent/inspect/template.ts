@@ -1,5 +1,5 @@
 import { posix } from 'node:path';
-import { Failure, refusalFailure } from '../../core/failure.ts';
+import { advise, Failure, refusalFailure } from '../../core/failure.ts';
 import { yamlLimitBytes } from '../../core/files/bounded-yaml.ts';
 import type { ConfigurationDraft, MemberTemplate, MemberTemplateRequest } from '../../core/operation/member-host.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
@@ -39,7 +39,7 @@ async function draftFor(
       reason: 'host-not-supported',
       what: 'etcd is a systemd service here, and its configuration cannot be copied to another node',
       node,
-      next: `on the other node, create ${source} and its environment file with that node's name and addresses; do not start the unit; then try again`,
+      next: advise`on the other node, create ${source} and its environment file with that node's name and addresses; do not start the unit; then try again`,
     });
   const text = await root.readYaml(source, yamlLimitBytes);
   const draft =

@@ -1,4 +1,4 @@
-import { refusalFailure, type Failure } from '../../core/failure.ts';
+import { advise, refusalFailure, type Failure } from '../../core/failure.ts';
 import type { AgentRemovalReply } from '../../core/protocol/messages.ts';
 import { agentApiPath } from '../../core/protocol/paths.ts';
 import type { AgentConfiguration } from '../configuration.ts';
@@ -42,6 +42,6 @@ function stillNeeded(operation: string, node: string): Failure {
     reason: 'operation-open',
     what: `operation ${operation} is not finished, and needs the agent`,
     node,
-    next: `kubectl etcd operation show ${operation}; then resume, roll back or abandon the operation`,
+    next: advise`$ kubectl etcd operation show ${operation}; then resume, roll back or abandon the operation`,
   });
 }

@@ -1,4 +1,4 @@
-import { Failure, messageOf, refusalFailure } from '../../core/failure.ts';
+import { advise, Failure, messageOf, refusalFailure, nothingTouched } from '../../core/failure.ts';
 import type { KeyChangeRequest } from '../../core/protocol/key-changes.ts';
 import type { MemberEndpoint } from '../etcd/member-client.ts';
 
@@ -31,14 +31,14 @@ export async function putOrDeleteKey(own: MemberEndpoint, node: string, change: 
         reason: 'lease-gone',
         what: `etcd has no lease ${lease}`,
         why: 'the lease has expired or was revoked, so no key can be attached to it',
-        next: 'nothing was touched; to write the key so that it never expires, leave out --lease',
+        next: advise`${nothingTouched}; to write the key so that it never expires, leave out --lease`,
       });
     throw new Failure({
       reason: 'key-not-written',
       what: 'etcd did not confirm the change',
       node,
       why: messageOf(thrown),
-      next: 'check whether it was applied before you try again: kubectl etcd get KEY',
+      next: advise`check whether it was applied before you try again: $ kubectl etcd get KEY`,
       cause: thrown,
     });
   } finally {
@@ -48,6 +48,6 @@ export async function putOrDeleteKey(own: MemberEndpoint, node: string, change: 
     reason: 'key-changed',
     what: 'another client has just changed this key',
     node,
-    next: 'nothing was touched; check its current value: kubectl etcd get KEY',
+    next: advise`${nothingTouched}; check its current value: $ kubectl etcd get KEY`,
   });
 }

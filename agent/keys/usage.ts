@@ -1,5 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { Failure } from '../../core/failure.ts';
+import { advise, Failure } from '../../core/failure.ts';
 import type { RandomAccessSource } from '../../core/files/source.ts';
 import { readUsage } from '../../core/keyspace/usage.ts';
 import type { UsageLine } from '../../core/protocol/live-usage.ts';
@@ -38,7 +38,7 @@ async function inMemory(own: MemberEndpoint, node: string, signal: AbortSignal):
         reason: 'database-out-of-reach',
         what: "cannot read etcd's database file",
         node,
-        next: 'save a snapshot: kubectl etcd snapshot save now.db; then analyze that file: kubectl etcd snapshot usage now.db',
+        next: advise`save a snapshot: $ kubectl etcd snapshot save now.db; then analyze that file: $ kubectl etcd snapshot usage now.db`,
       });
     // Copy the piece, since its buffer is reused.
     pieces.push(Buffer.from(piece));

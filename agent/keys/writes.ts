@@ -1,5 +1,5 @@
 import { once } from 'node:events';
-import { Failure, messageOf } from '../../core/failure.ts';
+import { advise, Failure, messageOf } from '../../core/failure.ts';
 import { lastFieldManagerOf } from '../../core/kubernetes/writer.ts';
 import type { KeyWriteEvent } from '../../core/protocol/key-changes.ts';
 import type { MemberEndpoint } from '../etcd/member-client.ts';
@@ -63,7 +63,7 @@ export async function* watchWrites(
       what: 'etcd ended the watch',
       node,
       why: messageOf(thrown),
-      next: `run the command again; if it fails again: kubectl etcd logs ${node}`,
+      next: advise`run the command again; if it fails again: $ kubectl etcd logs ${node}`,
       cause: thrown,
     });
   } finally {

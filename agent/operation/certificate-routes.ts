@@ -2,7 +2,7 @@ import type * as v from 'valibot';
 import { extendCaValidity, parseCertificates, findCertificateForKey } from '../../core/certificates/authority.ts';
 import { issueKeyPair } from '../../core/certificates/issue-pair.ts';
 import { readKubeconfig } from '../../core/certificates/kubeconfig.ts';
-import { Failure, catchFailure, refusalFailure } from '../../core/failure.ts';
+import { advise, Failure, catchFailure, refusalFailure } from '../../core/failure.ts';
 import { kubeletProfile } from '../../core/operation/certificate-profile.ts';
 import {
   caCertificateRequest,
@@ -78,7 +78,7 @@ async function issueClient(kubeletOf: string | undefined, parts: Parts): Promise
       what: 'cannot issue a certificate for the API server',
       node,
       why: `this needs the Kubernetes CA with its key, and /etc/kubernetes/admin.conf, as kubeadm creates them`,
-      next: "list the nodes' certificates: kubectl etcd certs check -o wide",
+      next: advise`list the nodes' certificates: $ kubectl etcd certs check -o wide`,
     });
   const authority = { certificate: await root.readText(ca.file), key: await root.readText(ca.keyFile) };
   const own = await root.readText(admin.file);

@@ -1,4 +1,4 @@
-import { messageOf, refusalFailure } from '../../core/failure.ts';
+import { advise, messageOf, refusalFailure } from '../../core/failure.ts';
 import type { JournalRecord, OperationOutcome } from '../../core/operation/journal.ts';
 import type { StoredOperation } from '../../core/operation/messages.ts';
 import { allSteps, type Plan } from '../../core/operation/plan.ts';
@@ -21,7 +21,7 @@ export async function closeOperation(
       reason: 'step-running',
       what: `a step of ${plan.id} is running`,
       node,
-      next: `kubectl etcd operation show ${plan.id}; close the operation once the step has ended`,
+      next: advise`$ kubectl etcd operation show ${plan.id}; close the operation once the step has ended`,
     });
   // Any step requested from now on queues behind this, and finds the operation closed.
   await runner.queue.run(async () => {
@@ -72,7 +72,7 @@ function assertMayEnd(
     what: `operation ${plan.id} cannot be marked as ${outcome} on this node`,
     node,
     why: own.map(({ id }) => `${id} ${steps.get(id) ?? 'open'}`).join(', '),
-    next: `kubectl etcd operation show ${plan.id}; then resume, roll back or abandon the operation`,
+    next: advise`$ kubectl etcd operation show ${plan.id}; then resume, roll back or abandon the operation`,
   });
 }
 

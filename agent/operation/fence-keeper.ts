@@ -2,11 +2,11 @@ import { readFile, rm, stat } from 'node:fs/promises';
 import { join, posix } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import * as v from 'valibot';
-import { Failure, messageOf, refusalFailure, systemErrorCode } from '../../core/failure.ts';
+import { joinAdvice, type Message } from '../../core/advice.ts';
+import { advise, Failure, messageOf, refusalFailure, systemErrorCode } from '../../core/failure.ts';
 import type { RetainedDataReply } from '../../core/operation/messages.ts';
 import { workload, type Workload } from '../../core/operation/workload.ts';
 import { decodeJson } from '../../core/protocol/decode.ts';
-import { quotedCommand } from '../../core/shell.ts';
 import { scaledDelayMs } from '../../core/time-scale.ts';
 import type { FencedNodeRegistry } from '../access/fences.ts';
 import type { WorkloadControl } from '../control/workload-control.ts';
@@ -248,7 +248,7 @@ function fenced({ operation }: { readonly operation: string }, node: string, pro
     reason: 'node-fenced',
     what: `fenced by operation ${operation}, which left this node out: etcd and the API server ${stopped}, and the old data is untouched`,
     node,
-    next: `kubectl etcd operation show ${operation}; to bring the node back: kubectl etcd member rejoin ${node}`,
+    next: advise`$ kubectl etcd operation show ${operation}; to bring the node back: $ kubectl etcd member rejoin ${node}`,
   });
 }
 
@@ -257,7 +257,7 @@ function fenceLifted({ operation, workloads }: KeptFence, node: string): Failure
     reason: 'fence-lifted',
     what: `operation ${operation} no longer blocks this node, but the components that it stopped here are still stopped`,
     node,
-    next: `to start them, on the node: ${asTheyRan(workloads).map(startCommand).join('; ')}`,
+    next: advise`to start them, on the node: ${joinAdvice(asTheyRan(workloads).map(startCommand))}`,
   });
 }
 
@@ -277,12 +277,12 @@ function nameOf(each: Workload): string {
   return each.by === 'systemd' ? each.unit : each.component;
 }
 
-function startCommand(each: Workload): string {
+function startCommand(each: Workload): Message {
   switch (each.by) {
     case 'static-pod':
-      return quotedCommand`mv ${each.aside} ${each.file}`;
+      return advise`$ mv ${each.aside} ${each.file}`;
     case 'systemd':
-      return quotedCommand`rm /etc/systemd/system/${each.unit}.d/99-kubectl-etcd-stopped.conf && systemctl daemon-reload && systemctl start ${each.unit}`;
+      return advise`$ rm /etc/systemd/system/${each.unit}.d/99-kubectl-etcd-stopped.conf && systemctl daemon-reload && systemctl start ${each.unit}`;
     case 'process':
       return `start ${each.component}`;
   }

@@ -2,13 +2,12 @@ import { readdir, rm, rmdir, stat } from 'node:fs/promises';
 import { join, posix } from 'node:path';
 import { readSummary, type SnapshotSummary } from '../../core/database/summary.ts';
 import { omitUndefined } from '../../core/defined.ts';
-import { refusalFailure, type Failure } from '../../core/failure.ts';
+import { advise, refusalFailure, type Failure } from '../../core/failure.ts';
 import { isOperationIdOfKind } from '../../core/operation/kinds.ts';
 import { openFile } from '../../core/files/source.ts';
 import type { OperationOutcome } from '../../core/operation/journal.ts';
 import type { RetainedDataReply, NodeState } from '../../core/operation/messages.ts';
 import type { Plan } from '../../core/operation/plan.ts';
-import { quotedCommand } from '../../core/shell.ts';
 import { pathExists, pathSizeBytes } from '../host/fs/durable.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 import { outcomeOf, retainedDataPathsOf } from './kept-places.ts';
@@ -103,7 +102,7 @@ export async function deleteRetainedData(
         what: `operation ${plan.id} is not finished, and may need its old data`,
         node,
         why: plan.title,
-        next: `kubectl etcd operation show ${plan.id}`,
+        next: advise`$ kubectl etcd operation show ${plan.id}`,
       });
   const outcomes = new Map(known.map((each) => [each.plan.id, outcomeOf(each)]));
   const clusters = new Map(known.map(({ plan }) => [plan.id, clusterBefore(plan, node)]));
@@ -197,7 +196,7 @@ function stillNeeded(
     node,
     why,
     // Don't suggest putting it back: a member that has left the cluster must not be started.
-    next: `see why it was kept: kubectl etcd operation show ${operation}; check that the cluster has all its members: kubectl etcd member list; if you do not need it, on ${node} as root: ${quotedCommand`rm -r ${path}`}`,
+    next: advise`see why it was kept: $ kubectl etcd operation show ${operation}; check that the cluster has all its members: $ kubectl etcd member list; if you do not need it, on ${node} as root: $ rm -r ${path}`,
   });
 }
 

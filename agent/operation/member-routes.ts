@@ -1,4 +1,4 @@
-import { refusalFailure, type Failure } from '../../core/failure.ts';
+import { advise, refusalFailure, type Failure } from '../../core/failure.ts';
 import { writeTar } from '../../core/files/archive/write-tar.ts';
 import {
   memberHostRequest,
@@ -82,5 +82,5 @@ async function promote({ id, name }: MemberRequest, { node, etcd }: MemberParts)
 }
 
 function refused(what: string, node: string, why: string): Failure {
-  return refusalFailure({ reason: 'membership-refused', what, node, why, next: 'kubectl etcd member list' });
+  return refusalFailure({ reason: 'membership-refused', what, node, why, next: advise`$ kubectl etcd member list` });
 }

@@ -1,5 +1,5 @@
 import { omitUndefined } from '../../core/defined.ts';
-import { refusalFailure, type Failure } from '../../core/failure.ts';
+import { advise, refusalFailure, type Failure } from '../../core/failure.ts';
 import type { JournalRecord } from '../../core/operation/journal.ts';
 import type { StoredOperation, StepEvent } from '../../core/operation/messages.ts';
 import type { NodeStep, Plan } from '../../core/operation/plan.ts';
@@ -107,7 +107,7 @@ export function rollbackInProgressFailure(operation: string, node: string): Fail
     reason: 'being-rolled-back',
     what: `operation ${operation} is being rolled back on this node`,
     node,
-    next: `continue the rollback: kubectl etcd operation rollback ${operation}`,
+    next: advise`continue the rollback: $ kubectl etcd operation rollback ${operation}`,
   });
 }
 

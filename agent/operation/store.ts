@@ -1,7 +1,7 @@
 import { link, mkdir, open, readdir, readFile, rename, rm, stat, truncate } from 'node:fs/promises';
 import { join } from 'node:path';
 import * as v from 'valibot';
-import { Failure, messageOf, refusalFailure, systemErrorCode, wrongUsageFailure } from '../../core/failure.ts';
+import { advise, Failure, messageOf, refusalFailure, systemErrorCode, wrongUsageFailure } from '../../core/failure.ts';
 import { parseJournal, type JournalRecord } from '../../core/operation/journal.ts';
 import { isOperationIdOfKind } from '../../core/operation/kinds.ts';
 import type { StoredOperation } from '../../core/operation/messages.ts';
@@ -9,7 +9,6 @@ import { allSteps, isNewerPlan, plan, type Plan } from '../../core/operation/pla
 import { stallOf } from '../../core/operation/state.ts';
 import { decodeJson } from '../../core/protocol/decode.ts';
 import { operationId } from '../../core/protocol/names.ts';
-import { quotedCommand } from '../../core/shell.ts';
 import { fsyncPath, writeDurably } from '../host/fs/durable.ts';
 import {
   ClosedOperationCache,
@@ -211,7 +210,7 @@ export class OperationStore {
         reason: 'operation-differs',
         what: `operation ${wanted.id} already exists here, ${known.closed ? 'and is closed' : 'with another plan'}`,
         node: this.#node,
-        next: 'kubectl etcd operation list',
+        next: advise`$ kubectl etcd operation list`,
       });
     }
     const part = join(this.#folder, `.${wanted.id}.part`);
@@ -248,7 +247,7 @@ export class OperationStore {
         why: closed
           ? 'it is closed'
           : lost.map(({ id }) => `${id} has started`).join(', ') || 'this node has a newer plan',
-        next: `kubectl etcd operation show ${wanted.id}`,
+        next: advise`$ kubectl etcd operation show ${wanted.id}`,
       });
     const folder = this.folderOf(wanted.id);
     const part = join(folder, `.${planFile}.part`);
@@ -289,7 +288,7 @@ export class OperationStore {
       reason: 'unknown-operation',
       what: `there is no operation ${id}`,
       node: this.#node,
-      next: 'kubectl etcd operation list',
+      next: advise`$ kubectl etcd operation list`,
     });
   }
 
@@ -299,7 +298,7 @@ export class OperationStore {
       what: `cannot read the records of operation ${id}`,
       node: this.#node,
       why: messageOf(cause),
-      next: `on the node: ${quotedCommand`ls -l ${this.folderOf(id)}`}`,
+      next: advise`on the node: $ ls -l ${this.folderOf(id)}`,
       cause,
     });
   }
@@ -308,7 +307,7 @@ export class OperationStore {
 /** The failure for a request about a closed operation. */
 export function alreadyClosedRefusal(id: string, node: string): Failure {
   const what = `operation ${id} is closed`;
-  return refusalFailure({ reason: 'operation-closed', what, node, next: `kubectl etcd operation show ${id}` });
+  return refusalFailure({ reason: 'operation-closed', what, node, next: advise`$ kubectl etcd operation show ${id}` });
 }
 
 /** Drops a partial last line left by a power failure, so that the next record starts on its own line. */

@@ -1,4 +1,4 @@
-import { refusalFailure } from '../../core/failure.ts';
+import { advise, refusalFailure } from '../../core/failure.ts';
 import type { SetRunDirectionRequest } from '../../core/operation/messages.ts';
 import { operationStateOf } from '../../core/operation/state.ts';
 import type { NodeOperationService } from './operations.ts';
@@ -22,7 +22,7 @@ export async function switchRollbackOrForward(
         reason: 'already-served',
         what: `cannot roll back operation ${id}: it has continued on this node in the meantime, and clients may already have used the new data`,
         node,
-        next: `kubectl etcd operation show ${id}`,
+        next: advise`$ kubectl etcd operation show ${id}`,
       });
     const undone = journal.some(({ event }) => ['undoing', 'undone', 'undo-failed'].includes(event));
     if (way === 'on' && undone)
@@ -30,7 +30,7 @@ export async function switchRollbackOrForward(
         reason: 'being-rolled-back',
         what: `operation ${id} is being rolled back on this node`,
         node,
-        next: `continue the rollback: kubectl etcd operation rollback ${id}`,
+        next: advise`continue the rollback: $ kubectl etcd operation rollback ${id}`,
       });
     await store.append(id, { event: 'turned', way, at: new Date().toISOString(), by });
   });

@@ -1,5 +1,5 @@
 import * as v from 'valibot';
-import { Failure, messageOf } from '../../core/failure.ts';
+import { advise, Failure, messageOf } from '../../core/failure.ts';
 import { decode } from '../../core/protocol/decode.ts';
 import { GrpcError, grpcStatus } from '../grpc/session.ts';
 import { UnaryGrpcClient } from '../grpc/unary.ts';
@@ -144,7 +144,7 @@ export class ContainerRuntime implements Disposable {
         reason: 'runtime-unavailable',
         what: `the container runtime does not answer ${method} on ${this.socketPath}`,
         why: messageOf(cause),
-        next: 'on the node: systemctl status containerd kubelet',
+        next: advise`on the node: $ systemctl status containerd kubelet`,
         cause,
       });
     }

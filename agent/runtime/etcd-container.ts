@@ -1,5 +1,5 @@
 import { omitUndefined } from '../../core/defined.ts';
-import { Failure } from '../../core/failure.ts';
+import { advise, Failure } from '../../core/failure.ts';
 import type { EtcdProcess } from '../../core/protocol/messages.ts';
 import { quoteMessage } from '../../core/redact.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
@@ -77,7 +77,7 @@ export async function containerLogFile(
     reason: 'no-log',
     what: `cannot find ${named.container}'s log`,
     why: `${named.pod} has no container and no file in /var/log/pods`,
-    next: 'on the node, see why the kubelet does not start it: journalctl -u kubelet',
+    next: advise`on the node, see why the kubelet does not start it: $ journalctl -u kubelet`,
   });
 }
 

@@ -1,6 +1,6 @@
 import { once } from 'node:events';
 import { connect } from 'node:net';
-import { Failure } from '../../core/failure.ts';
+import { advise, Failure } from '../../core/failure.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 import { readKubeletSetting, ignoreUnreadableConfig } from './kubelet.ts';
 
@@ -35,7 +35,7 @@ async function searchSocket(root: HostFilesystem): Promise<string> {
     reason: 'runtime-not-found',
     what: "cannot find the container runtime's socket",
     why: `the kubelet has none configured, and nothing listens in the usual places: ${wellKnown.join(', ')}`,
-    next: 'on the node: systemctl status containerd kubelet',
+    next: advise`on the node: $ systemctl status containerd kubelet`,
   });
 }
 

@@ -2,7 +2,7 @@ import type { Http2Session, ServerHttp2Stream } from 'node:http2';
 import { TLSSocket } from 'node:tls';
 import type * as v from 'valibot';
 import { readCertificate, type Role } from '../../core/access/read-certificate.ts';
-import { Failure } from '../../core/failure.ts';
+import { advise, Failure } from '../../core/failure.ts';
 import { decodeJson } from '../../core/protocol/decode.ts';
 
 /**
@@ -84,6 +84,6 @@ export function requireLocalSocket({ caller }: IncomingRequest): void {
   throw new Failure({
     reason: 'socket-only',
     what: 'this request is only accepted on the node itself or through the API server',
-    next: 'omit --access if the API server answers; otherwise run this as root on a control-plane node',
+    next: advise`omit --access if the API server answers; otherwise run this as root on a control-plane node`,
   });
 }

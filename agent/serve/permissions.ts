@@ -1,6 +1,6 @@
 import { accessApiPaths, allNodesPathPrefix, nodeForwardingPathPrefix } from '../../core/access/paths.ts';
 import { backupPath, storePath } from '../../core/backup/paths.ts';
-import { refusalFailure } from '../../core/failure.ts';
+import { advise, refusalFailure } from '../../core/failure.ts';
 import { clusterIdentifiersPath } from '../../core/protocol/cluster-marks.ts';
 import { controlPlanePath } from '../../core/protocol/control-plane.ts';
 import { nodeDetailsPath, keySpaceHashPath } from '../../core/protocol/inspection.ts';
@@ -59,7 +59,7 @@ export function assertCallerAuthorized(caller: Caller, method: string, target: s
     reason: 'role-forbids',
     what: `the access file of ${caller.name} does not allow this`,
     why: `its role is ${caller.role}`,
-    next: 'use another access file: --access FILE; anyone with the admin role can issue one: kubectl etcd access save',
+    next: advise`use another access file: --access FILE; anyone with the admin role can issue one: $ kubectl etcd access save`,
   });
 }
 

@@ -2,7 +2,7 @@ import { once } from 'node:events';
 import { chmod, mkdir, unlink } from 'node:fs/promises';
 import { createServer, type Http2Server, type IncomingHttpHeaders, type ServerHttp2Stream } from 'node:http2';
 import { dirname } from 'node:path';
-import { Failure, systemErrorCode } from '../../core/failure.ts';
+import { advise, Failure, systemErrorCode } from '../../core/failure.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import { sendChunk } from '../../core/protocol/send-piece.ts';
 import { upgradeAgentsAdvice } from '../../core/upgrade-advice.ts';
@@ -66,7 +66,7 @@ export async function listenOnSocket(server: Http2Server, socketPath: string, no
       reason: 'socket-in-use',
       what: `another agent answers on ${socketPath}`,
       node,
-      next: 'a node can only run one agent; look for others: kubectl get pods -A -o wide',
+      next: advise`a node can only run one agent; look for others: $ kubectl get pods -A -o wide`,
     });
   await unlink(socketPath).catch((thrown: unknown) => {
     if (systemErrorCode(thrown) !== 'ENOENT') throw thrown;

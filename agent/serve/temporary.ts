@@ -1,5 +1,5 @@
 import { storePath } from '../../core/backup/paths.ts';
-import { refusalFailure, type Failure } from '../../core/failure.ts';
+import { advise, refusalFailure, type Failure } from '../../core/failure.ts';
 import { keyInspectionPath } from '../../core/keyspace/key-facts.ts';
 import { addressesPath } from '../../core/operation/address-moves.ts';
 import { memberPath } from '../../core/operation/member-requests.ts';
@@ -53,6 +53,6 @@ function notInstalled(node: string): Failure {
     reason: 'no-agent',
     what: 'this needs an installed agent, and the node has only a temporary one',
     node,
-    next: 'install the agents, then run this command again:\nkubectl etcd install',
+    next: advise`install the agents, then run this command again:\n$ kubectl etcd install`,
   });
 }

@@ -1,7 +1,6 @@
 /** Picks the cluster's etcd among several on one node. Pure. */
 import { posix } from 'node:path';
-import { Failure, wrongUsageFailure } from '../../core/failure.ts';
-import { quotedCommand } from '../../core/shell.ts';
+import { advise, Failure, wrongUsageFailure } from '../../core/failure.ts';
 import { hostAndPort, isLoopback } from '../../core/url.ts';
 import type { DetectedEtcdConfig, ConfiguredEtcd } from './host.ts';
 
@@ -114,7 +113,7 @@ function twoEtcds(one: EtcdCandidate, other: EtcdCandidate, node: string): Failu
     node,
     why: `both ${one.source} and ${other.source} run etcd; the kubelet reads every file there whose name does not start with a dot`,
     next: isCopy
-      ? `on the node, move the wrong one out of the folder: ${quotedCommand`mv ${other.source} /root/`}`
+      ? advise`on the node, move the wrong one out of the folder: $ mv ${other.source} /root/`
       : `choose one: --etcd ${posix.basename(one.source)}, or --etcd ${posix.basename(other.source)}`,
   });
 }

@@ -1,4 +1,4 @@
-import { Failure, catchFailure } from '../../core/failure.ts';
+import { advise, Failure, catchFailure } from '../../core/failure.ts';
 import type { Installer } from '../../core/protocol/messages.ts';
 import { warningPhrases } from '../../core/protocol/node-warnings.ts';
 import { quotedCommand } from '../../core/shell.ts';
@@ -166,7 +166,7 @@ function notFound({ manifests, candidates, servers }: Searched, node: string): F
       what: 'etcd is not running on this node',
       node,
       why: `the API server's --etcd-servers point to ${servers.join(', ')}, but ${searched}`,
-      next: 'name a node that runs etcd; to list them: kubectl etcd status',
+      next: advise`name a node that runs etcd; to list them: $ kubectl etcd status`,
     });
   const told =
     servers.length === 0

@@ -1,8 +1,7 @@
 /** Reads an etcd's configuration from its unit files, the only source while it isn't running. */
 import { posix } from 'node:path';
-import { Failure, refusalFailure } from '../../core/failure.ts';
+import { advise, Failure, refusalFailure } from '../../core/failure.ts';
 import type { EtcdSetup } from '../../core/protocol/messages.ts';
-import { quotedCommand } from '../../core/shell.ts';
 import { environmentVariableOf } from '../config-files/edit-manifest.ts';
 import { readEnvironmentFile } from '../config-files/environment-file.ts';
 import { effectiveOptions, findFlags, etcdOptionsFromEnvironment, type EtcdOptions } from '../config-files/flags.ts';
@@ -127,7 +126,7 @@ function unreadable({ file, node, name }: SystemdUnitRef, why: string): Failure 
     what: `cannot tell etcd's options from ${file}`,
     node,
     why,
-    next: `on the node: ${quotedCommand`systemctl cat ${name}`}`,
+    next: advise`on the node: $ systemctl cat ${name}`,
   });
 }
 

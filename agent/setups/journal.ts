@@ -1,8 +1,8 @@
 /** Reads a unit's journal with the host's journalctl, since the file format is internal to systemd. */
 import { spawn } from 'node:child_process';
 import { Readable } from 'node:stream';
-import { Failure, messageOf } from '../../core/failure.ts';
-import { quotedCommand } from '../../core/shell.ts';
+import type { Message } from '../../core/advice.ts';
+import { advise, Failure, messageOf } from '../../core/failure.ts';
 import type { HostNode, HostFilesystem } from '../host/fs/root.ts';
 import { plainLogDecoder } from '../runtime/logs/log-lines.ts';
 import type { LogOptions } from './host.ts';
@@ -53,7 +53,7 @@ async function* journal(
       if (lines.length > 0) yield lines;
     }
     const why = await ended;
-    if (why !== undefined) throw noLog(of, why, `on the node: ${quotedCommand`journalctl -u ${of.unit}`}`);
+    if (why !== undefined) throw noLog(of, why, advise`on the node: $ journalctl -u ${of.unit}`);
   } finally {
     signal.removeEventListener('abort', stop);
     stop();
@@ -74,7 +74,7 @@ async function hostProgram(program: string, root: HostFilesystem): Promise<reado
   return [await root.here(loader), '--library-path', paths.join(':'), chroot, await root.here('/'), program];
 }
 
-function noLog({ node, unit }: JournalOf, why: string, next: string): Failure {
+function noLog({ node, unit }: JournalOf, why: string, next: Message): Failure {
   return new Failure({
     reason: 'no-log',
     what: `cannot read ${unit.replace(/\.service$/, '')}'s journal`,

@@ -1,7 +1,6 @@
 import { posix } from 'node:path';
 import { omitUndefined } from '../../core/defined.ts';
-import { Failure, catchFailure, refusalFailure } from '../../core/failure.ts';
-import { quotedCommand } from '../../core/shell.ts';
+import { advise, Failure, catchFailure, refusalFailure } from '../../core/failure.ts';
 import { effectiveOptions, type EtcdOptions } from '../config-files/flags.ts';
 import { pidsOfUnit } from '../host/proc.ts';
 import { findSystemdUnitFile, findSystemdServicesByName } from '../runtime/service.ts';
@@ -91,7 +90,7 @@ async function describeRunning(
     hostPath: (path) => posix.resolve(workingDirectory, path),
   });
   if (says instanceof Failure) {
-    const { reason, what, why, next } = says;
+    const { reason, what, why, advice: next } = says;
     const obstacle = refusalFailure({ reason, what, node, why, next });
     return { ...found, etcd: { host: 'systemd', source, ...etcd }, obstacles: [obstacle] };
   }
@@ -100,7 +99,7 @@ async function describeRunning(
     reason: 'etcd-edited-since-start',
     what: `${name} was edited after etcd started: its next start would use a different ${edited.join(', ')}`,
     node,
-    next: `undo the edit; or apply it on the node: ${quotedCommand`systemctl restart ${name}`}`,
+    next: advise`undo the edit; or apply it on the node: $ systemctl restart ${name}`,
   });
   return {
     ...found,

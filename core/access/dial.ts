@@ -6,7 +6,7 @@ import { once } from 'node:events';
 import type { Duplex } from 'node:stream';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { connect, type TLSSocket } from 'node:tls';
-import { Failure, messageOf } from '../failure.ts';
+import { advise, Failure, messageOf } from '../failure.ts';
 import { connectionAdvice } from '../system-advice.ts';
 import { connectionCauseOf } from '../system-errors.ts';
 import { clientTlsContext } from '../tls-context.ts';
@@ -128,7 +128,7 @@ function refused(target: DialTarget, address: string, cause: unknown): Failure {
     what: `the agent at ${shown(address, target.port)} rejects this certificate`,
     node: target.node,
     why: "the certificate was revoked, or has expired according to that node's clock",
-    next: 'get a new access file through the API server or on a control-plane node: kubectl etcd access save; to list the existing access files: kubectl etcd access list',
+    next: advise`get a new access file through the API server or on a control-plane node: $ kubectl etcd access save; to list the existing access files: $ kubectl etcd access list`,
     cause,
   });
 }
@@ -142,7 +142,7 @@ function notReached(target: DialTarget, address: string, cause: unknown): Failur
       what: `the certificate of the agent at ${at} is not valid at this time`,
       node: target.node,
       why: `the time here is ${new Date().toISOString()}; agents renew their certificates automatically, so one of the two clocks is wrong`,
-      next: 'compare the clocks of this machine and the node: date -u',
+      next: advise`compare the clocks of this machine and the node: $ date -u`,
       cause,
     });
   if (kind === 'tls-untrusted' || kind === 'tls-wrong-name' || kind === 'tls-not-spoken')
@@ -156,7 +156,7 @@ function notReached(target: DialTarget, address: string, cause: unknown): Failur
           : kind === 'tls-untrusted'
             ? 'its certificate is from another installation'
             : messageOf(cause),
-      next: 'if the access file is from an earlier installation, replace it through the API server or on a control-plane node: kubectl etcd access save',
+      next: advise`if the access file is from an earlier installation, replace it through the API server or on a control-plane node: $ kubectl etcd access save`,
       cause,
     });
   return unreachable(target, `${at}: ${messageOf(cause)}`, cause);
@@ -168,7 +168,7 @@ function unreachable(target: DialTarget, why: string, cause?: unknown): Failure 
     what: 'the agent does not answer',
     node: target.node,
     why,
-    next: `${connectionAdvice(connectionCauseOf(cause), 'the agent') ?? 'check that the node is up, its agent is running, and no firewall blocks the port'}; see which nodes answer: kubectl etcd status`,
+    next: advise`${connectionAdvice(connectionCauseOf(cause), 'the agent') ?? 'check that the node is up, its agent is running, and no firewall blocks the port'}; see which nodes answer: $ kubectl etcd status`,
     cause,
   });
 }

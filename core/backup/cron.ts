@@ -1,5 +1,5 @@
 import { Cron } from 'croner';
-import { messageOf, wrongUsageFailure } from '../failure.ts';
+import { advise, messageOf, wrongUsageFailure } from '../failure.ts';
 
 /** A five-field crontab(5) expression and its time zone. */
 export interface CronSpec {
@@ -40,7 +40,7 @@ export class CronSchedule {
         reason: 'bad-cron',
         what: `"${cron}" is not a schedule`,
         why,
-        next: 'use five fields, as in crontab: minute, hour, day of month, month, day of week; every two hours is "0 */2 * * *"',
+        next: advise`use five fields, as in crontab: minute, hour, day of month, month, day of week; every two hours is "0 */2 * * *"`,
         cause,
       });
     checkTimeZone(timeZone);

@@ -4,7 +4,7 @@ import { damageFromError } from '../database/check-pages.ts';
 import { type FileGmac, newGmacKey } from '../database/gmac.ts';
 import { openDatabase } from '../database/open-database.ts';
 import { type SnapshotSummary, readSummary } from '../database/summary.ts';
-import { refusalFailure } from '../failure.ts';
+import { advise, refusalFailure, nothingTouched } from '../failure.ts';
 import { kubeSystemKey, uidOf } from '../keyspace/cluster-uid.ts';
 import { measureLiveDataSize } from '../keyspace/live-bytes.ts';
 import { createLeafRevisionScanner } from '../keyspace/newest-first.ts';
@@ -115,7 +115,7 @@ export async function examineSnapshot(options: Examining): Promise<SnapshotExami
         .slice(0, 5)
         .map(({ text }) => text)
         .join('\n'),
-      next: `nothing was touched; ${adviceForSoundPages(verdict, title) ?? 'use another snapshot, or fetch this one again from its source'}`,
+      next: advise`${nothingTouched}; ${adviceForSoundPages(verdict, title) ?? 'use another snapshot, or fetch this one again from its source'}`,
     });
   const isOverQuota = summary.alarms.some(({ alarm }) => alarm === 'NOSPACE');
   return {

@@ -1,7 +1,6 @@
-import { Failure } from '../failure.ts';
+import { advise, Failure } from '../failure.ts';
 import { freeBuffer } from '../protocol/block-buffers.ts';
 import { SizeAndSha256Hasher, type Digest } from '../seal/seal.ts';
-import { quotedCommand } from '../shell.ts';
 import type { Store } from '../store/store.ts';
 
 /** The part of a store that publishing needs. The store may be reached through an agent. */
@@ -33,7 +32,7 @@ export async function verifyByReadingBack(reading: ReadBackOptions): Promise<voi
   if (sha256 === expected.sha256) return;
   const what = `${store.url} returned data that differs from what was saved as ${name}`;
   const why = `its sha256 is ${sha256}, not ${expected.sha256}`;
-  const next = `save it again, and test the store: ${quotedCommand`kubectl etcd store test ${store.url}`}`;
+  const next = advise`save it again, and test the store: $ kubectl etcd store test ${store.url}`;
   throw alteredReason === 'backup-altered'
     ? new Failure({ reason: 'backup-altered', what, why, next })
     : new Failure({ reason: 'snapshot-altered-by-store', what, why, next });

@@ -1,5 +1,4 @@
-import { Failure } from '../failure.ts';
-import { quotedCommand } from '../shell.ts';
+import { advise, Failure } from '../failure.ts';
 
 export interface DamageLocation {
   /** The page, if known. */
@@ -21,7 +20,7 @@ export class CorruptionError extends Failure {
       reason: 'snapshot-damaged',
       what: `${file} is damaged`,
       why: `${damageLocationText(place)}: ${why}`,
-      next: quotedCommand`kubectl etcd snapshot verify ${file}`,
+      next: advise`$ kubectl etcd snapshot verify ${file}`,
     });
     this.page = place.page;
     this.offset = place.offset;

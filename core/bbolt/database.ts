@@ -1,6 +1,5 @@
-import { Failure } from '../failure.ts';
+import { advise, Failure } from '../failure.ts';
 import type { RandomAccessSource } from '../files/source.ts';
-import { quotedCommand } from '../shell.ts';
 import { Bucket } from './bucket.ts';
 import { damageLocationText } from './damage.ts';
 import { readMetaPages, type BadMeta, type Meta } from './meta.ts';
@@ -24,7 +23,7 @@ export class Database {
         reason: 'not-a-database',
         what: `${source.name} is not a bbolt database`,
         why,
-        next: quotedCommand`kubectl etcd snapshot verify ${source.name}`,
+        next: advise`$ kubectl etcd snapshot verify ${source.name}`,
       });
     }
     return new Database(new PageReader(source, metas.current), metas.bad);

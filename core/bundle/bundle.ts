@@ -1,5 +1,5 @@
 /** The recovery bundle: everything that a restore to new machines needs and etcd does not hold. It has private keys, so it is always encrypted. */
-import { refusalFailure, type Failure } from '../failure.ts';
+import { advise, refusalFailure, type Failure } from '../failure.ts';
 import { readTar } from '../files/archive/read-tar.ts';
 import { writeTar, type FileToArchive } from '../files/archive/write-tar.ts';
 import { ByteReader } from '../seal/byte-reader.ts';
@@ -28,7 +28,7 @@ export function encodeBundle(
       reason: 'bundle-not-encrypted',
       what: "cannot store the cluster's certificates and keys without encryption",
       why: 'no recipient (an age public key) was given',
-      next: 'run it again with --encrypt-to age1...; to create a key: age-keygen -o FILE',
+      next: advise`run it again with --encrypt-to age1...; to create a key: $ age-keygen -o FILE`,
     });
   return compressAndEncrypt(writeTar(relative(files), { modifiedAt: at }), { compress: 'zstd', encryptTo });
 }
@@ -77,6 +77,6 @@ function unusable(why: string): Failure {
     reason: 'bundle-unusable',
     what: 'this is not a kubectl-etcd recovery bundle',
     why,
-    next: 'inspect it with: age -d -i IDENTITY-FILE FILE | zstd -d | tar -tv',
+    next: advise`inspect it with: $ age -d -i IDENTITY-FILE FILE | zstd -d | tar -tv`,
   });
 }

@@ -23,7 +23,8 @@ import {
 } from '@peculiar/asn1-x509';
 import type { CertificateAndKey } from '../access/certificates.ts';
 import { x509Extension, distinguishedNameOf, signCertificate } from '../access/sign-certificate.ts';
-import { Failure, messageOf } from '../failure.ts';
+import type { Message } from '../advice.ts';
+import { advise, Failure, messageOf } from '../failure.ts';
 import type { CertificateProfile } from '../operation/certificate-profile.ts';
 import { parseCertificates, findCertificateForKey } from './authority.ts';
 
@@ -113,12 +114,12 @@ function usableAuthority({ certificate, key }: CertificateAndKey, nowMs: number)
   if (nowMs > x509.validToDate.getTime())
     throw unusable(
       `it expired on ${x509.validToDate.toISOString()}`,
-      'extend it first: kubectl etcd certs renew --all',
+      advise`extend it first: $ kubectl etcd certs renew --all`,
     );
   if (nowMs < x509.validFromDate.getTime())
     throw unusable(
       `it is only valid from ${x509.validFromDate.toISOString()}`,
-      'on the node: timedatectl; correct its clock if it is wrong',
+      advise`on the node: $ timedatectl; correct its clock if it is wrong`,
     );
   let matches: boolean;
   try {
@@ -209,7 +210,7 @@ function extensionsOf({ dnsNames, ipAddresses, usages }: CertificateProfile): Ex
 
 function unusable(
   why: string,
-  next = "copy the CA and its key to the node: kubeadm keeps them in /etc/kubernetes/pki, and etcd's in its subfolder etcd",
+  next: Message = "copy the CA and its key to the node: kubeadm keeps them in /etc/kubernetes/pki, and etcd's in its subfolder etcd",
 ): Failure {
   return new Failure({ reason: 'authority-unusable', what: 'cannot issue a certificate from the CA', why, next });
 }

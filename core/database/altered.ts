@@ -1,4 +1,4 @@
-import { refusalFailure, type Failure } from '../failure.ts';
+import { advise, refusalFailure, type Failure } from '../failure.ts';
 
 /** The failure for downloaded data that doesn't match its manifest. */
 export function snapshotModifiedFailure(name: string, why: string): Failure {
@@ -6,6 +6,6 @@ export function snapshotModifiedFailure(name: string, why: string): Failure {
     reason: 'snapshot-altered',
     what: `${name} has changed since it was saved under that name`,
     why,
-    next: 'the download was discarded; choose another snapshot: kubectl etcd snapshot list STORE',
+    next: advise`the download was discarded; choose another snapshot: $ kubectl etcd snapshot list STORE`,
   });
 }

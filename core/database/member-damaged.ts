@@ -1,5 +1,4 @@
-import { Failure } from '../failure.ts';
-import { quotedCommand } from '../shell.ts';
+import { advise, Failure } from '../failure.ts';
 
 const reason = 'member-damaged';
 
@@ -10,7 +9,7 @@ export function memberDamagedFailure(node: string, damage: string): Failure {
     what: "the member's database is damaged",
     node,
     why: damage,
-    next: `see how to repair it: kubectl etcd doctor; to keep a copy of the damaged data: ${quotedCommand`kubectl etcd snapshot save --node ${node} --allow-damaged FILE`}`,
+    next: advise`see how to repair it: $ kubectl etcd doctor; to keep a copy of the damaged data: $ kubectl etcd snapshot save --node ${node} --allow-damaged FILE`,
   });
 }
 

@@ -12,7 +12,7 @@ export async function openDatabase(source: RandomAccessSource): Promise<Database
     const kind = guessFileFormat(await source.read(0, Math.min(formatProbeBytes, source.sizeBytes)));
     const why = source.sizeBytes === 0 ? 'it is empty' : kind === undefined ? thrown.why : `it looks like ${kind}`;
     if (why === undefined) throw thrown;
-    const { reason, what, next } = thrown;
+    const { reason, what, advice: next } = thrown;
     throw new Failure({
       reason,
       what,

@@ -3,8 +3,7 @@ import { readSync, type BigIntStats } from 'node:fs';
 import { open, stat, type FileHandle } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { setImmediate as nextTurn } from 'node:timers/promises';
-import { asFailure, Failure, systemErrorCode } from '../failure.ts';
-import { quotedCommand } from '../shell.ts';
+import { advise, asFailure, Failure, systemErrorCode } from '../failure.ts';
 
 export interface RandomAccessSource {
   /** A path or address, for messages. */
@@ -88,7 +87,7 @@ export async function openFile(
         reason: 'snapshot-not-found',
         what: `cannot read ${path}`,
         why: 'no such file',
-        next: `give the path of a snapshot; to list files: ${quotedCommand`ls -l ${dirname(path)}`}`,
+        next: advise`give the path of a snapshot; to list files: $ ls -l ${dirname(path)}`,
         cause: thrown,
       });
     throw asFailure(thrown, { reason: 'snapshot-unreadable', what: `cannot read ${path}` });

@@ -1,5 +1,6 @@
 /** Adds up what is needed on each file system, and compares it with what is free. Pure. */
-import { refusalFailure, type Failure } from '../failure.ts';
+import { inLines } from '../advice.ts';
+import { advise, refusalFailure, type Failure } from '../failure.ts';
 import { whyNoSpace, type FreeSpace } from '../files/room.ts';
 import { quotedCommand } from '../shell.ts';
 
@@ -33,9 +34,12 @@ export function insufficientSpaceFailures(
       what: `not enough space for ${purpose} on the file system of ${folder ?? "the agent's state directory"}`,
       node,
       why: [why, explain?.why].filter(Boolean).join('\n'),
-      next: [explain?.next, `free up space on ${node}${hint}; to find old data to delete: kubectl etcd kept list`]
-        .filter(Boolean)
-        .join('\n'),
+      next: inLines(
+        [
+          explain?.next,
+          advise`free up space on ${node}${hint}; to find old data to delete: $ kubectl etcd kept list`,
+        ].filter(Boolean),
+      ),
     });
   });
 }

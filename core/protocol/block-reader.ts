@@ -1,6 +1,6 @@
 import { promisify } from 'node:util';
 import { zstdDecompress } from 'node:zlib';
-import { Failure } from '../failure.ts';
+import { advise, Failure } from '../failure.ts';
 import { BufferRing, freeBuffer } from './block-buffers.ts';
 import { blockBytes, blockKind, blockHeaderBytes } from './block-format.ts';
 import { decodeJson, type DecodeErrorContext } from './decode.ts';
@@ -40,7 +40,7 @@ export async function* readBlocks(
     reason: 'stream-cut',
     what: `${from.what} was interrupted after ${lengthBytes} bytes`,
     node: from.node,
-    next: 'run the command again; the partial data was deleted',
+    next: advise`run the command again; the partial data was deleted`,
   });
 }
 
@@ -99,7 +99,7 @@ function damaged(from: DecodeErrorContext, why: string, cause?: unknown): Failur
     what: `${from.what} was damaged in transit`,
     node: from.node,
     why,
-    next: 'run the command again; the partial data was deleted',
+    next: advise`run the command again; the partial data was deleted`,
     cause,
   });
 }

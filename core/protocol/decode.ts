@@ -1,5 +1,5 @@
 import * as v from 'valibot';
-import { Failure } from '../failure.ts';
+import { advise, Failure } from '../failure.ts';
 
 /** Describes the data and the node that it came from, for error messages. */
 export interface DecodeErrorContext {
@@ -23,7 +23,7 @@ export function decode<Schema extends v.GenericSchema>(
     what: `cannot understand ${from.what}`,
     node: from.node,
     why: describeIssue(result.issues),
-    next: 'see whether the plugin or the agents need an upgrade: kubectl etcd version',
+    next: advise`see whether the plugin or the agents need an upgrade: $ kubectl etcd version`,
   });
 }
 

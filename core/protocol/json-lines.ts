@@ -1,5 +1,5 @@
 import type * as v from 'valibot';
-import { Failure } from '../failure.ts';
+import { advise, Failure } from '../failure.ts';
 import { decodeJson } from './decode.ts';
 
 /** Each line holds one event or one list entry. */
@@ -35,6 +35,6 @@ export function truncatedResponseFailure(what: string, node: string): Failure {
     reason: 'link-lost',
     what: `${what} ended unexpectedly`,
     node,
-    next: 'run the command again; to see which nodes answer: kubectl etcd status',
+    next: advise`run the command again; to see which nodes answer: $ kubectl etcd status`,
   });
 }

@@ -1,6 +1,6 @@
 /** The header of an age file (age-encryption.org/v1). DESIGN.md explains why we handle the payload ourselves. */
 import type { Decrypter } from 'age-encryption';
-import { Failure, messageOf, wrongUsageFailure } from '../failure.ts';
+import { advise, Failure, messageOf, wrongUsageFailure } from '../failure.ts';
 import type { ByteReader } from './byte-reader.ts';
 import { corruptEncodingFailure } from './damage.ts';
 
@@ -52,7 +52,7 @@ function badRecipient(which: string, why: string, cause?: unknown): Failure {
     reason: 'bad-recipient',
     what: `${which} is not an age public key`,
     why,
-    next: 'to print the public key of an identity file: age-keygen -y FILE; to create a new key: age-keygen -o FILE',
+    next: advise`to print the public key of an identity file: $ age-keygen -y FILE; to create a new key: $ age-keygen -o FILE`,
     cause,
   });
 }
@@ -143,7 +143,7 @@ export async function decryptAgeFileKey(header: Buffer, identities: readonly str
       why: /^-> scrypt /m.test(header.toString('latin1'))
         ? 'it is encrypted with a passphrase, not for a key: first decrypt it with age -d'
         : `it is encrypted for ${recipientCount(header)}, and none matches the private keys you gave (${identities.length})`,
-      next: "the snapshot's manifest lists its recipients; compare them with your public key: age-keygen -y FILE",
+      next: advise`the snapshot's manifest lists its recipients; compare them with your public key: $ age-keygen -y FILE`,
       cause: thrown,
     });
   }

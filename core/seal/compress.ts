@@ -14,7 +14,7 @@ import {
   type ZlibOptions,
   type ZstdDecompress,
 } from 'node:zlib';
-import { Failure, messageOf, systemErrorCode } from '../failure.ts';
+import { advise, Failure, messageOf, systemErrorCode } from '../failure.ts';
 import { BufferRing, freeBuffer } from '../protocol/block-buffers.ts';
 import type { ByteReader } from './byte-reader.ts';
 import { corruptEncodingFailure } from './damage.ts';
@@ -217,7 +217,7 @@ function undecodable(kind: 'zstd' | 'gzip', thrown: unknown): Failure {
       reason: 'seal-window-too-large',
       what: 'the snapshot was compressed with a window larger than 128 MiB',
       why: messageOf(thrown),
-      next: 'first decompress it: zstd -d --long=31 FILE',
+      next: advise`first decompress it: $ zstd -d --long=31 FILE`,
       cause: thrown,
     });
   return corruptEncodingFailure(`${kind}: ${messageOf(thrown)}`, thrown);

@@ -1,11 +1,11 @@
-import { Failure } from '../failure.ts';
+import { advise, Failure } from '../failure.ts';
 
 export function corruptEncodingFailure(why: string, cause?: unknown): Failure {
   return new Failure({
     reason: 'seal-damaged',
     what: 'the file is damaged',
     why,
-    next: 'use another copy of it, or another snapshot; if it came from a store: kubectl etcd snapshot list STORE',
+    next: advise`use another copy of it, or another snapshot; if it came from a store: $ kubectl etcd snapshot list STORE`,
     cause,
   });
 }

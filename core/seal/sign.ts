@@ -5,7 +5,7 @@
 import { createPrivateKey, sign, verify, X509Certificate } from 'node:crypto';
 import type { CertificateAndKey } from '../access/certificates.ts';
 import { readCertificate, type AccessCertificateInfo } from '../access/read-certificate.ts';
-import { messageOf, refusalFailure, type Failure } from '../failure.ts';
+import { advise, messageOf, refusalFailure, type Failure } from '../failure.ts';
 import type { SnapshotManifest } from '../snapshot/manifest.ts';
 import { canonicalJson } from './canonical-json.ts';
 
@@ -122,6 +122,6 @@ function failure(reason: string, what: string, why: string, cause?: unknown): Fa
     what,
     why,
     cause,
-    next: 'do not restore it until you know where it came from; to find another: kubectl etcd snapshot list STORE',
+    next: advise`do not restore it until you know where it came from; to find another: $ kubectl etcd snapshot list STORE`,
   });
 }

@@ -1,5 +1,5 @@
 /** Decrypts and decompresses stored bytes. Formats are detected from the content, never from the name. */
-import { Failure } from '../failure.ts';
+import { advise, Failure } from '../failure.ts';
 import { decryptAgeFileKey, readAgeHeader } from './age-header.ts';
 import { decryptPayload } from './age-payload.ts';
 import { ByteReader } from './byte-reader.ts';
@@ -87,6 +87,6 @@ function armored(): Failure {
     reason: 'seal-armored',
     what: 'the snapshot is encrypted in text form',
     why: 'it was created with age -a; only the binary form is supported',
-    next: 'first decrypt it: age -d -i IDENTITY-FILE FILE',
+    next: advise`first decrypt it: $ age -d -i IDENTITY-FILE FILE`,
   });
 }

@@ -2,7 +2,7 @@
 import { open, readFile, rename } from 'node:fs/promises';
 import * as path from 'node:path';
 import * as v from 'valibot';
-import { asFailure, Failure, systemErrorCode } from '../failure.ts';
+import { advise, asFailure, Failure, systemErrorCode } from '../failure.ts';
 import { syncDirectory } from '../files/sync-directory.ts';
 import { snapshotSource, nonExpiringKeyTotals } from '../protocol/messages.ts';
 import { fileName } from '../protocol/names.ts';
@@ -233,7 +233,7 @@ export function parseManifest(text: string, from: string): SnapshotManifest {
       reason: 'manifest-unreadable',
       what: `cannot understand the manifest ${from}`,
       why,
-      next: 'to use the snapshot without its manifest, move the manifest elsewhere; a newer version may have written the manifest, so check yours: kubectl etcd version',
+      next: advise`to use the snapshot without its manifest, move the manifest elsewhere; a newer version may have written the manifest, so check yours: $ kubectl etcd version`,
       cause,
     });
   let value: unknown;

@@ -2,7 +2,7 @@
 import type { FileHashes } from '../database/checksum.ts';
 import type { SnapshotSummary } from '../database/summary.ts';
 import { omitUndefined } from '../defined.ts';
-import { exitCode, Failure } from '../failure.ts';
+import { advise, exitCode, Failure } from '../failure.ts';
 import type { SnapshotSource, BlockStreamTrailer, NonExpiringKeyTotals } from '../protocol/messages.ts';
 import { programVersion } from '../version.ts';
 import { manifestFormat, type SnapshotManifest } from './manifest.ts';
@@ -17,7 +17,7 @@ export function assertCompleteSnapshot(hashes: FileHashes, end: BlockStreamTrail
       hashes.trailer === 'absent'
         ? `${hashes.sizeBytes} bytes is not a valid size for a database followed by its sha256`
         : 'the sha256 that etcd appended does not match',
-    next: 'run the command again; the partial data was deleted',
+    next: advise`run the command again; the partial data was deleted`,
   });
 }
 
@@ -42,7 +42,7 @@ export function assertHasConfirmedRevision(
     what: 'the snapshot lacks writes that were acknowledged before it was taken',
     node,
     why: `it ends at revision ${revision}, but ${confirmedRevision} was already committed when the snapshot started`,
-    next: 'save from another member with --node NODE, and check this one: kubectl etcd status -o wide',
+    next: advise`save from another member with --node NODE, and check this one: $ kubectl etcd status -o wide`,
     exit: exitCode.failed,
   });
 }

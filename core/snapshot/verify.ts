@@ -1,4 +1,5 @@
 /** Verifies a snapshot file. Each problem says what is wrong, where, and what was expected. */
+import { type Message, inLines } from '../advice.ts';
 import { checkDatabase, type DatabaseCheckResult } from '../bbolt/check.ts';
 import { CorruptionError } from '../bbolt/damage.ts';
 import type { Database } from '../bbolt/database.ts';
@@ -10,9 +11,8 @@ import { openDatabase } from '../database/open-database.ts';
 import { BucketRecordValidator } from '../database/record-check.ts';
 import { summarizeDatabase, type SnapshotSummary } from '../database/summary.ts';
 import { omitUndefined } from '../defined.ts';
-import { Failure } from '../failure.ts';
+import { advise, Failure } from '../failure.ts';
 import type { RandomAccessSource } from '../files/source.ts';
-import { quotedCommand } from '../shell.ts';
 import type { SnapshotManifest } from './manifest.ts';
 
 export interface SnapshotProblem {
@@ -244,16 +244,16 @@ async function hasOnlyGainedFreelist(source: RandomAccessSource): Promise<boolea
 export function adviceForSoundPages(
   { problems, sizeBytes }: Pick<SnapshotVerificationResult, 'problems' | 'sizeBytes'>,
   name: string,
-): string | undefined {
+): Message | undefined {
   const [problem, ...others] = problems;
   if (problem?.reason !== 'altered' || others.length > 0) return undefined;
-  const salvage = quotedCommand`kubectl etcd salvage ${name} --dry-run`;
+  const salvage = advise`$ kubectl etcd salvage ${name} --dry-run`;
   if (problem.likelyCause === undefined)
-    return `use another snapshot, or fetch this one again from its source; if there is no other, see what it still holds: ${salvage}`;
-  return [
+    return advise`use another snapshot, or fetch this one again from its source; if there is no other, see what it still holds: ${salvage}`;
+  return inLines([
     `to use it, unpack it if necessary, and make a copy without the checksum: head -c ${sizeBytes - checksumTrailerBytes} FILE > COPY`,
-    `or salvage it, which marks every key as possibly stale because no checksum confirms it: ${salvage}`,
-  ].join('\n');
+    advise`or salvage it, which marks every key as possibly stale because no checksum confirms it: ${salvage}`,
+  ]);
 }
 
 /**

@@ -1,6 +1,6 @@
 /** Failures without an HTTP response: connection errors and untrusted certificates. */
 import type { TLSSocket } from 'node:tls';
-import { Failure, messageOf, systemErrorCode } from '../failure.ts';
+import { advise, Failure, messageOf, systemErrorCode } from '../failure.ts';
 import { connectionCauseOf } from '../system-errors.ts';
 import { unclassifiedStoreFailure, storeInterruptedFailure, storeUnreachableFailure } from './store-failure.ts';
 
@@ -22,16 +22,16 @@ export function noResponseFailure(place: StoreAddress, doing: string, thrown: un
     return new Failure({
       reason: 'store-failed',
       what: `the server for ${url} at ${address} does not use TLS`,
-      next: 'if the server should use TLS, check the port; if not, use http:// in the endpoint',
+      next: advise`if the server should use TLS, check the port; if not, use http:// in the endpoint`,
       cause: thrown,
     });
   if (isAlertOfTls(thrown)) return tlsRequiredFailure(place, thrown);
   if (cause?.startsWith('tls-') === true) return notBelieved(place, code, thrown);
   if (cause === 'closed') {
-    const { reason, what, next } = storeInterruptedFailure(url, doing, why);
+    const { reason, what, advice: next } = storeInterruptedFailure(url, doing, why);
     // A TLS-only port closes the connection on plain HTTP.
     const also = hasTls ? '' : `; or does ${address} require TLS? Then start the endpoint with https://`;
-    return new Failure({ reason, what, why, next: `${next ?? ''}${also}`, cause: thrown });
+    return new Failure({ reason, what, why, next: advise`${next ?? ''}${also}`, cause: thrown });
   }
   if (cause !== undefined) return storeUnreachableFailure(url, address, why, thrown);
   return unclassifiedStoreFailure(url, doing, thrown);
@@ -55,7 +55,7 @@ function isAlertOfTls(thrown: unknown): boolean {
 
 function notBelieved({ url, bucket, address }: StoreAddress, code: string, thrown: unknown): Failure {
   const told = (what: string, why: string, next: string) =>
-    new Failure({ reason: 'store-certificate', what, why, next: `${next}; nothing was sent`, cause: thrown });
+    new Failure({ reason: 'store-certificate', what, why, next: advise`${next}; nothing was sent`, cause: thrown });
   const cause = connectionCauseOf(thrown);
   if (cause === 'tls-expired' || cause === 'tls-not-yet-valid')
     return told(

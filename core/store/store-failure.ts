@@ -1,16 +1,16 @@
 /** Failures shared by all drivers. */
-import { Failure, messageOf, refusalFailure } from '../failure.ts';
-import { quotedCommand } from '../shell.ts';
+import type { Message } from '../advice.ts';
+import { advise, Failure, messageOf, refusalFailure } from '../failure.ts';
 
 export function fileMissingFailure(url: string, name: string): Failure {
   return new Failure({
     reason: 'store-file-missing',
     what: `${url} has no file ${name}`,
-    next: quotedCommand`kubectl etcd snapshot list ${url}`,
+    next: advise`$ kubectl etcd snapshot list ${url}`,
   });
 }
 
-export function credentialsMissingFailure(url: string, why: string, next: string, cause?: unknown): Failure {
+export function credentialsMissingFailure(url: string, why: string, next: Message, cause?: unknown): Failure {
   return new Failure({ reason: 'store-credentials-missing', what: `no credentials for ${url}`, why, next, cause });
 }
 
@@ -19,7 +19,7 @@ export function fileExistsRefusal(url: string, name: string): Failure {
     reason: 'store-file-exists',
     what: `${url} already has a file ${name}`,
     why: 'files in a store are never overwritten',
-    next: 'use another name; if the name was generated, another backup began in the same second, so try again',
+    next: advise`use another name; if the name was generated, another backup began in the same second, so try again`,
   });
 }
 
@@ -28,7 +28,7 @@ export function storeFullFailure(url: string, why: string, cause?: unknown): Fai
     reason: 'store-full',
     what: `${url} is full`,
     why,
-    next: 'the partial upload is deleted; a schedule now applies its retention rules, so tighter ones make room; or use another store, or free up space there: kubectl etcd snapshot prune',
+    next: advise`the partial upload is deleted; a schedule now applies its retention rules, so tighter ones make room; or use another store, or free up space there: $ kubectl etcd snapshot prune`,
     cause,
   });
 }
@@ -38,7 +38,7 @@ export function storeInterruptedFailure(url: string, what: string, why: string, 
     reason: 'store-interrupted',
     what: `${what} ${url} was interrupted`,
     why,
-    next: 'run it again; incomplete files are never listed',
+    next: advise`run it again; incomplete files are never listed`,
     cause,
   });
 }
@@ -64,7 +64,7 @@ export function storeBusyFailure(
     reason: 'store-busy',
     what: `${address} is too busy to ${doing} ${url}`,
     why,
-    next: 'the request was retried several times; run the command again later',
+    next: advise`the request was retried several times; run the command again later`,
     cause,
   });
 }

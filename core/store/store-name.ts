@@ -1,4 +1,4 @@
-import { wrongUsageFailure } from '../failure.ts';
+import { advise, wrongUsageFailure } from '../failure.ts';
 
 /**
  * Store names follow the rules for node and namespace names, because they appear in file names, metrics and messages.
@@ -18,12 +18,12 @@ export function validateStoreName(given: string): string {
     throw wrongUsageFailure({
       reason: 'bad-store-name',
       what: "this command needs a store's name, not its URL",
-      next: 'give the store a name first: kubectl etcd store add NAME URL',
+      next: advise`give the store a name first: $ kubectl etcd store add NAME URL`,
     });
   throw wrongUsageFailure({
     reason: 'bad-store-name',
     what: `${JSON.stringify(given)} is not a store name`,
     why: 'a name has lowercase letters, digits and dashes, at most 63 characters',
-    next: `list the stores: kubectl etcd store list; if you meant a local directory, use ./${given.replace(/^[./]+/, '')}`,
+    next: advise`list the stores: $ kubectl etcd store list; if you meant a local directory, use ./${given.replace(/^[./]+/, '')}`,
   });
 }

@@ -1,6 +1,6 @@
 import { randomBytes } from 'node:crypto';
 import { Readable } from 'node:stream';
-import { Failure, formatFailureSummary, messageOf } from '../failure.ts';
+import { advise, Failure, formatFailureSummary, messageOf } from '../failure.ts';
 import type { Store } from './store.ts';
 
 export interface StoreTestResult {
@@ -64,6 +64,6 @@ function wrong({ url }: Store, why: string): Failure {
     reason: 'store-failed',
     what: `${url} does not store files reliably`,
     why,
-    next: 'keep no backups there until the storage itself has been checked; use another store meanwhile',
+    next: advise`keep no backups there until the storage itself has been checked; use another store meanwhile`,
   });
 }

@@ -1,7 +1,7 @@
 /** Snapshots made by other tools: plain, compressed, encrypted, or in an archive. Detected by content, not by name. */
 import { magic, pageHeaderBytes } from '../bbolt/format.ts';
 import { hasChecksumTrailer } from '../database/checksum.ts';
-import { Failure, refusalFailure } from '../failure.ts';
+import { advise, Failure, refusalFailure } from '../failure.ts';
 import { readTar, type TarEntry } from '../files/archive/read-tar.ts';
 import { isZip, readZip } from '../files/archive/read-zip.ts';
 import { ByteReader } from '../seal/byte-reader.ts';
@@ -220,6 +220,6 @@ function nothingFound(others: number, wanted: string | undefined): Failure {
     reason: 'import-nothing-found',
     what: wanted === undefined ? 'the archive contains no etcd database' : `the archive contains no database ${wanted}`,
     why: wanted === undefined ? `none of its ${others} files is a database` : undefined,
-    next: 'list its files: tar -tvf ARCHIVE; or for a zip: unzip -l ARCHIVE',
+    next: advise`list its files: $ tar -tvf ARCHIVE; or for a zip: $ unzip -l ARCHIVE`,
   });
 }

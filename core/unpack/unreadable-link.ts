@@ -13,7 +13,7 @@ export class UnreadableChainFileFailure extends Failure {
   readonly file: string;
 
   constructor(file: string, cause: Failure) {
-    const { reason, node, why, next, exit } = cause;
+    const { reason, node, why, advice: next, exit } = cause;
     const what = cause.what.includes(file) ? cause.what : `cannot open ${file}: ${cause.what}`;
     super({ reason, what, node, why, next, exit, cause });
     this.file = file;

@@ -1,6 +1,6 @@
 /** Decompresses xz with xz-embedded, the Linux kernel's decoder, compiled to WebAssembly. It needs the file's dictionary in memory: 64 MiB for xz -9. */
 import xz from 'xz-decompress';
-import { Failure, messageOf } from '../failure.ts';
+import { advise, Failure, messageOf } from '../failure.ts';
 import type { ByteReader } from '../seal/byte-reader.ts';
 import { corruptEncodingFailure } from '../seal/damage.ts';
 
@@ -60,7 +60,7 @@ function undecodable(thrown: unknown): Failure {
     reason: 'seal-damaged',
     what: 'cannot decompress this xz file',
     why: 'it uses an unusual checksum, filter or dictionary size',
-    next: 'decompress it first: xz -dk FILE',
+    next: advise`decompress it first: $ xz -dk FILE`,
     cause: thrown,
   });
 }

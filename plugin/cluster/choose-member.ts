@@ -1,8 +1,8 @@
+import { joinAdvice } from '../../core/advice.ts';
 import { whyOutsideCluster } from '../../core/cluster-view/outside.ts';
 import type { ClusterView } from '../../core/cluster-view/view.ts';
-import { exitCode, Failure, refusalFailure } from '../../core/failure.ts';
+import { advise, exitCode, Failure, refusalFailure } from '../../core/failure.ts';
 import type { MemberWithStatus, MembersReply } from '../../core/protocol/messages.ts';
-import { quotedCommand } from '../../core/shell.ts';
 import type { AgentSession } from '../connect/agent/agent-session.ts';
 import { openFirstRespondingSession } from '../connect/agent/first-answer.ts';
 import {
@@ -109,7 +109,7 @@ function unclear(view: ClusterView): Failure {
     reason: 'cluster-unclear',
     what: 'cannot tell which members form the cluster',
     why: nodes.length === 0 ? undefined : whyOutsideCluster(view, nodes.join(', ')),
-    next: `choose one: ${nodes.map((node) => quotedCommand`kubectl etcd snapshot save --node ${node}`).join('; ')}`,
+    next: advise`choose one: ${joinAdvice(nodes.map((node) => advise`$ kubectl etcd snapshot save --node ${node}`))}`,
   });
 }
 
@@ -146,7 +146,7 @@ export function pickBestSnapshotNode(
     why: memberList.members
       .map((member) => `${member.name === '' ? member.id : member.name}: ${member.error ?? 'no agent on its node'}`)
       .join('; '),
-    next: 'kubectl etcd status; kubectl etcd logs NODE',
+    next: advise`$ kubectl etcd status; $ kubectl etcd logs NODE`,
     exit: exitCode.failed,
   });
 }

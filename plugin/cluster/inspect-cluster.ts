@@ -10,7 +10,7 @@ import {
   withDiskData,
 } from '../../core/cluster-view/read-observation.ts';
 import { buildClusterView, type ClusterView } from '../../core/cluster-view/view.ts';
-import { Failure, refusalFailure } from '../../core/failure.ts';
+import { advise, Failure, refusalFailure } from '../../core/failure.ts';
 import type { AgentReport, MemberWithStatus, MembersReply } from '../../core/protocol/messages.ts';
 import { queryFirstRespondingAgent } from '../connect/agent/first-answer.ts';
 import { getNodeByName, type ClusterNodeInfo, type ClusterConnection } from '../connect/agent/connection.ts';
@@ -158,6 +158,6 @@ export async function findWritableMemberNode(
   throw refusalFailure({
     reason: 'no-member-writes',
     what: 'found no member of the cluster that accepts writes now',
-    next: 'kubectl etcd doctor',
+    next: advise`$ kubectl etcd doctor`,
   });
 }

@@ -5,7 +5,7 @@ import { backupState } from '../../core/backup/node-state.ts';
 import { storePath } from '../../core/backup/paths.ts';
 import { storesReply } from '../../core/backup/store-messages.ts';
 import { isMemberDamaged } from '../../core/database/member-damaged.ts';
-import { Failure } from '../../core/failure.ts';
+import { advise, Failure } from '../../core/failure.ts';
 import { failureFromRecord } from '../../core/protocol/failure-record.ts';
 import {
   nodeDetailsPath,
@@ -92,7 +92,11 @@ export function assertAnyMemberAnswers(inspection: Inspection): void {
   if (deriveClusterFacts(inspection).answering.some(({ details }) => details.member !== undefined)) return;
   for (const { name, details } of reachableNodes(inspection))
     if (details.silent?.reason === 'etcd-wants-user') throw failureFromRecord(details.silent, name);
-  throw new Failure({ reason: 'etcd-silent', what: 'no member of the cluster answers', next: 'kubectl etcd doctor' });
+  throw new Failure({
+    reason: 'etcd-silent',
+    what: 'no member of the cluster answers',
+    next: advise`$ kubectl etcd doctor`,
+  });
 }
 
 interface Hashing {

@@ -1,4 +1,5 @@
-import { Failure } from '../../core/failure.ts';
+import { joinAdvice } from '../../core/advice.ts';
+import { advise, Failure } from '../../core/failure.ts';
 import type { KubeConfig } from './kubeconfig/client-node.ts';
 import { ApiStatusError, requestJson } from './kubeconfig/request-json.ts';
 
@@ -30,9 +31,13 @@ export function etcdUnresponsiveFailure(server: string, why: string): Failure {
     reason: 'etcd-behind-api-silent',
     what: `API server ${server} answers, but its etcd does not`,
     why,
-    next:
-      'on each control-plane node, as root: crictl ps -a --name etcd; see why etcd is not running: crictl logs ID; ' +
-      'the API server works again once more than half of the members are running',
+    next: joinAdvice(
+      [
+        advise`on each control-plane node, as root: $ crictl ps -a --name etcd; see why etcd is not running: $ crictl logs ID; `,
+        'the API server works again once more than half of the members are running',
+      ],
+      '',
+    ),
   });
 }
 
@@ -42,6 +47,6 @@ export function etcdEmptyFailure(server: string): Failure {
     reason: 'etcd-behind-api-empty',
     what: `API server ${server} answers, but its etcd is empty`,
     why: 'the namespace kube-system does not exist',
-    next: "don't restart anything yet; run on a control-plane node:\nsudo /usr/local/bin/kubectl-etcd doctor",
+    next: advise`don't restart anything yet; run on a control-plane node:\n$ sudo /usr/local/bin/kubectl-etcd doctor`,
   });
 }

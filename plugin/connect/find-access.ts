@@ -1,4 +1,4 @@
-import { Failure, wrongUsageFailure } from '../../core/failure.ts';
+import { advise, Failure, wrongUsageFailure } from '../../core/failure.ts';
 import { accessDirectory, loadAccessFiles, findAccessFile, type LoadedAccessFile } from './agent/access-directory.ts';
 import { readAccessFile } from './agent/access-file.ts';
 import type { ConnectionFlags } from './context.ts';
@@ -20,7 +20,7 @@ export async function resolveAccessFile(
     throw wrongUsageFailure({
       reason: 'access-file-unreadable',
       what: `${path} lists only sockets on this machine, so it has no certificate to show`,
-      next: 'to get a file for access over the network: kubectl etcd access save',
+      next: advise`to get a file for access over the network: $ kubectl etcd access save`,
     });
   }
   // Imported lazily: this path is rare, and it loads the Kubernetes client.
@@ -36,6 +36,6 @@ export async function resolveAccessFile(
   throw wrongUsageFailure({
     reason: 'no-access-file',
     what: `no access file in ${accessDirectory()} is for API server ${url}`,
-    next: 'to create one: kubectl etcd access save; to show one stored elsewhere: kubectl etcd access show FILE',
+    next: advise`to create one: $ kubectl etcd access save; to show one stored elsewhere: $ kubectl etcd access show FILE`,
   });
 }

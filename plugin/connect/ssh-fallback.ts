@@ -1,7 +1,6 @@
 import { stat } from 'node:fs/promises';
 import { readCertificate } from '../../core/access/read-certificate.ts';
-import { Failure, catchFailure } from '../../core/failure.ts';
-import { quotedCommand } from '../../core/shell.ts';
+import { advise, Failure, catchFailure } from '../../core/failure.ts';
 import { loadAccessFiles, findAccessFile } from './agent/access-directory.ts';
 import { readAccessFile } from './agent/access-file.ts';
 import { withConnectionReuse } from './agent/idle-connections.ts';
@@ -60,6 +59,6 @@ function unreachable(node: string, destination: string, why: string): Failure {
     what: 'the agent answers neither on its port nor through SSH',
     node,
     why,
-    next: `check that the node is up; if its SSH login is no longer ${destination}: ${quotedCommand`kubectl etcd install --ssh USER@${node}`}`,
+    next: advise`check that the node is up; if its SSH login is no longer ${destination}: $ kubectl etcd install --ssh USER@${node}`,
   });
 }

@@ -21,6 +21,6 @@ export function connectThroughApi(
 }
 
 /** Only `install` refuses such a cluster. Other commands fail, as they do wherever they find no agent. */
-function asFailed({ reason, what, why, next }: Failure): Failure {
+function asFailed({ reason, what, why, advice: next }: Failure): Failure {
   return new Failure({ reason, what, why, next });
 }

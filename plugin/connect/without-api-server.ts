@@ -1,4 +1,4 @@
-import { Failure, refusalFailure } from '../../core/failure.ts';
+import { advise, Failure, refusalFailure } from '../../core/failure.ts';
 import { reachByAccessFile } from './agent/access-file.ts';
 import { connectFromNode } from './agent/from-node.ts';
 import { connectDirectly } from './agent/direct.ts';
@@ -35,7 +35,7 @@ async function connectOnPorts(flags: ClusterAccessFlags, context: CommandContext
       reason: 'no-way-past-api-server',
       what: 'this command interrupts the API server, and the nodes cannot be reached without it',
       why: thrown.what,
-      next: 'if the API server answers and agents are installed, get an access file:\nkubectl etcd access save',
+      next: advise`if the API server answers and agents are installed, get an access file:\n$ kubectl etcd access save`,
       cause: thrown,
     });
   }

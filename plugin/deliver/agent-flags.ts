@@ -1,4 +1,4 @@
-import { wrongUsageFailure } from '../../core/failure.ts';
+import { advise, wrongUsageFailure } from '../../core/failure.ts';
 import { parseMetricsAddress } from '../../core/protocol/metrics-address.ts';
 import type { ConnectionFlags } from '../connect/context.ts';
 
@@ -20,7 +20,7 @@ export function parseMetricsFlag(text: string): string {
   throw wrongUsageFailure({
     reason: 'bad-metrics-address',
     what: `--metrics takes an address with a port, or none, not "${text}"`,
-    next: 'use --metrics 127.0.0.1:2382 for access from the node only, or --metrics :2382 for access from the network; on k3s, RKE2 and kOps use port 2388',
+    next: advise`use --metrics 127.0.0.1:2382 for access from the node only, or --metrics :2382 for access from the network; on k3s, RKE2 and kOps use port 2388`,
   });
 }
 

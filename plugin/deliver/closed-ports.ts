@@ -3,8 +3,8 @@
  * advance.
  */
 import { isDeepStrictEqual } from 'node:util';
-import { Failure } from '../../core/failure.ts';
-import { quotedCommand } from '../../core/shell.ts';
+import type { Message } from '../../core/advice.ts';
+import { advise, Failure } from '../../core/failure.ts';
 import type { LoadedAccessFile } from '../connect/agent/access-directory.ts';
 import type { NetworkAccessFile } from '../connect/agent/access-file-format.ts';
 import { dialAddress } from '../connect/agent/dial-place.ts';
@@ -52,7 +52,7 @@ export function formatAccessFileNotes(
   { path, access }: LoadedAccessFile,
   written: boolean,
   closed: readonly string[],
-): string[] {
+): Message[] {
   const open = access.nodes.filter(({ name }) => !closed.includes(name));
   const bySsh = access.nodes.filter(({ name }) => closed.includes(name) && access.ssh?.[name] !== undefined);
   const lost = access.nodes.filter((place) => !open.includes(place) && !bySsh.includes(place));
@@ -66,7 +66,7 @@ export function formatAccessFileNotes(
     ...(lost.length === 0
       ? []
       : [
-          `warning: port ${lost[0]?.port} of ${names(lost)} does not answer from this machine, so restore, recover and other commands that work without the API server would fail here\n  next  if the node is up, open the port, or use SSH instead: ${quotedCommand`kubectl etcd install --ssh ${guessSshDestinations(lost)}`}`,
+          advise`warning: port ${String(lost[0]?.port)} of ${names(lost)} does not answer from this machine, so restore, recover and other commands that work without the API server would fail here\n  next  if the node is up, open the port, or use SSH instead: $ kubectl etcd install --ssh ${guessSshDestinations(lost)}`,
         ]),
     `${written ? 'Wrote' : 'Kept'} ${path}: ${connects}valid until ${access.expiresAt.slice(0, 10)}.`,
   ];

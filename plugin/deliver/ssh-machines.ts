@@ -1,4 +1,4 @@
-import { refusalFailure } from '../../core/failure.ts';
+import { advise, refusalFailure, nothingTouched } from '../../core/failure.ts';
 import type { ClusterConnection } from '../connect/agent/connection.ts';
 import type { CommandContext } from '../connect/context.ts';
 
@@ -24,7 +24,7 @@ export async function withSshConnections(
         reason: 'two-clusters',
         what: `${destination} is not known to belong to ${connection.cluster.name}`,
         why: cluster === undefined ? 'its agent is not enrolled' : `its agent belongs to ${cluster.name}`,
-        next: "nothing was touched; name only this cluster's machines in --ssh",
+        next: advise`${nothingTouched}; name only this cluster's machines in --ssh`,
       });
     machines.set(state.node, open);
   }

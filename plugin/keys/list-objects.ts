@@ -1,5 +1,5 @@
 import { omitUndefined } from '../../core/defined.ts';
-import { exitCode, Failure, wrongUsageFailure, type ExitCode } from '../../core/failure.ts';
+import { advise, exitCode, Failure, wrongUsageFailure, type ExitCode } from '../../core/failure.ts';
 import {
   resourceKeyPrefixes,
   parseObjectKey,
@@ -137,7 +137,7 @@ async function* resources({ reader, flags }: ListObjectsOptions): AsyncGenerator
     throw new Failure({
       reason: 'nothing-found',
       what: `${reader.title} has no Kubernetes objects under ${flags.etcdPrefix}/`,
-      next: `${reader.command('keys', [])}; if your API servers use another prefix, add --etcd-prefix`,
+      next: advise`$ ${reader.command('keys', [])}; if your API servers use another prefix, add --etcd-prefix`,
     });
   // Sort by name, because keys order custom resources by group.
   for (const [resource, objects] of [...counts].sort(([one], [other]) => (one < other ? -1 : 1)))

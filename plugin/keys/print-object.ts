@@ -1,4 +1,4 @@
-import { Failure } from '../../core/failure.ts';
+import { advise, Failure } from '../../core/failure.ts';
 import { isObject } from '../../core/kubernetes/decode-message.ts';
 import type { Json } from '../../core/kubernetes/exact-json.ts';
 import { parseObjectKey } from '../../core/kubernetes/key-name.ts';
@@ -38,7 +38,7 @@ export async function formatStoredObject(
       reason: 'value-encrypted',
       what: `${title} is encrypted at rest`,
       why: `it was encrypted by ${provider} ${version} with key ${JSON.stringify(keyName ?? 'unknown')} of the API server's encryption configuration, ${sealedBytes} bytes`,
-      next: `to read the object, restore the snapshot to a cluster whose API server has that key; to print the bytes as stored: ${options.asStored}`,
+      next: advise`to read the object, restore the snapshot to a cluster whose API server has that key; to print the bytes as stored: ${options.asStored}`,
     });
   }
   if (stored.form === 'other')

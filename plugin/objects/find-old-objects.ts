@@ -1,5 +1,12 @@
 import { omitUndefined } from '../../core/defined.ts';
-import { Failure, catchFailure, refusalFailure, wrongUsageFailure } from '../../core/failure.ts';
+import {
+  advise,
+  Failure,
+  catchFailure,
+  refusalFailure,
+  wrongUsageFailure,
+  nothingTouched,
+} from '../../core/failure.ts';
 import { getStringAtPath, getValueAtPath } from '../../core/kubernetes/fields.ts';
 import {
   resourceKeyPrefixes,
@@ -227,6 +234,6 @@ function assertNotBegun(old: ObjectToRestore, { title }: KeyReader): void {
     reason: 'half-deleted',
     what: `${objectDisplayName(old)} was already being deleted in ${title}`,
     why: `its deletion began at ${deletionTimestamp}, so some of its objects may be missing`,
-    next: 'nothing was touched; to bring back the state from before that time: kubectl etcd undelete RESOURCE/NAME',
+    next: advise`${nothingTouched}; to bring back the state from before that time: $ kubectl etcd undelete RESOURCE/NAME`,
   });
 }

@@ -1,7 +1,7 @@
 /** Adjusts kinds that, if restored unchanged, would make Kubernetes delete something or repeat finished work. */
-import { refusalFailure, type Failure } from '../../core/failure.ts';
+import type { Message } from '../../core/advice.ts';
+import { advise, refusalFailure, type Failure } from '../../core/failure.ts';
 import { getStringAtPath, getValueAtPath } from '../../core/kubernetes/fields.ts';
-import { quotedCommand } from '../../core/shell.ts';
 import { groupQualifiedKind, withFieldValue, withCopiedFields, type ObjectToApply } from './put-back-form.ts';
 import { ownerDisplayName, readLiveObject } from './put-back-owners.ts';
 import type { AdaptedObject, ObjectRestoreContext } from './put-back-result.ts';
@@ -39,7 +39,7 @@ export async function adaptObjectForRestore(
   return (await fit?.(form, states, run)) ?? { form };
 }
 
-export function unsafeObjectRestoreFailure({ kind, metadata }: ObjectToApply, why: string, next: string): Failure {
+export function unsafeObjectRestoreFailure({ kind, metadata }: ObjectToApply, why: string, next: Message): Failure {
   return refusalFailure({ reason: 'put-back-harmful', what: `${kind} ${metadata.name} was not put back`, why, next });
 }
 
@@ -56,7 +56,7 @@ function fitStatefulSet(form: ObjectToApply, { now }: States, run: ObjectRestore
   throw unsafeObjectRestoreFailure(
     form,
     'it would be scaled down, and with whenScaled: Delete, Kubernetes would delete the claims of the other replicas',
-    quotedCommand`if their data is not needed, scale it yourself first: kubectl edit statefulset ${name} -n ${namespace}`,
+    advise`if their data is not needed, scale it yourself first: $ kubectl edit statefulset ${name} -n ${namespace}`,
   );
 }
 
@@ -138,7 +138,7 @@ async function fitToken(form: ObjectToApply, { now }: States, run: ObjectRestore
     throw unsafeObjectRestoreFailure(
       form,
       `Kubernetes would delete it at once, because there is no ServiceAccount ${name}`,
-      `put that back first: ${run.commandFor(`serviceaccount/${name}`, namespace)}`,
+      advise`put that back first: $ ${run.commandFor(`serviceaccount/${name}`, namespace)}`,
     );
   const uid = ['metadata', 'annotations', 'kubernetes.io/service-account.uid'];
   if (getValueAtPath(form, uid) === undefined || getValueAtPath(form, uid) === account.metadata.uid) return { form };

@@ -2,7 +2,8 @@
  * Checks owners and deletions in progress, because the garbage collector deletes an object once all its owners are
  * gone.
  */
-import { refusalFailure } from '../../core/failure.ts';
+import { inLines } from '../../core/advice.ts';
+import { advise, refusalFailure } from '../../core/failure.ts';
 import { httpStatusOf, type KubernetesApi } from '../connect/kubeconfig/kubernetes-api.ts';
 import { groupQualifiedKind, withFieldValue, type ObjectToApply, type Owner } from './put-back-form.ts';
 
@@ -81,10 +82,12 @@ export async function assertNotTerminating(live: ObjectToApply | undefined, api:
     reason: 'being-deleted',
     what: `${live.kind} ${live.metadata.name} is being deleted`,
     why,
-    next: [
+    next: inLines([
       'run this again when it is gone',
-      ...(holdsVolumes ? ['a volume keeps its data only if its reclaim policy is Retain by then: kubectl get pv'] : []),
-    ].join('\n'),
+      ...(holdsVolumes
+        ? [advise`a volume keeps its data only if its reclaim policy is Retain by then: $ kubectl get pv`]
+        : []),
+    ]),
   });
 }
 

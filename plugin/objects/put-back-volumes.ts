@@ -4,9 +4,8 @@
  * always safe.
  */
 import { omitUndefined } from '../../core/defined.ts';
-import { refusalFailure } from '../../core/failure.ts';
+import { advise, refusalFailure } from '../../core/failure.ts';
 import { getStringAtPath, getValueAtPath } from '../../core/kubernetes/fields.ts';
-import { quotedCommand } from '../../core/shell.ts';
 import type { ObjectToRestore } from './old-object.ts';
 import { userSettableFields, listFieldDifferences, withFieldValue, type ObjectToApply } from './put-back-form.ts';
 import { assertNamespaceNotTerminating, assertNotTerminating, readLiveObject } from './put-back-owners.ts';
@@ -123,7 +122,7 @@ function assertFreeFor(volume: ObjectToApply, claim: ClaimName | undefined): voi
   throw refusalFailure({
     reason: 'volume-taken',
     what: `volume ${volume.metadata.name} belongs to the claim ${titleOf(holder)} now`,
-    next: quotedCommand`the volume was left as it is: kubectl describe pv ${volume.metadata.name}`,
+    next: advise`the volume was left as it is: $ kubectl describe pv ${volume.metadata.name}`,
   });
 }
 

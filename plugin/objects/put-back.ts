@@ -1,6 +1,6 @@
 /** Puts back one object. */
 import { omitUndefined } from '../../core/defined.ts';
-import { Failure, messageOf, catchFailure } from '../../core/failure.ts';
+import { advise, Failure, messageOf, catchFailure } from '../../core/failure.ts';
 import { getStringAtPath, getValueAtPath } from '../../core/kubernetes/fields.ts';
 import { quotedCommand } from '../../core/shell.ts';
 import { isNoResponseFailure } from '../connect/kubeconfig/api-failure.ts';
@@ -169,8 +169,8 @@ function cannotChange({ reason, what, why, cause }: Failure, now: ObjectToApply,
   const object = `${groupQualifiedKind(now).toLowerCase()}/${name}`;
   const words = [object, ...(namespace === undefined ? [] : ['-n', namespace]), '--cascade=orphan'];
   const next = !isReplaceable.test(groupQualifiedKind(now))
-    ? 'it was left as it is; set the other fields back with kubectl edit'
-    : `it was left as it is; to replace it: ${quotedCommand`kubectl delete ${words}`} && ${run.commandFor(object, namespace)}`;
+    ? advise`it was left as it is; set the other fields back with kubectl edit`
+    : advise`it was left as it is; to replace it: ${quotedCommand`kubectl delete ${words}`} && ${run.commandFor(object, namespace)}`;
   return new Failure({ reason, what, why, next, cause });
 }
 

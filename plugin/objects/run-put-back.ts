@@ -1,5 +1,6 @@
+import { inLines } from '../../core/advice.ts';
 import { omitUndefined } from '../../core/defined.ts';
-import { exitCode, Failure, refusalFailure, type ExitCode } from '../../core/failure.ts';
+import { advise, exitCode, Failure, refusalFailure, type ExitCode } from '../../core/failure.ts';
 import { defaultPrefix } from '../../core/kubernetes/key-name.ts';
 import { quotedCommand } from '../../core/shell.ts';
 import { isNoResponseFailure } from '../connect/kubeconfig/api-failure.ts';
@@ -115,13 +116,13 @@ export async function restoreAllObjects(found: ObjectsToRestore, options: Puttin
     if (leftOut !== undefined) throw unsafeObjectRestoreFailure(object, leftOut, 'omit --to-namespace');
     const { namespace = '' } = object.metadata;
     if (await assertNamespaceNotTerminating(object.metadata.namespace, run.api)) return;
-    const create = quotedCommand`kubectl create namespace ${namespace}`;
+    const create = advise`$ kubectl create namespace ${namespace}`;
     throw new Failure({
       reason: 'nothing-found',
       what: `there is no namespace ${namespace} to put ${objectDisplayName(wanted)} into`,
       next: run.isCopy
         ? create
-        : `to bring back the namespace with all of its objects: ${run.commandFor(`namespace/${namespace}`)}\nto put back only this object, create the namespace first: ${create}`,
+        : advise`to bring back the namespace with all of its objects: ${run.commandFor(`namespace/${namespace}`)}\nto put back only this object, create the namespace first: ${create}`,
     });
   }
 
@@ -238,10 +239,10 @@ function withoutApiServer(
     what,
     why,
     exit,
-    next: [
-      'once it answers, run this again; only if it cannot start, write the old value to etcd:',
-      quotedCommand`kubectl etcd ${source} -o raw > old.value`,
-      quotedCommand`kubectl etcd put ${key} --file old.value`,
-    ].join('\n'),
+    next: inLines([
+      advise`once it answers, run this again; only if it cannot start, write the old value to etcd:`,
+      advise`$ kubectl etcd ${source} -o raw > old.value`,
+      advise`$ kubectl etcd put ${key} --file old.value`,
+    ]),
   });
 }

@@ -1,5 +1,6 @@
+import type { Message } from '../../core/advice.ts';
 import { omitUndefined } from '../../core/defined.ts';
-import { exitCode, Failure, formatFailureSummary, type ExitCode } from '../../core/failure.ts';
+import { advise, exitCode, Failure, formatFailureSummary, type ExitCode } from '../../core/failure.ts';
 import type { Plan } from '../../core/operation/plan.ts';
 import type { Cluster } from '../cluster/cluster.ts';
 import type { ClusterConnection } from '../connect/agent/connection.ts';
@@ -23,7 +24,7 @@ export interface Proposal {
   readonly cluster: Cluster;
   readonly consent?: Consent;
   /** The plan as text. */
-  readonly lines: string;
+  readonly lines: Message;
 }
 
 /**
@@ -56,7 +57,7 @@ export async function confirmAndRun({
   // Refuse now rather than after the prompt.
   if (connection.hasOnlyApiServer === true)
     chooseCoordinator(await fetchCoordinatorCandidates(connection, plan, signal), parts);
-  const shown = `${parts.lines}${warnings}${installationLines(connection)}${connection.hasOnlyApiServer === true ? onlyApiServer : ''}`;
+  const shown = advise`${parts.lines}${warnings}${installationLines(connection)}${connection.hasOnlyApiServer === true ? onlyApiServer : ''}`;
   if (flags.dryRun === true) {
     const isData = format === 'json' || format === 'yaml';
     if (isData && warnings !== '') terminal.note(warnings);
@@ -104,7 +105,7 @@ async function showNewPlan(terminal: Terminal, planAgain: (() => Promise<Proposa
   try {
     const { plan, cluster, consent, lines } = await planAgain();
     const warnings = warningLines(review(plan, cluster, consent).warnings);
-    terminal.note(`The cluster has changed; nothing was touched. The plan would now be:\n\n${lines}${warnings}`);
+    terminal.note(advise`The cluster has changed; nothing was touched. The plan would now be:\n\n${lines}${warnings}`);
   } catch (thrown) {
     if (!(thrown instanceof Failure)) throw thrown;
     const { what, why } = thrown;

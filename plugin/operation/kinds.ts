@@ -1,5 +1,7 @@
 /** User-facing wording for each kind of operation. */
 import { randomInt } from 'node:crypto';
+import type { Message } from '../../core/advice.ts';
+import { advise } from '../../core/failure.ts';
 import { operationKinds, type OperationKind } from '../../core/operation/kinds.ts';
 import type { Plan } from '../../core/operation/plan.ts';
 
@@ -7,7 +9,7 @@ export interface OperationKindMessages extends OperationKind {
   /** Explains why rollback is refused once clients may have seen the new state. */
   readonly noWayBack: string;
   /** What to do instead of rolling back. */
-  readonly instead: string;
+  readonly instead: Message;
   /** What a forced rollback would lose. */
   readonly lostByForce: string;
 }
@@ -26,13 +28,13 @@ const removed: typeof served = {
 
 const added: typeof served = {
   noWayBack: 'the new member may already vote',
-  instead: 'resuming finishes it; to remove the member afterwards: kubectl etcd member remove NODE',
+  instead: advise`resuming finishes it; to remove the member afterwards: $ kubectl etcd member remove NODE`,
   lostByForce: 'the others would count a member that does not run',
 };
 
 const moved: typeof served = {
   ...served,
-  instead: 'resume it; you can move the nodes back afterwards: kubectl etcd readdress',
+  instead: advise`resume it; you can move the nodes back afterwards: $ kubectl etcd readdress`,
 };
 
 export function getOperationKindMessages({ kind }: Pick<Plan, 'kind'>): OperationKindMessages {

@@ -1,4 +1,6 @@
 import * as v from 'valibot';
+import { joinAdvice, type Message } from '../../core/advice.ts';
+import { advise } from '../../core/failure.ts';
 import { defragResult, type DefragResult, type JournalRecord } from '../../core/operation/journal.ts';
 import { allSteps, type Plan } from '../../core/operation/plan.ts';
 import { formatValue, type OutputFormat } from '../report/output.ts';
@@ -58,8 +60,13 @@ export function printReport(parts: {
   // The total time is unknown if a node that took part in the last phase no longer answers.
   const whole = took.wholeMs === undefined ? '' : ` in ${formatDuration(took.wholeMs)}`;
   terminal.printAdvice(
-    `${getOperationKindMessages(plan).done}${whole}${downtimes.length === 0 ? '' : `: ${downtimes.join(', ')}`}. ` +
-      `Operation ${plan.id}${keptText(plan)}\n`,
+    joinAdvice(
+      [
+        `${getOperationKindMessages(plan).done}${whole}${downtimes.length === 0 ? '' : `: ${downtimes.join(', ')}`}. `,
+        advise`Operation ${plan.id}${keptText(plan)}\n`,
+      ],
+      '',
+    ),
   );
   for (const { name, beforeBytes, afterBytes } of sizes)
     terminal.print(`  ${name}: ${formatSize(afterBytes)}, was ${formatSize(beforeBytes)}\n`);
@@ -68,7 +75,7 @@ export function printReport(parts: {
     terminal.note(`Still to do: ${what}${next === undefined ? '' : `: ${next}`}`);
 }
 
-function keptText(plan: Plan): string {
+function keptText(plan: Plan): Message {
   const kinds = new Set(allSteps(plan).map(({ does }) => does.kind));
   const kept =
     kinds.has('exchange') || kinds.has('set-aside')
@@ -76,7 +83,7 @@ function keptText(plan: Plan): string {
       : kinds.has('exchange-certificates')
         ? 'the old certificates are'
         : undefined;
-  return kept === undefined ? '' : `; ${kept} kept on the nodes: kubectl etcd kept list`;
+  return kept === undefined ? '' : advise`; ${kept} kept on the nodes: $ kubectl etcd kept list`;
 }
 
 /** Warn once the database reaches this share of the quota, because etcd will soon refuse writes. */

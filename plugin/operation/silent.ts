@@ -1,4 +1,4 @@
-import { Failure, refusalFailure } from '../../core/failure.ts';
+import { advise, Failure, refusalFailure } from '../../core/failure.ts';
 import { allSteps, type Plan } from '../../core/operation/plan.ts';
 import type { MemberWithStatus } from '../../core/protocol/messages.ts';
 import { inspectCluster } from '../cluster/inspect-cluster.ts';
@@ -43,7 +43,7 @@ export async function assertDeadMembersUnreachable(
       reason: 'dead-node-answers',
       what: `this node is listed in --dead, but its etcd answers${endpoint === undefined ? '' : ` at ${endpoint}`}`,
       node,
-      next: 'power it off; or bring its agent back, and remove it from --dead',
+      next: advise`power it off; or bring its agent back, and remove it from --dead`,
     });
   }
 }

@@ -1,4 +1,5 @@
 import type { OperationProgressEvent, RunDirection } from '../../core/coordination/messages.ts';
+import { advise } from '../../core/failure.ts';
 import type { Phase, Plan } from '../../core/operation/plan.ts';
 import type { Terminal } from '../report/terminal.ts';
 import { formatDuration, formatPercent, formatSize, formatTime } from '../report/units.ts';
@@ -46,7 +47,7 @@ export class OperationProgressDisplay implements Disposable {
         ? 'to cancel the operation if nothing has been stopped yet'
         : 'to stop before the next step, and waiting for running steps';
       terminal.note(
-        `interrupted: asking the nodes ${request}. A second Ctrl-C exits at once, but the operation may then continue or stay open. To see how far it got: kubectl etcd operation show ${plan.id}`,
+        advise`interrupted: asking the nodes ${request}. A second Ctrl-C exits at once, but the operation may then continue or stay open. To see how far it got: $ kubectl etcd operation show ${plan.id}`,
       );
     };
     signal.addEventListener('abort', this.#interrupted);

@@ -1,5 +1,5 @@
 import { createInterface } from 'node:readline/promises';
-import { exitCode, Failure, refusalFailure, wrongUsageFailure } from '../../core/failure.ts';
+import { advise, exitCode, Failure, refusalFailure, wrongUsageFailure, nothingTouched } from '../../core/failure.ts';
 import { quotedCommand, userCommand } from '../../core/shell.ts';
 import type { Terminal } from './terminal.ts';
 
@@ -54,7 +54,7 @@ export async function confirmDestructiveAction(
   throw refusalFailure({
     reason: 'not-confirmed',
     what: given === '' ? 'not confirmed' : `the cluster is "${cluster}", not "${given}"`,
-    next: 'nothing was touched',
+    next: nothingTouched,
   });
 }
 
@@ -77,7 +77,7 @@ function nobodyToAsk(cluster: string): Failure {
   return refusalFailure({
     reason: 'not-confirmed',
     what: 'cannot ask for confirmation: no terminal',
-    next: `nothing was touched; in scripts: ${quotedCommand`--yes --cluster-name ${cluster}`}`,
+    next: advise`${nothingTouched}; in scripts: ${quotedCommand`--yes --cluster-name ${cluster}`}`,
   });
 }
 
@@ -105,7 +105,7 @@ export async function askLine(
       throw new Failure({
         reason: 'interrupted',
         what: 'interrupted',
-        next: 'nothing was touched',
+        next: nothingTouched,
         cause: signal.reason,
         exit: exitCode.interrupted,
       });

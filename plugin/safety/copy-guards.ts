@@ -2,6 +2,7 @@
 import { votersOf } from '../../core/cluster-view/member-groups.ts';
 import { nodeOfMember } from '../../core/cluster-view/node-of-member.ts';
 import { memberGroupOfNode } from '../../core/cluster-view/view.ts';
+import { advise, nothingTouched } from '../../core/failure.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
 import { type Guard, type GuardContext, refuse } from './guard.ts';
 
@@ -29,7 +30,7 @@ export const clusterReachable: Guard = (through, context) => {
   return refuse({
     reason: 'peer-url-dead',
     what: `a new member would look for the cluster at ${voters.flatMap(({ peerUrls }) => peerUrls).join(', ')}, where etcd does not listen`,
-    next: 'correct the member list first: kubectl etcd readdress',
+    next: advise`correct the member list first: $ kubectl etcd readdress`,
   });
 };
 
@@ -40,7 +41,7 @@ export const writesApplied: Guard = (through, context) => {
   return refuse({
     reason: 'writes-dropped',
     what: `etcd on ${namesOf(dropping)} drops every write, and a new member would too`,
-    next: 'nothing was touched; repair that first: kubectl etcd doctor',
+    next: advise`${nothingTouched}; repair that first: $ kubectl etcd doctor`,
   });
 };
 
@@ -55,7 +56,7 @@ export const leaderUndamaged: Guard = (through, context) => {
     reason: 'member-damaged',
     what: `the database on ${namesOf(damaged)} is damaged, and the new member could get a copy of it`,
     next: [
-      'nothing was touched',
+      nothingTouched,
       sound === undefined
         ? { args: ['doctor'] }
         : { note: 'let an undamaged member lead first', args: ['member', 'move-leader', sound.node] },
@@ -71,6 +72,6 @@ export const peersNotForced: Guard = (through, context) =>
       reason: 'setting-not-editable',
       node,
       what: 'etcd still has --force-new-cluster, so it would expel the new member when it restarts',
-      next: `nothing was touched; on ${node}, remove that flag from ${etcd.configFile ?? etcd.source}, restart etcd, and try again`,
+      next: advise`${nothingTouched}; on ${node}, remove that flag from ${etcd.configFile ?? etcd.source}, restart etcd, and try again`,
     });
   });

@@ -1,3 +1,4 @@
+import { advise, nothingTouched } from '../../core/failure.ts';
 import type { Cluster } from '../cluster/cluster.ts';
 import { type Objection, refuse } from './guard.ts';
 
@@ -14,7 +15,7 @@ export function kubeadmFinished({ nodeStates }: Cluster): Objection[] {
           node,
           what: `kubeadm ${kubeadm.command} is running`,
           why: 'it may stop etcd or replace its files at any moment',
-          next: `nothing was touched; try again when it has finished\nif it is stuck, end it on ${node}: kill ${kubeadm.pid}`,
+          next: advise`${nothingTouched}; try again when it has finished\nif it is stuck, end it on ${node}: kill ${kubeadm.pid}`,
         }),
   );
 }

@@ -1,5 +1,6 @@
 /** Guards for a node that gets new data. These faults would show only after its old data is set aside. */
 import { mayHaveUnmountedData } from '../../core/cluster-view/hazards.ts';
+import { advise, nothingTouched } from '../../core/failure.ts';
 import { correctSettingAdvice, rejectedSettingError } from '../../core/protocol/rejected-settings.ts';
 import { type Guard, refuse } from './guard.ts';
 import { deadPeerUrlRefusal } from './peer-urls.ts';
@@ -25,7 +26,7 @@ export const settingsAccepted: Guard = ({ node, etcd, process }, { nodesThat }) 
     node,
     what: 'etcd rejects one of its settings, so a new member would not start',
     why,
-    next: `nothing was touched; ${correctSettingAdvice(node, etcd)}\nonce etcd on ${node} has tried to start with the corrected setting, try again`,
+    next: advise`${nothingTouched}; ${correctSettingAdvice(node, etcd)}\nonce etcd on ${node} has tried to start with the corrected setting, try again`,
   });
 };
 

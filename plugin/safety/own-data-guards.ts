@@ -1,4 +1,5 @@
 /** Guards for a member that keeps its data. */
+import { advise, nothingTouched } from '../../core/failure.ts';
 import { whyTooDamagedToDefrag } from '../../core/operation/defrag.ts';
 import { type Guard, refuse } from './guard.ts';
 import { forceNewClusterRefusals } from './refusals.ts';
@@ -18,7 +19,8 @@ export const dataFitsCluster: Guard = (state, context) => {
   const isChosen = kind === 'unfit-data' && view.cluster === undefined && unreached.size === 0;
   if (nodesThat('correct-certificates').includes(node) && isOutage && (isUnavoidable || isChosen))
     return { level: 'warn', warning: `etcd on ${node} starts although ${why}` };
-  const next = kind === 'unmounted' ? 'mount the disk, and try again' : 'nothing was touched; kubectl etcd doctor';
+  const next =
+    kind === 'unmounted' ? 'mount the disk, and try again' : advise`${nothingTouched}; $ kubectl etcd doctor`;
   return refuse({ reason: 'member-not-startable', node, what: why, next });
 };
 
@@ -37,12 +39,12 @@ export const survivesRestart: Guard = ({ node, damage, status, obstacles }, { no
         reason: 'member-damaged',
         node,
         what,
-        next: 'nothing was touched; repair that first: kubectl etcd doctor',
+        next: advise`${nothingTouched}; repair that first: $ kubectl etcd doctor`,
       })
     : { level: 'warn', warning: `${node}: ${what}` };
 };
 
 export const survivesRewrite: Guard = ({ node, damage }) => {
   const what = whyTooDamagedToDefrag([{ node, damage }]);
-  return what === undefined ? [] : refuse({ reason: 'member-damaged', what, next: 'kubectl etcd doctor' });
+  return what === undefined ? [] : refuse({ reason: 'member-damaged', what, next: advise`$ kubectl etcd doctor` });
 };

@@ -2,7 +2,7 @@
 import { type AdviceStep, adviceText } from '../../core/advice.ts';
 import { staleAdvertisedUrls, findNodeObservation, listensAsAdvertised } from '../../core/cluster-view/hazards.ts';
 import type { ClusterView } from '../../core/cluster-view/view.ts';
-import { type Failure, refusalFailure } from '../../core/failure.ts';
+import { advise, type Failure, refusalFailure } from '../../core/failure.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
 import type { EtcdSetup } from '../../core/protocol/messages.ts';
 
@@ -28,7 +28,7 @@ export function unverifiedPeerUrlRefusals(nodes: readonly string[], view: Cluste
         reason: 'peer-url-dead',
         node,
         what: `cannot confirm that etcd listens at ${findNodeObservation(node, view)?.peerUrls?.join(', ') ?? ''}`,
-        next: 'compare --listen-peer-urls with --initial-advertise-peer-urls\nif they agree, the agent may be too old to check this, so upgrade the agents: kubectl etcd install',
+        next: advise`compare --listen-peer-urls with --initial-advertise-peer-urls\nif they agree, the agent may be too old to check this, so upgrade the agents: $ kubectl etcd install`,
       }),
     );
 }

@@ -1,5 +1,5 @@
 /** Refusals shared by several kinds of operations. */
-import { exitCode, refusalFailure, type Failure } from '../../core/failure.ts';
+import { advise, exitCode, refusalFailure, type Failure } from '../../core/failure.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
 import { failureFromRecord } from '../../core/protocol/failure-record.ts';
 import { isAuthErrorText, authRequiredDetails } from '../../core/protocol/wants-user.ts';
@@ -60,7 +60,7 @@ export function cannotFenceRefusals({ node, enrolled }: NodeState): Failure[] {
       node,
       what: 'its agent cannot tell the other agents which nodes are left out',
       why: 'the agent is not fully installed: it has no CA, and knows no other agent',
-      next: 'kubectl etcd install',
+      next: advise`$ kubectl etcd install`,
     }),
   ];
 }

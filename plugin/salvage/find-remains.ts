@@ -1,7 +1,7 @@
 /** Opens the files that the user names for a salvage. */
 import { realpath, stat } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
-import { refusalFailure } from '../../core/failure.ts';
+import { advise, refusalFailure } from '../../core/failure.ts';
 import { streamFileChunks } from '../../core/files/file-bytes.ts';
 import { openFile, type RandomAccessSource } from '../../core/files/source.ts';
 import { openSalvageFiles } from '../../core/salvage/open-remains.ts';
@@ -50,7 +50,7 @@ export async function openLocalSalvageFiles(source: string, parts: SalvageContex
     throw refusalFailure({
       reason: 'data-in-use',
       what: `etcd is running on ${source}`,
-      next: 'take a snapshot instead: kubectl etcd snapshot save',
+      next: advise`take a snapshot instead: $ kubectl etcd snapshot save`,
     });
   return held.use(await openSalvageFiles({ name: source, snap: join(member, 'snap'), wal: join(member, 'wal') }));
 }

@@ -1,4 +1,5 @@
 import { rm } from 'node:fs/promises';
+import type { Message } from '../../core/advice.ts';
 import { openDatabase } from '../../core/database/open-database.ts';
 import { omitUndefined } from '../../core/defined.ts';
 import { Failure, refusalFailure } from '../../core/failure.ts';
@@ -14,7 +15,7 @@ import type { ClusterSelector } from '../stores/catalog/catalog.ts';
 import { formatSalvageSummary } from './show-report.ts';
 
 /** @param next what the user can do instead. @throws {Failure} `salvage-inexact`, exit code 5. */
-export function requireExactSalvage(salvaged: SalvageResult, next: string): void {
+export function requireExactSalvage(salvaged: SalvageResult, next: Message): void {
   if (salvaged.report.isExact) return;
   const what = 'not every object can be salvaged exactly';
   throw refusalFailure({ reason: 'salvage-inexact', what, why: formatSalvageSummary(salvaged), next });

@@ -1,5 +1,6 @@
 import { dirname } from 'node:path';
-import { exitCode, Failure, messageOf, refusalFailure, systemErrorCode } from '../../core/failure.ts';
+import type { Message } from '../../core/advice.ts';
+import { advise, exitCode, Failure, messageOf, refusalFailure, systemErrorCode } from '../../core/failure.ts';
 import { isNameTaken } from '../../core/files/name-once.ts';
 import { AtomicFileWriter } from '../../core/files/part-file.ts';
 import { requireFreeSpace, getFreeDiskSpace, type FreeSpace } from '../../core/files/room.ts';
@@ -33,7 +34,7 @@ export async function createPartFile(
       return refused(
         'part-exists',
         `${path}.part exists: another save is writing it, or one was killed`,
-        `if none is running: ${quotedCommand`rm ${path}.part`}`,
+        advise`if none is running: $ rm ${path}.part`,
       );
     },
   });
@@ -71,13 +72,15 @@ function unwritable(path: string, cause: unknown, exit: 1 | 5, writtenBytes = 0)
     reason: full ? 'disk-full' : 'file-unwritable',
     what: full ? `the disk is full after ${mebibytes(writtenBytes)} of ${path}` : `cannot write ${path}`,
     why: messageOf(cause),
-    next: full ? 'the partial file was removed; name a file on another disk' : 'name a file that you can write to',
+    next: full
+      ? advise`the partial file was removed; name a file on another disk`
+      : 'name a file that you can write to',
     exit,
     cause,
   });
 }
 
-function refused(reason: string, what: string, next: string, why?: string): Failure {
+function refused(reason: string, what: string, next: Message, why?: string): Failure {
   return refusalFailure({ reason, what, why, next });
 }
 

@@ -1,8 +1,9 @@
 /** A member's database lags behind its write-ahead log. If the log isn't replayed, the user is told what is left out. */
 import { readdir } from 'node:fs/promises';
 import { join, posix } from 'node:path';
+import type { Message } from '../../core/advice.ts';
 import { readSummary } from '../../core/database/summary.ts';
-import { Failure, catchFailure } from '../../core/failure.ts';
+import { advise, Failure, catchFailure } from '../../core/failure.ts';
 import type { TarEntry } from '../../core/files/archive/read-tar.ts';
 import { openFile } from '../../core/files/source.ts';
 import { readWal } from '../../core/wal/read-wal.ts';
@@ -16,7 +17,7 @@ export async function ignoredWalWarning(options: {
   readonly title: string;
   readonly database: string;
   readonly logFolder: string;
-}): Promise<string> {
+}): Promise<Message> {
   const beyond = await catchFailure(countUnappliedEntries(options.database, options.logFolder));
   const warning = `warning: ${options.title} is a member's data, not a snapshot: its write-ahead log is ignored`;
   if (beyond === 0) return `${warning}, but has no entries that the database lacks`;
@@ -24,7 +25,7 @@ export async function ignoredWalWarning(options: {
     beyond === undefined || beyond instanceof Failure
       ? 'the latest writes may be missing'
       : `the log has ${beyond} ${beyond === 1 ? 'entry' : 'entries'} beyond the database, so the latest writes may be missing`;
-  return `${warning}\n  ${lost}\n  to keep them while etcd runs: kubectl etcd snapshot save; if etcd is down: kubectl etcd salvage`;
+  return advise`${warning}\n  ${lost}\n  to keep them while etcd runs: $ kubectl etcd snapshot save; if etcd is down: $ kubectl etcd salvage`;
 }
 
 /** Counts the log entries that the database hasn't applied yet. @returns undefined if the count can't be determined. */

@@ -2,7 +2,7 @@
 import { constants } from 'node:fs';
 import { copyFile, readFile, stat } from 'node:fs/promises';
 import { readMetaPages } from '../../core/bbolt/meta.ts';
-import { Failure } from '../../core/failure.ts';
+import { advise, Failure } from '../../core/failure.ts';
 import { openFile } from '../../core/files/source.ts';
 
 /**
@@ -43,7 +43,7 @@ export async function copyLiveDatabase(file: string, copy: string, signal: Abort
     reason: 'snapshot-changed',
     what: `etcd is running, and keeps writing to ${file}`,
     why: `it changed during each of ${mostTries} attempts to copy it`,
-    next: 'take a snapshot instead: kubectl etcd snapshot save',
+    next: advise`take a snapshot instead: $ kubectl etcd snapshot save`,
   });
 }
 

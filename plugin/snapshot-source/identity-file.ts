@@ -1,8 +1,15 @@
 /** Reads age identities (private keys) from a file. They are never printed. */
 import { open } from 'node:fs/promises';
-import { asFailure, exitCode, messageOf, refusalFailure, wrongUsageFailure, type Failure } from '../../core/failure.ts';
+import {
+  advise,
+  asFailure,
+  exitCode,
+  messageOf,
+  refusalFailure,
+  wrongUsageFailure,
+  type Failure,
+} from '../../core/failure.ts';
 import { decodeText } from '../../core/files/text-file.ts';
-import { quotedCommand } from '../../core/shell.ts';
 import { isReadableByOthers } from '../connect/agent/file-owner.ts';
 
 /** Enough for hundreds of identities with their comments. */
@@ -116,7 +123,7 @@ function badIdentity(from: string, why: string): Failure {
     reason: 'bad-identity',
     what: `${from} is not an age identity`,
     why,
-    next: 'to create an identity file: age-keygen -o FILE',
+    next: advise`to create an identity file: $ age-keygen -o FILE`,
   });
 }
 
@@ -125,6 +132,6 @@ function exposed(path: string, mode: number): Failure {
     reason: 'identity-exposed',
     what: `other users can read the identity file ${path}`,
     why: `its mode is ${(mode & 0o777).toString(8).padStart(4, '0')}, and it decrypts every snapshot`,
-    next: `${quotedCommand`chmod 600 ${path}`}; if someone may have read it, use another key from now on`,
+    next: advise`$ chmod 600 ${path}; if someone may have read it, use another key from now on`,
   });
 }

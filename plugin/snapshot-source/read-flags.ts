@@ -1,6 +1,6 @@
 import { statSync } from 'node:fs';
 import * as path from 'node:path';
-import { systemErrorCode, wrongUsageFailure } from '../../core/failure.ts';
+import { advise, systemErrorCode, wrongUsageFailure } from '../../core/failure.ts';
 
 /** The arguments that named the snapshot, for use in a suggested command. */
 export function snapshotArguments({
@@ -31,7 +31,7 @@ export function parseObjectArguments(
     reason: 'wrong-usage',
     what: `${JSON.stringify(resource)} is not an object name`,
     why: 'give a resource and a name: deployment cart, or deployment/cart',
-    next: 'kubectl etcd snapshot get --help',
+    next: advise`$ kubectl etcd snapshot get --help`,
   });
 }
 

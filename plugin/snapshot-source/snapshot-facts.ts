@@ -2,12 +2,11 @@ import { stat } from 'node:fs/promises';
 import { type SnapshotExamination, examineSnapshot } from '../../core/backup/examine.ts';
 import type { Database } from '../../core/bbolt/database.ts';
 import type { FileHashes } from '../../core/database/checksum.ts';
-import { wrongUsageFailure } from '../../core/failure.ts';
+import { advise, wrongUsageFailure } from '../../core/failure.ts';
 import { openFile } from '../../core/files/source.ts';
 import { kubeSystemKey, uidOf } from '../../core/keyspace/cluster-uid.ts';
 import { readKey, readValue } from '../../core/keyspace/keyspace.ts';
 import type { SortedKeys } from '../../core/keyspace/sorted-keys.ts';
-import { quotedCommand } from '../../core/shell.ts';
 import { readManifest } from '../../core/snapshot/manifest.ts';
 import type { Progress } from '../report/progress.ts';
 
@@ -42,6 +41,6 @@ async function refuseFolder(file: string): Promise<void> {
   throw wrongUsageFailure({
     reason: 'bad-file-name',
     what: `${file} is a directory without an etcd snapshot`,
-    next: quotedCommand`check the path: ls -lR ${file}`,
+    next: advise`check the path: $ ls -lR ${file}`,
   });
 }

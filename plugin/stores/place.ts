@@ -1,6 +1,6 @@
 /** Parses STORE and SNAPSHOT arguments. Pure. */
 import { isAbsolute, sep } from 'node:path';
-import { wrongUsageFailure, type Failure } from '../../core/failure.ts';
+import { advise, wrongUsageFailure, type Failure } from '../../core/failure.ts';
 import { isUrl, validateStoreName } from '../../core/store/store-name.ts';
 import { parseDuration } from '../../core/time-flag.ts';
 import { splitEntry } from '../../core/unpack/entry-name.ts';
@@ -101,7 +101,11 @@ function checkedName(name: string): string {
   throw badSnapshot(name, 'use a snapshot name from snapshot list, or latest');
 }
 
-function badSnapshot(given: string, why: string, next = 'list the names: kubectl etcd snapshot list STORE'): Failure {
+function badSnapshot(
+  given: string,
+  why: string,
+  next = advise`list the names: $ kubectl etcd snapshot list STORE`,
+): Failure {
   return wrongUsageFailure({
     reason: 'bad-snapshot-name',
     what: `${JSON.stringify(given)} is not a snapshot name`,

@@ -1,6 +1,6 @@
 import type * as v from 'valibot';
 import { omitUndefined } from '../../core/defined.ts';
-import { Failure, catchFailure } from '../../core/failure.ts';
+import { advise, Failure, catchFailure } from '../../core/failure.ts';
 import {
   certificatesPath,
   clientCertificateReply,
@@ -40,6 +40,7 @@ export async function askFirstCapableNode<Schema extends v.GenericSchema>(
     first ??= answer;
   }
   throw (
-    first ?? new Failure({ reason: 'no-agents', what: 'there is no agent on any node', next: 'kubectl etcd install' })
+    first ??
+    new Failure({ reason: 'no-agents', what: 'there is no agent on any node', next: advise`$ kubectl etcd install` })
   );
 }

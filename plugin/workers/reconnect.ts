@@ -1,8 +1,8 @@
 /** Reconnects workers to a control plane that has replaced their old one. */
-import { Failure, catchFailure, formatFailureSummary } from '../../core/failure.ts';
+import { inLines } from '../../core/advice.ts';
+import { advise, Failure, catchFailure, formatFailureSummary } from '../../core/failure.ts';
 import { keepPolling, pollUntil } from '../../core/poll.ts';
 import { certificatesPath, publicationReport, type PublicationReport } from '../../core/protocol/certificates.ts';
-import { quotedCommand } from '../../core/shell.ts';
 import type { ClusterConnection } from '../connect/agent/connection.ts';
 import type { CommandContext } from '../connect/context.ts';
 import { guessSshDestination, loginOf } from '../connect/ssh/guess-destinations.ts';
@@ -47,7 +47,7 @@ export async function reconnectWorkers(
   });
   if (report === undefined || report instanceof Failure) {
     const why = signal.aborted ? 'interrupted' : formatFailureSummary(report);
-    terminal.note(`warning: the workers were not checked (${why}); check them: kubectl etcd doctor`);
+    terminal.note(advise`warning: the workers were not checked (${why}); check them: $ kubectl etcd doctor`);
     signal.throwIfAborted();
     return (connection.ssh?.workers.length ?? 0) > 0 ? 'failed' : 'left-to-user';
   }
@@ -58,11 +58,11 @@ export async function reconnectWorkers(
   if (left.length === 0) return hasFailed ? 'failed' : 'done';
   const logins = guessWorkerLogins(left, connection.ssh?.nodes ?? []);
   terminal.note(
-    [
+    inLines([
       `Still to do: ${left.map(({ name }) => name).join(', ')} cannot connect to the new control plane. Kubernetes evicts a silent node's pods after five minutes.`,
-      quotedCommand`To reconnect the workers: kubectl etcd certs workers --ssh ${logins.join()}`,
-      'For a worker without SSH, save a script and run it there as root: kubectl etcd certs workers --script NODE > reconnect.sh',
-    ].join('\n'),
+      advise`To reconnect the workers: $ kubectl etcd certs workers --ssh ${logins.join()}`,
+      advise`For a worker without SSH, save a script and run it there as root: $ kubectl etcd certs workers --script NODE > reconnect.sh`,
+    ]),
   );
   return hasFailed ? 'failed' : 'left-to-user';
 }

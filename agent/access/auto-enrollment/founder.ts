@@ -2,7 +2,7 @@
 import { createCertificateAuthority } from '../../../core/access/certificates.ts';
 import { emptyRegistry, unchosenClusterName, upsertClusterRecord } from '../../../core/access/register.ts';
 import { declaredClusterName } from '../../../core/access/declared-name.ts';
-import { Failure } from '../../../core/failure.ts';
+import { advise, Failure } from '../../../core/failure.ts';
 import { AgentsNamespace } from '../../api-server/agents-namespace.ts';
 import type { AgentConfiguration } from '../../configuration.ts';
 import type { AgentIdentity } from '../access.ts';
@@ -78,6 +78,6 @@ function waitingFor(why: string): Failure {
     reason: 'not-enrolled',
     what: 'the agent has no CA yet, so it takes no backups',
     why,
-    next: "check the agents' pods: kubectl -n kubectl-etcd get pods -o wide; if a node is gone for good: kubectl delete node NAME",
+    next: advise`check the agents' pods: $ kubectl -n kubectl-etcd get pods -o wide; if a node is gone for good: $ kubectl delete node NAME`,
   });
 }

@@ -4,7 +4,7 @@ import * as v from 'valibot';
 import { caTransferMessage } from '../../../core/access/messages.ts';
 import { KeyValueParser } from '../../../core/database/key-value.ts';
 import { omitUndefined } from '../../../core/defined.ts';
-import { refusalFailure, type Failure } from '../../../core/failure.ts';
+import { advise, refusalFailure, type Failure } from '../../../core/failure.ts';
 import { decodeJson } from '../../../core/protocol/decode.ts';
 import { failureRecord } from '../../../core/protocol/messages.ts';
 import { nodeName } from '../../../core/protocol/names.ts';
@@ -60,7 +60,7 @@ export class EnrollmentMailbox implements Disposable {
       reason: 'etcd-open-to-all',
       what: 'automatic enrollment needs an etcd that requires client certificates',
       why: `${url} accepts clients without a certificate`,
-      next: 'enroll the agent yourself: kubectl etcd install',
+      next: advise`enroll the agent yourself: $ kubectl etcd install`,
     });
   }
 

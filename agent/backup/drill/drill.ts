@@ -5,7 +5,7 @@ import { newerSnapshotRefusals, snapshotEtcdVersion } from '../../../core/backup
 import { readKeyBucketSummary } from '../../../core/database/status.ts';
 import { readSummary } from '../../../core/database/summary.ts';
 import { omitUndefined } from '../../../core/defined.ts';
-import { Failure } from '../../../core/failure.ts';
+import { advise, Failure } from '../../../core/failure.ts';
 import { requireFreeSpace, getFreeDiskSpace } from '../../../core/files/room.ts';
 import { openFile } from '../../../core/files/source.ts';
 import { restoredClusterIdentity } from '../../../core/operation/identity.ts';
@@ -129,7 +129,7 @@ export async function runRestoreDrill(drill: RestoreDrillOptions): Promise<Drill
         signal,
         clientUrls: ['http://127.0.0.1:2379'],
         isPatient: true,
-        next: `do not rely on this snapshot: save another; also check the disk and memory of ${node}`,
+        next: advise`do not rely on this snapshot: save another; also check the disk and memory of ${node}`,
       },
       async (client, endpoint) => {
         starting.end();
@@ -203,7 +203,7 @@ async function checkNeeds(expectedBytes: number, { stateDirectory, root, node }:
         what: `not enough space to test a restore on the file system of ${folder}`,
         node,
         why,
-        next: 'run the drill on another node, or give this one more disk; to find old data to delete: kubectl etcd kept list',
+        next: advise`run the drill on another node, or give this one more disk; to find old data to delete: $ kubectl etcd kept list`,
       }),
   );
 }
@@ -227,7 +227,7 @@ async function verified(options: {
       why: verdict.problems[0]?.text,
       next:
         adviceForSoundPages(verdict, 'SNAPSHOT') ??
-        'do not rely on it; to see the damage: kubectl etcd snapshot verify SNAPSHOT; to save another: kubectl etcd snapshot save',
+        advise`do not rely on it; to see the damage: $ kubectl etcd snapshot verify SNAPSHOT; to save another: $ kubectl etcd snapshot save`,
     });
   const summary = await readSummary(source);
   return {

@@ -4,10 +4,9 @@ import type { RunRecord } from '../../../core/backup/node-state.ts';
 import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
 import type { StoreReference } from '../../../core/backup/store-messages.ts';
 import { omitUndefined } from '../../../core/defined.ts';
-import { Failure } from '../../../core/failure.ts';
+import { advise, Failure } from '../../../core/failure.ts';
 import { failureToRecord } from '../../../core/protocol/failure-record.ts';
 import { decryptAndDecompress } from '../../../core/seal/unseal.ts';
-import { quotedCommand } from '../../../core/shell.ts';
 import { listSnapshots, readStoredManifest } from '../../../core/snapshot/catalog.ts';
 import { BackupChains } from '../../../core/snapshot/increment/chain.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
@@ -282,7 +281,7 @@ async function linksOf(store: Store, link: BackupChainFile, signal: AbortSignal)
     reason: 'increment-incomplete',
     what: `${link.name} is an incremental backup that cannot be restored`,
     why: links,
-    next: quotedCommand`kubectl etcd snapshot list ${store.url}`,
+    next: advise`$ kubectl etcd snapshot list ${store.url}`,
   });
 }
 
@@ -301,6 +300,6 @@ function notNow(why: string, node: string): Failure {
     what: 'this node cannot run a drill now',
     node,
     why,
-    next: 'use another node: --node NODE; to see which operations are unfinished: kubectl etcd operation list',
+    next: advise`use another node: --node NODE; to see which operations are unfinished: $ kubectl etcd operation list`,
   });
 }

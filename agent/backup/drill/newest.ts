@@ -1,8 +1,7 @@
 import type { DrillReport } from '../../../core/backup/drill-messages.ts';
-import { Failure } from '../../../core/failure.ts';
+import { advise, Failure } from '../../../core/failure.ts';
 import { isSameCluster } from '../../../core/retention/candidate.ts';
 import { whyForeignSnapshot, type SnapshotOwner } from '../../../core/retention/own.ts';
-import { quotedCommand } from '../../../core/shell.ts';
 import { iterateSnapshots, type CatalogEntry } from '../../../core/snapshot/catalog.ts';
 import { isQuorumConfirmed, isSnapshotSuperseded } from '../../../core/snapshot/confirmed.ts';
 import { BackupChains } from '../../../core/snapshot/increment/chain.ts';
@@ -52,7 +51,7 @@ export async function findBackupToDrill(
     what: `${store.url} has no snapshot of ${own.cluster.name} that is verified and signed by this installation`,
     node,
     why: newest === undefined ? undefined : `the newest, ${newest.name}: ${newest.why}`,
-    next: `${quotedCommand`kubectl etcd snapshot list ${store.url}`}; to drill another one, give its name`,
+    next: advise`$ kubectl etcd snapshot list ${store.url}; to drill another one, give its name`,
   });
 }
 

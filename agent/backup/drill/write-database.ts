@@ -1,5 +1,5 @@
 import { open } from 'node:fs/promises';
-import { Failure } from '../../../core/failure.ts';
+import { advise, Failure } from '../../../core/failure.ts';
 import { SequentialFileWriter } from '../../../core/files/growing-file.ts';
 
 /** A sealed file can decompress to any size, so limit how far it may exceed the announced size. */
@@ -30,7 +30,7 @@ export async function writeDatabase(options: {
         what: 'the snapshot is much larger than expected',
         node: place.node,
         why: `received more than ${takenBytes} bytes; ${expectedBytes} were expected`,
-        next: 'to inspect it: kubectl etcd snapshot verify',
+        next: advise`to inspect it: $ kubectl etcd snapshot verify`,
       });
     await written.write(piece);
     tell(takenBytes, Math.max(expectedBytes, takenBytes));

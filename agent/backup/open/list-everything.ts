@@ -1,6 +1,6 @@
 import * as v from 'valibot';
 import type { DrillReport } from '../../../core/backup/drill-messages.ts';
-import { Failure } from '../../../core/failure.ts';
+import { advise, Failure } from '../../../core/failure.ts';
 import { apiErrorMessageOf, type DiscoveredApiResource, type ScratchApiClient } from './scratch-api.ts';
 
 /** Requests only metadata. The server still decrypts and decodes the whole object. */
@@ -35,7 +35,7 @@ export async function listAllResources(
     what: `the snapshot restores, but the API server cannot list ${problems.length} of its resources`,
     node,
     why: problems.slice(0, 5).join('; '),
-    next: "if they cannot be decrypted, add the missing keys to the API server's encryption configuration; to see which keys the snapshot uses: kubectl etcd snapshot status SNAPSHOT",
+    next: advise`if they cannot be decrypted, add the missing keys to the API server's encryption configuration; to see which keys the snapshot uses: $ kubectl etcd snapshot status SNAPSHOT`,
   });
 }
 

@@ -1,5 +1,5 @@
 import { join } from 'node:path';
-import { refusalFailure } from '../../../core/failure.ts';
+import { advise, refusalFailure } from '../../../core/failure.ts';
 import { formatSize } from '../../../core/files/format-size.ts';
 import type { ApiServerProgram } from '../../api-server/api-server-program.ts';
 import type { EtcdProgram } from '../../etcd-tools/find-etcd.ts';
@@ -59,7 +59,7 @@ export async function withScratchCluster<Result>(
       clientUrls: ['http://127.0.0.1:2379'],
       folder,
       isPatient: true,
-      next: `check the disk and memory of ${node}; check the snapshot: kubectl etcd snapshot verify SNAPSHOT`,
+      next: advise`check the disk and memory of ${node}; check the snapshot: $ kubectl etcd snapshot verify SNAPSHOT`,
       signal,
     },
     async (client) => {
@@ -82,6 +82,6 @@ async function requireMemory(neededBytes: number, { root, node }: HostNode): Pro
     what: 'not enough memory for a temporary API server beside the real one',
     node,
     why: `${formatSize(neededBytes)} is needed, but only ${formatSize(availableBytes)} is available`,
-    next: 'use another node; or read objects without an API server: kubectl etcd snapshot get SNAPSHOT RESOURCE NAME',
+    next: advise`use another node; or read objects without an API server: $ kubectl etcd snapshot get SNAPSHOT RESOURCE NAME`,
   });
 }

@@ -3,7 +3,7 @@ import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { Failure, messageOf } from '../../../core/failure.ts';
+import { advise, Failure, messageOf } from '../../../core/failure.ts';
 import { keepPolling, pollUntil } from '../../../core/poll.ts';
 import type { ApiServerProgram } from '../../api-server/api-server-program.ts';
 import { exitReasonFromLog } from '../../control-plane/last-words.ts';
@@ -48,7 +48,7 @@ export async function withScratchApiServer<Result>(
         what: "the node's kube-apiserver cannot run on this data",
         node,
         why,
-        next: 'read objects without an API server: kubectl etcd snapshot get SNAPSHOT RESOURCE NAME',
+        next: advise`read objects without an API server: $ kubectl etcd snapshot get SNAPSHOT RESOURCE NAME`,
       }),
     );
   const kill = () => {

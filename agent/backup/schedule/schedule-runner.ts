@@ -1,6 +1,6 @@
 import type { RunRecord } from '../../../core/backup/node-state.ts';
 import { defaultTimeLimitSeconds, readSchedules, type ScheduleRecord } from '../../../core/backup/schedule.ts';
-import { Failure, messageOf } from '../../../core/failure.ts';
+import { advise, Failure, messageOf } from '../../../core/failure.ts';
 import { SerialQueue } from '../../../core/serial-queue.ts';
 import type { BackupService } from '../backups.ts';
 import { BackupChainMonitor } from '../chain/chain-keeper.ts';
@@ -254,7 +254,7 @@ function memberOutside(node: string, why: string): Failure {
     what: 'backups from this member are skipped: it may not belong to the cluster',
     node,
     why,
-    next: `see which members belong to the cluster: kubectl etcd status; to bring this member back: kubectl etcd member rejoin ${node}; if other nodes are gone for good, update the list of nodes that the agents keep: kubectl etcd install`,
+    next: advise`see which members belong to the cluster: $ kubectl etcd status; to bring this member back: $ kubectl etcd member rejoin ${node}; if other nodes are gone for good, update the list of nodes that the agents keep: $ kubectl etcd install`,
   });
 }
 

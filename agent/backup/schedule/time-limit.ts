@@ -1,5 +1,5 @@
 import type { RunRecord } from '../../../core/backup/node-state.ts';
-import { Failure } from '../../../core/failure.ts';
+import { advise, Failure } from '../../../core/failure.ts';
 
 /** Returns a signal that aborts after `limitMs` with a `backup-too-slow` failure. */
 export function backupTimeoutSignal(name: string, kind: RunRecord['kind'], limitMs: number): AbortSignal {
@@ -7,7 +7,7 @@ export function backupTimeoutSignal(name: string, kind: RunRecord['kind'], limit
   const failure = new Failure({
     reason: 'backup-too-slow',
     what: `the ${kind} exceeded schedule ${name}'s limit of ${Math.round(limitMs / 1000)} s`,
-    next: `check the store and the network; or allow more time: kubectl etcd schedule set ${name} --timeout DURATION`,
+    next: advise`check the store and the network; or allow more time: $ kubectl etcd schedule set ${name} --timeout DURATION`,
   });
   setTimeout(() => over.abort(failure), limitMs).unref();
   return over.signal;

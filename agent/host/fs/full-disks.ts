@@ -1,7 +1,6 @@
-import { Failure } from '../../../core/failure.ts';
+import { advise, Failure } from '../../../core/failure.ts';
 import { whyNoSpace } from '../../../core/files/room.ts';
 import type { DataDirectories } from '../../../core/operation/plan.ts';
-import { quotedCommand } from '../../../core/shell.ts';
 import { readFilesystemStats } from './disk.ts';
 import { pathExists } from './durable.ts';
 import type { HostNode, HostFilesystem } from './root.ts';
@@ -37,7 +36,7 @@ export async function findFullDisks(
         what: `the file system of ${folder} is full, so etcd might not start again`,
         node,
         why,
-        next: `on the node: ${quotedCommand`df -h ${folder}`}; ${quotedCommand`df -i ${folder}`}; to find old data to delete: kubectl etcd kept list`,
+        next: advise`on the node: $ df -h ${folder}; $ df -i ${folder}; to find old data to delete: $ kubectl etcd kept list`,
       }),
   );
 }

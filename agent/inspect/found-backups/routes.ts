@@ -2,7 +2,7 @@
 import { stat } from 'node:fs/promises';
 import { posix } from 'node:path';
 import { omitUndefined } from '../../../core/defined.ts';
-import { Failure, refusalFailure } from '../../../core/failure.ts';
+import { advise, Failure, refusalFailure } from '../../../core/failure.ts';
 import { tarBlockPadding, tarHeaderOf } from '../../../core/files/archive/write-tar.ts';
 import { openFile, type RandomAccessSource } from '../../../core/files/source.ts';
 import { decode } from '../../../core/protocol/decode.ts';
@@ -14,7 +14,6 @@ import {
   type BackupDescription,
 } from '../../../core/protocol/found-backups.ts';
 import { absolutePath as hostPath } from '../../../core/protocol/values.ts';
-import { quotedCommand } from '../../../core/shell.ts';
 import { manifestPath } from '../../../core/snapshot/manifest.ts';
 import { describeDeltasAfter } from '../../../core/survey/names.ts';
 import { sortedSegments } from '../../../core/wal/segments.ts';
@@ -78,7 +77,7 @@ async function backupAt(given: string, { root, node }: HostNode): Promise<Backup
         reason: 'data-in-use',
         what: `cannot use ${given} as a backup: etcd is running on that data`,
         node,
-        next: 'take a snapshot instead: kubectl etcd snapshot save',
+        next: advise`take a snapshot instead: $ kubectl etcd snapshot save`,
       });
     return { ...candidate, sizeBytes: found.size, modifiedAt: found.mtime.toISOString() };
   }
@@ -87,7 +86,7 @@ async function backupAt(given: string, { root, node }: HostNode): Promise<Backup
     what: `cannot read ${given}`,
     why: 'there is no such file, and no folder with a backup',
     node,
-    next: `on ${node}: ${quotedCommand`ls -l ${posix.dirname(given)}`}`,
+    next: advise`on ${node}: $ ls -l ${posix.dirname(given)}`,
   });
 }
 

@@ -1,7 +1,7 @@
 /** Whether etcd will be able to listen where its configuration says. */
 import { once } from 'node:events';
 import { createServer, isIP } from 'node:net';
-import { refusalFailure, systemErrorCode, type Failure } from '../../../core/failure.ts';
+import { advise, refusalFailure, systemErrorCode, type Failure } from '../../../core/failure.ts';
 import { hostOf } from '../../../core/url.ts';
 import type { EtcdOptions } from '../../config-files/flags.ts';
 import { findLockHolderPid } from '../../host/fs/lock-holder.ts';
@@ -80,7 +80,7 @@ function addressMissing(address: string, listeners: readonly Listener[], { node 
     what: `etcd would fail to start: it listens on ${address}, which is not an address of this node`,
     node,
     why: listeners.map(({ option, url }) => `--${option} ${url}`).join(', '),
-    next: `on ${node}: ip -brief address; give the node ${address} again, or switch etcd to the node's new address: kubectl etcd readdress`,
+    next: advise`on ${node}: $ ip -brief address; give the node ${address} again, or switch etcd to the node's new address: $ kubectl etcd readdress`,
   });
 }
 
@@ -102,7 +102,7 @@ async function checkPort(
         node,
         // Show only the program name, since its arguments may contain secrets.
         why: `process ${pid} (${program.split(' ')[0] ?? ''}) conflicts with --${option} ${url}`,
-        next: `on ${node}: ps -fp ${pid}; stop that process, or move it to another port`,
+        next: advise`on ${node}: $ ps -fp ${pid}; stop that process, or move it to another port`,
       }),
     ];
   }

@@ -1,4 +1,4 @@
-import { refusalFailure, type Failure } from '../../../core/failure.ts';
+import { advise, refusalFailure, type Failure } from '../../../core/failure.ts';
 import { formatSize } from '../../../core/files/format-size.ts';
 import type { HostNode, HostFilesystem } from '../../host/fs/root.ts';
 
@@ -20,7 +20,7 @@ export async function checkMemory({ root, node }: HostNode): Promise<Failure[]> 
       what: "not enough memory to run etcd's restore tool",
       node,
       why: `it needs at least ${formatSize(leastBytes)}, but only ${formatSize(availableBytes)} is available`,
-      next: `on ${node}, see what uses the memory: ps aux --sort=-rss | head`,
+      next: advise`on ${node}, see what uses the memory: $ ps aux --sort=-rss | head`,
     }),
   ];
 }

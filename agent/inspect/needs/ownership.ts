@@ -1,8 +1,7 @@
 import { stat } from 'node:fs/promises';
 import { posix } from 'node:path';
-import { refusalFailure, type Failure } from '../../../core/failure.ts';
+import { advise, refusalFailure, type Failure } from '../../../core/failure.ts';
 import type { RequirementOfKind } from '../../../core/operation/needs.ts';
-import { quotedCommand } from '../../../core/shell.ts';
 import { isFolder } from '../../host/fs/durable.ts';
 import type { PlannedEtcdStartConfig } from './next-start.ts';
 import type { NodePreflightContext } from './node.ts';
@@ -35,7 +34,7 @@ export async function checkOwnership(
         what: `etcd would be unable to write to ${directory}`,
         node: on.node,
         why: `it runs as user ${uid}, but ${folder} belongs to user ${owner}`,
-        next: `on ${on.node}: ${quotedCommand`mkdir -p -m 700 ${directory} && chown -R ${String(uid)} ${directory}`}`,
+        next: advise`on ${on.node}: $ mkdir -p -m 700 ${directory} && chown -R ${String(uid)} ${directory}`,
       }),
     );
   }

@@ -6,7 +6,7 @@ import {
   isNewerClaim,
   type CoordinatorClaim,
 } from '../../../core/coordination/messages.ts';
-import { exitCode, Failure } from '../../../core/failure.ts';
+import { advise, exitCode, Failure } from '../../../core/failure.ts';
 import { decodeJson } from '../../../core/protocol/decode.ts';
 import { SerialQueue } from '../../../core/serial-queue.ts';
 import type { OperationStore } from '../store.ts';
@@ -46,7 +46,7 @@ export function coordinatorReplacedFailure(id: string, by: string): Failure {
   return new Failure({
     reason: 'taken-over',
     what: `another command has taken over ${id}, and ${by} now runs that operation`,
-    next: `kubectl etcd operation show ${id}`,
+    next: advise`$ kubectl etcd operation show ${id}`,
     exit: exitCode.resumable,
   });
 }

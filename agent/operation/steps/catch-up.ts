@@ -1,7 +1,7 @@
 import { lstat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { Failure } from '../../../core/failure.ts';
+import { advise, Failure } from '../../../core/failure.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
 import { MemberClient } from '../../etcd/member-client.ts';
 import { createPeerMemberClient } from '../../etcd/other-member.ts';
@@ -46,7 +46,7 @@ export const waitForMemberCatchUpStep: StepDriverWithoutUndo<'catch-up'> = {
           what: `etcd is not catching up with ${step.ahead.name}`,
           node,
           why: isDown ? (lastError ?? `it is ${process}`) : `no progress for ${stalledAfterMs / 60_000} min`,
-          next: `kubectl etcd logs ${node}; then resume the operation`,
+          next: advise`$ kubectl etcd logs ${node}; then resume the operation`,
         });
       if (own === undefined || goal === undefined)
         progress(

@@ -1,12 +1,11 @@
-import { Failure } from '../../../core/failure.ts';
+import { advise, Failure } from '../../../core/failure.ts';
 import { checkRestoredCluster, describeHash } from '../../etcd/check-restored.ts';
 import { MemberClient } from '../../etcd/member-client.ts';
 import { createPeerMemberClient } from '../../etcd/other-member.ts';
 import type { StepDriverWithoutUndo } from './step.ts';
 
-const resumeOrRollBack =
-  'find the cause: kubectl etcd logs NODE; then: kubectl etcd operation resume; or roll back, which is safe because no API server has seen the new data';
-const rollBack = 'no API server has seen the new data, so you can roll back: kubectl etcd operation rollback';
+const resumeOrRollBack = advise`find the cause: $ kubectl etcd logs NODE; then: $ kubectl etcd operation resume; or roll back, which is safe because no API server has seen the new data`;
+const rollBack = advise`no API server has seen the new data, so you can roll back: $ kubectl etcd operation rollback`;
 
 /** Checks the new cluster before any API server sees it. */
 export const checkClusterStep: StepDriverWithoutUndo<'check'> = {

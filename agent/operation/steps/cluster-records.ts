@@ -1,4 +1,4 @@
-import { Failure } from '../../../core/failure.ts';
+import { advise, Failure } from '../../../core/failure.ts';
 import type { ApiServerEndpoint } from '../../../core/operation/plan.ts';
 import { createKubernetesClient, type KubernetesClient } from '../../api-server/kubernetes-client.ts';
 import type { StepContext } from './step.ts';
@@ -13,7 +13,7 @@ export function createStepKubernetesClient(
       what: 'the API server refuses a request for a Kubernetes object that this operation must change',
       node: context.node,
       why,
-      next: 'to retry: kubectl etcd operation resume',
+      next: advise`to retry: $ kubectl etcd operation resume`,
     });
   return createKubernetesClient(apiServer, context, failure);
 }

@@ -1,6 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
+import { inLines } from '../../../core/advice.ts';
 import { omitUndefined } from '../../../core/defined.ts';
-import { Failure, messageOf } from '../../../core/failure.ts';
+import { advise, Failure, messageOf } from '../../../core/failure.ts';
 import type { DefragResult } from '../../../core/operation/journal.ts';
 import { describeLeftover, leftoverRemovalCommand } from '../../../core/protocol/defrag-leftovers.ts';
 import type { MemberClient } from '../../etcd/member-client.ts';
@@ -54,10 +55,10 @@ async function defragmentationFailed(
     what: `etcd could not defragment ${name}`,
     node,
     why: [messageOf(cause), ...leftovers.map(describeLeftover)].join('\n'),
-    next: [
+    next: inLines([
       ...leftovers.map((each) => leftoverRemovalCommand(each, node)),
-      'check that the member still runs, and look for an unfinished copy on its disk: kubectl etcd doctor',
-    ].join('\n'),
+      advise`check that the member still runs, and look for an unfinished copy on its disk: $ kubectl etcd doctor`,
+    ]),
     cause,
   });
 }

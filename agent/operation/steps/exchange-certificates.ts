@@ -1,6 +1,6 @@
 import { posix } from 'node:path';
 import { chmod, link, rename, rm, stat } from 'node:fs/promises';
-import { Failure } from '../../../core/failure.ts';
+import { advise, Failure } from '../../../core/failure.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
 import { isSameFile, pathExists, makeFolders, renameDurably, fsyncPath } from '../../host/fs/durable.ts';
 import { stagedCertificatesFolder, oldCertificatesFolder } from './certificates-beside.ts';
@@ -77,7 +77,7 @@ async function keepOld({ file, fresh, old, had, called }: Place, { node }: StepC
       reason: 'certificate-not-issued',
       what: `the newly issued replacement for ${called} is missing`,
       node,
-      next: 'nothing is lost if you roll back: kubectl etcd operation rollback',
+      next: advise`nothing is lost if you roll back: $ kubectl etcd operation rollback`,
     });
   }
   if (hasFile && (hasOld || !had) && !(await isSameFile(file, old))) throw reappeared(called, node);
@@ -115,6 +115,6 @@ function reappeared(called: string, node: string): Failure {
     what: `the file ${called} has reappeared`,
     node,
     why: 'this operation had moved the file away, and someone has put another in its place',
-    next: 'on the node: keep the right one, and move the other away; then resume the operation, or roll it back',
+    next: advise`on the node: keep the right one, and move the other away; then resume the operation, or roll it back`,
   });
 }

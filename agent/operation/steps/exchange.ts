@@ -1,6 +1,6 @@
 import { rm } from 'node:fs/promises';
 import { join, posix } from 'node:path';
-import { Failure } from '../../../core/failure.ts';
+import { advise, Failure } from '../../../core/failure.ts';
 import type { DataDirectories } from '../../../core/operation/plan.ts';
 import { resetDataGuard } from '../../data-guard/block-start.ts';
 import { pathExists, renameDurably } from '../../host/fs/durable.ts';
@@ -131,6 +131,6 @@ function lost({ dataDir, besideData }: DataDirectories, node: string): Failure {
     what: `${dataDir} has no member folder, and no new data was built for it`,
     node,
     why: `someone has removed the data from ${besideData}`,
-    next: 'put the old data back: kubectl etcd operation rollback',
+    next: advise`put the old data back: $ kubectl etcd operation rollback`,
   });
 }

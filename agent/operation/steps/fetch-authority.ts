@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto';
 import { open, readFile, rename, rm, rmdir } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import * as v from 'valibot';
-import { Failure, catchFailure, refusalFailure } from '../../../core/failure.ts';
+import { advise, Failure, catchFailure, refusalFailure } from '../../../core/failure.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
 import { decodeJson } from '../../../core/protocol/decode.ts';
 import { pathExists, makeFolders, fsyncPath, writeDurably } from '../../host/fs/durable.ts';
@@ -154,7 +154,7 @@ function foreignAuthority(file: string, node: string): Failure {
     what: `${file} is not signed by the CA that this cluster's members trust`,
     node,
     why: 'the node may have belonged to another cluster',
-    next: `on the node, move that file away, along with every certificate issued from it; then run the original command again`,
+    next: advise`on the node, move that file away, along with every certificate issued from it; then run the original command again`,
   });
 }
 

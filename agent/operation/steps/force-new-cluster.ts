@@ -1,5 +1,5 @@
 import { stat } from 'node:fs/promises';
-import { Failure } from '../../../core/failure.ts';
+import { advise, Failure } from '../../../core/failure.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
 import { copyMemberData, memberPathsInCopy, resolveMemberPaths } from '../../data-dir/copy-member.ts';
 import { copyOwnership } from '../../data-dir/copy-ownership.ts';
@@ -93,7 +93,7 @@ function assertAsPlanned({ member, clusterId, commitAtLeast }: ForceNewCluster, 
       what: 'the data has changed since the plan was made',
       node,
       why,
-      next: 'roll the operation back; then check again: kubectl etcd recover --dry-run',
+      next: advise`roll the operation back; then check again: $ kubectl etcd recover --dry-run`,
     });
   if (wal.clusterId !== clusterId || wal.memberId !== member.id)
     throw changed(`it belongs to member ${wal.memberId} of cluster ${wal.clusterId}, not ${member.id} of ${clusterId}`);
@@ -117,7 +117,7 @@ async function run(step: ForceNewCluster, { dataDir, walDir }: Here, context: St
       clientUrls,
       folder,
       signal,
-      next: 'the data itself is unchanged; roll the operation back; then recover from another member, or with --method restore',
+      next: advise`the data itself is unchanged; roll the operation back; then recover from another member, or with --method restore`,
     },
     async (client) => {
       const removed = await removeOthers(client, member.id);
@@ -166,7 +166,7 @@ function notAlone(why: string, node: string): Failure {
     what: 'etcd did not form a single-member cluster from the copied data',
     node,
     why,
-    next: 'the data itself is unchanged; roll the operation back; then: kubectl etcd recover --method restore',
+    next: advise`the data itself is unchanged; roll the operation back; then: $ kubectl etcd recover --method restore`,
   });
 }
 

@@ -1,7 +1,7 @@
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import * as v from 'valibot';
-import { refusalFailure, type Failure } from '../../../core/failure.ts';
+import { advise, refusalFailure, type Failure } from '../../../core/failure.ts';
 import { decodeJson } from '../../../core/protocol/decode.ts';
 import { MemberClient } from '../../etcd/member-client.ts';
 import { pathExists, writeDurably } from '../../host/fs/durable.ts';
@@ -88,6 +88,6 @@ function taken(by: string, peerUrls: readonly string[], node: string): Failure {
     what: `the cluster already has a member with the peer URL ${peerUrls.join(', ')}`,
     node,
     why: `that member is ${by}`,
-    next: 'kubectl etcd member list; to replace that member: kubectl etcd member rejoin NODE',
+    next: advise`$ kubectl etcd member list; to replace that member: $ kubectl etcd member rejoin NODE`,
   });
 }

@@ -1,4 +1,4 @@
-import { Failure } from '../../../core/failure.ts';
+import { advise, Failure } from '../../../core/failure.ts';
 import { keepPolling, pollUntil } from '../../../core/poll.ts';
 import { MemberClient } from '../../etcd/member-client.ts';
 import { whyNotServing } from '../../etcd/other-member.ts';
@@ -57,7 +57,7 @@ async function waitUntilVoting(id: string, name: string, client: MemberClient, c
         what: `${name} is now a voting member, but does not serve consistent reads`,
         node: context.node,
         why: `it ${why}`,
-        next: `kubectl etcd logs ${name}; then resume the operation`,
+        next: advise`$ kubectl etcd logs ${name}; then resume the operation`,
       });
     context.progress(`waiting for ${name}: it ${why}`);
     return keepPolling;
@@ -70,6 +70,6 @@ function gone(name: string, node: string): Failure {
     what: `${name} is no longer a member`,
     node,
     why: 'someone has removed it in the meantime',
-    next: 'kubectl etcd member list; then roll the operation back, and run the original command again',
+    next: advise`$ kubectl etcd member list; then roll the operation back, and run the original command again`,
   });
 }

@@ -1,4 +1,4 @@
-import { Failure, refusalFailure } from '../../../core/failure.ts';
+import { advise, Failure, refusalFailure } from '../../../core/failure.ts';
 import { keepPolling, pollUntil } from '../../../core/poll.ts';
 import { keepsQuorum } from '../../../core/quorum.ts';
 import { MemberClient } from '../../etcd/member-client.ts';
@@ -90,7 +90,7 @@ async function assertQuorumWithout(leaving: ListedMember, members: readonly List
     what: `without ${leaving.name || leaving.id} the others would lose quorum`,
     node: context.node,
     why: `${voters.filter(({ isWell, id }) => isWell && id !== leaving.id).length} of the ${voters.length - 1} remaining members answer`,
-    next: 'see which members are down: kubectl etcd status; bring one of them back first',
+    next: advise`see which members are down: $ kubectl etcd status; bring one of them back first`,
   });
 }
 
@@ -109,7 +109,7 @@ async function moveLeaderAway(leaving: ListedMember, client: MemberClient, conte
         what: `${leaving.name} does not hand over leadership`,
         node: context.node,
         why,
-        next: 'kubectl etcd status; then resume the operation',
+        next: advise`$ kubectl etcd status; then resume the operation`,
       });
     context.progress(`moving leadership away from ${leaving.name}`);
     if (leader === leaving.id)

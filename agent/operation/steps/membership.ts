@@ -3,7 +3,7 @@
  * to that member.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
-import { Failure } from '../../../core/failure.ts';
+import { advise, Failure } from '../../../core/failure.ts';
 import { keepPolling, pollUntil } from '../../../core/poll.ts';
 import { isReadConfirmedByQuorum, MemberClient } from '../../etcd/member-client.ts';
 import type { ListedMember } from '../../etcd/messages.ts';
@@ -33,7 +33,7 @@ export async function listMembers(client: MemberClient, { node }: Pick<StepConte
       what: 'too few members are healthy for quorum',
       node,
       why: thrown.message,
-      next: 'kubectl etcd status; then kubectl etcd operation resume',
+      next: advise`$ kubectl etcd status; then $ kubectl etcd operation resume`,
       cause: thrown,
     });
   }
@@ -102,7 +102,7 @@ export async function changeMembership(
           what: `${what}: etcd refuses this change`,
           node,
           why: thrown.message,
-          next: 'kubectl etcd member list; kubectl etcd status',
+          next: advise`$ kubectl etcd member list; $ kubectl etcd status`,
           cause: thrown,
         });
       progress(`${what}: ${thrown.message}`);
@@ -129,7 +129,7 @@ async function awaitChange(
     what: `${what}: etcd did not answer, and the members are unchanged`,
     node: context.node,
     why: thrown.message,
-    next: 'kubectl etcd status; then resume the operation, which skips the change if etcd has already made it',
+    next: advise`$ kubectl etcd status; then resume the operation, which skips the change if etcd has already made it`,
     cause: thrown,
   });
 }

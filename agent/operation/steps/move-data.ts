@@ -1,7 +1,7 @@
 /** The renames that move a member's data aside and back. Each is atomic and safe to retry. */
 import { mkdir, readdir, rename, rmdir } from 'node:fs/promises';
 import { join, posix } from 'node:path';
-import { Failure, refusalFailure, systemErrorCode } from '../../../core/failure.ts';
+import { advise, Failure, refusalFailure, systemErrorCode } from '../../../core/failure.ts';
 import type { DataDirectories } from '../../../core/operation/plan.ts';
 import { pathExists, renameDurably, fsyncPath } from '../../host/fs/durable.ts';
 import { findLockHolderPid } from '../../host/fs/lock-holder.ts';
@@ -48,7 +48,7 @@ async function assertFree(path: string): Promise<void> {
     reason: 'data-came-back',
     what: `something is already at the destination: ${path}`,
     why: 'someone has put it there in the meantime, for example an etcd started by hand',
-    next: 'on the node: check what is at that path, and move it elsewhere; then resume the operation, or roll it back',
+    next: advise`on the node: check what is at that path, and move it elsewhere; then resume the operation, or roll it back`,
   });
 }
 
@@ -85,7 +85,7 @@ export async function assertDatabaseNotLocked(
     what: `a process is still using the data in ${dataDir}`,
     node,
     why: `process ${pid} has locked its database`,
-    next: `on the node: ps -fp ${pid}; stop that process, then resume the operation`,
+    next: advise`on the node: $ ps -fp ${pid}; stop that process, then resume the operation`,
   });
 }
 
@@ -94,6 +94,6 @@ export function dataAlreadyRolledBackRefusal({ dataDir }: DataDirectories, node:
     reason: 'being-rolled-back',
     what: `the old data of ${dataDir} has already been moved back, or is being moved`,
     node,
-    next: 'continue the rollback: kubectl etcd operation rollback',
+    next: advise`continue the rollback: $ kubectl etcd operation rollback`,
   });
 }

@@ -1,7 +1,7 @@
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { hashSource } from '../../../core/database/hash-source.ts';
-import { Failure, catchFailure } from '../../../core/failure.ts';
+import { advise, Failure, catchFailure } from '../../../core/failure.ts';
 import { openFile } from '../../../core/files/source.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
 import { keepPolling, pollUntil } from '../../../core/poll.ts';
@@ -45,7 +45,7 @@ export const receiveSnapshotStep: StepDriver<'receive'> = {
       what: 'the snapshot stored on this node is damaged',
       node: context.node,
       why: 'its sha256 checksum is not the expected one',
-      next: "check this node's disk; then run the command again",
+      next: advise`check this node's disk; then run the command again`,
     });
   },
 

@@ -1,10 +1,9 @@
 import { open, rename, rm, rmdir } from 'node:fs/promises';
 import { join, posix } from 'node:path';
-import { Failure, catchFailure, messageOf, refusalFailure, systemErrorCode } from '../../../core/failure.ts';
+import { advise, Failure, catchFailure, messageOf, refusalFailure, systemErrorCode } from '../../../core/failure.ts';
 import { yamlLimitBytes } from '../../../core/files/bounded-yaml.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
 import type { Workload } from '../../../core/operation/workload.ts';
-import { quotedCommand } from '../../../core/shell.ts';
 import { createEtcdFlagEditor, dryRunFlagEdit } from '../../control/etcd-configuration.ts';
 import { findWorkloadStopBlockers } from '../../control/stop-obstacles.ts';
 import { makeFolderWithParentOwner } from '../../data-dir/copy-ownership.ts';
@@ -65,7 +64,7 @@ async function assertForceFlagRemovable(workload: Workload, { findEtcd, root, no
     node,
     what: 'etcd still has --force-new-cluster, which would expel the other members, and must be removed by hand',
     why: 'it is set in a place that kubectl etcd does not edit',
-    next: `nothing was stopped; on ${node}, remove that flag or ETCD_FORCE_NEW_CLUSTER from ${etcd.source} and the files that it reads`,
+    next: advise`nothing was stopped; on ${node}, remove that flag or ETCD_FORCE_NEW_CLUSTER from ${etcd.source} and the files that it reads`,
   });
 }
 
@@ -105,7 +104,7 @@ async function tryRename(from: string, to: string, context: StepContext): Promis
       what: `cannot move the data in ${from} to ${to}`,
       node,
       why: apart ? 'they are on different file systems, mounts or subvolumes' : messageOf(thrown),
-      next: `nothing was stopped; on the node, check that both paths are on the same mount: ${quotedCommand`findmnt -T ${from}`}; ${quotedCommand`findmnt -T ${to}`}`,
+      next: advise`nothing was stopped; on the node, check that both paths are on the same mount: $ findmnt -T ${from}; $ findmnt -T ${to}`,
       cause: thrown,
     });
   } finally {

@@ -1,4 +1,4 @@
-import { Failure } from '../../../core/failure.ts';
+import { advise, Failure } from '../../../core/failure.ts';
 import { hasMemberFolder } from '../../host/fs/durable.ts';
 import type { HostFilesystem } from '../../host/fs/root.ts';
 
@@ -8,6 +8,6 @@ export async function assertMemberDataPresent(dataDir: string | undefined, root:
   throw new Failure({
     reason: 'cluster-changed',
     what: `there is no data in ${dataDir} any more, so etcd must not start`,
-    next: 'roll this operation back; then diagnose again: kubectl etcd doctor',
+    next: advise`roll this operation back; then diagnose again: $ kubectl etcd doctor`,
   });
 }

@@ -1,5 +1,5 @@
 import { posix } from 'node:path';
-import { Failure } from '../../../core/failure.ts';
+import { advise, Failure } from '../../../core/failure.ts';
 import type { DataDirectories } from '../../../core/operation/plan.ts';
 import { resetDataGuard } from '../../data-guard/block-start.ts';
 import { pathExists, renameDurably } from '../../host/fs/durable.ts';
@@ -108,6 +108,6 @@ function gone({ dataDir }: DataDirectories, node: string): Failure {
     what: `${dataDir} no longer contains a member's data`,
     node,
     why: 'the data existed when the operation was planned, and no step has moved it',
-    next: 'find out what happened to the data; then: kubectl etcd operation rollback; then run the original command again',
+    next: advise`find out what happened to the data; then: $ kubectl etcd operation rollback; then run the original command again`,
   });
 }

@@ -1,4 +1,4 @@
-import { Failure } from '../../../core/failure.ts';
+import { advise, Failure } from '../../../core/failure.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
 import { keepPolling, pollUntil } from '../../../core/poll.ts';
 import { scaledDelayMs } from '../../../core/time-scale.ts';
@@ -32,7 +32,7 @@ export const waitForMembersStep: StepDriver<'settle'> = {
       what: `the members are not all ready within ${settledWithinMs / 1000} s`,
       node: context.node,
       why,
-      next: 'see how to bring them back: kubectl etcd doctor',
+      next: advise`see how to bring them back: $ kubectl etcd doctor`,
     });
   },
 
@@ -44,7 +44,7 @@ export const waitForMembersStep: StepDriver<'settle'> = {
         what: 'the rollback must restart this member, but another is unhealthy, so the cluster could lose quorum',
         node: context.node,
         why,
-        next: 'bring the other member back first: kubectl etcd doctor',
+        next: advise`bring the other member back first: $ kubectl etcd doctor`,
       });
     if (whenUndone !== true) return;
     try {
@@ -94,7 +94,7 @@ async function waitForQuorum(
           : `too few members are ready within ${settledWithinMs / 1000} s`,
         node,
         why,
-        next: 'see how to bring them back: kubectl etcd doctor',
+        next: advise`see how to bring them back: $ kubectl etcd doctor`,
       });
     progress(`waiting for the members: ${why}`);
     return keepPolling;

@@ -1,5 +1,5 @@
 import * as v from 'valibot';
-import { Failure } from '../../../core/failure.ts';
+import { advise, Failure } from '../../../core/failure.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
 import { keepPolling, pollUntil } from '../../../core/poll.ts';
 import type { NodeRecord } from '../../../core/kubernetes/node.ts';
@@ -131,6 +131,6 @@ function notRegistered(node: string): Failure {
     reason: 'node-not-registered',
     what: "the node's kubelet has not registered with the API server",
     node,
-    next: 'on the node: journalctl -u kubelet; then kubectl etcd operation resume',
+    next: advise`on the node: $ journalctl -u kubelet; then $ kubectl etcd operation resume`,
   });
 }

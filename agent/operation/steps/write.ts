@@ -1,4 +1,4 @@
-import { Failure } from '../../../core/failure.ts';
+import { advise, Failure } from '../../../core/failure.ts';
 import { MemberClient } from '../../etcd/member-client.ts';
 import { GrpcError } from '../../grpc/session.ts';
 import type { StepDriverWithoutUndo } from './step.ts';
@@ -22,7 +22,7 @@ export const etcdWriteTestStep: StepDriverWithoutUndo<'write'> = {
         what: 'etcd does not accept writes',
         node: context.node,
         why: thrown.message,
-        next: 'look for an alarm that blocks writes: kubectl etcd status; then roll back, or fix the cause and continue: kubectl etcd operation resume',
+        next: advise`look for an alarm that blocks writes: $ kubectl etcd status; then roll back, or fix the cause and continue: $ kubectl etcd operation resume`,
         cause: thrown,
       });
     }

@@ -2,7 +2,7 @@
  * Detects whether a distribution manages the node's control plane. This is the last check before anything is stopped or
  * edited, and it applies regardless of the plan.
  */
-import { refusalFailure, type Failure } from '../../../core/failure.ts';
+import { advise, refusalFailure, type Failure } from '../../../core/failure.ts';
 import type { Workload } from '../../../core/operation/workload.ts';
 import type { Installer } from '../../../core/protocol/messages.ts';
 import { containersOf, type Pod } from '../../config-files/static-manifest.ts';
@@ -54,11 +54,13 @@ export function snapRefusal(workload: Workload, node: string | undefined): Failu
   if (service === undefined) return undefined;
   const { snap, app } = service;
   const tools =
-    snap === 'k8s' ? 'Canonical Kubernetes (refresh-certs, remove-node, join-cluster): k8s --help' : 'that snap';
+    snap === 'k8s'
+      ? advise`Canonical Kubernetes (refresh-certs, remove-node, join-cluster): $ k8s --help`
+      : 'that snap';
   return refusalFailure({
     reason: 'managed-elsewhere',
     what: `the snap ${snap} runs ${workload.component} here, so kubectl etcd cannot stop, start or change it`,
     node,
-    next: `if it was only stopped, run on the node: snap start ${snap}.${app}; otherwise use the tools of ${tools}`,
+    next: advise`if it was only stopped, run on the node: $ snap start ${snap}.${app}; otherwise use the tools of ${tools}`,
   });
 }

@@ -5,7 +5,7 @@
 import { X509Certificate } from 'node:crypto';
 import { posix } from 'node:path';
 import { omitUndefined } from '../../../core/defined.ts';
-import { Failure } from '../../../core/failure.ts';
+import { advise, Failure } from '../../../core/failure.ts';
 import { readFields, wireType } from '../../../core/protobuf.ts';
 import { etcdOptionsFromEnvironment, parseFlagsToMap, type EtcdOptions } from '../../config-files/flags.ts';
 import { readMemberConfiguration } from '../../config-files/options.ts';
@@ -68,7 +68,7 @@ export async function readKopsEtcdConfig(
       what: 'etcd-manager has not started etcd yet',
       node,
       why: `no volume below /mnt has the state of the etcd that listens on port ${port}`,
-      next: 'on the node, find the container: crictl ps -a --name etcd-manager; read its log: crictl logs ID',
+      next: advise`on the node, find the container: $ crictl ps -a --name etcd-manager; read its log: $ crictl logs ID`,
     });
   const { own, isKnown } = await ownOf(state, root);
   const options = new Map([...optionsOf(state, own), ...etcdOptionsFromEnvironment(container.environment)]);

@@ -1,4 +1,4 @@
-import { wrongUsageFailure } from '../../failure.ts';
+import { advise, wrongUsageFailure } from '../../failure.ts';
 import { parseDuration } from '../../time-flag.ts';
 
 /**
@@ -15,7 +15,7 @@ export function intervalToCron(text: string): string {
   throw wrongUsageFailure({
     reason: 'bad-time',
     what: `--every takes an interval that divides evenly into an hour or a day, not "${text}"`,
-    next: 'use an interval such as --every 30m, --every 2h or --every 1d; for other times: kubectl etcd schedule set NAME --cron EXPRESSION',
+    next: advise`use an interval such as --every 30m, --every 2h or --every 1d; for other times: $ kubectl etcd schedule set NAME --cron EXPRESSION`,
   });
 }
 

@@ -1,6 +1,6 @@
 /** Turns the flags of `schedule set`, or the same settings in a declaration, into a schedule. */
 import * as v from 'valibot';
-import { wrongUsageFailure, type Failure } from '../../failure.ts';
+import { advise, wrongUsageFailure, type Failure } from '../../failure.ts';
 import { storeNamePattern, validateStoreName } from '../../store/store-name.ts';
 import { formatDurationFlag, parseDurationFlag } from '../../time-flag.ts';
 import { CronSchedule } from '../cron.ts';
@@ -51,7 +51,7 @@ export async function scheduleSpecFromFlags(
       reason: 'bad-schedule-name',
       what: `${JSON.stringify(name)} is not a schedule name`,
       why: 'a name has lowercase letters, digits and dashes, at most 63',
-      next: 'list the schedules: kubectl etcd schedule list',
+      next: advise`list the schedules: $ kubectl etcd schedule list`,
     });
   const cron = cronOf(flags) ?? before?.cron;
   const { store = before?.store, timeZone = before?.timeZone, jitter, timeout } = flags;
@@ -150,6 +150,6 @@ function withoutTime(name: string): Failure {
   return wrongUsageFailure({
     reason: 'wrong-usage',
     what: `schedule ${name} does not exist, and a new one needs a time and a store`,
-    next: `kubectl etcd schedule set ${name} --every 2h --store NAME`,
+    next: advise`$ kubectl etcd schedule set ${name} --every 2h --store NAME`,
   });
 }

@@ -3,7 +3,7 @@ import type { FileHandle } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { crc32 } from 'node:zlib';
 import { fromFdPromise } from 'yauzl';
-import { Failure, messageOf } from '../../failure.ts';
+import { advise, Failure, messageOf } from '../../failure.ts';
 import { diskCauseOf, isOutOfSpace } from '../../system-errors.ts';
 import { openUnlinkedFile } from '../unlinked-file.ts';
 import { archiveDamagedFailure, maxArchiveEntries, type TarEntry } from './read-tar.ts';
@@ -90,6 +90,6 @@ function passwordProtected(path: string): Failure {
     reason: 'archive-damaged',
     what: 'the archive is protected by a password',
     why: `${path} is encrypted`,
-    next: 'unpack it first, and use the unpacked file: unzip FILE',
+    next: advise`unpack it first, and use the unpacked file: $ unzip FILE`,
   });
 }

@@ -8,7 +8,7 @@ import { KeyValueParser } from '../../database/key-value.ts';
 import { openDatabase } from '../../database/open-database.ts';
 import { mainRevision, revisionKeyBytes, revisionKey } from '../../database/revision.ts';
 import { summarizeDatabase } from '../../database/summary.ts';
-import { Failure } from '../../failure.ts';
+import { advise, Failure } from '../../failure.ts';
 import { openFile, type RandomAccessSource } from '../../files/source.ts';
 import { effectiveCompactRevision, compareFingerprints, computeHistoryFingerprint } from './fingerprint.ts';
 import { incrementalHeaderSizeBytes, writeDatabaseInTwoPasses, type DatabaseStream } from './increment.ts';
@@ -169,6 +169,6 @@ function ofAnotherHistory(): Failure {
     reason: 'increment-of-another-history',
     what: 'an incremental backup does not match the snapshot before it',
     why: 'they have different writes at the same revision: etcd was restored between them',
-    next: 'use an earlier snapshot, or a later full one: kubectl etcd snapshot list STORE',
+    next: advise`use an earlier snapshot, or a later full one: $ kubectl etcd snapshot list STORE`,
   });
 }

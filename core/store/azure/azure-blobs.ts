@@ -1,5 +1,5 @@
 import { RestError, type ContainerClient, type ContainerListBlobHierarchySegmentResponse } from '@azure/storage-blob';
-import { messageOf, type Failure } from '../../failure.ts';
+import { advise, messageOf, type Failure } from '../../failure.ts';
 import { isConnectionError } from '../../system-errors.ts';
 import { md5Of } from '../md5.ts';
 import { noResponseFailure } from '../not-answered.ts';
@@ -116,7 +116,7 @@ export class AzureBlobService implements ObjectService {
       return credentialsMissingFailure(
         session.url,
         messageOf(thrown).split('\n').slice(0, 3).join(' '),
-        'set AZURE_STORAGE_KEY or AZURE_STORAGE_SAS_TOKEN, or log in: az login; for the nodes, add the store with --credentials-file',
+        advise`set AZURE_STORAGE_KEY or AZURE_STORAGE_SAS_TOKEN, or log in: $ az login; for the nodes, add the store with --credentials-file`,
         thrown,
       );
     return noResponseFailure(session, doing, thrown);

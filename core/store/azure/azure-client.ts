@@ -1,5 +1,6 @@
 import { AnonymousCredential, ContainerClient, newPipeline, StorageSharedKeyCredential } from '@azure/storage-blob';
 import type { Agent } from 'node:http';
+import { advise } from '../../failure.ts';
 import type { StoreConnectionConfig } from '../definition.ts';
 import { createCredentialsFileLoader, withCredentialsFileErrors, readCredentialsFile } from '../credentials-file.ts';
 import type { StoreUrl } from '../parse-store-url.ts';
@@ -32,7 +33,7 @@ export async function openAzureSession(
     throw credentialsMissingFailure(
       url,
       `the ones it has are for ${credentials.kind}`,
-      'kubectl etcd store add --overwrite',
+      advise`$ kubectl etcd store add --overwrite`,
     );
   const own = credentials === undefined ? azureCredentialsFromEnv(process.env) : undefined;
   const endpoint =

@@ -1,5 +1,5 @@
 import { createPrivateKey } from 'node:crypto';
-import { messageOf } from '../../failure.ts';
+import { advise, messageOf } from '../../failure.ts';
 import { readTextFile } from '../../files/text-file.ts';
 import { maxCredentialsFileBytes } from '../definition.ts';
 import { parseGoogleKey } from '../google/google-key.ts';
@@ -23,7 +23,7 @@ export async function readGoogleStoreCredentials(reading: CredentialInputs): Pro
   if (key === undefined)
     throw badCredentialsFailure(
       'Google Cloud needs the JSON key of a service account',
-      'create a key: gcloud iam service-accounts keys create FILE --iam-account ACCOUNT; for other kinds of credentials, put a file on the nodes and add --node-credentials-file',
+      advise`create a key: $ gcloud iam service-accounts keys create FILE --iam-account ACCOUNT; for other kinds of credentials, put a file on the nodes and add --node-credentials-file`,
     );
   checkKey(key, reading);
   return { credentials: { kind: 'google', key }, options: {}, notes: [] };

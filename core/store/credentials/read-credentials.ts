@@ -1,5 +1,5 @@
 /** Reads a store's credentials from another tool's file, a Secret, or the environment. */
-import { Failure, messageOf, wrongUsageFailure } from '../../failure.ts';
+import { advise, Failure, messageOf, wrongUsageFailure } from '../../failure.ts';
 import { readTextFile } from '../../files/text-file.ts';
 import { maxCredentialsFileBytes } from '../definition.ts';
 import type { StoreUrl } from '../parse-store-url.ts';
@@ -32,7 +32,7 @@ export async function readCredentialFileSource(path: string): Promise<Credential
       reason: 'bad-credentials',
       what: `cannot read the credentials${isContent ? '' : ` in ${path}`}`,
       why: isContent ? "expected a file name, not the file's content" : messageOf(thrown),
-      next: 'kubectl etcd store add --help',
+      next: advise`$ kubectl etcd store add --help`,
     });
   }
 }
@@ -60,7 +60,7 @@ export async function readCredentials(
     }
   } catch (thrown) {
     if (!(thrown instanceof Failure) || thrown.reason !== 'bad-credentials') throw thrown;
-    const { reason, why, next } = thrown;
+    const { reason, why, advice: next } = thrown;
     throw wrongUsageFailure({
       reason,
       what: `cannot use the credentials in ${describeCredentialSource(reading.source)}`,

@@ -1,4 +1,4 @@
-import { Failure, messageOf, systemErrorCode } from '../../failure.ts';
+import { advise, Failure, messageOf, systemErrorCode } from '../../failure.ts';
 import { diskAdvice } from '../../system-advice.ts';
 import { diskCauseOf, isOutOfSpace } from '../../system-errors.ts';
 import { unclassifiedStoreFailure, storeFullFailure } from '../store-failure.ts';
@@ -17,7 +17,7 @@ export function directoryFailure(url: string, doing: string, thrown: unknown): F
       next:
         cause === 'read-only'
           ? diskAdvice(cause, 'DIR')
-          : 'check its owner and mode: ls -ld DIR; check how it is mounted: findmnt -T DIR',
+          : advise`check its owner and mode: $ ls -ld DIR; check how it is mounted: $ findmnt -T DIR`,
       cause: thrown,
     });
   switch (systemErrorCode(thrown)) {
@@ -42,7 +42,7 @@ export function directoryMissingFailure(url: string, missing: string | undefined
     reason: 'store-directory-missing',
     what: `there is no directory for ${url}`,
     why: missing === undefined ? undefined : `${missing} does not exist`,
-    next: 'check that its disk is mounted; then create the missing parent folders: mkdir -p DIR',
+    next: advise`check that its disk is mounted; then create the missing parent folders: $ mkdir -p DIR`,
     cause,
   });
 }

@@ -1,5 +1,4 @@
-import { Failure } from '../../failure.ts';
-import { quotedCommand } from '../../shell.ts';
+import { advise, Failure } from '../../failure.ts';
 import { withAbortGracePeriod, raceAbort } from '../until-aborted.ts';
 
 /** How long to wait for an aborted call. On a healthy disk, that is enough for it to finish and clean up. */
@@ -67,6 +66,6 @@ function hangs(url: string, directory: string): Failure {
     reason: 'store-hangs',
     what: `the file system of ${url} does not answer`,
     why: 'an earlier request has not returned; usually, the server of a network file system is down',
-    next: `bring that server back, or unmount its file system; to see the mount: ${quotedCommand`findmnt -T ${directory}`}`,
+    next: advise`bring that server back, or unmount its file system; to see the mount: $ findmnt -T ${directory}`,
   });
 }

@@ -1,7 +1,7 @@
 import { constants } from 'node:fs';
 import { access, stat } from 'node:fs/promises';
 import { join, posix } from 'node:path';
-import { Failure, messageOf, refusalFailure, systemErrorCode } from '../../failure.ts';
+import { advise, Failure, messageOf, refusalFailure, systemErrorCode } from '../../failure.ts';
 import { resolveHostSymlinks } from '../../files/host-path.ts';
 import { quotedCommand } from '../../shell.ts';
 
@@ -43,7 +43,7 @@ export async function findExecStoreProgram(
       reason: 'store-program-unsafe',
       what: `refusing to run ${named}`,
       why: isOwn ? `others may write to ${each}` : `${each} belongs to user ${uid}, not to root`,
-      next: quotedCommand`chown root ${each}; chmod go-w ${each}`,
+      next: advise`$ chown root ${each}; $ chmod go-w ${each}`,
     });
   }
   return path;

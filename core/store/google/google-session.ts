@@ -1,6 +1,7 @@
 import { GoogleAuth, IdentityPoolClient, UserRefreshClient, type AuthClient } from 'google-auth-library';
 import type { Agent, IncomingMessage } from 'node:http';
 import * as v from 'valibot';
+import { advise } from '../../failure.ts';
 import { sendRequest } from '../../http.ts';
 import { createCredentialsFileLoader } from '../credentials-file.ts';
 import type { StoreConnectionConfig } from '../definition.ts';
@@ -61,7 +62,7 @@ async function clientOf(
     throw credentialsMissingFailure(
       url,
       `the ones it has are for ${credentials.kind}`,
-      'kubectl etcd store add --overwrite',
+      advise`$ kubectl etcd store add --overwrite`,
     );
   const make = async (text: string) => {
     const key = parseGoogleKey(text);

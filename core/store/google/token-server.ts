@@ -1,6 +1,6 @@
 import { JWT } from 'google-auth-library';
 import * as v from 'valibot';
-import { messageOf, type Failure } from '../../failure.ts';
+import { advise, messageOf, type Failure } from '../../failure.ts';
 import { isServerBusyStatus, serviceFailure } from '../objects/refusal.ts';
 import { credentialsMissingFailure, storeUnreachableFailure } from '../store-failure.ts';
 import { endpointHostAndPort, idleTimeoutMs, createHttpAgent } from '../web-agent.ts';
@@ -52,7 +52,6 @@ export function tokenFailure(place: { readonly url: string; readonly bucket: str
       );
     }
   }
-  const next =
-    'set GOOGLE_APPLICATION_CREDENTIALS, or log in: gcloud auth application-default login; for the nodes, add the store with --credentials-file';
+  const next = advise`set GOOGLE_APPLICATION_CREDENTIALS, or log in: $ gcloud auth application-default login; for the nodes, add the store with --credentials-file`;
   return credentialsMissingFailure(url, why, next);
 }

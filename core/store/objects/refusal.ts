@@ -1,4 +1,5 @@
-import { Failure } from '../../failure.ts';
+import type { Message } from '../../advice.ts';
+import { advise, Failure } from '../../failure.ts';
 import type { StoreAddress } from '../not-answered.ts';
 import { storeBusyFailure, unclassifiedStoreFailure, storeFullFailure } from '../store-failure.ts';
 
@@ -24,7 +25,7 @@ export function serviceFailure(
 ): Failure {
   const { url, bucket } = place;
   const why = [status, code, message].filter((part) => part !== '' && part !== 0).join(' ');
-  const told = (reason: string, what: string, next: string) => new Failure({ reason, what, why, next, cause });
+  const told = (reason: string, what: string, next: Message) => new Failure({ reason, what, why, next, cause });
   if (status === 404)
     return told(
       'store-bucket-missing',
@@ -36,12 +37,12 @@ export function serviceFailure(
       ? told(
           'store-credentials-expired',
           `the credentials for ${url} have expired`,
-          'use new credentials: kubectl etcd store add NAME URL --overwrite; agents need permanent ones, or a file that is renewed on the nodes',
+          advise`use new credentials: $ kubectl etcd store add NAME URL --overwrite; agents need permanent ones, or a file that is renewed on the nodes`,
         )
       : told(
           'store-credentials-refused',
           `${url} rejects these credentials`,
-          "check this machine's clock: date -u; to renew the credentials: kubectl etcd store add NAME URL --overwrite",
+          advise`check this machine's clock: $ date -u; to renew the credentials: $ kubectl etcd store add NAME URL --overwrite`,
         );
   if (status === 403)
     return told('store-forbidden', `no permission to ${doing} ${url}`, `the credentials need ${needs}`);

@@ -1,5 +1,6 @@
 import { S3Client, type S3ClientConfig } from '@aws-sdk/client-s3';
 import { omitUndefined } from '../../defined.ts';
+import { advise } from '../../failure.ts';
 import { withCredentialsFileErrors, readCredentialsFile } from '../credentials-file.ts';
 import type { StoreConnectionConfig, StoreOptions } from '../definition.ts';
 import { parseSettings } from '../settings/parse-settings.ts';
@@ -58,7 +59,7 @@ export async function readS3Credentials(
       throw credentialsMissingFailure(
         url,
         `the ones it has are for ${credentials.kind}`,
-        'kubectl etcd store add --overwrite',
+        advise`$ kubectl etcd store add --overwrite`,
       );
     case 'node-file': {
       const { path } = credentials;

@@ -2,7 +2,8 @@
  * Named values from a credentials file, a Secret or the environment. Names may be shown to the user, but values must
  * never be.
  */
-import { wrongUsageFailure, type Failure } from '../../failure.ts';
+import type { Message } from '../../advice.ts';
+import { advise, wrongUsageFailure, type Failure } from '../../failure.ts';
 
 export interface Setting {
   /** As it is written, with its parents in nested formats: `Credentials.AccessKeyId`. */
@@ -89,6 +90,6 @@ export function assertNoPlaceholders(settings: readonly (Setting | undefined)[])
  * The `bad-credentials` failure. Its `what` is generic: the caller, which knows where the settings came from, adds
  * that.
  */
-export function badCredentialsFailure(why: string, next = 'kubectl etcd store add --help'): Failure {
+export function badCredentialsFailure(why: string, next: Message = advise`$ kubectl etcd store add --help`): Failure {
   return wrongUsageFailure({ reason: 'bad-credentials', what: 'cannot use the credentials', why, next });
 }

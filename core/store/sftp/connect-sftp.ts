@@ -2,7 +2,7 @@ import { createConnection } from 'node:net';
 import { setTimeout as sleep } from 'node:timers/promises';
 import ssh2 from 'ssh2';
 import type { AnyAuthMethod, ServerHostKeyAlgorithm } from 'ssh2';
-import { Failure, messageOf } from '../../failure.ts';
+import { advise, Failure, messageOf } from '../../failure.ts';
 import { isConnectionError } from '../../system-errors.ts';
 import type { StoreUrl } from '../parse-store-url.ts';
 import { storeUnreachableFailure } from '../store-failure.ts';
@@ -179,7 +179,7 @@ function connectFailure(
     reason: 'store-failed',
     what: `cannot agree on encryption with the server of ${place.url}`,
     why,
-    next: 'the server may only support outdated ciphers; to see what it offers: ssh -v HOST',
+    next: advise`the server may only support outdated ciphers; to see what it offers: $ ssh -v HOST`,
     cause: error,
   });
 }

@@ -1,7 +1,7 @@
 /** Host key verification. There is no trust on first use. */
 import { createHash, createHmac } from 'node:crypto';
 import type { ServerHostKeyAlgorithm } from 'ssh2';
-import { refusalFailure, wrongUsageFailure, type Failure } from '../../failure.ts';
+import { advise, refusalFailure, wrongUsageFailure, type Failure } from '../../failure.ts';
 
 /** A trusted host key or fingerprint, or a revoked key. */
 export interface KnownHostKey {
@@ -36,7 +36,7 @@ export function parsePinnedHostKeys(lines: readonly string[]): KnownHostKey[] {
     throw wrongUsageFailure({
       reason: 'bad-host-key',
       what: `${JSON.stringify(line.slice(0, 80))} is not a host key`,
-      next: "give a fingerprint (SHA256:...), or one line of this command's output: ssh-keyscan HOST",
+      next: advise`give a fingerprint (SHA256:...), or one line of this command's output: $ ssh-keyscan HOST`,
     });
   });
 }

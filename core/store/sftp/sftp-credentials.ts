@@ -2,7 +2,7 @@ import { readFile } from 'node:fs/promises';
 import { homedir, userInfo } from 'node:os';
 import { join } from 'node:path';
 import type { AnyAuthMethod } from 'ssh2';
-import { messageOf, type Failure } from '../../failure.ts';
+import { advise, messageOf, type Failure } from '../../failure.ts';
 import { readTextFile } from '../../files/text-file.ts';
 import type { StoreConnectionConfig } from '../definition.ts';
 import type { StoreUrl } from '../parse-store-url.ts';
@@ -115,6 +115,6 @@ async function readOnHost(path: string, { hostRoot = '/' }: Where): Promise<stri
 }
 
 function missing(url: string, why: string, cause?: unknown): Failure {
-  const next = 'give the store a private key or a password, each from a file; or unlock a key with ssh-add';
+  const next = advise`give the store a private key or a password, each from a file; or unlock a key with ssh-add`;
   return credentialsMissingFailure(url, why, next, cause);
 }

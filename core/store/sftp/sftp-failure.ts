@@ -1,4 +1,4 @@
-import { Failure, messageOf } from '../../failure.ts';
+import { advise, Failure, messageOf } from '../../failure.ts';
 import { unclassifiedStoreFailure, storeInterruptedFailure } from '../store-failure.ts';
 import { sftpErrorCode } from './sftp-connection.ts';
 
@@ -24,7 +24,7 @@ export function sftpDirectoryMissingFailure(url: string, cause?: unknown): Failu
   return new Failure({
     reason: 'store-directory-missing',
     what: `there is no directory for ${url}`,
-    next: 'create the directory on the server, since only the last folder of a path is created for you; for a path in the home directory, use sftp://USER@HOST/~/DIR',
+    next: advise`create the directory on the server, since only the last folder of a path is created for you; for a path in the home directory, use sftp://USER@HOST/~/DIR`,
     cause,
   });
 }

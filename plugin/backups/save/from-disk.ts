@@ -1,4 +1,4 @@
-import { quotedCommand } from '../../../core/shell.ts';
+import { advise } from '../../../core/failure.ts';
 import type { SalvageContext } from '../../salvage/find-remains.ts';
 import { salvageNode } from '../../salvage/salvage-node.ts';
 import { requireExactSalvage, writeSalvagedSnapshot } from '../../salvage/write-salvaged.ts';
@@ -15,7 +15,7 @@ export async function saveSnapshotFromDataDir(
   const salvaged = await salvageNode({ node, donors: [], isOfMemberOnly: true }, { ...parts, held });
   requireExactSalvage(
     salvaged,
-    `to save what there is: ${quotedCommand`kubectl etcd salvage --node ${salvaged.name} --to ${file}`}`,
+    advise`to save what there is: $ kubectl etcd salvage --node ${salvaged.name} --to ${file}`,
   );
   const { cluster } = await parts.open();
   const manifest = await writeSalvagedSnapshot(salvaged, { file, replace, cluster, progress, signal: context.signal });

@@ -1,5 +1,6 @@
+import { inLines } from '../../../core/advice.ts';
 import { isMemberDamaged } from '../../../core/database/member-damaged.ts';
-import { Failure } from '../../../core/failure.ts';
+import { advise, Failure } from '../../../core/failure.ts';
 import { resolveSnapshotSourceNode } from '../../cluster/choose-member.ts';
 import type { ClusterNodeInfo, ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandContext } from '../../connect/context.ts';
@@ -45,11 +46,11 @@ export async function saveFromUndamagedMember<Saved>(
         throw cause instanceof Failure && cause.reason === 'no-member-answers' ? thrown : cause;
       });
       terminal.note(
-        [
+        inLines([
           `warning: ${trouble}; saving from ${other.name} instead`,
           `  why   ${thrown.why ?? thrown.what}`,
-          '  next  kubectl etcd doctor',
-        ].join('\n'),
+          advise`  next  $ kubectl etcd doctor`,
+        ]),
       );
       node = other;
     }

@@ -1,4 +1,4 @@
-import { quotedCommand } from '../../../core/shell.ts';
+import { advise } from '../../../core/failure.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import type { Terminal } from '../../report/terminal.ts';
 
@@ -6,7 +6,7 @@ import type { Terminal } from '../../report/terminal.ts';
 export function warnAboutSnapshotSource(terminal: Terminal, { outside, node, without = [] }: SnapshotManifest): void {
   for (const name of without)
     terminal.note(
-      `warning: it does not contain the data of ${name}, another etcd of ${node}\n  next  ${quotedCommand`kubectl etcd snapshot save --node ${node} --etcd ${name}`}`,
+      advise`warning: it does not contain the data of ${name}, another etcd of ${node}\n  next  $ kubectl etcd snapshot save --node ${node} --etcd ${name}`,
     );
   if (outside === undefined) return;
   terminal.note(`warning: ${node} may not belong to the cluster\n  why   ${outside}`);

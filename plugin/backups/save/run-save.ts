@@ -1,7 +1,7 @@
 import { mkdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { parseBackupEncodingFlags } from '../../../core/backup/flags/seal-flags.ts';
-import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
+import { advise, exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
 import { whyMemberOutsideCluster } from '../../cluster/choose-member.ts';
 import { describeApiServerView } from '../../cluster/not-installed.ts';
@@ -36,17 +36,20 @@ export async function runSave(
   if (flags.allowDamaged === true && (target.kind === 'store' || flags.from === undefined))
     throw wrongUsageFailure(
       '--allow-damaged saves one member to a plain file',
-      'kubectl etcd snapshot save --node NODE --allow-damaged FILE',
+      advise`$ kubectl etcd snapshot save --node NODE --allow-damaged FILE`,
     );
   if (flags.stopped === true && (target.kind === 'store' || flags.allowDamaged === true || flags.etcd !== undefined))
     throw wrongUsageFailure(
       "--stopped saves a member of the API server's etcd to a plain, sound file",
-      'kubectl etcd snapshot save --stopped FILE',
+      advise`$ kubectl etcd snapshot save --stopped FILE`,
     );
   if (target.kind !== 'store') return await saveIntoFile({ target, parts, flags, format });
   // Agents save only the cluster's main etcd to stores.
   if (flags.etcd !== undefined && target.fileName === undefined)
-    throw wrongUsageFailure('--etcd saves to a file on this machine', 'kubectl etcd snapshot save --etcd WHICH FILE');
+    throw wrongUsageFailure(
+      '--etcd saves to a file on this machine',
+      advise`$ kubectl etcd snapshot save --etcd WHICH FILE`,
+    );
   return await saveSnapshotToStore({ ...target, parts, flags, format });
 }
 
@@ -59,7 +62,7 @@ function requireAgents(connection: ClusterConnection): ClusterConnection {
     reason: 'no-agents',
     what: 'there is no agent on any control-plane node',
     why: describeApiServerView(view).join('\n'),
-    next: `to save without installing anything, add ${flag}\nor install the agents: kubectl etcd install`,
+    next: advise`to save without installing anything, add ${flag}\nor install the agents: $ kubectl etcd install`,
   });
 }
 

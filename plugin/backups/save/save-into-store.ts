@@ -1,6 +1,6 @@
 import { ensureReadme } from '../../../core/backup/readme.ts';
 import { readStatus } from '../../../core/database/status.ts';
-import { exitCode, Failure, wrongUsageFailure, type ExitCode } from '../../../core/failure.ts';
+import { advise, exitCode, Failure, wrongUsageFailure, type ExitCode } from '../../../core/failure.ts';
 import { openFile } from '../../../core/files/source.ts';
 import type { BackupEncodingOptions } from '../../../core/seal/seal.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
@@ -163,7 +163,7 @@ function requireEncryption({ flags, seal }: SaveIntoStore): void {
   throw wrongUsageFailure({
     reason: 'pki-needs-encryption',
     what: '--with-pki stores private keys, so it requires encryption',
-    next: 'add --encrypt-to age1...; to create a key and print its public key: age-keygen -o key.txt',
+    next: advise`add --encrypt-to age1...; to create a key and print its public key: $ age-keygen -o key.txt`,
   });
 }
 
@@ -173,7 +173,7 @@ function pkiStaysOnNodes(): Failure {
     reason: 'wrong-usage',
     what: '--with-pki cannot save to a directory on this machine',
     why: 'a node encrypts and stores its private keys itself, so that they pass through no other machine',
-    next: 'kubectl etcd snapshot save --store NAME --with-pki; then copy the snapshot and its recovery bundle from that store: kubectl etcd snapshot copy latest --store NAME ./',
+    next: advise`$ kubectl etcd snapshot save --store NAME --with-pki; then copy the snapshot and its recovery bundle from that store: $ kubectl etcd snapshot copy latest --store NAME ./`,
   });
 }
 

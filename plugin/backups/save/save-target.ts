@@ -1,10 +1,11 @@
 /** Decides where `snapshot save` puts a snapshot, and in which form. Encryption flags don't affect the destination. */
 import { stat } from 'node:fs/promises';
 import { basename, dirname, resolve, sep } from 'node:path';
+import type { Message } from '../../../core/advice.ts';
 import { chooseEncoding, type EncodingSettings } from '../../../core/backup/encoding.ts';
 import { storePath } from '../../../core/backup/paths.ts';
 import { storesReply } from '../../../core/backup/store-messages.ts';
-import { exitCode, Failure } from '../../../core/failure.ts';
+import { advise, exitCode, Failure } from '../../../core/failure.ts';
 import type { BackupEncodingOptions } from '../../../core/seal/seal.ts';
 import { isUrl, storeNamePattern } from '../../../core/store/store-name.ts';
 import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
@@ -48,13 +49,16 @@ export async function resolveSaveTarget(
   };
   if (flags.store !== undefined) {
     if (to === undefined) return await inStore(parseStoreLocation(flags.store));
-    throw wrongUsageFailure('choose one destination: a file or --store', 'kubectl etcd snapshot save --store NAME');
+    throw wrongUsageFailure(
+      'choose one destination: a file or --store',
+      advise`$ kubectl etcd snapshot save --store NAME`,
+    );
   }
   if (to === '' || to === '-')
     throw new Failure({
       reason: 'bad-file-name',
       what: `a snapshot needs a file, not "${to}"`,
-      next: 'name a file: kubectl etcd snapshot save FILE',
+      next: advise`name a file: $ kubectl etcd snapshot save FILE`,
       exit: exitCode.usage,
     });
   if (to !== undefined && isUrl(to)) return await inStore({ kind: 'url', url: to });
@@ -96,6 +100,6 @@ async function isFolder(path: string): Promise<boolean> {
   return path.endsWith('/') || path.endsWith(sep);
 }
 
-export function wrongUsageFailure(what: string, next: string): Failure {
+export function wrongUsageFailure(what: string, next: Message): Failure {
   return new Failure({ reason: 'wrong-usage', what, next, exit: exitCode.usage });
 }

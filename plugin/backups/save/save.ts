@@ -3,7 +3,7 @@ import { checkPages, type PageCheckResult } from '../../../core/database/check-p
 import { SnapshotHasher, type FileHashes } from '../../../core/database/checksum.ts';
 import { memberDamagedFailure } from '../../../core/database/member-damaged.ts';
 import { readSummary, type SnapshotSummary } from '../../../core/database/summary.ts';
-import { exitCode, Failure, refusalFailure } from '../../../core/failure.ts';
+import { advise, exitCode, Failure, refusalFailure } from '../../../core/failure.ts';
 import { isNameTaken } from '../../../core/files/name-once.ts';
 import type { AtomicFileWriter } from '../../../core/files/part-file.ts';
 import { openFile } from '../../../core/files/source.ts';
@@ -16,7 +16,6 @@ import {
   agentApiPath,
   snapshotSourceHeader,
 } from '../../../core/protocol/paths.ts';
-import { quotedCommand } from '../../../core/shell.ts';
 import { manifestPath, readManifest, writeManifest, type SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import {
   assertHasConfirmedRevision,
@@ -116,7 +115,7 @@ function savedDamaged(file: string, node: string, damage: string): Failure {
     what: `${file} was saved, but it is damaged and cannot be restored`,
     node,
     why: damage,
-    next: `list the damage: ${quotedCommand`kubectl etcd snapshot verify ${file}`}; see how to repair the member: kubectl etcd doctor`,
+    next: advise`list the damage: $ kubectl etcd snapshot verify ${file}; see how to repair the member: $ kubectl etcd doctor`,
     exit: exitCode.degraded,
   });
 }

@@ -1,3 +1,5 @@
+import { inLines } from '../../../core/advice.ts';
+import { advise } from '../../../core/failure.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import type { Terminal } from '../../report/terminal.ts';
 
@@ -6,10 +8,10 @@ export function warnIfSnapshotUnconfirmed(terminal: Terminal, manifest: Snapshot
   const { confirmed, node, revision, holdsLess, pagesChecked } = manifest;
   if (pagesChecked !== true)
     terminal.note(
-      [
+      inLines([
         `warning: the agent on ${node} is too old to check the pages of the database`,
-        '  next  check this snapshot: kubectl etcd snapshot verify SNAPSHOT; update the agents: kubectl etcd install',
-      ].join('\n'),
+        advise`  next  check this snapshot: $ kubectl etcd snapshot verify SNAPSHOT; update the agents: $ kubectl etcd install`,
+      ]),
     );
   if (holdsLess !== undefined)
     terminal.note(

@@ -1,6 +1,6 @@
 import { schedulesReply } from '../../../core/backup/messages.ts';
 import { backupPath } from '../../../core/backup/paths.ts';
-import { exitCode, Failure, wrongUsageFailure, type ExitCode } from '../../../core/failure.ts';
+import { advise, exitCode, Failure, wrongUsageFailure, type ExitCode } from '../../../core/failure.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
 import type { CommandInput } from '../../connect/context.ts';
@@ -59,6 +59,6 @@ export function unknownScheduleFailure(name: string, known: readonly string[]): 
     reason: 'unknown-schedule',
     what: `there is no schedule named ${name}`,
     why: known.length === 0 ? 'no schedule is defined' : `defined: ${known.join(', ')}`,
-    next: 'kubectl etcd schedule list',
+    next: advise`$ kubectl etcd schedule list`,
   });
 }

@@ -12,7 +12,7 @@ import { scheduleReply, schedulesReply } from '../../../core/backup/messages.ts'
 import { redactedSchedule } from '../../../core/backup/notify-url.ts';
 import { backupPath } from '../../../core/backup/paths.ts';
 import { incrementalIntervalSeconds, type ScheduleSpec } from '../../../core/backup/schedule.ts';
-import { exitCode, wrongUsageFailure, type Failure, type ExitCode } from '../../../core/failure.ts';
+import { advise, exitCode, wrongUsageFailure, type Failure, type ExitCode } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
 import { nodeStateReply } from '../../../core/operation/messages.ts';
 import { operationPath } from '../../../core/operation/paths.ts';
@@ -101,12 +101,12 @@ export async function runScheduleSet(
   if (schedule.incrementMinutes !== undefined) {
     const why =
       reply.schedule.incrementMinutes === undefined
-        ? 'the agents are older than this plugin: kubectl etcd install'
+        ? advise`the agents are older than this plugin: $ kubectl etcd install`
         : reply.noIncrements;
-    if (why !== undefined) terminal.note(`warning: there will be no increments, only full backups: ${why}`);
+    if (why !== undefined) terminal.note(advise`warning: there will be no increments, only full backups: ${why}`);
     else if (reply.schedule.incrementSeconds !== schedule.incrementSeconds)
       terminal.note(
-        'warning: increments will be a minute apart, because the agents are older than this plugin. To update them: kubectl etcd install',
+        advise`warning: increments will be a minute apart, because the agents are older than this plugin. To update them: $ kubectl etcd install`,
       );
   }
   for (const warning of frequentCronWarning(schedule, flags)) terminal.note(warning);
@@ -141,7 +141,7 @@ function pkiInTheClear(): Failure {
   return wrongUsageFailure({
     reason: 'pki-needs-encryption',
     what: '--with-pki stores private keys, so it requires encryption',
-    next: 'add --encrypt-to age1...; to create a key and print its public key: age-keygen -o key.txt',
+    next: advise`add --encrypt-to age1...; to create a key and print its public key: $ age-keygen -o key.txt`,
   });
 }
 

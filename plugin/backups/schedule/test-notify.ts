@@ -1,7 +1,7 @@
+import type { Message } from '../../../core/advice.ts';
 import { schedulesReply, testNotifyReply } from '../../../core/backup/messages.ts';
 import { backupPath } from '../../../core/backup/paths.ts';
-import { exitCode, Failure, formatFailureSummary, type ExitCode } from '../../../core/failure.ts';
-import { quotedCommand } from '../../../core/shell.ts';
+import { advise, exitCode, Failure, formatFailureSummary, type ExitCode } from '../../../core/failure.ts';
 import { askAnyAgent, askEachAgent } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandContext } from '../../connect/context.ts';
@@ -23,7 +23,7 @@ export async function testNotifications(
   const { schedules } = await askAnyAgent(connection, { target: backupPath.schedules, schema: schedulesReply }, signal);
   if ((schedules.find(({ name }) => name === schedule)?.notify ?? []).length === 0) {
     terminal.note(
-      `warning: no test message was sent, because the schedule notifies nobody. To add a webhook: ${quotedCommand`kubectl etcd schedule set ${schedule} --notify FILE --test-notify`}`,
+      advise`warning: no test message was sent, because the schedule notifies nobody. To add a webhook: $ kubectl etcd schedule set ${schedule} --notify FILE --test-notify`,
     );
     return exitCode.degraded;
   }
@@ -32,9 +32,9 @@ export async function testNotifications(
   const request = { target: backupPath.testNotify, schema: testNotifyReply, send, withinMs };
   const answers = await askEachAgent(connection, request, signal);
   progress.end();
-  const failures: string[] = [];
+  const failures: Message[] = [];
   for (const [node, answer] of answers) {
-    if (answer instanceof Failure) failures.push(`${node} sent no test message: ${whyNotSent(answer)}`);
+    if (answer instanceof Failure) failures.push(advise`${node} sent no test message: ${whyNotSent(answer)}`);
     else if (answer.deliveries.length === 0) failures.push(`${node} sent no test message: it is not updated yet`);
     else
       for (const { to, why } of answer.deliveries)
@@ -42,15 +42,13 @@ export async function testNotifications(
         else failures.push(`${node} cannot notify ${to}: ${why}`);
   }
   if (failures.length === 0) return exitCode.done;
-  for (const failure of failures) terminal.note(`warning: ${failure}`);
-  terminal.note(
-    `Once that is fixed, test again: ${quotedCommand`kubectl etcd schedule set ${schedule} --test-notify`}`,
-  );
+  for (const failure of failures) terminal.note(advise`warning: ${failure}`);
+  terminal.note(advise`Once that is fixed, test again: $ kubectl etcd schedule set ${schedule} --test-notify`);
   return exitCode.degraded;
 }
 
-function whyNotSent(failure: Failure): string {
+function whyNotSent(failure: Failure): Message {
   return failure.reason === 'unknown-request'
-    ? 'its agent is older than this plugin. To update it: kubectl etcd install'
+    ? advise`its agent is older than this plugin. To update it: $ kubectl etcd install`
     : formatFailureSummary(failure);
 }

@@ -1,4 +1,5 @@
 import { isDeepStrictEqual } from 'node:util';
+import type { Message } from '../../../core/advice.ts';
 import {
   chooseEncoding,
   hasSameRecipients,
@@ -10,9 +11,8 @@ import { parseBackupEncodingFlags, type BackupEncodingSpec } from '../../../core
 import { schedulesReply } from '../../../core/backup/messages.ts';
 import { backupPath, storePath } from '../../../core/backup/paths.ts';
 import { storeReply } from '../../../core/backup/store-messages.ts';
-import { exitCode, Failure, refusalFailure, type ExitCode } from '../../../core/failure.ts';
+import { advise, exitCode, Failure, refusalFailure, type ExitCode } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
-import { quotedCommand } from '../../../core/shell.ts';
 import type { StoreDefinition } from '../../../core/store/definition.ts';
 import { parseStoreUrl } from '../../../core/store/parse-store-url.ts';
 import { storesAt } from '../../../core/store/same-place.ts';
@@ -84,19 +84,19 @@ export async function runStoreAdd(options: RunAdd): Promise<ExitCode> {
   for (const note of [...accessNotes, ...credentialNotes(before, store), ...notes, ...otherKeys]) terminal.note(note);
   if (encrypted !== undefined)
     terminal.note(
-      `warning: store ${name} has no key, although ${describeKeyOf(encrypted)}. Restoring needs no change. Before you write backups there: ${quotedCommand`kubectl etcd store add ${name} ${url} --overwrite`} --encrypt-to age1...`,
+      advise`warning: store ${name} has no key, although ${describeKeyOf(encrypted)}. Restoring needs no change. Before you write backups there: $ kubectl etcd store add ${name} ${url} --overwrite --encrypt-to age1...`,
     );
   for (const schedule of schedules)
     if (schedule.store === name && schedule.withPki === true && !isEncrypted(schedule, store))
       terminal.note(
-        `warning: the backups of schedule ${schedule.name} will fail, because the PKI is never stored unencrypted. To leave it out: kubectl etcd schedule set ${schedule.name} --no-with-pki`,
+        advise`warning: the backups of schedule ${schedule.name} will fail, because the PKI is never stored unencrypted. To leave it out: $ kubectl etcd schedule set ${schedule.name} --no-with-pki`,
       );
   warnOfUnreachableNodes(terminal, reply.unreached, 'is not updated yet; it catches up when it is back');
   if (after?.inFile !== true && isFromOutside(connection))
     terminal.note(
-      'Only the nodes know this store: if you lose them, you cannot restore from it by name. To add it to an access file: kubectl etcd access save',
+      advise`Only the nodes know this store: if you lose them, you cannot restore from it by name. To add it to an access file: $ kubectl etcd access save`,
     );
-  terminal.note(`Try it: kubectl etcd store test ${name}`);
+  terminal.note(advise`Try it: $ kubectl etcd store test ${name}`);
   // Whoever replaces a stolen key must notice, also in a script, that some backups still go to the old one.
   const isKeyLeftBehind = before !== undefined && isNewKey && isEncrypted({}, store) && otherKeys.length > 0;
   return reply.unreached.length === 0 && !isKeyLeftBehind ? exitCode.done : exitCode.degraded;
@@ -122,7 +122,7 @@ function notOnTheNodes(given: string, name: string): Failure {
   return new Failure({
     reason: 'store-elsewhere',
     what: `${JSON.stringify(given)} is a directory on this machine, but the nodes must reach the store`,
-    next: `for a directory on the nodes, use node:///DIR: ${quotedCommand`kubectl etcd store add ${name} node://${given.startsWith('/') ? given : '/DIR'}`}`,
+    next: advise`for a directory on the nodes, use node:///DIR: $ kubectl etcd store add ${name} node://${given.startsWith('/') ? given : '/DIR'}`,
     exit: exitCode.usage,
   });
 }
@@ -165,10 +165,10 @@ export function inheritStoreAccess(
 export function inheritEncodingSettings(
   asked: BackupEncodingSpec,
   { before, others }: { readonly before: StoreDefinition | undefined; readonly others: readonly KeyHolder[] },
-): { readonly seal: BackupEncodingSpec; readonly notes: readonly string[] } {
+): { readonly seal: BackupEncodingSpec; readonly notes: readonly Message[] } {
   const { compress, encryptTo } = chooseEncoding(asked, before, others);
   const wasEncrypted = isEncrypted({}, before);
-  const notes: string[] = [];
+  const notes: Message[] = [];
   if (asked.encryptTo === undefined && encryptTo.length > 0)
     notes.push(
       wasEncrypted
@@ -181,7 +181,7 @@ export function inheritEncodingSettings(
     notes.push('warning: new snapshots there are not encrypted: every Secret is stored in plain text');
   else if (before !== undefined && !wasEncrypted && encryptTo.length > 0)
     notes.push(
-      `Existing backups are not changed, so unencrypted ones stay unencrypted. To find them: ${quotedCommand`kubectl etcd snapshot list ${before.name}`}`,
+      advise`Existing backups are not changed, so unencrypted ones stay unencrypted. To find them: $ kubectl etcd snapshot list ${before.name}`,
     );
   else if (before?.encryptTo?.some((each) => !encryptTo.includes(each)) === true)
     notes.push('The backups that are already in the store keep their key, so keep the old key until they have expired');

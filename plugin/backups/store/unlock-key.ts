@@ -1,4 +1,4 @@
-import { wrongUsageFailure, type Failure } from '../../../core/failure.ts';
+import { advise, wrongUsageFailure, type Failure } from '../../../core/failure.ts';
 import type { StoreCredentials } from '../../../core/store/definition.ts';
 import type { CommandContext } from '../../connect/context.ts';
 import { askSecret } from '../../report/ask-secret.ts';
@@ -34,7 +34,7 @@ function locked(): Failure {
   return wrongUsageFailure({
     reason: 'bad-credentials',
     what: 'the private key has a passphrase, but there is no terminal to ask for it',
-    next: "run the command in a terminal; or use --credentials-secret with a Secret that has the keys ssh-privatekey and passphrase; or create a key without a passphrase for the nodes: ssh-keygen -t ed25519 -N '' -f FILE",
+    next: advise`run the command in a terminal; or use --credentials-secret with a Secret that has the keys ssh-privatekey and passphrase; or create a key without a passphrase for the nodes: $ ssh-keygen -t ed25519 -N '' -f FILE`,
   });
 }
 
@@ -43,6 +43,6 @@ function unusable(why: string): Failure {
     reason: 'bad-credentials',
     what: 'the private key cannot be used',
     why,
-    next: 'test it and its passphrase: ssh-keygen -y -f FILE',
+    next: advise`test it and its passphrase: $ ssh-keygen -y -f FILE`,
   });
 }

@@ -1,6 +1,7 @@
 /** Chooses the member to recover the cluster from, or explains why there is none. Pure. */
+import { inLines } from '../../../core/advice.ts';
 import { clusterViewFromStates, memberGroupOfNode } from '../../../core/cluster-view/view.ts';
-import { refusalFailure, type Failure } from '../../../core/failure.ts';
+import { advise, refusalFailure, type Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
 import { quotedCommand } from '../../../core/shell.ts';
@@ -81,10 +82,10 @@ function noSurvivor(nodeStates: readonly NodeState[], unreached: ReadonlyMap<str
     reason: 'no-survivor',
     what: silent.length === 0 ? 'no member has usable data' : 'no member that could be reached has usable data',
     why: [...nodeStates.map(whyNoCandidate), ...silent].join('\n') || 'no agent answers',
-    next: [
+    next: inLines([
       ...intactDatabaseAdvice(nodeStates),
-      'bring back the agent on a node that has data; or restore the newest snapshot: kubectl etcd restore SNAPSHOT',
-    ].join('\n'),
+      advise`bring back the agent on a node that has data; or restore the newest snapshot: $ kubectl etcd restore SNAPSHOT`,
+    ]),
   });
 }
 

@@ -3,7 +3,7 @@
  */
 import { isDataSubset } from '../../../core/cluster-view/compare-data.ts';
 import { memberGroupOfNode, type ClusterView } from '../../../core/cluster-view/view.ts';
-import { refusalFailure, formatFailureSummary, type Failure } from '../../../core/failure.ts';
+import { advise, refusalFailure, formatFailureSummary, type Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { keepPolling, pollUntil } from '../../../core/poll.ts';
 
@@ -21,7 +21,7 @@ export function dataBeingWrittenRefusals(nodeState: NodeState): Failure[] {
       node,
       what: "its member's data cannot be read right now, and might be the newest in the cluster",
       why: noRaft === undefined ? 'its data changes while it is being read' : (noRaft.why ?? noRaft.what),
-      next: `run the same command again in a moment; if that does not help: kubectl etcd logs ${node}`,
+      next: advise`run the same command again in a moment; if that does not help: $ kubectl etcd logs ${node}`,
     }),
   ];
 }

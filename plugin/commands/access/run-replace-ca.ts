@@ -3,8 +3,7 @@ import { accessState, caTransferMessage, type CaTransferMessage } from '../../..
 import { accessApiPaths } from '../../../core/access/paths.ts';
 import { readCertificate } from '../../../core/access/read-certificate.ts';
 import { emptyRegistry, mergeRegistries, type AgentRegistry } from '../../../core/access/register.ts';
-import { exitCode, Failure, refusalFailure, type ExitCode } from '../../../core/failure.ts';
-import { quotedCommand } from '../../../core/shell.ts';
+import { advise, exitCode, Failure, refusalFailure, type ExitCode, nothingTouched } from '../../../core/failure.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import { askAgent, askEachAgent } from '../../connect/agent/ask-agents.ts';
 import { getNodeByName, type ClusterNodeInfo } from '../../connect/agent/connection.ts';
@@ -86,16 +85,20 @@ export async function runReplaceCa(
   progress.end();
 
   terminal.print(`Replaced the CA on ${replaced.join(', ')}\n`);
-  terminal.note(`Wrote ${file.path}. Everyone else needs a new access file: kubectl etcd access save FILE --name NAME`);
   terminal.note(
-    'Backups so far are signed under the old CA, and restore only accepts them with --allow-unsigned. Take a new one: kubectl etcd schedule run NAME',
+    advise`Wrote ${file.path}. Everyone else needs a new access file: $ kubectl etcd access save FILE --name NAME`,
   );
-  terminal.note('Check that nobody has changed where backups go: kubectl etcd store list; kubectl etcd schedule list');
+  terminal.note(
+    advise`Backups so far are signed under the old CA, and restore only accepts them with --allow-unsigned. Take a new one: $ kubectl etcd schedule run NAME`,
+  );
+  terminal.note(
+    advise`Check that nobody has changed where backups go: $ kubectl etcd store list; $ kubectl etcd schedule list`,
+  );
   for (const [node, { what, why }] of missed)
     terminal.note(`warning: ${node} still has the old CA: ${[what, why].filter(Boolean).join(': ')}`);
   if (missed.size === 0) return exitCode.done;
   terminal.note(
-    `When ${[...missed.keys()].join(', ')} can be reached, run it again: kubectl etcd access replace-ca; or if reinstalled by then: kubectl etcd install`,
+    advise`When ${[...missed.keys()].join(', ')} can be reached, run it again: $ kubectl etcd access replace-ca; or if reinstalled by then: $ kubectl etcd install`,
   );
   return exitCode.degraded;
 }
@@ -117,7 +120,7 @@ function tooOld(node: string, cause: Failure): Failure {
     reason: 'protocol-mismatch',
     what: 'the agent is too old to replace the CA',
     node,
-    next: 'nothing was changed; update the agents first: kubectl etcd install',
+    next: advise`nothing was changed; update the agents first: $ kubectl etcd install`,
     exit: exitCode.refused,
     cause,
   });
@@ -132,7 +135,7 @@ function needLogin(machines: readonly ClusterNodeInfo[], named: readonly string[
     reason: 'socket-only',
     what: `the CA on ${machines.map(({ name }) => name).join(', ')} can only be replaced through SSH`,
     why: "the CA's private key is never sent over the agents' port",
-    next: `nothing was touched; ${quotedCommand`kubectl etcd access replace-ca --ssh ${[...named, guessSshDestinations(machines)].join(',')}`}`,
+    next: advise`${nothingTouched}; $ kubectl etcd access replace-ca --ssh ${[...named, guessSshDestinations(machines)].join(',')}`,
   });
 }
 
@@ -141,7 +144,7 @@ function onlyThroughApiServer(cause: Failure): Failure {
     reason: 'socket-only',
     what: 'the CA can only be replaced through the API server',
     why: "the CA's private key is never sent over the agents' port",
-    next: 'nothing was touched; when the API server answers, run it again without --access',
+    next: advise`${nothingTouched}; when the API server answers, run it again without --access`,
     exit: exitCode.refused,
     cause,
   });

@@ -1,7 +1,6 @@
 import { revocationReply } from '../../../core/access/messages.ts';
 import { accessApiPaths } from '../../../core/access/paths.ts';
-import { exitCode, type ExitCode } from '../../../core/failure.ts';
-import { quotedCommand } from '../../../core/shell.ts';
+import { advise, exitCode, type ExitCode } from '../../../core/failure.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
 import type { CommandInput } from '../../connect/context.ts';
@@ -39,15 +38,15 @@ export async function runAccessRevoke(
   warnOfUnreachableNodes(terminal, unreached, 'is not updated yet, and still accepts it');
   if (unreached.length > 0)
     terminal.note(
-      `The other nodes update them when they return. To make sure, run again: ${quotedCommand`kubectl etcd access revoke ${name}`}`,
+      advise`The other nodes update them when they return. To make sure, run again: $ kubectl etcd access revoke ${name}`,
     );
   for (const { name: other, issuedAt } of issuedByThem)
     terminal.note(
-      `warning: ${other} was issued at the request of a holder who is now revoked (${issuedAt.slice(0, 10)}). To revoke it too: ${quotedCommand`kubectl etcd access revoke ${other}`}`,
+      advise`warning: ${other} was issued at the request of a holder who is now revoked (${issuedAt.slice(0, 10)}). To revoke it too: $ kubectl etcd access revoke ${other}`,
     );
   if (stores.length > 0)
     terminal.note(
-      `The credentials of these stores were in the file and are still valid: ${stores.join(', ')}. Replace them there, then run for each: kubectl etcd store add NAME URL --overwrite`,
+      advise`The credentials of these stores were in the file and are still valid: ${stores.join(', ')}. Replace them there, then run for each: $ kubectl etcd store add NAME URL --overwrite`,
     );
   return unreached.length === 0 ? exitCode.done : exitCode.degraded;
 }

@@ -1,8 +1,8 @@
 import { dirname, relative, resolve } from 'node:path';
 import { readCertificate } from '../../../core/access/read-certificate.ts';
 import { accessRoleOf, type AccessRole } from '../../../core/access/roles.ts';
-import { exitCode, type ExitCode } from '../../../core/failure.ts';
-import { quotedCommand } from '../../../core/shell.ts';
+import { type Message, inLines } from '../../../core/advice.ts';
+import { advise, exitCode, type ExitCode } from '../../../core/failure.ts';
 import { accessDirectory, defaultAccessPath, defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import type { NetworkAccessFile } from '../../connect/agent/access-file-format.ts';
 import type { CommandInput } from '../../connect/context.ts';
@@ -74,11 +74,11 @@ const mayDo: Readonly<Record<AccessRole, string>> = {
   admin: 'Anyone with this file is root on the control plane.',
 };
 
-function whatItIs(access: NetworkAccessFile, path: string): string {
+function whatItIs(access: NetworkAccessFile, path: string): Message {
   const { holder, role } = publicAccessFields(access);
   const use =
     dirname(resolve(path)) === accessDirectory() && path.endsWith('.json')
       ? 'It is used automatically when the API server does not answer.'
-      : `To use it: ${quotedCommand`kubectl etcd status --access ${path}`}`;
-  return [`${mayDo[role]} ${use}`, `If you lose it: ${quotedCommand`kubectl etcd access revoke ${holder}`}`].join('\n');
+      : advise`To use it: $ kubectl etcd status --access ${path}`;
+  return inLines([advise`${mayDo[role]} ${use}`, advise`If you lose it: $ kubectl etcd access revoke ${holder}`]);
 }

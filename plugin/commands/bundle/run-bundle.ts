@@ -1,7 +1,6 @@
 import { readBundle, type BundleFile } from '../../../core/bundle/bundle.ts';
-import { asFailure, exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
+import { advise, asFailure, exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
-import { quotedCommand } from '../../../core/shell.ts';
 import { streamRecoveryBundle } from '../../backups/find-bundle.ts';
 import type { ClusterAccessFlags, CommandInput } from '../../connect/context.ts';
 import { formatNames, formatValue, parseOutputFormat } from '../../report/output.ts';
@@ -67,9 +66,7 @@ export async function runBundleExtract(parts: Parts & { readonly directory: stri
   else if (format === 'name') terminal.print(formatNames('file', [...written]));
   else {
     terminal.print(`Extracted ${written.length} files into ${directory}\n`);
-    terminal.note(
-      `They contain the cluster's private keys. Once they are in place: ${quotedCommand`rm -r ${directory}`}`,
-    );
+    terminal.note(advise`They contain the cluster's private keys. Once they are in place: $ rm -r ${directory}`);
   }
   return exitCode.done;
 }

@@ -2,7 +2,7 @@ import { readFile, realpath } from 'node:fs/promises';
 import { join, resolve } from 'node:path';
 import { readCertificate } from '../../../core/access/read-certificate.ts';
 import { kubeconfigText } from '../../../core/certificates/kubeconfig.ts';
-import { exitCode, Failure, messageOf, refusalFailure, type ExitCode } from '../../../core/failure.ts';
+import { advise, exitCode, Failure, messageOf, refusalFailure, type ExitCode } from '../../../core/failure.ts';
 import type { ClientCertificateReply } from '../../../core/protocol/certificates.ts';
 import { setVariableCommand } from '../../../core/shell.ts';
 import { accessDirectory, hasSameCa } from '../../connect/agent/access-directory.ts';
@@ -71,7 +71,7 @@ async function save(path: string, text: string): Promise<string | undefined> {
       reason: 'file-unwritable',
       what: `cannot write ${path}`,
       why: messageOf(cause),
-      next: 'name another file: kubectl etcd certs kubeconfig FILE',
+      next: advise`name another file: $ kubectl etcd certs kubeconfig FILE`,
       cause,
     });
   }

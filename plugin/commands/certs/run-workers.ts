@@ -1,7 +1,7 @@
 import * as v from 'valibot';
-import { exitCode, Failure, catchFailure, wrongUsageFailure, type ExitCode } from '../../../core/failure.ts';
+import { inLines } from '../../../core/advice.ts';
+import { advise, exitCode, Failure, catchFailure, wrongUsageFailure, type ExitCode } from '../../../core/failure.ts';
 import { nodeName } from '../../../core/protocol/names.ts';
-import { quotedCommand } from '../../../core/shell.ts';
 import type { ClusterConnection, WorkerSshLogin } from '../../connect/agent/connection.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
@@ -66,7 +66,7 @@ export async function renewAndCheckWorkerCerts(connection: ClusterConnection, co
   context.signal.throwIfAborted();
   const lines =
     workers instanceof Failure
-      ? [`The workers were not checked (${workers.message}); later: kubectl etcd certs workers`]
+      ? [advise`The workers were not checked (${workers.message}); later: $ kubectl etcd certs workers`]
       : advice(workers.filter(({ command }) => command !== null));
   for (const line of lines) context.terminal.note(line);
 }
@@ -94,12 +94,12 @@ async function renewOverSsh(
     reason: 'workers-not-renewed',
     what: `${failed.length} of ${outcomes.length} workers were not renewed`,
     why: failed.map(({ outcome }) => outcome.message).join('\n'),
-    next: [
+    next: inLines([
       ...new Set(
         failed.flatMap(({ outcome }) => (outcome.reason === 'machine-not-set-up' ? [] : (outcome.next ?? []))),
       ),
-      quotedCommand`to try again: kubectl etcd certs workers --ssh ${[...(connection.ssh?.nodes.slice(0, 1) ?? []), ...failed.map(({ machine }) => machine)].join()}`,
-    ].join('\n'),
+      advise`to try again: $ kubectl etcd certs workers --ssh ${[...(connection.ssh?.nodes.slice(0, 1) ?? []), ...failed.map(({ machine }) => machine)].join()}`,
+    ]),
   });
 }
 
@@ -111,7 +111,7 @@ function advice(silent: readonly WorkerNodeStatus[]): string[] {
 }
 
 function assertScriptUsable(node: string, { output }: WorkersFlags, { terminal }: CommandContext): void {
-  const next = 'kubectl etcd certs workers --script NODE | ssh root@NODE sh';
+  const next = advise`$ kubectl etcd certs workers --script NODE | ssh root@NODE sh`;
   const wrong = (what: string) => wrongUsageFailure({ reason: 'wrong-usage', what, next });
   if (output !== undefined) throw wrong('--script cannot be combined with --output');
   if (!v.safeParse(nodeName, node).success) throw wrong(`"${node}" is not a node name`);

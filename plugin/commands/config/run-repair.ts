@@ -1,4 +1,4 @@
-import { exitCode, Failure, refusalFailure, type ExitCode } from '../../../core/failure.ts';
+import { advise, exitCode, Failure, refusalFailure, type ExitCode } from '../../../core/failure.ts';
 import { allSteps } from '../../../core/operation/plan.ts';
 import { keepPolling, pollUntil } from '../../../core/poll.ts';
 import {
@@ -8,7 +8,6 @@ import {
   type Component,
   type ControlPlaneReport,
 } from '../../../core/protocol/control-plane.ts';
-import { quotedCommand } from '../../../core/shell.ts';
 import {
   fetchControlPlaneReport,
   rootCauseComponents,
@@ -98,7 +97,7 @@ function chooseComponent(
       node,
       what: 'config repair cannot fix this problem',
       why,
-      next: 'kubectl etcd doctor',
+      next: advise`$ kubectl etcd doctor`,
     });
   if (report.components.length === 0) throw refuse('the node has no static pods or units that kubectl etcd may change');
   const candidates =
@@ -159,7 +158,7 @@ async function untilWorking(
       node,
       what: `${componentDisplayName(now)} still does not work`,
       why: describeFailureCauses(now).join('; ') || notServing,
-      next: quotedCommand`kubectl etcd logs ${node} ${now.name} --tail 30`,
+      next: advise`$ kubectl etcd logs ${node} ${now.name} --tail 30`,
     });
   });
 }

@@ -1,4 +1,4 @@
-import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
+import { advise, exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
 import { operationStateOf } from '../../../core/operation/state.ts';
 import { inspectForOperation } from '../../cluster/inspect-for-operation.ts';
 import { inspectNodes, busyAgentTimeoutMs } from '../../cluster/inspect-nodes.ts';
@@ -82,12 +82,12 @@ async function rollBack(run: RunOperationOptions, cause: Failure): Promise<Failu
   // Stop if a node is unreachable. Its steps would look as if they had never started, so it would keep the new
   // settings.
   if (unreached.size > 0) {
-    const next = `once ${[...unreached.keys()].join(', ')} answers: kubectl etcd operation rollback ${plan.id}`;
+    const next = advise`once ${[...unreached.keys()].join(', ')} answers: $ kubectl etcd operation rollback ${plan.id}`;
     return new Failure({ reason, what, node, why, next, exit: exitCode.resumable, cause });
   }
   const { steps } = operationStateOf(plan, new Map([...kept].map(([name, { journal }]) => [name, journal])));
   await rollBackAndCloseOperation({ ...run, states: steps }, 'rolled-back');
-  const next = `${plan.id} was rolled back, and all members have their old settings; to check them: kubectl etcd status`;
+  const next = advise`${plan.id} was rolled back, and all members have their old settings; to check them: $ kubectl etcd status`;
   return new Failure({ reason, what, node, why, next, cause });
 }
 

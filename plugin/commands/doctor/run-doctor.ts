@@ -1,5 +1,6 @@
+import type { Message } from '../../../core/advice.ts';
 import { inspectInDepth } from './inspect-in-depth.ts';
-import { Failure, wrongUsageFailure, type ExitCode } from '../../../core/failure.ts';
+import { advise, Failure, wrongUsageFailure, type ExitCode } from '../../../core/failure.ts';
 import { deriveClusterFacts, reachableNodes } from '../../cluster/facts.ts';
 import { inspectNodes } from '../../cluster/inspect-nodes.ts';
 import type { InspectedNode, Inspection } from '../../cluster/inspection.ts';
@@ -66,14 +67,14 @@ export async function runDoctor(input: Input): Promise<ExitCode> {
 }
 
 function checkFlags(flags: Input['flags']): void {
-  const wrong = (what: string, next: string) => wrongUsageFailure({ reason: 'wrong-usage', what, next });
+  const wrong = (what: string, next: Message) => wrongUsageFailure({ reason: 'wrong-usage', what, next });
   validateConfirmationFlags(flags);
   if (flags.fix !== true && (flags.yes === true || flags.allowDataLoss === true))
-    throw wrong('--yes and --allow-data-loss need --fix', 'kubectl etcd doctor --fix');
+    throw wrong('--yes and --allow-data-loss need --fix', advise`$ kubectl etcd doctor --fix`);
   if (flags.fix === true && flags.temporaryPods === true)
     throw wrong(
       '--fix cannot use temporary pods, because a repair may stop them',
-      'use --ssh, or first run: kubectl etcd install',
+      advise`use --ssh, or first run: $ kubectl etcd install`,
     );
   if (flags.fix === true && flags.etcd !== undefined)
     throw wrong("--fix repairs only the API server's etcd", 'omit --fix to see what is wrong with the other one');
@@ -107,7 +108,7 @@ async function inspect({ flags, context, open }: Input): Promise<Inspection> {
     throw new Failure({
       reason: 'no-control-plane-nodes',
       what: 'Kubernetes lists no control-plane nodes in this cluster',
-      next: 'in a managed cluster the provider runs etcd, so this plugin cannot be used; otherwise label the nodes that run etcd with node-role.kubernetes.io/control-plane',
+      next: advise`in a managed cluster the provider runs etcd, so this plugin cannot be used; otherwise label the nodes that run etcd with node-role.kubernetes.io/control-plane`,
     });
   progress.wait(`checking ${connection.nodes.length} ${connection.nodes.length === 1 ? 'node' : 'nodes'}`);
   const first = await inspectNodes(connection, signal);

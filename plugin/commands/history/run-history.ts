@@ -1,4 +1,4 @@
-import { exitCode, Failure, wrongUsageFailure, type ExitCode } from '../../../core/failure.ts';
+import { advise, exitCode, Failure, wrongUsageFailure, type ExitCode } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
 import { parseDurationFlag } from '../../../core/time-flag.ts';
 import type { CommandInput } from '../../connect/context.ts';
@@ -39,7 +39,7 @@ export async function runHistory(
     throw wrongUsageFailure({
       reason: 'wrong-usage',
       what: 'give either an object or --deleted',
-      next: 'name an object: kubectl etcd history deploy/cart -n shop; or list deleted objects: kubectl etcd history --deleted',
+      next: advise`name an object: $ kubectl etcd history deploy/cart -n shop; or list deleted objects: $ kubectl etcd history --deleted`,
     });
   await (resource === undefined ? showDeletions(options) : showVersions(parseObjectArguments(resource, name), options));
   return exitCode.done;
@@ -71,7 +71,7 @@ async function showVersions({ resource, name }: { resource: string; name: string
       why: formatSearchedSources(search.timeline)
         .map((line) => `searched ${line}`)
         .join('\n'),
-      next: `check the name and namespace: kubectl etcd history --deleted; to search further back than ${flags.since}, increase --since`,
+      next: advise`check the name and namespace: $ kubectl etcd history --deleted; to search further back than ${flags.since}, increase --since`,
     });
   const read = (version: KeyVersion) => decryptedValue(version, search.session, context.signal);
   const versions = await describeVersions(search.timeline, key, sinceMs, read);

@@ -1,4 +1,5 @@
-import { Failure, type ExitCode } from '../../../core/failure.ts';
+import type { Message } from '../../../core/advice.ts';
+import { advise, Failure, type ExitCode } from '../../../core/failure.ts';
 import { defaultPrefix, parseObjectKey, expandResourceAlias } from '../../../core/kubernetes/key-name.ts';
 import { once } from '../../../core/once.ts';
 import { quotedCommand } from '../../../core/shell.ts';
@@ -103,7 +104,7 @@ export async function runUndelete(given: Options): Promise<ExitCode> {
     reason: 'history-incomplete',
     what: `the version that ${flags.dryRun === true ? 'would be' : 'was'} put back may not be the last state of ${typed}/${name}`,
     why: `no backup or etcd log has all changes up to the deletion, so objects or changes from around ${when} or later may be missing`,
-    next: 'compare the result with what you expect; if another store has later backups, add --store STORE',
+    next: advise`compare the result with what you expect; if another store has later backups, add --store STORE`,
   });
 }
 
@@ -148,9 +149,9 @@ function warnOfEarlierDeletions(
     revision,
     ...earlier.map(({ key }) => revisionBeforeDeletion(timeline, key)?.revision ?? revision),
   );
-  const command = quotedCommand`kubectl etcd undelete ${[`namespace/${name}`, '--revision', String(first), ...searchWords(flags)]}`;
+  const command = advise`$ kubectl etcd undelete ${[`namespace/${name}`, '--revision', String(first), ...searchWords(flags)]}`;
   context.terminal.note(
-    `warning: not put back, because they were deleted shortly before the namespace: ${earlier.map(({ title }) => title).join(', ')}\n  to bring them back too: ${command}`,
+    advise`warning: not put back, because they were deleted shortly before the namespace: ${earlier.map(({ title }) => title).join(', ')}\n  to bring them back too: ${command}`,
   );
 }
 
@@ -163,8 +164,8 @@ function searchWords({ store, etcdPrefix, identity = [], allowUnsigned }: Undele
   ];
 }
 
-function historyOf({ resource, name, flags: { namespace } }: Options): string {
-  return quotedCommand`kubectl etcd history ${[`${resource}/${name}`, ...(namespace === undefined ? [] : ['-n', namespace])]}`;
+function historyOf({ resource, name, flags: { namespace } }: Options): Message {
+  return advise`$ kubectl etcd history ${[`${resource}/${name}`, ...(namespace === undefined ? [] : ['-n', namespace])]}`;
 }
 
 function notFound(timeline: KeyHistoryTimeline, options: Options, exists: boolean): Failure {
@@ -176,7 +177,7 @@ function notFound(timeline: KeyHistoryTimeline, options: Options, exists: boolea
       .map((line) => `searched ${line}`)
       .join('\n'),
     next: exists
-      ? `to go back to an older version, pick one and add --revision N --overwrite: ${historyOf(options)}`
-      : `check the name and namespace: kubectl etcd history --deleted; to search backups older than ${flags.since}, increase --since`,
+      ? advise`to go back to an older version, pick one and add --revision N --overwrite: ${historyOf(options)}`
+      : advise`check the name and namespace: $ kubectl etcd history --deleted; to search backups older than ${flags.since}, increase --since`,
   });
 }

@@ -1,6 +1,6 @@
 /** Searches the running etcd, the members' logs and the backups for changes, newest first. */
 import { appendFileSync, closeSync, openSync, readSync } from 'node:fs';
-import { Failure } from '../../../core/failure.ts';
+import { advise, Failure } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
 import { truncatedResponseFailure, parseJsonLines } from '../../../core/protocol/json-lines.ts';
 import {
@@ -77,11 +77,11 @@ export class HistorySearch implements AsyncDisposable {
       signal.throwIfAborted();
       if (!(thrown instanceof Failure)) throw thrown;
       search.skipped.push(`${what}: ${[thrown.what, thrown.why].filter(Boolean).join(': ')}`);
-      const next = isForbidden(thrown) || thrown.next === undefined ? '' : `\n  ${thrown.next}`;
+      const next = isForbidden(thrown) || thrown.advice === undefined ? '' : advise`\n  ${thrown.advice}`;
       // Limit repeated warnings. Otherwise one wrong key would print a warning for every increment of the day.
       const count = (warned.get(thrown.reason) ?? 0) + 1;
       warned.set(thrown.reason, count);
-      if (count <= 3) terminal.note(`warning: skipping ${search.skipped.at(-1) ?? ''}${next}`);
+      if (count <= 3) terminal.note(advise`warning: skipping ${search.skipped.at(-1) ?? ''}${next}`);
       if (count === 4) terminal.note('warning: skipping more for the same reason; history -o json lists all of them');
     };
     await search.#add('etcd', session.node, ask(session, { ...query, source: 'database' }, signal));

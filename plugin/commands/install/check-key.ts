@@ -2,10 +2,9 @@
 import { readdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { hasSameRecipients } from '../../../core/backup/encoding.ts';
-import { catchFailure, exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
+import { advise, catchFailure, exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
 import { recipientsOf } from '../../../core/seal/new-identity.ts';
 import { decryptAndDecompress } from '../../../core/seal/unseal.ts';
-import { quotedCommand } from '../../../core/shell.ts';
 import type { StoreDefinition } from '../../../core/store/definition.ts';
 import { listRecentBackups, recipientsIn, type RecentBackup } from '../../backups/destination.ts';
 import { keyFileExtension } from '../../connect/agent/access-directory.ts';
@@ -34,11 +33,11 @@ export async function checkAndReportKey(check: KeyCheck): Promise<ExitCode> {
   const { recipients, store, parts } = check;
   const { terminal, signal } = parts.context;
   if (recipients.length === 0) return exitCode.done;
-  const verify = quotedCommand`kubectl etcd snapshot verify latest --store ${store.name}`;
+  const verify = advise`$ kubectl etcd snapshot verify latest --store ${store.name}`;
   const key = await findSavedKey(check);
   if (key === undefined) {
     terminal.note(
-      `Backups are encrypted to ${recipients.join(', ')}. Could not check that you can open them, because the private key is not in ${check.directory}. To check: ${verify} --identity FILE`,
+      advise`Backups are encrypted to ${recipients.join(', ')}. Could not check that you can open them, because the private key is not in ${check.directory}. To check: ${verify} --identity FILE`,
     );
     return exitCode.done;
   }
@@ -49,7 +48,7 @@ export async function checkAndReportKey(check: KeyCheck): Promise<ExitCode> {
   if (opened instanceof Failure || opened === undefined) {
     terminal.note(`The ${file} is meant to decrypt the backups: ${keep}.`);
     terminal.note(
-      `warning: could not check that key: ${opened?.what ?? `schedule ${check.schedule} has no backup that is encrypted to it`}. After the next backup: ${verify}`,
+      advise`warning: could not check that key: ${opened?.what ?? `schedule ${check.schedule} has no backup that is encrypted to it`}. After the next backup: ${verify}`,
     );
     return exitCode.degraded;
   }

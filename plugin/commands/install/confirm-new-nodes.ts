@@ -1,5 +1,4 @@
-import { Failure } from '../../../core/failure.ts';
-import { quotedCommand } from '../../../core/shell.ts';
+import { advise, Failure } from '../../../core/failure.ts';
 import type { CommandContext } from '../../connect/context.ts';
 import { confirmDestructiveAction, type ConfirmationFlags } from '../../report/ask.ts';
 
@@ -23,7 +22,7 @@ export function confirmNewNodes(
       throw new Failure({
         reason: 'not-confirmed',
         what: 'this node is new, and enrolling it needs your confirmation',
-        next: `if it is a control-plane node of yours: ${quotedCommand`kubectl etcd install --yes --cluster-name ${cluster}`}`,
+        next: advise`if it is a control-plane node of yours: $ kubectl etcd install --yes --cluster-name ${cluster}`,
         exit: thrown.exit,
         cause: thrown,
       });

@@ -1,5 +1,5 @@
 /** `install --dry-run`: shows the objects that `install` would apply. */
-import { wrongUsageFailure } from '../../../core/failure.ts';
+import { advise, wrongUsageFailure } from '../../../core/failure.ts';
 import type { KubernetesObject } from '../../connect/kubeconfig/connection.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { renderTable } from '../../report/table.ts';
@@ -20,7 +20,7 @@ export function dryRunFormat({ dryRun, output }: DryRunFlags): Format | undefine
   throw wrongUsageFailure({
     reason: 'wrong-usage',
     what: '--output needs --dry-run',
-    next: 'kubectl etcd install --dry-run -o yaml',
+    next: advise`$ kubectl etcd install --dry-run -o yaml`,
   });
 }
 

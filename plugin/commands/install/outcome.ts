@@ -1,5 +1,6 @@
 /** The final report of `install`, through the API server or over SSH. */
-import type { Failure } from '../../../core/failure.ts';
+import { inLines } from '../../../core/advice.ts';
+import { advise, type Failure } from '../../../core/failure.ts';
 import type { AgentReport } from '../../../core/protocol/messages.ts';
 import { buildOrderText } from '../../../core/upgrade-advice.ts';
 import { compareBuilds, programBuild } from '../../../core/version.ts';
@@ -36,11 +37,11 @@ export function printInstallResult(
     if (isAgentReport(report))
       for (const warning of [...notReplacedWarning(report, outcome.isDeclared), ...(report.warnings ?? [])])
         terminal.note(`warning: ${node}: ${warning}`);
-  for (const [node, { what, why, next }] of access.failures)
+  for (const [node, { what, why, advice: next }] of access.failures)
     terminal.note(
-      `warning: ${node}: cannot be reached without the API server: ${[what, why].filter(Boolean).join(': ')}${next === undefined ? '' : `\n  next  ${next}`}`,
+      advise`warning: ${node}: cannot be reached without the API server: ${[what, why].filter(Boolean).join(': ')}${next === undefined ? '' : advise`\n  next  ${next}`}`,
     );
-  terminal.note(`\n${formatAccessFileNotes(access.file, access.written, closed).join('\n')}`);
+  terminal.note(advise`\n${inLines(formatAccessFileNotes(access.file, access.written, closed))}`);
   terminal.note(
     'Anyone who has it, or can exec into pods in the namespace kubectl-etcd, is root on the control plane.',
   );

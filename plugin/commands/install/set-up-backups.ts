@@ -7,9 +7,8 @@ import { intervalToCron } from '../../../core/backup/flags/every.ts';
 import { schedulesReply } from '../../../core/backup/messages.ts';
 import { backupPath } from '../../../core/backup/paths.ts';
 import { omitUndefined } from '../../../core/defined.ts';
-import { exitCode, Failure, systemErrorCode, wrongUsageFailure, type ExitCode } from '../../../core/failure.ts';
+import { advise, exitCode, Failure, systemErrorCode, wrongUsageFailure, type ExitCode } from '../../../core/failure.ts';
 import { generateAgeIdentity, recipientsOf } from '../../../core/seal/new-identity.ts';
-import { quotedCommand } from '../../../core/shell.ts';
 import type { StoreDefinition } from '../../../core/store/definition.ts';
 import { parseStoreUrl } from '../../../core/store/parse-store-url.ts';
 import { runScheduledBackupNow } from '../../backups/schedule/run-run.ts';
@@ -53,7 +52,7 @@ export function checkBackupFlags({ backupTo, every, ...others }: BackupFlags): v
   throw wrongUsageFailure({
     reason: 'wrong-usage',
     what: 'no destination given for the backups',
-    next: 'kubectl etcd install --backup-to s3://BUCKET/PREFIX --every 2h',
+    next: advise`$ kubectl etcd install --backup-to s3://BUCKET/PREFIX --every 2h`,
   });
 }
 
@@ -111,7 +110,7 @@ export async function setUpBackups(options: {
     : exitCode.done;
   if (isThere && shellKeyId !== '' && !hasShellCredentials(before, environment))
     terminal.note(
-      `Store ${name} keeps its credentials. To replace them with this shell's: ${quotedCommand`kubectl etcd store add ${name} ${url} --overwrite --credentials-env`}`,
+      advise`Store ${name} keeps its credentials. To replace them with this shell's: $ kubectl etcd store add ${name} ${url} --overwrite --credentials-env`,
     );
 
   // Set the schedule. Keep an existing one's retention: our defaults could delete the user's older backups.
@@ -169,7 +168,7 @@ async function firstBackup(input: CommandInput): Promise<ExitCode> {
     signal.throwIfAborted();
     if (!(thrown instanceof Failure)) throw thrown;
     terminal.note(`warning: the first backup failed: ${thrown.message}`);
-    terminal.note(`  next  ${thrown.next ?? `kubectl etcd store test ${name}`}`);
+    terminal.note(advise`  next  ${thrown.advice ?? advise`$ kubectl etcd store test ${name}`}`);
     return exitCode.degraded;
   }
 }

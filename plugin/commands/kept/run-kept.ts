@@ -1,4 +1,12 @@
-import { exitCode, Failure, formatFailureSummary, wrongUsageFailure, type ExitCode } from '../../../core/failure.ts';
+import { inLines } from '../../../core/advice.ts';
+import {
+  advise,
+  exitCode,
+  Failure,
+  formatFailureSummary,
+  wrongUsageFailure,
+  type ExitCode,
+} from '../../../core/failure.ts';
 import { retainedDataReply, type RetainedDataReply } from '../../../core/operation/messages.ts';
 import { operationPath } from '../../../core/operation/paths.ts';
 import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
@@ -60,14 +68,14 @@ export async function runRetainedDataDelete(
     throw wrongUsageFailure({
       reason: 'wrong-usage',
       what: 'name the operations whose old data to delete, or use --all',
-      next: 'kubectl etcd kept list',
+      next: advise`$ kubectl etcd kept list`,
     });
   const unknown = ids.find((id) => !kept.some(({ operation }) => operation === id));
   if (unknown !== undefined)
     throw wrongUsageFailure({
       reason: 'unknown-operation',
       what: `there is no old data from operation ${unknown}`,
-      next: 'kubectl etcd kept list',
+      next: advise`$ kubectl etcd kept list`,
     });
   const doomed = kept.filter(({ operation }) => ids.includes(operation));
   if (doomed.length === 0) {
@@ -83,8 +91,8 @@ export async function runRetainedDataDelete(
   if (needed !== undefined && deleted.needed.length === doomed.length)
     throw combineRefusals('nothing was deleted', deleted.needed);
   terminal.print(`Deleted ${sum(deleted.kept)}.\n`);
-  for (const { message, next } of deleted.needed)
-    terminal.note([`warning: ${message}`, ...(next === undefined ? [] : [`  ${next}`])].join('\n'));
+  for (const { message, advice: next } of deleted.needed)
+    terminal.note(inLines([`warning: ${message}`, ...(next === undefined ? [] : [advise`  ${next}`])]));
   for (const failure of deleted.unreached.values()) throw failure;
   return needed === undefined ? exitCode.done : exitCode.degraded;
 }

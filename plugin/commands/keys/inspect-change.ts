@@ -1,5 +1,5 @@
 /** Works out what `put` or `del` would store, how to undo it, and the risks of both. Changes nothing. */
-import { Failure, refusalFailure } from '../../../core/failure.ts';
+import { advise, Failure, refusalFailure, nothingTouched } from '../../../core/failure.ts';
 import { activeEncryptionProvider } from '../../../core/keyspace/decryptable.ts';
 import {
   keyInspection,
@@ -73,7 +73,7 @@ export async function inspectChange(
     throw refusalFailure({
       reason: 'key-changed',
       what: 'another client has just changed this key',
-      next: 'nothing was touched; run this again',
+      next: advise`${nothingTouched}; run this again`,
     });
   const provider = name && activeEncryptionProvider(name.resource, facts.encryption ?? undefined)?.provider;
   const encrypted = fromBase64(facts.encrypted);
@@ -170,7 +170,7 @@ function cannotEncrypt({ encryption }: KeyInspection, provider: string | undefin
     reason: 'cannot-encrypt',
     what: 'cannot encrypt the new value',
     why,
-    next: `nothing was touched; ${next}`,
+    next: advise`${nothingTouched}; ${next}`,
   });
 }
 

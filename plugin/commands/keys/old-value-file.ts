@@ -1,7 +1,7 @@
 /** The file in which `put` and `del` save a key's old value: its bytes and nothing else. */
 import { readFile } from 'node:fs/promises';
 import { basename } from 'node:path';
-import { asFailure, systemErrorCode } from '../../../core/failure.ts';
+import { advise, asFailure, systemErrorCode, nothingTouched } from '../../../core/failure.ts';
 import { createSecretFile } from '../../connect/agent/replace-access-file.ts';
 
 /** Leaves room for the rest of the name within the 255 bytes that file systems allow. */
@@ -43,7 +43,7 @@ export async function saveOldValue(wanted: string, value: Buffer): Promise<strin
       throw asFailure(thrown, {
         reason: 'old-value-not-kept',
         what: `cannot save the old value to ${file}`,
-        next: 'nothing was touched; run the command in a directory that you can write to',
+        next: advise`${nothingTouched}; run the command in a directory that you can write to`,
       });
     }
   }

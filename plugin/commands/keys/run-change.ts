@@ -1,5 +1,14 @@
 import { buffer } from 'node:stream/consumers';
-import { exitCode, Failure, refusalFailure, wrongUsageFailure, type ExitCode } from '../../../core/failure.ts';
+import type { Message } from '../../../core/advice.ts';
+import {
+  advise,
+  exitCode,
+  Failure,
+  refusalFailure,
+  wrongUsageFailure,
+  type ExitCode,
+  nothingTouched,
+} from '../../../core/failure.ts';
 import { defaultPrefix } from '../../../core/kubernetes/key-name.ts';
 import { keyChangeReply, keyChangePath } from '../../../core/protocol/key-changes.ts';
 import { quotedCommand } from '../../../core/shell.ts';
@@ -39,7 +48,7 @@ export async function runDelete(options: Options): Promise<ExitCode> {
   return await change(options, undefined);
 }
 
-function misuse(what: string, next: string): Failure {
+function misuse(what: string, next: Message): Failure {
   return wrongUsageFailure({ reason: 'wrong-usage', what, next });
 }
 
@@ -48,7 +57,7 @@ const replacement = '\ufffd';
 
 function checkArguments({ what, name, flags }: Options): void {
   validateConfirmationFlags(flags);
-  if (what === '') throw misuse('the key is empty', 'list the keys: kubectl etcd ls /');
+  if (what === '') throw misuse('the key is empty', advise`list the keys: $ kubectl etcd ls /`);
   if (what.includes(replacement))
     throw misuse('the key is not UTF-8 text', 'give its bytes in hexadecimal, with --hex');
   if (flags.hex === true && (name !== undefined || !/^([\da-f]{2})+$/i.test(what)))
@@ -69,7 +78,7 @@ async function valueOf({ value, flags, context }: Parameters<typeof runPut>[0]):
   if (piped.length > 0) return piped;
   throw misuse(
     'there is no value: standard input is empty',
-    "to write an empty value on purpose: kubectl etcd put KEY ''",
+    advise`to write an empty value on purpose: $ kubectl etcd put KEY ''`,
   );
 }
 
@@ -93,7 +102,7 @@ async function change(options: Options, given: Buffer | undefined): Promise<Exit
       reason: 'change-dangerous',
       what: `this could break the cluster: ${title}`,
       why: toSingleLine(dangers.join('; also, ')),
-      next: 'nothing was touched; use kubectl while the API server answers; if there is no other way, add --allow-dangerous',
+      next: advise`${nothingTouched}; use kubectl while the API server answers; if there is no other way, add --allow-dangerous`,
     });
   const { name: cluster } = connection.cluster;
   const keepsLease = value !== undefined && flags.lease === undefined;
@@ -161,7 +170,7 @@ async function findKey(
     what: `etcd has no ${what} ${name ?? ''}`.trim(),
     next: mayCreate
       ? `to create an object, give its whole key: ${flags.etcdPrefix}/RESOURCE/NAMESPACE/NAME`
-      : 'kubectl etcd ls',
+      : advise`$ kubectl etcd ls`,
   });
 }
 

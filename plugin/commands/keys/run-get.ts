@@ -1,4 +1,4 @@
-import { asFailure, exitCode, Failure, wrongUsageFailure, type ExitCode } from '../../../core/failure.ts';
+import { advise, asFailure, exitCode, Failure, wrongUsageFailure, type ExitCode } from '../../../core/failure.ts';
 import type { CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
 import { resolveResourceName } from '../../keys/custom-resources.ts';
 import { assertNotAllNamespaces, getObjects, listFormatOf } from '../../keys/get-objects.ts';
@@ -41,7 +41,7 @@ export async function runGet(options: Options): Promise<ExitCode> {
     throw wrongUsageFailure({
       reason: 'wrong-usage',
       what: `--prefix cannot be used with ${name === undefined ? '-o raw' : 'the name of an object'}`,
-      next: 'kubectl etcd get --help',
+      next: advise`$ kubectl etcd get --help`,
     });
   const first = flags.prefix === true ? undefined : { keys: candidateKeys(options), values: true };
   using reader = await LiveKeyReader.open({ ...options, revision, first });
@@ -114,6 +114,6 @@ function nothingFound({ what, name, flags }: Options): Failure {
         : isObject
           ? `etcd has no ${what}${name === undefined ? '' : ` ${JSON.stringify(name)}`} in namespace ${namespace}`
           : `etcd has no key ${JSON.stringify(what)}`,
-    next: 'list the resources: kubectl etcd ls; print an object: kubectl etcd get RESOURCE NAME -n NAMESPACE',
+    next: advise`list the resources: $ kubectl etcd ls; print an object: $ kubectl etcd get RESOURCE NAME -n NAMESPACE`,
   });
 }

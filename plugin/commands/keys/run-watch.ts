@@ -1,4 +1,4 @@
-import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
+import { advise, exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
 import { parseObjectKey } from '../../../core/kubernetes/key-name.ts';
 import { parseJsonLines } from '../../../core/protocol/json-lines.ts';
 import { keyWriteEvent, watchWritesPath, type KeyWriteEvent } from '../../../core/protocol/key-changes.ts';
@@ -90,7 +90,7 @@ async function prefixesToWatch(
   throw new Failure({
     reason: 'nothing-found',
     what: `etcd has no resource ${JSON.stringify(what)}, and no keys that start with it`,
-    next: 'list the resources: kubectl etcd ls',
+    next: advise`list the resources: $ kubectl etcd ls`,
   });
 }
 

@@ -5,12 +5,11 @@
 import { accessState, type AccessState } from '../../../core/access/messages.ts';
 import { accessApiPaths } from '../../../core/access/paths.ts';
 import { activeNodeRecords } from '../../../core/access/register.ts';
-import { Failure, refusalFailure, wrongUsageFailure } from '../../../core/failure.ts';
+import { advise, Failure, refusalFailure, wrongUsageFailure, nothingTouched } from '../../../core/failure.ts';
 import { readTar } from '../../../core/files/archive/read-tar.ts';
 import type { MemberTemplateRequest } from '../../../core/operation/member-host.ts';
 import { memberPath } from '../../../core/operation/member-requests.ts';
 import { keepPolling, pollUntil } from '../../../core/poll.ts';
-import { quotedCommand } from '../../../core/shell.ts';
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
 import { getNodeByName, openSession, type ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandContext, ClusterAccessFlags } from '../../connect/context.ts';
@@ -137,7 +136,7 @@ function alreadyRuns(ssh: string, target: string): Failure {
   return refusalFailure({
     reason: 'machine-not-ready',
     what: `etcd already runs on ${ssh}`,
-    next: `nothing was touched; to replace this member's data with a copy from the other members: kubectl etcd member rejoin ${target}`,
+    next: advise`${nothingTouched}; to replace this member's data with a copy from the other members: $ kubectl etcd member rejoin ${target}`,
   });
 }
 
@@ -146,11 +145,11 @@ function otherName({ ssh, name, target }: { readonly ssh: string; readonly name:
     return wrongUsageFailure({
       reason: 'wrong-usage',
       what: `cannot get the host name of ${ssh}`,
-      next: quotedCommand`check that you can log in: ssh ${ssh}`,
+      next: advise`check that you can log in: $ ssh ${ssh}`,
     });
   return refusalFailure({
     reason: 'machine-not-ready',
     what: `the host name of ${ssh} is ${name}, not ${target}`,
-    next: `nothing was touched; to rename the machine, run there: hostnamectl set-hostname ${target}; to keep its name, use --with ${name}`,
+    next: advise`${nothingTouched}; to rename the machine, run there: $ hostnamectl set-hostname ${target}; to keep its name, use --with ${name}`,
   });
 }

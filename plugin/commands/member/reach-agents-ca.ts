@@ -1,9 +1,8 @@
 /** A new machine needs the agents' CA. An agent hands it out only over its socket, so an access file isn't enough. */
 import { accessState } from '../../../core/access/messages.ts';
 import { accessApiPaths } from '../../../core/access/paths.ts';
-import { catchFailure, Failure } from '../../../core/failure.ts';
+import { advise, catchFailure, Failure } from '../../../core/failure.ts';
 import { keepPolling, pollUntil } from '../../../core/poll.ts';
-import { quotedCommand } from '../../../core/shell.ts';
 import { scaledDelayMs } from '../../../core/time-scale.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection, ClusterNodeInfo } from '../../connect/agent/connection.ts';
@@ -48,7 +47,7 @@ export async function reachAgentsCa(ways: Ways): Promise<ClusterConnection> {
       reason: isApiDown ? 'api-unreachable' : 'other-agents',
       what: `cannot enroll ${ssh}: ${isApiDown ? 'the API server does not answer' : 'that needs a login on a node that has an agent'}`,
       why: `the agents' CA can be fetched only through an agent's pod or SSH, and no automatic login worked on ${enrolled.map(({ name }) => name).join(', ')}`,
-      next: `add a node that already has an agent to --ssh: ${quotedCommand`kubectl etcd install --ssh ${`${other},${ssh}`}`}; then run this command again`,
+      next: advise`add a node that already has an agent to --ssh: $ kubectl etcd install --ssh ${`${other},${ssh}`}; then run this command again`,
     });
   });
 }

@@ -1,7 +1,6 @@
-import { Failure, refusalFailure, type ExitCode } from '../../../core/failure.ts';
+import { advise, Failure, refusalFailure, type ExitCode } from '../../../core/failure.ts';
 import { keepPolling, pollUntil } from '../../../core/poll.ts';
 import { nodeDetailsPath, nodeDetails } from '../../../core/protocol/inspection.ts';
-import { quotedCommand } from '../../../core/shell.ts';
 import { clusterOf } from '../../cluster/cluster.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
@@ -62,7 +61,7 @@ async function assertStaysUp(connection: ClusterConnection, node: string, signal
         node,
         what: 'etcd was started, but exited again',
         why: process.lastError,
-        next: quotedCommand`kubectl etcd logs ${node}`,
+        next: advise`$ kubectl etcd logs ${node}`,
       });
     return keepPolling;
   });

@@ -1,6 +1,6 @@
 import { newestVerifiedRestorePoint } from '../../../core/backup/assess.ts';
 import { omitUndefined } from '../../../core/defined.ts';
-import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
+import { advise, exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
 import { fetchBackupStates } from '../../cluster/backup-states.ts';
 import { openCluster } from '../../command-line/open-cluster.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
@@ -19,13 +19,13 @@ export async function runOverview(context: CommandContext, help: () => string): 
   } catch (thrown) {
     if (!(thrown instanceof Failure) || thrown.reason !== 'no-kubeconfig') throw thrown;
     terminal.print(`${help()}\n`);
-    terminal.note(`No cluster yet: ${thrown.what}. With a kubeconfig: kubectl etcd install`);
+    terminal.note(advise`No cluster yet: ${thrown.what}. With a kubeconfig: $ kubectl etcd install`);
     terminal.note(`Or, ${await (await import('../../deliver/machines/ways-in.ts')).connectionAdvice(undefined)}`);
     return exitCode.done;
   }
   if (found.unsupported !== undefined) {
-    const { what, next } = found.unsupported;
-    terminal.printAdvice(`CLUSTER ${found.cluster.name}   NO AGENTS\n\n${what}\nNext: ${next ?? ''}\n`);
+    const { what, advice: next } = found.unsupported;
+    terminal.printAdvice(advise`CLUSTER ${found.cluster.name}   NO AGENTS\n\n${what}\nNext: ${next ?? ''}\n`);
     return exitCode.done;
   }
   if (found.nodes.every(({ agent }) => agent === undefined)) {

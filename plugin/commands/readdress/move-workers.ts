@@ -2,7 +2,7 @@
  * The part of `readdress` that updates the workers named in --ssh. Workers have no agent, so it runs a script on them.
  */
 import { Readable } from 'node:stream';
-import { Failure, catchFailure, refusalFailure } from '../../../core/failure.ts';
+import { advise, Failure, catchFailure, refusalFailure } from '../../../core/failure.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import { nodeDetailsPath, nodeDetails } from '../../../core/protocol/inspection.ts';
 import type { InspectedWorker } from '../../cluster/inspect-workers.ts';
@@ -110,6 +110,6 @@ export async function readdressWorkers(
     reason: 'workers-not-moved',
     what: `${failures.length} of ${changes.length} workers were not updated`,
     why: failures.map(({ message }) => message).join('\n'),
-    next: 'the control plane is not affected; to try again, run the same command',
+    next: advise`the control plane is not affected; to try again, run the same command`,
   });
 }

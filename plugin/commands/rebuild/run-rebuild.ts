@@ -1,8 +1,15 @@
 /** `rebuild`: recreates a cluster's control plane on new machines from its backup. Running it again resumes it. */
 import { missingItemBlocksRebuild } from '../../../core/bundle/lacks.ts';
-import { exitCode, refusalFailure, wrongUsageFailure, type ExitCode, Failure } from '../../../core/failure.ts';
+import {
+  advise,
+  exitCode,
+  refusalFailure,
+  wrongUsageFailure,
+  type ExitCode,
+  Failure,
+  nothingTouched,
+} from '../../../core/failure.ts';
 import { checkRecipients } from '../../../core/seal/age-header.ts';
-import { quotedCommand } from '../../../core/shell.ts';
 import type { CommandContext, ClusterAccessFlags } from '../../connect/context.ts';
 import { SshLoginPool } from '../../connect/ssh/agent-behind.ts';
 import { ProgramCache } from '../../deliver/program/program-cache.ts';
@@ -137,7 +144,7 @@ function keysMayExist(signs: readonly string[]): Failure {
     reason: 'backup-incomplete',
     what: 'the old keys were not found, but they seem to have been saved',
     why: signs.join('\n'),
-    next: 'nothing was touched; name them in --pki; or if they are lost, add --new-keys',
+    next: advise`${nothingTouched}; name them in --pki; or if they are lost, add --new-keys`,
   });
 }
 
@@ -145,7 +152,7 @@ function nothingNamed(): Failure {
   return wrongUsageFailure({
     reason: 'wrong-usage',
     what: 'rebuild needs a backup and machines',
-    next: 'kubectl etcd rebuild --snapshot s3://BUCKET/PREFIX --ssh root@cp1,root@cp2,root@cp3',
+    next: advise`$ kubectl etcd rebuild --snapshot s3://BUCKET/PREFIX --ssh root@cp1,root@cp2,root@cp3`,
   });
 }
 
@@ -191,12 +198,12 @@ function refuseIncomplete({ snapshot, files, lacks, derived }: RebuildBackup): v
   const needed = (derived?.missing ?? []).filter(({ path }) => !missing.some((each) => each.includes(path)));
   const next =
     files.size === 0
-      ? quotedCommand`set up a control plane of the old version with your installer; then restore onto it: kubectl etcd restore ${snapshot.file} --ssh USER@NODE`
+      ? advise`set up a control plane of the old version with your installer; then restore onto it: $ kubectl etcd restore ${snapshot.file} --ssh USER@NODE`
       : `supply each missing file with --supply PATH=FILE, or a copy of /etc/kubernetes with --pki`;
   throw refusalFailure({
     reason: 'backup-incomplete',
     what: `the cluster cannot be rebuilt from ${snapshot.file}`,
     why: [...missing, ...needed.map((file) => describeNeededFile(file).what)].join('\n'),
-    next: `nothing was touched; ${next}`,
+    next: advise`${nothingTouched}; ${next}`,
   });
 }

@@ -2,7 +2,7 @@ import { schedulesReply } from '../../../core/backup/messages.ts';
 import { redactedSchedule } from '../../../core/backup/notify-url.ts';
 import { backupPath } from '../../../core/backup/paths.ts';
 import { incrementalIntervalSeconds, type ScheduleRecord } from '../../../core/backup/schedule.ts';
-import { exitCode, type ExitCode } from '../../../core/failure.ts';
+import { advise, exitCode, type ExitCode } from '../../../core/failure.ts';
 import { formatDurationFlag } from '../../../core/time-flag.ts';
 import { formatRetentionRules } from '../../backups/rule-flags.ts';
 import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
@@ -32,7 +32,7 @@ export async function runScheduleList({ flags, context, open }: CommandInput): P
       ),
     );
   else if (schedules.length === 0)
-    terminal.note('No schedules defined: kubectl etcd schedule set NAME --cron "0 */2 * * *" --store NAME');
+    terminal.note(advise`No schedules defined: $ kubectl etcd schedule set NAME --cron "0 */2 * * *" --store NAME`);
   else
     terminal.print(
       renderTable(columns, schedules, { widthColumns: terminal.widthColumns, paint: terminal.paint })

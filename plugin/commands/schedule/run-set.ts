@@ -1,7 +1,6 @@
 import { type SetFlags } from '../../../core/backup/flags/schedule-flags.ts';
-import { exitCode, type ExitCode } from '../../../core/failure.ts';
+import { advise, exitCode, type ExitCode } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
-import { quotedCommand } from '../../../core/shell.ts';
 import { runScheduleSet } from '../../backups/schedule/run-set.ts';
 import { testNotifications } from '../../backups/schedule/test-notify.ts';
 import type { ClusterAccessFlags, CommandInput } from '../../connect/context.ts';
@@ -23,6 +22,6 @@ export async function runSetAndTest(
     return exit === exitCode.done ? tested : exit;
   }
   if (Array.isArray(flags.notify))
-    context.terminal.note(`To send a test message: ${quotedCommand`kubectl etcd schedule set ${name} --test-notify`}`);
+    context.terminal.note(advise`To send a test message: $ kubectl etcd schedule set ${name} --test-notify`);
   return exit;
 }

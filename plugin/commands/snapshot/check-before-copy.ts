@@ -1,5 +1,5 @@
 import { checkPages } from '../../../core/database/check-pages.ts';
-import { refusalFailure } from '../../../core/failure.ts';
+import { advise, refusalFailure } from '../../../core/failure.ts';
 import { openFile } from '../../../core/files/source.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import type { Progress } from '../../report/progress.ts';
@@ -29,7 +29,7 @@ export async function checkBeforeCopy(
   if ((stored?.encryptTo ?? []).length > 0) {
     if (pagesChecked !== true)
       context.terminal.note(
-        `warning: the pages of ${name} were never checked, and it is encrypted; to check them: kubectl etcd snapshot verify --identity KEY`,
+        advise`warning: the pages of ${name} were never checked, and it is encrypted; to check them: $ kubectl etcd snapshot verify --identity KEY`,
       );
     return;
   }
@@ -45,6 +45,6 @@ export async function checkBeforeCopy(
       reason: 'snapshot-not-sound',
       what: `${name} is damaged`,
       why: verdict.damage,
-      next: 'it was not copied; use another snapshot',
+      next: advise`it was not copied; use another snapshot`,
     });
 }

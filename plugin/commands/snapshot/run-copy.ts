@@ -7,11 +7,10 @@ import { putManifest, deleteFailedUpload } from '../../../core/backup/publish.ts
 import { verifyByReadingBack } from '../../../core/backup/read-back.ts';
 import { ensureReadme } from '../../../core/backup/readme.ts';
 import { snapshotModifiedFailure } from '../../../core/database/altered.ts';
-import { exitCode, Failure, refusalFailure, wrongUsageFailure, type ExitCode } from '../../../core/failure.ts';
+import { advise, exitCode, Failure, refusalFailure, wrongUsageFailure, type ExitCode } from '../../../core/failure.ts';
 import { streamFileChunks } from '../../../core/files/file-bytes.ts';
 import { once } from '../../../core/once.ts';
 import { SizeAndSha256Hasher, observeChunks } from '../../../core/seal/seal.ts';
-import { quotedCommand } from '../../../core/shell.ts';
 import { manifestPath, readManifest, type SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import { recoveryBundleFileName } from '../../../core/snapshot/store-names.ts';
 import { chainReadFailure } from '../../../core/unpack/unreadable-link.ts';
@@ -264,7 +263,7 @@ function withoutManifest(name: string): Failure {
     reason: 'manifest-missing',
     what: `${name} has no manifest`,
     why: 'without a manifest, the cluster that the snapshot belongs to is unknown',
-    next: `verify the snapshot and create its manifest: ${quotedCommand`kubectl etcd snapshot import ${name} STORE`}`,
+    next: advise`verify the snapshot and create its manifest: $ kubectl etcd snapshot import ${name} STORE`,
   });
 }
 
@@ -276,6 +275,6 @@ function notInStore(given: string): Failure {
   return wrongUsageFailure({
     reason: 'bad-snapshot-name',
     what: `${given} is not in a store`,
-    next: `to add it to a store:\n${quotedCommand`kubectl etcd snapshot import ${given} STORE`}`,
+    next: advise`to add it to a store:\n$ kubectl etcd snapshot import ${given} STORE`,
   });
 }

@@ -1,6 +1,5 @@
-import { exitCode, refusalFailure, wrongUsageFailure, type ExitCode } from '../../../core/failure.ts';
+import { advise, exitCode, refusalFailure, wrongUsageFailure, type ExitCode } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
-import { quotedCommand } from '../../../core/shell.ts';
 import { isSnapshotSuperseded } from '../../../core/snapshot/confirmed.ts';
 import { sortByHistory } from '../../../core/snapshot/lineage.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
@@ -79,7 +78,7 @@ export function parseStoreAndSnapshotNames(operands: readonly string[]): {
   throw wrongUsageFailure({
     reason: 'wrong-usage',
     what: 'no snapshot was named',
-    next: `list the names: ${quotedCommand`kubectl etcd snapshot list ${first}`}`,
+    next: advise`list the names: $ kubectl etcd snapshot list ${first}`,
   });
 }
 
@@ -90,7 +89,7 @@ export function findSnapshotsByName({ entries }: Catalog, names: readonly string
   throw wrongUsageFailure({
     reason: 'snapshot-missing',
     what: `${missing} is not in ${store}`,
-    next: `nothing was deleted; ${quotedCommand`kubectl etcd snapshot list ${store} --all-clusters`}`,
+    next: advise`nothing was deleted; $ kubectl etcd snapshot list ${store} --all-clusters`,
   });
 }
 
@@ -123,7 +122,7 @@ export function assertKeepsNewestVerified(
       why: hasOlder
         ? 'the verified snapshots that would remain here have older data'
         : 'no verified full snapshot of this cluster would remain here',
-      next: 'nothing was deleted; save another first: kubectl etcd snapshot save --store NAME; to delete it anyway, add --even-newest-verified',
+      next: advise`nothing was deleted; save another first: $ kubectl etcd snapshot save --store NAME; to delete it anyway, add --even-newest-verified`,
     });
   }
 }

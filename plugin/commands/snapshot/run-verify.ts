@@ -1,4 +1,4 @@
-import { exitCode, type ExitCode } from '../../../core/failure.ts';
+import { advise, exitCode, type ExitCode } from '../../../core/failure.ts';
 import { openFile } from '../../../core/files/source.ts';
 import { once } from '../../../core/once.ts';
 import { readManifest } from '../../../core/snapshot/manifest.ts';
@@ -23,7 +23,7 @@ export async function runVerify(
   if (format === 'json' || format === 'yaml') terminal.print(formatValue(verdict, format));
   else terminal.print(joinWithNewlines(sentences(verdict)));
   const advice = adviceForSoundPages(verdict, verdict.name);
-  if (advice !== undefined) terminal.note(`Next: ${advice}`);
+  if (advice !== undefined) terminal.note(advise`Next: ${advice}`);
   return verdict.sound ? exitCode.done : exitCode.failed;
 }
 

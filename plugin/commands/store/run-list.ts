@@ -1,4 +1,4 @@
-import { exitCode, type ExitCode } from '../../../core/failure.ts';
+import { advise, exitCode, type ExitCode } from '../../../core/failure.ts';
 import { redactStoreDefinition, type RedactedStoreDefinition } from '../../../core/store/definition.ts';
 import type { StoreFlags } from '../../backups/store/run-add.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
@@ -27,7 +27,7 @@ export async function runStoreList(options: CommandInput<StoreFlags>): Promise<E
         shown.map(({ name }) => name),
       ),
     );
-  else if (shown.length === 0) terminal.note('No stores defined: kubectl etcd store add NAME URL');
+  else if (shown.length === 0) terminal.note(advise`No stores defined: $ kubectl etcd store add NAME URL`);
   else terminal.print(table(shown, format === 'wide', context));
   return exitCode.done;
 }

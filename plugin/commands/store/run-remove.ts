@@ -1,7 +1,7 @@
 import { broadcastReply } from '../../../core/access/messages.ts';
 import { schedulesReply } from '../../../core/backup/messages.ts';
 import { backupPath, storePath } from '../../../core/backup/paths.ts';
-import { exitCode, refusalFailure, type Failure, type ExitCode } from '../../../core/failure.ts';
+import { advise, exitCode, refusalFailure, type Failure, type ExitCode } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
 import { validateStoreName } from '../../../core/store/store-name.ts';
 import type { StoreFlags } from '../../backups/store/run-add.ts';
@@ -47,6 +47,6 @@ function inUse(name: string, schedules: readonly string[]): Failure {
   return refusalFailure({
     reason: 'store-in-use',
     what: `a schedule saves to ${name}: ${schedules.join(', ')}`,
-    next: `nothing was removed; remove the schedule first: kubectl etcd schedule remove ${schedules[0] ?? 'NAME'}`,
+    next: advise`nothing was removed; remove the schedule first: $ kubectl etcd schedule remove ${schedules[0] ?? 'NAME'}`,
   });
 }

@@ -1,4 +1,5 @@
-import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
+import type { Message } from '../../../core/advice.ts';
+import { advise, exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
 import type { MemberWithStatus } from '../../../core/protocol/messages.ts';
 import { upgradeAgentsAdvice, upgradePluginAdvice } from '../../../core/upgrade-advice.ts';
 import { compareBuilds, programBuild, type BuildOrder, programVersion } from '../../../core/version.ts';
@@ -40,16 +41,16 @@ export async function showVersion(
     terminal.print(versions(nodes, format, terminal.widthColumns));
   }
   const next = adviceFor(nodes ?? []);
-  if (next !== undefined) terminal.note(`\n${next}`);
+  if (next !== undefined) terminal.note(advise`\n${next}`);
   return next === undefined ? exitCode.done : exitCode.degraded;
 }
 
-function adviceFor(nodes: readonly NodeVersions[]): string | undefined {
+function adviceFor(nodes: readonly NodeVersions[]): Message | undefined {
   const orders = new Set(nodes.map(({ compared }) => compared));
   if (orders.has('newer')) return upgradePluginAdvice;
   if (orders.has('older') || orders.has('different')) return upgradeAgentsAdvice;
   return nodes.some(({ agent }) => agent !== programVersion)
-    ? 'to install missing agents and update the others to this version: kubectl etcd install'
+    ? advise`to install missing agents and update the others to this version: $ kubectl etcd install`
     : undefined;
 }
 

@@ -2,8 +2,7 @@ import { readdir } from 'node:fs/promises';
 import { homedir, hostname, userInfo } from 'node:os';
 import { join } from 'node:path';
 import type { ApiServerRecord } from '../../../core/access/register.ts';
-import { Failure, messageOf, systemErrorCode, wrongUsageFailure } from '../../../core/failure.ts';
-import { quotedCommand } from '../../../core/shell.ts';
+import { advise, Failure, messageOf, systemErrorCode, wrongUsageFailure } from '../../../core/failure.ts';
 import type { NetworkAccessFile } from './access-file-format.ts';
 import { readAccessFile } from './access-file.ts';
 
@@ -76,7 +75,7 @@ function unreadable(directory: string, cause: unknown): Failure {
     reason: 'access-file-unreadable',
     what: `cannot look for access files in ${directory}`,
     why: messageOf(cause),
-    next: `check who owns it: ${quotedCommand`ls -ld ${directory}`}; or use a file stored elsewhere with --access FILE`,
+    next: advise`check who owns it: $ ls -ld ${directory}; or use a file stored elsewhere with --access FILE`,
     cause,
   });
 }

@@ -1,6 +1,6 @@
 import { connect, type ClientHttp2Session } from 'node:http2';
 import type { Duplex } from 'node:stream';
-import { Failure, messageOf } from '../../../core/failure.ts';
+import { advise, Failure, messageOf } from '../../../core/failure.ts';
 
 /** The HTTP/2 flow-control window, both per stream and for the whole session. */
 const windowBytes = 4 * 1024 * 1024;
@@ -64,7 +64,7 @@ export class AgentConnection {
       what: 'the connection to the agent was lost',
       node: this.node,
       why: messageOf(thrown),
-      next: 'run the command again; to see which nodes answer: kubectl etcd status',
+      next: advise`run the command again; to see which nodes answer: $ kubectl etcd status`,
       cause: thrown,
     });
   }

@@ -2,7 +2,7 @@ import { constants, type ClientHttp2Stream, type IncomingHttpHeaders } from 'nod
 import { once } from 'node:events';
 import type { Duplex } from 'node:stream';
 import type * as v from 'valibot';
-import { Failure } from '../../../core/failure.ts';
+import { advise, Failure } from '../../../core/failure.ts';
 import { ChunkQueue } from '../../../core/protocol/chunk-queue.ts';
 import { decodeJson } from '../../../core/protocol/decode.ts';
 import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
@@ -168,7 +168,7 @@ export class AgentSession implements Disposable {
       reason: 'agent-silent',
       what: `the agent does not answer within ${timeoutMs / 1000} s`,
       node: this.node,
-      next: 'see which nodes answer: kubectl etcd status',
+      next: advise`see which nodes answer: $ kubectl etcd status`,
     });
   }
 }

@@ -1,6 +1,6 @@
 import type * as v from 'valibot';
 import { omitUndefined } from '../../../core/defined.ts';
-import { Failure } from '../../../core/failure.ts';
+import { advise, Failure } from '../../../core/failure.ts';
 import type { RequestBody } from './agent-session.ts';
 import { nodesWithAgent, openShortRequestSession, type ClusterNodeInfo, type ClusterConnection } from './connection.ts';
 
@@ -110,7 +110,7 @@ export async function askAnyAgent<Schema extends v.GenericSchema>(
     new Failure({
       reason: 'no-agents',
       what: 'there is no agent on any control-plane node',
-      next: 'kubectl etcd install',
+      next: advise`$ kubectl etcd install`,
     })
   );
 }

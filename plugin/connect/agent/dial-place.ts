@@ -1,6 +1,6 @@
 import type { TLSSocket } from 'node:tls';
 import { dialAgent, type DialCredentials } from '../../../core/access/dial.ts';
-import { Failure } from '../../../core/failure.ts';
+import { advise, Failure } from '../../../core/failure.ts';
 import type { ClusterNodeInfo } from './connection.ts';
 
 /** Agents answer in milliseconds, so a short timeout stops a dead node from delaying the others. */
@@ -35,7 +35,7 @@ export async function dialAddress(
       what: 'the agent does not answer',
       node,
       why: `no answer from ${where} port ${port} within ${openWithinMs / 1000} s`,
-      next: 'check that the node is up, its agent is running, and no firewall blocks the port; see which nodes answer: kubectl etcd status',
+      next: advise`check that the node is up, its agent is running, and no firewall blocks the port; see which nodes answer: $ kubectl etcd status`,
       cause: thrown,
     });
   }

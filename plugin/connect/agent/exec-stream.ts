@@ -9,7 +9,7 @@
 import type { ClientRequest, IncomingMessage, RequestOptions } from 'node:http';
 import { Duplex } from 'node:stream';
 import { WebSocket } from 'ws';
-import { Failure, messageOf } from '../../../core/failure.ts';
+import { advise, Failure, messageOf } from '../../../core/failure.ts';
 import { execRefusedFailure, remoteExitFailure, connectionLostFailure } from './link-failure.ts';
 
 export interface ExecTarget {
@@ -54,7 +54,7 @@ export async function openExecStream(target: ExecTarget, signal: AbortSignal): P
           reason: 'api-unreachable',
           what: "cannot reach the API server to exec into the agent's pod",
           why: messageOf(cause),
-          next: 'check whether it answers: kubectl get --raw /readyz',
+          next: advise`check whether it answers: $ kubectl get --raw /readyz`,
           cause,
         }),
       ),

@@ -1,5 +1,5 @@
 /** Gets an answer from whichever agent can give one first. */
-import { Failure } from '../../../core/failure.ts';
+import { advise, Failure } from '../../../core/failure.ts';
 import type { AgentSession } from './agent-session.ts';
 import { nodesWithAgent, openSession, type ClusterNodeInfo, type ClusterConnection } from './connection.ts';
 
@@ -95,12 +95,12 @@ function noAgents(connection: ClusterConnection): Failure {
       reason: 'no-control-plane-nodes',
       what: 'Kubernetes lists no control-plane nodes in this cluster',
       why: 'no node has the label node-role.kubernetes.io/control-plane or node-role.kubernetes.io/master; managed clusters hide theirs',
-      next: 'in a managed cluster the provider runs etcd, so this plugin cannot be used; otherwise label the nodes that run etcd with node-role.kubernetes.io/control-plane',
+      next: advise`in a managed cluster the provider runs etcd, so this plugin cannot be used; otherwise label the nodes that run etcd with node-role.kubernetes.io/control-plane`,
     });
   return new Failure({
     reason: 'no-agents',
     what: 'there is no agent on any control-plane node',
-    next: 'kubectl etcd install',
+    next: advise`$ kubectl etcd install`,
   });
 }
 

@@ -1,6 +1,6 @@
 import type { IncomingMessage } from 'node:http';
 import * as v from 'valibot';
-import { Failure } from '../../../core/failure.ts';
+import { advise, Failure } from '../../../core/failure.ts';
 import { rbacAdvice } from './permission.ts';
 
 /** Printed by a pod that is still waiting for the agent's program (plugin/commands/install/without-image.yaml). */
@@ -33,7 +33,7 @@ export async function execRefusedFailure(response: IncomingMessage, node: string
       reason: 'unauthorized',
       what: 'the API server does not accept your credentials',
       why,
-      next: 'renew the credentials in your kubeconfig; to test them: kubectl auth whoami',
+      next: advise`renew the credentials in your kubeconfig; to test them: $ kubectl auth whoami`,
     });
   if (response.statusCode === 403)
     return new Failure({
@@ -50,7 +50,7 @@ export async function execRefusedFailure(response: IncomingMessage, node: string
       what: "the agent's pod is gone",
       node,
       why,
-      next: 'kubectl etcd install',
+      next: advise`$ kubectl etcd install`,
     });
   return new Failure({
     reason: 'exec-refused',
@@ -58,7 +58,7 @@ export async function execRefusedFailure(response: IncomingMessage, node: string
     node,
     // The URL of a webhook may hold a secret.
     why: why.replace(/Post "https:\S+ /, ''),
-    next: "check that the agent's pod is running: kubectl -n kubectl-etcd get pods -o wide; to bypass the API server, add --ssh root@NODE",
+    next: advise`check that the agent's pod is running: $ kubectl -n kubectl-etcd get pods -o wide; to bypass the API server, add --ssh root@NODE`,
   });
 }
 
@@ -69,7 +69,7 @@ export function connectionLostFailure(node: string, stderr: string): Failure {
     what: 'the connection to the agent was lost',
     node,
     why: stderr.trim() === '' ? 'the connection to the API server or the agent was lost' : stderr.trim(),
-    next: 'run the command again; to see which nodes answer: kubectl etcd status',
+    next: advise`run the command again; to see which nodes answer: $ kubectl etcd status`,
   });
 }
 
@@ -81,7 +81,7 @@ export function remoteExitFailure(statusText: string, stderr: string, node: stri
       what: notInstalledYet,
       node,
       why: 'the node joined, or lost its disk, after the last kubectl etcd install',
-      next: 'kubectl etcd install',
+      next: advise`$ kubectl etcd install`,
     });
   const why = stderr.trim() || statusMessage(statusText) || 'it exited without a message';
   return new Failure({
@@ -89,7 +89,7 @@ export function remoteExitFailure(statusText: string, stderr: string, node: stri
     what: "the agent's pod runs, but its agent does not answer",
     node,
     why,
-    next: `kubectl -n kubectl-etcd logs -l app.kubernetes.io/name=kubectl-etcd-agent --prefix`,
+    next: advise`$ kubectl -n kubectl-etcd logs -l app.kubernetes.io/name=kubectl-etcd-agent --prefix`,
   });
 }
 

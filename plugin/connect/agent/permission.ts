@@ -1,5 +1,6 @@
 /** Explains how to get a permission that the API server has denied. Pure. */
-import { quotedCommand } from '../../../core/shell.ts';
+import { type Message, inLines } from '../../../core/advice.ts';
+import { advise } from '../../../core/failure.ts';
 
 const role = 'kubectl-etcd-operator';
 /** The permissions granted by our ClusterRole and by our Role (manifests/rbac.yaml). */
@@ -10,25 +11,25 @@ const ofRole = /^(?:(?:get|list|watch) (?:pods|daemonsets)|(?:create|get) pods\/
  * Returns the commands an administrator can run, or undefined if the refusal isn't about RBAC.
  * @param why the API server's message.
  */
-export function rbacAdvice(why: string): string | undefined {
+export function rbacAdvice(why: string): Message | undefined {
   const denied = /\bUser "([^"]+)" cannot (\w+) resource "([^"]+)"/.exec(why);
   if (denied === null) return undefined;
   const [, user = '', verb = '', resource = ''] = denied;
   // Since Kubernetes 1.29, this user's rights come from a binding that is stored in etcd.
   if (user === 'kubernetes-admin')
-    return "unless someone has revoked this administrator, etcd may have lost the cluster's data; to check: kubectl etcd doctor --ssh root@NODE,...";
+    return advise`unless someone has revoked this administrator, etcd may have lost the cluster's data; to check: $ kubectl etcd doctor --ssh root@NODE,...`;
   // User names can be URLs, but binding names can't contain `/` or `%`.
   const name = user.replaceAll(/[/%]/g, '-');
-  const bindRole = quotedCommand`kubectl -n kubectl-etcd create rolebinding ${name} --role=${role} --user=${user}`;
-  if (ofRole.test(`${verb} ${resource}`)) return `an administrator can allow it: ${bindRole}`;
+  const bindRole = advise`$ kubectl -n kubectl-etcd create rolebinding ${name} --role=${role} --user=${user}`;
+  if (ofRole.test(`${verb} ${resource}`)) return advise`an administrator can allow it: ${bindRole}`;
   if (!ofClusterRole.test(`${verb} ${resource}`))
     return `this needs cluster-admin; the role ${role} only allows status, logs, version and snapshot save`;
-  const bindClusterRole = quotedCommand`kubectl create clusterrolebinding ${name} --clusterrole=${role} --user=${user}`;
+  const bindClusterRole = advise`$ kubectl create clusterrolebinding ${name} --clusterrole=${role} --user=${user}`;
   const viewer = `${name}-etcd-view`;
-  const beforeInstall = quotedCommand`kubectl create clusterrole ${viewer} --verb=get,list --resource=namespaces,nodes,pods && kubectl create clusterrolebinding ${viewer} --clusterrole=${viewer} --user=${user}`;
-  return [
-    `an administrator can allow it: ${bindClusterRole}`,
+  const beforeInstall = advise`$ kubectl create clusterrole ${viewer} --verb=get,list --resource=namespaces,nodes,pods && kubectl create clusterrolebinding ${viewer} --clusterrole=${viewer} --user=${user}`;
+  return inLines([
+    advise`an administrator can allow it: ${bindClusterRole}`,
     bindRole,
-    `or, if the agents aren't installed: ${beforeInstall}`,
-  ].join('\n');
+    advise`or, if the agents aren't installed: ${beforeInstall}`,
+  ]);
 }

@@ -1,7 +1,7 @@
 import { once } from 'node:events';
 import { connect } from 'node:net';
 import type { Duplex } from 'node:stream';
-import { Failure, messageOf } from '../../../core/failure.ts';
+import { advise, Failure, messageOf } from '../../../core/failure.ts';
 
 /** Connects to the agent on this machine through its unix socket. @throws {Failure} `agent-unreachable`. */
 export async function openSocketStream(socketPath: string, node: string, signal: AbortSignal): Promise<Duplex> {
@@ -21,7 +21,7 @@ export async function openSocketStream(socketPath: string, node: string, signal:
       node,
       // The system's message includes the socket's path.
       why: messageOf(cause),
-      next: 'start the agent that should listen on that socket; to see which agents answer: kubectl etcd status',
+      next: advise`start the agent that should listen on that socket; to see which agents answer: $ kubectl etcd status`,
       cause,
     });
   }

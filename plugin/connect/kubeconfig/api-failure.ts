@@ -1,5 +1,6 @@
 import * as v from 'valibot';
-import { Failure, messageOf } from '../../../core/failure.ts';
+import { inLines } from '../../../core/advice.ts';
+import { advise, Failure, messageOf } from '../../../core/failure.ts';
 import { connectionAdvice } from '../../../core/system-advice.ts';
 import { connectionCauseOf, isConnectionError } from '../../../core/system-errors.ts';
 import { rbacAdvice } from '../agent/permission.ts';
@@ -22,11 +23,11 @@ export function apiFailure(thrown: unknown, doing: string, server: string): Fail
         reason: 'api-certificate',
         what: `the certificate of API server ${server} is not valid at this time`,
         why: `${messageOf(cause)}; the time here is ${new Date().toISOString()}`,
-        next: [
-          'compare the clocks of this machine and the node: date -u',
-          'if the clocks agree: kubectl etcd certs renew --all; if only the CA in your kubeconfig has expired: kubectl etcd certs kubeconfig',
-          'meanwhile, bypass the API server with an access file: kubectl etcd status --access FILE',
-        ].join('\n'),
+        next: inLines([
+          advise`compare the clocks of this machine and the node: $ date -u`,
+          advise`if the clocks agree: $ kubectl etcd certs renew --all; if only the CA in your kubeconfig has expired: $ kubectl etcd certs kubeconfig`,
+          advise`meanwhile, bypass the API server with an access file: $ kubectl etcd status --access FILE`,
+        ]),
         cause: thrown,
       });
     return new Failure({
@@ -36,7 +37,7 @@ export function apiFailure(thrown: unknown, doing: string, server: string): Fail
         kind === 'timeout' && !isConnectionError(cause)
           ? `no answer within ${requestTimeoutMs / 1000} s`
           : messageOf(cause),
-      next: `${connectionAdvice(kind, 'the API server') ?? 'check whether the API server answers'}:\nkubectl get --raw /readyz\nor choose another cluster with --context, --server or --kubeconfig`,
+      next: advise`${connectionAdvice(kind, 'the API server') ?? 'check whether the API server answers'}:\n$ kubectl get --raw /readyz\nor choose another cluster with --context, --server or --kubeconfig`,
       cause: thrown,
     });
   }
@@ -46,7 +47,7 @@ export function apiFailure(thrown: unknown, doing: string, server: string): Fail
       reason: 'unauthorized',
       what: `API server ${server} does not accept your credentials`,
       why,
-      next: 'renew the credentials in the kubeconfig, or choose another user with --user or --context\nif an admin certificate has expired: kubectl etcd certs kubeconfig',
+      next: advise`renew the credentials in the kubeconfig, or choose another user with --user or --context\nif an admin certificate has expired: $ kubectl etcd certs kubeconfig`,
       cause: thrown,
     });
   if (thrown.code === 403)
@@ -75,7 +76,7 @@ export function noCredentialsFailure(thrown: unknown, server: string): Failure {
     reason: 'no-credentials',
     what: `cannot get your credentials for API server ${server}`,
     why: messageOf(thrown).trim() || 'the command in the kubeconfig failed without a message',
-    next: "log in again, or fix the kubeconfig's user; or connect to the agents without a kubeconfig by adding --access FILE",
+    next: advise`log in again, or fix the kubeconfig's user; or connect to the agents without a kubeconfig by adding --access FILE`,
     cause: thrown,
   });
 }
@@ -89,7 +90,7 @@ export async function withApiServerRequiredHint<Result>(what: string, act: () =>
     return await act();
   } catch (thrown) {
     if (!isNoResponseFailure(thrown) && !(thrown instanceof Failure && thrown.reason === 'no-kubeconfig')) throw thrown;
-    const { reason, why, node, exit, next } = thrown;
+    const { reason, why, node, exit, advice: next } = thrown;
     throw new Failure({
       reason,
       what: thrown.what,
@@ -97,9 +98,11 @@ export async function withApiServerRequiredHint<Result>(what: string, act: () =>
       node,
       exit,
       cause: thrown,
-      next: [next, `${what} needs the API server; status, logs, snapshot save and access work without it`]
-        .filter(Boolean)
-        .join('\n'),
+      next: inLines(
+        [next, advise`${what} needs the API server; status, logs, snapshot save and access work without it`].filter(
+          Boolean,
+        ),
+      ),
     });
   }
 }

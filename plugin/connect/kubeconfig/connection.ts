@@ -1,7 +1,8 @@
 import { existsSync } from 'node:fs';
 import { devNull, homedir } from 'node:os';
 import { delimiter, join } from 'node:path';
-import { wrongUsageFailure, type Failure } from '../../../core/failure.ts';
+import type { Message } from '../../../core/advice.ts';
+import { advise, wrongUsageFailure, type Failure } from '../../../core/failure.ts';
 import type { CommandContext, ConnectionFlags } from '../context.ts';
 import { apiFailure } from './api-failure.ts';
 import type { KubeConfig } from './client-node.ts';
@@ -28,7 +29,11 @@ export function loadKubeConfig(flags: ConnectionFlags, context: LoginContext): K
   const { clusters, users, contexts, currentContext } = readFiles(flags, context.environment);
   const chosen = byName(contexts, flags.context ?? currentContext);
   if (chosen === undefined && flags.context !== undefined)
-    throw usage('unknown-context', `the kubeconfig has no context "${flags.context}"`, 'kubectl config get-contexts');
+    throw usage(
+      'unknown-context',
+      `the kubeconfig has no context "${flags.context}"`,
+      advise`$ kubectl config get-contexts`,
+    );
   if (chosen === undefined && flags.server === undefined && flags.cluster === undefined)
     throw contexts.length === 0
       ? usage('no-kubeconfig', 'the kubeconfig is empty', 'name another with --kubeconfig FILE or KUBECONFIG')
@@ -127,7 +132,11 @@ export async function parseKubeConfig(text: string): Promise<KubeConfig> {
 function clusterFor(flags: ConnectionFlags, name: string | undefined, clusters: readonly ClusterEntry[]): ClusterEntry {
   const found = byName(clusters, name);
   if (found === undefined && (flags.server === undefined || flags.cluster !== undefined))
-    throw usage('unknown-cluster', `the kubeconfig has no cluster "${name ?? ''}"`, 'kubectl config get-clusters');
+    throw usage(
+      'unknown-cluster',
+      `the kubeconfig has no cluster "${name ?? ''}"`,
+      advise`$ kubectl config get-clusters`,
+    );
   const cluster = found ?? { name: 'flags', server: '', skipTLSVerify: false };
   if (cluster.server === '' && flags.server === undefined)
     throw usage(
@@ -154,7 +163,7 @@ function clusterFor(flags: ConnectionFlags, name: string | undefined, clusters: 
 function userFor(flags: ConnectionFlags, name: string | undefined, users: readonly UserEntry[]): UserEntry {
   const found = byName(users, name);
   if (found === undefined && flags.user !== undefined)
-    throw usage('unknown-user', `the kubeconfig has no user "${flags.user}"`, 'kubectl config get-users');
+    throw usage('unknown-user', `the kubeconfig has no user "${flags.user}"`, advise`$ kubectl config get-users`);
   const { certData, certFile, keyData, keyFile, token, tokenFile, actAs, ...rest } = found ?? { name: 'none' };
   const { clientCertificate, clientKey } = flags;
   return {
@@ -178,7 +187,7 @@ function byName<Named extends { readonly name: string }>(
   return all.find((one) => one.name === name);
 }
 
-function usage(reason: string, what: string, next: string): Failure {
+function usage(reason: string, what: string, next: Message): Failure {
   return wrongUsageFailure({ reason, what, next });
 }
 

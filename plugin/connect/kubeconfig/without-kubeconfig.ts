@@ -1,4 +1,5 @@
-import { Failure, formatFailureSummary, wrongUsageFailure } from '../../../core/failure.ts';
+import { joinAdvice, type Message, inLines } from '../../../core/advice.ts';
+import { advise, Failure, formatFailureSummary, wrongUsageFailure } from '../../../core/failure.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import { accessDirectory, loadAccessFiles, type LoadedAccessFile } from '../agent/access-directory.ts';
 import type { ConnectionFlags } from '../context.ts';
@@ -46,14 +47,14 @@ export async function requireSingleAccessFile(none: Failure, other?: Failure): P
   if (longest !== undefined && found.every((file) => isForSameCluster(file, longest))) return longest;
   const instead =
     longest === undefined
-      ? `or put an access file in ${accessDirectory()}\nto create one on a machine that has a kubeconfig:\nkubectl etcd access save`
+      ? advise`or put an access file in ${accessDirectory()}\nto create one on a machine that has a kubeconfig:\n$ kubectl etcd access save`
       : `or choose a cluster: ${found.map(({ path }) => quotedCommand`--access ${path}`).join(', ')}`;
   throw wrongUsageFailure({
     reason: none.reason,
     what: none.what,
     why: none.why,
     cause: none,
-    next: [none.next, ...(other ? [failureAsHint(other)] : []), instead, ...refused.map(failureAsHint)].join('\n'),
+    next: inLines([none.advice, ...(other ? [failureAsHint(other)] : []), instead, ...refused.map(failureAsHint)]),
   });
 }
 
@@ -64,6 +65,6 @@ function isForSameCluster({ access: one }: LoadedAccessFile, { access: other }: 
 }
 
 /** Formats a failure as one line, for use as a hint under another failure. */
-export function failureAsHint({ what, why, next }: Failure): string {
-  return [formatFailureSummary({ what, why }), next].filter(Boolean).join('; ');
+export function failureAsHint({ what, why, advice: next }: Failure): Message {
+  return joinAdvice([formatFailureSummary({ what, why }), next].filter(Boolean));
 }

@@ -1,4 +1,4 @@
-import { Failure, refusalFailure } from '../../../core/failure.ts';
+import { advise, Failure, refusalFailure } from '../../../core/failure.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import type { SshSettings } from './settings.ts';
 
@@ -54,7 +54,7 @@ export function loginRefused({ host, user, destination }: SshSettings, why: stri
     reason: 'ssh-refused',
     what: `${host} refuses the login of ${user}`,
     why,
-    next: `try it yourself: ${sshTo(destination)}`,
+    next: advise`try it yourself: $ ${sshTo(destination)}`,
     cause,
   });
 }
@@ -64,7 +64,7 @@ export function unreachable(destination: string, why: string, cause?: unknown): 
     reason: 'ssh-unreachable',
     what: `cannot reach ${destination} by SSH`,
     why,
-    next: `try it yourself: ${sshTo(destination)}`,
+    next: advise`try it yourself: $ ${sshTo(destination)}`,
     cause,
   });
 }

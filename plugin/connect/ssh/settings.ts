@@ -2,8 +2,7 @@ import { execFile } from 'node:child_process';
 import { homedir, userInfo } from 'node:os';
 import { join } from 'node:path';
 import { unescape } from 'node:querystring';
-import { messageOf, systemErrorCode, wrongUsageFailure } from '../../../core/failure.ts';
-import { quotedCommand } from '../../../core/shell.ts';
+import { advise, messageOf, systemErrorCode, wrongUsageFailure } from '../../../core/failure.ts';
 import type { LocalUser } from './local-user.ts';
 
 /** The settings that ssh itself would use for a destination. */
@@ -74,7 +73,7 @@ function parseDestination(destination: string): Destination {
       reason: 'bad-ssh-destination',
       what: `${JSON.stringify(destination)} is not an SSH destination`,
       why: hasBadPort ? 'the port must be between 1 and 65535' : undefined,
-      next: 'use the form --ssh root@cp1,root@cp2,root@cp3; for another port, write root@cp1:2222',
+      next: advise`use the form --ssh root@cp1,root@cp2,root@cp3; for another port, write root@cp1:2222`,
     });
   return { user, host, port };
 }
@@ -153,7 +152,7 @@ function configurationOf(
           reason: 'ssh-config-unreadable',
           what: 'ssh rejects its own configuration',
           why: stderr.trim() || messageOf(failed),
-          next: quotedCommand`ssh -G ${target}`,
+          next: advise`$ ssh -G ${target}`,
           cause: failed,
         }),
       );

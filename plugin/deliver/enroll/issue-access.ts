@@ -5,8 +5,7 @@ import { accessApiPaths } from '../../../core/access/paths.ts';
 import { readCertificate } from '../../../core/access/read-certificate.ts';
 import type { ApiServerRecord, NodeRecord } from '../../../core/access/register.ts';
 import { certificateRoleNames, type AccessRole } from '../../../core/access/roles.ts';
-import { Failure, messageOf, refusalFailure, systemErrorCode } from '../../../core/failure.ts';
-import { quotedCommand } from '../../../core/shell.ts';
+import { advise, Failure, messageOf, refusalFailure, systemErrorCode } from '../../../core/failure.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import { accessFileVersion, type NetworkAccessFile } from '../../connect/agent/access-file-format.ts';
 import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
@@ -73,7 +72,7 @@ function withoutRoles(holder: string): Failure {
     reason: 'protocol-mismatch',
     what: 'the agent cannot issue access files with a role',
     why: 'the agent is too old for --role, and issued an admin certificate instead, which was not saved',
-    next: `update the agents: kubectl etcd install; then revoke that certificate, along with all other access files of its owner: ${quotedCommand`kubectl etcd access revoke ${holder}`}`,
+    next: advise`update the agents: $ kubectl etcd install; then revoke that certificate, along with all other access files of its owner: $ kubectl etcd access revoke ${holder}`,
   });
 }
 
@@ -108,7 +107,7 @@ export async function writeAccessFile(
       reason: 'file-unwritable',
       what: `cannot write ${path}`,
       why: messageOf(cause),
-      next: 'name another file: kubectl etcd access save FILE',
+      next: advise`name another file: $ kubectl etcd access save FILE`,
       cause,
     });
   }

@@ -2,7 +2,8 @@
 import { existsSync } from 'node:fs';
 import { hostname } from 'node:os';
 import type { ApiServerRecord } from '../../../core/access/register.ts';
-import { Failure } from '../../../core/failure.ts';
+import { inLines } from '../../../core/advice.ts';
+import { advise, Failure } from '../../../core/failure.ts';
 import { defaultSocketPath } from '../../../core/protocol/paths.ts';
 import { hasSameCa } from '../../connect/agent/access-directory.ts';
 import type { CommandContext, ConnectionFlags } from '../../connect/context.ts';
@@ -43,10 +44,10 @@ export async function findLocalFallbackDestination(
     return guessSshDestination(hostname());
   if (failure === undefined) return undefined;
   const advice = isStopped
-    ? "this node's agent is installed, but not running; start it:\nsystemctl start kubectl-etcd-agent"
+    ? advise`this node's agent is installed, but not running; start it:\n$ systemctl start kubectl-etcd-agent`
     : await connectionAdvice(wanted?.url, parts.command);
-  const { reason, what, why, node, exit, next } = failure;
-  throw new Failure({ reason, what, why, node, exit, cause: failure, next: [advice, next].filter(Boolean).join('\n') });
+  const { reason, what, why, node, exit, advice: next } = failure;
+  throw new Failure({ reason, what, why, node, exit, cause: failure, next: inLines([advice, next].filter(Boolean)) });
 }
 
 function isOutOfReach(failure: Failure): boolean {

@@ -1,4 +1,4 @@
-import { refusalFailure } from '../../../core/failure.ts';
+import { advise, refusalFailure } from '../../../core/failure.ts';
 import type { NodePlatform } from '../../connect/kubeconfig/cluster.ts';
 
 /**
@@ -28,7 +28,7 @@ export function chooseImageCommonToNodes(
   throw refusalFailure({
     reason: 'no-shared-image',
     what: "cannot choose an image for the agent's pods: they reuse an image from the nodes, but no node lists its images",
-    next: 'check that the nodes are Ready: kubectl get nodes; to use your own image: kubectl etcd install --image REF',
+    next: advise`check that the nodes are Ready: $ kubectl get nodes; to use your own image: $ kubectl etcd install --image REF`,
   });
 }
 

@@ -1,4 +1,5 @@
 import type { Duplex } from 'node:stream';
+import type { Message } from '../../../core/advice.ts';
 import { Failure, messageOf } from '../../../core/failure.ts';
 import script from './arrive.sh';
 import type { PackedProgram } from './packed-program.ts';
@@ -18,7 +19,7 @@ export interface ProgramUpload {
   readonly programFor: (machine: string) => Promise<PackedProgram>;
   readonly onProgress?: (sentBytes: number, totalBytes: number) => void;
   /** The advice after a failure, if there is more to say than to try again. */
-  readonly next?: string;
+  readonly next?: Message;
 }
 
 /**

@@ -1,5 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { asFailure, type Failure } from '../../../core/failure.ts';
+import { advise, asFailure, type Failure } from '../../../core/failure.ts';
 import { openExecStream } from '../../connect/agent/exec-stream.ts';
 import type { ClusterNodeInfo } from '../../connect/agent/connection.ts';
 import type { KubernetesClusterClient } from '../../connect/kubeconfig/cluster.ts';
@@ -121,7 +121,7 @@ export class PodProgramUploader implements AsyncDisposable {
         node,
         stream,
         programFor: this.#stock.for,
-        next: 'to continue: kubectl etcd install; or get the program from an image: kubectl etcd install --image REF',
+        next: advise`to continue: $ kubectl etcd install; or get the program from an image: $ kubectl etcd install --image REF`,
         onProgress: (sentBytes, totalBytes) => Object.assign(errand, { sentBytes, totalBytes }),
       });
     } finally {

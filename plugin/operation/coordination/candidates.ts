@@ -3,7 +3,7 @@ import {
   coordinatorCandidatePath,
   type CoordinatorCandidate,
 } from '../../../core/coordination/messages.ts';
-import { Failure, refusalFailure, formatFailureSummary, wrongUsageFailure } from '../../../core/failure.ts';
+import { advise, Failure, refusalFailure, formatFailureSummary, wrongUsageFailure } from '../../../core/failure.ts';
 import { allSteps, type Plan } from '../../../core/operation/plan.ts';
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
@@ -64,7 +64,7 @@ export function chooseCoordinator(
     reason: 'no-way-past-api-server',
     what: 'this operation would stop the API server, which is your only connection to the nodes',
     why: `the nodes cannot finish the operation on their own (${choice.whyNot})`,
-    next: "add --ssh with the nodes' addresses, or run this as root on a control-plane node\nif this machine can reach the agents' port, get an access file:\nkubectl etcd access save",
+    next: advise`add --ssh with the nodes' addresses, or run this as root on a control-plane node\nif this machine can reach the agents' port, get an access file:\n$ kubectl etcd access save`,
   });
 }
 

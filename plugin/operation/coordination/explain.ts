@@ -1,6 +1,7 @@
+import { inLines } from '../../../core/advice.ts';
 import { isUnreachable } from '../../../core/coordination/agents.ts';
 import type { OperationResult, OperationGoal } from '../../../core/coordination/messages.ts';
-import { exitCode, Failure, formatFailureSummary } from '../../../core/failure.ts';
+import { advise, exitCode, Failure, formatFailureSummary } from '../../../core/failure.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
 import type { FailureRecord } from '../../../core/protocol/messages.ts';
@@ -27,9 +28,9 @@ function explainWithdrawal({ id }: Plan, cause: Failure, left: FailureRecord | u
       ? ['nothing was stopped; the preparations were removed']
       : [
           `nothing was stopped; not all preparations could be removed: ${failureFromRecord(left, undefined).message}`,
-          `finish that: kubectl etcd operation rollback ${id}`,
+          advise`finish that: $ kubectl etcd operation rollback ${id}`,
         ];
-  const next = [...cleanup, cause.next].filter(Boolean).join('\n');
+  const next = inLines([...cleanup, cause.advice].filter(Boolean));
   const exit = cause.exit === exitCode.interrupted ? cause.exit : exitCode.refused;
   return new Failure({ reason, what, node, why, next, cause, exit: left === undefined ? exit : exitCode.resumable });
 }
@@ -42,7 +43,7 @@ function notClosed({ id }: Plan, failure: Failure, by: 'resume' | 'rollback'): F
     what: `everything is ${by === 'resume' ? 'done' : 'undone'}, but this node has not been told that operation ${id} has ended`,
     node: failure.node,
     why: formatFailureSummary(failure),
-    next: `once its agent answers, close the operation there: kubectl etcd operation ${by} ${id}`,
+    next: advise`once its agent answers, close the operation there: $ kubectl etcd operation ${by} ${id}`,
     exit: exitCode.resumable,
     cause: failure,
   });
@@ -60,27 +61,27 @@ function explainInterruption(
   failure: Failure,
   { phase, served, undoing }: { readonly phase: string; readonly served: boolean; readonly undoing: boolean },
 ): Failure {
-  const resume = `resume it: kubectl etcd operation resume ${plan.id}`;
-  const rollback = `undo it: kubectl etcd operation rollback ${plan.id}`;
+  const resume = advise`resume it: $ kubectl etcd operation resume ${plan.id}`;
+  const rollback = advise`undo it: $ kubectl etcd operation rollback ${plan.id}`;
   const { noWayBack, instead } = getOperationKindMessages(plan);
   // Only a restore can continue without a node.
   const without =
     failure.node !== undefined && plan.kind === 'restore' && isUnreachable(failure)
-      ? `if the node is gone for good and powered off: kubectl etcd operation ${undoing ? 'rollback' : 'resume'} ${plan.id} --dead ${failure.node}`
+      ? advise`if the node is gone for good and powered off: $ kubectl etcd operation ${undoing ? 'rollback' : 'resume'} ${plan.id} --dead ${failure.node}`
       : undefined;
-  const forward = served ? `${noWayBack}: ${instead}` : rollback;
+  const forward = served ? advise`${noWayBack}: ${instead}` : rollback;
   return new Failure({
     reason: failure.exit === exitCode.interrupted ? 'interrupted' : 'stopped-half-way',
     what: `stopped ${undoing ? 'while undoing' : 'in'} the phase "${phase}": ${failure.what}`,
     node: failure.node,
     why: failure.why,
     // A stopped operation can't be planned again; it must be resumed or rolled back.
-    next: [
-      plannedAnew.has(failure.reason) ? undefined : failure.next,
-      ...(undoing ? [rollback, without] : [resume, without, forward]),
-    ]
-      .filter(Boolean)
-      .join('\n'),
+    next: inLines(
+      [
+        plannedAnew.has(failure.reason) ? undefined : failure.advice,
+        ...(undoing ? [rollback, without] : [resume, without, forward]),
+      ].filter(Boolean),
+    ),
     exit: exitCode.resumable,
     cause: failure,
   });

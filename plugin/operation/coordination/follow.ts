@@ -1,5 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import * as v from 'valibot';
+import { inLines } from '../../../core/advice.ts';
 import { isUnreachable } from '../../../core/coordination/agents.ts';
 import { failureRecordOf, type CoordinatorContext } from '../../../core/coordination/coordinate.ts';
 import {
@@ -10,7 +11,7 @@ import {
   type CoordinatorJob,
   type CoordinatorPrompt,
 } from '../../../core/coordination/messages.ts';
-import { exitCode, Failure, catchFailure, formatFailureSummary } from '../../../core/failure.ts';
+import { advise, exitCode, Failure, catchFailure, formatFailureSummary } from '../../../core/failure.ts';
 import { wholeQueryParam } from '../../../core/operation/understood.ts';
 import { truncatedResponseFailure, parseJsonLines } from '../../../core/protocol/json-lines.ts';
 import { scaledDelayMs } from '../../../core/time-scale.ts';
@@ -177,10 +178,10 @@ export class CoordinatorWatcher {
       reason: 'not-followed',
       what: `this command no longer watches operation ${plan.id}, but has not stopped it. The agent on ${node} continues the operation if it can`,
       why,
-      next: [
-        `check the operation's progress, from here or as root on a control-plane node:\nkubectl etcd operation show ${plan.id}`,
-        `wait for its result: kubectl etcd operation ${goal === 'done' ? 'resume' : 'rollback'} ${plan.id}`,
-      ].join('\n'),
+      next: inLines([
+        advise`check the operation's progress, from here or as root on a control-plane node:\n$ kubectl etcd operation show ${plan.id}`,
+        advise`wait for its result: $ kubectl etcd operation ${goal === 'done' ? 'resume' : 'rollback'} ${plan.id}`,
+      ]),
       exit: exitCode.resumable,
     });
   }

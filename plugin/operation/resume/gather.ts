@@ -1,5 +1,5 @@
 import * as v from 'valibot';
-import { Failure, wrongUsageFailure } from '../../../core/failure.ts';
+import { advise, Failure, wrongUsageFailure } from '../../../core/failure.ts';
 import type { JournalRecord } from '../../../core/operation/journal.ts';
 import type { StoredOperation } from '../../../core/operation/messages.ts';
 import { isNewerPlan, type Plan } from '../../../core/operation/plan.ts';
@@ -89,7 +89,7 @@ function unknownAddress(node: string): Failure {
     reason: 'unknown-node',
     what: 'no address is known for this node',
     node,
-    next: 'get a new access file: kubectl etcd access save --overwrite; or run this on a control-plane node',
+    next: advise`get a new access file: $ kubectl etcd access save --overwrite; or run this on a control-plane node`,
   });
 }
 
@@ -104,7 +104,7 @@ export async function fetchMergedOperation(
   throw wrongUsageFailure({
     reason: 'unknown-operation',
     what: `there is no operation ${id}`,
-    next: 'kubectl etcd operation list',
+    next: advise`$ kubectl etcd operation list`,
   });
 }
 

@@ -1,7 +1,8 @@
 /** Keeps a rollback from taking down a cluster that its operation has brought back. */
+import { inLines } from '../../../core/advice.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import { hasQuorumNow } from '../../../core/cluster-view/view.ts';
-import { refusalFailure } from '../../../core/failure.ts';
+import { advise, refusalFailure } from '../../../core/failure.ts';
 import { keepPolling, pollUntil } from '../../../core/poll.ts';
 import type { MergedOperation } from './gather.ts';
 
@@ -35,9 +36,9 @@ export async function assertRollbackKeepsQuorum(
     reason: 'would-lose-quorum',
     what: `rolling back ${plan.id} would take the cluster down again`,
     why: 'etcd had no quorum before the operation, and has one now',
-    next: [
-      `resume it: kubectl etcd operation resume ${plan.id}`,
-      `roll it back anyway: kubectl etcd operation rollback ${plan.id} --force`,
-    ].join('\n'),
+    next: inLines([
+      advise`resume it: $ kubectl etcd operation resume ${plan.id}`,
+      advise`roll it back anyway: $ kubectl etcd operation rollback ${plan.id} --force`,
+    ]),
   });
 }

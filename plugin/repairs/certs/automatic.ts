@@ -1,5 +1,5 @@
 /** Decides whether an agent may renew its node's certificates unattended. Pure. */
-import { Failure, refusalFailure } from '../../../core/failure.ts';
+import { advise, Failure, refusalFailure } from '../../../core/failure.ts';
 import type { CertificateReport, NodeDetails } from '../../../core/protocol/inspection.ts';
 import { deriveClusterFacts } from '../../cluster/facts.ts';
 import type { InspectedNode, Inspection } from '../../cluster/inspection.ts';
@@ -55,7 +55,7 @@ export function assertClusterHealthy(inspection: Inspection): void {
     reason: 'cluster-not-healthy',
     what: 'certificates expire soon, but are renewed automatically only while the cluster is healthy',
     why: troubles.join('; '),
-    next: 'kubectl etcd doctor',
+    next: advise`$ kubectl etcd doctor`,
   });
 }
 

@@ -1,7 +1,6 @@
 /** Chooses the CAs to extend, and the node that supplies each one's new certificate. Pure. */
-import { refusalFailure, type Failure } from '../../../core/failure.ts';
+import { advise, refusalFailure, type Failure } from '../../../core/failure.ts';
 import type { CertificateReport } from '../../../core/protocol/inspection.ts';
-import { quotedCommand } from '../../../core/shell.ts';
 import { upgradeAgentsAdvice } from '../../../core/upgrade-advice.ts';
 import { reachableNodes } from '../../cluster/facts.ts';
 import type { Inspection } from '../../cluster/inspection.ts';
@@ -77,8 +76,8 @@ function cannotExtend({ node, file, facts }: Copy): Failure {
     node,
     why: isRoot ? 'none of the nodes that answer has its key' : `it was signed by another CA, ${facts.issuer}`,
     next: isRoot
-      ? `on the machine that has the CA's key: openssl x509 -in ca.crt -signkey ca.key -days 3650 -out extended.crt; on every node: ${quotedCommand`cp extended.crt ${file}`}; then restart etcd and the API server`
-      : `have that CA sign it again with the same key and subject, and put the result in ${file} on every node; then restart etcd and the API server`,
+      ? advise`on the machine that has the CA's key: $ openssl x509 -in ca.crt -signkey ca.key -days 3650 -out extended.crt; on every node: $ cp extended.crt ${file}; then restart etcd and the API server`
+      : advise`have that CA sign it again with the same key and subject, and put the result in ${file} on every node; then restart etcd and the API server`,
   });
 }
 

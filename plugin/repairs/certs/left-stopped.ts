@@ -1,5 +1,5 @@
 /** Chooses the nodes that a renewal without a quorum renews but doesn't start, and says what to do with them. Pure. */
-import { refusalFailure } from '../../../core/failure.ts';
+import { advise, refusalFailure, nothingTouched } from '../../../core/failure.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import {
@@ -66,7 +66,7 @@ function assertKubeletMayStart({ nodeState: { node, obstacles } }: NodeRenewal, 
     next:
       kind === 'unmounted'
         ? 'mount the disk, and try again'
-        : 'nothing was touched; renew the other nodes one by one: kubectl etcd certs renew NODE --all',
+        : advise`${nothingTouched}; renew the other nodes one by one: $ kubectl etcd certs renew NODE --all`,
   });
 }
 

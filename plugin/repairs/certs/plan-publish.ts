@@ -1,5 +1,5 @@
 /** Plans `certs publish`. Pure. */
-import { refusalFailure } from '../../../core/failure.ts';
+import { advise, refusalFailure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import type { PublicationReport } from '../../../core/protocol/certificates.ts';
@@ -38,7 +38,7 @@ export function planPublish(facts: PublishInput): { readonly plan: Plan; readonl
     throw refusalFailure({
       reason: 'protocol-mismatch',
       what: 'this needs current agents, and an API server that runs as a static pod',
-      next: 'to update the agents: kubectl etcd install',
+      next: advise`to update the agents: $ kubectl etcd install`,
     });
   const { outdated, endpoint } = report;
   const changes = [

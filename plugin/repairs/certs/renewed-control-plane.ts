@@ -1,9 +1,8 @@
 /** Chooses which of a node's API server certificates and kubeconfigs to renew, and the CA that signs each. */
-import { refusalFailure } from '../../../core/failure.ts';
+import { advise, refusalFailure } from '../../../core/failure.ts';
 import { clientProfile, kubeletProfile, type CertificateProfile } from '../../../core/operation/certificate-profile.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
 import type { CertificateReport } from '../../../core/protocol/inspection.ts';
-import { quotedCommand } from '../../../core/shell.ts';
 import type { ReachableNode } from '../../cluster/facts.ts';
 import type { Inspection } from '../../cluster/inspection.ts';
 import { isCaRole, isFatalCertificateProblem, certificateProblems } from '../../cluster/judge-certificates.ts';
@@ -90,7 +89,7 @@ function notRenewable(node: string, { role, file, keyFile, facts }: CertificateR
     why,
     next:
       facts === undefined
-        ? `on the node, move away what is left of ${[file, keyFile].filter(Boolean).join(' and ')}; recreate it from your cluster's configuration: ${quotedCommand`kubeadm init phase ${phase}`} --config FILE; then: kubectl etcd doctor`
-        : "renew it on the machine that has its CA's key, and put it on the node; then: kubectl etcd doctor",
+        ? advise`on the node, move away what is left of ${[file, keyFile].filter(Boolean).join(' and ')}; recreate it from your cluster's configuration: $ kubeadm init phase ${phase} --config FILE; then: $ kubectl etcd doctor`
+        : advise`renew it on the machine that has its CA's key, and put it on the node; then: $ kubectl etcd doctor`,
   });
 }

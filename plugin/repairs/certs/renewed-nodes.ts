@@ -1,10 +1,9 @@
 /** Chooses the nodes to renew and their order, or refuses. */
 import type { Cluster } from '../../cluster/cluster.ts';
-import { exitCode, Failure, refusalFailure, wrongUsageFailure } from '../../../core/failure.ts';
+import { advise, exitCode, Failure, refusalFailure, wrongUsageFailure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
 import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
-import { quotedCommand } from '../../../core/shell.ts';
 import { reachableNodes, type ClusterFacts, type ReachableNode } from '../../cluster/facts.ts';
 import type { Inspection } from '../../cluster/inspection.ts';
 import { isFatalCertificateProblem, certificateProblems } from '../../cluster/judge-certificates.ts';
@@ -87,7 +86,7 @@ function renewedNode(
       reason: 'node-fenced',
       what: `fenced by operation ${fencedBy}: its etcd must not run`,
       node: name,
-      next: `it gets new certificates when it rejoins: ${quotedCommand`kubectl etcd member rejoin ${name}`}; renew the other nodes one by one: kubectl etcd certs renew NODE`,
+      next: advise`it gets new certificates when it rejoins: $ kubectl etcd member rejoin ${name}; renew the other nodes one by one: $ kubectl etcd certs renew NODE`,
     });
   if (etcd === undefined && !apiServerNodes(inspection).includes(name))
     throw refusalFailure({
@@ -156,7 +155,7 @@ export function assertFaultTolerance(nodes: readonly NodeRenewal[], { voters, ne
         reason: 'no-member-to-spare',
         what: `renewal restarts etcd, and without ${node.name} quorum would be lost: ${alive} of ${voters} members answer, ${needed} needed`,
         node: node.name,
-        next: 'first bring back the member that is down: kubectl etcd doctor',
+        next: advise`first bring back the member that is down: $ kubectl etcd doctor`,
       });
   }
 }
@@ -170,7 +169,7 @@ function notReached(node: string, { inspection, unreached, only }: RenewPlanInpu
     why: (details instanceof Failure ? details : unreached.get(node))?.message,
     next:
       only === undefined
-        ? 'bring the node back, or renew node by node: kubectl etcd certs renew NODE'
-        : 'kubectl etcd doctor',
+        ? advise`bring the node back, or renew node by node: $ kubectl etcd certs renew NODE`
+        : advise`$ kubectl etcd doctor`,
   });
 }

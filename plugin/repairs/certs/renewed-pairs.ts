@@ -1,5 +1,5 @@
 /** Chooses which of a node's certificates to renew, and the CA that signs each. */
-import { refusalFailure } from '../../../core/failure.ts';
+import { advise, refusalFailure, nothingTouched } from '../../../core/failure.ts';
 import type { CertificateReport } from '../../../core/protocol/inspection.ts';
 import type { ReachableNode } from '../../cluster/facts.ts';
 import type { Inspection } from '../../cluster/inspection.ts';
@@ -27,7 +27,7 @@ export function keyPairsToRenew(node: ReachableNode, inspection: Inspection): Ke
       reason: 'nothing-to-renew',
       what: 'etcd does not use TLS here, so it has no certificates',
       node: node.name,
-      next: 'nothing was touched; to list the certificates: kubectl etcd certs check',
+      next: advise`${nothingTouched}; to list the certificates: $ kubectl etcd certs check`,
     });
   const renewed: CertificateReport[] = [];
   for (const report of leaves) {
@@ -64,7 +64,7 @@ function pairOf(
       what: `cannot issue ${file} from etcd's CA`,
       node: name,
       why: "none of the etcd machines that answer has the CA's key",
-      next: "put the key beside the CA's certificate on an etcd machine; if the etcd machines have no agents: kubectl etcd install --ssh MACHINES",
+      next: advise`put the key beside the CA's certificate on an etcd machine; if the etcd machines have no agents: $ kubectl etcd install --ssh MACHINES`,
     });
   if (issuer === undefined)
     throw refusalFailure({
@@ -72,7 +72,7 @@ function pairOf(
       what: "cannot issue a certificate from etcd's CA",
       node: name,
       why: authorityProblem(authority),
-      next: `copy etcd's ca.crt and ca.key to /etc/kubernetes/pki/etcd on the node; or renew the certificates on the machine that has the CA's key`,
+      next: advise`copy etcd's ca.crt and ca.key to /etc/kubernetes/pki/etcd on the node; or renew the certificates on the machine that has the CA's key`,
     });
   const profile = defaultCertificateProfile(role, name, details.etcd ?? { advertisedClientUrls: [], peerUrls: [] });
   // One file may serve both clients and peers, at different addresses.

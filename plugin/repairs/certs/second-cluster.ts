@@ -1,8 +1,8 @@
 /** Keeps a renewal from starting a second cluster. Pure. */
+import { joinAdvice, type Message, inLines } from '../../../core/advice.ts';
 import { hasMajority, votersOf, type MemberGroup } from '../../../core/cluster-view/member-groups.ts';
-import { refusalFailure } from '../../../core/failure.ts';
+import { advise, refusalFailure } from '../../../core/failure.ts';
 import { quorumSize } from '../../../core/quorum.ts';
-import { quotedCommand } from '../../../core/shell.ts';
 import { canServe, isEtcdUp } from '../../safety/start-guard.ts';
 import type { RenewPlanInput } from './renewed-nodes.ts';
 
@@ -33,7 +33,9 @@ export function findSecondCluster({ nodeStates, view, only }: RenewPlanInput): S
       reason: 'two-clusters',
       what: 'the renewal would start separate clusters, and each could accept writes',
       why: `the data on ${rivals.map(({ holders }) => holders.join(', ')).join(' is from another cluster than that on ')}`,
-      next: rivals.map((group) => `to keep the cluster on ${group.holders.join(', ')}: ${renewEach(group)}`).join('\n'),
+      next: inLines(
+        rivals.map((group) => advise`to keep the cluster on ${group.holders.join(', ')}: ${renewEach(group)}`),
+      ),
     });
   }
   const separate = rivals.filter((group) => group !== real);
@@ -44,7 +46,7 @@ export function findSecondCluster({ nodeStates, view, only }: RenewPlanInput): S
       reason: 'two-clusters',
       what: 'after the renewal, two clusters could accept writes',
       why: `a separate cluster serves on ${serving.join(', ')}`,
-      next: `stop etcd on ${serving.join(', ')}, and then renew the others: ${renewEach(real)}`,
+      next: advise`stop etcd on ${serving.join(', ')}, and then renew the others: ${renewEach(real)}`,
     });
   const nodes = separate.flatMap(({ holders }) => holders);
   return nodes.length === 0
@@ -52,6 +54,6 @@ export function findSecondCluster({ nodeStates, view, only }: RenewPlanInput): S
     : { nodes, needed: quorumSize(votersOf(real).length), isChosen: cluster === undefined };
 }
 
-function renewEach({ holders }: MemberGroup): string {
-  return holders.map((node) => quotedCommand`kubectl etcd certs renew ${node}`).join('; ');
+function renewEach({ holders }: MemberGroup): Message {
+  return joinAdvice(holders.map((node) => advise`$ kubectl etcd certs renew ${node}`));
 }

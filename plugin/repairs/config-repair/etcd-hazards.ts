@@ -1,11 +1,10 @@
 /** The harm that a repair could do by starting or restarting etcd. Pure. */
 import { mayHaveUnmountedData } from '../../../core/cluster-view/hazards.ts';
 import { hasQuorumNow } from '../../../core/cluster-view/view.ts';
-import { formatFailureSummary, refusalFailure, type Failure } from '../../../core/failure.ts';
+import { advise, formatFailureSummary, refusalFailure, type Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Workload } from '../../../core/operation/workload.ts';
 import type { Component, ControlPlaneReport, ComponentFault } from '../../../core/protocol/control-plane.ts';
-import { quotedCommand } from '../../../core/shell.ts';
 import { findStartHazards } from '../../safety/start-guard.ts';
 import type { StartPlanInput } from '../member/plan-start.ts';
 import { hasUnusableData } from '../unusable-data.ts';
@@ -73,7 +72,7 @@ function harmOfEditingProbe({ own: { node, status }, component }: RepairPlanInpu
       node,
       what: 'changing the startup probe would restart the running etcd',
       why: 'it has finished starting, and would need as long again',
-      next: 'if the kubelet kills it again: kubectl etcd doctor --fix',
+      next: advise`if the kubelet kills it again: $ kubectl etcd doctor --fix`,
     }),
   ];
 }
@@ -88,7 +87,7 @@ function harmOfApplyingEdit({ own: { node }, report, component }: RepairPlanInpu
       node,
       what: 'the kubelet would restart or stop the running etcd',
       why: "etcd's manifest has been edited or moved since etcd started",
-      next: `on ${node}, check etcd's manifest; if it is as you want it, start the kubelet yourself:\nsystemctl restart kubelet`,
+      next: advise`on ${node}, check etcd's manifest; if it is as you want it, start the kubelet yourself:\n$ systemctl restart kubelet`,
     }),
   ];
 }
@@ -106,7 +105,7 @@ function harmOfSecondCluster(facts: RepairPlanInput): Failure[] {
         node,
         what: 'the repair would start etcd, and two clusters could then accept writes',
         why: `${rival} serves a separate cluster`,
-        next: `on ${rival}, stop etcd, and then try again${etcd?.host === 'static-pod' ? quotedCommand`:\nmv ${etcd.source} /etc/kubernetes/` : ''}`,
+        next: advise`on ${rival}, stop etcd, and then try again${etcd?.host === 'static-pod' ? advise`:\n$ mv ${etcd.source} /etc/kubernetes/` : ''}`,
       }),
     );
 }
@@ -120,8 +119,8 @@ function harmOfStartingEtcd(facts: RepairPlanInput): Failure[] {
   const next = mayHaveUnmountedData(own.data)
     ? 'mount the disk, and try again'
     : component === etcd
-      ? `if the other members have a quorum, copy their data:\n${quotedCommand`kubectl etcd member rejoin ${node}`}`
-      : `on ${node}, keep etcd from starting, and then try again:\n${quotedCommand`mv ${etcd.source ?? ''} /etc/kubernetes/`}`;
+      ? advise`if the other members have a quorum, copy their data:\n$ kubectl etcd member rejoin ${node}`
+      : advise`on ${node}, keep etcd from starting, and then try again:\n$ mv ${etcd.source ?? ''} /etc/kubernetes/`;
   const what = 'the repair would start etcd, which is not safe';
   return [
     refusalFailure({

@@ -2,7 +2,7 @@
 import { posix } from 'node:path';
 import { hasQuorumNow } from '../../../core/cluster-view/view.ts';
 import { omitUndefined } from '../../../core/defined.ts';
-import { refusalFailure } from '../../../core/failure.ts';
+import { advise, refusalFailure } from '../../../core/failure.ts';
 import type { NodeAssumption, Plan, Step, StepOfKind } from '../../../core/operation/plan.ts';
 import {
   type Component,
@@ -73,7 +73,7 @@ export function planRepair(facts: RepairPlanInput): Plan {
       .flatMap(openOperationRefusals),
     ...(why === undefined
       ? etcdHazardRefusals(facts)
-      : [refusalFailure({ reason: 'not-repairable', node, what, why, next: 'kubectl etcd doctor' })]),
+      : [refusalFailure({ reason: 'not-repairable', node, what, why, next: advise`$ kubectl etcd doctor` })]),
   ];
   if (reasons.length > 0) throw combineRefusals(what, reasons);
   const held = etcdToHold(facts).map((pod) => withOperationStashPath(id, pod));

@@ -1,6 +1,6 @@
 /** Checks that every member can take the new settings, or refuses. Pure. */
 import type { Cluster } from '../../cluster/cluster.ts';
-import { exitCode, refusalFailure, type Failure } from '../../../core/failure.ts';
+import { advise, exitCode, refusalFailure, type Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
 import type { Installer, MemberStatus } from '../../../core/protocol/messages.ts';
@@ -48,7 +48,7 @@ export function listMembersToConfigure(
     throw refusalFailure({
       reason: 'quorum-lost',
       what: `${seen.quorum === 'unknown' ? 'cannot tell whether there is a quorum' : 'there is no quorum'}, and a change needs quorum to check each member after its restart`,
-      next: 'kubectl etcd doctor',
+      next: advise`$ kubectl etcd doctor`,
     });
   const members = seen.members.map((member) => configuredMember(member, changes, seen, found));
   const leads = ({ member, status }: MemberToConfigure) => Number(status.leader === member.id);
@@ -69,7 +69,7 @@ function configuredMember(
     throw refusalFailure({
       reason: 'members-not-healthy',
       what: `${node} ${learner ? 'is still a learner' : 'does not answer'}, and settings can be changed only while all members are healthy voting members`,
-      next: 'kubectl etcd doctor',
+      next: advise`$ kubectl etcd doctor`,
     });
   if (details === undefined || nodeState?.places === undefined)
     throw refusalFailure({
@@ -77,7 +77,7 @@ function configuredMember(
       what: "the node's agent does not answer, or finds no etcd",
       node,
       why: unreached.get(node)?.message ?? nodeState?.noEtcd?.what,
-      next: 'kubectl etcd doctor',
+      next: advise`$ kubectl etcd doctor`,
     });
   const { settings } = details;
   if (settings === undefined) throw agentTooOldRefusal(node);
@@ -123,7 +123,7 @@ function assertValid({ node, before, status }: MemberToConfigure, changes: Setti
       what: 'the database would fill this quota, and the cluster would refuse all writes',
       node,
       why: `the database is ${formatSize(status.dbSizeBytes)}, and the quota would be ${formatSize(quotaBytes)}`,
-      next: `choose at least ${Math.ceil((leastHeadroom * status.dbSizeBytes) / 1024 ** 2)}MiB, or shrink the database first: kubectl etcd defrag`,
+      next: advise`choose at least ${Math.ceil((leastHeadroom * status.dbSizeBytes) / 1024 ** 2)}MiB, or shrink the database first: $ kubectl etcd defrag`,
     });
 }
 
@@ -144,6 +144,6 @@ function assertEditable(
     what: "cannot edit etcd's configuration",
     node,
     why,
-    next: `on ${node}: ${edits.join(', ')}, and restart etcd; then run this again for the other members`,
+    next: advise`on ${node}: ${edits.join(', ')}, and restart etcd; then run this again for the other members`,
   });
 }

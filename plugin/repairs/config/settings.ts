@@ -1,6 +1,6 @@
 /** The valid values of each setting, and etcd's defaults. Pure. */
 import { etcdVersionHasBehavior } from '../../../core/etcd-versions.ts';
-import { wrongUsageFailure, type Failure } from '../../../core/failure.ts';
+import { advise, wrongUsageFailure, type Failure } from '../../../core/failure.ts';
 import { settingNames, type SettingName } from '../../../core/protocol/settings.ts';
 import { parseDuration, parseSize } from '../../../core/time-flag.ts';
 import { formatCount } from '../../report/counted.ts';
@@ -99,7 +99,7 @@ function quotaBytes(text: string, name: SettingName): string {
   throw wrongUsageFailure({
     reason: 'bad-setting',
     what: `the quota ${text} has no unit, so it would mean ${formatCount(bytes, 'byte')}`,
-    next: `add the unit, for example: kubectl etcd config set quota=${text}${bytes < 100 ? 'GiB' : 'MiB'}`,
+    next: advise`add the unit, for example: $ kubectl etcd config set quota=${text}${bytes < 100 ? 'GiB' : 'MiB'}`,
   });
 }
 
@@ -123,6 +123,6 @@ function badValue(name: SettingName, text: string, takes: string): Failure {
   return wrongUsageFailure({
     reason: 'bad-setting',
     what: text === '' ? `${name} needs a value: ${name}=VALUE` : `${JSON.stringify(text)} is not a value for ${name}`,
-    next: `it takes ${takes}; "default" removes the setting`,
+    next: advise`it takes ${takes}; "default" removes the setting`,
   });
 }

@@ -1,4 +1,6 @@
 /** Advice about free space, shared by `compact` and `defrag` to keep them consistent. Pure. */
+import type { Message } from '../../../core/advice.ts';
+import { advise } from '../../../core/failure.ts';
 import { isWorthDefragmenting, minDefragSavingBytes } from '../../../core/operation/defrag.ts';
 import type { RevisionHistory } from '../../../core/protocol/maintenance.ts';
 import { quotedCommand } from '../../../core/shell.ts';
@@ -14,10 +16,10 @@ function anyway(nodes: readonly string[]): string {
 export function adviceAfterCompaction(
   { dbSizeBytes, dbInUseBytes }: RevisionHistory,
   nodes: readonly string[],
-): string {
+): Message {
   const free = `${formatSize(dbSizeBytes - dbInUseBytes)} of ${formatSize(dbSizeBytes)} is free for new data`;
   return isWorthDefragmenting(dbSizeBytes, dbInUseBytes, minDefragSavingRatio)
-    ? `${free}. To return it to the disk: kubectl etcd defrag`
+    ? advise`${free}. To return it to the disk: $ kubectl etcd defrag`
     : `${free}.\nThat is too little for defrag, which skips a file unless it frees ${threshold}.\n${anyway(nodes)}`;
 }
 

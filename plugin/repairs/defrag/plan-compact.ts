@@ -1,5 +1,5 @@
 /** Chooses the revision to compact to. Pure. */
-import { wrongUsageFailure } from '../../../core/failure.ts';
+import { advise, wrongUsageFailure } from '../../../core/failure.ts';
 import type { RevisionHistory } from '../../../core/protocol/maintenance.ts';
 
 export interface CompactPlan {
@@ -25,7 +25,7 @@ export function planCompact(history: RevisionHistory, wanted: string | undefined
       reason: 'no-compaction-known',
       what: 'no API server has compacted this etcd yet, so there is no default for --revision',
       why: 'API servers start compacting within ten minutes. If none uses this etcd, decide how much history its clients need',
-      next: `--revision latest removes all history; --revision N keeps everything since N (${history.revision} is the newest)`,
+      next: advise`--revision latest removes all history; --revision N keeps everything since N (${history.revision} is the newest)`,
     });
   return revision <= oldestRevision ? undefined : { revision, isMore: revision > (nextRevision ?? 0) };
 }

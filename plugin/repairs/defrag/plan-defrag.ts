@@ -1,9 +1,9 @@
 /** Plans a defragmentation from the inspection, or explains why it is refused. Pure. */
+import type { Message } from '../../../core/advice.ts';
 import { omitUndefined } from '../../../core/defined.ts';
-import { refusalFailure, wrongUsageFailure, type Failure } from '../../../core/failure.ts';
+import { advise, refusalFailure, wrongUsageFailure, type Failure } from '../../../core/failure.ts';
 import { defragPhases, isWorthDefragmenting, sortLeaderLast } from '../../../core/operation/defrag.ts';
 import type { Plan, StepOfKind } from '../../../core/operation/plan.ts';
-import { quotedCommand } from '../../../core/shell.ts';
 import { defragDoubleApplyWarnings } from '../../cluster/applied-twice.ts';
 import {
   deriveClusterFacts,
@@ -46,7 +46,7 @@ export interface DefragPlan {
   /** A database has reached its quota, so the plan compacts first and clears the alarm afterwards. */
   readonly alarmed: boolean;
   /** Shown before the confirmation prompt. */
-  readonly warnings: readonly string[];
+  readonly warnings: readonly Message[];
 }
 
 /**
@@ -111,14 +111,14 @@ function assertMayPause({ quorum, voters, alive, needed, members }: ClusterFacts
     throw refused(
       'quorum-lost',
       `${quorum === 'unknown' ? 'cannot tell whether there is a quorum' : 'there is no quorum'}, and a member cannot answer while it is defragmented`,
-      'kubectl etcd doctor',
+      advise`$ kubectl etcd doctor`,
     );
   if (voters < 3 || alive - 1 >= needed) return;
   const silent = members.filter(({ learner, status }) => !learner && status === undefined).map(memberDisplayName);
   throw refused(
     'no-member-to-spare',
     `${silent.join(', ')} ${silent.length === 1 ? 'does' : 'do'} not answer: pausing one more would lose quorum`,
-    'see how to bring them back: kubectl etcd doctor; defragment after that',
+    advise`see how to bring them back: $ kubectl etcd doctor; defragment after that`,
   );
 }
 
@@ -133,11 +133,7 @@ function membersOf({ inspection, named }: DefragPlanInput, seen: ClusterFacts, a
     });
   const silent = named.find((name) => !seen.answering.some((node) => node.name === name));
   if (silent !== undefined)
-    throw refused(
-      'node-not-reached',
-      `the member on ${silent} does not answer`,
-      quotedCommand`kubectl etcd logs ${silent}`,
-    );
+    throw refused('node-not-reached', `the member on ${silent} does not answer`, advise`$ kubectl etcd logs ${silent}`);
   const learners = learnersOf(seen);
   // At the quota, every member must be defragmented: any that stays full, even a learner, raises the alarm again at the
   // next write.
@@ -166,15 +162,15 @@ function refusedForLearner(node: string, raisesAlarm: boolean): Failure {
   return refused(
     'learner-not-defragmented',
     `the member on ${node} is a learner, which etcd cannot defragment${raisesAlarm ? ': it is full, and would raise the alarm again at the next write' : ''}`,
-    `${quotedCommand`kubectl etcd member promote ${node}`}; then try again; if it should not stay: ${quotedCommand`kubectl etcd member remove ${node}`}`,
+    advise`$ kubectl etcd member promote ${node}; then try again; if it should not stay: $ kubectl etcd member remove ${node}`,
   );
 }
 
-function warningsOf(members: readonly DefragMember[], seen: ClusterFacts): string[] {
+function warningsOf(members: readonly DefragMember[], seen: ClusterFacts): Message[] {
   return [
     ...learnersOf(seen).map(
       ({ name }) =>
-        `${name} is left out: a learner cannot be defragmented until it votes. To promote it: ${quotedCommand`kubectl etcd member promote ${name}`}`,
+        advise`${name} is left out: a learner cannot be defragmented until it votes. To promote it: $ kubectl etcd member promote ${name}`,
     ),
     ...defragDoubleApplyWarnings(members.map(({ node: name, version }) => ({ name, version }))),
   ];
@@ -188,6 +184,6 @@ function memberOn({ name: node, details: { etcd, member } }: ReachableNode): Def
   return [{ node, endpoint, sizeBytes, inUseBytes, leads: leader === member.memberId, version }];
 }
 
-function refused(reason: string, what: string, next: string): Failure {
+function refused(reason: string, what: string, next: Message): Failure {
   return refusalFailure({ reason, what, next });
 }

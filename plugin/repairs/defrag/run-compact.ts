@@ -1,5 +1,6 @@
+import type { Message } from '../../../core/advice.ts';
 import { omitUndefined } from '../../../core/defined.ts';
-import { exitCode, type ExitCode } from '../../../core/failure.ts';
+import { advise, exitCode, type ExitCode } from '../../../core/failure.ts';
 import type { PreflightRequest } from '../../../core/operation/needs.ts';
 import { revisionHistory, maintenancePath, type RevisionHistory } from '../../../core/protocol/maintenance.ts';
 import { findWritableMemberNode } from '../../cluster/inspect-cluster.ts';
@@ -33,13 +34,13 @@ export async function runCompact({ flags, context, open }: CommandInput<CompactF
   progress.end();
   const { name } = connection.cluster;
   const plan = planCompact(before, flags.revision);
-  const print = (outcome: string, now: RevisionHistory, text: string) =>
+  const print = (outcome: string, now: RevisionHistory, text: Message) =>
     terminal.printAdvice(
-      format === 'table' ? `${text}\n` : formatValue({ cluster: name, outcome, ...now }, format),
+      format === 'table' ? advise`${text}\n` : formatValue({ cluster: name, outcome, ...now }, format),
       format,
     );
   if (plan === undefined) {
-    const text = `Nothing to do: history before revision ${before.oldestRevision} is already gone. To remove all of it: kubectl etcd compact --revision latest`;
+    const text = advise`Nothing to do: history before revision ${before.oldestRevision} is already gone. To remove all of it: $ kubectl etcd compact --revision latest`;
     print('nothing-to-do', before, text);
     return exitCode.done;
   }
@@ -65,7 +66,7 @@ export async function runCompact({ flags, context, open }: CommandInput<CompactF
   print(
     'compacted',
     after,
-    `Removed the history of ${name} up to revision ${plan.revision}. ${adviceAfterCompaction(after, nodes)}`,
+    advise`Removed the history of ${name} up to revision ${plan.revision}. ${adviceAfterCompaction(after, nodes)}`,
   );
   return exitCode.done;
 }

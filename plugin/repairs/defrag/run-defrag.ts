@@ -1,4 +1,5 @@
-import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
+import { joinAdvice, type Message } from '../../../core/advice.ts';
+import { advise, exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
 import { revisionHistory, maintenancePath, type RevisionHistory } from '../../../core/protocol/maintenance.ts';
 import { clusterOfInspection } from '../../cluster/cluster.ts';
 import { deriveClusterFacts } from '../../cluster/facts.ts';
@@ -75,7 +76,7 @@ async function historyIfKnown(
   }
 }
 
-function planLines({ plan, members, alarmed, warnings }: DefragPlan): string {
+function planLines({ plan, members, alarmed, warnings }: DefragPlan): Message {
   const columns = [
     { header: 'node', cell: ({ node }: DefragMember) => node },
     { header: 'db size', cell: ({ sizeBytes }: DefragMember) => formatSize(sizeBytes) },
@@ -87,21 +88,22 @@ function planLines({ plan, members, alarmed, warnings }: DefragPlan): string {
     members.length === 1
       ? `Defragment the member on ${members[0]?.node ?? ''} of ${name}`
       : `Defragment ${members.length} members of ${name}, one at a time`;
-  return [
-    title,
-    `  during its turn, each member and its API server are unavailable: a few seconds per GiB in use`,
-    ...(alarmed
-      ? [
-          '  alarm NOSPACE: history is removed first, and the alarm cleared at the end, so that the cluster accepts writes again',
-        ]
-      : []),
-    ...warnings.map((warning) => `  warning: ${warning}`),
+  return joinAdvice(
+    [
+      title,
+      `  during its turn, each member and its API server are unavailable: a few seconds per GiB in use`,
+      ...(alarmed
+        ? [
+            '  alarm NOSPACE: history is removed first, and the alarm cleared at the end, so that the cluster accepts writes again',
+          ]
+        : []),
+      ...warnings.map((warning) => advise`  warning: ${warning}`),
+      '',
+      ...renderTable(columns, members).map((line) => `  ${line}`),
+      '',
+      ...renderPhaseTable(plan).map((line) => `  ${line}`),
+      '',
+    ].map((line) => advise`${line}\n`),
     '',
-    ...renderTable(columns, members).map((line) => `  ${line}`),
-    '',
-    ...renderPhaseTable(plan).map((line) => `  ${line}`),
-    '',
-  ]
-    .map((line) => `${line}\n`)
-    .join('');
+  );
 }

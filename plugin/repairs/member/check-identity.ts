@@ -1,5 +1,5 @@
 /** Checks that a new member's node, name and peer URLs aren't taken. Pure. */
-import { refusalFailure, type Failure } from '../../../core/failure.ts';
+import { advise, refusalFailure, type Failure, nothingTouched } from '../../../core/failure.ts';
 import { filterMembersByNode, nameOf, type MemberOnNode } from './membership.ts';
 import { currentEtcdConfigPath, type RejoiningNode } from './rejoining-node.ts';
 
@@ -10,7 +10,7 @@ export function memberExists(target: string, members: readonly MemberOnNode[]): 
       node: target,
       what: `this node already has a member, ${nameOf(member)}`,
       why: member.isWell ? 'it is healthy' : (member.error ?? 'it is unhealthy'),
-      next: `nothing was touched; to repair it: kubectl etcd member rejoin ${target}`,
+      next: advise`${nothingTouched}; to repair it: $ kubectl etcd member rejoin ${target}`,
     }),
   );
 }
@@ -26,7 +26,7 @@ export function nameTaken(rejoining: RejoiningNode, others: readonly MemberOnNod
         node,
         what: `its etcd would be named ${etcd.name}, and a member already has that name`,
         why: other.node === undefined ? undefined : `that member runs on ${other.node}`,
-        next: `nothing was touched; give the new member another name in ${currentEtcdConfigPath(rejoining)}`,
+        next: advise`${nothingTouched}; give the new member another name in ${currentEtcdConfigPath(rejoining)}`,
       }),
     );
 }
@@ -45,8 +45,8 @@ export function urlTaken(rejoining: RejoiningNode, others: readonly MemberOnNode
         node,
         what: `its member would use ${etcd.peerUrls.join(', ')}, which ${nameOf(other)} already uses`,
         next: isDrafted
-          ? 'nothing was touched; set its addresses: --peer-url https://ADDRESS:2380 --client-url https://ADDRESS:2379'
-          : `nothing was touched; give it its own addresses in ${currentEtcdConfigPath(rejoining)}`,
+          ? advise`${nothingTouched}; set its addresses: --peer-url https://ADDRESS:2380 --client-url https://ADDRESS:2379`
+          : advise`${nothingTouched}; give it its own addresses in ${currentEtcdConfigPath(rejoining)}`,
       }),
     );
 }

@@ -1,7 +1,7 @@
 /** Checks that the other members let the old member leave and the new one join. Pure. */
 import { findNodeObservation, listensAsAdvertised, unreachablePeerUrls } from '../../../core/cluster-view/hazards.ts';
 import type { ClusterView } from '../../../core/cluster-view/view.ts';
-import { refusalFailure, type Failure } from '../../../core/failure.ts';
+import { advise, refusalFailure, type Failure, nothingTouched } from '../../../core/failure.ts';
 import { keepsQuorum } from '../../../core/quorum.ts';
 import { canAddMember } from './by-version.ts';
 import { nameOf, soleMemberAdvice, type MemberOnNode } from './membership.ts';
@@ -70,8 +70,8 @@ function unreachablePeerRefusal(
     what: `${from} cannot reach this member's peer URL, and etcd refuses to add another member now`,
     why: `${probe.url}: ${probe.why ?? probe.result}`,
     next: hasMoved
-      ? 'nothing was touched; correct the member list first: kubectl etcd readdress'
-      : `nothing was touched; on ${to}: check that --listen-peer-urls covers ${probe.url}, and that no firewall blocks it`,
+      ? advise`${nothingTouched}; correct the member list first: $ kubectl etcd readdress`
+      : advise`${nothingTouched}; on ${to}: check that --listen-peer-urls covers ${probe.url}, and that no firewall blocks it`,
   });
 }
 
@@ -83,7 +83,7 @@ function othersReason(member: MemberOnNode, isBothDown: boolean): Failure[] {
         node: member.node,
         what: `there is already a learner, ${nameOf(member)}, and etcd allows one at a time`,
         why: member.name === '' ? 'it was added but never started: an earlier join was abandoned' : undefined,
-        next: `nothing was touched; remove the learner: kubectl etcd member remove ${member.id}`,
+        next: advise`${nothingTouched}; remove the learner: $ kubectl etcd member remove ${member.id}`,
       }),
     ];
   if (member.isWell) return [];
@@ -95,8 +95,8 @@ function othersReason(member: MemberOnNode, isBothDown: boolean): Failure[] {
       why: member.error ?? 'it does not serve consistent reads',
       // If both members are down, each would block the other's rejoin.
       next: isBothDown
-        ? `nothing was touched; remove that member first: kubectl etcd member remove ${member.id}; add it again after this join: kubectl etcd member add ${member.node ?? 'NODE'}`
-        : `nothing was touched; bring that member back first; if it is gone for good: kubectl etcd member remove ${member.id}`,
+        ? advise`${nothingTouched}; remove that member first: $ kubectl etcd member remove ${member.id}; add it again after this join: $ kubectl etcd member add ${member.node ?? 'NODE'}`
+        : advise`${nothingTouched}; bring that member back first; if it is gone for good: $ kubectl etcd member remove ${member.id}`,
     }),
   ];
 }

@@ -1,6 +1,7 @@
 /** Checks whether a node can join or rejoin, finding every obstacle before anything is touched. Pure. */
+import { inLines } from '../../../core/advice.ts';
 import { isEmptyCopy } from '../../../core/cluster-view/compare-data.ts';
-import { refusalFailure, type Failure } from '../../../core/failure.ts';
+import { advise, refusalFailure, type Failure, nothingTouched } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import { isEtcd } from '../../../core/operation/workload.ts';
@@ -125,10 +126,10 @@ function largerCluster({ nodeStates, dropped = [] }: MembersInspection, membersh
         node,
         what: `its data is from another cluster, which has ${known.length} members: ${known.map(({ name, id }) => name || id).join(', ')}`,
         why: `the cluster that answers, on ${through.node}, has ${members.length}. A node that lost its disk may have started a new, empty cluster`,
-        next: [
-          'nothing was touched; see how to bring back the larger cluster: kubectl etcd doctor',
+        next: inLines([
+          advise`${nothingTouched}; see how to bring back the larger cluster: $ kubectl etcd doctor`,
           `${when}, try again with --drop-cluster ${raft.clusterId}`,
-        ].join('\n'),
+        ]),
         overrule: { when, flags: ['--drop-cluster', raft.clusterId] },
       }),
     ];
@@ -176,7 +177,7 @@ export function uneditableFlagsRefusal(node: string): Failure {
     reason: 'host-not-supported',
     node,
     what: 'etcd is a systemd service here, with flags on its command line that would have to be rewritten',
-    next: 'nothing was touched; replace --initial-cluster and --initial-cluster-state with ETCD_INITIAL_CLUSTER and ETCD_INITIAL_CLUSTER_STATE in an EnvironmentFile of the unit',
+    next: advise`${nothingTouched}; replace --initial-cluster and --initial-cluster-state with ETCD_INITIAL_CLUSTER and ETCD_INITIAL_CLUSTER_STATE in an EnvironmentFile of the unit`,
   });
 }
 
@@ -193,7 +194,7 @@ export function walMountPointRefusals({ node, etcd, places }: NodeState, instead
       node,
       what: `etcd cannot start a new write-ahead log in ${places.walDir ?? ''}, as that is a mount point${instead}`,
       why: 'etcd would empty the directory, and then fail to replace it (etcd#20218)',
-      next: `nothing was touched; set --wal-dir in ${etcd?.source ?? "etcd's manifest"} to a directory inside the mount point; then try again`,
+      next: advise`${nothingTouched}; set --wal-dir in ${etcd?.source ?? "etcd's manifest"} to a directory inside the mount point; then try again`,
     }),
   ];
 }
@@ -204,6 +205,6 @@ function notReached(node: string, failure: Failure | undefined): Failure {
     node,
     what: 'its agent does not answer, so the node cannot rejoin',
     why: failure?.message,
-    next: failure?.next,
+    next: failure?.advice,
   });
 }

@@ -2,7 +2,8 @@
  * Handles a node whose etcd has run on a copy of another member's data. At every start, etcd publishes its name and
  * client URLs under the ID in its data, so the member list then shows the copy's name for the original. Pure.
  */
-import { refusalFailure, type Failure } from '../../../core/failure.ts';
+import { inLines } from '../../../core/advice.ts';
+import { advise, refusalFailure, type Failure, nothingTouched } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import type { MemberOnNode } from './membership.ts';
@@ -67,6 +68,6 @@ export function staleNameRefusal(
     node: copy,
     what: `the member on ${node} is listed as ${member.name}, but its configuration calls it ${name}`,
     why: `etcd on ${copy} has published its own name from a copy of that member's data`,
-    next: `nothing was touched; ${[...(isTakenOver ? [] : restartOriginal), quotedCommand`kubectl etcd member rejoin ${copy}`].join('\n')}`,
+    next: advise`${nothingTouched}; ${inLines([...(isTakenOver ? [] : restartOriginal), advise`$ kubectl etcd member rejoin ${copy}`])}`,
   });
 }

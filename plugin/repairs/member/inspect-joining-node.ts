@@ -4,7 +4,7 @@
  */
 import { clusterOf } from '../../cluster/cluster.ts';
 import { omitUndefined } from '../../../core/defined.ts';
-import { exitCode, type Failure, refusalFailure } from '../../../core/failure.ts';
+import { advise, exitCode, type Failure, refusalFailure, nothingTouched } from '../../../core/failure.ts';
 import {
   memberHostReply,
   memberTemplate,
@@ -145,7 +145,7 @@ export function assertUrlFlagsMatchConfig(
     node,
     what: `${flags} would have no effect: the node's etcd configuration already sets its addresses`,
     why: `${file} has ${said.flatMap(({ has }) => has).join(', ')}`,
-    next: `nothing was touched; change the addresses in ${file}, or omit ${flags}`,
+    next: advise`${nothingTouched}; change the addresses in ${file}, or omit ${flags}`,
   });
 }
 
@@ -225,6 +225,6 @@ function notReached(node: string, failure: Failure): Failure {
     node,
     what: 'its agent does not answer, so no member can be set up there',
     why: failure.message,
-    next: `nothing was touched; ${failure.next ?? 'if the node is new, install its agent: kubectl etcd install'}`,
+    next: advise`${nothingTouched}; ${failure.advice ?? advise`if the node is new, install its agent: $ kubectl etcd install`}`,
   });
 }

@@ -2,9 +2,10 @@
  * Reads the member list from the healthy members, and maps each member to its node. Pure, except for the requests to
  * the agents.
  */
+import type { Message } from '../../../core/advice.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import { omitUndefined } from '../../../core/defined.ts';
-import { Failure, refusalFailure, type FailureDetails } from '../../../core/failure.ts';
+import { advise, Failure, refusalFailure, type FailureDetails, nothingTouched } from '../../../core/failure.ts';
 import { membersReply, type MemberWithStatus, type MembersReply } from '../../../core/protocol/messages.ts';
 import { agentApiPath } from '../../../core/protocol/paths.ts';
 import { inspectNodesAndEtcdData } from '../../cluster/inspect-for-operation.ts';
@@ -158,8 +159,8 @@ function onlyMember(
 }
 
 /** Advice on replacing or moving a cluster's only member. */
-export function soleMemberAdvice(target: string): string {
-  return `nothing was touched; add another first: kubectl etcd member add NEW; then: kubectl etcd member remove ${target}`;
+export function soleMemberAdvice(target: string): Message {
+  return advise`${nothingTouched}; add another first: $ kubectl etcd member add NEW; then: $ kubectl etcd member remove ${target}`;
 }
 
 function noQuorum(inspection: MembersInspection, without: string | undefined): Failure {
@@ -183,7 +184,7 @@ function noQuorum(inspection: MembersInspection, without: string | undefined): F
                 : `${node}: ${silent?.why ?? silent?.what ?? noEtcd?.what ?? 'it does not answer'}`,
             )
             .join('\n'),
-    next: 'nothing was touched; kubectl etcd status',
+    next: advise`${nothingTouched}; $ kubectl etcd status`,
   });
 }
 
@@ -209,13 +210,13 @@ function twoClustersAdvice(
 ): Pick<FailureDetails, 'next' | 'overrule'> {
   const [alone, ...more] = [one, other].filter(([, { members }]) => members.length === 1);
   if (alone === undefined || more.length > 0)
-    return { next: 'nothing was touched; find out which one the API servers have used: kubectl etcd status' };
+    return { next: advise`${nothingTouched}; find out which one the API servers have used: $ kubectl etcd status` };
   const [node] = alone;
   const when = `if ${node} lost its data and started over`;
   return without === undefined
-    ? { next: `nothing was touched; ${when}: kubectl etcd member rejoin ${node}` }
+    ? { next: advise`${nothingTouched}; ${when}: $ kubectl etcd member rejoin ${node}` }
     : {
-        next: `nothing was touched; ${when}: try again with --wiped ${node}`,
+        next: advise`${nothingTouched}; ${when}: try again with --wiped ${node}`,
         overrule: { when, flags: ['--wiped', node] },
       };
 }

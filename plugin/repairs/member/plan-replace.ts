@@ -1,5 +1,5 @@
 /** The extra phases for replacing a member with one on another node. Pure. */
-import { refusalFailure } from '../../../core/failure.ts';
+import { advise, refusalFailure, nothingTouched } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Phase } from '../../../core/operation/plan.ts';
 import { wouldSplitCluster } from '../../safety/start-guard.ts';
@@ -26,7 +26,7 @@ export function findLeavingMember(node: string, inspection: MembersInspection, d
       reason: 'no-member-here',
       what: 'no member is listed for this node: nothing to replace',
       node,
-      next: 'nothing was touched; to add one: kubectl etcd member add NODE',
+      next: advise`${nothingTouched}; to add one: $ kubectl etcd member add NODE`,
     });
   const found = inspection.nodeStates.find((each) => each.node === node);
   if (found === undefined && !dead.includes(node))
@@ -35,7 +35,7 @@ export function findLeavingMember(node: string, inspection: MembersInspection, d
       what: 'its agent does not answer, so etcd on this node cannot be stopped',
       node,
       why: inspection.unreached.get(node)?.message,
-      next: `nothing was touched; make sure that the node is off and stays off; then add --dead ${node}`,
+      next: advise`${nothingTouched}; make sure that the node is off and stays off; then add --dead ${node}`,
     });
   const nodeState = found?.etcd === undefined || found.fencedBy !== undefined ? undefined : found;
   const wouldSplit = nodeState !== undefined && wouldSplitCluster(nodeState, inspection.view);

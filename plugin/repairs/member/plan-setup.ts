@@ -1,6 +1,6 @@
 /** Plans what a node needs before it can run a member: certificates, their CA, and a manifest. Pure. */
 import { omitUndefined } from '../../../core/defined.ts';
-import { refusalFailure, type Failure } from '../../../core/failure.ts';
+import { advise, refusalFailure, type Failure, nothingTouched } from '../../../core/failure.ts';
 import type { MemberHostState, MemberTemplate } from '../../../core/operation/member-host.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
 import type { CertificateReport } from '../../../core/protocol/inspection.ts';
@@ -136,7 +136,7 @@ function assertSameAuthority(role: CertificateReport['role'], { host, template, 
     what: `${file} is not signed by the CA that this cluster's members trust`,
     node,
     why: `this node's CA is ${own.subject}, which differs from the CA on ${from}. The node may have belonged to another cluster`,
-    next: `nothing was touched; on the node, move away ${file} and every certificate issued from it; then try again`,
+    next: advise`${nothingTouched}; on the node, move away ${file} and every certificate issued from it; then try again`,
   });
 }
 
@@ -148,7 +148,7 @@ function assertOwnKey({ file, keyFile }: CertificateReport, { host, node }: Node
     reason: 'certificate-shares-key',
     what: `${[file, other.file].sort().join(' and ')} share one key, ${keyFile ?? ''}`,
     node,
-    next: 'nothing was touched; give each certificate its own key, or renew them with the tool that created them',
+    next: advise`${nothingTouched}; give each certificate its own key, or renew them with the tool that created them`,
   });
 }
 
@@ -158,6 +158,6 @@ function unusable(node: string, why: string): Failure {
     what: "cannot issue a certificate from etcd's CA",
     node,
     why,
-    next: "nothing was touched; copy etcd's ca.crt and ca.key to the node; or issue its certificates on the machine that has the CA's key",
+    next: advise`${nothingTouched}; copy etcd's ca.crt and ca.key to the node; or issue its certificates on the machine that has the CA's key`,
   });
 }

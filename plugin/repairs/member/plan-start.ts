@@ -1,7 +1,7 @@
 /** Plans the start of a member that is down but has its data. Pure. */
 import type { Cluster } from '../../cluster/cluster.ts';
 import { hasQuorumNow } from '../../../core/cluster-view/view.ts';
-import { refusalFailure, formatFailureSummary, type Failure } from '../../../core/failure.ts';
+import { advise, refusalFailure, formatFailureSummary, type Failure, nothingTouched } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Plan, Step } from '../../../core/operation/plan.ts';
 import { isHeldPod, isEtcd } from '../../../core/operation/workload.ts';
@@ -74,7 +74,7 @@ function unfit({ node, status, silent, raft, noRaft, noEtcd, fencedBy, etcd, etc
       node,
       what,
       why,
-      next: 'nothing was touched; kubectl etcd doctor',
+      next: advise`${nothingTouched}; $ kubectl etcd doctor`,
     }),
   ];
   if (noEtcd !== undefined) return [];

@@ -1,6 +1,6 @@
 /** Updates `--etcd-servers` on API servers that list members individually. Pure. */
 import { omitUndefined } from '../../../core/defined.ts';
-import { refusalFailure, type Failure } from '../../../core/failure.ts';
+import { advise, refusalFailure, type Failure, nothingTouched } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { EtcdServers, Phase, Plan } from '../../../core/operation/plan.ts';
 import { sortLoopbackLast, hostAndPort, isLoopback } from '../../../core/url.ts';
@@ -153,6 +153,6 @@ function noEtcdLeft(node: string, { why, next }: { readonly why: string; readonl
     what: 'its API server would have no etcd left, and cannot be pointed at another',
     node,
     why,
-    next: `nothing was touched; ${next}; then try again`,
+    next: advise`${nothingTouched}; ${next}; then try again`,
   });
 }

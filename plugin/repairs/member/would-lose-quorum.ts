@@ -1,4 +1,4 @@
-import { refusalFailure, type Failure } from '../../../core/failure.ts';
+import { advise, refusalFailure, type Failure, nothingTouched } from '../../../core/failure.ts';
 import { quorumSize } from '../../../core/quorum.ts';
 import { nameOf, type MemberOnNode } from './membership.ts';
 
@@ -20,6 +20,6 @@ export function quorumLossRefusal(
       `${staying.length - ill.length} of the ${staying.length} remaining members are healthy, and ${quorumSize(staying.length)} are needed`,
       ...ill.map((member) => `${nameOf(member)}: ${member.error ?? 'it answers, but does not serve consistent reads'}`),
     ].join('\n'),
-    next: `nothing was touched; if the unhealthy members are only busy, run this again; otherwise ${way} ${ill.map(nameOf).join(', ')} first`,
+    next: advise`${nothingTouched}; if the unhealthy members are only busy, run this again; otherwise ${way} ${ill.map(nameOf).join(', ')} first`,
   });
 }

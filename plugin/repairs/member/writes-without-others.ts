@@ -1,8 +1,7 @@
 /** Finds writes that a fenced node has on disk and the recovered cluster lacks. Pure. */
-import { refusalFailure } from '../../../core/failure.ts';
+import { advise, refusalFailure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { allSteps, type Plan } from '../../../core/operation/plan.ts';
-import { quotedCommand } from '../../../core/shell.ts';
 
 export interface DivergedWrites {
   /** Log entries beyond what the recovery's survivor knew to be committed. */
@@ -57,6 +56,6 @@ export function assertFencedDataIsKept(
     node,
     what: 'its old data may have writes that the cluster lacks',
     why: diverged ? describeDivergedWrites(node, diverged) : 'that data was never compared with the cluster',
-    next: quotedCommand`to rejoin anyway, keeping the old data on the node: kubectl etcd member rejoin ${node} --allow-data-loss`,
+    next: advise`to rejoin anyway, keeping the old data on the node: $ kubectl etcd member rejoin ${node} --allow-data-loss`,
   });
 }

@@ -1,6 +1,6 @@
 /** Moves the nodes one at a time, while a quorum updates the member list. Every member keeps its data. Pure. */
 import { omitUndefined } from '../../../core/defined.ts';
-import { refusalFailure } from '../../../core/failure.ts';
+import { advise, refusalFailure } from '../../../core/failure.ts';
 import { applyAddressMappings } from '../../../core/operation/address-moves.ts';
 import { formatInitialClusterFlag, type MemberIdentity } from '../../../core/operation/identity.ts';
 import type { Phase, Step } from '../../../core/operation/plan.ts';
@@ -157,7 +157,7 @@ function ordered({ changes, members, serving }: RollingReaddressInput): NodeRead
         reason: 'addresses-swapped',
         what: "members would take each other's addresses while the cluster has quorum",
         why: 'etcd does not allow two members to have the same address',
-        next: 'give one of the nodes an unused address first, and move its member there: kubectl etcd readdress NODE=ADDRESS',
+        next: advise`give one of the nodes an unused address first, and move its member there: $ kubectl etcd readdress NODE=ADDRESS`,
       });
     order.push(next);
     waiting = waiting.filter((each) => each !== next);

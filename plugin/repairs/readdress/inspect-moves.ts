@@ -5,7 +5,7 @@ import { hasMajority } from '../../../core/cluster-view/member-groups.ts';
 import { findCloneSourceNode } from '../../../core/cluster-view/node-of-member.ts';
 import { describeOtherClusters } from '../../../core/cluster-view/outside.ts';
 import { hasQuorumNow, type ClusterView } from '../../../core/cluster-view/view.ts';
-import { Failure, refusalFailure } from '../../../core/failure.ts';
+import { advise, Failure, refusalFailure, nothingTouched } from '../../../core/failure.ts';
 import { addressesPath, addressesReply, type AddressesReply } from '../../../core/operation/address-moves.ts';
 import type { MemberIdentity } from '../../../core/operation/identity.ts';
 import { unrecordedMoves } from '../../../core/operation/plan.ts';
@@ -93,7 +93,7 @@ export async function inspectAddressChanges(
           reason: 'etcd-not-found',
           node,
           what: 'this node runs no member of the cluster, or is fenced',
-          next: 'kubectl etcd doctor',
+          next: advise`$ kubectl etcd doctor`,
         }),
       );
   const found = nodes.flatMap(
@@ -201,7 +201,8 @@ function nodesOutsideServingCluster(view: ClusterView): string[] {
     reason: 'cluster-unclear',
     what: 'the nodes run separate clusters, so it is unclear which member list to change',
     why: `separate from the rest: ${describeOtherClusters(view)}`,
-    next: view.cluster === undefined ? 'kubectl etcd doctor' : `stop etcd on ${nodes.join(', ')}, and try again`,
+    next:
+      view.cluster === undefined ? advise`$ kubectl etcd doctor` : `stop etcd on ${nodes.join(', ')}, and try again`,
   });
 }
 
@@ -241,7 +242,7 @@ function notReached(node: string, { what, why }: Failure): Failure {
     node,
     what,
     why,
-    next: `switch ${node} on if it is off; if it has moved, name all moved machines in --ssh root@ADDRESS,..., or run this on the node; if it is gone for good, add --dead ${node}`,
+    next: advise`switch ${node} on if it is off; if it has moved, name all moved machines in --ssh root@ADDRESS,..., or run this on the node; if it is gone for good, add --dead ${node}`,
   });
 }
 
@@ -250,7 +251,7 @@ function notOwn(node: string, address: string): Failure {
     reason: 'address-missing',
     node,
     what: `${address} is not an address of this node`,
-    next: `list the addresses on ${node}: ip -brief address; readdress does not change the machine's network settings`,
+    next: advise`list the addresses on ${node}: $ ip -brief address; readdress does not change the machine's network settings`,
   });
 }
 
@@ -269,7 +270,7 @@ function noMember(node: string, why: string | undefined): Failure {
     node,
     what: 'this node has no data of a current member, so there is nothing to move',
     why,
-    next: `give the node its old address again, or set the new address in etcd's configuration; then: kubectl etcd member rejoin ${node}`,
+    next: advise`give the node its old address again, or set the new address in etcd's configuration; then: $ kubectl etcd member rejoin ${node}`,
   });
 }
 
@@ -278,7 +279,7 @@ function cannotBeForced(node: string): Failure {
     reason: 'not-a-survivor',
     node,
     what: 'this node has the newest data, but an earlier --force-new-cluster or restore has left removed members in its database',
-    next: "nothing was touched; set the new addresses in etcd's configuration, if they aren't there yet; then: kubectl etcd recover",
+    next: advise`${nothingTouched}; set the new addresses in etcd's configuration, if they aren't there yet; then: $ kubectl etcd recover`,
   });
 }
 

@@ -1,6 +1,6 @@
 /** Works out which nodes have moved, and where to. Pure; shared by `readdress` and `doctor`. */
 import { isIP } from 'node:net';
-import { refusalFailure, wrongUsageFailure, type Failure } from '../../../core/failure.ts';
+import { advise, refusalFailure, wrongUsageFailure, type Failure } from '../../../core/failure.ts';
 import type { NodeDetails } from '../../../core/protocol/inspection.ts';
 import type { EtcdSetup } from '../../../core/protocol/messages.ts';
 import { hostOf, isLoopback } from '../../../core/url.ts';
@@ -15,7 +15,11 @@ export interface NodeAddressChange {
 export function parseAddresses(words: readonly string[]): ReadonlyMap<string, string> {
   const given = new Map<string, string>();
   const wrong = (what: string) =>
-    wrongUsageFailure({ reason: 'wrong-usage', what, next: 'kubectl etcd readdress cp1=10.0.1.11 cp2=10.0.1.12' });
+    wrongUsageFailure({
+      reason: 'wrong-usage',
+      what,
+      next: advise`$ kubectl etcd readdress cp1=10.0.1.11 cp2=10.0.1.12`,
+    });
   for (const word of words) {
     const [, node, text = ''] = /^([^=]+)=\[?([^\]%]+)\]?$/.exec(word) ?? [];
     if (node === undefined || isIP(text) === 0) throw wrong(`"${word}" is not NODE=ADDRESS, with an IP address`);
@@ -86,7 +90,7 @@ export function resolveAddressChange(
     node,
     what: `cannot tell which address ${to} replaces`,
     why: `etcd advertises ${[...etcd.peerUrls, ...etcd.advertisedClientUrls].join(', ')}`,
-    next: `change the URLs in ${etcd.configFile ?? etcd.environmentFile ?? etcd.source}; then: kubectl etcd readdress`,
+    next: advise`change the URLs in ${etcd.configFile ?? etcd.environmentFile ?? etcd.source}; then: $ kubectl etcd readdress`,
   });
 }
 
@@ -97,6 +101,6 @@ function unclear({ node, lostAddresses }: NodeDetails): Failure {
     node,
     what: `the machine does not have the address ${missing.join(', ')}, and its new address is unclear`,
     why: unused.length === 0 ? undefined : `it has ${unused.join(', ')}`,
-    next: `name the address: kubectl etcd readdress ${node}=ADDRESS`,
+    next: advise`name the address: $ kubectl etcd readdress ${node}=ADDRESS`,
   });
 }

@@ -1,5 +1,5 @@
 /** What must change on one node when addresses move. Pure. */
-import { refusalFailure } from '../../../core/failure.ts';
+import { advise, refusalFailure } from '../../../core/failure.ts';
 import {
   applyAddressMappings,
   type AddressesReply,
@@ -100,7 +100,7 @@ function pairOf({ role, file, keyFile }: CertificateReport, details: NodeDetails
       reason: 'authority-unusable',
       node: details.node,
       what: `${file} must name the new address, but the key of its CA is not on this node`,
-      next: "copy the CA's key next to its certificate, or issue this certificate on the machine that has that key; then run this again",
+      next: advise`copy the CA's key next to its certificate, or issue this certificate on the machine that has that key; then run this again`,
     });
   const signer = { certFile: authority.file, keyFile: authority.keyFile };
   return { certFile: file, keyFile, authority: signer, profile: defaultCertificateProfile(role, details.node, etcd) };

@@ -1,6 +1,7 @@
+import { inLines } from '../../../core/advice.ts';
 import { schedulesReply } from '../../../core/backup/messages.ts';
 import { backupPath } from '../../../core/backup/paths.ts';
-import { catchFailure, exitCode, Failure, formatFailureSummary, type ExitCode } from '../../../core/failure.ts';
+import { advise, catchFailure, exitCode, Failure, formatFailureSummary, type ExitCode } from '../../../core/failure.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import { requestBackupWithProgress } from '../../backups/save/ask-for-backup.ts';
 import { saveFromUndamagedMember } from '../../backups/save/from-sound-member.ts';
@@ -31,20 +32,21 @@ export async function finishRebuild(rebuild: RebuildInputs, parts: Parts): Promi
   const bare = rebuild.workers.filter(({ joined }) => joined === undefined).map(({ name }) => name);
   if (bare.length > 0)
     terminal.note(
-      `Still to do: ${bare.join(', ')} must join again. On a control-plane node, print the command for that: kubeadm token create --print-join-command`,
+      advise`Still to do: ${bare.join(', ')} must join again. On a control-plane node, print the command for that: $ kubeadm token create --print-join-command`,
     );
   const isSaved = await backUp(parts);
-  if (!rebuild.backup.snapshot.hasAgents) terminal.note('Next, let Kubernetes manage the agents: kubectl etcd install');
+  if (!rebuild.backup.snapshot.hasAgents)
+    terminal.note(advise`Next, let Kubernetes manage the agents: $ kubectl etcd install`);
   return isSaved && areConnected && bare.length === 0 ? exitCode.done : exitCode.degraded;
 }
 
 function finishRehearsal({ name, machines }: RebuildInputs, { terminal }: CommandContext): ExitCode {
   terminal.note(
-    [
+    inLines([
       `The rehearsal has succeeded: ${name} is up, without workers or backups.`,
-      `To look at it, log in to ${machines[0]?.destination ?? ''}, and run as root: kubectl-etcd status`,
+      advise`To look at it, log in to ${machines[0]?.destination ?? ''}, and run as root: $ kubectl-etcd status`,
       "When you are done, erase its machines. They hold the original's keys and Secrets.",
-    ].join('\n'),
+    ]),
   );
   return exitCode.done;
 }
@@ -75,8 +77,7 @@ export async function finishWorkers(rebuild: RebuildInputs, { connection, logins
   const left = backup.cluster.nodes.filter(({ name, isControlPlane }) => !isControlPlane && !moved.includes(name));
   if (left.length > 0)
     terminal.note(`The workers still look for the API servers at ${old.endpoint}. Run this for each:`);
-  for (const { name, addresses } of left)
-    terminal.note(`  ${quotedCommand`ssh ${guessSshAsRoot(addresses[0] ?? name, line)}`}`);
+  for (const { name, addresses } of left) terminal.note(advise`  $ ssh ${guessSshAsRoot(addresses[0] ?? name, line)}`);
   return moved.length === workers.length;
 }
 
@@ -92,7 +93,7 @@ async function backUp({ connection, context }: Parts): Promise<boolean> {
     if (schedule === undefined) {
       progress.end();
       terminal.note(
-        'warning: no schedule makes backups; to set one up: kubectl etcd install --backup-to s3://BUCKET/PREFIX --every 2h',
+        advise`warning: no schedule makes backups; to set one up: $ kubectl etcd install --backup-to s3://BUCKET/PREFIX --every 2h`,
       );
       return false;
     }
@@ -102,7 +103,9 @@ async function backUp({ connection, context }: Parts): Promise<boolean> {
       requestBackupWithProgress({ connection, node, target: backupPath.run, json, progress, signal }),
     );
     progress.end();
-    terminal.note(`Saved ${name} to ${schedule.store}; scheduled backups continue: kubectl etcd schedule status`);
+    terminal.note(
+      advise`Saved ${name} to ${schedule.store}; scheduled backups continue: $ kubectl etcd schedule status`,
+    );
     return true;
   } catch (thrown) {
     signal.throwIfAborted();

@@ -1,7 +1,7 @@
 /** Inspects new machines, on which etcd has never run. */
 import { omitUndefined } from '../../../core/defined.ts';
 import { etcdVersionHasBehavior } from '../../../core/etcd-versions.ts';
-import { Failure } from '../../../core/failure.ts';
+import { advise, Failure } from '../../../core/failure.ts';
 import { memberHostReply } from '../../../core/operation/member-host.ts';
 import { memberPath } from '../../../core/operation/member-requests.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
@@ -76,7 +76,7 @@ async function inspectMachine(
       what: 'etcd cannot be started on this machine',
       node: node.name,
       why: late.what,
-      next: 'on the machine: journalctl -u kubelet; then run the same command again',
+      next: advise`on the machine: $ journalctl -u kubelet; then run the same command again`,
     });
   // If the image hasn't been pulled and its name has no version, it is still the one that wrote the snapshot.
   const isKnown = oldVersion !== undefined && etcdVersionHasBehavior(oldVersion, 'hasKnownDataLayout');

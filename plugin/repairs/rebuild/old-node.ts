@@ -2,7 +2,7 @@
 import { posix } from 'node:path';
 import { readBundleIndex, findBundledSystemdUnit, type BundledSystemdUnit } from '../../../core/bundle/contents.ts';
 import { filesInComponentFlags, findStaticPodManifest, type BundleFiles } from '../../../core/bundle/lacks.ts';
-import { refusalFailure } from '../../../core/failure.ts';
+import { advise, refusalFailure } from '../../../core/failure.ts';
 import { hostOf } from '../../../core/url.ts';
 import type { ClusterInSnapshot } from './recorded-cluster.ts';
 
@@ -49,7 +49,7 @@ export function readBackedUpNode(files: BundleFiles, cluster: ClusterInSnapshot)
       reason: 'bundle-incomplete',
       what: 'the bundle does not say which node it is from',
       why: name === undefined ? 'etcd has no --name' : 'the API server has no --advertise-address',
-      next: 'rebuild from another snapshot; to see what its recovery bundle contains: kubectl etcd bundle show',
+      next: advise`rebuild from another snapshot; to see what its recovery bundle contains: $ kubectl etcd bundle show`,
     });
   const port = flagOf('kube-apiserver', 'secure-port') ?? '6443';
   const kubeletConf =

@@ -86,7 +86,7 @@ export async function readSavedFiles(source: string, options: Options): Promise<
     options.signal.throwIfAborted();
     if (cause instanceof Failure && cause.reason === 'pki-unusable') throw cause;
     const next =
-      (cause instanceof Failure ? cause.next : undefined) ?? '--pki takes a folder or an archive that you can read';
+      (cause instanceof Failure ? cause.advice : undefined) ?? '--pki takes a folder or an archive that you can read';
     throw wrongUsageFailure({
       reason: 'pki-unusable',
       what: `cannot read ${source}`,

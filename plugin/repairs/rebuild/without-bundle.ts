@@ -3,7 +3,7 @@ import { readFile, stat } from 'node:fs/promises';
 import { homedir } from 'node:os';
 import { posix } from 'node:path';
 import type { BundleFiles } from '../../../core/bundle/lacks.ts';
-import { messageOf, refusalFailure, wrongUsageFailure } from '../../../core/failure.ts';
+import { advise, messageOf, refusalFailure, wrongUsageFailure, nothingTouched } from '../../../core/failure.ts';
 import { decodeYaml } from '../../../core/files/yaml-encoding.ts';
 import { AtRestEncryptionKeys } from '../../../core/keyspace/decrypt.ts';
 import type { DecryptionKeys } from '../../../core/seal/unseal.ts';
@@ -62,7 +62,7 @@ export async function deriveBackup(
         reason: 'pki-unusable',
         what: `${flags.pki} does not fit this snapshot`,
         why: search.why,
-        next: "nothing was touched; give a copy of an old control-plane node's /etc/kubernetes/pki; if the keys are lost, omit --pki to get new ones",
+        next: advise`${nothingTouched}; give a copy of an old control-plane node's /etc/kubernetes/pki; if the keys are lost, omit --pki to get new ones`,
       });
     if (search.hasPki) skipped.add(`${saved.source} is not used: ${search.why}`);
   }

@@ -1,4 +1,4 @@
-import { Failure, refusalFailure } from '../../../core/failure.ts';
+import { advise, Failure, refusalFailure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { nodeDetailsPath, nodeDetails } from '../../../core/protocol/inspection.ts';
 import { hostOf } from '../../../core/url.ts';
@@ -44,7 +44,7 @@ export async function assertNoPartialReaddress(
         reason: 'address-not-certified',
         node,
         what: `etcd has moved to ${lacking.join(', ')}, which the certificate ${peer?.file ?? ''} does not cover`,
-        next: 'to issue new certificates and bring the cluster back: kubectl etcd readdress',
+        next: advise`to issue new certificates and bring the cluster back: $ kubectl etcd readdress`,
       });
   }
 }

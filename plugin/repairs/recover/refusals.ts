@@ -2,7 +2,7 @@
 import type { MembersInspection } from '../member/membership.ts';
 import { buildQuorumView } from '../../../core/cluster-view/quorum.ts';
 import { memberGroupOfNode } from '../../../core/cluster-view/view.ts';
-import { exitCode, refusalFailure, type Failure } from '../../../core/failure.ts';
+import { advise, exitCode, refusalFailure, type Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
 import type { MemberWithStatus } from '../../../core/protocol/messages.ts';
@@ -170,8 +170,8 @@ export function quorumExistsRefusals(
       why: 'a recovery would stop all members, and build a new cluster from one of them',
       next:
         away.length === 0
-          ? 'kubectl etcd status'
-          : `bring back what is missing (${away.join(', ')}); to see how: kubectl etcd doctor`,
+          ? advise`$ kubectl etcd status`
+          : advise`bring back what is missing (${away.join(', ')}); to see how: $ kubectl etcd doctor`,
     }),
   ];
 }

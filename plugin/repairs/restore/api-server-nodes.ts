@@ -1,7 +1,7 @@
 /** Nodes that run an API server but no member, and their part in a restore or recovery. Pure. */
 import { nodeByAddress, type NodeAddresses } from '../../../core/cluster-view/node-of-member.ts';
 import { omitUndefined } from '../../../core/defined.ts';
-import { refusalFailure, type Failure } from '../../../core/failure.ts';
+import { advise, refusalFailure, type Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { EtcdServers, Phase, Plan, Step } from '../../../core/operation/plan.ts';
 import { type Workload, isApiServer, isControlPlane } from '../../../core/operation/workload.ts';
@@ -91,7 +91,7 @@ function noEtcdMachines(nodes: readonly NodeState[]): Failure {
     reason: 'etcd-external',
     what: 'etcd runs on other machines, which have no agents yet',
     why: `the API servers use ${servers.join(', ')}`,
-    next: 'install the agents on every etcd machine: kubectl etcd install --ssh root@HOST,...',
+    next: advise`install the agents on every etcd machine: $ kubectl etcd install --ssh root@HOST,...`,
   });
 }
 
@@ -101,7 +101,7 @@ function notReached(node: string, failure: Failure): Failure {
     node,
     what: 'its agent does not answer, so an API server there cannot be stopped',
     why: failure.message,
-    next: `bring the node back; or if it is powered off, add --dead ${node}`,
+    next: advise`bring the node back; or if it is powered off, add --dead ${node}`,
   });
 }
 

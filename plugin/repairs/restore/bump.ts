@@ -1,5 +1,5 @@
 import type { SnapshotFacts } from '../../../core/backup/examine.ts';
-import { refusalFailure, wrongUsageFailure } from '../../../core/failure.ts';
+import { advise, refusalFailure, wrongUsageFailure } from '../../../core/failure.ts';
 import type { RestorableNode } from './ready-node.ts';
 
 /** Used when the cluster's last revision is unknown. */
@@ -83,7 +83,7 @@ export function chooseRestoreRevisionBump(
       reason: 'revision-bump-impossible',
       what: "etcd's own tools on these nodes cannot bump the revision",
       why,
-      next: 'to restore without a bump, add --bump-revision 0; bumping needs etcd 3.5.10 or 3.4.27',
+      next: advise`to restore without a bump, add --bump-revision 0; bumping needs etcd 3.5.10 or 3.4.27`,
     });
   }
   if (flag !== 'auto') {

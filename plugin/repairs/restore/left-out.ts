@@ -2,7 +2,7 @@
  * Chooses the nodes to restore. Other nodes may be left out only if they can't form a quorum of the old cluster, or if
  * the user declares them dead. Pure.
  */
-import { refusalFailure, wrongUsageFailure, type Failure } from '../../../core/failure.ts';
+import { advise, refusalFailure, wrongUsageFailure, type Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import type { MemberWithStatus } from '../../../core/protocol/messages.ts';
@@ -151,7 +151,7 @@ function quorumRefusals(
       reason: 'left-out-quorum',
       what: `${left.join(', ')} would be left out, and could continue as the old cluster`,
       why: `${according}${left.length} of the old cluster's ${members.length} members are enough for a quorum, so it could keep running beside the restored cluster`,
-      next: `power them off, and declare each of them dead: --dead ${left.join(',')}; or switch ${left.join(', ')} on, or reconnect them, to include them`,
+      next: advise`power them off, and declare each of them dead: --dead ${left.join(',')}; or switch ${left.join(', ')} on, or reconnect them, to include them`,
     }),
   ];
 }
@@ -180,7 +180,7 @@ function answeringRefusal(nodeState: NodeState | undefined, isDeclaredDead: bool
         ? 'this node would be left out, but its agent answers: its etcd may start again at any time'
         : 'this node would be left out, but its etcd is running',
     why: 'its etcd would keep running with the old data',
-    next: 'add the node to --nodes, if its agent answers; or power it off, and name it in --dead',
+    next: advise`add the node to --nodes, if its agent answers; or power it off, and name it in --dead`,
   });
 }
 
@@ -194,7 +194,7 @@ function etcdAnswersRefusal({ endpoint }: MemberWithStatus, node: string, isDecl
     node,
     what: `this node ${isDeclaredDead ? 'is listed in --dead' : 'would be left out'}, but its etcd answers${endpoint === undefined ? '' : ` at ${endpoint}`}`,
     why: 'its etcd would keep running with the old data',
-    next: 'power it off; or bring its agent back to include it',
+    next: advise`power it off; or bring its agent back to include it`,
   });
 }
 

@@ -1,8 +1,9 @@
 /** Finds every reason to refuse a restore before anything is touched. */
+import { inLines } from '../../../core/advice.ts';
 import type { SnapshotFacts } from '../../../core/backup/examine.ts';
 import { newerSnapshotRefusals } from '../../../core/backup/newer-etcd.ts';
 import { minorOf } from '../../../core/etcd-versions.ts';
-import { refusalFailure, type Failure } from '../../../core/failure.ts';
+import { advise, refusalFailure, type Failure } from '../../../core/failure.ts';
 import { findMissingEncryptionKeys } from '../../../core/keyspace/decryptable.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { quotedCommand } from '../../../core/shell.ts';
@@ -74,9 +75,12 @@ function notReached(node: string, failure: Failure): Failure {
     node,
     what: 'its agent does not answer, and every member must be restored',
     why: failure.message,
-    next: [failure.next, `if the node is gone for good and powered off, add --dead ${node} to restore to the others`]
-      .filter(Boolean)
-      .join('\n'),
+    next: inLines(
+      [
+        failure.advice,
+        `if the node is gone for good and powered off, add --dead ${node} to restore to the others`,
+      ].filter(Boolean),
+    ),
   });
 }
 
@@ -98,10 +102,10 @@ function nodeStateRefusals(nodeState: NodeState, mayBeFenced: boolean): Failure[
         node,
         what: `this node is fenced by operation ${fencedBy}, which left it out`,
         why: 'its agent keeps etcd and the API server stopped',
-        next: [
-          `to restore to the other nodes, list them in --nodes; or bring this one back first: kubectl etcd member rejoin ${node}`,
+        next: inLines([
+          advise`to restore to the other nodes, list them in --nodes; or bring this one back first: $ kubectl etcd member rejoin ${node}`,
           'if all others are gone for good and powered off: list them in --dead to restore to the fenced nodes',
-        ].join('\n'),
+        ]),
       }),
     ];
   return [
@@ -131,7 +135,7 @@ function authenticationRefusals({ file, authEnabled }: SnapshotFacts): Failure[]
       reason: 'snapshot-wants-user',
       what: `authentication is enabled in ${file}: the restored etcd would refuse API servers and agents`,
       why: 'Kubernetes uses certificates, not etcd users',
-      next: 'restore the snapshot into a temporary directory with etcdutl, and start etcd there; turn authentication off: etcdctl --user root auth disable; then save a new snapshot',
+      next: advise`restore the snapshot into a temporary directory with etcdutl, and start etcd there; turn authentication off: $ etcdctl --user root auth disable; then save a new snapshot`,
     }),
   ];
 }

@@ -1,7 +1,8 @@
 /** Decides whether a snapshot is from this cluster. Pure. */
 import { unchosenClusterName } from '../../../core/access/register.ts';
+import { inLines } from '../../../core/advice.ts';
 import type { SnapshotFacts } from '../../../core/backup/examine.ts';
-import { refusalFailure, type Failure } from '../../../core/failure.ts';
+import { advise, refusalFailure, type Failure, nothingTouched } from '../../../core/failure.ts';
 import type { ClusterIdentifiers } from '../../../core/protocol/cluster-marks.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import { unknownEtcdClusterId } from '../../../core/snapshot/confirmed.ts';
@@ -160,10 +161,10 @@ export function snapshotOriginRefusals(identities: ClusterIdentityEvidence): Fai
       reason: 'snapshot-not-kubernetes',
       what: `${file} is not a backup of a Kubernetes cluster`,
       why: `it holds ${contentsText[contents]}, and would replace all objects of ${cluster.name}`,
-      next: [
-        'nothing was touched; to see what your other backups hold: kubectl etcd snapshot list ./FOLDER',
+      next: inLines([
+        advise`${nothingTouched}; to see what your other backups hold: $ kubectl etcd snapshot list ./FOLDER`,
         'to restore it anyway: --allow-non-kubernetes',
-      ].join('\n'),
+      ]),
     }),
   ];
 }
@@ -211,10 +212,10 @@ function otherClusterRefusals(identities: ClusterIdentityEvidence): Failure[] {
         reason: 'snapshot-cluster-unknown',
         what: 'it is unknown whether this snapshot is from this cluster',
         why: [...comparison(identities), verdict.because].join('\n'),
-        next: [
-          `nothing was touched; to see what it holds: ${quotedCommand`kubectl etcd snapshot objects ${snapshot.file}`}`,
+        next: inLines([
+          advise`${nothingTouched}; to see what it holds: $ kubectl etcd snapshot objects ${snapshot.file}`,
           `to restore it, whichever cluster it is from: ${flag}`,
-        ].join('\n'),
+        ]),
         overrule,
       }),
     ];
@@ -223,7 +224,7 @@ function otherClusterRefusals(identities: ClusterIdentityEvidence): Failure[] {
       reason: 'different-cluster',
       what: 'this snapshot is from another cluster',
       why: [...comparison(identities), ...howTheyDiffer(identities)].join('\n'),
-      next: `nothing was touched; to restore it anyway: ${flag}`,
+      next: advise`${nothingTouched}; to restore it anyway: ${flag}`,
       overrule,
     }),
   ];

@@ -1,5 +1,5 @@
 /** Turns a choice into what the user is told: a refusal, or the backup and what was passed over. */
-import { refusalFailure } from '../../../core/failure.ts';
+import { advise, refusalFailure } from '../../../core/failure.ts';
 import type { SurveyedBackup } from '../../../core/protocol/found-backups.ts';
 import { anyCluster, type BackupChoice, type WantedCluster } from '../../../core/survey/choose.ts';
 import { backupName, describeBackup, describeSkipped } from '../../../core/survey/describe.ts';
@@ -24,7 +24,7 @@ export function acceptChoice(
       why:
         [...backups.slice(0, mostNamed).map(line), ...more].join('\n') || 'none of its files is a full etcd database',
       next: backups.some(({ verdict }) => verdict.state === 'damaged')
-        ? 'to see what a damaged file still holds: kubectl etcd salvage FILE --dry-run'
+        ? advise`to see what a damaged file still holds: $ kubectl etcd salvage FILE --dry-run`
         : undefined,
     });
   }
@@ -34,7 +34,7 @@ export function acceptChoice(
       reason: 'import-ambiguous',
       what: `it is unclear which snapshot in ${title} to use`,
       why: [`${line(best)} looks newest`, ...rivals.map(({ backup, why }) => `${line(backup)} ${why}`)].join('\n'),
-      next: 'give the name of the one that you mean; to see what it holds: kubectl etcd snapshot objects SNAPSHOT',
+      next: advise`give the name of the one that you mean; to see what it holds: $ kubectl etcd snapshot objects SNAPSHOT`,
     });
   terminal.note(`Using ${line(best)}, the newest usable snapshot in ${title}`);
   describeSkipped(backups, choice).forEach(warn);

@@ -1,7 +1,7 @@
 /** Opens whatever is at a path on this machine: a file, an archive, a data directory or a folder of backups. */
 import { readdir, stat } from 'node:fs/promises';
 import { basename, dirname, join, resolve } from 'node:path';
-import { refusalFailure } from '../../../core/failure.ts';
+import { advise, refusalFailure } from '../../../core/failure.ts';
 import { quotedCommand, userCommand } from '../../../core/shell.ts';
 import { manifestPath, readManifest, type SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import { parseBackupFileName } from '../../../core/snapshot/store-names.ts';
@@ -62,7 +62,7 @@ export async function openFolder(folder: string, opening: Opening, beforeMs?: nu
     reason: 'import-ambiguous',
     what: `${folder} has signed backups, but the newest snapshot in it is unsigned`,
     why: `nothing shows who wrote ${chosen.title}`,
-    next: quotedCommand`if you trust that file, name it instead of the folder; for the newest signed backup, use: latest --store ${resolve(folder)}`,
+    next: advise`if you trust that file, name it instead of the folder; for the newest signed backup, use: latest --store ${quotedCommand`${resolve(folder)}`}`,
   });
 }
 

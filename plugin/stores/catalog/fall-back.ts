@@ -1,4 +1,4 @@
-import { Failure } from '../../../core/failure.ts';
+import { advise, Failure } from '../../../core/failure.ts';
 import { userCommand } from '../../../core/shell.ts';
 import { areRelated } from '../../../core/snapshot/lineage.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
@@ -40,8 +40,7 @@ export async function withFallbackBackupHint(
     signal.throwIfAborted();
     if (!(thrown instanceof Failure)) throw thrown;
     if (thrown.reason !== 'no-verified-snapshot') return failure;
-    const next =
-      'no earlier backup here can be restored without this file; to find a later one: kubectl etcd snapshot list STORE';
+    const next = advise`no earlier backup here can be restored without this file; to find a later one: $ kubectl etcd snapshot list STORE`;
     return new Failure({ reason, what, node, why, next, exit, cause: failure });
   }
 }

@@ -1,5 +1,5 @@
 /** Resolves `latest`, and explains any newer snapshots that are skipped. */
-import { refusalFailure, type Failure } from '../../../core/failure.ts';
+import { advise, refusalFailure, type Failure } from '../../../core/failure.ts';
 import { isSameCluster } from '../../../core/retention/candidate.ts';
 import { writtenByCopy } from '../../../core/retention/own.ts';
 import { quotedCommand, userCommand } from '../../../core/shell.ts';
@@ -132,11 +132,11 @@ export function latestSnapshotOf(
     next:
       usable === undefined
         ? listAll
-        : `${quotedCommand`kubectl etcd snapshot verify ${usable.name} --store STORE`}; to use it anyway, give its name`,
+        : advise`$ kubectl etcd snapshot verify ${usable.name} --store STORE; to use it anyway, give its name`,
   });
 }
 
-const listAll = 'list all snapshots: kubectl etcd snapshot list STORE --all-clusters';
+const listAll = advise`list all snapshots: $ kubectl etcd snapshot list STORE --all-clusters`;
 
 function noSnapshotOf(cluster: ClusterSelector): string {
   return `the store has no verified and signed snapshot${cluster === undefined ? '' : ` of ${cluster.name}`}`;
@@ -181,7 +181,7 @@ function noneOfCluster(cluster: ClusterSelector, others: readonly Candidate[], i
   return refusalFailure({
     ...facts,
     why: `it has snapshots of ${names.join(', ')}; ${ours}`,
-    next: isForRestore ? `${listAll}\nto use the latest backup of ${describe(first)}, add ${flag}` : listAll,
+    next: isForRestore ? advise`${listAll}\nto use the latest backup of ${describe(first)}, add ${flag}` : listAll,
   });
 }
 
@@ -307,5 +307,5 @@ function tell(
   for (const { name, why } of passedOver.slice(0, mostTold))
     terminal.note(`warning: skipping ${name}, which is newer: ${why}`);
   const more = passedOver.length - mostTold;
-  if (more > 0) terminal.note(`warning: skipping ${more} more; to see them: kubectl etcd snapshot list STORE`);
+  if (more > 0) terminal.note(advise`warning: skipping ${more} more; to see them: $ kubectl etcd snapshot list STORE`);
 }

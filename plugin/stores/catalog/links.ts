@@ -1,5 +1,5 @@
 /** Finds the chain needed to restore an increment. */
-import { refusalFailure } from '../../../core/failure.ts';
+import { advise, refusalFailure } from '../../../core/failure.ts';
 import { userCommand } from '../../../core/shell.ts';
 import { BackupChains } from '../../../core/snapshot/increment/chain.ts';
 import { parseBackupFileName } from '../../../core/snapshot/store-names.ts';
@@ -43,7 +43,7 @@ export function findBackupWithChain({ entries }: Catalog, name: string): StoredS
     why: typeof links === 'string' ? links : undefined,
     next:
       earlier === undefined
-        ? 'list the snapshots: kubectl etcd snapshot list STORE'
+        ? advise`list the snapshots: $ kubectl etcd snapshot list STORE`
         : `the newest earlier one that can be restored: ${userCommand`${earlier.name}`}, from ${earlier.manifest.time}`,
   });
 }

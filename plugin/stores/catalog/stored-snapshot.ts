@@ -1,7 +1,7 @@
 import { historyReply } from '../../../core/backup/messages.ts';
 import type { BackupState } from '../../../core/backup/node-state.ts';
 import { backupPath } from '../../../core/backup/paths.ts';
-import { catchFailure, Failure, refusalFailure, wrongUsageFailure } from '../../../core/failure.ts';
+import { advise, catchFailure, Failure, refusalFailure, wrongUsageFailure } from '../../../core/failure.ts';
 import { historyOf } from '../../../core/snapshot/lineage.ts';
 import { manifestPath, parseManifest, type SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
@@ -91,7 +91,7 @@ export async function readCatalog(
     throw wrongUsageFailure({
       reason: 'store-directory-missing',
       what: `no such directory: ${(stores.all[0]?.url ?? '').replace(/^file:\/\//, '')}`,
-      next: 'check the path; list the stores of this cluster: kubectl etcd store list',
+      next: advise`check the path; list the stores of this cluster: $ kubectl etcd store list`,
     });
   return { entries: seenOnce(lists.flat()), unreached };
 }
@@ -148,7 +148,7 @@ export async function findStoredSnapshot(
   throw refusalFailure({
     reason: 'snapshot-missing',
     what: `${name} is not in ${stores.all[0]?.url ?? 'the store'}`,
-    next: 'list the snapshots: kubectl etcd snapshot list STORE',
+    next: advise`list the snapshots: $ kubectl etcd snapshot list STORE`,
   });
 }
 

@@ -1,6 +1,6 @@
 import { accessState } from '../../../core/access/messages.ts';
 import { accessApiPaths } from '../../../core/access/paths.ts';
-import { Failure, refusalFailure, formatFailureSummary } from '../../../core/failure.ts';
+import { advise, Failure, refusalFailure, formatFailureSummary, nothingTouched } from '../../../core/failure.ts';
 import { checkSignature } from '../../../core/seal/sign.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
@@ -134,12 +134,12 @@ export function enforceSignatureVerdict(
         reason: 'manifest-forged',
         what: `${name} or its manifest has been changed since it was signed`,
         why: why ?? undefined,
-        next: 'nothing was touched; choose another snapshot: kubectl etcd snapshot list STORE; find out who can write to the store',
+        next: advise`${nothingTouched}; choose another snapshot: $ kubectl etcd snapshot list STORE; find out who can write to the store`,
       });
     default: {
       const { what, so, reason } = doubts[verdict];
       if (!refused.includes(verdict)) return `${name} ${what}: ${so}`;
-      throw refusalFailure({ reason, what: `${name} ${what}`, why: so, next: `nothing was touched; ${next}` });
+      throw refusalFailure({ reason, what: `${name} ${what}`, why: so, next: advise`${nothingTouched}; ${next}` });
     }
   }
 }

@@ -326,7 +326,7 @@ test('recognizes a snapshot to which an old etcdctl has added a freelist, and na
   const bytes = gunzipSync(await readFile(path.join(import.meta.dirname, 'fixtures/inspected-by-etcdctl-3.2.db.gz')));
   const verdict = await verify(bytes);
   expect(verdict.problems).toMatchObject([{ reason: 'altered', likelyCause: 'opened-for-writing' }]);
-  const [, length] = /head -c (\d+)/.exec(adviceForSoundPages(verdict, 'a.db') ?? '') ?? [];
+  const [, length] = /head -c (\d+)/.exec(String(adviceForSoundPages(verdict, 'a.db'))) ?? [];
   expect(await verify(bytes.subarray(0, Number(length)))).toMatchObject({ sound: true, trailer: 'absent' });
 
   const whole = await readFixture('etcd35');

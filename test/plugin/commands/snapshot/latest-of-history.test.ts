@@ -35,7 +35,7 @@ async function latest(
       isForRestore: true,
       ...how,
       cluster: () => Promise.resolve(cluster),
-      terminal: { note: (text) => notes.push(text) },
+      terminal: { note: (text) => notes.push(String(text)) },
       signal,
     });
     return [name, ...notes];
