@@ -4,6 +4,7 @@
  */
 import * as v from 'valibot';
 import { maxStoresOrSchedules } from '../../core/access/register.ts';
+import type { Message } from '../../core/advice.ts';
 import { isNotifyUrl } from '../../core/backup/notify-url.ts';
 import { storeOrScheduleName } from '../../core/backup/schedule.ts';
 import { Failure, messageOf } from '../../core/failure.ts';
@@ -102,7 +103,7 @@ export function secretsNamedIn({ backups: { stores, schedules } }: Declaration):
 
 export function badDeclaration(
   why: string,
-  advice = 'correct the values or the Secret, and apply them again',
+  advice: Message = 'correct the values or the Secret, and apply them again',
 ): Failure {
   return new Failure({
     reason: 'bad-declaration',
