@@ -1,6 +1,6 @@
 import type { ExitCode } from '../../core/failure.ts';
 import type { NodeAssumption } from '../../core/operation/plan.ts';
-import type { Terminal } from '../report/terminal.ts';
+import type { Dialog, Terminal } from '../report/terminal.ts';
 import type { ClusterConnection } from './agent/connection.ts';
 
 /** kubectl's connection flags. */
@@ -49,6 +49,11 @@ export interface CommandContext {
   readonly open?: () => Promise<ClusterConnection>;
 }
 
+/** The context for reading a store or a snapshot, which planners do too. */
+export interface ReadContext extends Pick<CommandContext, 'environment' | 'signal'> {
+  readonly terminal: Dialog;
+}
+
 export type ClusterAccessFlags = ConnectionFlags & { readonly access?: string; readonly etcd?: string };
 
 /** What a command's implementation receives, in addition to its arguments. */
@@ -57,10 +62,4 @@ export interface CommandInput<Flags extends object = { readonly output?: string 
   readonly context: CommandContext;
   /** Connects to the agents. */
   readonly open: () => Promise<ClusterConnection>;
-}
-
-/** The context for an operation that must not begin unless these facts still hold, besides its caller's. */
-export function withAssumptions(context: CommandContext, more: readonly NodeAssumption[]): CommandContext {
-  const { assumes = [], recheck = () => Promise.resolve() } = context.grounds ?? {};
-  return { ...context, grounds: { assumes: [...assumes, ...more], recheck } };
 }

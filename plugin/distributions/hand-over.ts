@@ -15,7 +15,7 @@ import {
 import type { Installer } from '../../core/protocol/messages.ts';
 import { getNodeByName, openSession, type ClusterConnection } from '../connect/agent/connection.ts';
 import { formatValue } from '../report/output.ts';
-import type { Progress } from '../report/progress.ts';
+import { Progress } from '../report/progress.ts';
 import type { Terminal } from '../report/terminal.ts';
 import { formatSize, formatFileTimestamp } from '../report/units.ts';
 import { uploadSnapshotToNode, etcdManagerFolder, snapshotFileName, writeEtcdManagerBackup } from './deliver.ts';
@@ -37,7 +37,6 @@ export interface HandoverSnapshot {
   readonly takenAt: string | undefined;
   /** @throws {Failure} if the snapshot is from another cluster and the user hasn't allowed that. */
   readonly assertOurs: () => void;
-  readonly progress: Progress;
 }
 
 export type HandoverRequest =
@@ -197,7 +196,7 @@ function instructionsFor(
 
 /** Copies the snapshot to where the installer reads it. With --dry-run, only computes the path. */
 async function deliverSnapshot(
-  { file, localFile, sizeBytes, sha256, tokenHashes, takenAt, assertOurs, progress }: HandoverSnapshot,
+  { file, localFile, sizeBytes, sha256, tokenHashes, takenAt, assertOurs }: HandoverSnapshot,
   {
     connection,
     nodeStates,
@@ -208,6 +207,7 @@ async function deliverSnapshot(
   }: HandoverContext & { installer: Installer; first: ControlPlaneServer },
 ) {
   assertOurs();
+  using progress = new Progress(context.terminal, `reading ${file}`);
   const name = snapshotFileName(file);
   const delivered = flags.dryRun !== true;
   const folder = first.details?.folder;

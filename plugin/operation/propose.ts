@@ -6,10 +6,11 @@ import { catchFailure, type ExitCode, Failure } from '../../core/failure.ts';
 import type { NodeAssumption, Plan } from '../../core/operation/plan.ts';
 import type { Cluster } from '../cluster/cluster.ts';
 import type { ClusterConnection } from '../connect/agent/connection.ts';
-import type { CommandContext } from '../connect/context.ts';
+import type { CommandContext, ClusterAccessFlags, ReadContext } from '../connect/context.ts';
 import type { ConfirmationFlags } from '../report/ask.ts';
 import type { OutputFormat } from '../report/output.ts';
 import type { Progress } from '../report/progress.ts';
+import type { Prompts } from '../report/terminal.ts';
 import { type Effect, effectsOf } from '../safety/effects.ts';
 import type { Objection } from '../safety/guard.ts';
 import { type Consent, objectionsTo, review, type ReviewedPlan, reviewEffects } from '../safety/review.ts';
@@ -27,6 +28,16 @@ export interface Sources extends Pick<CommandContext, 'environment' | 'signal'> 
   /** For files that the proposal needs until it has run. */
   readonly held: AsyncDisposableStack;
   readonly consent: Consent;
+  /** Finds the access file, which has the stores and the signing CA if no agent answers. */
+  readonly access?: ClusterAccessFlags;
+  /** For a passphrase, or a snapshot on standard input. Without it, a repair that needs either is refused. */
+  readonly prompts?: Prompts;
+}
+
+/** What a planner is given. */
+export interface Planning extends Sources {
+  /** For reading stores and snapshots. Its notes come back with the proposal or refusal. */
+  readonly context: ReadContext;
 }
 
 /** What a repair is given once it runs. */
@@ -64,15 +75,17 @@ export interface OperationDraft
   /** Plans for the cluster as it is now, to show the user what has changed. */
   readonly planAgain?: (() => Promise<Draft>) | undefined;
   /** Runs after the operation has finished, and decides the exit code. */
-  readonly afterwards?: (run: RunContext) => Promise<ExitCode>;
+  readonly afterwards?: (run: RunContext, exit: ExitCode) => Promise<ExitCode>;
 }
 
 /** A repair whose plan needs something that a dry run must not make, such as a snapshot file. */
 export interface PreparationDraft extends Shown {
   readonly is: 'preparation';
   /** What the plan will do to the data, so that the guards can refuse before the work. */
-  readonly expects?: { readonly effects: readonly Effect[]; readonly cluster: Cluster };
-  readonly prepare: (run: RunContext, sources: Sources) => Promise<Draft>;
+  readonly expects?:
+    | { readonly effects: readonly Effect[]; readonly cluster: Cluster; readonly consent?: Consent }
+    | undefined;
+  readonly prepare: (run: RunContext, sources: Planning) => Promise<Draft>;
 }
 
 /** A repair without a new plan, such as clearing an alarm. It asks for confirmation itself, if it needs any. */
@@ -81,7 +94,7 @@ export interface ActionDraft extends Shown {
   readonly run: (run: RunContext) => Promise<ExitCode>;
 }
 
-export interface Refusal {
+export interface Refusal extends Pick<Shown, 'notes'> {
   readonly is: 'refusal';
   readonly failure: Failure;
   /** What a command does instead, such as printing an installer's own steps. @returns the failure to end with. */
@@ -102,11 +115,21 @@ export type Proposal = ((OperationDraft & { readonly reviewed: ReviewedPlan }) |
 export type Propose<Request> = (request: Request, sources: Sources) => Promise<Proposal | Refusal>;
 
 /** Makes a repair's `propose` from its planner. A Failure that the planner throws becomes a refusal. */
-export function proposing<Request>(draft: (request: Request, sources: Sources) => Promise<Draft>): Propose<Request> {
+export function proposing<Request>(draft: (request: Request, sources: Planning) => Promise<Draft>): Propose<Request> {
   return async (request, sources) => {
-    const outcome = await catchFailure(draft(request, sources).then((made) => reviewDraft(made, sources)));
+    const { environment, signal, prompts } = sources;
+    const notes: string[] = [];
+    let isPlanning = true;
+    // A snapshot may have to be fetched again while the repair runs, long after the notes were returned.
+    const note = (message: string) => (isPlanning ? notes.push(message) : prompts?.note(message));
+    const context = { environment, signal, terminal: { note, prompts } };
+    const outcome = await catchFailure(
+      draft(request, { ...sources, context }).then((made) => reviewDraft(made, sources)),
+    );
+    isPlanning = false;
     sources.signal.throwIfAborted();
-    return outcome instanceof Failure ? { is: 'refusal', failure: outcome } : outcome;
+    if (outcome instanceof Failure) return { is: 'refusal', failure: outcome, notes };
+    return { ...outcome, notes: [...notes, ...(outcome.notes ?? [])] };
   };
 }
 
@@ -115,8 +138,8 @@ async function reviewDraft(draft: Draft, sources: Sources): Promise<Proposal | R
   if (draft.is === 'operation') return await reviewOperation(draft, sources);
   if (draft.is === 'action' || draft.expects === undefined)
     return { ...draft, effects: [], objections: [], warnings: [] };
-  const { effects, cluster } = draft.expects;
-  const warnings = reviewEffects(effects, cluster, sources.consent);
+  const { effects, cluster, consent } = draft.expects;
+  const warnings = reviewEffects(effects, cluster, { ...sources.consent, ...consent });
   return { ...draft, effects, objections: objectionsTo(effects, cluster), warnings };
 }
 

@@ -4,7 +4,7 @@ import { exitCode, Failure, formatFailureSummary, type ExitCode } from '../../co
 import { once } from '../../core/once.ts';
 import type { NodeAssumption } from '../../core/operation/plan.ts';
 import type { ClusterConnection } from '../connect/agent/connection.ts';
-import type { CommandInput } from '../connect/context.ts';
+import type { CommandInput, ClusterAccessFlags } from '../connect/context.ts';
 import { confirmDestructiveAction, type ConfirmationFlags } from '../report/ask.ts';
 import { formatValue, parseOutputFormat } from '../report/output.ts';
 import { Progress } from '../report/progress.ts';
@@ -14,7 +14,7 @@ import { withInitialAssumptions } from './assumptions.ts';
 import { type Proposal, type Propose, proposing, type Refusal, type RunContext } from './propose.ts';
 import { runOperation } from './run-operation.ts';
 
-export interface RepairFlags extends ConfirmationFlags {
+export interface RepairFlags extends ConfirmationFlags, ClusterAccessFlags {
   readonly dryRun?: boolean;
   readonly allowDataLoss?: boolean;
   readonly output?: string;
@@ -42,15 +42,24 @@ export async function runRepair<Request>(
   const isDryRun = flags.dryRun === true;
   await using held = new AsyncDisposableStack();
   const ofDoctor = { isStrict: context.isNested, isAutomatic: context.grounds !== undefined };
-  const consent = { allowDataLoss: flags.allowDataLoss, ...ofDoctor, ...input.consent };
+  const consent = { allowDataLoss: flags.allowDataLoss, isUnattended: flags.yes, ...ofDoctor, ...input.consent };
   const open = once(input.open);
   const ask = async <Asked>(proposer: Propose<Asked>, asked: Asked) => {
     using progress = new Progress(terminal, 'connecting to the nodes');
-    return await proposer(asked, { open, progress, held, consent, signal, environment });
+    return await proposer(asked, {
+      open,
+      progress,
+      held,
+      consent,
+      signal,
+      environment,
+      access: flags,
+      prompts: terminal,
+    });
   };
   for (let proposal = await ask(propose, request); ; proposal = await ask(proposing(proposal.prepare), run)) {
-    if (proposal.is === 'refusal') throw (await proposal.instead?.({ ...run, isDryRun })) ?? proposal.failure;
     for (const note of proposal.notes ?? []) terminal.note(note);
+    if (proposal.is === 'refusal') throw (await proposal.instead?.({ ...run, isDryRun })) ?? proposal.failure;
     if (proposal.is !== 'operation') for (const warning of proposal.warnings) terminal.note(`warning: ${warning}`);
     if (isDryRun) return printDryRun(proposal, run);
     if (proposal.is === 'action') return await proposal.run(run);
@@ -89,7 +98,7 @@ async function confirmAndRun(
   // Assumptions can only make a plan stricter, so it needs no second review.
   const plan = reviewedEarlier(withInitialAssumptions(proposal.reviewed, assumes));
   const exit = await runOperation({ ...proposal, ...run, plan });
-  return (await proposal.afterwards?.(run)) ?? exit;
+  return (await proposal.afterwards?.(run, exit)) ?? exit;
 }
 
 function documentOf(proposal: Proposal): object {

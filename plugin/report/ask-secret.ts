@@ -1,7 +1,7 @@
 import { createInterface } from 'node:readline/promises';
 import { Writable } from 'node:stream';
 import { exitCode, Failure } from '../../core/failure.ts';
-import type { Terminal } from './terminal.ts';
+import type { Dialog } from './terminal.ts';
 
 /**
  * Prompts for a secret without echoing it. The progress display is paused meanwhile.
@@ -10,18 +10,18 @@ import type { Terminal } from './terminal.ts';
  */
 export async function askSecret(
   question: string,
-  { terminal, signal }: { readonly terminal: Terminal; readonly signal: AbortSignal },
+  { terminal: { prompts }, signal }: { readonly terminal: Dialog; readonly signal: AbortSignal },
 ): Promise<string | undefined> {
-  if (!terminal.canAsk) return undefined;
+  if (prompts?.canAsk !== true) return undefined;
   signal.throwIfAborted();
-  using _still = terminal.holdLive();
+  using _still = prompts.holdLive();
   const gone = new AbortController();
   // Allow line editing, but discard the echo.
   const nowhere = new Writable({ write: (_chunk, _encoding, done) => done() });
-  const lines = createInterface({ input: terminal.input, output: nowhere, terminal: true, historySize: 0 });
+  const lines = createInterface({ input: prompts.input, output: nowhere, terminal: true, historySize: 0 });
   lines.once('SIGINT', () => gone.abort(interrupted()));
   lines.once('close', () => gone.abort());
-  terminal.ask(question);
+  prompts.ask(question);
   try {
     const answer = await lines.question('', { signal: AbortSignal.any([signal, gone.signal]) });
     return answer.trim() === '' ? undefined : answer.trim();
@@ -34,7 +34,7 @@ export async function askSecret(
   } finally {
     lines.close();
     // End the prompt's line, where the cursor still is.
-    terminal.note('');
+    prompts.note('');
   }
 }
 

@@ -33,6 +33,16 @@ function columnsOf({ columns = 0 }: OutputStream): number {
   return columns > 0 ? columns : usualColumns;
 }
 
+/** What needs a person: answering a prompt, or piping data in. */
+export type Prompts = Pick<Terminal, 'canAsk' | 'input' | 'takeInput' | 'holdLive' | 'ask' | 'note'>;
+
+/** All that code needs of a terminal if it has no results to print. */
+export interface Dialog {
+  readonly note: (message: string) => void;
+  /** Absent if nobody is there. */
+  readonly prompts?: Prompts | undefined;
+}
+
 export class Terminal {
   /** Colors for standard output. */
   readonly paint: Colorizer;
@@ -68,6 +78,10 @@ export class Terminal {
     stdout.on('error', (error) => this.#onResultsError(error));
     // If standard error fails, there is nowhere to report that, so the command just continues.
     stderr.on('error', () => (this.#stderrGone = true));
+  }
+
+  get prompts(): Prompts {
+    return this;
   }
 
   get input(): InputStream {

@@ -49,6 +49,8 @@ export interface Consent {
   readonly isStrict?: boolean | undefined;
   /** Set if `doctor --fix` chose the repair. Only a person may give up data that is ahead of the cluster's. */
   readonly isAutomatic?: boolean | undefined;
+  /** Set with --yes: nobody reads the plan before it runs. */
+  readonly isUnattended?: boolean | undefined;
   /** The IDs of the etcd clusters whose data the user has given up before. */
   readonly givenUp?: readonly string[];
 }

@@ -53,6 +53,12 @@ function listOf({ report, inexactKeys }: SalvageResult, verdict: KeyRecoveryStat
 
 /** The machine-readable report, which lists every key that wasn't recovered exactly. */
 export function salvageReportToJsonOutput({ report, inexactKeys }: SalvageResult) {
-  const keys = Array.from(inexactKeys(), (each) => ({ ...each, object: objectNameOf(each.key) }));
-  return { ...report, keys: keys.sort((one, other) => (one.key < other.key ? -1 : 1)) };
+  return {
+    ...report,
+    // There may be millions, so list them only if the document is printed.
+    get keys() {
+      const keys = Array.from(inexactKeys(), (each) => ({ ...each, object: objectNameOf(each.key) }));
+      return keys.sort((one, other) => (one.key < other.key ? -1 : 1));
+    },
+  };
 }

@@ -6,7 +6,7 @@ import { Failure, messageOf, wrongUsageFailure } from '../../core/failure.ts';
 import { streamFileChunks } from '../../core/files/file-bytes.ts';
 import { diskCauseOf } from '../../core/system-errors.ts';
 import { splitEntry } from '../../core/unpack/entry-name.ts';
-import type { CommandContext } from '../connect/context.ts';
+import type { ReadContext } from '../connect/context.ts';
 
 export type SnapshotInput =
   | { readonly kind: 'file'; readonly file: string; readonly entry?: string | undefined }
@@ -26,11 +26,11 @@ export const stdinArgument = '-';
  */
 export async function resolveSnapshotInput(
   given: string,
-  { terminal, signal }: Pick<CommandContext, 'terminal' | 'signal'>,
+  { terminal, signal }: Pick<ReadContext, 'terminal' | 'signal'>,
 ): Promise<SnapshotInput> {
   if (given === stdinArgument) {
-    const input = terminal.takeInput();
-    if (input.isTTY === true)
+    const input = terminal.prompts?.takeInput();
+    if (input === undefined || input.isTTY === true)
       throw wrongUsageFailure({
         reason: 'wrong-usage',
         what: '- stands for standard input, but nothing is piped in',

@@ -8,7 +8,7 @@ import { readManifest } from '../../core/snapshot/manifest.ts';
 import { isArchive, formatProbeLengthBytes } from '../../core/unpack/read-foreign.ts';
 import { isCompressedOrEncrypted } from '../../core/unpack/unwrap.ts';
 import type { Progress } from '../report/progress.ts';
-import type { Terminal } from '../report/terminal.ts';
+import type { Dialog } from '../report/terminal.ts';
 import { PrivateTempDirectory } from './private-folder.ts';
 import { inputUnreadableFailure, type SnapshotInput } from './find-input.ts';
 import { copyLiveDatabase, isLocked, wasWrittenLately } from './live-database.ts';
@@ -19,7 +19,7 @@ import { unpackSnapshotStream } from './unpack.ts';
 interface Parts {
   readonly identities: DecryptionKeys;
   readonly progress: Progress;
-  readonly terminal: Terminal;
+  readonly terminal: Dialog;
   readonly signal: AbortSignal;
   readonly warn: (text: string) => void;
   /** Leave a member's database as it is, without replaying its log. */

@@ -6,7 +6,7 @@ import { Failure, catchFailure } from '../../core/failure.ts';
 import { openSalvageFiles } from '../../core/salvage/open-remains.ts';
 import { salvage, type SalvageResult, type SalvageOptions } from '../../core/salvage/salvage.ts';
 import type { Progress } from '../report/progress.ts';
-import type { Terminal } from '../report/terminal.ts';
+import type { Dialog } from '../report/terminal.ts';
 import { createPartFile } from './create-part-file.ts';
 import { PrivateTempDirectory } from './private-folder.ts';
 import { countUnappliedEntries, ignoredWalWarning } from './ignored-log.ts';
@@ -60,7 +60,7 @@ export async function writeTemporarySnapshot(
 export async function replayWalIfNeeded(
   member: { readonly title: string; readonly database: string; readonly snap: string; readonly logFolder: string },
   held: AsyncDisposableStack,
-  parts: Parts & { readonly terminal: Terminal; readonly asStored?: boolean | undefined },
+  parts: Parts & { readonly terminal: Dialog; readonly asStored?: boolean | undefined },
 ): Promise<string> {
   const { title, database, snap, logFolder } = member;
   const { terminal, progress, signal } = parts;

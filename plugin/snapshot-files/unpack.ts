@@ -6,7 +6,7 @@ import { backupName } from '../../core/survey/describe.ts';
 import { describeDeltasAfter, isCompanionFile, isNamedLikeSnapshot } from '../../core/survey/names.ts';
 import { isMemberDatabasePath, extractThirdPartySnapshot } from '../../core/unpack/read-foreign.ts';
 import type { Progress } from '../report/progress.ts';
-import type { Terminal } from '../report/terminal.ts';
+import type { Dialog } from '../report/terminal.ts';
 import { createPartFile } from './create-part-file.ts';
 import { PrivateTempDirectory } from './private-folder.ts';
 import { WalSegmentCollector } from './ignored-log.ts';
@@ -27,7 +27,7 @@ export async function unpackSnapshotStream(options: {
   readonly manifest: SnapshotManifest | undefined;
   readonly identities: DecryptionKeys;
   readonly progress: Progress;
-  readonly terminal: Terminal;
+  readonly terminal: Dialog;
   readonly signal?: AbortSignal;
   readonly asStored?: boolean | undefined;
 }): Promise<PlainSnapshot> {

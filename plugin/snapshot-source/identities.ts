@@ -2,11 +2,11 @@ import { Failure } from '../../core/failure.ts';
 import { decryptAgeFileKey } from '../../core/seal/age-header.ts';
 import type { DecryptionKeys } from '../../core/seal/unseal.ts';
 import { listSavedAgeKeyFiles } from '../connect/agent/access-directory.ts';
-import type { CommandContext } from '../connect/context.ts';
+import type { ReadContext } from '../connect/context.ts';
 import { askSecret } from '../report/ask-secret.ts';
 import { parseIdentities, readIdentityFile } from './identity-file.ts';
 
-type Asking = Pick<CommandContext, 'terminal' | 'signal'>;
+type Asking = Pick<ReadContext, 'terminal' | 'signal'>;
 /** The input isn't echoed, so allow for typos. */
 const mostTries = 3;
 
@@ -65,7 +65,7 @@ async function askForIdentity(asking: Asking): Promise<readonly string[]> {
       return /^AGE-/i.test(answer) ? await parseIdentities(answer, 'what was typed') : await readFile(answer, asking);
     } catch (thrown) {
       if (!(thrown instanceof Failure) || tries === mostTries) throw thrown;
-      asking.terminal.note(thrown.message);
+      asking.terminal.prompts?.note(thrown.message);
     }
   }
 }

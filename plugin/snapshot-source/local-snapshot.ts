@@ -8,7 +8,7 @@ import { writeManifest, type SnapshotManifest } from '../../core/snapshot/manife
 import { mergeBackupChain } from '../../core/unpack/join-links.ts';
 import { chainReadFailure, UnreadableChainFileFailure } from '../../core/unpack/unreadable-link.ts';
 import type { Progress } from '../report/progress.ts';
-import type { Terminal } from '../report/terminal.ts';
+import type { Dialog } from '../report/terminal.ts';
 import { createPartFile } from '../snapshot-files/create-part-file.ts';
 import { PrivateTempDirectory } from '../snapshot-files/private-folder.ts';
 import { unpackSnapshotStream } from '../snapshot-files/unpack.ts';
@@ -43,6 +43,8 @@ export interface SnapshotOptions {
   readonly asStored?: boolean;
   /** The snapshot is to replace a cluster's data. A doubtful `latest` is then refused instead of warned about. */
   readonly isForRestore?: boolean;
+  /** Set if `doctor`, and not a person, asks for `latest`. */
+  readonly isAutomatic?: boolean;
 }
 
 /**
@@ -114,7 +116,7 @@ export async function findTrustedBackup(
   const how = {
     differentCluster: flags.differentCluster,
     isForRestore: options.isForRestore,
-    isAutomatic: parts.context.isNested,
+    isAutomatic: options.isAutomatic,
   };
   const stored = await catchFailure(
     findStoredSnapshot(stores, place.name, { cluster, trust, terminal, signal, ...how }),
@@ -186,7 +188,7 @@ export async function toPlainSnapshotFile(
     /** Asked which cluster is meant, if a folder has backups of several. */
     readonly parts?: StoreContext;
     readonly progress: Progress;
-    readonly terminal: Terminal;
+    readonly terminal: Dialog;
     readonly signal: AbortSignal;
   },
 ): Promise<LocalSnapshot> {

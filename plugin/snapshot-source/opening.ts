@@ -2,7 +2,7 @@
 import type { DecryptionKeys } from '../../core/seal/unseal.ts';
 import type { SnapshotVerificationResult } from '../../core/snapshot/verify.ts';
 import type { Progress } from '../report/progress.ts';
-import type { Terminal } from '../report/terminal.ts';
+import type { Dialog } from '../report/terminal.ts';
 import type { SignatureVerdict, SignatureVerdictsToReject } from '../stores/catalog/trust.ts';
 import type { StoreContext } from '../stores/reach-store.ts';
 import type { PlainSnapshot } from '../snapshot-files/plain-snapshot.ts';
@@ -22,7 +22,7 @@ export interface SnapshotSourceFlags {
   /** Also accept snapshots that this installation hasn't signed. */
   readonly allowUnsigned?: boolean;
   /** Selects a cluster, if there are backups of several. */
-  readonly differentCluster?: string;
+  readonly differentCluster?: string | undefined;
 }
 
 export interface Opening {
@@ -32,7 +32,7 @@ export interface Opening {
   readonly refused?: SignatureVerdictsToReject;
   readonly identities: DecryptionKeys;
   readonly progress: Progress;
-  readonly terminal: Terminal;
+  readonly terminal: Dialog;
   readonly signal: AbortSignal;
   /** Leave a member's database as it is, without replaying its log. */
   readonly asStored?: boolean | undefined;
@@ -46,7 +46,7 @@ export interface ConnectedOpening extends Opening {
 
 /** Prints each warning once, and adds them all to the snapshot. */
 export async function withWarnings(
-  terminal: Terminal,
+  terminal: Dialog,
   open: (warn: Opening['warn']) => Promise<LocalSnapshot>,
 ): Promise<LocalSnapshot> {
   const warnings = new Set<string>();

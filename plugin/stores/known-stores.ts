@@ -7,7 +7,7 @@ import { storeDefinition, type StoreDefinition } from '../../core/store/definiti
 import { askAnyAgent } from '../connect/agent/ask-agents.ts';
 import { syncAccessFileStores } from '../connect/agent/follow-stores.ts';
 import type { ClusterConnection } from '../connect/agent/connection.ts';
-import type { ClusterAccessFlags, CommandContext } from '../connect/context.ts';
+import type { ClusterAccessFlags, ReadContext } from '../connect/context.ts';
 import { resolveAccessFile } from '../connect/find-access.ts';
 
 export interface KnownStores {
@@ -26,7 +26,7 @@ export interface KnownStores {
 export async function loadKnownStores(options: {
   readonly open: () => Promise<ClusterConnection>;
   readonly flags: ClusterAccessFlags;
-  readonly context: CommandContext;
+  readonly context: ReadContext;
 }): Promise<KnownStores> {
   const { open, flags, context } = options;
   const { environment, signal } = context;

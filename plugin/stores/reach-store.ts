@@ -7,7 +7,7 @@ import { parseStoreUrl } from '../../core/store/parse-store-url.ts';
 import type { Store } from '../../core/store/store.ts';
 import { isForbidden } from '../connect/agent/ask-agents.ts';
 import { nodesWithAgent, type ClusterConnection } from '../connect/agent/connection.ts';
-import type { ClusterAccessFlags, CommandContext } from '../connect/context.ts';
+import type { ClusterAccessFlags, ReadContext } from '../connect/context.ts';
 import { storeDefinitionForAgent, storeDefinitionFromUrl } from './ad-hoc.ts';
 import { DirectStore } from './from-here.ts';
 import { loadKnownStores } from './known-stores.ts';
@@ -19,7 +19,7 @@ import { AgentProxiedStore } from './through-agent.ts';
 const answersWithinMs = 6_000;
 
 export interface StoreContext {
-  readonly context: CommandContext;
+  readonly context: ReadContext;
   readonly flags: ClusterAccessFlags;
   /** Connects to the cluster; repeated calls share one connection. */
   readonly open: () => Promise<ClusterConnection>;

@@ -22,7 +22,7 @@ test.each([
   'plugin/connect/agent/direct.ts',
   'plugin/backups/save/run-save.ts',
   'plugin/commands/snapshot/run-verify.ts',
-  'plugin/repairs/restore/run-restore.ts',
+  'plugin/commands/restore/run-restore.ts',
   'agent/main.ts',
   'agent/serve.ts',
   'agent/install/keep.ts',

@@ -244,4 +244,4 @@ export const { runResume } = await import('../../plugin/operation/resume/run-res
 export const { runRollback } = await import('../../plugin/operation/resume/run-rollback.ts');
 export const { runRetainedDataDelete } = await import('../../plugin/commands/kept/run-kept.ts');
 export const { runRecover } = await import('../../plugin/commands/recover/run-recover.ts');
-export const { runRestore } = await import('../../plugin/repairs/restore/run-restore.ts');
+export const { runRestore } = await import('../../plugin/commands/restore/run-restore.ts');

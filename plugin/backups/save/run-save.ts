@@ -6,13 +6,12 @@ import { once } from '../../../core/once.ts';
 import { whyMemberOutsideCluster } from '../../cluster/choose-member.ts';
 import { describeApiServerView } from '../../cluster/not-installed.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
-import type { CommandInput } from '../../connect/context.ts';
+import type { CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
 import { glyphs } from '../../report/glyphs.ts';
 import { formatNames, formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { formatDuration, formatSize, formatFileTimestamp } from '../../report/units.ts';
 import type { SaveFlags } from '../../snapshot-source/flags.ts';
-import type { StoreContext } from '../../stores/reach-store.ts';
 import { saveSnapshotFromDataDir } from './from-disk.ts';
 import { saveFromUndamagedMember } from './from-sound-member.ts';
 import { warnAboutSnapshotSource } from './outside.ts';
@@ -73,7 +72,7 @@ async function saveIntoFile({
   format,
 }: {
   readonly target: Exclude<SaveTarget, { kind: 'store' }>;
-  readonly parts: StoreContext;
+  readonly parts: CommandInput<ClusterAccessFlags>;
   readonly flags: SaveFlags;
   readonly format: 'table' | 'json' | 'yaml' | 'name';
 }): Promise<ExitCode> {

@@ -7,12 +7,13 @@ import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import { parseStoreUrl } from '../../../core/store/parse-store-url.ts';
 import { whyMemberOutsideCluster } from '../../cluster/choose-member.ts';
 import type { ClusterNodeInfo, ClusterConnection } from '../../connect/agent/connection.ts';
+import type { CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
 import { formatNames, formatValue } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { formatDuration, formatSize } from '../../report/units.ts';
 import { PrivateTempDirectory } from '../../snapshot-files/private-folder.ts';
 import type { SaveFlags } from '../../snapshot-source/flags.ts';
-import { openStoreDirectly, type ResolvedStore, type StoreContext } from '../../stores/reach-store.ts';
+import { openStoreDirectly, type ResolvedStore } from '../../stores/reach-store.ts';
 import { requestBackup } from './ask-for-backup.ts';
 import { saveFromUndamagedMember } from './from-sound-member.ts';
 import { warnAboutSnapshotSource } from './outside.ts';
@@ -26,7 +27,7 @@ interface SaveIntoStore {
   /** A user-chosen name in a local directory. */
   readonly fileName?: string;
   readonly seal: BackupEncodingOptions;
-  readonly parts: StoreContext;
+  readonly parts: CommandInput<ClusterAccessFlags>;
   readonly flags: SaveFlags;
   readonly format: 'table' | 'json' | 'yaml' | 'name';
 }

@@ -9,10 +9,11 @@ import { advise, exitCode, Failure } from '../../../core/failure.ts';
 import type { BackupEncodingOptions } from '../../../core/seal/seal.ts';
 import { isUrl, storeNamePattern } from '../../../core/store/store-name.ts';
 import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
+import type { CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
 import { Progress } from '../../report/progress.ts';
 import type { SaveFlags } from '../../snapshot-source/flags.ts';
 import { parseStoreLocation, type StoreLocation } from '../../stores/place.ts';
-import { findStore, type ResolvedStore, type StoreContext } from '../../stores/reach-store.ts';
+import { findStore, type ResolvedStore } from '../../stores/reach-store.ts';
 import { chooseEncodingFor } from '../destination.ts';
 import { requireUnusedPath } from './save.ts';
 
@@ -40,7 +41,11 @@ export async function resolveSaveTarget(
     flags,
     encoding,
     parts,
-  }: { readonly flags: SaveFlags; readonly encoding: EncodingSettings; readonly parts: StoreContext },
+  }: {
+    readonly flags: SaveFlags;
+    readonly encoding: EncodingSettings;
+    readonly parts: CommandInput<ClusterAccessFlags>;
+  },
 ): Promise<SaveTarget> {
   const inStore = async (place: StoreLocation) => {
     using _ = new Progress(parts.context.terminal, 'connecting to the cluster');
@@ -80,7 +85,7 @@ export async function resolveSaveTarget(
   return { kind: 'store', found, seal: chooseEncoding(encoding, undefined), fileName: basename(to) };
 }
 
-async function isStore(name: string, parts: StoreContext): Promise<boolean> {
+async function isStore(name: string, parts: CommandInput<ClusterAccessFlags>): Promise<boolean> {
   using progress = new Progress(parts.context.terminal, 'connecting to the cluster');
   const request = { target: storePath.stores, schema: storesReply };
   const { stores: known } = await askAnyAgent(await parts.open(), request, parts.context.signal);

@@ -10,7 +10,7 @@ import {
   outputFlag,
   sourceStoreFlag,
 } from '../../command-line/flags.ts';
-import type { RestoreFlags } from '../../repairs/restore/run-restore.ts';
+import type { RestoreFlags } from './run-restore.ts';
 
 export const restore = defineCommand({
   name: 'restore',
@@ -56,5 +56,5 @@ Works without an API server.`,
     ...operationExitCodes,
   },
   run: async (given: CommandHandlerInput<RestoreFlags>, snapshot: string) =>
-    (await import('../../repairs/restore/run-restore.ts')).runRestore({ ...given, given: snapshot }),
+    (await import('./run-restore.ts')).runRestore({ ...given, given: snapshot }),
 });

@@ -7,7 +7,7 @@ import {
   outputFlag,
   overwriteFlag,
 } from '../../command-line/flags.ts';
-import type { SalvageFlags } from '../../repairs/salvage/run-salvage.ts';
+import type { SalvageFlags } from './run-salvage.ts';
 
 export const salvage = defineCommand({
   name: 'salvage',
@@ -43,5 +43,5 @@ Without SOURCE, fetches the files from the nodes, and fills gaps from the newest
     resumable: 'the restore stopped half-way, and can be resumed or rolled back',
   },
   run: async (given: CommandHandlerInput<SalvageFlags>, source?: string) =>
-    (await import('../../repairs/salvage/run-salvage.ts')).runSalvage({ ...given, source }),
+    (await import('./run-salvage.ts')).runSalvage({ ...given, source }),
 });

@@ -17,7 +17,7 @@ import {
   getNodeByName,
   openSession,
 } from '../../connect/agent/connection.ts';
-import type { CommandContext } from '../../connect/context.ts';
+import type { ReadContext } from '../../connect/context.ts';
 import { detectEtcdInstaller } from '../../distributions/servers.ts';
 import type { CheckedSnapshot } from '../../transfer/checked-snapshot.ts';
 import type { BackupOnNode } from '../../transfer/on-node.ts';
@@ -103,7 +103,7 @@ async function* keysOn(
 export async function stageDownloadedBackup(
   { session, query }: BackupOnNode,
   { id }: Plan,
-  { terminal, signal }: CommandContext,
+  { terminal, signal }: ReadContext,
 ): Promise<boolean> {
   try {
     const options = { send: { method: 'POST', json: { operation: id } }, timeoutMs: stageWithinMs, signal } as const;

@@ -1,9 +1,11 @@
 /** `recover --method restore --dry-run` describes the recovery and saves nothing. */
-import { clusterOf } from '../../../../plugin/cluster/cluster.ts';
 import { expect, test } from '@jest/globals';
 import { exitCode } from '../../../../core/failure.ts';
-import { recoverByRestore } from '../../../../plugin/commands/recover/run-recover.ts';
+import { clusterOf } from '../../../../plugin/cluster/cluster.ts';
 import type { ClusterConnection } from '../../../../plugin/connect/agent/connection.ts';
+import { proposing } from '../../../../plugin/operation/propose.ts';
+import { runRepair } from '../../../../plugin/operation/run-repair.ts';
+import { draftRecoveryByRestore } from '../../../../plugin/repairs/recover/recover.ts';
 import { checkRecoverable } from '../../../../plugin/repairs/recover/refusals.ts';
 import { known, leftOver, unread, wiped } from '../../repairs/recover/facts.ts';
 import { prod } from '../../repairs/restore/facts.ts';
@@ -30,8 +32,9 @@ async function dry(format: 'table' | 'json'): Promise<string> {
     signal: new AbortController().signal,
     run: () => Promise.reject(new Error('not asked for')),
   };
-  const flags = { dead: [], dryRun: true };
-  expect(await recoverByRestore({ flags, context, connection, recovery, format })).toBe(exitCode.done);
+  const flags = { dryRun: true, ...(format === 'json' && { output: format }) };
+  const input = { flags, context, open: () => Promise.resolve(connection) };
+  expect(await runRepair(proposing(draftRecoveryByRestore), { recovery, dead: [] }, input)).toBe(exitCode.done);
   return written.stdout;
 }
 

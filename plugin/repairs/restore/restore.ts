@@ -1,23 +1,19 @@
-import { exitCode, type ExitCode } from '../../../core/failure.ts';
+import { exitCode } from '../../../core/failure.ts';
 import { SortedKeys } from '../../../core/keyspace/sorted-keys.ts';
-import { once } from '../../../core/once.ts';
 import { type NodeStep, allSteps } from '../../../core/operation/plan.ts';
 import { fetchClusterIdentifiers } from '../../cluster/cluster-marks.ts';
 import { inspectNodesAndEtcdData } from '../../cluster/inspect-for-operation.ts';
 import { collectUnverifiedMemberLists } from '../../cluster/survivors/member-hints.ts';
 import { hasAllAcknowledgedWrites } from '../../cluster/survivors/surviving-log.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
-import type { CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
-import { handOverToInstaller } from '../../distributions/hand-over.ts';
-import { confirmAndRun, type PlanFlags } from '../../operation/confirm-and-run.ts';
+import type { ReadContext } from '../../connect/context.ts';
+import { installerRefusal } from '../../distributions/hand-over.ts';
 import { newOperationId } from '../../operation/kinds.ts';
 import { buildPreflightRequests, assertPreflightPasses } from '../../operation/needs.ts';
+import { type Planning, type Propose, type Refusal, proposing, type OperationDraft } from '../../operation/propose.ts';
 import { listKnownMembers } from '../../operation/silent.ts';
-import { assertCanConfirm } from '../../report/ask.ts';
 import { formatCount } from '../../report/counted.ts';
-import { parseOutputFormat } from '../../report/output.ts';
-import { Progress } from '../../report/progress.ts';
-import { stdinArgument } from '../../snapshot-files/find-input.ts';
+import type { Consent } from '../../safety/review.ts';
 import type { SnapshotSourceFlags } from '../../snapshot-source/local-snapshot.ts';
 import type { SignatureVerdictsToReject } from '../../stores/catalog/trust.ts';
 import { type CheckedSnapshot, checkSnapshot } from '../../transfer/checked-snapshot.ts';
@@ -44,48 +40,41 @@ import {
   identifySnapshotCluster,
 } from './whose-snapshot.ts';
 
-export interface RestoreFlags extends PlanFlags, SnapshotSourceFlags {
-  readonly bumpRevision: string;
+export interface RestoreRequest extends SnapshotSourceFlags {
+  /** A file, a snapshot URL, or with `store` a name or `latest`. */
+  readonly snapshot: string;
+  /** `auto`, which is the default, or a number. */
+  readonly bumpRevision?: string;
   readonly allowNonKubernetes?: boolean;
   readonly nodes?: readonly string[];
-  readonly dead?: readonly string[];
+  readonly dead?: readonly string[] | undefined;
   readonly restartKubelets?: boolean;
-  readonly output?: string;
+  /** Set if the snapshot was salvaged from this node a moment ago. */
+  readonly salvagedNode?: string | undefined;
+  /** Set if the snapshot was saved from one of the members a moment ago. */
+  readonly isJustSaved?: boolean;
 }
+
+/** Asking for a new cluster accepts the losses that its plan names, so these repairs have no --allow-data-loss. */
+export const newClusterConsent: Consent = { isStrict: false };
 
 const doubts: SignatureVerdictsToReject = ['unsigned', 'foreign', 'revoked'];
 
-/** `restore`: inspects the snapshot and all nodes, shows the plan, asks for confirmation and runs it. */
-export async function runRestore(
-  options: CommandInput<RestoreFlags & ClusterAccessFlags> & {
-    /** A file, a snapshot URL, or with --store a name or `latest`. */
-    readonly given: string;
-    /** Set when the restore runs as part of another command: see confirmAndRun. */
-    readonly inspectAgain?: (() => Promise<unknown>) | undefined;
-    /** Set if the snapshot was salvaged from this node a moment ago. */
-    readonly salvagedNode?: string | undefined;
-    /** Set if the snapshot was saved from one of the members a moment ago. */
-    readonly isJustSaved?: boolean | undefined;
-  },
-): Promise<ExitCode> {
-  const { given, flags, context, inspectAgain } = options;
-  const { terminal, signal } = context;
-  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
-  const asked = parseNodeSelection(flags);
-  const open = once(options.open);
-  if (given === stdinArgument && flags.dryRun !== true) {
-    // A pipe can be read only once, so check first that the restore can be confirmed.
-    terminal.takeInput();
-    assertCanConfirm(flags, terminal, (await open()).cluster.name);
-  }
-  using progress = new Progress(terminal, `reading ${given}`);
+export const proposeRestore: Propose<RestoreRequest> = proposing(draftRestore);
+
+/** Checks the snapshot, inspects all nodes, and plans to replace their data. */
+export async function draftRestore(request: RestoreRequest, sources: Planning): Promise<OperationDraft | Refusal> {
+  const { context, open, held, progress, consent, signal } = sources;
+  const asked = parseNodeSelection({ nodes: request.nodes, dead: request.dead ?? [] });
+  progress.wait(`reading ${request.snapshot}`);
   // A signature from outside this cluster proves nothing, since a forger could use their own key. Accept it only with
   // --different-cluster.
-  const refused = flags.differentCluster === undefined ? doubts : doubts.filter((each) => each !== 'foreign');
-  await using keys = new SortedKeys();
-  await using checked = await checkSnapshot(given, {
-    flags,
-    parts: { flags, context, open },
+  const refused = request.differentCluster === undefined ? doubts : doubts.filter((each) => each !== 'foreign');
+  const keys = held.use(new SortedKeys());
+  const checked = await checkSnapshot(request.snapshot, {
+    flags: request,
+    parts: { flags: sources.access ?? {}, context, open },
+    isAutomatic: consent.isAutomatic === true || consent.isStrict === true,
     progress,
     refused,
     isForRestore: true,
@@ -94,11 +83,18 @@ export async function runRestore(
     moreCopies: 0,
     chooseNode: (connection, via) => chooseDownloadNode(connection, { ...asked, via, signal }),
   });
-  const makePlan = () => inspectAndPlan({ ...options, asked, checked, keys, open, progress });
-  const planned = await makePlan();
-  const { plan, connection, snapshot, warnings, lost, doubt } = planned;
-  progress.end();
-  const before = async ({ node, does }: NodeStep, onBytes: (done: number) => void) => {
+  held.use(checked);
+  return await inspectAndPlan(request, { ...sources, asked, checked, keys });
+}
+
+/** Gets the snapshot to the first node; the others copy from it. */
+function snapshotSender(
+  checked: CheckedSnapshot,
+  { connection, plan }: Pick<OperationDraft, 'connection' | 'plan'>,
+  context: ReadContext,
+) {
+  const { signal } = context;
+  return async ({ node, does }: NodeStep, onBytes: (done: number) => void): Promise<void> => {
     if (does.kind !== 'receive' || does.from !== undefined) return;
     if (checked.onNode?.node.name === node && (await stageDownloadedBackup(checked.onNode, plan, context))) return;
     if (does.isFetched === true) {
@@ -106,54 +102,22 @@ export async function runRestore(
       const uploads = allSteps(plan).map((step) =>
         step.does.kind === 'receive' ? { ...step, does: { ...step.does, isFetched: false } } : step,
       );
-      await assertPreflightPasses(connection, buildPreflightRequests(plan, uploads), context.signal);
+      await assertPreflightPasses(connection, buildPreflightRequests(plan, uploads), signal);
     }
-    await sendSnapshot({
-      connection,
-      plan,
-      node,
-      snapshot,
-      path: await checked.localFile(),
-      file: does.file,
-      onBytes,
-      signal,
-    });
+    const path = await checked.localFile();
+    await sendSnapshot({ connection, plan, node, snapshot: checked.facts, path, file: does.file, onBytes, signal });
   };
-  const exit = await confirmAndRun({
-    connection,
-    plan,
-    before,
-    context,
-    format,
-    flags,
-    lines: planned.lines,
-    cluster: planned.cluster,
-    warning: doubt && `warning: ${doubt}`,
-    inspectAgain,
-    planAgain: makePlan,
-    document: { compared: lost, warnings: [...checked.warnings, ...warnings] },
-  });
-  if (planned.publication === undefined || flags.dryRun === true) return exit;
-  return (await reconnectWorkers(connection, context)) === 'failed' ? exitCode.degraded : exit;
 }
 
-async function inspectAndPlan({
-  asked,
-  checked,
-  keys,
-  flags,
-  context,
-  open,
-  progress,
-  salvagedNode,
-  isJustSaved = false,
-}: Omit<Parameters<typeof runRestore>[0], 'given'> & {
+interface WithSnapshot extends Planning {
   readonly asked: ReturnType<typeof parseNodeSelection>;
   readonly checked: CheckedSnapshot;
   readonly keys: SortedKeys;
-  readonly progress: Progress;
-}) {
-  const { signal } = context;
+}
+
+async function inspectAndPlan(request: RestoreRequest, sources: WithSnapshot): Promise<OperationDraft | Refusal> {
+  const { salvagedNode, isJustSaved = false, bumpRevision = 'auto' } = request;
+  const { asked, checked, keys, open, progress, signal } = sources;
   const { facts: snapshot, localFile, onNode } = checked;
   progress.wait('connecting to the nodes');
   const connection = await open();
@@ -168,16 +132,13 @@ async function inspectAndPlan({
     marks: needsClusterIdentifiers(origin) ? await fetchClusterIdentifiers(connection, answering, signal) : [],
     naming: needsNamingHistory(origin) ? await fetchNamingHistory(connection, answering, signal) : undefined,
     peerUrls: nodeStates.flatMap(({ etcd }) => etcd?.peerUrls ?? []),
-    differentCluster: flags.differentCluster,
-    allowNonKubernetes: flags.allowNonKubernetes,
+    differentCluster: request.differentCluster,
+    allowNonKubernetes: request.allowNonKubernetes,
   };
   const assertOurs = () => assertSameCluster(identities);
-  const handed = { ...snapshot, localFile, takenAt: snapshot.manifest?.time, assertOurs, progress };
-  const handedOver = await handOverToInstaller(
-    { does: 'restore', snapshot: handed },
-    { connection, nodeStates, flags, context },
-  );
-  if (handedOver !== undefined) throw handedOver;
+  const handed = { ...snapshot, localFile, takenAt: snapshot.manifest?.time, assertOurs };
+  const refusal = installerRefusal({ does: 'restore', snapshot: handed }, { connection, nodeStates });
+  if (refusal !== undefined) return refusal;
   const isPartial = asked.nodes !== undefined || asked.dead.length > 0;
   const live = isPartial && unreached.size > 0 ? await listKnownMembers(connection, [...unreached.keys()], signal) : [];
   const roles = nodesByRole(asked, { known: connection.nodes, nodeStates, unreached });
@@ -192,13 +153,13 @@ async function inspectAndPlan({
   const { leftOut } = part;
   const nodes = requireRestorableNodes({
     ...identities,
-    canAsk: flags.yes !== true,
+    canAsk: sources.consent.isUnattended !== true,
     nodeStates: roles.nodeStates,
     unreached: roles.unreached,
     roles,
     part,
   });
-  const { bump, warnings: ofBump } = chooseRestoreRevisionBump(flags.bumpRevision, snapshot, nodes, Date.now());
+  const { bump, warnings: ofBump } = chooseRestoreRevisionBump(bumpRevision, snapshot, nodes, Date.now());
   const missing = apiServerNodes.length > 0 ? [] : missingApiServerWarnings(nodes, snapshot);
   const memberCount = nodes.length + leftOut.length;
   const losesNothing = hasAllAcknowledgedWrites(snapshot.manifest?.salvaged, { nodeStates, memberCount, salvagedNode });
@@ -243,8 +204,8 @@ async function inspectAndPlan({
     gone: excludedMachines(leftOut, roles),
     bump,
     silent: part.silent,
-    isBumpChosen: flags.bumpRevision === 'auto' && bump !== undefined,
-    restartKubelets: flags.restartKubelets,
+    isBumpChosen: bumpRevision === 'auto' && bump !== undefined,
+    restartKubelets: request.restartKubelets,
     publication,
     aftermath: [
       ...(publication?.hasNewCa === true ? [newCaFollowUp(connection.ssh?.nodes[0])] : []),
@@ -262,8 +223,22 @@ async function inspectAndPlan({
     ],
   });
   const plan = salvagedNode === undefined ? restore : { ...restore, salvagedFrom: salvagedNode };
-  const planned = { plan, connection, snapshot, nodes, warnings, lost, losesNothing, verdict, doubt, publication };
-  return { ...planned, cluster: seen, lines: renderRestorePlan({ ...planned, lost: rest, builtInRoles }) };
+  return {
+    is: 'operation',
+    connection,
+    plan,
+    cluster: seen,
+    consent: newClusterConsent,
+    lines: renderRestorePlan({ plan, snapshot, nodes, warnings, lost: rest, builtInRoles, losesNothing, verdict }),
+    document: { compared: lost, warnings: [...checked.warnings, ...warnings] },
+    warning: doubt && `warning: ${doubt}`,
+    before: snapshotSender(checked, { connection, plan }, sources.context),
+    planAgain: () => inspectAndPlan(request, sources),
+    afterwards: async ({ context }, exit) =>
+      publication !== undefined && (await reconnectWorkers(connection, context)) === 'failed'
+        ? exitCode.degraded
+        : exit,
+  };
 }
 
 /** The node that gets the snapshot first: the one where it already is, or else the first by name. */

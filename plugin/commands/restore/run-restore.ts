@@ -1,0 +1,20 @@
+import type { ExitCode } from '../../../core/failure.ts';
+import { once } from '../../../core/once.ts';
+import type { CommandInput } from '../../connect/context.ts';
+import { type RepairFlags, runRepair } from '../../operation/run-repair.ts';
+import { proposeRestore, type RestoreRequest } from '../../repairs/restore/restore.ts';
+import { assertCanConfirm } from '../../report/ask.ts';
+import { stdinArgument } from '../../snapshot-files/find-input.ts';
+
+export type RestoreFlags = RepairFlags & Omit<RestoreRequest, 'snapshot' | 'salvagedNode' | 'isJustSaved'>;
+
+export async function runRestore(input: CommandInput<RestoreFlags> & { readonly given: string }): Promise<ExitCode> {
+  const { given: snapshot, flags, context } = input;
+  const open = once(input.open);
+  if (snapshot === stdinArgument && flags.dryRun !== true) {
+    // A pipe can be read only once, so check first that the restore can be confirmed.
+    context.terminal.takeInput();
+    assertCanConfirm(flags, context.terminal, (await open()).cluster.name);
+  }
+  return await runRepair(proposeRestore, { ...flags, snapshot }, { ...input, open });
+}

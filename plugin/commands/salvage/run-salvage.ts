@@ -1,0 +1,30 @@
+import { type ExitCode, wrongUsageFailure } from '../../../core/failure.ts';
+import { once } from '../../../core/once.ts';
+import type { CommandInput } from '../../connect/context.ts';
+import { type RepairFlags, runRepair } from '../../operation/run-repair.ts';
+import { proposeSalvage, type SalvageRequest } from '../../repairs/salvage/salvage.ts';
+import { assertCanConfirm, validateConfirmationFlags } from '../../report/ask.ts';
+import { formatFileTimestamp } from '../../report/units.ts';
+
+export type SalvageFlags = RepairFlags & Omit<SalvageRequest, 'source'>;
+
+export async function runSalvage(
+  input: CommandInput<SalvageFlags> & { readonly source: string | undefined },
+): Promise<ExitCode> {
+  const { source, flags, context } = input;
+  const { restore = false, dryRun = false } = flags;
+  checkFlags(source, flags);
+  const open = once(input.open);
+  if (restore && !dryRun) assertCanConfirm(flags, context.terminal, (await open()).cluster.name);
+  const to = flags.to ?? (restore ? undefined : `salvaged-${formatFileTimestamp(new Date())}.db`);
+  const request = { ...flags, source, restore, to: dryRun ? undefined : to };
+  return await runRepair(proposeSalvage, request, { ...input, open });
+}
+
+function checkFlags(source: string | undefined, flags: SalvageFlags): void {
+  const wrong = (what: string) =>
+    wrongUsageFailure({ reason: 'wrong-usage', what, next: 'kubectl etcd salvage --help' });
+  if (source !== undefined && flags.node !== undefined) throw wrong('give either SOURCE or --node');
+  if (flags.restore !== true && (flags.dead ?? []).length > 0) throw wrong('--dead needs --restore');
+  validateConfirmationFlags(flags);
+}

@@ -1,0 +1,195 @@
+import { saveSnapshot } from '../../backups/save/save.ts';
+import { chooseSurvivor } from '../../cluster/survivors/choose-survivor.ts';
+import { type KnownSnapshot, newerSnapshotRefusals } from '../../cluster/survivors/newer-snapshot.ts';
+import { findLogNewerThanBackup } from '../../cluster/survivors/surviving-log.ts';
+import { inspectUntilDataReadable, dataBeingWrittenRefusals } from '../../cluster/survivors/unread.ts';
+import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
+import { getNodeByName, type ClusterConnection } from '../../connect/agent/connection.ts';
+import { installerRefusal } from '../../distributions/hand-over.ts';
+import { detectEtcdInstaller } from '../../distributions/servers.ts';
+import { newOperationId } from '../../operation/kinds.ts';
+import { buildPreflightRequests, assertPreflightPasses } from '../../operation/needs.ts';
+import {
+  type Draft,
+  type Planning,
+  type Propose,
+  type Refusal,
+  proposing,
+  type OperationDraft,
+  type PreparationDraft,
+} from '../../operation/propose.ts';
+import { formatCount } from '../../report/counted.ts';
+import { formatFileTimestamp } from '../../report/units.ts';
+import { expectedEffects } from '../../safety/effects.ts';
+import { combineRefusals } from '../../safety/refusals.ts';
+import type { DecryptionKeyFlags } from '../../snapshot-source/flags.ts';
+import { fetchNewestBackupPerStore } from '../../snapshot-source/stored-backups.ts';
+import { inspectMembers } from '../member/membership.ts';
+import { selectNodes } from '../restore/left-out.ts';
+import { draftRestore, newClusterConsent } from '../restore/restore.ts';
+import { draftSalvage } from '../salvage/salvage.ts';
+import { recoveryLossWarnings } from './losses.ts';
+import { dropsWrites, needsRestoreMethod, type RecoveryMethod } from './method.ts';
+import { assertNoPartialReaddress } from './moved-members.ts';
+import { estimateRestorePlan, excludeUnreadyNodes } from './needs.ts';
+import { noQuorumAssumptions, planRecover } from './plan-recover.ts';
+import {
+  adjustForRestoreMethod,
+  checkRecoverable,
+  type RecoveryInput,
+  type RecoveryInspection,
+  recoveryInspectionOf,
+  quorumExistsRefusals,
+  type RecoveryRequest,
+} from './refusals.ts';
+import {
+  uncommittedEntryLines,
+  formatRecoveryPlan,
+  buildRestorePreviewDocument,
+  formatRestorePreview,
+} from './show-plan.ts';
+
+export interface RecoverRequest extends DecryptionKeyFlags {
+  /** The node whose data is kept. Default: the most up-to-date one. */
+  readonly node?: string | undefined;
+  readonly dead?: readonly string[] | undefined;
+  readonly method?: RecoveryMethod | undefined;
+  readonly ignoreSnapshots?: boolean;
+}
+
+export const proposeRecover: Propose<RecoverRequest> = proposing(draftRecover);
+
+/**
+ * Compares the members' data, and plans to restart the cluster from the best member.
+ * @param known backups found by an earlier call. Without quorum there can be no newer ones.
+ */
+async function draftRecover(
+  request: RecoverRequest,
+  sources: Planning,
+  known?: readonly KnownSnapshot[],
+): Promise<Draft> {
+  const { node: from, dead = [], ignoreSnapshots = false } = request;
+  const asked = { from, dead, ignoreSnapshots };
+  const connection = await sources.open();
+  if (from !== undefined) getNodeByName(connection, from);
+  const { inspection, backups } = await inspectAllNodes(connection, sources, ignoreSnapshots ? [] : known);
+  const refusal = recoveryByInstaller(asked, inspection, connection);
+  if (refusal !== undefined) return refusal;
+  const log = from === undefined ? findLogNewerThanBackup(inspection.nodeStates, backups) : undefined;
+  if (log !== undefined) {
+    sources.context.terminal.note(
+      `The log on ${log.node} has writes that are newer than ${log.backup.called}: replaying it`,
+    );
+    return await draftSalvage({ ...request, node: log.node, exact: true }, sources);
+  }
+  const recovery = checkRecoverable(asked, inspection);
+  await assertNoPartialReaddress(connection, recovery.here, sources.signal);
+  if (request.method === 'restore' || needsRestoreMethod(recovery))
+    return await draftRecoveryByRestore({ recovery: adjustForRestoreMethod(recovery), dead }, sources);
+  const draft = await draftForcedCluster(connection, recovery, sources.signal);
+  return { ...draft, planAgain: () => draftRecover(request, sources, backups) };
+}
+
+async function draftForcedCluster(
+  connection: ClusterConnection,
+  possible: RecoveryInput,
+  signal: AbortSignal,
+): Promise<OperationDraft> {
+  const facts = {
+    id: newOperationId('recover'),
+    now: new Date(),
+    by: defaultAccessFileOwner(),
+    cluster: connection.cluster,
+  };
+  const recovery = await excludeUnreadyNodes(possible, {
+    connection,
+    plan: planRecover({ ...possible, ...facts }),
+    signal,
+  });
+  const plan = planRecover({ ...recovery, ...facts });
+  const lines = formatRecoveryPlan(plan, recovery);
+  return { is: 'operation', connection, plan, cluster: recovery.seen, consent: newClusterConsent, lines };
+}
+
+/**
+ * How long to wait for a node's data to become readable. A freshly started etcd must first be idle for three seconds.
+ */
+const readWithinMs = 12_000;
+
+async function inspectAllNodes(connection: ClusterConnection, sources: Planning, known?: readonly KnownSnapshot[]) {
+  const { access: flags = {}, context, progress, signal } = sources;
+  progress.wait(`checking ${formatCount(connection.nodes.length, 'node')}`);
+  const cluster = await inspectUntilDataReadable(async () => inspectMembers(connection, signal), {
+    withinMs: readWithinMs,
+    signal,
+    waiting: (nodes) => progress.wait(`waiting until the data on ${nodes.join(', ')} can be read`),
+  });
+  progress.wait('looking for newer backups');
+  const answering = { ...connection, nodes: connection.nodes.filter(({ name }) => !cluster.unreached.has(name)) };
+  const backups =
+    known ?? (await fetchNewestBackupPerStore({ flags, context, open: () => Promise.resolve(answering) }));
+  return { inspection: recoveryInspectionOf(cluster, backups), backups };
+}
+
+/** Saves the member's data, and restores it to all nodes with new IDs and higher revisions. */
+export async function draftRecoveryByRestore(
+  { recovery, dead }: { readonly recovery: RecoveryInput; readonly dead: readonly string[] },
+  { open, signal }: Planning,
+): Promise<Draft> {
+  const { survivor, others, held } = recovery;
+  const connection = await open();
+  const file = `${connection.cluster.name.replaceAll('/', '-')}-recover-${formatFileTimestamp(new Date())}.db`;
+  const onto = [survivor.name, ...others.map(({ name }) => name).filter((name) => !held.has(name))];
+  // The restore is reviewed too, but only after the data is saved, and it doesn't know where its snapshot came from.
+  const effects = expectedEffects({ 'recover-from': [survivor.name], 'replace-data': onto, 'declare-dead': dead });
+  await assertPreflightPasses(
+    connection,
+    buildPreflightRequests(estimateRestorePlan(recovery, connection.cluster)),
+    signal,
+  );
+  const prepare: PreparationDraft['prepare'] = async ({ context: { terminal } }, sources) => {
+    const { progress } = sources;
+    for (const line of uncommittedEntryLines(survivor)) terminal.note(line);
+    for (const line of recoveryLossWarnings(recovery)) terminal.note(`warning: ${line}`);
+    progress.wait(`saving the data of ${survivor.name} to ${file}`);
+    const node = getNodeByName(connection, survivor.name);
+    // Take the snapshot from a copy of the data if the log has entries above the commit index. A running member
+    // wouldn't serve those entries, and they may include the last acknowledged write.
+    const ofCopy = survivor.nodeState.status === undefined || (survivor.raft.entriesAboveCommit ?? 0) > 0;
+    await saveSnapshot({ connection, node, file, replace: false, ofCopy, progress, signal });
+    // Members that drop writes still confirm reads, as if they had a quorum.
+    const stillLost = dropsWrites(recovery) ? [] : noQuorumAssumptions(recovery);
+    const draft = await draftRestore({ snapshot: file, isJustSaved: true, nodes: onto, dead }, sources);
+    return draft.is === 'refusal' ? draft : { ...draft, assumes: stillLost };
+  };
+  const would = { cluster: connection.cluster.name, file, onto };
+  return {
+    is: 'preparation',
+    lines: formatRestorePreview(recovery, would),
+    document: buildRestorePreviewDocument(recovery, would),
+    expects: { effects, cluster: recovery.seen, consent: newClusterConsent },
+    prepare,
+  };
+}
+
+/** If an installer manages etcd, offers its recovery commands: only if quorum is lost, as they are as destructive as ours. */
+function recoveryByInstaller(
+  { from, dead, ignoreSnapshots = false }: RecoveryRequest,
+  inspection: RecoveryInspection,
+  connection: ClusterConnection,
+): Refusal | undefined {
+  const { known, nodeStates, unreached, live, snapshots, now } = inspection;
+  if (detectEtcdInstaller(nodeStates.map(({ etcd }) => etcd)) === undefined) return undefined;
+  const here = nodeStates.filter(({ node, noEtcd }) => noEtcd === undefined && !dead.includes(node));
+  const part = selectNodes({ nodes: here.map(({ node }) => node), dead }, { known, nodeStates, live });
+  const { survivor, refusals } = chooseSurvivor(here, from, unreached);
+  const reasons = [
+    ...quorumExistsRefusals(survivor, inspection),
+    ...part.refusals,
+    ...here.flatMap(dataBeingWrittenRefusals),
+    ...refusals,
+    ...(survivor === undefined || ignoreSnapshots ? [] : newerSnapshotRefusals(survivor, snapshots, now, dead)),
+  ];
+  if (reasons.length > 0) throw combineRefusals('the recovery cannot start', reasons);
+  return survivor && installerRefusal({ does: 'recover', from: survivor.node }, { connection, nodeStates });
+}
