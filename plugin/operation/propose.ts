@@ -2,6 +2,7 @@
  * A repair is a function from a request to a proposal or a refusal. Proposing changes nothing and prints nothing, so a
  * command, `doctor` and another repair can all ask for it.
  */
+import type { Message } from '../../core/advice.ts';
 import { catchFailure, type ExitCode, Failure } from '../../core/failure.ts';
 import type { NodeAssumption, Plan } from '../../core/operation/plan.ts';
 import type { Cluster } from '../cluster/cluster.ts';
@@ -53,7 +54,7 @@ interface Shown {
   /** What `--dry-run -o json` prints, besides the plan. */
   readonly document?: { readonly warnings?: readonly string[]; readonly [field: string]: unknown } | undefined;
   /** Remarks for standard error, before the text. */
-  readonly notes?: readonly string[] | undefined;
+  readonly notes?: readonly Message[] | undefined;
 }
 
 /** A plan that the agents run and journal. */
@@ -118,10 +119,10 @@ export type Propose<Request> = (request: Request, sources: Sources) => Promise<P
 export function proposing<Request>(draft: (request: Request, sources: Planning) => Promise<Draft>): Propose<Request> {
   return async (request, sources) => {
     const { environment, signal, prompts } = sources;
-    const notes: string[] = [];
+    const notes: Message[] = [];
     let isPlanning = true;
     // A snapshot may have to be fetched again while the repair runs, long after the notes were returned.
-    const note = (message: string) => (isPlanning ? notes.push(message) : prompts?.note(message));
+    const note = (message: Message) => (isPlanning ? notes.push(message) : prompts?.note(message));
     const context = { environment, signal, terminal: { note, prompts } };
     const outcome = await catchFailure(
       draft(request, { ...sources, context }).then((made) => reviewDraft(made, sources)),

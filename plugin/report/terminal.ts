@@ -38,7 +38,7 @@ export type Prompts = Pick<Terminal, 'canAsk' | 'input' | 'takeInput' | 'holdLiv
 
 /** All that code needs of a terminal if it has no results to print. */
 export interface Dialog {
-  readonly note: (message: string) => void;
+  readonly note: (message: Message) => void;
   /** Absent if nobody is there. */
   readonly prompts?: Prompts | undefined;
 }
