@@ -30,15 +30,17 @@ standIn<typeof fromHere>('../../plugin/operation/verify.ts', {
 // Disables the checks that there is something to resume, and that nobody changed the operation during the prompt.
 const one = await import('../../plugin/operation/resume/find-operation.ts');
 const firstLooks = new WeakMap<Program, ReturnType<typeof one.findOperation>>();
+function firstLook(look: () => ReturnType<typeof one.findOperation>) {
+  const program = current();
+  const found = (program === undefined ? undefined : firstLooks.get(program)) ?? look();
+  if (program !== undefined) firstLooks.set(program, found);
+  return found;
+}
 standIn<typeof one>('../../plugin/operation/resume/find-operation.ts', {
   ...one,
   isPastPreparation: unlessTrusted(one.isPastPreparation, () => true),
-  findOperation: unlessTrusted(one.findOperation, (...words) => {
-    const program = current();
-    const found = (program === undefined ? undefined : firstLooks.get(program)) ?? one.findOperation(...words);
-    if (program !== undefined) firstLooks.set(program, found);
-    return found;
-  }),
+  readOperation: unlessTrusted(one.readOperation, (...words) => firstLook(() => one.readOperation(...words))),
+  findOperation: unlessTrusted(one.findOperation, (...words) => firstLook(() => one.findOperation(...words))),
 });
 const sessions = await import('../../plugin/operation/session.ts');
 standIn<typeof sessions>('../../plugin/operation/session.ts', {

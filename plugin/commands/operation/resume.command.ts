@@ -1,6 +1,6 @@
 import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
 import { consentFlags, deadNodesFlag, outputFlag } from '../../command-line/flags.ts';
-import type { PlanFlags } from '../../operation/confirm-and-run.ts';
+import type { RepairFlags } from '../../operation/run-repair.ts';
 import { operationArgument } from './shared-flags.ts';
 
 export const resume = defineCommand({
@@ -26,7 +26,7 @@ export const resume = defineCommand({
     resumable: 'interrupted half-way again',
   },
   run: async (
-    given: CommandHandlerInput<PlanFlags & { readonly dead?: readonly string[]; readonly output?: string }>,
+    given: CommandHandlerInput<RepairFlags & { readonly dead?: readonly string[]; readonly output?: string }>,
     id: string,
   ) => (await import('../../operation/resume/run-resume.ts')).runResume({ ...given, id }),
 });

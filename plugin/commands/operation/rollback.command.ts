@@ -1,6 +1,6 @@
 import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
 import { consentFlags, deadNodesFlag } from '../../command-line/flags.ts';
-import type { PlanFlags } from '../../operation/confirm-and-run.ts';
+import type { RepairFlags } from '../../operation/run-repair.ts';
 import { operationArgument } from './shared-flags.ts';
 
 export const rollback = defineCommand({
@@ -24,7 +24,7 @@ export const rollback = defineCommand({
     resumable: 'interrupted half-way; run it again to continue',
   },
   run: async (
-    given: CommandHandlerInput<PlanFlags & { readonly dead?: readonly string[]; readonly force?: boolean }>,
+    given: CommandHandlerInput<RepairFlags & { readonly dead?: readonly string[]; readonly force?: boolean }>,
     id: string,
   ) => (await import('../../operation/resume/run-rollback.ts')).runRollback({ ...given, id }),
 });

@@ -37,7 +37,7 @@ export function reportAlreadyDone(found: MergedOperation, format: OutputFormat, 
 }
 
 /** @throws {Failure} `node-not-reached` for a silent node that is not in `dead`: the rollback may have left it out. */
-export function reportAlreadyRolledBack(found: MergedOperation, dead: readonly string[], terminal: Terminal): ExitCode {
+export function describeEarlierRollback(found: MergedOperation, dead: readonly string[]): string {
   const { plan, state, unreached } = found;
   const again = `kubectl etcd operation rollback ${plan.id}`;
   const [silent] = [...unreached].filter(([node]) => !dead.includes(node));
@@ -49,7 +49,13 @@ export function reportAlreadyRolledBack(found: MergedOperation, dead: readonly s
       why: formatFailureSummary(silent[1]),
       next: `once its agent answers: ${again}`,
     });
-  terminal.print(`Rolled back ${plan.id} already, at ${closingTime(found)}; this command has changed nothing.\n`);
+  return `Rolled back ${plan.id} already, at ${closingTime(found)}; this command has changed nothing.\n`;
+}
+
+export function reportAlreadyRolledBack(found: MergedOperation, dead: readonly string[], terminal: Terminal): ExitCode {
+  const { plan, state, unreached } = found;
+  const again = `kubectl etcd operation rollback ${plan.id}`;
+  terminal.print(describeEarlierRollback(found, dead));
   for (const node of nodesLeftStopped(plan, state.steps)) terminal.note(leftStoppedNote(plan, node));
   for (const node of unreached.keys())
     terminal.note(`${node} may have the new data, and may still have ${plan.id} open. When it is back: ${again}`);

@@ -4,6 +4,7 @@ import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
 import { formatCount } from '../../report/counted.ts';
 import { Progress } from '../../report/progress.ts';
+import type { Sources } from '../propose.ts';
 import { fetchMergedOperation, describeOperationState, type MergedOperation } from './gather.ts';
 import { safetySnapshotRevision } from './unchanged-since-saved.ts';
 
@@ -29,9 +30,18 @@ export async function connectAndReadOperation<Found>(
 
 /** Reads one operation's current state from its nodes. @throws {Failure} `unknown-operation`. */
 export async function findOperation({ id, context, open }: Pick<OperationCommandInput, 'id' | 'context' | 'open'>) {
-  return connectAndReadOperation(context, open, async (connection) =>
-    fetchMergedOperation(connection, id, context.signal),
-  );
+  using progress = new Progress(context.terminal, 'connecting to the nodes');
+  return await readOperation(id, { open, progress, signal: context.signal });
+}
+
+/** Like `findOperation`, for a planner. */
+export async function readOperation(
+  id: string,
+  { open, progress, signal }: Pick<Sources, 'open' | 'progress' | 'signal'>,
+) {
+  const connection = await open();
+  progress.wait(`asking ${formatCount(connection.nodes.length, 'node')}`);
+  return { found: await fetchMergedOperation(connection, id, signal), connection };
 }
 
 export function assertOperationOpen({ plan, open, state }: MergedOperation): void {

@@ -1,13 +1,12 @@
-import { exitCode, refusalFailure, type ExitCode, type Failure } from '../../../core/failure.ts';
+import { refusalFailure, type ExitCode, type Failure } from '../../../core/failure.ts';
 import { allSteps, type Plan } from '../../../core/operation/plan.ts';
 import { isEtcd } from '../../../core/operation/workload.ts';
 import { confirmDestructiveAction } from '../../report/ask.ts';
-import { formatValue, parseOutputFormat, type OutputFormat } from '../../report/output.ts';
-import type { Terminal } from '../../report/terminal.ts';
 import { formatAge } from '../../report/units.ts';
 import { reviewedEarlier } from '../../safety/review.ts';
-import type { PlanFlags } from '../confirm-and-run.ts';
+import { type ActionDraft, proposing, type RunContext, type Sources } from '../propose.ts';
 import { runOperation } from '../run-operation.ts';
+import { type RepairFlags, runRepair } from '../run-repair.ts';
 import { updatePlanOnNodes } from '../session.ts';
 import { assertDeadMembersUnreachable } from '../silent.ts';
 import { isAlreadyDone, reportAlreadyDone } from './already-ended.ts';
@@ -15,8 +14,8 @@ import {
   assertOperationOpen,
   assertNodesReachable,
   isPastPreparation,
-  findOperation,
   type OperationCommandInput,
+  readOperation,
 } from './find-operation.ts';
 import type { MergedOperation } from './gather.ts';
 import { skippableUnreachableNodes, nodesNeededToResume } from './needed-nodes.ts';
@@ -24,34 +23,40 @@ import { assertSafeToContinue } from './review-again.ts';
 import { isSafetySnapshotCurrent } from './unchanged-since-saved.ts';
 import { planWithoutDeadNodes, deadNodeAdvice } from './without-dead.ts';
 
-/** `operation resume`: continues an interrupted operation. `--dead` leaves out nodes that are gone for good. */
-export async function runResume(
-  options: OperationCommandInput<PlanFlags & { readonly output?: string; readonly dead?: readonly string[] }>,
-): Promise<ExitCode> {
-  const { id, context, flags } = options;
-  const { terminal, signal } = context;
-  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
-  const { dead = [] } = flags;
-  const { found, connection } = await findOperation(options);
+interface ResumeRequest {
+  readonly id: string;
+  /** Nodes that are gone for good, and are left out. */
+  readonly dead?: readonly string[] | undefined;
+}
+
+/** Continues an interrupted operation. */
+export const proposeResume = proposing(draftResume);
+
+export function runResume(input: OperationCommandInput<RepairFlags & Omit<ResumeRequest, 'id'>>): Promise<ExitCode> {
+  return runRepair(proposeResume, { id: input.id, dead: input.flags.dead }, input);
+}
+
+async function draftResume({ id, dead = [] }: ResumeRequest, sources: Sources): Promise<ActionDraft> {
+  const { signal } = sources;
+  const { found, connection } = await readOperation(id, sources);
+  const shown = { is: 'action', lines: `${id} can be resumed.\n`, document: found.plan } as const;
   if (isAlreadyDone(found))
-    return flags.dryRun === true
-      ? printDryRun(found.plan, format, terminal, 'is done already')
-      : reportAlreadyDone(found, format, terminal);
+    return {
+      ...shown,
+      lines: `${id} is done already.\n`,
+      run: ({ context, format }) => Promise.resolve(reportAlreadyDone(found, format, context.terminal)),
+    };
   assertOperationOpen(found);
   const { coordinator } = found;
-  if (coordinator !== undefined && !found.state.undoing && dead.length === 0) {
-    if (flags.dryRun === true) return printDryRun(found.plan, format, terminal);
-    terminal.note(`${id} is still running, coordinated by ${coordinator}; following it.`);
-    return await runOperation({
-      connection,
-      plan: reviewedEarlier(found.plan),
-      context,
-      format,
-      coordinator,
-      states: found.state.steps,
-      takenUpOn: [],
-    });
-  }
+  const asFound = { connection, plan: reviewedEarlier(found.plan), states: found.state.steps };
+  if (coordinator !== undefined && !found.state.undoing && dead.length === 0)
+    return {
+      ...shown,
+      run: (run) => {
+        run.context.terminal.note(`${id} is still running, coordinated by ${coordinator}; following it.`);
+        return runOperation({ ...asFound, ...run, coordinator, takenUpOn: [] });
+      },
+    };
   const needed = nodesNeededToResume(found);
   assertNodesReachable(found, { dead, needed, nextWithout: (nodes) => resumeWithout(found.plan, nodes) });
   if (found.state.undoing)
@@ -66,39 +71,39 @@ export async function runResume(
   const given = [...found.state.closed].filter(([, outcome]) => outcome === 'abandoned').map(([node]) => node);
   if (given.length > 0) throw abandonedOn(found.plan, given);
   const plan = dead.length === 0 ? found.plan : planWithoutDeadNodes(found.plan, dead, found.state.steps);
+  const notes: string[] = [];
   if (dead.length > 0) {
     await assertDeadMembersUnreachable(connection, found.plan, dead, signal);
-    terminal.note(
+    notes.push(
       `${id} continues without ${dead.join(', ')}: fenced, and not in the new cluster. The others: ${plan.nodes.join(', ')}.`,
     );
   }
   await assertSafeToContinue(connection, found, signal);
   const warning = isPrepared ? undefined : writesWarning(found, plan);
-  if (warning !== undefined) terminal.note(warning);
-  if (flags.dryRun === true) return printDryRun(plan, format, terminal);
-  if (warning !== undefined) await confirmDestructiveAction(flags, { terminal, cluster: plan.cluster.name, signal });
-  const silent = skippableUnreachableNodes(found, needed, dead);
-  for (const node of silent)
-    terminal.note(`warning: ${node} cannot be reached; it has nothing left to do, but may keep ${id} open afterwards`);
-  const assertUnchanged = async () => {
-    if (!(await isSafetySnapshotCurrent(connection, found, signal))) throw writtenMeanwhile();
+  if (warning !== undefined) notes.push(warning);
+  const run = async ({ context, format, flags }: RunContext) => {
+    const { terminal } = context;
+    if (warning !== undefined) await confirmDestructiveAction(flags, { terminal, cluster: plan.cluster.name, signal });
+    const silent = skippableUnreachableNodes(found, needed, dead);
+    for (const node of silent)
+      terminal.note(
+        `warning: ${node} cannot be reached; it has nothing left to do, but may keep ${id} open afterwards`,
+      );
+    const assertUnchanged = async () => {
+      if (!(await isSafetySnapshotCurrent(connection, found, signal))) throw writtenMeanwhile();
+    };
+    await updatePlanOnNodes(connection, plan, holdersOfOlder(found, plan), signal);
+    return await runOperation({
+      ...asFound,
+      plan: reviewedEarlier(plan),
+      context,
+      format,
+      beforeStopping: isPrepared ? assertUnchanged : undefined,
+      closedOn: plan.nodes.filter((node) => !silent.includes(node)),
+      takenUpOn: found.unknown.filter((node) => plan.nodes.includes(node)),
+    });
   };
-  await updatePlanOnNodes(connection, plan, holdersOfOlder(found, plan), signal);
-  return await runOperation({
-    connection,
-    plan: reviewedEarlier(plan),
-    context,
-    format,
-    states: found.state.steps,
-    beforeStopping: isPrepared ? assertUnchanged : undefined,
-    closedOn: plan.nodes.filter((node) => !silent.includes(node)),
-    takenUpOn: found.unknown.filter((node) => plan.nodes.includes(node)),
-  });
-}
-
-function printDryRun(plan: Plan, format: OutputFormat, terminal: Terminal, verdict = 'can be resumed'): ExitCode {
-  terminal.print(format === 'json' || format === 'yaml' ? formatValue(plan, format) : `${plan.id} ${verdict}.\n`);
-  return exitCode.done;
+  return { ...shown, document: plan, notes, run };
 }
 
 /**

@@ -2,20 +2,23 @@ import { exitCode, refusalFailure, type ExitCode, type Failure } from '../../../
 import { allSteps, type Plan } from '../../../core/operation/plan.ts';
 import { inspectForOperation } from '../../cluster/inspect-for-operation.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
+import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import { confirmDestructiveAction } from '../../report/ask.ts';
-import type { PlanFlags } from '../confirm-and-run.ts';
 import { fetchCoordinatorCandidates, chooseCoordinator } from '../coordination/candidates.ts';
 import { getOperationKindMessages } from '../kinds.ts';
+import { type ActionDraft, proposing, type RunContext, type Sources } from '../propose.ts';
 import { rollBackAndCloseOperation } from '../run-operation.ts';
+import { type RepairFlags, runRepair } from '../run-repair.ts';
 import { openOperationOnAgents, startRollback } from '../session.ts';
 import { assertDeadMembersUnreachable } from '../silent.ts';
-import { isAlreadyRolledBack, reportAlreadyRolledBack } from './already-ended.ts';
+import { isAlreadyRolledBack, reportAlreadyRolledBack, describeEarlierRollback } from './already-ended.ts';
 import {
   assertOperationOpen,
   assertNodesReachable,
   isPastPreparation,
   findOperation,
   type OperationCommandInput,
+  readOperation,
 } from './find-operation.ts';
 import type { MergedOperation } from './gather.ts';
 import { leftStoppedNote, nodesLeftStopped } from './left-stopped.ts';
@@ -24,38 +27,71 @@ import { assertSafeToContinue } from './review-again.ts';
 import { assertRollbackKeepsQuorum } from './revived.ts';
 import { mayHaveServedNewData, restrictPlanToNodes } from './without-dead.ts';
 
-/** `operation rollback`: restores the previous state, unless an API server may have served the new data. Nodes in `--dead` can be rolled back later. */
-export async function runRollback(
-  options: OperationCommandInput<PlanFlags & { readonly force?: boolean; readonly dead?: readonly string[] }>,
+interface RollbackRequest {
+  readonly id: string;
+  /** Nodes that are off. They can be rolled back later. */
+  readonly dead?: readonly string[] | undefined;
+  readonly force?: boolean | undefined;
+}
+
+/** Restores the state before an operation, unless an API server may have served the new data. */
+export const proposeRollback = proposing(draftRollback);
+
+export function runRollback(
+  input: OperationCommandInput<RepairFlags & Omit<RollbackRequest, 'id'>>,
 ): Promise<ExitCode> {
-  const { id, context, flags } = options;
-  const { terminal, signal } = context;
-  const { dead = [] } = flags;
-  const before = await findOperation(options);
-  const { connection } = before;
-  const { plan } = before.found;
-  if (isAlreadyRolledBack(before.found)) return reportAlreadyRolledBack(before.found, dead, terminal);
-  const silent = assertCanRollBack(before.found, flags, dead);
+  return runRepair(proposeRollback, { ...input.flags, id: input.id }, input);
+}
+
+async function draftRollback(
+  { id, dead = [], force = false }: RollbackRequest,
+  sources: Sources,
+): Promise<ActionDraft> {
+  const { signal } = sources;
+  const { found, connection } = await readOperation(id, sources);
+  if (isAlreadyRolledBack(found)) {
+    const lines = describeEarlierRollback(found, dead);
+    return {
+      is: 'action',
+      lines,
+      run: ({ context }) => Promise.resolve(reportAlreadyRolledBack(found, dead, context.terminal)),
+    };
+  }
+  const silent = assertCanRollBack(found, { force }, dead);
   const assertSafe = async () => {
-    if (isPastPreparation(before.found)) await assertSafeToContinue(connection, before.found, signal);
-    if (flags.force !== true)
-      await assertRollbackKeepsQuorum(before.found, () => inspectForOperation(connection, signal), signal);
+    if (isPastPreparation(found)) await assertSafeToContinue(connection, found, signal);
+    if (!force) await assertRollbackKeepsQuorum(found, () => inspectForOperation(connection, signal), signal);
   };
   await assertSafe();
-  if (flags.dryRun === true) {
-    terminal.print(`${id} can be rolled back.\n`);
-    return exitCode.done;
-  }
-  // Undoing mere preparation loses nothing, so it needs no confirmation.
-  if (isPastPreparation(before.found)) {
-    await confirmDestructiveAction(flags, { terminal, cluster: plan.cluster.name, signal });
-    // The cluster may have changed during the prompt.
-    await assertSafe();
-  }
+  const run = async ({ context, flags }: RunContext) => {
+    // Undoing mere preparation loses nothing, so it needs no confirmation.
+    if (isPastPreparation(found)) {
+      await confirmDestructiveAction(flags, { terminal: context.terminal, cluster: found.plan.cluster.name, signal });
+      // The cluster may have changed during the prompt.
+      await assertSafe();
+    }
+    return await rollBack(found, { connection, context, dead, silent, force });
+  };
+  return { is: 'action', lines: `${id} can be rolled back.\n`, run };
+}
+
+async function rollBack(
+  before: MergedOperation,
+  options: Pick<RunContext, 'context'> & {
+    readonly connection: ClusterConnection;
+    readonly dead: readonly string[];
+    readonly silent: readonly string[];
+    readonly force: boolean;
+  },
+): Promise<ExitCode> {
+  const { connection, context, dead, silent, force } = options;
+  const { terminal, signal } = context;
+  const { plan } = before;
+  const { id } = plan;
   if (dead.length > 0) await assertDeadMembersUnreachable(connection, plan, dead, signal);
   // Open the operation on nodes that never received it, so that no other operation can start there meanwhile.
-  await openOperationOnAgents(connection, plan, { nodes: before.found.unknown, by: defaultAccessFileOwner(), signal });
-  const closed = before.found.state.closed;
+  await openOperationOnAgents(connection, plan, { nodes: before.unknown, by: defaultAccessFileOwner(), signal });
+  const closed = before.state.closed;
   const going = plan.nodes.filter((node) => !dead.includes(node) && !silent.includes(node) && !closed.has(node));
   // Refuse before the operation is turned, if no node could coordinate the rollback.
   if (connection.hasOnlyApiServer === true)
@@ -64,14 +100,9 @@ export async function runRollback(
       connection,
       context,
     });
-  await startRollback(connection, plan, {
-    nodes: going,
-    by: defaultAccessFileOwner(),
-    force: flags.force === true,
-    signal,
-  });
+  await startRollback(connection, plan, { nodes: going, by: defaultAccessFileOwner(), force, signal });
   // Reread the state: someone may have resumed the operation during the prompt, or a node may have finished the rollback.
-  const { found } = await findOperation(options);
+  const { found } = await findOperation({ id, context, open: () => Promise.resolve(connection) });
   if (isAlreadyRolledBack(found)) return reportAlreadyRolledBack(found, dead, terminal);
   assertOperationOpen(found);
   const { state } = found;
