@@ -4,7 +4,8 @@
  */
 import type { Message } from '../../core/advice.ts';
 import { catchFailure, type ExitCode, Failure } from '../../core/failure.ts';
-import type { NodeAssumption, Plan } from '../../core/operation/plan.ts';
+import type { NodeAssumption } from '../../core/operation/assumptions.ts';
+import type { Plan } from '../../core/operation/plan.ts';
 import type { Cluster } from '../cluster/cluster.ts';
 import type { ClusterConnection } from '../connect/agent/connection.ts';
 import type { CommandContext, ClusterAccessFlags, ReadContext } from '../connect/context.ts';
@@ -45,12 +46,12 @@ export interface Planning extends Sources {
 export interface RunContext {
   readonly context: CommandContext;
   readonly format: OutputFormat;
-  readonly flags: ConfirmationFlags;
+  readonly flags: ConfirmationFlags & ClusterAccessFlags;
 }
 
 interface Shown {
   /** The repair as text. */
-  readonly lines: string;
+  readonly lines: Message;
   /** What `--dry-run -o json` prints, besides the plan. */
   readonly document?: { readonly warnings?: readonly string[]; readonly [field: string]: unknown } | undefined;
   /** Remarks for standard error, before the text. */
@@ -75,6 +76,8 @@ export interface OperationDraft
   readonly inspectAgain?: (() => Promise<unknown>) | undefined;
   /** Plans for the cluster as it is now, to show the user what has changed. */
   readonly planAgain?: (() => Promise<Draft>) | undefined;
+  /** Runs if the operation fails, for example to roll it back. @returns the failure to end with. */
+  readonly afterFailure?: (failure: Failure, run: RunContext) => Promise<Failure>;
   /** Runs after the operation has finished, and decides the exit code. */
   readonly afterwards?: (run: RunContext, exit: ExitCode) => Promise<ExitCode>;
 }

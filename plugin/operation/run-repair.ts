@@ -1,8 +1,9 @@
 /** What every repair goes through: propose, show, confirm, run. */
+import type { Message } from '../../core/advice.ts';
 import { omitUndefined } from '../../core/defined.ts';
-import { exitCode, Failure, formatFailureSummary, type ExitCode } from '../../core/failure.ts';
+import { exitCode, Failure, formatFailureSummary, type ExitCode, advise } from '../../core/failure.ts';
 import { once } from '../../core/once.ts';
-import type { NodeAssumption } from '../../core/operation/plan.ts';
+import type { NodeAssumption } from '../../core/operation/assumptions.ts';
 import type { ClusterConnection } from '../connect/agent/connection.ts';
 import type { CommandInput, ClusterAccessFlags } from '../connect/context.ts';
 import { confirmDestructiveAction, type ConfirmationFlags } from '../report/ask.ts';
@@ -67,11 +68,11 @@ export async function runRepair<Request>(
     try {
       return await confirmAndRun(proposal, run, { ...context.grounds, ...input });
     } catch (thrown) {
-      const isUntouched =
-        thrown instanceof Failure && thrown.reason === 'cluster-changed' && thrown.exit === exitCode.refused;
+      if (!(thrown instanceof Failure)) throw thrown;
+      const isUntouched = thrown.reason === 'cluster-changed' && thrown.exit === exitCode.refused;
       if (isUntouched && proposal.planAgain !== undefined)
         showNewPlan(terminal, await ask(proposing(proposal.planAgain), run));
-      throw thrown;
+      throw (await proposal.afterFailure?.(thrown, run)) ?? thrown;
     }
   }
 }
@@ -108,10 +109,10 @@ function documentOf(proposal: Proposal): object {
   return { ...plan, ...more, ...omitUndefined({ installsAgentsOn: connection.toInstall?.nodes }) };
 }
 
-function textOf(proposal: Proposal): string {
+function textOf(proposal: Proposal): Message {
   if (proposal.is !== 'operation') return proposal.lines;
   const { lines, connection } = proposal;
-  return `${lines}${warningLines(proposal)}${installationLines(connection)}${connection.hasOnlyApiServer === true ? onlyApiServer : ''}`;
+  return advise`${lines}${warningLines(proposal)}${installationLines(connection)}${connection.hasOnlyApiServer === true ? onlyApiServer : ''}`;
 }
 
 function warningLines({ warnings }: Proposal): string {
@@ -136,6 +137,6 @@ function showNewPlan(terminal: Terminal, again: Proposal | Refusal): void {
   const now =
     again.is === 'refusal'
       ? `There is no longer a plan: ${formatFailureSummary(again.failure)}`
-      : `The plan would now be:\n\n${again.lines}${warningLines(again)}`;
-  terminal.note(`The cluster has changed; nothing was touched. ${now}`);
+      : advise`The plan would now be:\n\n${again.lines}${warningLines(again)}`;
+  terminal.note(advise`The cluster has changed; nothing was touched. ${now}`);
 }

@@ -1,7 +1,7 @@
 import { createInterface } from 'node:readline/promises';
 import { advise, exitCode, Failure, refusalFailure, wrongUsageFailure, nothingTouched } from '../../core/failure.ts';
 import { quotedCommand, userCommand } from '../../core/shell.ts';
-import type { Terminal } from './terminal.ts';
+import type { Terminal, Prompts } from './terminal.ts';
 
 /** Flags that confirm a destructive command instead of the prompt. */
 export interface ConfirmationFlags {
@@ -88,7 +88,7 @@ function nobodyToAsk(cluster: string): Failure {
  */
 export async function askLine(
   question: string,
-  { terminal, signal }: { readonly terminal: Terminal; readonly signal: AbortSignal },
+  { terminal, signal }: { readonly terminal: Prompts; readonly signal: AbortSignal },
 ): Promise<string | undefined> {
   if (!terminal.canAsk) return undefined;
   using _still = terminal.holdLive();

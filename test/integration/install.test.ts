@@ -3,7 +3,7 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect } from '@jest/globals';
 import { parseAllDocuments } from 'yaml';
-import { clusterApiPauseAdvice } from '../../plugin/commands/member/cluster-api.ts';
+import { clusterApiPauseAdvice } from '../../plugin/repairs/member/cluster-api.ts';
 import { reachByAccessFile } from '../../plugin/connect/agent/access-file.ts';
 import { expectCode } from '../local/expect-code.ts';
 import { LocalKubernetes } from '../local/local-kubernetes.ts';

@@ -2,16 +2,17 @@
 import type { Typed } from './people.ts';
 import {
   runAbandon,
-  runAdd,
+  proposeAdd,
   runRecover,
-  runRejoin,
-  runRemove,
-  runReplace,
+  proposeRejoin,
+  proposeRemove,
+  proposeReplace,
   runRestore,
   runResume,
   runRetainedDataDelete,
   runRollback,
-  runStart,
+  proposeStart,
+  runRepair,
 } from './product.ts';
 
 type Command = (typed: Typed) => Promise<number>;
@@ -78,36 +79,32 @@ const planFlags = (flags: Words['flags']) => ({
   dryRun: flags.has('--dry-run'),
   ...(flags.has('--yes') ? { yes: true } : {}),
 });
-const memberFlags = (flags: Words['flags']) => ({
-  ...planFlags(flags),
-  ...(flags.has('--wiped') ? { wiped: listIn(flags, '--wiped') } : {}),
-});
 
 const ofOne: Readonly<Record<string, (words: Words) => Command>> = {
   'member rejoin':
     ({ subject: node, flags }) =>
     async (typed) =>
-      runRejoin({ node, flags: memberFlags(flags), ...typed }),
+      runRepair(proposeRejoin, { node, wiped: listIn(flags, '--wiped') }, { flags: planFlags(flags), ...typed }),
   'member start':
     ({ subject: node, flags }) =>
     async (typed) =>
-      runStart({ node, flags: planFlags(flags), ...typed }),
+      runRepair(proposeStart, { node }, { flags: planFlags(flags), ...typed }),
   'member add':
     ({ subject: node, flags }) =>
     async (typed) =>
-      runAdd({ node, flags: memberFlags(flags), ...typed }),
+      runRepair(proposeAdd, { node, wiped: listIn(flags, '--wiped') }, { flags: planFlags(flags), ...typed }),
   'member remove':
-    ({ subject: target, flags }) =>
+    ({ subject: member, flags }) =>
     async (typed) =>
-      runRemove({ target, flags: memberFlags(flags), ...typed }),
+      runRepair(proposeRemove, { member, wiped: listIn(flags, '--wiped') }, { flags: planFlags(flags), ...typed }),
   'member replace':
     ({ subject: node, flags }) =>
     async (typed) =>
-      runReplace({
-        node,
-        flags: { ...memberFlags(flags), dead: listIn(flags, '--dead'), ...given(flags, '--with', 'with') },
-        ...typed,
-      }),
+      runRepair(
+        proposeReplace,
+        { node, wiped: listIn(flags, '--wiped'), dead: listIn(flags, '--dead'), ...given(flags, '--with', 'with') },
+        { flags: planFlags(flags), ...typed },
+      ),
   'operation resume':
     ({ subject: id, flags }) =>
     async (typed) =>

@@ -236,9 +236,10 @@ export const createLocalEtcdAccessor: typeof asked.createLocalEtcdAccessor = (co
 };
 export const { agentRoutes } = await import('../../agent/inspect/agent-routes.ts');
 
-export const { runAdd, runRejoin, runReplace } = await import('../../plugin/commands/member/run-join.ts');
-export const { runRemove } = await import('../../plugin/commands/member/run-remove.ts');
-export const { runStart } = await import('../../plugin/commands/member/run-start.ts');
+export const { runRepair } = await import('../../plugin/operation/run-repair.ts');
+export const { proposeAdd, proposeRejoin, proposeReplace } = await import('../../plugin/repairs/member/join.ts');
+export const { proposeRemove } = await import('../../plugin/repairs/member/remove.ts');
+export const { proposeStart } = await import('../../plugin/repairs/member/start.ts');
 export const { runAbandon } = await import('../../plugin/commands/operation/run-abandon.ts');
 export const { runResume } = await import('../../plugin/operation/resume/run-resume.ts');
 export const { runRollback } = await import('../../plugin/operation/resume/run-rollback.ts');

@@ -1,7 +1,9 @@
+import { wrongUsageFailure } from '../../../core/failure.ts';
 import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
 import { operationExitCodes } from '../../command-line/exits.ts';
 import { consentFlags, dryRunFlag, outputFlag } from '../../command-line/flags.ts';
-import type { RenewFlags } from './run-renew.ts';
+import type { RepairFlags } from '../../operation/run-repair.ts';
+import type { RenewRequest } from '../../repairs/certs/renew.ts';
 
 export const renew = defineCommand({
   name: 'renew',
@@ -25,6 +27,16 @@ export const renew = defineCommand({
     'Run it in a script': 'kubectl etcd certs renew cp3 --yes --cluster-name prod-eu1',
   },
   exits: { done: 'renewed', ...operationExitCodes },
-  run: async (given: CommandHandlerInput<RenewFlags>, node?: string) =>
-    (await import('./run-renew.ts')).runRenew(node, given),
+  run: async (given: CommandHandlerInput<RepairFlags & Omit<RenewRequest, 'only'>>, node?: string) => {
+    const { runRepair } = await import('../../operation/run-repair.ts');
+    const { proposeRenew } = await import('../../repairs/certs/renew.ts');
+    const { all, extendCa, automatic, dryRun } = given.flags;
+    if (automatic === true && (node === undefined || dryRun === true || extendCa === true))
+      throw wrongUsageFailure({
+        reason: 'wrong-usage',
+        what: '--automatic is reserved for renewals that the agents start',
+        next: 'to renew now, omit --automatic; to turn on automatic renewal: kubectl etcd certs auto on',
+      });
+    return await runRepair(proposeRenew, { all, extendCa, automatic, only: node }, given);
+  },
 });

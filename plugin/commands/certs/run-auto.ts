@@ -1,14 +1,15 @@
-import { review } from '../../safety/review.ts';
 import { autoRenewalPath } from '../../../core/access/auto-renewal.ts';
 import { accessState, broadcastReply } from '../../../core/access/messages.ts';
 import { accessApiPaths } from '../../../core/access/paths.ts';
 import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
 import { askAnyAgent, askEachAgent } from '../../connect/agent/ask-agents.ts';
 import type { CommandInput } from '../../connect/context.ts';
-import { renewalDueDays, withoutKeyCopies } from '../../repairs/certs/automatic.ts';
+import { renewalDueDays } from '../../repairs/certs/automatic.ts';
+import { inspectForRenewal, draftRenewalOf } from '../../repairs/certs/renew.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { Progress } from '../../report/progress.ts';
 import { joinWithNewlines } from '../../report/text.ts';
-import { inspectForRenewal, prepareRenewal } from './run-renew.ts';
+import { review } from '../../safety/review.ts';
 
 /** `certs auto`: turns the automatic renewal on or off, and shows the setting. */
 export async function runCertsAuto(
@@ -20,14 +21,13 @@ export async function runCertsAuto(
   const connection = await open();
   // Plan a renewal now, so that the user learns today, and not in nine months, if it would be refused.
   if (state === 'on') {
-    const inspected = await inspectForRenewal(connection, context);
-    const plan = await prepareRenewal(
-      { ...inspected, inspection: withoutKeyCopies(inspected.inspection) },
-      { all: true, only: undefined },
-      { dryRun: true },
-      context,
-    );
-    review(plan, inspected);
+    using progress = new Progress(terminal, 'connecting to the nodes');
+    const inspected = await inspectForRenewal({ open: () => Promise.resolve(connection), progress, signal });
+    progress.end();
+    const draft = await draftRenewalOf(inspected, { all: true, only: undefined, automatic: true }, signal);
+    if (draft.is === 'refusal')
+      throw (await draft.instead?.({ context, flags: {}, format: 'table', isDryRun: true })) ?? draft.failure;
+    review(draft.plan, draft.cluster);
   }
   if (state !== undefined) {
     const send = { method: 'PUT', json: { enabled: state === 'on' } } as const;

@@ -2,9 +2,9 @@ import type { ExitCode } from '../../../core/failure.ts';
 import { inspectNodes } from '../../cluster/inspect-nodes.ts';
 import { minimalRenewalScope, renewCommand } from '../../cluster/renew-command.ts';
 import type { CommandInput } from '../../connect/context.ts';
+import { buildCertificatesDocument, exitCodeOfCertificates } from '../../repairs/certs/certificate-rows.ts';
 import { parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
-import { buildCertificatesDocument, exitCodeOfCertificates } from './check.ts';
 import { renderCertificates } from './view.ts';
 
 /** `certs check`: every certificate on every node; the exit code says whether one needs attention. */

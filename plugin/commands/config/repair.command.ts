@@ -1,7 +1,7 @@
 import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
 import { operationExitCodes } from '../../command-line/exits.ts';
 import { consentFlags, dryRunFlag, outputFlag } from '../../command-line/flags.ts';
-import type { RepairFlags } from './run-repair.ts';
+import type { RepairFlags } from '../../operation/run-repair.ts';
 
 export const repair = defineCommand({
   name: 'repair',
@@ -23,6 +23,10 @@ export const repair = defineCommand({
     degraded: 'its files are repaired, but it waits for another repair',
     ...operationExitCodes,
   },
-  run: async (given: CommandHandlerInput<RepairFlags>, node: string, component?: string) =>
-    (await import('./run-repair.ts')).runRepair({ ...given, node, wanted: component }),
+  run: async (given: CommandHandlerInput<RepairFlags>, node: string, component?: string) => {
+    const { runRepair } = await import('../../operation/run-repair.ts');
+    const { proposeConfigRepair } = await import('../../repairs/config-repair/repair.ts');
+    (await import('../../report/ask.ts')).validateConfirmationFlags(given.flags);
+    return await runRepair(proposeConfigRepair, { node, component }, given);
+  },
 });

@@ -6,6 +6,7 @@ import {
   wrongUsageFailure,
   type ExitCode,
 } from '../../../core/failure.ts';
+import { formatSize } from '../../../core/files/format-size.ts';
 import { resourceKeyPrefixes } from '../../../core/kubernetes/key-name.ts';
 import { rangeDeletionReply, deleteRangesPath } from '../../../core/protocol/key-changes.ts';
 import { quotedCommand } from '../../../core/shell.ts';
@@ -18,13 +19,14 @@ import { connectWithoutApiServer } from '../../connect/without-api-server.ts';
 import { matchingCustomResources, resolveResourceName } from '../../keys/custom-resources.ts';
 import { LiveKeyReader } from '../../keys/live-keys.ts';
 import { encodeKeyAsByteString } from '../../keys/reader.ts';
+import { runRepair } from '../../operation/run-repair.ts';
+import { proposeDefrag } from '../../repairs/defrag/defrag.ts';
 import { runCompact } from '../../repairs/defrag/run-compact.ts';
-import { runDefrag } from '../../repairs/defrag/run-defrag.ts';
 import { askLine, validateConfirmationFlags, confirmDestructiveAction } from '../../report/ask.ts';
 import { formatCount } from '../../report/counted.ts';
 import { Progress } from '../../report/progress.ts';
 import { joinWithNewlines, toSingleLine } from '../../report/text.ts';
-import { formatSize, formatFileTimestamp } from '../../report/units.ts';
+import { formatFileTimestamp } from '../../report/units.ts';
 import { batchSelectedKeyRanges, measureSelection, type SelectionTotals } from './many-keys.ts';
 import type { ChangeFlags } from './run-change.ts';
 import { SelectedKeys } from './selected-keys.ts';
@@ -246,5 +248,5 @@ async function offerToReclaim({ flags, context }: Options, connection: ClusterCo
   const open = () => Promise.resolve(connection);
   await runCompact({ flags: { ...agreed, revision: 'latest' }, context, open });
   // Defragmenting a member also pauses its API server.
-  await runDefrag({ nodes: [], flags: agreed, context, open: () => connectWithoutApiServer(flags, context) });
+  await runRepair(proposeDefrag, {}, { flags: agreed, context, open: () => connectWithoutApiServer(flags, context) });
 }

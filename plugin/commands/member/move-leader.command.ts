@@ -8,6 +8,9 @@ export const moveLeader = defineCommand({
   connect: 'prefer-direct',
   examples: { 'Move the leader away before maintenance on cp1': 'kubectl etcd member move-leader cp2' },
   exits: { done: 'the member leads', refused: 'refused; nothing was changed' },
-  run: async (given: CommandHandlerInput, node: string) =>
-    (await import('./run-direct.ts')).runMoveLeader({ ...given, node }),
+  run: async (given: CommandHandlerInput, node: string) => {
+    const { runRepair } = await import('../../operation/run-repair.ts');
+    const { proposeMoveLeader } = await import('../../repairs/member/change-role.ts');
+    return await runRepair(proposeMoveLeader, { node }, given);
+  },
 });

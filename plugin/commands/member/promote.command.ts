@@ -8,6 +8,9 @@ export const promote = defineCommand({
   connect: 'prefer-direct',
   examples: { 'Promote the learner on cp3': 'kubectl etcd member promote cp3' },
   exits: { done: 'the member votes', refused: 'refused; nothing was changed' },
-  run: async (given: CommandHandlerInput, node: string) =>
-    (await import('./run-direct.ts')).runPromote({ ...given, node }),
+  run: async (given: CommandHandlerInput, node: string) => {
+    const { runRepair } = await import('../../operation/run-repair.ts');
+    const { proposePromote } = await import('../../repairs/member/change-role.ts');
+    return await runRepair(proposePromote, { node }, given);
+  },
 });

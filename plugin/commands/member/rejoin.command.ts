@@ -1,6 +1,7 @@
 import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
 import { operationExitCodes } from '../../command-line/exits.ts';
-import type { JoinFlags } from './run-join.ts';
+import type { RepairFlags } from '../../operation/run-repair.ts';
+import type { JoinRequest } from '../../repairs/member/join.ts';
 import { memberFlags } from './shared-flags.ts';
 
 export const rejoin = defineCommand({
@@ -18,6 +19,9 @@ Only this node stops. Refuses if the others would have no quorum.`,
     'Run it in a script': 'kubectl etcd member rejoin cp3 --yes --cluster-name prod-eu1',
   },
   exits: { done: 'the new member votes', ...operationExitCodes },
-  run: async (given: CommandHandlerInput<JoinFlags>, node: string) =>
-    (await import('./run-join.ts')).runRejoin({ ...given, node }),
+  run: async (given: CommandHandlerInput<RepairFlags & Omit<JoinRequest, 'node'>>, node: string) => {
+    const { runRepair } = await import('../../operation/run-repair.ts');
+    const { proposeRejoin } = await import('../../repairs/member/join.ts');
+    return await runRepair(proposeRejoin, { ...given.flags, node }, given);
+  },
 });

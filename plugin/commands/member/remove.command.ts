@@ -1,6 +1,7 @@
 import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
 import { operationExitCodes } from '../../command-line/exits.ts';
-import type { MemberFlags } from './run-join.ts';
+import type { RepairFlags } from '../../operation/run-repair.ts';
+import type { RemoveRequest } from '../../repairs/member/remove.ts';
 import { memberFlags } from './shared-flags.ts';
 
 export const remove = defineCommand({
@@ -16,6 +17,9 @@ export const remove = defineCommand({
     'Remove a member left by a failed join': 'kubectl etcd member remove 3f1c09e2a4b7d855',
   },
   exits: { done: 'removed', ...operationExitCodes },
-  run: async (given: CommandHandlerInput<MemberFlags>, target: string) =>
-    (await import('./run-remove.ts')).runRemove({ ...given, target }),
+  run: async (given: CommandHandlerInput<RepairFlags & Omit<RemoveRequest, 'member'>>, member: string) => {
+    const { runRepair } = await import('../../operation/run-repair.ts');
+    const { proposeRemove } = await import('../../repairs/member/remove.ts');
+    return await runRepair(proposeRemove, { ...given.flags, member }, given);
+  },
 });

@@ -1,7 +1,7 @@
 import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
 import { operationExitCodes } from '../../command-line/exits.ts';
 import { consentFlags, dryRunFlag, outputFlag } from '../../command-line/flags.ts';
-import type { MemberFlags } from './run-join.ts';
+import type { RepairFlags } from '../../operation/run-repair.ts';
 
 export const start = defineCommand({
   name: 'start',
@@ -13,6 +13,9 @@ export const start = defineCommand({
   flags: { ...consentFlags, ...dryRunFlag, ...outputFlag('json or yaml') },
   examples: { 'Start the member on cp3': 'kubectl etcd member start cp3' },
   exits: { done: 'etcd runs', ...operationExitCodes },
-  run: async (given: CommandHandlerInput<MemberFlags>, node: string) =>
-    (await import('./run-start.ts')).runStart({ ...given, node }),
+  run: async (given: CommandHandlerInput<RepairFlags>, node: string) => {
+    const { runRepair } = await import('../../operation/run-repair.ts');
+    const { proposeStart } = await import('../../repairs/member/start.ts');
+    return await runRepair(proposeStart, { node }, given);
+  },
 });

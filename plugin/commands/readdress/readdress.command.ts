@@ -1,7 +1,8 @@
 import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
 import { operationExitCodes } from '../../command-line/exits.ts';
 import { consentFlags, deadNodesFlag, dryRunFlag, outputFlag } from '../../command-line/flags.ts';
-import type { ReaddressFlags } from './run-readdress.ts';
+import type { RepairFlags } from '../../operation/run-repair.ts';
+import type { ReaddressRequest } from '../../repairs/readdress/readdress.ts';
 
 export const readdress = defineCommand({
   name: 'readdress',
@@ -29,6 +30,12 @@ The machines must already have their new addresses. Without arguments, each node
     degraded: 'moved, but etcd stays stopped until its data is repaired',
     ...operationExitCodes,
   },
-  run: async (given: CommandHandlerInput<ReaddressFlags>, addresses: readonly string[]) =>
-    (await import('./run-readdress.ts')).runReaddress(addresses, given),
+  run: async (given: CommandHandlerInput<RepairFlags & ReaddressRequest>, words: readonly string[]) => {
+    const { runRepair } = await import('../../operation/run-repair.ts');
+    const { proposeReaddress } = await import('../../repairs/readdress/readdress.ts');
+    const { parseAddresses } = await import('../../repairs/readdress/moves.ts');
+    const request = { ...given.flags, addresses: parseAddresses(words), mayContinue: given.flags.dryRun !== true };
+    (await import('../../report/ask.ts')).validateConfirmationFlags(given.flags);
+    return await runRepair(proposeReaddress, request, given);
+  },
 });

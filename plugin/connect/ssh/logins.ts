@@ -1,5 +1,5 @@
 import { catchFailure, Failure } from '../../../core/failure.ts';
-import type { Terminal } from '../../report/terminal.ts';
+import type { Prompts } from '../../report/terminal.ts';
 import { BuiltInClient } from './built-in/client.ts';
 import type { SshConnection } from './connection.ts';
 import { hasSkippedKey, isDistrusted } from './failures.ts';
@@ -24,7 +24,7 @@ export class SshLoginPool implements Disposable {
   readonly #logins = new Map<string, Promise<SshLogin>>();
 
   /** @param mayAsk false to use only keys and known hosts. */
-  constructor({ terminal, signal }: { readonly terminal: Terminal; readonly signal: AbortSignal }, mayAsk = true) {
+  constructor({ terminal, signal }: { readonly terminal: Prompts; readonly signal: AbortSignal }, mayAsk = true) {
     this.#people = new Prompter(terminal, signal, mayAsk);
     this.#dialer = new SshDialer(this.#people, signal);
   }

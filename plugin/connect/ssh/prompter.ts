@@ -1,14 +1,14 @@
 import { SerialQueue } from '../../../core/serial-queue.ts';
 import { askSecret } from '../../report/ask-secret.ts';
 import { askLine } from '../../report/ask.ts';
-import type { Terminal } from '../../report/terminal.ts';
+import type { Prompts } from '../../report/terminal.ts';
 
 /**
  * Prompts the user one question at a time, however many logins run concurrently. Earlier answers are tried on other
  * hosts before prompting again.
  */
 export class Prompter {
-  readonly #terminal: Terminal;
+  readonly #terminal: Prompts;
   readonly #signal: AbortSignal;
   readonly mayAsk: boolean;
   readonly #answers = new Map<string, string[]>();
@@ -18,7 +18,7 @@ export class Prompter {
   #waiting = 0;
 
   /** @param mayAsk false to leave every question unanswered, as without a terminal. */
-  constructor(terminal: Terminal, signal: AbortSignal, mayAsk = true) {
+  constructor(terminal: Prompts, signal: AbortSignal, mayAsk = true) {
     this.mayAsk = mayAsk;
     this.#terminal = terminal;
     this.#signal = signal;

@@ -1,56 +1,22 @@
 /** Whether the members hold the same keys. */
 import type { Advice } from '../../../core/advice.ts';
 import { listMemberDataCopies } from '../../../core/cluster-view/hazards.ts';
-import { findRevisionMismatch } from '../../../core/cluster-view/same-data.ts';
-import { Failure } from '../../../core/failure.ts';
 import { quotedCommand } from '../../../core/shell.ts';
-import { deriveClusterFacts, memberDisplayName, snapshotSourceNodes } from '../../cluster/facts.ts';
+import { findHashDifferences, findRevisionDifferences, type DataDifference } from '../../cluster/data-differences.ts';
+import { deriveClusterFacts, snapshotSourceNodes } from '../../cluster/facts.ts';
 import type { Inspection } from '../../cluster/inspection.ts';
+import { toFlags, repairStep } from '../../repairs/repair.ts';
 import type { Finding, Findings, Rule } from '../finding.ts';
 import { safetySnapshotAdvice } from '../first-steps.ts';
 import { keepCopyAdvice } from '../keep-copy.ts';
-import { toFlags, repairStep } from '../../repairs/repair.ts';
 
-/** Hashes are comparable only at the same revision and compaction point. */
-export const dataHashMismatchRule = (inspection: Inspection): readonly Finding[] => {
-  const facts = deriveClusterFacts(inspection);
-  const hashes = facts.answering.flatMap(({ name, hash }) => (hash === undefined ? [] : [{ name, ...hash }]));
-  const groups = Map.groupBy(hashes, ({ revision, compactRevision }) => `${revision} ${compactRevision}`);
-  return [...groups.values()].flatMap((group) =>
-    differ(inspection, {
-      rule: 'hashes-differ',
-      revision: group[0]?.revision,
-      held: group.map(({ name, hash }) => ({ name, value: hash })),
-      evidence: group.map(
-        ({ name, hash, revision, compactRevision }) =>
-          `${name}: hash ${hash} at revision ${revision}, ${compactRevision < 0 ? 'never compacted' : `compacted to ${compactRevision}`}`,
-      ),
-    }),
-  );
-};
+export const dataHashMismatchRule = (inspection: Inspection): readonly Finding[] =>
+  findHashDifferences(inspection).flatMap((found) => differ('hashes-differ', found, inspection));
 
-/** Members at the same raft index but different revisions, as after restoring each from a different snapshot. */
-export const revisionsDifferRule: Rule = (inspection) => {
-  if (dataHashMismatchRule(inspection).length > 0) return [];
-  const facts = deriveClusterFacts(inspection);
-  const seen = facts.answering.flatMap(({ details: { member }, seen: all }) => [
-    ...(member === undefined ? [] : [{ id: member.memberId, status: member.status }]),
-    ...(all === undefined || all instanceof Failure ? [] : all.members).flatMap(({ id, status }) =>
-      status === undefined ? [] : [{ id, status }],
-    ),
-  ]);
-  const found = findRevisionMismatch(seen);
-  if (found === undefined) return [];
-  const held = found.members.flatMap(({ id, revision }) => {
-    const member = facts.members.find((each) => each.id === id);
-    return member === undefined ? [] : [{ name: memberDisplayName(member), value: revision }];
-  });
-  return differ(inspection, {
-    rule: 'revisions-differ',
-    held,
-    evidence: held.map(({ name, value }) => `${name}: revision ${value} after applying entry ${found.appliedIndex}`),
-  });
-};
+export const revisionsDifferRule: Rule = (inspection) =>
+  findHashDifferences(inspection).length > 0
+    ? []
+    : findRevisionDifferences(inspection).flatMap((found) => differ('revisions-differ', found, inspection));
 
 /** Whether a joining node would copy the leader's suspect data, which could then outvote the correct data. */
 export function wouldCopyDoubtfulData(node: string, inspection: Inspection): boolean {
@@ -60,18 +26,9 @@ export function wouldCopyDoubtfulData(node: string, inspection: Inspection): boo
     .some(({ where }) => where.includes(leader) && !where.includes(node));
 }
 
-interface Held {
-  readonly rule: string;
-  /** A revision that all these members have, and at which they differ. */
-  readonly revision?: number | undefined;
-  readonly held: readonly { readonly name: string; readonly value: number }[];
-  readonly evidence: readonly string[];
-}
-
-function differ(inspection: Inspection, { rule, held, evidence, revision }: Held): Findings {
+function differ(rule: string, { held, evidence, revision }: DataDifference, inspection: Inspection): Findings {
   const facts = deriveClusterFacts(inspection);
   const alike = [...Map.groupBy(held, ({ value }) => value).values()].sort((one, other) => other.length - one.length);
-  if (alike.length < 2) return [];
   const [most = [], ...others] = alike;
   const odd = others.flat().map(({ name }) => name);
   // Trust the largest group only if it outnumbers all other members combined.

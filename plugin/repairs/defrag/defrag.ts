@@ -1,50 +1,33 @@
-import { joinAdvice, type Message } from '../../../core/advice.ts';
-import { advise, exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
+import { type Message, joinAdvice } from '../../../core/advice.ts';
+import { Failure, advise } from '../../../core/failure.ts';
+import { formatSize } from '../../../core/files/format-size.ts';
 import { revisionHistory, maintenancePath, type RevisionHistory } from '../../../core/protocol/maintenance.ts';
 import { clusterOfInspection } from '../../cluster/cluster.ts';
 import { deriveClusterFacts } from '../../cluster/facts.ts';
 import { findWritableMemberNode } from '../../cluster/inspect-cluster.ts';
 import { inspectNodes, busyAgentTimeoutMs } from '../../cluster/inspect-nodes.ts';
-import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
-import type { CommandInput } from '../../connect/context.ts';
-import { confirmAndRun, type PlanFlags } from '../../operation/confirm-and-run.ts';
-import { newOperationId } from '../../operation/kinds.ts';
 import { renderPhaseTable } from '../../operation/phase-table.ts';
-import { formatCount } from '../../report/counted.ts';
-import { formatValue, parseOutputFormat } from '../../report/output.ts';
-import { Progress } from '../../report/progress.ts';
+import { type Propose, proposing, type Sources, type Draft } from '../../operation/propose.ts';
 import { renderTable } from '../../report/table.ts';
-import { formatSize } from '../../report/units.ts';
+import { connectToInspect, newPlanOrigin, nothingToDo } from '../drafts.ts';
 import { nothingToDefragmentText } from './defrag-advice.ts';
 import { planDefrag, type DefragMember, type DefragPlan } from './plan-defrag.ts';
 
-export interface DefragFlags extends PlanFlags {
-  readonly output?: string;
+export interface DefragRequest {
+  /** Nodes to defragment regardless of the gain. Default: all where it is worthwhile. */
+  readonly nodes?: readonly string[];
 }
 
-/** `defrag`: inspects the members, shows the plan, asks for confirmation and runs it. */
-export async function runDefrag({
-  nodes: named,
-  flags,
-  context,
-  open,
-}: CommandInput<DefragFlags> & { readonly nodes: readonly string[] }): Promise<ExitCode> {
-  const { terminal, signal } = context;
-  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
-  using progress = new Progress(terminal, 'connecting to the nodes');
-  const connection = await open();
-  progress.wait(`checking ${formatCount(connection.nodes.length, 'node')}`);
+/** `defrag`: frees unused space, one member at a time. */
+export const proposeDefrag: Propose<DefragRequest> = proposing(draftDefrag);
+
+async function draftDefrag({ nodes: named = [] }: DefragRequest, sources: Sources): Promise<Draft> {
+  const { signal } = sources;
+  const connection = await connectToInspect(sources);
   const inspection = await inspectNodes(connection, signal, { reachWithinMs: busyAgentTimeoutMs });
-  progress.end();
-  const planned = planDefrag({
-    id: newOperationId('defrag'),
-    now: new Date(),
-    by: defaultAccessFileOwner(),
-    inspection,
-    named,
-  });
+  const planned = planDefrag({ ...newPlanOrigin('defrag', connection), inspection, named });
   if (planned === undefined) {
     const { answering } = deriveClusterFacts(inspection);
     const voters = answering.filter(({ details }) => details.member?.status.learner !== true);
@@ -52,14 +35,11 @@ export async function runDefrag({
       await historyIfKnown(connection, signal),
       voters.map(({ name }) => name),
     );
-    terminal.print(
-      format === 'table' ? `${nothing}\n` : formatValue({ outcome: 'nothing-to-do', defragmented: [] }, format),
-    );
-    return exitCode.done;
+    return nothingToDo(`${nothing}\n`, { defragmented: [] });
   }
   const { plan } = planned;
   const cluster = clusterOfInspection(inspection);
-  return await confirmAndRun({ connection, plan, cluster, context, format, flags, lines: planLines(planned) });
+  return { is: 'operation', connection, plan, cluster, lines: planLines(planned) };
 }
 
 async function historyIfKnown(

@@ -2,7 +2,7 @@ import { spawnSync } from 'node:child_process';
 import { readdirSync, readFileSync } from 'node:fs';
 import { buffer } from 'node:stream/consumers';
 import { expect, test } from '@jest/globals';
-import setUpService from '../../../../plugin/commands/member/set-up-service.sh';
+import setUpService from '../../../../plugin/repairs/member/set-up-service.sh';
 import { withFiles } from '../../../../plugin/deliver/send-files.ts';
 import { PrivateTempDirectory } from '../../../../plugin/snapshot-files/private-folder.ts';
 

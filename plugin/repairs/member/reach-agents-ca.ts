@@ -6,7 +6,8 @@ import { keepPolling, pollUntil } from '../../../core/poll.ts';
 import { scaledDelayMs } from '../../../core/time-scale.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection, ClusterNodeInfo } from '../../connect/agent/connection.ts';
-import { agentBinaryPath, identifyAgent, type SshLogin } from '../../connect/ssh/agent-behind.ts';
+import { agentBinaryPath, identifyAgent } from '../../connect/ssh/agent-behind.ts';
+import type { SshLogin } from '../../connect/ssh/logins.ts';
 
 /** An API server hangs for up to a minute on an etcd machine that has just died, until its keepalive gives up. */
 const answersWithinMs = scaledDelayMs(90_000);

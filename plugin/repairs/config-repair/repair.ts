@@ -1,4 +1,4 @@
-import { advise, exitCode, Failure, refusalFailure, type ExitCode } from '../../../core/failure.ts';
+import { exitCode, Failure, refusalFailure, advise } from '../../../core/failure.ts';
 import { allSteps } from '../../../core/operation/plan.ts';
 import { keepPolling, pollUntil } from '../../../core/poll.ts';
 import {
@@ -14,61 +14,56 @@ import {
   componentDisplayName,
   firstBrokenLinks,
 } from '../../cluster/control-plane.ts';
-import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import { getNodeByName, type ClusterConnection } from '../../connect/agent/connection.ts';
-import type { CommandContext, CommandInput } from '../../connect/context.ts';
-import { confirmAndRun, type PlanFlags } from '../../operation/confirm-and-run.ts';
-import { newOperationId } from '../../operation/kinds.ts';
+import type { CommandContext } from '../../connect/context.ts';
 import { renderPhaseTable } from '../../operation/phase-table.ts';
-import { describeFailureCauses, describeConfigChanges } from '../../repairs/config-repair/explain.ts';
-import { inspectForRepair } from '../../repairs/config-repair/inspect-for-repair.ts';
-import { planRepair } from '../../repairs/config-repair/plan-repair.ts';
-import { validateConfirmationFlags } from '../../report/ask.ts';
-import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { type Propose, proposing, type Sources, type Draft, type RunContext } from '../../operation/propose.ts';
 import { Progress } from '../../report/progress.ts';
 import { joinWithNewlines, toSingleLine } from '../../report/text.ts';
 import { openOperationRefusals } from '../../safety/refusals.ts';
+import { nothingToDo, newPlanOrigin } from '../drafts.ts';
+import { describeFailureCauses, describeConfigChanges } from './explain.ts';
+import { inspectForRepair } from './inspect-for-repair.ts';
+import { planRepair } from './plan-repair.ts';
 
-export interface RepairFlags extends PlanFlags {
-  readonly output?: string;
+export interface ConfigRepairRequest {
+  readonly node: string;
+  /** Default: the first broken one. */
+  readonly component?: string | undefined;
 }
 
 /** `config repair`: puts one component's earlier files back, starts it, and waits until it works. */
-export async function runRepair(
-  input: CommandInput<RepairFlags> & { readonly node: string; readonly wanted: string | undefined },
-): Promise<ExitCode> {
-  const { node, wanted, flags, context } = input;
-  const { terminal, signal } = context;
-  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
-  validateConfirmationFlags(flags);
-  using progress = new Progress(terminal, 'connecting to the nodes');
-  const connection = await input.open();
+export const proposeConfigRepair: Propose<ConfigRepairRequest> = proposing(draftConfigRepair);
+
+async function draftConfigRepair(request: ConfigRepairRequest, { open, progress, signal }: Sources): Promise<Draft> {
+  const { node, component: wanted } = request;
+  const connection = await open();
   getNodeByName(connection, node);
   progress.wait(`checking the control plane on ${node}`);
   const [report, inspection] = await Promise.all([
     fetchControlPlaneReport(connection, node, signal),
     inspectForRepair(connection, node, signal),
   ]);
-  progress.end();
   const { own } = inspection;
   const [blocked] = openOperationRefusals(own);
   if (blocked !== undefined && report.stalledOperation === undefined) throw blocked;
   const hasEtcd = own.noEtcd?.reason === 'etcd-external' || (own.status?.leader ?? '0') !== '0';
   const component = chooseComponent(report, { node, wanted, hasEtcd });
-  if (component === undefined) {
-    const nothing = `Nothing to do: ${wanted ?? 'the control plane'} works on ${node}.\n`;
-    terminal.print(format === 'table' ? nothing : formatValue({ outcome: 'nothing-to-do' }, format));
-    return exitCode.done;
-  }
-  const { cluster } = connection;
-  const made = { id: newOperationId('config-repair'), now: new Date(), by: defaultAccessFileOwner(), cluster };
+  if (component === undefined)
+    return nothingToDo(`Nothing to do: ${wanted ?? 'the control plane'} works on ${node}.\n`);
   const isBlocked = !firstBrokenLinks(report, hasEtcd).includes(component);
-  const plan = planRepair({ ...made, ...inspection, report, component, isBlocked });
+  const plan = planRepair({
+    ...newPlanOrigin('config-repair', connection),
+    ...inspection,
+    report,
+    component,
+    isBlocked,
+  });
   const { earlier, proposedEdit } = component;
   const start = component.outdatedKubeconfig === undefined ? 'Start' : 'Restart';
   const action = proposedEdit ? 'Lengthen the startup probe of' : earlier ? 'Put back the earlier files of' : start;
   const lines = joinWithNewlines([
-    `${action} ${componentDisplayName(component)} on ${node} in ${cluster.name}`,
+    `${action} ${componentDisplayName(component)} on ${node} in ${plan.cluster.name}`,
     ...[
       ...describeFailureCauses(component),
       ...(earlier === undefined ? (proposedEdit?.lines ?? []) : describeConfigChanges(earlier)),
@@ -77,13 +72,12 @@ export async function runRepair(
     ...renderPhaseTable(plan).map((line) => `  ${line}`),
     '',
   ]);
-  const exit = await confirmAndRun({ connection, plan, cluster: inspection, context, format, flags, lines });
-  const starts = allSteps(plan).some(({ does }) => does.kind === 'start-component');
-  if (flags.dryRun === true) return exit;
-  // Under `doctor --fix`, the other repair comes next.
-  if (!starts) return context.isNested === true ? exit : exitCode.degraded;
-  await untilWorking(component, { connection, node, context });
-  return exit;
+  const afterwards = async ({ context }: RunContext) => {
+    if (!allSteps(plan).some(({ does }) => does.kind === 'start-component')) return exitCode.degraded;
+    await untilWorking(component, { connection, node, context });
+    return exitCode.done;
+  };
+  return { is: 'operation', connection, plan, cluster: inspection, lines, afterwards };
 }
 
 /** Undefined if nothing is broken. @throws {Failure} if the cause lies elsewhere. */

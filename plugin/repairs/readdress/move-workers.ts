@@ -7,17 +7,17 @@ import type { Plan } from '../../../core/operation/plan.ts';
 import { nodeDetailsPath, nodeDetails } from '../../../core/protocol/inspection.ts';
 import type { InspectedWorker } from '../../cluster/inspect-workers.ts';
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
-import type { ClusterConnection, WorkerSshLogin } from '../../connect/agent/connection.ts';
+import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandContext } from '../../connect/context.ts';
 import { runRemoteScript } from '../../connect/ssh/send-script.ts';
-import { completedReaddressPlans } from '../../repairs/readdress/earlier-moves.ts';
+import { completedReaddressPlans } from './earlier-moves.ts';
 import {
   mapOldAddressesToNew,
   describeWorkerAddressChanges,
   workerAddressChanges,
   workerReaddressScript,
   type WorkerAddressChanges,
-} from '../../repairs/readdress/worker-moves.ts';
+} from './worker-moves.ts';
 
 export interface WorkerChange {
   readonly worker: InspectedWorker;
@@ -90,11 +90,11 @@ export function workerDisplayName({ node, machine }: InspectedWorker): string {
 /** @throws {Failure} `workers-not-moved`, but only after trying every worker. */
 export async function readdressWorkers(
   changes: readonly WorkerChange[],
-  logins: readonly WorkerSshLogin[],
+  connection: ClusterConnection,
   { terminal, signal }: CommandContext,
 ): Promise<void> {
   const failures: Failure[] = [];
-  for (const login of logins) {
+  for (const login of connection.ssh?.workers ?? []) {
     const change = changes.find(({ worker }) => worker.machine === login.machine);
     if (change === undefined) continue;
     signal.throwIfAborted();

@@ -4,7 +4,7 @@ import { advise, exitCode, Failure, catchFailure, wrongUsageFailure, type ExitCo
 import { nodeName } from '../../../core/protocol/names.ts';
 import type { ClusterConnection, WorkerSshLogin } from '../../connect/agent/connection.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
-import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { type Propose, proposing, type Sources, type Draft, type RunContext } from '../../operation/propose.ts';
 import { Progress } from '../../report/progress.ts';
 import { joinWithNewlines } from '../../report/text.ts';
 import { formatDuration } from '../../report/units.ts';
@@ -16,46 +16,54 @@ import {
   waitForWorkersToReconnect,
   type WorkerNodeStatus,
 } from '../../workers/workers.ts';
+import { printOutcome } from '../drafts.ts';
 
-export interface WorkersFlags {
+export interface WorkersRequest {
+  /** The machines to renew. The connection may also have workers that need no renewal. */
   readonly ssh?: readonly string[];
-  readonly script?: string;
-  readonly output?: string;
 }
 
-/**
- * `certs workers`: lists the workers that have stopped reporting, renews workers' certificates over SSH, or prints the
- * renewal script for one worker.
- */
-export async function runCertsWorkers({ flags, context, open }: CommandInput<WorkersFlags>): Promise<ExitCode> {
-  const { terminal, signal } = context;
-  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
-  if (flags.script !== undefined) {
-    assertScriptUsable(flags.script, flags, context);
-    const connection = await open();
-    if ((connection.ssh?.workers.length ?? 0) > 0)
-      throw wrongUsageFailure({
-        reason: 'wrong-usage',
-        what: 'with --script, --ssh takes only control-plane nodes',
-        next: "omit --script to renew these workers' certificates over SSH",
-      });
-    terminal.print(kubeletRenewalScript(flags.script, await issueClientCertificate(connection, flags.script, signal)));
-    return exitCode.done;
-  }
+/** `certs workers`: renews workers' certificates over SSH, and lists the workers that have stopped reporting. */
+export const proposeRenewWorkers: Propose<WorkersRequest> = proposing(draftRenewWorkers);
+
+async function draftRenewWorkers({ ssh = [] }: WorkersRequest, { open }: Sources): Promise<Draft> {
   const connection = await open();
-  // Under `doctor --fix`, --ssh may also name workers that need no renewal.
-  const named = (connection.ssh?.workers ?? []).filter(({ machine }) => flags.ssh?.includes(machine));
+  const named = (connection.ssh?.workers ?? []).filter(({ machine }) => ssh.includes(machine));
+  const lines = joinWithNewlines(named.map(({ machine }) => `Renew the kubelet's certificate on ${machine}`));
+  return { is: 'action', lines, run: (run) => renewAndList(named, connection, run) };
+}
+
+/** `certs workers --script`: prints the renewal script for one worker. */
+export async function printRenewalScript(node: string, { flags, context, open }: CommandInput): Promise<ExitCode> {
+  const { terminal, signal } = context;
+  const next = 'kubectl etcd certs workers --script NODE | ssh root@NODE sh';
+  const wrong = (what: string) => wrongUsageFailure({ reason: 'wrong-usage', what, next });
+  if (flags.output !== undefined) throw wrong('--script cannot be combined with --output');
+  if (!v.safeParse(nodeName, node).success) throw wrong(`"${node}" is not a node name`);
+  if (terminal.isTerminal) throw wrong('the script contains a private key, so it is not printed to a terminal');
+  const connection = await open();
+  if ((connection.ssh?.workers.length ?? 0) > 0)
+    throw wrongUsageFailure({
+      reason: 'wrong-usage',
+      what: 'with --script, --ssh takes only control-plane nodes',
+      next: "omit --script to renew these workers' certificates over SSH",
+    });
+  terminal.print(kubeletRenewalScript(node, await issueClientCertificate(connection, node, signal)));
+  return exitCode.done;
+}
+
+async function renewAndList(
+  named: readonly WorkerSshLogin[],
+  connection: ClusterConnection,
+  run: RunContext,
+): Promise<ExitCode> {
+  const { context } = run;
+  const { signal } = context;
   const renewed = await renewOverSsh(named, connection, context);
   const workers = await (renewed.length === 0 ? listWorkers(connection, signal) : afterWaiting(connection, context));
   const silent = workers.filter(({ command }) => command !== null);
-  if (format === 'json' || format === 'yaml') terminal.print(formatValue({ workers, renewed }, format));
-  else
-    terminal.print(
-      joinWithNewlines([
-        `Workers that report: ${workers.length - silent.length} of ${workers.length}`,
-        ...advice(silent),
-      ]),
-    );
+  const headline = `Workers that report: ${workers.length - silent.length} of ${workers.length}`;
+  printOutcome(joinWithNewlines([headline, ...advice(silent)]), { workers, renewed }, run);
   return silent.length === 0 ? exitCode.done : exitCode.degraded;
 }
 
@@ -108,12 +116,4 @@ function advice(silent: readonly WorkerNodeStatus[]): string[] {
     `${node} has not reported for ${formatDuration(silentSeconds * 1000)}. If its certificate has expired:`,
     `  ${command ?? ''}`,
   ]);
-}
-
-function assertScriptUsable(node: string, { output }: WorkersFlags, { terminal }: CommandContext): void {
-  const next = advise`$ kubectl etcd certs workers --script NODE | ssh root@NODE sh`;
-  const wrong = (what: string) => wrongUsageFailure({ reason: 'wrong-usage', what, next });
-  if (output !== undefined) throw wrong('--script cannot be combined with --output');
-  if (!v.safeParse(nodeName, node).success) throw wrong(`"${node}" is not a node name`);
-  if (terminal.isTerminal) throw wrong('the script contains a private key, so it is not printed to a terminal');
 }

@@ -1,45 +1,51 @@
-import { advise, Failure, refusalFailure, type ExitCode } from '../../../core/failure.ts';
+import { Failure, refusalFailure, exitCode, advise } from '../../../core/failure.ts';
 import { keepPolling, pollUntil } from '../../../core/poll.ts';
 import { nodeDetailsPath, nodeDetails } from '../../../core/protocol/inspection.ts';
 import { clusterOf } from '../../cluster/cluster.ts';
-import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
+import { inspectNodesAndEtcdData } from '../../cluster/inspect-for-operation.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
 import { getNodeByName, type ClusterConnection } from '../../connect/agent/connection.ts';
-import type { CommandInput } from '../../connect/context.ts';
-import { confirmAndRun } from '../../operation/confirm-and-run.ts';
-import { newOperationId } from '../../operation/kinds.ts';
 import { renderPhaseTable } from '../../operation/phase-table.ts';
-import { planStart } from '../../repairs/member/plan-start.ts';
-import { parseOutputFormat } from '../../report/output.ts';
+import { type Propose, proposing, type Sources, type Draft, type RunContext } from '../../operation/propose.ts';
 import { joinWithNewlines } from '../../report/text.ts';
-import { inspectAllMembers, type MemberFlags } from './run-join.ts';
+import { connectToInspect, newPlanOrigin } from '../drafts.ts';
+import { planStart } from './plan-start.ts';
+
+export interface StartRequest {
+  readonly node: string;
+  /** Nodes that are gone for good, so that their unknown data doesn't stand in the way. */
+  readonly dead?: readonly string[] | undefined;
+}
 
 /** `member start`: starts etcd on the data that the node has. */
-export async function runStart(input: CommandInput<MemberFlags> & { readonly node: string }): Promise<ExitCode> {
-  const { node, flags, context, open } = input;
-  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
-  const { connection, inspection } = await inspectAllMembers(open, context, { node });
-  const { nodeStates, unreached } = inspection;
+export const proposeStart: Propose<StartRequest> = proposing(draftStart);
+
+async function draftStart({ node, dead = [] }: StartRequest, sources: Sources): Promise<Draft> {
+  const connection = await connectToInspect(sources);
+  getNodeByName(connection, node);
+  const { nodeStates, unreached } = await inspectNodesAndEtcdData(connection, sources.signal);
   const own = nodeStates.find((each) => each.node === node);
   if (own === undefined) {
     const { message: why, next } = unreached.get(node) ?? {};
     throw refusalFailure({ reason: 'node-not-reached', node, what: 'its agent does not answer', why, next });
   }
-  const { cluster } = connection;
-  const id = newOperationId('member-start');
-  // doctor has already weighed the silent nodes, and knows which of them are declared dead.
-  const seen = context.isNested === true ? clusterOf({ nodeStates, unreached: new Map() }) : inspection;
-  const plan = planStart({ id, now: new Date(), by: defaultAccessFileOwner(), cluster, own, ...seen });
+  const cluster = clusterOf({
+    nodeStates,
+    unreached: new Map([...unreached].filter(([name]) => !dead.includes(name))),
+  });
+  const plan = planStart({ ...cluster, ...newPlanOrigin('member-start', connection), own });
   const table = renderPhaseTable(plan).map((line) => `  ${line}`);
   const lines = joinWithNewlines([
-    `Start the member on ${node} in ${cluster.name}, with the data that it has`,
+    `Start the member on ${node} in ${plan.cluster.name}, with the data that it has`,
     '',
     ...table,
     '',
   ]);
-  const exit = await confirmAndRun({ connection, plan, cluster: seen, context, format, flags, lines });
-  if (flags.dryRun !== true) await assertStaysUp(connection, node, context.signal);
-  return exit;
+  const afterwards = async ({ context }: RunContext) => {
+    await assertStaysUp(connection, node, context.signal);
+    return exitCode.done;
+  };
+  return { is: 'operation', connection, plan, cluster, lines, afterwards };
 }
 
 /** Without a quorum the member can't respond, so it counts as started if it is still running after this long. */

@@ -6,31 +6,42 @@ import { advise, exitCode, Failure, messageOf, refusalFailure, type ExitCode } f
 import type { ClientCertificateReply } from '../../../core/protocol/certificates.ts';
 import { setVariableCommand } from '../../../core/shell.ts';
 import { accessDirectory, hasSameCa } from '../../connect/agent/access-directory.ts';
+import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import { createSecretFile, replaceSecretFile } from '../../connect/agent/replace-access-file.ts';
-import type { CommandContext, CommandInput, ConnectionFlags } from '../../connect/context.ts';
-import { apiServerFromUrl, apiServerOf } from '../../connect/kubeconfig/connection.ts';
+import type { CommandContext, ConnectionFlags } from '../../connect/context.ts';
+import { apiServerFromUrl, apiServerOf } from '../../connect/kubeconfig/api-server.ts';
 import { tryLoadKubeConfig } from '../../connect/kubeconfig/without-kubeconfig.ts';
 import { assertFileAbsent } from '../../deliver/enroll/issue-access.ts';
-import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { type Propose, proposing, type Sources, type Draft, type RunContext } from '../../operation/propose.ts';
+import { formatValue } from '../../report/output.ts';
 import { issueClientCertificate } from '../../workers/issue-client.ts';
 
-export interface KubeconfigFlags extends ConnectionFlags {
-  readonly force?: boolean;
-  readonly output?: string;
+export interface KubeconfigRequest {
+  /** Default: beside the access files. */
+  readonly file?: string | undefined;
+  readonly overwrite?: boolean | undefined;
 }
 
 /** `certs kubeconfig`: saves a new admin kubeconfig on this machine. */
-export async function runKubeconfig({
-  file,
-  flags,
-  context,
-  open,
-}: CommandInput<KubeconfigFlags> & { readonly file: string | undefined }): Promise<ExitCode> {
-  const { terminal, signal } = context;
-  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
+export const proposeKubeconfig: Propose<KubeconfigRequest> = proposing(draftKubeconfig);
+
+async function draftKubeconfig({ file, overwrite }: KubeconfigRequest, { open }: Sources): Promise<Draft> {
   const connection = await open();
   const path = resolve(file ?? join(accessDirectory(), `${connection.cluster.name}.kubeconfig`));
-  await assertFileAbsent(path, flags.force === true ? 'always' : 'never');
+  await assertFileAbsent(path, overwrite === true ? 'always' : 'never');
+  return {
+    is: 'action',
+    lines: `Save a new admin kubeconfig as ${path}\n`,
+    run: (run) => issue(path, connection, run),
+  };
+}
+
+async function issue(
+  path: string,
+  connection: ClusterConnection,
+  { flags, format, context }: RunContext,
+): Promise<ExitCode> {
+  const { terminal, signal } = context;
   const issued = await issueClientCertificate(connection, undefined, signal);
   const { name: user, notAfter } = readCertificate(issued.certificate);
   const server = serverFor(issued, flags, context);

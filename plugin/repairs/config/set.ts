@@ -1,26 +1,19 @@
-import { advise, exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
+import { exitCode, Failure, advise } from '../../../core/failure.ts';
 import { operationStateOf } from '../../../core/operation/state.ts';
 import { inspectForOperation } from '../../cluster/inspect-for-operation.ts';
 import { inspectNodes, busyAgentTimeoutMs } from '../../cluster/inspect-nodes.ts';
-import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
-import type { CommandInput } from '../../connect/context.ts';
-import { confirmAndRun, type PlanFlags } from '../../operation/confirm-and-run.ts';
-import { newOperationId } from '../../operation/kinds.ts';
 import { renderPhaseTable } from '../../operation/phase-table.ts';
+import { type Propose, proposing, type Sources, type Draft, type RunContext } from '../../operation/propose.ts';
 import { rollBackAndCloseOperation, type RunOperationOptions } from '../../operation/run-operation.ts';
 import { fetchOperationRecords, startRollback } from '../../operation/session.ts';
-import { planConfigChange, type ConfigPlan } from '../../repairs/config/plan-config.ts';
-import { parseChanges, formatSettingValue, type SettingChanges } from '../../repairs/config/settings.ts';
-import { validateConfirmationFlags } from '../../report/ask.ts';
-import { formatCount } from '../../report/counted.ts';
-import { formatValue, parseOutputFormat } from '../../report/output.ts';
-import { Progress } from '../../report/progress.ts';
 import { renderTable } from '../../report/table.ts';
 import { joinWithNewlines } from '../../report/text.ts';
+import { connectToInspect, newPlanOrigin, nothingToDo } from '../drafts.ts';
+import { planConfigChange, type ConfigPlan } from './plan-config.ts';
+import { parseChanges, formatSettingValue, type SettingChanges } from './settings.ts';
 
-export interface SetFlags extends PlanFlags {
-  readonly output?: string;
-}
+/** One setting, or several as NAME=VALUE. */
+export type ConfigSetRequest = Readonly<{ setting: string; value: string } | { settings: readonly string[] }>;
 
 /**
  * Failures that mean the member didn't restart. Only these trigger a rollback: after any other failure, it could stop a
@@ -28,47 +21,26 @@ export interface SetFlags extends PlanFlags {
  */
 const notBack = new Set(['settings-rejected', 'not-started']);
 
-/** `config set`: inspects the members, shows the plan, asks for confirmation and runs it. */
-export async function runSet({
-  words,
-  flags,
-  context,
-  open,
-}: CommandInput<SetFlags> & { readonly words: readonly string[] }): Promise<ExitCode> {
-  const { terminal, signal } = context;
-  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
-  const changes = parseChanges(words);
-  validateConfirmationFlags(flags);
-  using progress = new Progress(terminal, 'connecting to the nodes');
-  const connection = await open();
-  progress.wait(`checking ${formatCount(connection.nodes.length, 'node')}`);
+/** `config set`: changes etcd's settings, one member at a time. */
+export const proposeConfigSet: Propose<ConfigSetRequest> = proposing(draftConfigSet);
+
+async function draftConfigSet(request: ConfigSetRequest, sources: Sources): Promise<Draft> {
+  const { signal } = sources;
+  const changes = parseChanges('settings' in request ? request.settings : [`${request.setting}=${request.value}`]);
+  const connection = await connectToInspect(sources);
   const [inspection, inspected] = await Promise.all([
     inspectNodes(connection, signal, { reachWithinMs: busyAgentTimeoutMs }),
     inspectForOperation(connection, signal),
   ]);
-  progress.end();
-  const id = newOperationId('config-set');
-  const planned = planConfigChange({
-    id,
-    now: new Date(),
-    by: defaultAccessFileOwner(),
-    inspection,
-    ...inspected,
-    changes,
-  });
+  const planned = planConfigChange({ ...newPlanOrigin('config-set', connection), inspection, ...inspected, changes });
   const { plan } = planned;
-  if (plan.phases.length === 0) {
-    const nothing = 'Nothing to do: all members have these settings.\n';
-    terminal.print(format === 'table' ? nothing : formatValue({ outcome: 'nothing-to-do' }, format));
-    return exitCode.done;
-  }
-  const run = { connection, plan, context, format };
-  try {
-    return await confirmAndRun({ ...run, flags, cluster: inspected, lines: planLines(planned, changes) });
-  } catch (thrown) {
-    const { cause } = thrown instanceof Failure && thrown.exit === exitCode.resumable ? thrown : { cause: undefined };
-    throw cause instanceof Failure && notBack.has(cause.reason) ? await rollBack(run, cause) : thrown;
-  }
+  if (plan.phases.length === 0) return nothingToDo('Nothing to do: all members have these settings.\n');
+  const afterFailure = async (failure: Failure, run: RunContext) => {
+    const { exit, cause } = failure;
+    const isNotBack = exit === exitCode.resumable && cause instanceof Failure && notBack.has(cause.reason);
+    return isNotBack ? await rollBack({ ...run, connection, plan }, cause) : failure;
+  };
+  return { is: 'operation', connection, plan, cluster: inspected, lines: planLines(planned, changes), afterFailure };
 }
 
 /** Rolls back without asking. That is safe because, unlike other operations, this one changes no data. */

@@ -1,6 +1,6 @@
 import { afterEach, expect, jest, test } from '@jest/globals';
 import { Failure } from '../../../../core/failure.ts';
-import { reachAgentsCa } from '../../../../plugin/commands/member/reach-agents-ca.ts';
+import { reachAgentsCa } from '../../../../plugin/repairs/member/reach-agents-ca.ts';
 import type { ClusterConnection } from '../../../../plugin/connect/agent/connection.ts';
 
 const demo = {

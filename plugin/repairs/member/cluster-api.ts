@@ -6,8 +6,8 @@ import { readRecords } from '../../../core/protocol/key-records.ts';
 import { rangePath } from '../../../core/protocol/paths.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import type { AgentSession } from '../../connect/agent/agent-session.ts';
-import { queryFirstRespondingAgent } from '../../connect/agent/first-answer.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
+import { queryFirstRespondingAgent } from '../../connect/agent/first-answer.ts';
 
 /** The advice must not hold up a repair. */
 const answerWithinMs = 3_000;

@@ -7,54 +7,51 @@ import { accessApiPaths } from '../../../core/access/paths.ts';
 import { activeNodeRecords } from '../../../core/access/register.ts';
 import { advise, Failure, refusalFailure, wrongUsageFailure, nothingTouched } from '../../../core/failure.ts';
 import { readTar } from '../../../core/files/archive/read-tar.ts';
+import { once } from '../../../core/once.ts';
 import type { MemberTemplateRequest } from '../../../core/operation/member-host.ts';
 import { memberPath } from '../../../core/operation/member-requests.ts';
 import { keepPolling, pollUntil } from '../../../core/poll.ts';
+import { openCluster } from '../../command-line/open-cluster.ts';
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
 import { getNodeByName, openSession, type ClusterConnection } from '../../connect/agent/connection.ts';
-import type { CommandContext, ClusterAccessFlags } from '../../connect/context.ts';
 import { connectToCluster } from '../../connect/connect.ts';
-import { SshLoginPool, type SshLogin } from '../../connect/ssh/agent-behind.ts';
+import { SshLoginPool, type SshLogin } from '../../connect/ssh/logins.ts';
 import { withResumeHintOnInterrupt } from '../../connect/ssh/resumable.ts';
 import { runRemoteScript } from '../../connect/ssh/send-script.ts';
 import { deployAgents, checkDeployedAgents } from '../../deliver/bring-agents.ts';
 import { parseLifetime } from '../../deliver/enroll/life-flag.ts';
 import { withFiles } from '../../deliver/send-files.ts';
-import type { PlanFlags } from '../../operation/confirm-and-run.ts';
-import { templateWithKey } from '../../repairs/member/inspect-joining-node.ts';
-import { inspectMembers, filterMembersByNode, readMembership } from '../../repairs/member/membership.ts';
+import type { Sources, Draft, PreparationDraft, RunContext } from '../../operation/propose.ts';
 import { assertCanConfirm } from '../../report/ask.ts';
-import { Progress } from '../../report/progress.ts';
 import { openOperationRefusals } from '../../safety/refusals.ts';
+import { templateWithKey } from './inspect-joining-node.ts';
+import { inspectMembers, filterMembersByNode, readMembership } from './membership.ts';
 import { reachAgentsCa } from './reach-agents-ca.ts';
 import script from './set-up-service.sh';
 
-export interface ServiceSetupOptions {
+interface MachineSetup {
   /** `node` loses its member, and `target` gets the new one. */
   readonly node: string;
   readonly target: string;
   readonly ssh: string;
-  readonly open: () => Promise<ClusterConnection>;
-  readonly flags: ClusterAccessFlags & PlanFlags;
-  readonly context: CommandContext;
+  /** Plans the new member once the machine has its agent. */
+  readonly join: (sources: Sources) => Promise<Draft>;
 }
 
-/**
- * Prepares the machine. Starting etcd and removing the old member are left to the plan that follows.
- * @returns a description of the work for a dry run; otherwise undefined.
- */
-export async function setUpEtcdService(bringing: ServiceSetupOptions): Promise<string | undefined> {
-  const { node, target, ssh, open, flags, context } = bringing;
-  const { terminal, signal } = context;
-  using progress = new Progress(terminal, 'connecting to the nodes');
-  const connection = await open();
-  if (flags.dryRun !== true) assertCanConfirm(flags, terminal, connection.cluster.name);
+/** Checks the machine. Starting etcd and removing the old member are left to the plan that follows its setup. */
+export async function draftMachineSetup(
+  { node, target, ssh, join }: MachineSetup,
+  sources: Sources,
+): Promise<PreparationDraft> {
+  const { prompts, held, signal } = sources;
+  if (prompts === undefined) throw new Error('only a command can set up a machine');
+  const connection = await sources.open();
   const inspection = await inspectMembers(connection, signal);
   const [unfinished] = inspection.nodeStates.flatMap(openOperationRefusals);
   if (unfinished !== undefined) throw unfinished;
   const { members, through } = readMembership(inspection, node);
-  progress.wait(`logging in to ${ssh}`);
-  using logins = new SshLoginPool(context);
+  sources.progress.wait(`logging in to ${ssh}`);
+  const logins = held.use(new SshLoginPool({ terminal: prompts, signal }));
   const machine = await logins.to(ssh);
   const { name, hasEtcd, addresses } = await whoIs(machine);
   if (name !== target) throw otherName({ ssh, name, target });
@@ -74,36 +71,42 @@ export async function setUpEtcdService(bringing: ServiceSetupOptions): Promise<s
   };
   const { from } = await templateWithKey(connection, { inspection, node, through: through.node, json: wanted }, signal);
   const copied = isPod ? '' : `etcd's programs, unit, configuration and certificates from ${from}, and `;
-  if (flags.dryRun === true)
-    return `${ssh} gets ${copied}an agent. Then the plan for the member is shown, and nothing starts before you confirm it.`;
-  if (!isPod) {
-    progress.state(`copying etcd's programs, unit and configuration from ${from} to ${target}`);
-    using session = await openSession(connection, getNodeByName(connection, from), signal);
-    const { bytes } = await session.stream(memberPath.service, signal, { method: 'POST', json: wanted });
-    const sent = runRemoteScript(machine, {
-      ...withFiles(script, readTar(bytes)),
-      argv: [],
-      what: 'etcd could not be set up on this machine',
+  const would = `${ssh} gets ${copied}an agent. Then the plan for the member is shown, and nothing starts before you confirm it.`;
+
+  const prepare = async ({ flags, context }: RunContext, later: Sources) => {
+    const { progress } = later;
+    assertCanConfirm(flags, context.terminal, connection.cluster.name);
+    if (!isPod) {
+      progress.state(`copying etcd's programs, unit and configuration from ${from} to ${target}`);
+      using session = await openSession(connection, getNodeByName(connection, from), signal);
+      const { bytes } = await session.stream(memberPath.service, signal, { method: 'POST', json: wanted });
+      const sent = runRemoteScript(machine, {
+        ...withFiles(script, readTar(bytes)),
+        argv: [],
+        what: 'etcd could not be set up on this machine',
+      });
+      await withResumeHintOnInterrupt(sent, signal);
+    }
+    const connect = () => connectToCluster(flags, context);
+    const onWait = () => progress.wait('waiting for the API server');
+    const enrolled = connection.nodes.filter((each) => inspection.memberLists.has(each.name));
+    using automatic = new SshLoginPool(context, false);
+    const brought = await deployAgents({
+      destinations: [ssh],
+      logIn: logins.to,
+      flags: { name: connection.cluster.name },
+      lifeSeconds: parseLifetime('365d'),
+      others: () => reachAgentsCa({ connect, logIn: automatic.to, ssh, enrolled, onWait, signal }),
+      progress,
+      context,
     });
-    await withResumeHintOnInterrupt(sent, signal);
-  }
-  const connect = () => connectToCluster(flags, context);
-  const onWait = () => progress.wait('waiting for the API server');
-  const enrolled = connection.nodes.filter((each) => inspection.memberLists.has(each.name));
-  using automatic = new SshLoginPool(context, false);
-  const brought = await deployAgents({
-    destinations: [ssh],
-    logIn: logins.to,
-    flags: { name: connection.cluster.name },
-    lifeSeconds: parseLifetime('365d'),
-    others: () => reachAgentsCa({ connect, logIn: automatic.to, ssh, enrolled, onWait, signal }),
-    progress,
-    context,
-  });
-  checkDeployedAgents(brought, [target]);
-  progress.wait(`waiting until all agents know ${target}`);
-  await untilKnown(target, { ...connection, nodes: enrolled }, signal);
-  return undefined;
+    checkDeployedAgents(brought, [target]);
+    progress.wait(`waiting until all agents know ${target}`);
+    await untilKnown(target, { ...connection, nodes: enrolled }, signal);
+    // The first connection doesn't know the new agent.
+    return await join({ ...later, open: once(() => openCluster({ connect: 'direct', flags, context })) });
+  };
+  return { is: 'preparation', lines: `${would}\n`, document: { node, machine: ssh, would }, prepare };
 }
 
 /**

@@ -1,29 +1,31 @@
 import * as v from 'valibot';
 import { accessApiPaths } from '../../../core/access/paths.ts';
-import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
+import { exitCode, Failure } from '../../../core/failure.ts';
 import { applyAddressMappings } from '../../../core/operation/address-moves.ts';
 import { isOperationIdOfKind } from '../../../core/operation/kinds.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import { inspectForOperation } from '../../cluster/inspect-for-operation.ts';
 import { inspectWorkers } from '../../cluster/inspect-workers.ts';
-import { loadAccessFiles, defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
+import { loadAccessFiles } from '../../connect/agent/access-directory.ts';
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
 import { getNodeByName, type ClusterConnection } from '../../connect/agent/connection.ts';
 import { replaceAccessFile } from '../../connect/agent/replace-access-file.ts';
-import type { CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
-import { confirmAndRun, type PlanFlags } from '../../operation/confirm-and-run.ts';
-import { newOperationId } from '../../operation/kinds.ts';
 import { renderPhaseTable } from '../../operation/phase-table.ts';
+import {
+  type Propose,
+  proposing,
+  type Draft,
+  type RunContext,
+  type ActionDraft,
+  type Planning,
+} from '../../operation/propose.ts';
 import { resumeOpenOperation } from '../../operation/resume/resume-open.ts';
-import { inspectAddressChanges, type ReaddressInspection } from '../../repairs/readdress/inspect-moves.ts';
-import { parseAddresses, type NodeAddressChange } from '../../repairs/readdress/moves.ts';
-import { planReaddress } from '../../repairs/readdress/plan-readdress.ts';
-import { recoveryLossWarnings } from '../../repairs/recover/losses.ts';
-import { hasUnusableData } from '../../repairs/unusable-data.ts';
-import { validateConfirmationFlags, confirmDestructiveAction } from '../../report/ask.ts';
-import { formatValue, parseOutputFormat } from '../../report/output.ts';
-import { Progress } from '../../report/progress.ts';
+import { confirmDestructiveAction } from '../../report/ask.ts';
 import { fetchNewestBackupPerStore } from '../../snapshot-source/stored-backups.ts';
+import { newPlanOrigin, nothingToDo, printOutcome } from '../drafts.ts';
+import { recoveryLossWarnings } from '../recover/losses.ts';
+import { hasUnusableData } from '../unusable-data.ts';
+import { inspectAddressChanges, type ReaddressInspection } from './inspect-moves.ts';
 import {
   readdressWorkers,
   workerDisplayName,
@@ -31,96 +33,96 @@ import {
   formatWorkerChanges,
   type WorkerChange,
 } from './move-workers.ts';
+import type { NodeAddressChange } from './moves.ts';
+import { planReaddress } from './plan-readdress.ts';
 
-export interface ReaddressFlags extends PlanFlags, ClusterAccessFlags {
-  readonly dead: readonly string[];
+export interface ReaddressRequest {
+  /** Default: each node proposes its own. */
+  readonly addresses?: Iterable<readonly [node: string, address: string]>;
+  readonly dead?: readonly string[] | undefined;
   readonly ignoreSnapshots?: boolean;
-  readonly output?: string;
+  /** Continues a move that was interrupted, instead of refusing because its operation is open. */
+  readonly mayContinue?: boolean;
 }
 
-/** `readdress`: moves nodes to their new addresses, or continues a move that was interrupted. */
-export async function runReaddress(
-  words: readonly string[],
-  { flags, context, open }: CommandInput<ReaddressFlags>,
-): Promise<ExitCode> {
-  const { terminal, signal } = context;
-  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
-  const given = parseAddresses(words);
-  validateConfirmationFlags(flags);
-  const connection = await open();
-  using progress = new Progress(terminal, "comparing the nodes' addresses");
+/** `readdress`: moves nodes and workers to their new addresses. */
+export const proposeReaddress: Propose<ReaddressRequest> = proposing(draftReaddress);
+
+async function draftReaddress(request: ReaddressRequest, sources: Planning): Promise<Draft> {
+  const { dead = [], ignoreSnapshots = false } = request;
+  const { access: flags = {}, progress, signal } = sources;
+  const given = new Map(request.addresses);
+  const connection = await sources.open();
+  progress.wait("comparing the nodes' addresses");
   const workers = await inspectWorkers(connection);
   const ofNodes = new Map([...given].filter(([name]) => !workers.some(({ node }) => node === name)));
-  for (const node of [...ofNodes.keys(), ...flags.dead]) getNodeByName(connection, node);
-  const move = (changes: readonly WorkerChange[]) => readdressWorkers(changes, connection.ssh?.workers ?? [], context);
-  const { nodeStates } = await inspectForOperation(connection, signal);
-  const interrupted = nodeStates
-    .flatMap(({ openOperation }) => openOperation ?? [])
-    .find((id) => isOperationIdOfKind('readdress', id));
-  if (interrupted !== undefined && flags.dryRun !== true) {
-    progress.end();
-    terminal.note(`Continuing ${interrupted}, which was interrupted`);
-    if (await resumeOpenOperation(connection, { id: interrupted, flags: { ...flags, dead: [] }, context })) {
-      await move(await planWorkerAddressChanges(connection, { workers, given }, signal));
-      return exitCode.done;
-    }
-  }
-  const { dead, ignoreSnapshots = false } = flags;
-  const backupsOf = (answering: ClusterConnection) =>
-    fetchNewestBackupPerStore({ flags, context, open: () => Promise.resolve(answering) });
-  const moving = await inspectAddressChanges(connection, { given: ofNodes, dead, ignoreSnapshots, backupsOf }, signal);
-  const plan =
-    moving &&
-    planReaddress({
-      ...moving,
-      id: newOperationId('readdress'),
-      now: new Date(),
-      by: defaultAccessFileOwner(),
-      cluster: connection.cluster,
-    });
-  const changes = await planWorkerAddressChanges(connection, { workers, given, plan }, signal);
-  progress.end();
-  if (moving === undefined || plan === undefined) {
-    const say = (text: string, outcome: string) => {
-      const names = changes.map(({ worker }) => workerDisplayName(worker));
-      terminal.print(format === 'json' || format === 'yaml' ? formatValue({ outcome, workers: names }, format) : text);
+  for (const node of [...ofNodes.keys(), ...dead]) getNodeByName(connection, node);
+
+  const id = request.mayContinue === true ? await findInterruptedMove(connection, signal) : undefined;
+  if (id !== undefined) {
+    const prepare = async (run: RunContext, later: Planning): Promise<Draft> => {
+      later.progress.end();
+      if (!(await resumeOpenOperation(connection, { ...run, id, flags: { ...run.flags, dead: [] } })))
+        return await draftReaddress({ ...request, mayContinue: false }, later);
+      const left = await planWorkerAddressChanges(connection, { workers, given }, signal);
+      const moveWorkers = () => readdressWorkers(left, connection, run.context).then(() => exitCode.done);
+      return { is: 'action', lines: formatWorkerChanges(left).join('\n'), run: moveWorkers };
     };
-    if (changes.length === 0)
-      say(
-        "Nothing to move: on the nodes that answer, etcd's addresses and its member list are right\n",
-        'nothing-to-move',
-      );
-    else if (flags.dryRun === true) say(formatWorkerChanges(changes).join('\n'), 'planned');
-    else {
-      terminal.note(formatWorkerChanges(changes).join('\n'));
-      await confirmDestructiveAction(flags, { terminal, cluster: connection.cluster.name, signal });
-      await move(changes);
-      say('Updated the workers; the control plane needed no change\n', 'workers-moved');
-    }
-    return exitCode.done;
+    return { is: 'preparation', lines: '', notes: [`Continuing ${id}, which was interrupted`], prepare };
   }
-  const exit = await confirmAndRun({
+
+  const backupsOf = (answering: ClusterConnection) =>
+    fetchNewestBackupPerStore({ flags, context: sources.context, open: () => Promise.resolve(answering) });
+  const moving = await inspectAddressChanges(connection, { given: ofNodes, dead, ignoreSnapshots, backupsOf }, signal);
+  const plan = moving && planReaddress({ ...moving, ...newPlanOrigin('readdress', connection) });
+  const changes = await planWorkerAddressChanges(connection, { workers, given, plan }, signal);
+  if (moving === undefined || plan === undefined) return draftWorkersOnly(changes, connection);
+  const nodes = connection.nodes.filter(({ name }) => plan.nodes.includes(name));
+  return {
+    is: 'operation',
     connection,
     plan,
     cluster: moving.seen,
-    context,
-    format,
-    flags,
     lines: [planLines(plan, moving), ...formatWorkerChanges(changes)].join('\n'),
     // Announce the new addresses before the first step, so that the agents can reach each other and `operation resume`
     // can reach them.
-    inspectAgain: () =>
-      announce(
-        { ...connection, nodes: connection.nodes.filter(({ name }) => plan.nodes.includes(name)) },
-        moving.nodeMoves,
-        signal,
-      ),
-  });
-  if (flags.dryRun === true) return exit;
-  await move(changes);
-  // Under `doctor --fix`, the repair of the data comes next.
-  const staysDown = moving.changes.every(({ node }) => hasUnusableData(node.nodeState));
-  return staysDown && context.isNested !== true ? exitCode.degraded : exit;
+    inspectAgain: () => announce({ ...connection, nodes }, moving.nodeMoves, signal),
+    afterwards: async ({ context }) => {
+      await readdressWorkers(changes, connection, context);
+      const staysDown = moving.changes.every(({ node }) => hasUnusableData(node.nodeState));
+      return staysDown ? exitCode.degraded : exitCode.done;
+    },
+  };
+}
+
+async function findInterruptedMove(connection: ClusterConnection, signal: AbortSignal): Promise<string | undefined> {
+  const { nodeStates } = await inspectForOperation(connection, signal);
+  return nodeStates
+    .flatMap(({ openOperation }) => openOperation ?? [])
+    .find((id) => isOperationIdOfKind('readdress', id));
+}
+
+/** For a control plane that needs no change. */
+function draftWorkersOnly(changes: readonly WorkerChange[], connection: ClusterConnection): ActionDraft {
+  const workers = changes.map(({ worker }) => workerDisplayName(worker));
+  if (workers.length === 0) {
+    const nothing = "Nothing to move: on the nodes that answer, etcd's addresses and its member list are right\n";
+    return nothingToDo(nothing, { outcome: 'nothing-to-move', workers });
+  }
+  const lines = formatWorkerChanges(changes).join('\n');
+  return {
+    is: 'action',
+    lines,
+    document: { outcome: 'planned', workers },
+    run: async (run) => {
+      const { terminal, signal } = run.context;
+      terminal.note(lines);
+      await confirmDestructiveAction(run.flags, { terminal, cluster: connection.cluster.name, signal });
+      await readdressWorkers(changes, connection, run.context);
+      const done = 'Updated the workers; the control plane needed no change\n';
+      return printOutcome(done, { outcome: 'workers-moved', workers }, run);
+    },
+  };
 }
 
 /** Tells the agents and this machine's access files about the new addresses. They keep the old ones too. */

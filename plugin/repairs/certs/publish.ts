@@ -1,0 +1,32 @@
+import { exitCode } from '../../../core/failure.ts';
+import { inspectForOperation } from '../../cluster/inspect-for-operation.ts';
+import { type Propose, proposing, type Sources, type Draft, type RunContext } from '../../operation/propose.ts';
+import { fetchPublicationReport, reconnectWorkers } from '../../workers/reconnect.ts';
+import { nothingToDo, newPlanOrigin } from '../drafts.ts';
+import { planPublish } from './plan-publish.ts';
+
+/** `certs publish`: the last steps of a restore onto a new control plane, for a restore that lacked them. */
+export const proposePublish: Propose<object> = proposing(draftPublish);
+
+async function draftPublish(_: object, { open, signal }: Sources): Promise<Draft> {
+  const connection = await open();
+  const [report, cluster] = await Promise.all([
+    fetchPublicationReport(connection, signal),
+    inspectForOperation(connection, signal),
+  ]);
+  const afterwards = async ({ context }: RunContext) =>
+    (await reconnectWorkers(connection, context)) === 'done' ? exitCode.done : exitCode.degraded;
+  if (report.outdated.length === 0) {
+    const nothing = nothingToDo("Nothing to do: no object has a former control plane's CA or address\n");
+    return report.cutOff.length === 0
+      ? nothing
+      : { ...nothing, run: (run) => nothing.run(run).then(() => afterwards(run)) };
+  }
+  const { plan, lines } = planPublish({
+    ...newPlanOrigin('certs-publish', connection),
+    workers: (connection.ssh?.workers ?? []).map(({ machine }) => machine),
+    report,
+    nodeStates: cluster.nodeStates,
+  });
+  return { is: 'operation', connection, plan, cluster, lines, afterwards };
+}

@@ -1,0 +1,39 @@
+/** The parts that the drafts of all repairs share. */
+import { exitCode, type ExitCode } from '../../core/failure.ts';
+import type { Plan } from '../../core/operation/plan.ts';
+import { defaultAccessFileOwner } from '../connect/agent/access-directory.ts';
+import type { ClusterConnection } from '../connect/agent/connection.ts';
+import { newOperationId } from '../operation/kinds.ts';
+import type { PlanOrigin } from '../operation/plan-parts.ts';
+import type { Sources, ActionDraft, RunContext } from '../operation/propose.ts';
+import { formatCount } from '../report/counted.ts';
+import { formatValue } from '../report/output.ts';
+
+type Named = Pick<ClusterConnection, 'cluster'>;
+
+/** The ID, time, author and cluster of a plan that is made now. */
+export function newPlanOrigin(kind: Plan['kind'], { cluster }: Named): PlanOrigin & Named {
+  return { id: newOperationId(kind), now: new Date(), by: defaultAccessFileOwner(), cluster };
+}
+
+/** Connects, and shows that the nodes are being checked. */
+export async function connectToInspect({
+  open,
+  progress,
+}: Pick<Sources, 'open' | 'progress'>): Promise<ClusterConnection> {
+  const connection = await open();
+  progress.wait(`checking ${formatCount(connection.nodes.length, 'node')}`);
+  return connection;
+}
+
+/** A repair that isn't needed. It prints the same with and without `--dry-run`. */
+export function nothingToDo(lines: string, fields: object = {}): ActionDraft {
+  const document = { outcome: 'nothing-to-do', ...fields };
+  return { is: 'action', lines, document, run: (run) => Promise.resolve(printOutcome(lines, document, run)) };
+}
+
+/** Prints the result of an action in the requested format. */
+export function printOutcome(lines: string, document: object, { context, format }: RunContext): ExitCode {
+  context.terminal.print(format === 'json' || format === 'yaml' ? formatValue(document, format) : lines);
+  return exitCode.done;
+}

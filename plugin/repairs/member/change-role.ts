@@ -1,0 +1,53 @@
+/** Member commands that take one request and destroy nothing, so they need no operation. */
+import { exitCode, refusalFailure, type Failure } from '../../../core/failure.ts';
+import { memberChangeReply, memberPath } from '../../../core/operation/member-requests.ts';
+import { askAgent } from '../../connect/agent/ask-agents.ts';
+import { getNodeByName } from '../../connect/agent/connection.ts';
+import { type Propose, proposing, type Sources, type Draft, type ActionDraft } from '../../operation/propose.ts';
+import { connectToInspect } from '../drafts.ts';
+import { filterMembersByNode, readMembership, inspectMembers } from './membership.ts';
+
+export interface RoleRequest {
+  readonly node: string;
+}
+
+/** `member move-leader` */
+export const proposeMoveLeader: Propose<RoleRequest> = proposing(draftMoveLeader);
+
+async function draftMoveLeader({ node }: RoleRequest, sources: Sources): Promise<Draft> {
+  const { member, become } = await findMember(node, sources);
+  if (member.learner) throw refused('not-a-voter', node, `${member.name} is a learner and cannot lead`);
+  if (!member.isWell)
+    throw refused('member-not-well', node, `${member.name} is unhealthy and cannot lead`, member.error);
+  return become('the leader', memberPath.leader);
+}
+
+/** `member promote` */
+export const proposePromote: Propose<RoleRequest> = proposing(async ({ node }, sources) =>
+  (await findMember(node, sources)).become('a voting member', memberPath.promote),
+);
+
+async function findMember(node: string, sources: Sources) {
+  const connection = await connectToInspect(sources);
+  getNodeByName(connection, node);
+  const { members, through } = readMembership(await inspectMembers(connection, sources.signal));
+  const [member] = filterMembersByNode(members, node);
+  if (member === undefined) throw refused('no-member-here', node, 'no member is listed for this node');
+  const name = member.name || node;
+  const become = (role: string, target: string): ActionDraft => ({
+    is: 'action',
+    lines: `Make ${name} ${role}\n`,
+    run: async ({ context: { terminal, signal } }) => {
+      const send = { method: 'POST', json: { id: member.id, name } } as const;
+      const request = { target, schema: memberChangeReply, send };
+      const { changed } = await askAgent(connection, getNodeByName(connection, through.node), request, signal);
+      terminal.print(`${name} is ${changed ? 'now' : 'already'} ${role}.\n`);
+      return exitCode.done;
+    },
+  });
+  return { member: { ...member, name }, become };
+}
+
+function refused(reason: string, node: string, what: string, why?: string): Failure {
+  return refusalFailure({ reason, node, what, why, next: 'kubectl etcd member list' });
+}

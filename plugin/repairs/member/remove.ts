@@ -1,0 +1,52 @@
+import type { Plan } from '../../../core/operation/plan.ts';
+import { installerRefusal } from '../../distributions/hand-over.ts';
+import { nodeOfMemberId } from '../../distributions/servers.ts';
+import { renderPhaseTable } from '../../operation/phase-table.ts';
+import { type Propose, proposing, type Sources, type Draft } from '../../operation/propose.ts';
+import { connectToInspect, newPlanOrigin } from '../drafts.ts';
+import { checkRemove, type RemoveCheckResult } from './check-remove.ts';
+import { clusterApiPauseAdvice } from './cluster-api.ts';
+import { inspectMembers } from './membership.ts';
+import { planRemove } from './plan-remove.ts';
+
+export interface RemoveRequest {
+  /** A node's name or a member's ID. */
+  readonly member: string;
+  /** Nodes that lost their data and started their own cluster. Their member lists are ignored. */
+  readonly wiped?: readonly string[];
+}
+
+/** `member remove`: removes a member for good, and makes sure that its etcd no longer runs. */
+export const proposeRemove: Propose<RemoveRequest> = proposing(draftRemove);
+
+async function draftRemove(request: RemoveRequest, sources: Sources): Promise<Draft> {
+  const { member, wiped } = request;
+  const connection = await connectToInspect(sources);
+  const inspection = await inspectMembers(connection, sources.signal, wiped);
+  const { nodeStates } = inspection;
+  const node = nodeOfMemberId(member, nodeStates) ?? member;
+  const managed = installerRefusal({ does: 'remove', node }, { connection, nodeStates });
+  if (managed !== undefined) return managed;
+  const checked = checkRemove(member, inspection);
+  const plan = planRemove(member, { checked, inspection, ...newPlanOrigin('member-remove', connection) });
+  const lines = planLines(plan, checked) + (await clusterApiPauseAdvice(connection, sources.signal));
+  const planAgain = () => draftRemove(request, sources);
+  return { is: 'operation', connection, plan, cluster: inspection, lines, planAgain };
+}
+
+function planLines(plan: Plan, { members, membership, warnings }: RemoveCheckResult): string {
+  const leaving = members.map(({ name, id }) => `${name || 'never started'} (${id})`).join(', ');
+  const left = membership.members.length - members.length;
+  return [
+    `Remove ${leaving} from ${plan.cluster.name}: ${left} ${left === 1 ? 'member remains' : 'members remain'}`,
+    '',
+    ...renderPhaseTable(plan).map((line) => `  ${line}`),
+    '',
+    '  Once removed, the member cannot return; its data stays on its node until you delete it.',
+    ...warnings.map((warning) => `  warning: ${warning}`),
+    ...(plan.aftermath ?? []).map(({ what, next }) => `  Afterwards: ${what}${next === undefined ? '' : `: ${next}`}`),
+    '',
+  ]
+    .map((line) => `${line}\n`)
+    .join('');
+}
