@@ -36,14 +36,53 @@ const notes: ReadonlySet<string> = new Set([
   'plan.unrecordedMoves',
 ]);
 
+/** A field that an agent must not ignore. */
+export interface RequiredField {
+  /** After its step or its parent: `stop.withoutRuntime`. */
+  readonly name: string;
+  readonly path: readonly string[];
+  /** Where the schema defines it: the path without indexes, and with the kinds of steps and assumptions. */
+  readonly place: string;
+  readonly value: unknown;
+}
+
+/** Lists the fields at every depth, each before those inside it. `false` and `[]` mean the same as no field. */
+export function requiredFields(
+  sent: unknown,
+  parent: string,
+  above: Pick<RequiredField, 'path' | 'place'> = { path: [], place: '' },
+): RequiredField[] {
+  if (!isObject(sent)) return [];
+  return Object.entries(sent).flatMap(([key, value]) => {
+    const path = [...above.path, key];
+    if (Array.isArray(sent)) return requiredFields(value, parent, { ...above, path });
+    const place = [above.place, sent['kind'], sent['that'], key].filter((part) => typeof part === 'string').join('.');
+    const name = `${parent === 'does' ? String(sent['kind']) : parent}.${key}`;
+    const isEmpty = value === undefined || value === false || (Array.isArray(value) && value.length === 0);
+    return isEmpty || notes.has(name)
+      ? []
+      : [{ name, path, place, value }, ...requiredFields(value, key, { path, place })];
+  });
+}
+
 /** @throws {Failure} `agent-too-old`, naming the fields that `understood` lacks. */
 export function assertUnderstood(
   sent: unknown,
   understood: unknown,
   { what, node }: { readonly what: 'plan' | 'job'; readonly node: string },
 ): void {
-  const dropped = [...new Set(droppedFields(sent, understood, what))].filter((field) => !notes.has(field));
-  if (dropped.length > 0) throw tooOldForPlanRefusal(node, `it would ignore ${dropped.join(', ')}`);
+  assertNoneIgnored(
+    requiredFields(sent, what).filter(({ path }) => lacks(understood, path)),
+    node,
+  );
+}
+
+/** @throws {Failure} `agent-too-old`, naming the outermost of these fields. */
+export function assertNoneIgnored(ignored: readonly RequiredField[], node: string): void {
+  const names = ignored
+    .filter((field) => !ignored.some((outer) => field.place.startsWith(`${outer.place}.`)))
+    .map(({ name }) => name);
+  if (names.length > 0) throw tooOldForPlanRefusal(node, `it would ignore ${[...new Set(names)].join(', ')}`);
 }
 
 export function tooOldForPlanRefusal(node: string, why: string): Failure {
@@ -51,16 +90,8 @@ export function tooOldForPlanRefusal(node: string, why: string): Failure {
   return refusalFailure({ reason: 'agent-too-old', what, node, why, next: upgradeAgentsAdvice });
 }
 
-/** Names each field after its step or its parent: `stop.withoutRuntime`. `false` and `[]` mean the same as no field. */
-function droppedFields(sent: unknown, understood: unknown, parent: string): string[] {
-  if (!isObject(sent) || !isObject(understood)) return [];
-  const name = parent === 'does' ? String(sent['kind']) : parent;
-  return Object.entries(sent).flatMap(([key, value]) => {
-    if (Object.hasOwn(understood, key))
-      return droppedFields(value, understood[key], Array.isArray(sent) ? parent : key);
-    const isEmpty = value === undefined || value === false || (Array.isArray(value) && value.length === 0);
-    return isEmpty ? [] : [`${name}.${key}`];
-  });
+function lacks(value: unknown, [key, ...rest]: readonly string[]): boolean {
+  return key !== undefined && isObject(value) && (!Object.hasOwn(value, key) || lacks(value[key], rest));
 }
 
 function isObject(value: unknown): value is Readonly<Record<string, unknown>> {

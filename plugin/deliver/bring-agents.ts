@@ -23,6 +23,7 @@ import { withResumeHintOnInterrupt } from '../connect/ssh/resumable.ts';
 import type { Progress } from '../report/progress.ts';
 import { defaultClusterName, parseMetricsFlag, parsePortFlag, type AgentFlags } from './agent-flags.ts';
 import { probeClosedAgentPorts, saveSshLogins } from './closed-ports.ts';
+import { type InstalledBuild, isNewerThanPlugin, readInstalledBuild } from './downgrade.ts';
 import { enrollNodesAndSaveAccessFile, type EnrollmentResult } from './enroll/enroll-and-save.ts';
 import { chooseApiServerToRecord, readKubeletApiServer } from './node-api-server.ts';
 import { programReceiverCommand, uploadProgram, agentProgramsDirectory } from './program/deliver.ts';
@@ -74,6 +75,8 @@ export async function deployAgents(options: {
   readonly variables?: Readonly<Record<string, string>> | undefined;
   /** Extra setup for each machine before its agent starts. Runs while the program is being copied. */
   readonly prepare?: (destination: string) => Promise<void>;
+  /** Called before any machine is changed, and throws to refuse. Without it, a machine keeps a newer program. */
+  readonly confirmDowngrade?: (installed: readonly InstalledBuild[]) => Promise<void>;
   /** The program, if the caller has begun to pack it. */
   readonly stock?: ProgramCache;
   /** An existing installation to join, if none of the machines is enrolled yet. */
@@ -97,16 +100,31 @@ export async function deployAgents(options: {
   const { name: program } = stock.program;
   const sending = new UploadProgress(destinations, progress);
 
-  const settle = async (destination: string): Promise<Settled> => {
-    const { host, root, isLocal = false } = await logIn(destination);
+  const inspect = async (destination: string) => {
+    const login = await logIn(destination);
+    return { ...login, destination, installed: await readInstalledBuild(login) };
+  };
+  const inspected = destinations.map(inspect);
+  // A failed login is reported below, with the other failures.
+  const builds = (await withResumeHintOnInterrupt(Promise.allSettled(inspected), signal)).flatMap((each) =>
+    each.status === 'fulfilled' ? [each.value.installed] : [],
+  );
+  await options.confirmDowngrade?.(builds);
+
+  const settle = async (machine: ReturnType<typeof inspect>): Promise<Settled> => {
+    const { destination, host, root, isLocal = false, installed } = await machine;
+    const keepsProgram = options.confirmDowngrade === undefined && isNewerThanPlugin(installed);
+    if (keepsProgram) context.terminal.note(`${host} keeps its agent, which is newer than this plugin`);
     const onProgress = (sentBytes: number, totalBytes: number) => sending.bytes(destination, sentBytes, totalBytes);
     const send = async () => {
-      const stream = await root.open(programReceiverCommand(program));
-      await uploadProgram({ node: host, stream, programFor: stock.for, onProgress });
+      if (!keepsProgram) {
+        const stream = await root.open(programReceiverCommand(program));
+        await uploadProgram({ node: host, stream, programFor: stock.for, onProgress });
+      }
       sending.done(destination);
     };
     await Promise.all([send(), options.prepare?.(destination).then(() => sending.tell())]);
-    const agent = `${agentProgramsDirectory}/${program}/kubectl-etcd-agent`;
+    const agent = `${agentProgramsDirectory}/${keepsProgram ? 'current' : program}/kubectl-etcd-agent`;
     const started = await root.run(['/usr/bin/env', ...told, agent, 'reside']);
     if (started.code !== 0) throw notStarted(host, started.stderr || started.stdout);
     const open = () => root.open([agent, 'bridge']);
@@ -129,8 +147,8 @@ export async function deployAgents(options: {
 
   const outcomes = await withResumeHintOnInterrupt(
     Promise.all(
-      destinations.map((destination) =>
-        settle(destination).catch((thrown: unknown) => {
+      inspected.map((machine) =>
+        settle(machine).catch((thrown: unknown) => {
           signal.throwIfAborted();
           return asFailure(thrown, { reason: 'agent-not-started', what: 'cannot install the agent on this node' });
         }),

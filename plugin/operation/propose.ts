@@ -20,6 +20,7 @@ import { withInitialAssumptions } from './assumptions.ts';
 import { chooseCoordinator, fetchCoordinatorCandidates } from './coordination/candidates.ts';
 import type { ExecuteOperationOptions } from './coordination/drive.ts';
 import { assertPreflightPasses, buildPreflightRequests } from './needs.ts';
+import { assertAgentsUnderstand } from './older-agents.ts';
 
 /** What a repair may read while it plans. There is no terminal here. */
 export interface Sources extends Pick<CommandContext, 'environment' | 'signal'> {
@@ -154,6 +155,7 @@ async function reviewOperation(draft: OperationDraft, sources: Sources): Promise
   const { plan: reviewed, warnings } = review(withInitialAssumptions(plan, assumes), cluster, consent);
   progress.wait('checking disks and ports');
   const ofNodes = await assertPreflightPasses(connection, buildPreflightRequests(plan), signal);
+  await assertAgentsUnderstand(connection, reviewed, signal);
   // Refuse now rather than after the prompt.
   if (connection.hasOnlyApiServer === true)
     chooseCoordinator(await fetchCoordinatorCandidates(connection, plan, signal), {

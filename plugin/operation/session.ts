@@ -18,12 +18,12 @@ import {
   setRunDirectionPath,
 } from '../../core/operation/paths.ts';
 import { plan as planSchema, type Plan } from '../../core/operation/plan.ts';
-import { tooOldForPlanRefusal, wholeQueryParam } from '../../core/operation/understood.ts';
+import { wholeQueryParam } from '../../core/operation/understood.ts';
 import { decode } from '../../core/protocol/decode.ts';
 import { askAgent, askEachNode } from '../connect/agent/ask-agents.ts';
 import { getNodeByName, openSession, type ClusterConnection } from '../connect/agent/connection.ts';
 import { assertCanStopCoordinator } from './coordination/candidates.ts';
-import { assertEarlyAgentUnderstands } from './early-agents.ts';
+import { assertEarlyAgentUnderstands, explainPlanRefusal } from './older-agents.ts';
 
 /** The agents as this plugin reaches them when it coordinates. */
 export function agentConnectionsOf(connection: ClusterConnection): AgentConnections {
@@ -69,8 +69,7 @@ export async function openOperationOnAgents(
       const reply = await catchFailure(
         askAgent(connection, getNodeByName(connection, node), request, new AbortController().signal),
       );
-      if (reply instanceof Failure)
-        throw reply.reason === 'protocol-mismatch' ? tooOldForPlanRefusal(node, unknownPartOf(reply)) : reply;
+      if (reply instanceof Failure) throw explainPlanRefusal(reply, node);
       if (!reply.taken) taken.delete(node);
       signal.throwIfAborted();
       if (mustUnderstand && reply.isWhole !== true)
@@ -80,11 +79,6 @@ export async function openOperationOnAgents(
     await closeOperationOnAgents(connection, plan, [...taken], 'withdrawn', by).catch(() => undefined);
     throw thrown;
   }
-}
-
-/** The schema's own message lists every kind of step that the agent does know. */
-function unknownPartOf({ what, why = what }: Failure): string {
-  return why.replace(/^.*Expected \(.*\) but received /, "it doesn't know ");
 }
 
 /** Sends only the fields in our own schema. Planners copy whole objects from the inspection, which may have more. */

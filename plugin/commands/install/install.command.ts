@@ -35,6 +35,7 @@ export const install = defineCommand({
     '--auto-enroll':
       'Enroll new control-plane nodes automatically if they can write to etcd; stays on until --no-auto-enroll',
     '--no-auto-enroll': 'Stop enrolling new nodes automatically',
+    '--allow-downgrade': 'Replace agents that are newer than this plugin without asking',
     '--life <time>': { text: 'Validity period of the access file: 90d, 1y', default: '365d' },
     '--timeout <time>': { text: 'How long to wait for the next agent: 5m, or a number of seconds', default: '120' },
     '--dry-run': 'Show the Kubernetes objects that would be applied, and change nothing',
@@ -56,7 +57,7 @@ export const install = defineCommand({
     done: 'every agent answers and is enrolled',
     degraded:
       'installed, but an agent does not answer or is not enrolled, or the first backup failed or could not be opened',
-    refused: 'refused, for example because a flag would change what Helm has deployed',
+    refused: 'refused, for example because the agents are newer, or a flag would change what Helm has deployed',
   },
   run: async ({ flags, context }: CommandHandlerInput<InstallFlags>) => {
     const { ssh: destinations } = flags;

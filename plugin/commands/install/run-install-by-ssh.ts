@@ -6,6 +6,7 @@ import { askEachAgent } from '../../connect/agent/ask-agents.ts';
 import type { CommandContext } from '../../connect/context.ts';
 import { SshLoginPool } from '../../connect/ssh/agent-behind.ts';
 import { deployAgents } from '../../deliver/bring-agents.ts';
+import { confirmDowngrade } from '../../deliver/downgrade.ts';
 import { parseLifetime } from '../../deliver/enroll/life-flag.ts';
 import { toAgentDeployTargets, assertNoExistingAgents } from '../../deliver/machines/connect.ts';
 import { findMachines } from '../../deliver/machines/find-machines.ts';
@@ -94,7 +95,12 @@ async function installOn(options: Parts & ReturnType<typeof toAgentDeployTargets
   const { terminal, signal } = context;
   const lifeSeconds = parseLifetime(flags.life);
   using progress = new Progress(terminal, `logging in to ${destinations.join(', ')}`);
-  const brought = await deployAgents({ ...options, lifeSeconds, progress });
+  const brought = await deployAgents({
+    ...options,
+    lifeSeconds,
+    progress,
+    confirmDowngrade: (installed) => confirmDowngrade(installed, flags, context),
+  });
   const { connection, access, closed, refused, apiServer } = brought;
   // Use a longer timeout than `status` does, because each request starts a process over SSH.
   const reports = await askEachAgent(connection, { target: agentApiPath.agent, schema: agentReport }, signal);

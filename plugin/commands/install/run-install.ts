@@ -1,19 +1,24 @@
-import { newestVerifiedRestorePoint } from '../../../core/backup/assess.ts';
 import type { ApiServerRecord } from '../../../core/access/register.ts';
-import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
+import { newestVerifiedRestorePoint } from '../../../core/backup/assess.ts';
+import { exitCode, Failure, type ExitCode, catchFailure } from '../../../core/failure.ts';
+import { agentReport } from '../../../core/protocol/messages.ts';
+import { agentApiPath } from '../../../core/protocol/paths.ts';
 import { programVersion } from '../../../core/version.ts';
 import { fetchBackupStates } from '../../cluster/backup-states.ts';
 import { isAgentReport } from '../../cluster/inspect-cluster.ts';
 import { loadAccessFiles, findAccessFile, hasSameCa } from '../../connect/agent/access-directory.ts';
+import { askEachAgent } from '../../connect/agent/ask-agents.ts';
+import { nodesWithAgent, type ClusterNodeInfo, type ClusterConnection } from '../../connect/agent/connection.ts';
+import { withSshFallback, connectToCluster } from '../../connect/connect.ts';
 import type { CommandContext } from '../../connect/context.ts';
 import { fetchEnrolledName } from '../../connect/enrolled-name.ts';
 import { withExternalEtcdNodes } from '../../connect/etcd-machines.ts';
 import { KubernetesClusterClient } from '../../connect/kubeconfig/cluster.ts';
 import { apiServerOf, loadKubeConfig } from '../../connect/kubeconfig/connection.ts';
 import { connectThroughApi } from '../../connect/through-api-server.ts';
-import { withSshFallback } from '../../connect/connect.ts';
 import { defaultClusterName, parseMetricsFlag, parsePortFlag, type AgentFlags } from '../../deliver/agent-flags.ts';
 import { probeClosedAgentPorts } from '../../deliver/closed-ports.ts';
+import { confirmDowngrade, type InstalledBuild } from '../../deliver/downgrade.ts';
 import { enrollNodesAndSaveAccessFile } from '../../deliver/enroll/enroll-and-save.ts';
 import { parseLifetime } from '../../deliver/enroll/life-flag.ts';
 import { chooseImageCommonToNodes } from '../../deliver/pods/shared-image.ts';
@@ -38,6 +43,7 @@ export interface InstallFlags extends AgentFlags, BackupFlags, ConfirmationFlags
   readonly ssh?: readonly string[];
   /** Undefined keeps the installation's setting. */
   readonly autoEnroll?: boolean;
+  readonly allowDowngrade?: boolean;
   readonly life: string;
   readonly timeout: string;
 }
@@ -92,6 +98,7 @@ export async function runInstall(options: {
     ownName ?? present?.name ?? (await nameFromOutage(apiServer, uid)) ?? defaultName,
   );
 
+  await confirmDowngrade(await fetchInstalledBuilds(nodes, running, options), flags, context);
   const autoEnroll = flags.autoEnroll ?? present?.autoEnroll ?? false;
 
   await using stock = flags.image === undefined ? await ProgramCache.open() : undefined;
@@ -185,6 +192,27 @@ export async function runInstall(options: {
       `\nFirst backup: kubectl etcd ${flags.backupTo === undefined ? 'snapshot save' : 'schedule run main'}`,
     );
   return backups;
+}
+
+/** Uses every route, because an agent may have no working pod. For an agent that doesn't answer, uses its pod's label. */
+async function fetchInstalledBuilds(
+  nodes: readonly ClusterNodeInfo[],
+  running: ClusterConnection,
+  { flags, context }: { readonly flags: InstallFlags; readonly context: CommandContext },
+): Promise<InstalledBuild[]> {
+  const found = await catchFailure(connectToCluster(flags, context));
+  // `install` must work with a stale access file, which it replaces.
+  const connection = found instanceof Failure ? running : found;
+  const replaced = nodesWithAgent(connection).filter(({ name }) => nodes.some((node) => node.name === name));
+  const reports = await askEachAgent(
+    { ...connection, nodes: replaced },
+    { target: agentApiPath.agent, schema: agentReport },
+    context.signal,
+  );
+  return nodes.map(({ name, agent }) => {
+    const report = reports.get(name);
+    return { node: name, build: isAgentReport(report) ? (report.build ?? report.version) : agent?.version };
+  });
 }
 
 /**

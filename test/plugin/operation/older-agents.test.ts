@@ -1,5 +1,5 @@
 /** No agent may run a plan that it understands only in part. */
-import { expect, test } from '@jest/globals';
+import { describe, expect, test } from '@jest/globals';
 import * as v from 'valibot';
 import { coordinatorPath } from '../../../core/coordination/messages.ts';
 import { operationPath } from '../../../core/operation/paths.ts';
@@ -7,6 +7,7 @@ import { anyMemberId, type Plan } from '../../../core/operation/plan.ts';
 import { assertUnderstood } from '../../../core/operation/understood.ts';
 import { askAgent } from '../../../plugin/connect/agent/ask-agents.ts';
 import { getNodeByName } from '../../../plugin/connect/agent/connection.ts';
+import { assertAgentsUnderstand } from '../../../plugin/operation/older-agents.ts';
 import { agents, journals, plan, run, signal, takeUpAll } from './gated-agents.ts';
 
 async function post(target: string, json: unknown): Promise<unknown> {
@@ -84,10 +85,43 @@ test("a recovery needs an agent that raises the revisions, but not one that reme
   expect(compare({})).toThrow('force-new-cluster.raised');
 });
 
+const assumes = [{ node: 'n2', assumes: { that: 'no-quorum', memberId: anyMemberId } } as const];
+const guarded: Plan = { ...plan, phases: plan.phases.map((phase) => ({ ...phase, assumes })) };
+
 test("refuses if an early agent wouldn't check that etcd is still down", async () => {
   await makeEarly('n2');
-  const assumes = [{ node: 'n2', assumes: { that: 'no-quorum', memberId: anyMemberId } } as const];
-  const guarded: Plan = { ...plan, phases: plan.phases.map((phase) => ({ ...phase, assumes })) };
   await expect(run(guarded)).rejects.toMatchObject({ reason: 'agent-too-old', node: 'n2' });
   expect(agents.fetched).toEqual([]);
+});
+
+describe('before the confirmation', () => {
+  const check = async (of: Plan) => assertAgentsUnderstand(await agents.connection(), of, signal);
+  const untouched = [undefined, undefined, undefined];
+
+  test('finds the field that an early agent would drop, and stores nothing', async () => {
+    await makeEarly('n2', 'beganWithoutQuorum');
+    await expect(check({ ...plan, beganWithoutQuorum: true })).rejects.toMatchObject({
+      reason: 'agent-too-old',
+      node: 'n2',
+      why: 'it would ignore plan.beganWithoutQuorum',
+    });
+    expect(await journals()).toEqual(untouched);
+  });
+
+  test('names a dropped field of a phase once, without the fields inside it', async () => {
+    await makeEarly('n2', 'assumes');
+    await expect(check(guarded)).rejects.toMatchObject({ why: 'it would ignore phases.assumes' });
+  });
+
+  test("finds an early agent that wouldn't check that etcd is still down", async () => {
+    await makeEarly('n2');
+    await expect(check(guarded)).rejects.toMatchObject({ why: 'it would not check that etcd is still down' });
+  });
+
+  test('accepts dropped notes, empty fields and an agent that does not answer', async () => {
+    await makeEarly('n2', 'isRebuild', 'beganWithoutQuorum');
+    await agents.stopOne('n3');
+    await check({ ...plan, isRebuild: true, beganWithoutQuorum: false });
+    expect(await journals()).toEqual(untouched);
+  });
 });

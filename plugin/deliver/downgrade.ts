@@ -1,0 +1,59 @@
+/** The plugin delivers its own build, so an old copy of the plugin would replace newer agents. */
+import * as v from 'valibot';
+import { advise, refusalFailure } from '../../core/failure.ts';
+import { compareBuilds, programBuild } from '../../core/version.ts';
+import type { CommandContext } from '../connect/context.ts';
+import type { SshLogin } from '../connect/ssh/agent-behind.ts';
+import { askLine } from '../report/ask.ts';
+import { agentProgramsDirectory } from './program/deliver.ts';
+
+export interface InstalledBuild {
+  readonly node: string;
+  /** Undefined if the node has no agent, or if its build can't be read. */
+  readonly build: string | undefined;
+}
+
+export function isNewerThanPlugin({ build }: InstalledBuild): boolean {
+  return build !== undefined && compareBuilds(build, programBuild) === 'newer';
+}
+
+/** Early builds print only their version. */
+const versionOutput = v.pipe(
+  v.string(),
+  v.parseJson(),
+  v.object({ plugin: v.string(), build: v.optional(v.string()) }),
+);
+
+/** Asks the program on the machine's disk, because the agent itself may be stopped. */
+export async function readInstalledBuild({ host, root }: SshLogin): Promise<InstalledBuild> {
+  const program = `${agentProgramsDirectory}/current/kubectl-etcd`;
+  // Without HOME, the program leaves no cache in the user's folder.
+  const { stdout } = await root.run(['/usr/bin/env', '-u', 'HOME', program, 'version', '--client', '-o', 'json']);
+  const { success, output } = v.safeParse(versionOutput, stdout);
+  return { node: host, build: success ? (output.build ?? output.plugin) : undefined };
+}
+
+/**
+ * Asks before newer agents are replaced; a dry run only warns. --yes doesn't count, because scripts pass it to enroll
+ * new nodes.
+ * @throws {Failure} `not-confirmed`, exit code 5.
+ */
+export async function confirmDowngrade(
+  installed: readonly InstalledBuild[],
+  flags: { readonly allowDowngrade?: boolean; readonly dryRun?: boolean },
+  context: Pick<CommandContext, 'terminal' | 'signal'>,
+): Promise<void> {
+  const newer = new Set(installed.filter(isNewerThanPlugin).map(({ node, build = '' }) => `${node} has ${build}`));
+  if (newer.size === 0) return;
+  const what = 'installing would downgrade the agents';
+  const why = `this plugin is ${programBuild}, but ${[...newer].join(', ')}`;
+  if (flags.dryRun === true) return context.terminal.note(`warning: ${what}: ${why}`);
+  if (flags.allowDowngrade === true) return context.terminal.note(`warning: downgrading the agents: ${why}`);
+  if (/^y(es)?$/i.test((await askLine(`warning: ${what}: ${why}\nDowngrade them? [y/N] `, context)) ?? '')) return;
+  throw refusalFailure({
+    reason: 'not-confirmed',
+    what,
+    why,
+    next: advise`no agent was changed; upgrade the plugin, or repeat the command with --allow-downgrade`,
+  });
+}

@@ -1,0 +1,141 @@
+/** Finds out whether the agents understand all of a plan. Early agents drop unknown fields instead of refusing. */
+import * as v from 'valibot';
+import { catchFailure, Failure } from '../../core/failure.ts';
+import { storedOperation } from '../../core/operation/messages.ts';
+import { operationsPrefix, operationPath } from '../../core/operation/paths.ts';
+import { anyMemberId, plan as planSchema, type Plan } from '../../core/operation/plan.ts';
+import {
+  assertUnderstood,
+  tooOldForPlanRefusal,
+  assertNoneIgnored,
+  requiredFields,
+  type RequiredField,
+  wholeQueryParam,
+} from '../../core/operation/understood.ts';
+import { decode } from '../../core/protocol/decode.ts';
+import { askAgent } from '../connect/agent/ask-agents.ts';
+import {
+  getNodeByName,
+  type ClusterConnection,
+  type ClusterNodeInfo,
+  openShortRequestSession,
+} from '../connect/agent/connection.ts';
+import { fetchCoordinatorCandidates } from './coordination/candidates.ts';
+
+/** Keeps a probe from being stored: every agent decodes a plan first, and then refuses it if it isn't for its node. */
+const nobody = ['(nobody)'];
+const probesAtOnce = 16;
+const probedWithinMs = 8_000;
+
+/**
+ * Checks a plan before it is shown, and changes nothing. An agent that can't be asked passes, because opening the
+ * operation checks again.
+ * @throws {Failure} `agent-too-old`.
+ */
+export async function assertAgentsUnderstand(
+  connection: ClusterConnection,
+  plan: Plan,
+  signal: AbortSignal,
+): Promise<void> {
+  const probe = { ...decode(planSchema, plan, { what: 'the plan' }), nodes: nobody };
+  const answers = await Promise.all(
+    connection.nodes
+      .filter(({ name }) => plan.nodes.includes(name) && connection.toInstall?.nodes.includes(name) !== true)
+      .map((node) => catchFailure(probeAgent(connection, node, probe, signal))),
+  );
+  signal.throwIfAborted();
+  for (const answer of answers) if (answer instanceof Failure && answer.reason === 'agent-too-old') throw answer;
+}
+
+async function probeAgent(
+  connection: ClusterConnection,
+  node: ClusterNodeInfo,
+  probe: Plan,
+  signal: AbortSignal,
+): Promise<void> {
+  using session = await openShortRequestSession(connection, node, signal);
+  const refusalOf = async (json: unknown): Promise<Failure | undefined> => {
+    const options = { send: { method: 'POST', json }, timeoutMs: probedWithinMs, signal } as const;
+    const reply = await catchFailure(
+      session.get(`${operationPath.operations}?${wholeQueryParam}`, v.unknown(), options),
+    );
+    if (!(reply instanceof Failure) || reply.reason === 'wrong-node') return undefined;
+    const refusal = explainPlanRefusal(reply, node.name);
+    if (refusal.reason !== 'agent-too-old') throw refusal;
+    return refusal;
+  };
+  const [refusal, ofUnknownField] = await Promise.all([refusalOf(probe), refusalOf({ ...probe, noSuchField: true })]);
+  if (refusal !== undefined) throw refusal;
+  if (ofUnknownField !== undefined) return;
+
+  // An early agent validates the fields that it knows. So if it accepts an invalid value, it ignores that field.
+  const isIgnored = async ({ path, value }: RequiredField): Promise<boolean> => {
+    const invalid = withValueAt(probe, path, typeof value === 'boolean' ? 0 : true);
+    return (await refusalOf(invalid)) === undefined && !v.is(planSchema, invalid);
+  };
+  const fields = distinctFields(probe);
+  const ignored: RequiredField[] = [];
+  while (fields.length > 0) {
+    const batch = fields.splice(0, probesAtOnce);
+    const results = await Promise.all(batch.map(isIgnored));
+    ignored.push(...batch.filter((_, at) => results[at]));
+  }
+  assertNoneIgnored(ignored, node.name);
+  await assertKnowsAnyMember(connection, node.name, probe, signal);
+}
+
+/** One of each field, since a plan repeats its steps for every node. */
+function distinctFields(plan: Plan): RequiredField[] {
+  const groups = Map.groupBy(requiredFields(plan, 'plan'), ({ place }) => place);
+  return [...groups.values()].flatMap((same) => same.slice(0, 1));
+}
+
+function withValueAt(whole: unknown, [key, ...rest]: readonly string[], value: unknown): unknown {
+  if (key === undefined || typeof whole !== 'object' || whole === null) return value;
+  const changed = withValueAt(Reflect.get(whole, key), rest, value);
+  return Array.isArray(whole) ? whole.with(Number(key), changed) : { ...whole, [key]: changed };
+}
+
+/** An agent that can't decode a plan is too old for it. */
+export function explainPlanRefusal(failure: Failure, node: string): Failure {
+  const { reason, what, why = what } = failure;
+  if (reason !== 'protocol-mismatch') return failure;
+  // The schema's own message lists every kind of step that the agent does know.
+  return tooOldForPlanRefusal(node, why.replace(/^.*Expected \(.*\) but received /, "it doesn't know "));
+}
+
+/**
+ * Compares the plan with the copy that the node has just stored, which lacks the fields that its agent doesn't know.
+ * @throws {Failure} `agent-too-old`.
+ */
+export async function assertEarlyAgentUnderstands(
+  connection: ClusterConnection,
+  node: string,
+  plan: Plan,
+  signal: AbortSignal,
+): Promise<void> {
+  const request = { target: `${operationsPrefix}${plan.id}`, schema: storedOperation };
+  const stored = await askAgent(connection, getNodeByName(connection, node), request, signal);
+  assertUnderstood(plan, stored.plan, { what: 'plan', node });
+  await assertKnowsAnyMember(connection, node, plan, signal);
+}
+
+/** `anyMemberId` gave an existing field a new meaning. Only agents that can coordinate know it. */
+async function assertKnowsAnyMember(
+  connection: ClusterConnection,
+  node: string,
+  plan: Plan,
+  signal: AbortSignal,
+): Promise<void> {
+  const mustStayDown = plan.phases
+    .flatMap(({ assumes = [] }) => assumes)
+    .some((each) => each.node === node && each.assumes.that === 'no-quorum' && each.assumes.memberId === anyMemberId);
+  if (!mustStayDown) return;
+  const answer = (await fetchCoordinatorCandidates(connection, { id: plan.id, nodes: [node], peers: [] }, signal)).get(
+    node,
+  );
+  if (!(answer instanceof Failure)) return;
+  throw answer.reason === 'unknown-request'
+    ? tooOldForPlanRefusal(node, 'it would not check that etcd is still down')
+    : answer;
+}
