@@ -5,7 +5,7 @@ import type { Failure } from '../../core/failure.ts';
 import type { AgentConfiguration } from '../configuration.ts';
 import { detectNodeAddresses } from '../host/own-addresses.ts';
 import { createLocalEtcdAccessor } from '../setups/local-etcd.ts';
-import { ReservedPorts } from '../serve/reserved-ports.ts';
+import { ReservedPorts } from '../setups/reserved-ports.ts';
 import { createAgentServer, type Routes } from '../serve/server.ts';
 import { TlsListener } from '../serve/tls-listener.ts';
 import { AgentIdentity } from './access.ts';

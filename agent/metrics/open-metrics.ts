@@ -1,6 +1,6 @@
 import { parseMetricsAddress, type MetricsAddress } from '../../core/protocol/metrics-address.ts';
 import { quotedCommand } from '../../core/shell.ts';
-import { ReservedPorts } from '../serve/reserved-ports.ts';
+import { ReservedPorts } from '../setups/reserved-ports.ts';
 import { MetricsListener } from './metrics-listener.ts';
 import type { MetricSources } from './read-signals.ts';
 

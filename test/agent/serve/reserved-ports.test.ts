@@ -1,6 +1,6 @@
 import { expect, jest, test } from '@jest/globals';
 import { choosePort } from '../../../agent/metrics/open-metrics.ts';
-import { ReservedPorts } from '../../../agent/serve/reserved-ports.ts';
+import { ReservedPorts } from '../../../agent/setups/reserved-ports.ts';
 import { listEtcdsAndInstallers, type NodeEtcdInventory } from '../../../agent/setups/detect.ts';
 import { scratchRoot } from '../host/fs/scratch-root.ts';
 import { service } from '../setups/setups.ts';

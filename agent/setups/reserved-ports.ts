@@ -7,7 +7,7 @@ import { Failure } from '../../core/failure.ts';
 import type { Installer } from '../../core/protocol/messages.ts';
 import { scaledDelayMs } from '../../core/time-scale.ts';
 import type { EtcdOptions } from '../config-files/flags.ts';
-import type { LocalEtcdAccessor } from '../setups/local-etcd.ts';
+import type { LocalEtcdAccessor } from './local-etcd.ts';
 
 const checkEveryMs = scaledDelayMs(10_000);
 /** A hung container runtime or disk must not keep the agent from opening its ports. */
