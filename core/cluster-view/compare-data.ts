@@ -28,13 +28,28 @@ export function isDataSubset(copy: MemberDataCopy, kept: MemberDataCopy): boolea
   const isFromBefore = !hasSameMembers(copy, kept) || (copy.appliedIndex ?? Infinity) > (kept.lastEntry?.index ?? 0);
   if (kept.log?.origin === 'restored' && copy.log?.origin !== 'restored' && isFromBefore) return false;
   // One has lost its log. Members of one cluster have the same data at the same revision.
-  if (mayShareRaftHistory(copy, kept) && hasSameMembers(copy, kept)) return copy.newestRevision <= kept.newestRevision;
+  if (mayShareRaftHistory(copy, kept) && hasSameMembers(copy, kept)) return reachesAsFar(kept, copy);
   // What is left is a database that was restored or has lost its log, and has taken no write since.
   const isUnwritten =
     copy.lastEntry === undefined
       ? !hasRemovedMember(copy, kept)
       : copy.log?.origin !== undefined && copy.log.writeCount === 0;
   return isUnwritten && copy.revision <= sharedRevision(kept);
+}
+
+/** A failed transaction is in the log but makes no revision, so only positions show how far an unapplied log reaches. */
+function reachesAsFar(kept: MemberDataCopy, copy: MemberDataCopy): boolean {
+  if (copy.newestRevision <= (kept.revision ?? 0)) return true;
+  const end = copy.lastEntry?.index ?? copy.appliedIndex ?? Infinity;
+  return copy.newestRevision <= kept.newestRevision && end <= (kept.lastEntry?.index ?? 0);
+}
+
+/** `revision 90`, or `about revision 90` if it was estimated from log entries that the database has yet to apply. */
+export function describeRevision({
+  revision,
+  newestRevision,
+}: Pick<MemberDataCopy, 'revision' | 'newestRevision'>): string {
+  return `${newestRevision === revision ? '' : 'about '}revision ${newestRevision}`;
 }
 
 function isInLog(copy: MemberDataCopy, kept: MemberDataCopy): boolean {
@@ -99,9 +114,9 @@ function hasWrite({ lastWrites }: WalSummary, write: Write): boolean {
   return lastWrites.some(({ term, index }) => term === write.term && index >= write.index);
 }
 
-/** The last revision that a copy can have in common with another cluster. What a restored one writes is its own. */
-function sharedRevision({ newestRevision, log }: MemberDataCopy): number {
-  return log?.origin === 'restored' ? newestRevision - log.writeCount : newestRevision;
+/** The last revision that a copy is sure to have in common with another cluster. What a restored one writes is its own. */
+function sharedRevision({ revision = 0, newestRevision, log }: MemberDataCopy): number {
+  return log?.origin === 'restored' ? newestRevision - log.writeCount : revision;
 }
 
 /** Whether `copy` counts the other's member as removed. */

@@ -8,6 +8,7 @@ import {
   mayShareRaftHistory,
   isEmptyCopy,
   wouldOverwrite,
+  describeRevision,
 } from './compare-data.ts';
 import type { NodeDataCopy, MemberGroup } from './member-groups.ts';
 import { findCloneSourceNode, nodeOfMember } from './node-of-member.ts';
@@ -46,7 +47,14 @@ export function dataOfServingMembers(view: ClusterView, group: MemberGroup | und
         newestRevision: revision,
         lastEntry: { term, index },
       };
-      return [{ ...told, ...data?.own, node, newestRevision: Math.max(revision, data?.own?.newestRevision ?? 0) }];
+      const own = { ...told, ...data?.own, node };
+      return [
+        {
+          ...own,
+          revision: Math.max(revision, own.revision ?? 0),
+          newestRevision: Math.max(revision, own.newestRevision),
+        },
+      ];
     })
     .sort((one, other) => other.newestRevision - one.newestRevision);
 }
@@ -88,7 +96,7 @@ export function findUnreplicatedWrites(
   return {
     copy,
     isAhead,
-    text: `the writes that only ${node} has (${folder} is at revision ${newestRevision}, and ${best.node} at ${best.newestRevision})`,
+    text: `the writes that only ${node} has (${folder} is at ${describeRevision(copy)}, and ${best.node} at ${best.revision === best.newestRevision ? '' : 'about '}${best.newestRevision})`,
   };
 }
 

@@ -19,6 +19,8 @@ export interface MemberGroup {
   readonly members: readonly KnownMember[];
   /** The highest revision among the members. */
   readonly revision: number;
+  /** The same without estimates from the logs of stopped members. */
+  readonly knownRevision: number;
   /**
    * How many voters support this member list: the voters that respond as members of this group, or the quorum that
    * confirmed a read.
@@ -147,6 +149,7 @@ function groupOf(claims: readonly Claim[], ofOneId: readonly Claim[]): MemberGro
     copies: copies.sort((one, other) => other.newestRevision - one.newestRevision),
     members,
     revision: Math.max(0, ...claims.map(({ status, copy }) => status?.revision ?? copy?.newestRevision ?? 0)),
+    knownRevision: Math.max(0, ...claims.map(({ status, copy }) => status?.revision ?? copy?.revision ?? 0)),
     backedBy: Math.max(answered.length, confirmed),
   };
 }

@@ -1,4 +1,5 @@
 /** Messages about members that aren't known to belong to the cluster. Pure. */
+import { describeRevision } from './compare-data.ts';
 import type { MemberGroup } from './member-groups.ts';
 import { isNodeInCluster, type ClusterView } from './view.ts';
 
@@ -25,10 +26,14 @@ export function whyOutsideCluster(view: ClusterView, node: string): string | und
 export function describeOtherClusters({ others, stopped }: Pick<ClusterView, 'others' | 'stopped'>): string {
   return [...others, ...stopped]
     .toSorted((one, other) => other.revision - one.revision)
-    .map((group) => `${namesOf(group)} (revision ${group.revision})`)
+    .map((group) => `${namesOf(group)} (${describeGroupRevision(group)})`)
     .join('; ');
 }
 
 function namesOf({ holders }: MemberGroup): string {
   return holders.join(', ');
+}
+
+export function describeGroupRevision({ revision, knownRevision }: MemberGroup): string {
+  return describeRevision({ revision: knownRevision, newestRevision: revision });
 }

@@ -222,3 +222,13 @@ test.each<[string, typeof stopped, boolean, number]>([
   const view = buildClusterView(['n1', 'n2'].map((node) => ({ ...state(node, own), isRemote })));
   expect([view.cluster ?? [], view.others, view.stopped].flat()).toHaveLength(expected);
 });
+
+test('a revision that is estimated from a log proves nothing, and is shown as an estimate', () => {
+  // The log's last 40 entries may all be failed transactions.
+  const kept = copy('n2', { 2: 100 }, { revision: 51 });
+  const database = (appliedIndex: number) => copy('n1', { 2: 80 }, { ...withoutLog, appliedIndex });
+  expect(isDataSubset(database(100), kept)).toBe(true);
+  expect(isDataSubset(restored(71), kept)).toBe(false);
+  const lost = findUnreplicatedWrites({ ...database(120), node: 'n1' }, [{ ...kept, node: 'n2' }]);
+  expect(lost?.text).toContain('is at revision 71, and n2 at about 91');
+});
