@@ -104,6 +104,18 @@ export function skipConfirmationFlags(text: string): FlagDefinitions {
 
 export const consentFlags: FlagDefinitions = skipConfirmationFlags('Skip the confirmation');
 
+/** For commands that give a node new data. */
+export const lostDiskFlag: FlagDefinitions = {
+  '--lost-disk <nodes>': multiValueFlag("With --yes: etcd's disk on these nodes is lost, and not just unmounted"),
+};
+
+/** For commands that may restore a snapshot. */
+export const trustPeerUrlFlag: FlagDefinitions = {
+  '--trust-peer-url <nodes>': multiValueFlag(
+    'With --yes: the peer URL of these nodes is right, although etcd listens elsewhere',
+  ),
+};
+
 /** For commands that write a file. */
 export const overwriteFlag: FlagDefinitions = {
   '--overwrite': { text: 'Overwrite an existing file', aliases: ['--force'], field: 'force' },

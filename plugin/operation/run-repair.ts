@@ -10,12 +10,13 @@ import { confirmDestructiveAction, type ConfirmationFlags } from '../report/ask.
 import { formatValue, parseOutputFormat } from '../report/output.ts';
 import { Progress } from '../report/progress.ts';
 import type { Terminal } from '../report/terminal.ts';
-import { type Consent, reviewedEarlier } from '../safety/review.ts';
+import type { DoubtFlags } from '../safety/guard.ts';
+import { type Consent, reviewedEarlier, unsettledDoubts } from '../safety/review.ts';
 import { withInitialAssumptions } from './assumptions.ts';
 import { type Proposal, type Propose, proposing, type Refusal, type RunContext } from './propose.ts';
 import { runOperation } from './run-operation.ts';
 
-export interface RepairFlags extends ConfirmationFlags, ClusterAccessFlags {
+export interface RepairFlags extends ConfirmationFlags, ClusterAccessFlags, DoubtFlags {
   readonly dryRun?: boolean;
   readonly allowDataLoss?: boolean;
   readonly output?: string;
@@ -43,7 +44,8 @@ export async function runRepair<Request>(
   const isDryRun = flags.dryRun === true;
   await using held = new AsyncDisposableStack();
   const ofDoctor = { isStrict: context.isNested, isAutomatic: context.grounds !== undefined };
-  const consent = { allowDataLoss: flags.allowDataLoss, isUnattended: flags.yes, ...ofDoctor, ...input.consent };
+  const { allowDataLoss, lostDisk, trustPeerUrl, yes: isUnattended } = flags;
+  const consent = { allowDataLoss, lostDisk, trustPeerUrl, isUnattended, ...ofDoctor, ...input.consent };
   const open = once(input.open);
   const ask = async <Asked>(proposer: Propose<Asked>, asked: Asked) => {
     using progress = new Progress(terminal, 'connecting to the nodes');
@@ -66,7 +68,11 @@ export async function runRepair<Request>(
     if (proposal.is === 'action') return await proposal.run(run);
     if (proposal.is === 'preparation') continue;
     try {
-      return await confirmAndRun(proposal, run, { ...context.grounds, ...input });
+      const exit = await confirmAndRun(proposal, run, { ...context.grounds, ...input });
+      const doubts = unsettledDoubts(proposal.objections, consent);
+      for (const { otherwise } of doubts)
+        if ('warning' in otherwise) terminal.note(advise`warning: ${otherwise.warning}`);
+      return exit === exitCode.done && doubts.length > 0 ? exitCode.degraded : exit;
     } catch (thrown) {
       if (!(thrown instanceof Failure)) throw thrown;
       const isUntouched = thrown.reason === 'cluster-changed' && thrown.exit === exitCode.refused;

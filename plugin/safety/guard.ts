@@ -1,4 +1,5 @@
 /** What a guard is given, and what it answers. */
+import type { Message } from '../../core/advice.ts';
 import type { NodeDataCopy } from '../../core/cluster-view/member-groups.ts';
 import { type Failure, type FailureDetails, refusalFailure } from '../../core/failure.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
@@ -10,19 +11,33 @@ import type { EffectKind } from './effects.ts';
  * |---|---|---|
  * | `refuse` | is refused | doesn't run it |
  * | `consent` | needs --allow-data-loss | doesn't run it |
- * | `doubt` | warns | doesn't run it, because only a person can tell whether it is right |
+ * | `doubt` | warns; with --yes, see `Doubt` | doesn't run it, because only a person can tell whether it is right |
  * | `warn` | warns | runs it, but with `loses` only if it may lose data |
  */
 export type Objection =
   | { readonly level: 'refuse'; readonly failure: Failure }
-  | {
-      readonly level: 'consent' | 'doubt' | 'warn';
+  | ({
       readonly warning: string;
       /** The acknowledged writes that are or may be lost, as a phrase. */
       readonly loses?: string;
       /** The data that has these writes. */
       readonly copy?: NodeDataCopy;
-    };
+    } & ({ readonly level: 'consent' | 'warn' } | Doubt));
+
+/** The flags with which the user settles a doubt. Each lists nodes. */
+export interface DoubtFlags {
+  readonly lostDisk?: readonly string[] | undefined;
+  readonly trustPeerUrl?: readonly string[] | undefined;
+}
+
+/** A person settles a doubt by confirming the plan. With --yes nobody reads the plan, so only a flag does. */
+export interface Doubt {
+  readonly level: 'doubt';
+  readonly node: string;
+  readonly settledBy: keyof DoubtFlags;
+  /** What happens if it isn't settled: a refusal if data is at stake, or else exit code 3 with a last warning. */
+  readonly otherwise: { readonly refusal: Failure } | { readonly warning: Message };
+}
 
 export interface GuardContext extends Cluster {
   /** The nodes on which the plan has this effect. */

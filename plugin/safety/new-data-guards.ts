@@ -1,15 +1,42 @@
 /** Guards for a node that gets new data. These faults would show only after its old data is set aside. */
 import { mayHaveUnmountedData } from '../../core/cluster-view/hazards.ts';
-import { advise, nothingTouched } from '../../core/failure.ts';
+import { advise, nothingTouched, refusalFailure, type Failure } from '../../core/failure.ts';
 import { correctSettingAdvice, rejectedSettingError } from '../../core/protocol/rejected-settings.ts';
+import { quotedCommand } from '../../core/shell.ts';
 import { type Guard, refuse } from './guard.ts';
 import { deadPeerUrlRefusal } from './peer-urls.ts';
+import { combineRefusals } from './refusals.ts';
 
 /** Not a refusal, because we can't tell a forgotten disk from a lost one. */
 export const diskMounted: Guard = ({ node, data }) => {
   if (!mayHaveUnmountedData(data)) return [];
-  return { level: 'doubt', warning: unmountedDiskWarning(node, data?.missingMount ?? '') };
+  const point = data?.missingMount ?? '';
+  const otherwise = { refusal: unmountedDiskRefusal(node, point) };
+  return { level: 'doubt', warning: unmountedDiskWarning(node, point), node, settledBy: 'lostDisk', otherwise };
 };
+
+/** The same check for `rebuild --yes`, whose machines have no agents yet. @throws {Failure} `disk-not-mounted`. */
+export function assertDisksMounted(
+  machines: readonly { readonly destination: string; readonly missingMount?: string | undefined }[],
+  lost: readonly string[] = [],
+): void {
+  const refusals = machines.flatMap(({ destination, missingMount }) =>
+    missingMount === undefined || lost.includes(destination) ? [] : unmountedDiskRefusal(destination, missingMount),
+  );
+  if (refusals.length > 0) throw combineRefusals('the plan is not safe', refusals);
+}
+
+function unmountedDiskRefusal(node: string, mountPoint: string): Failure {
+  const overrule = { when: 'if that disk is lost', flags: ['--lost-disk', node] };
+  return refusalFailure({
+    reason: 'disk-not-mounted',
+    node,
+    what: `nothing is mounted at ${mountPoint}`,
+    why: 'that disk may have newer data, and would hide the new data once it is mounted',
+    next: advise`${nothingTouched}; mount the disk, and try again\n${overrule.when}, add ${quotedCommand`${overrule.flags}`}`,
+    overrule,
+  });
+}
 
 /** `rebuild` needs this before its machines have agents. */
 export function unmountedDiskWarning(node: string, mountPoint: string): string {
@@ -52,5 +79,9 @@ export const listensAtPeerUrl: Guard = (state, { view, nodesThat }) => {
   const isSure =
     nodesThat('replace-data').length > 1 &&
     etcd?.peerUrls.every((url) => listening.includes(URL.parse(url)?.hostname)) === true;
-  return isRestore && !isSure ? { level: 'doubt', warning: `${node}: ${failure.what}` } : { level: 'refuse', failure };
+  if (!isRestore || isSure) return { level: 'refuse', failure };
+  const otherwise = {
+    warning: advise`other members may not reach ${node} at its peer URL; to check: $ kubectl etcd doctor\nif the URL is right, as behind NAT, add ${quotedCommand`--trust-peer-url ${node}`} next time`,
+  };
+  return { level: 'doubt', warning: `${node}: ${failure.what}`, node, settledBy: 'trustPeerUrl', otherwise };
 };

@@ -4,7 +4,7 @@ import type { Plan } from '../../core/operation/plan.ts';
 import type { Cluster } from '../cluster/cluster.ts';
 import { clusterReachable, leaderUndamaged, peersNotForced, writesApplied } from './copy-guards.ts';
 import { type Effect, type EffectKind, effectsOf } from './effects.ts';
-import type { Guard, Objection } from './guard.ts';
+import type { Guard, Objection, Doubt, DoubtFlags } from './guard.ts';
 import { kubeadmFinished } from './kubeadm-guard.ts';
 import { dataWasRead, sourceUndamaged, writesKeptByCluster, writesKeptBySource } from './loss-guards.ts';
 import { diskMounted, forceFlagRemovable, listensAtPeerUrl, settingsAccepted } from './new-data-guards.ts';
@@ -43,7 +43,7 @@ export function objectionsTo(effects: readonly Effect[], cluster: Cluster): Obje
 }
 
 /** The losses that the user accepts. By default, confirming a plan accepts those that it only warns of. */
-export interface Consent {
+export interface Consent extends DoubtFlags {
   readonly allowDataLoss?: boolean | undefined;
   /** Set if `doctor` has promised that nothing is lost without `allowDataLoss`. */
   readonly isStrict?: boolean | undefined;
@@ -77,8 +77,18 @@ export function reviewEffects(effects: readonly Effect[], cluster: Cluster, cons
       overrule: { when: 'if you accept losing those writes', flags: ['--allow-data-loss'] },
     });
   });
+  for (const { otherwise } of unsettledDoubts(objections, consent))
+    if ('refusal' in otherwise) refusals.push(otherwise.refusal);
   if (refusals.length > 0) throw combineRefusals('the plan is not safe', refusals);
   return objections.flatMap((each) => (each.level === 'refuse' ? [] : each.warning));
+}
+
+/** The doubts that neither a person nor a flag will settle. */
+export function unsettledDoubts(objections: readonly Objection[], consent: Consent): Doubt[] {
+  if (consent.isUnattended !== true) return [];
+  return objections.flatMap((each) =>
+    each.level === 'doubt' && consent[each.settledBy]?.includes(each.node) !== true ? each : [],
+  );
 }
 
 declare const reviewed: unique symbol;

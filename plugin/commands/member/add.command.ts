@@ -1,5 +1,6 @@
 import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
 import { operationExitCodes } from '../../command-line/exits.ts';
+import { lostDiskFlag } from '../../command-line/flags.ts';
 import type { RepairFlags } from '../../operation/run-repair.ts';
 import type { JoinRequest } from '../../repairs/member/join.ts';
 import { memberFlags, memberUrlFlags } from './shared-flags.ts';
@@ -13,6 +14,7 @@ export const add = defineCommand({
   connect: 'direct',
   flags: {
     ...memberFlags,
+    ...lostDiskFlag,
     ...memberUrlFlags,
     '--ssh <machine>':
       "Set up an empty machine first: it gets an agent and, under systemd, a healthy node's programs, unit and configuration",

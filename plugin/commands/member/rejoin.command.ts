@@ -1,5 +1,6 @@
 import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
 import { operationExitCodes } from '../../command-line/exits.ts';
+import { lostDiskFlag } from '../../command-line/flags.ts';
 import type { RepairFlags } from '../../operation/run-repair.ts';
 import type { JoinRequest } from '../../repairs/member/join.ts';
 import { memberFlags } from './shared-flags.ts';
@@ -12,7 +13,7 @@ export const rejoin = defineCommand({
 Only this node stops. Refuses if the others would have no quorum.`,
   arguments: { '<node>': 'Node whose member to repair' },
   connect: 'direct',
-  flags: memberFlags,
+  flags: { ...memberFlags, ...lostDiskFlag },
   examples: {
     'Show the plan without changing anything': 'kubectl etcd member rejoin cp3 --dry-run',
     'Repair the member on cp3': 'kubectl etcd member rejoin cp3',

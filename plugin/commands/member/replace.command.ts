@@ -1,6 +1,6 @@
 import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
 import { operationExitCodes } from '../../command-line/exits.ts';
-import { deadNodesFlag } from '../../command-line/flags.ts';
+import { deadNodesFlag, lostDiskFlag } from '../../command-line/flags.ts';
 import type { RepairFlags } from '../../operation/run-repair.ts';
 import type { ReplaceRequest } from '../../repairs/member/join.ts';
 import { memberFlags, memberUrlFlags } from './shared-flags.ts';
@@ -15,6 +15,7 @@ A healthy member stays until the new one votes. Refuses if the others would have
   connect: 'direct',
   flags: {
     ...memberFlags,
+    ...lostDiskFlag,
     ...memberUrlFlags,
     '--with <newnode>': 'Node that takes its place; default: a new machine with the same name',
     '--ssh <machine>':

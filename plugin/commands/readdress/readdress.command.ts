@@ -1,6 +1,6 @@
 import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
 import { operationExitCodes } from '../../command-line/exits.ts';
-import { consentFlags, deadNodesFlag, dryRunFlag, outputFlag } from '../../command-line/flags.ts';
+import { consentFlags, deadNodesFlag, dryRunFlag, outputFlag, lostDiskFlag } from '../../command-line/flags.ts';
 import type { RepairFlags } from '../../operation/run-repair.ts';
 import type { ReaddressRequest } from '../../repairs/readdress/readdress.ts';
 
@@ -14,6 +14,7 @@ The machines must already have their new addresses. Without arguments, each node
   arguments: { '[node=address...]': 'New address of a node; default: the only unused one that it has' },
   flags: {
     ...consentFlags,
+    ...lostDiskFlag,
     ...deadNodesFlag('Nodes that are powered off for good'),
     '--ignore-snapshots': "Without quorum, use the members' data even if a backup is newer",
     ...dryRunFlag,

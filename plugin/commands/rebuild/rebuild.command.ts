@@ -9,6 +9,7 @@ import {
   outputFlag,
   savedFileFlags,
   sshFlag,
+  lostDiskFlag,
 } from '../../command-line/flags.ts';
 import type { RebuildFlags } from './run-rebuild.ts';
 
@@ -34,6 +35,7 @@ export const rebuild = defineCommand({
     ...ageIdentityFlag,
     ...allowUnsignedFlag,
     ...consentFlags,
+    ...lostDiskFlag,
     ...dryRunFlag,
     ...outputFlag('json or yaml'),
   },

@@ -32,11 +32,13 @@ import type { SavedFileFlags } from '../../repairs/rebuild/without-bundle.ts';
 import { validateConfirmationFlags, confirmDestructiveAction, type ConfirmationFlags } from '../../report/ask.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
+import { assertDisksMounted } from '../../safety/new-data-guards.ts';
 import { combineRefusals } from '../../safety/refusals.ts';
 import type { SnapshotSourceFlags } from '../../snapshot-source/local-snapshot.ts';
 import { parseEndpointFlag, parseFromFlag } from './from.ts';
 
 export interface RebuildFlags extends SnapshotSourceFlags, SavedFileFlags, ConfirmationFlags {
+  readonly lostDisk?: readonly string[];
   readonly from?: string;
   readonly ssh?: readonly string[];
   readonly endpoint?: string;
@@ -99,6 +101,7 @@ export async function runRebuild({
 
   const hasNewCa = keys?.generated.includes('ca') === true;
   if (hasNewCa && skipped.length > 0 && flags.yes === true && flags.newKeys !== true) throw keysMayExist(skipped);
+  if (flags.yes === true) assertDisksMounted(machines, flags.lostDisk);
   const doubts = [
     ...(stillAnswering.length === 0 ? [] : [oldNodesWarning(stillAnswering, rehearsalAccessDirectory())]),
     ...(settings?.doubts ?? []),

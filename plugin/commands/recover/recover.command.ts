@@ -7,6 +7,8 @@ import {
   ageIdentityFlag,
   outputFlag,
   sourceNodeFlag,
+  lostDiskFlag,
+  trustPeerUrlFlag,
 } from '../../command-line/flags.ts';
 import type { RecoverFlags } from './run-recover.ts';
 
@@ -21,6 +23,8 @@ Refuses while there is a quorum, or while the members that do not answer could h
   connect: 'direct',
   flags: {
     ...consentFlags,
+    ...lostDiskFlag,
+    ...trustPeerUrlFlag,
     ...sourceNodeFlag('Use the member on this node; default: the most up-to-date one'),
     ...deadNodesFlag('Nodes that are powered off for good'),
     '--method <method>': 'force-new-cluster, or restore, which gives new member IDs; default: force-new-cluster',
@@ -35,6 +39,6 @@ Refuses while there is a quorum, or while the members that do not answer could h
     'Recover after two of three nodes lost their data': 'kubectl etcd recover',
     'Run it in a script': 'kubectl etcd recover --dead cp2 --dead cp3 --yes --cluster-name prod-eu1',
   },
-  exits: { done: 'recovered', ...operationExitCodes },
+  exits: { done: 'recovered', degraded: 'recovered, but a peer URL is in doubt', ...operationExitCodes },
   run: async (given: CommandHandlerInput<RecoverFlags>) => (await import('./run-recover.ts')).runRecover(given),
 });

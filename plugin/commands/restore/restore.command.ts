@@ -9,6 +9,8 @@ import {
   multiValueFlag,
   outputFlag,
   sourceStoreFlag,
+  lostDiskFlag,
+  trustPeerUrlFlag,
 } from '../../command-line/flags.ts';
 import type { RestoreFlags } from './run-restore.ts';
 
@@ -25,6 +27,8 @@ Works without an API server.`,
   connect: 'coordinated',
   flags: {
     ...consentFlags,
+    ...lostDiskFlag,
+    ...trustPeerUrlFlag,
     ...ageIdentityFlag,
     ...sourceStoreFlag,
     ...dryRunFlag,
@@ -52,7 +56,7 @@ Works without an API server.`,
   },
   exits: {
     done: 'restored',
-    degraded: 'restored to a new control plane, but an object or a worker in --ssh could not be updated',
+    degraded: 'restored, but a peer URL is in doubt, or an object or a worker in --ssh could not be updated',
     ...operationExitCodes,
   },
   run: async (given: CommandHandlerInput<RestoreFlags>, snapshot: string) =>

@@ -6,6 +6,8 @@ import {
   multiValueFlag,
   outputFlag,
   overwriteFlag,
+  lostDiskFlag,
+  trustPeerUrlFlag,
 } from '../../command-line/flags.ts';
 import type { SalvageFlags } from './run-salvage.ts';
 
@@ -28,6 +30,8 @@ Without SOURCE, fetches the files from the nodes, and fills gaps from the newest
     ...deadNodesFlag('With --restore: nodes that are powered off for good'),
     '--different-cluster <name>': 'With --restore: allow data from this other cluster',
     ...consentFlags,
+    ...lostDiskFlag,
+    ...trustPeerUrlFlag,
     '--dry-run': 'Show the report, but write no snapshot and change nothing',
     ...outputFlag('json or yaml, with every object that is not exact'),
   },
@@ -38,7 +42,7 @@ Without SOURCE, fetches the files from the nodes, and fills gaps from the newest
   },
   exits: {
     done: 'every object is exact, or this was a dry run',
-    degraded: 'the snapshot was written or restored, but some objects are uncertain or lost',
+    degraded: 'the snapshot was written or restored, but some objects are uncertain or lost, or a peer URL is in doubt',
     refused: 'refused; nothing was changed',
     resumable: 'the restore stopped half-way, and can be resumed or rolled back',
   },

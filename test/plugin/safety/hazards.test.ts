@@ -4,10 +4,11 @@ import { omitUndefined } from '../../../core/defined.ts';
 import { Failure, catchFailure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { NodeData } from '../../../core/protocol/node-data.ts';
-import { effectsOfRepair } from '../../../plugin/diagnosis/weigh-remedy.ts';
 import { clusterOf, clusterOfInspection } from '../../../plugin/cluster/cluster.ts';
+import { effectsOfRepair } from '../../../plugin/diagnosis/weigh-remedy.ts';
 import { effectsOf } from '../../../plugin/safety/effects.ts';
-import { type Consent, objectionsTo } from '../../../plugin/safety/review.ts';
+import { assertDisksMounted } from '../../../plugin/safety/new-data-guards.ts';
+import { type Consent, objectionsTo, reviewEffects, unsettledDoubts } from '../../../plugin/safety/review.ts';
 import { truthful } from '../repairs/member/join-plans.ts';
 import { copy, inspectionOf, members, node, statesOf, withCaKey, type Node } from '../repairs/nodes-with-data.ts';
 import { operations, type Operation } from './operations.ts';
@@ -185,4 +186,40 @@ test('a salvage warns of the writes of a member whose history differs', async ()
   const nodes = [node(0, 'stopped', copy(0, { 2: 90, 3: 100 })), node(1, 'stopped', inStep(1)), stoppedThird];
   const { warnings } = await typed(operations.salvage, nodes);
   expect(warnings).toContainEqual(expect.stringContaining('this loses the writes that only cp2 has'));
+});
+
+describe('with --yes', () => {
+  const isUnattended = true;
+
+  test.each(['restore', 'salvage', 'recover', 'rejoin', 'replace', 'member-add'] as const)(
+    '%s writes below an unmounted disk only if that disk is declared lost',
+    async (kind) => {
+      const run = (...lostDisk: string[]) =>
+        typed(operations[kind], nodesWith('unmounted-disk', operations[kind]), {
+          isUnattended,
+          allowDataLoss: true,
+          lostDisk,
+        });
+      const refusal = { reason: 'disk-not-mounted', exit: 5, next: expect.stringContaining('--lost-disk cp3') };
+      await expect(run()).rejects.toMatchObject(refusal);
+      await expect(run('cp1')).rejects.toMatchObject(refusal);
+      expect((await run('cp3')).warnings).toEqual([expect.stringContaining('nothing is mounted')]);
+    },
+  );
+
+  test('a rebuild does the same', () => {
+    const machines = [{ destination: 'root@a' }, { destination: 'root@b', missingMount: '/data' }];
+    expect(() => assertDisksMounted(machines, ['root@a'])).toThrow('nothing is mounted at /data');
+    expect(() => assertDisksMounted(machines, ['root@b'])).not.toThrow();
+  });
+
+  test('a doubtful peer URL does not stop a restore, but stays unsettled without its flag', () => {
+    const cluster = clusterOfInspection(inspectionOf(nodesWith('dead-peer-url', operations.restore)));
+    const effects = [{ does: 'replace-data', node: 'cp3' }] as const;
+    const unsettled = (consent: Consent) => unsettledDoubts(objectionsTo(effects, cluster), consent);
+    expect(reviewEffects(effects, cluster, { isUnattended })).toHaveLength(1);
+    expect(unsettled({ isUnattended, lostDisk: ['cp3'] })).toMatchObject([{ node: 'cp3' }]);
+    expect(unsettled({ isUnattended, trustPeerUrl: ['cp3'] })).toEqual([]);
+    expect(unsettled({})).toEqual([]);
+  });
 });
