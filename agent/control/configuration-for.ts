@@ -3,6 +3,7 @@
  * Pure.
  */
 import { posix } from 'node:path';
+import { copyForMachine, type HostMove } from '../../core/operation/address-moves.ts';
 import { formatInitialClusterFlag } from '../../core/operation/identity.ts';
 import type { MemberTemplateRequest } from '../../core/operation/member-host.ts';
 import { decodeJson } from '../../core/protocol/decode.ts';
@@ -23,15 +24,12 @@ export function adaptManifestForMember(text: string, wanted: TargetMember, file:
   const before = parseEtcdManifest(text, file);
   const { options } = readManifestCommand(before);
   const flags = flagsForTargetMember(options, wanted, file);
-  const hosts = hostReplacements(options, flags);
-  const edits = [...hosts].flatMap(([from, to]) =>
-    [...text.matchAll(wholeHostPattern(from))].map(({ index }) => ({
-      start: index,
-      end: index + from.length,
-      text: to,
-    })),
-  );
-  const moved = edits.length === 0 ? text : editManifest(before, edits, ['metadata', before.containerPath]).text;
+  const copied = copyForMachine(text, hostReplacements(options, flags));
+  const moved = editManifest(
+    before,
+    [{ start: 0, end: text.length, text: copied }],
+    ['metadata', before.containerPath],
+  ).text;
   return setEtcdFlags(moved, flags, file);
 }
 
@@ -127,10 +125,7 @@ function urlsOf(options: EtcdOptions, flag: string, file: string): string[] {
 }
 
 /** Maps this node's hosts to the other node's, for occurrences outside etcd's flags. */
-export function hostReplacements(
-  options: EtcdOptions,
-  flags: ReadonlyMap<string, string | undefined>,
-): Map<string, string> {
+export function hostReplacements(options: EtcdOptions, flags: ReadonlyMap<string, string | undefined>): HostMove[] {
   const hosts = new Map<string, string>();
   // If peers and clients share a host, the client mapping wins, because occurrences outside the flags are client
   // addresses.
@@ -141,15 +136,9 @@ export function hostReplacements(
     if (before !== undefined && after !== undefined && before.hostname !== after.hostname)
       hosts.set(withoutBrackets(before.hostname), withoutBrackets(after.hostname));
   }
-  return hosts;
+  return [...hosts].map(([from, to]) => ({ from, to }));
 }
 
 function withoutBrackets(hostname: string): string {
   return hostname.replace(/^\[|\]$/g, '');
-}
-
-/** Matches a whole host only: `10.0.0.1` doesn't match within `10.0.0.11`. */
-export function wholeHostPattern(host: string): RegExp {
-  const around = host.includes(':') ? '[\\w:]' : '[\\w.-]';
-  return new RegExp(`(?<!${around})${host.replace(/[.[\]]/g, '\\$&')}(?!${around})`, 'g');
 }

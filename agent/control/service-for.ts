@@ -1,10 +1,10 @@
 /** Derives another node's unit files from this node's, by replacing the name, addresses and initial cluster. Pure. */
+import { copyForMachine, type HostMove } from '../../core/operation/address-moves.ts';
 import { setConfigFileOptions } from '../config-files/edit-config-file.ts';
 import { setEnvironmentFileVariables } from '../config-files/edit-environment.ts';
 import { environmentVariableOf } from '../config-files/edit-manifest.ts';
 import { readEnvironmentFile } from '../config-files/environment-file.ts';
 import { etcdOptionsFromConfigFile } from '../config-files/flags.ts';
-import { wholeHostPattern } from './configuration-for.ts';
 
 export interface ServiceFile {
   readonly path: string;
@@ -18,8 +18,7 @@ export interface ServiceFile {
 
 export interface ServiceReplacements {
   readonly flags: ReadonlyMap<string, string | undefined>;
-  /** Maps each old host to the new one. */
-  readonly hosts: ReadonlyMap<string, string>;
+  readonly hosts: readonly HostMove[];
 }
 
 /** @throws {Failure} `environment-not-editable`, `config-file-not-editable`. */
@@ -27,8 +26,7 @@ export function adaptServiceFileForMember(
   { path, text, kind }: ServiceFile,
   { flags, hosts }: ServiceReplacements,
 ): string {
-  let moved = text;
-  for (const [from, to] of hosts) moved = moved.replace(wholeHostPattern(from), () => to);
+  const moved = copyForMachine(text, hosts);
   if (kind === 'unit') return withWords(moved, flags);
   const isVariables = kind === 'environment';
   const said = isVariables ? new Set(Object.keys(readEnvironmentFile(text))) : etcdOptionsFromConfigFile(text, path);

@@ -5,7 +5,7 @@ import type { FileToArchive } from '../../core/files/archive/write-tar.ts';
 import type { MemberTemplateRequest } from '../../core/operation/member-host.ts';
 import { systemdNoStartDropIn } from '../../core/operation/workload.ts';
 import { readEnvironmentFile } from '../config-files/environment-file.ts';
-import { flagsForTargetMember, hostReplacements, wholeHostPattern } from '../control/configuration-for.ts';
+import { flagsForTargetMember, hostReplacements } from '../control/configuration-for.ts';
 import { adaptServiceFileForMember, type ServiceFile } from '../control/service-for.ts';
 import type { HostNode, HostFilesystem } from '../host/fs/root.ts';
 import type { HostCommandRunner } from '../host/host-commands.ts';
@@ -66,12 +66,13 @@ export async function archiveEtcdService(
       [node, wanted.node ?? wanted.member],
       [etcd.name, wanted.member],
     ],
-    hosts: exchanged.hosts,
+    hosts: new Map(exchanged.hosts.map(({ from, to }) => [from, to])),
   });
   // Replace only the file's name, because its folder may be relative or come from a variable.
   const withNewFiles = (text: string) =>
     named.reduce(
-      (all, { from, to }) => all.replace(wholeHostPattern(posix.basename(from)), () => posix.basename(to)),
+      (all, { from, to }) =>
+        all.replace(/[\w.:-]+/g, (word) => (word === posix.basename(from) ? posix.basename(to) : word)),
       text,
     );
   const changed = new Map(texts.map((each) => [each.path, withNewFiles(adaptServiceFileForMember(each, exchanged))]));

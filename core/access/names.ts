@@ -14,3 +14,6 @@ export function agentServerName(node: string): string {
 
 /** `true` in the DaemonSet and the agents' environment turns on automatic enrollment. */
 export const autoEnrollVariable = 'KUBECTL_ETCD_AUTO_ENROLL';
+
+/** The annotation of the agents' pods that holds the name chosen at install. */
+export const clusterNameAnnotation = 'kubectl-etcd.io/cluster-name';

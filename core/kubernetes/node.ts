@@ -5,30 +5,75 @@ const rolePrefix = 'node-role.kubernetes.io/';
 const strings = v.nullish(v.record(v.string(), v.string()), {});
 const taint = v.object({ key: v.string(), value: v.optional(v.string()), effect: v.string() });
 
-export interface NodeRecord {
-  readonly name: string;
-  readonly addresses: readonly string[];
-  readonly isControlPlane: boolean;
-  /** The node-role labels. */
-  readonly roles: Readonly<Record<string, string>>;
-  /** The node-role taints. Kubernetes manages those for node conditions itself. */
+/** The labels and taints that kubeadm or the owner gave a Node, and that its replacement needs too. */
+export interface NodeMarks {
+  readonly labels: Readonly<Record<string, string>>;
   readonly taints: readonly v.InferOutput<typeof taint>[];
-  /** Set if its kubelet had `--node-ip`. */
-  readonly hasNodeIp?: boolean;
+}
+
+export interface NodeRecord extends NodeMarks {
+  readonly name: string;
+  /** IP addresses and host names. */
+  readonly addresses: readonly string[];
+  readonly internalAddresses?: readonly string[];
+  readonly isControlPlane: boolean;
+  /** The labels that describe its hardware or location, as `KEY=VALUE`. */
+  readonly machineLabels?: readonly string[];
+  readonly providerId?: string | undefined;
+  /** Such as `containerd`, `cri-o` or `docker`. */
+  readonly runtime?: string | undefined;
+}
+
+const setByKubelet = /^(?:beta\.)?kubernetes\.io\/(?:hostname|os|arch)$/;
+/** Controllers set and remove these taints as a machine's state changes. */
+const ofState = /^node\.(?:(?:cloudprovider\.)?kubernetes|cilium|cluster\.x-k8s)\.io\/|not-ready$|ClusterAutoscaler$/;
+
+/** Whether a label describes hardware or a location. On another machine, it could attract pods whose volumes are elsewhere. */
+export function isMachineLabel(key: string): boolean {
+  return /^(?:topology|failure-domain|feature\.node|instance|csi)\.|\/instance-(?:type|id)$|^(?:nvidia\.com|metal3\.io)\/|\.node\.kubevirt\.io\//.test(
+    key,
+  );
 }
 
 export const nodeRecord = v.pipe(
   v.object({
-    metadata: v.object({ name: v.string(), labels: strings, annotations: strings }),
-    spec: v.nullish(v.object({ taints: v.nullish(v.array(taint)) })),
-    status: v.nullish(v.object({ addresses: v.nullish(v.array(v.object({ address: v.string() }))) })),
+    metadata: v.object({ name: v.string(), labels: strings }),
+    spec: v.nullish(v.object({ taints: v.nullish(v.array(taint)), providerID: v.nullish(v.string()) })),
+    status: v.nullish(
+      v.object({
+        addresses: v.nullish(v.array(v.object({ type: v.nullish(v.string()), address: v.string() })), []),
+        nodeInfo: v.nullish(v.object({ containerRuntimeVersion: v.nullish(v.string()) })),
+      }),
+      {},
+    ),
   }),
-  v.transform(({ metadata: { name, labels, annotations }, spec, status }): NodeRecord => ({
-    name,
-    addresses: (status?.addresses ?? []).map(({ address }) => address),
-    isControlPlane: ['control-plane', 'master'].some((role) => labels[`${rolePrefix}${role}`] !== undefined),
-    roles: Object.fromEntries(Object.entries(labels).filter(([label]) => label.startsWith(rolePrefix))),
-    taints: (spec?.taints ?? []).filter(({ key }) => key.startsWith(rolePrefix)),
-    hasNodeIp: annotations['alpha.kubernetes.io/provided-node-ip'] !== undefined,
-  })),
+  v.transform(({ metadata: { name, labels }, spec, status: { addresses, nodeInfo } }): NodeRecord => {
+    const all = Object.entries(labels).filter(([key]) => !setByKubelet.test(key));
+    const ofMachine = all.filter(
+      ([key, value]) => isMachineLabel(key) || (value === name && /(?:node|host)-?(?:name|id)?$/i.test(key)),
+    );
+    return {
+      name,
+      addresses: addresses.map(({ address }) => address),
+      internalAddresses: addresses.filter(({ type }) => type === 'InternalIP').map(({ address }) => address),
+      isControlPlane: ['control-plane', 'master'].some((role) => labels[`${rolePrefix}${role}`] !== undefined),
+      labels: Object.fromEntries(all.filter((label) => !ofMachine.includes(label))),
+      machineLabels: ofMachine.map((label) => label.join('=')),
+      taints: (spec?.taints ?? []).filter(({ key }) => !ofState.test(key)),
+      providerId: spec?.providerID === '' ? undefined : (spec?.providerID ?? undefined),
+      runtime: /^[\w-]+(?=:)/.exec(nodeInfo?.containerRuntimeVersion ?? '')?.[0],
+    };
+  }),
 );
+
+/** For a machine that replaces no Node in particular: the first Node's roles, and the marks that all of them have. */
+export function commonMarks(nodes: readonly NodeMarks[]): NodeMarks {
+  const { labels = {}, taints = [] } = nodes[0] ?? {};
+  const isCommon = (key: string, has: (node: NodeMarks) => boolean) => key.startsWith(rolePrefix) || nodes.every(has);
+  return {
+    labels: Object.fromEntries(
+      Object.entries(labels).filter(([key, value]) => isCommon(key, (node) => node.labels[key] === value)),
+    ),
+    taints: taints.filter(({ key }) => isCommon(key, (node) => node.taints.some((each) => each.key === key))),
+  };
+}

@@ -1,5 +1,7 @@
-/** Changed IP addresses: how plans describe them, and how they are replaced in text. */
+/** Changed addresses and host names: how plans describe them, and which settings follow them. */
+import { isIP } from 'node:net';
 import * as v from 'valibot';
+import { editSettings, type Setting } from '../files/settings.ts';
 import { absolutePath } from '../protocol/values.ts';
 
 const address = v.pipe(v.string(), v.ip());
@@ -24,11 +26,20 @@ export const addressesReply = v.object({
 });
 export type AddressesReply = v.InferOutput<typeof addressesReply>;
 
-/** Matches any of the addresses, except as part of a longer address or of a name. */
-function pattern(addresses: readonly string[]): RegExp {
-  const each = addresses.map((one) =>
-    one.includes(':') ? `(?<![\\w:])${one}(?![\\w:])` : `(?<![\\w.])${one.replaceAll('.', '\\.')}(?!\\w|\\.\\w)`,
-  );
+/** An address, a host name or the start of a URL, and its replacement. */
+export interface HostMove {
+  readonly from: string;
+  readonly to: string;
+}
+
+/** Matches any of the hosts, except as part of a longer address, of a name or of a path. */
+function pattern(hosts: readonly string[]): RegExp {
+  const each = hosts.map((host) => {
+    const literal = host.replace(/[^\w]/g, '\\$&');
+    if (isIP(host) === 6) return `(?<=//)\\[${literal}\\]|\\[${literal}\\](?=:)|(?<![\\w:])${literal}(?![\\w:])`;
+    if (isIP(host) === 4) return `(?<![\\w.])${literal}(?!\\w|\\.\\w)`;
+    return `(?:(?<=://)|(?<![\\w./-]))${literal}(?![\\w-]|\\.\\w)`;
+  });
   return new RegExp(each.join('|'), 'g');
 }
 
@@ -36,9 +47,47 @@ export function mentionsAddress(text: string, one: string): boolean {
   return pattern([one]).test(text);
 }
 
-/** Replaces all addresses in one pass, so that two nodes can swap theirs. */
+/** Every token names its issuer and audience, so these are the cluster's identity even if they look like a URL. */
+const tokenIdentity = /^(?:serviceaccountissuer|(?:serviceaccount)?apiaudiences)$/;
+/** These name the cluster, or a service that is not copied to another machine with the control plane's files. */
+const notCopied = /image(?:repository)?$|^(?:oidcissuerurl|clustername|initialclustertoken|https?proxy)$/;
+
+/** Whether a setting keeps its value on another machine, even if the value names the original machine. */
+export function belongsToCluster({ key, value }: Setting): boolean {
+  // Files keep their paths.
+  return tokenIdentity.test(key) || notCopied.test(key) || /^\/[^:]*$/.test(value);
+}
+
+/** A node may be called `etcd` or `master`, so a word that equals its name needn't refer to it. */
+function meansHost(name: string, { key, form, value }: Setting): boolean {
+  if (isIP(name) !== 0 || name.includes('/') || value.includes(`//${name}`)) return true;
+  if (value.split(`${name}:`).some((rest, at) => at > 0 && /^\d/.test(rest))) return true;
+  if (/node(?:name|id)?$|host(?:name)?s?$|override$|identity$|routerid$|sans$|^server$|noproxy$/.test(key)) return true;
+  return (form === 'flag' || form === 'variable') && /[\d.]/.test(name);
+}
+
+/** A setting's value with all hosts replaced in one pass, so that two nodes can swap theirs. */
+export function moveHosts(setting: Setting, moves: readonly HostMove[], onMove?: (move: HostMove) => void): string {
+  const { key, value } = setting;
+  const fitting = moves.filter(({ from }) => value.includes(from) && meansHost(from, setting));
+  if (fitting.length === 0) return value;
+  const moved = value.replace(pattern(fitting.map(({ from }) => from)), (found: string, at: number) => {
+    const move = fitting.find(({ from }) => from === found || `[${from}]` === found);
+    if (move === undefined) return found;
+    onMove?.(move);
+    const isInUrl = value.endsWith('//', at) || value.startsWith(':', at + found.length);
+    return isIP(move.to) === 6 && isInUrl ? `[${move.to}]` : move.to;
+  });
+  // Two networks may have become one, and etcd can't listen on a URL twice.
+  return key.endsWith('urls') ? [...new Set(moved.split(','))].join() : moved;
+}
+
+/** A file or a value of a machine whose addresses have changed. */
 export function applyAddressMappings(text: string, moves: AddressMappings): string {
-  if (moves.length === 0) return text;
-  const all = pattern(moves.map(({ from }) => from));
-  return text.replace(all, (found) => moves.find(({ from }) => from === found)?.to ?? found);
+  return editSettings(text, (setting) => (tokenIdentity.test(setting.key) ? setting.value : moveHosts(setting, moves)));
+}
+
+/** One machine's file, for another machine. */
+export function copyForMachine(text: string, moves: readonly HostMove[]): string {
+  return editSettings(text, (setting) => (belongsToCluster(setting) ? setting.value : moveHosts(setting, moves)));
 }

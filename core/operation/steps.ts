@@ -242,6 +242,10 @@ const restartKubelet = v.object({
 /** Tests a write and a read through the first API server. */
 const canary = v.object({ kind: v.literal('canary'), apiServer: apiServerEndpoint });
 const text = v.pipe(v.string(), v.maxLength(1000));
+const nodeMarks = v.object({
+  labels: v.record(text, text),
+  taints: v.array(v.object({ key: text, value: v.optional(text), effect: text })),
+});
 /**
  * Updates the Nodes, kubeadm's ConfigMaps and the API server endpoints to name exactly the cluster's current machines.
  * Uses the API server, once all machines are running.
@@ -251,13 +255,23 @@ const updateRecords = v.object({
   apiServer: apiServerEndpoint,
   /** The control-plane nodes. */
   nodes: v.pipe(
-    v.array(v.object({ name: text, address: text, port: nonNegativeInt, criSocket: v.optional(text) })),
+    v.array(
+      v.object({
+        name: text,
+        address: text,
+        port: nonNegativeInt,
+        criSocket: v.optional(text),
+        /** Replaces the step's labels and taints. */
+        marks: v.optional(nodeMarks),
+      }),
+    ),
     v.minLength(1),
   ),
   /** The nodes that are new to the cluster. `labels` and `taints` mark them as control-plane nodes. */
   joined: v.array(text),
-  labels: v.record(text, text),
-  taints: v.array(v.object({ key: text, value: v.optional(text), effect: text })),
+  ...nodeMarks.entries,
+  /** New contents for kubeadm's ConfigMaps in kube-system. */
+  configMaps: v.optional(v.array(v.object({ name: text, data: v.record(text, v.string()) }))),
   /** Nodes that no longer exist. */
   gone: v.array(text),
   /** The API server endpoint that workers use, if it has changed: `prod.example:6443`. */

@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Failure, catchFailure } from '../../../core/failure.ts';
-import { nodeRecord } from '../../../core/kubernetes/node.ts';
+import { commonMarks, nodeRecord } from '../../../core/kubernetes/node.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
 import type { FormerControlPlane } from '../../../core/protocol/certificates.ts';
 import { quotedCommand } from '../../../core/shell.ts';
@@ -119,10 +119,9 @@ async function replaceNodes(
 ): Promise<string[]> {
   const recorded = (await api.list('/api/v1/nodes', nodeRecord)).filter(({ isControlPlane }) => isControlPlane);
   const names = recorded.map(({ name }) => name);
-  const [model] = recorded;
-  if (model === undefined) return [];
+  if (recorded.length === 0) return [];
   for (const name of nodes.filter((each) => !names.includes(each)))
-    await markControlPlaneNode(api, { name, labels: model.roles, taints: model.taints }, context);
+    await markControlPlaneNode(api, { name, ...commonMarks(recorded) }, context);
   const lost = names.filter((name) => !nodes.includes(name) && !keep.includes(name));
   if (hasNewCa) for (const name of lost) await removeNode(api, name, context);
   if (hasNewCa || lost.length === 0) return [];

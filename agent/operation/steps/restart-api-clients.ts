@@ -16,9 +16,14 @@ const binding = v.object({
 });
 const mounts = v.nullish(v.array(v.object({ mountPath: v.string() })), []);
 const hostVariable = 'KUBERNETES_SERVICE_HOST';
+const variable = v.object({
+  name: v.string(),
+  value: v.nullish(v.string(), ''),
+  valueFrom: v.nullish(v.object({ configMapKeyRef: v.nullish(v.object({ name: v.string(), key: v.string() })) })),
+});
 const apiHosts = v.pipe(
-  v.nullish(v.array(v.object({ name: v.string(), value: v.nullish(v.string(), '') })), []),
-  v.transform((all) => all.filter(({ name }) => name === hostVariable).map(({ value }) => value)),
+  v.nullish(v.array(variable), []),
+  v.transform((all) => all.filter(({ name }) => name === hostVariable)),
 );
 const strategy = v.nullish(v.object({ type: v.string() }));
 const pod = v.object({
@@ -89,16 +94,25 @@ export async function publishCaToApiClients(api: KubernetesClient, authority: st
 
 /** The pods that are set to call the API server at one of these hosts, as Cilium and Calico are without kube-proxy. */
 export async function findPodsCalling(api: KubernetesClient, hosts: readonly string[]): Promise<string[]> {
-  const ofCalico = 'kubernetes-services-endpoint';
-  const hasOldHost = v.object({ data: v.object({ [hostVariable]: v.picklist(hosts) }) });
+  // The pods of a DaemonSet all refer to the same entry.
+  const entries = new Map<string, boolean>();
   const found: string[] = [];
   for (const { metadata: own, spec } of await listApiClients(api)) {
-    const isCalico = spec.containers.some(({ envFrom }) =>
-      envFrom.some((each) => each.configMapRef?.name === ofCalico),
+    let isCalling = spec.containers.some(({ env }) => env.some(({ value }) => hosts.includes(value)));
+    // A variable that is set by name overrides those from whole ConfigMaps.
+    const references = spec.containers.flatMap(({ env, envFrom }) =>
+      env.length > 0
+        ? env.flatMap(({ valueFrom }) => valueFrom?.configMapKeyRef ?? [])
+        : envFrom.flatMap(({ configMapRef }) => (configMapRef ? { ...configMapRef, key: hostVariable } : [])),
     );
-    const settings = isCalico ? await api.get(`/api/v1/namespaces/${own.namespace}/configmaps/${ofCalico}`) : undefined;
-    if (v.is(hasOldHost, settings) || spec.containers.some(({ env }) => env.some((host) => hosts.includes(host))))
-      found.push(`${own.namespace}/${own.name}`);
+    for (const { name, key } of references) {
+      const path = `/api/v1/namespaces/${own.namespace}/configmaps/${name}`;
+      const hasOldHost = v.object({ data: v.object({ [key]: v.picklist(hosts) }) });
+      const isOld = entries.get(`${path} ${key}`) ?? v.is(hasOldHost, await api.get(path));
+      entries.set(`${path} ${key}`, isOld);
+      isCalling ||= isOld;
+    }
+    if (isCalling) found.push(`${own.namespace}/${own.name}`);
   }
   return found;
 }

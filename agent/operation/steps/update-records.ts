@@ -2,7 +2,7 @@ import * as v from 'valibot';
 import { advise, Failure } from '../../../core/failure.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
 import { keepPolling, pollUntil } from '../../../core/poll.ts';
-import type { NodeRecord } from '../../../core/kubernetes/node.ts';
+import type { NodeMarks } from '../../../core/kubernetes/node.ts';
 import type { EndpointChange } from '../../../core/protocol/certificates.ts';
 import type { KubernetesClient } from '../../api-server/kubernetes-client.ts';
 import { createStepKubernetesClient, restartKubeProxy } from './cluster-records.ts';
@@ -15,9 +15,17 @@ const registeredWithinMs = 120_000;
 /** API servers renew their endpoint entry every 10 s, and an entry expires after 15 s. */
 const settledWithinMs = 60_000;
 const pollEveryMs = 500;
+const mostConflicts = 20;
 
 const kubeadmConfig = 'kube-system/configmaps/kubeadm-config';
 const configMap = v.object({ data: v.nullish(v.record(v.string(), v.string())) });
+const taintedNode = v.object({
+  metadata: v.object({ resourceVersion: v.optional(v.string()) }),
+  spec: v.nullish(
+    v.object({ taints: v.nullish(v.array(v.looseObject({ key: v.string(), effect: v.string() })), []) }),
+    {},
+  ),
+});
 const endpoints = v.object({
   subsets: v.nullish(v.array(v.object({ addresses: v.nullish(v.array(v.object({ ip: v.string() }))) }))),
 });
@@ -30,10 +38,14 @@ export const updateClusterObjectsStep: StepDriverWithoutUndo<'update-records'> =
     const { gone, joined, labels, taints } = step;
     const api = createStepKubernetesClient(step, context);
     for (const name of gone) await removeNode(api, name, context);
-    for (const name of joined) {
-      const criSocket = step.nodes.find((node) => node.name === name)?.criSocket;
-      await markControlPlaneNode(api, { name, labels, taints, criSocket }, context);
+    for (const { name, criSocket, marks = { labels, taints } } of step.nodes) {
+      if (joined.includes(name)) await markControlPlaneNode(api, { name, ...marks }, context);
+      // `kubeadm upgrade` reads the runtime's socket from this annotation. A Node that stays may have a new runtime too.
+      const annotations = { 'kubeadm.alpha.kubernetes.io/cri-socket': criSocket };
+      if (criSocket !== undefined) await api.patch(`/api/v1/nodes/${name}`, { metadata: { annotations } });
     }
+    for (const { name, data } of step.configMaps ?? [])
+      await editConfigMap(api, `kube-system/configmaps/${name}`, (text, key) => data[key] ?? text);
     await editConfigMap(api, kubeadmConfig, (text, name) =>
       name === 'ClusterStatus' ? statusOf(text, step.nodes) : text,
     );
@@ -69,29 +81,41 @@ export async function removeNode(api: KubernetesClient, name: string, { progress
 /** Waits for a new Node, and gives it the labels and taints that a kubelet isn't allowed to set. */
 export async function markControlPlaneNode(
   api: KubernetesClient,
-  node: Pick<NodeRecord, 'name' | 'taints'> & {
-    readonly labels: NodeRecord['roles'];
-    readonly criSocket?: string | undefined;
-  },
+  { name, labels, taints }: NodeMarks & { readonly name: string },
   context: StepContext,
 ): Promise<void> {
-  const { name, labels, taints, criSocket } = node;
   context.progress(`waiting for node ${name} to register`);
   const path = `/api/v1/nodes/${name}`;
   await until(registeredWithinMs, context, () => api.has(path)).catch(() => {
     throw notRegistered(name);
   });
-  // `kubeadm upgrade` reads the runtime's socket from this annotation.
-  const annotated =
-    criSocket === undefined ? {} : { annotations: { 'kubeadm.alpha.kubernetes.io/cri-socket': criSocket } };
-  await api.patch(path, { metadata: { labels, ...annotated }, spec: { taints } });
+  // A patch replaces the whole list, in which controllers set and remove their own taints just now. A cloud controller
+  // would never initialize a Node that has lost its taint.
+  for (let attempt = 1; ; attempt++) {
+    const found = v.safeParse(taintedNode, await api.get(path));
+    if (!found.success) throw notRegistered(name);
+    const { metadata, spec } = found.output;
+    const added = taints.filter(
+      ({ key, effect }) => !spec.taints.some((each) => each.key === key && each.effect === effect),
+    );
+    try {
+      await api.patch(path, { metadata: { ...metadata, labels }, spec: { taints: [...spec.taints, ...added] } });
+      return;
+    } catch (thrown) {
+      const isConflict = thrown instanceof Failure && thrown.why?.includes(`${path}: 409`) === true;
+      if (!isConflict || attempt === mostConflicts) throw thrown;
+    }
+  }
 }
 
 /** Changes the API servers' address in the ConfigMaps of kubeadm and kube-proxy. */
 export async function moveEndpoint(api: KubernetesClient, { from, to }: EndpointChange): Promise<void> {
   // YAML would read an IPv6 address in brackets as a list.
   const line = `controlPlaneEndpoint: ${to.startsWith('[') ? JSON.stringify(to) : to}`;
-  await editConfigMap(api, kubeadmConfig, (text) => text.replace(/^controlPlaneEndpoint:.*$/m, line));
+  await editConfigMap(api, kubeadmConfig, (text, name) => {
+    const changed = text.replace(/^controlPlaneEndpoint:.*$/m, line);
+    return name !== 'ClusterConfiguration' || changed.includes(line) ? changed : `${text.trimEnd()}\n${line}\n`;
+  });
   for (const place of ['kube-public/configmaps/cluster-info', 'kube-system/configmaps/kube-proxy'])
     await editConfigMap(api, place, (text) => text.replaceAll(`https://${from}`, `https://${to}`));
 }

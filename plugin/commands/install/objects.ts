@@ -1,14 +1,13 @@
 import { createHash } from 'node:crypto';
 import { parse, parseAllDocuments } from 'yaml';
 import * as v from 'valibot';
-import { autoEnrollVariable } from '../../../core/access/names.ts';
+import { autoEnrollVariable, clusterNameAnnotation } from '../../../core/access/names.ts';
 import { wrongUsageFailure } from '../../../core/failure.ts';
 import { programVersion } from '../../../core/version.ts';
 import daemonSetText from '../../../manifests/daemonset.yaml';
 import namespaceText from '../../../manifests/namespace.yaml';
 import rbacText from '../../../manifests/rbac.yaml';
 import {
-  clusterNameAnnotation,
   agentBinaryLabelKey,
   podTemplateLabelKey,
   versionLabel,

@@ -19,6 +19,7 @@ import { provisionMachines } from '../../repairs/rebuild/bring-up.ts';
 import { finishRebuild, finishWorkers } from '../../repairs/rebuild/finish.ts';
 import { describeNeededFile, machineWarnings, machineBlockers } from '../../repairs/rebuild/machine-lacks.ts';
 import { readBackedUpNode } from '../../repairs/rebuild/old-node.ts';
+import { planSettings, settingsRefusals } from '../../repairs/rebuild/plan-settings.ts';
 import { readBackup, type RebuildBackup } from '../../repairs/rebuild/read-backup.ts';
 import { readCurrentAgentSettings } from '../../repairs/rebuild/read-later-sources.ts';
 import type { RebuildInputs } from '../../repairs/rebuild/rebuild.ts';
@@ -82,7 +83,7 @@ export async function runRebuild({
   progress.wait(`logging in to ${destinations.join(', ')}`);
   using logins = new SshLoginPool(context);
   const surveyed = await surveyMachines(destinations, { logins, backup, old, endpoint: newEndpoint ?? old.endpoint });
-  const name = snapshot.manifest?.cluster.name ?? cluster.kubeadm?.clusterName ?? 'kubernetes';
+  const name = cluster.installedName ?? snapshot.manifest?.cluster.name ?? cluster.kubeadm?.clusterName ?? 'kubernetes';
   const real: RebuildInputs = { name, backup, old, ...surveyed, endpoint: newEndpoint ?? old.endpoint, settings };
   const target = { clusterUid: snapshot.clusterUid, machines: surveyed.machines };
   const rebuild: RebuildInputs =
@@ -95,7 +96,10 @@ export async function runRebuild({
   // When resuming, the machines are already partly set up.
   const isUnderWay = machines.some(({ operation }) => operation !== undefined);
   const unsafe = rehearsalBlockers(rebuild);
-  const lacks = isUnderWay || unsafe.length > 0 ? unsafe : machineBlockers(machines, wanted);
+  const lacks =
+    isUnderWay || unsafe.length > 0
+      ? unsafe
+      : [...machineBlockers(machines, wanted), ...settingsRefusals({ ...wanted, machines })];
   if (lacks.length > 0) throw combineRefusals('the machines are not ready', lacks);
   progress.end();
 
@@ -111,7 +115,10 @@ export async function runRebuild({
   ];
   const lines = renderRebuildPlan({ ...rebuild, doubts });
   if (flags.dryRun === true) {
-    const document = documentOf(rebuild, doubts);
+    const document = {
+      ...documentOf(rebuild, doubts),
+      machineSettings: planSettings({ ...rebuild, files: rebuild.backup.files, cluster }),
+    };
     terminal.print(format === 'json' || format === 'yaml' ? formatValue(document, format) : lines);
     return exitCode.done;
   }

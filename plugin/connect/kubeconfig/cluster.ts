@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import * as v from 'valibot';
 import { declarationAnnotation } from '../../../core/access/declaration.ts';
-import { autoEnrollVariable } from '../../../core/access/names.ts';
+import { autoEnrollVariable, clusterNameAnnotation } from '../../../core/access/names.ts';
 import { compareNames } from '../../../core/compare-names.ts';
 import { Failure, catchFailure, messageOf, refusalFailure } from '../../../core/failure.ts';
 import { clusterName } from '../../../core/protocol/names.ts';
@@ -34,7 +34,6 @@ export const versionLabel = 'app.kubernetes.io/version';
 export const podTemplateLabelKey = 'kubectl-etcd.io/template';
 /** Identifies the program that a pod waits for and then runs, if its image doesn't contain one. */
 export const agentBinaryLabelKey = 'kubectl-etcd.io/program';
-export const clusterNameAnnotation = 'kubectl-etcd.io/cluster-name';
 const doubtAfterMs = 2_500;
 const agentContainer = 'agent';
 /** Marks the mirror pod that a kubelet creates for a static pod. */

@@ -1,6 +1,7 @@
 /** Stands in for a recovery bundle: derives an old node's files from the snapshot and from what the owner saved. */
 import { posix } from 'node:path';
 import { parseBundledPod } from '../../../core/bundle/bundled-pod.ts';
+import { bundleIndexPath } from '../../../core/bundle/contents.ts';
 import type { BundleFiles } from '../../../core/bundle/lacks.ts';
 import { isConfigurationMount } from '../../../core/bundle/other-files.ts';
 import { issueKeyPair } from '../../../core/certificates/issue-pair.ts';
@@ -53,10 +54,8 @@ export function deriveFiles(
     ({ name, manifest }) => [`/etc/kubernetes/manifests/${name}.yaml`, Buffer.from(manifest)] as const,
   );
   const files = new Map<string, Buffer>([...manifests, ...given]);
+  files.set(bundleIndexPath, Buffer.from(JSON.stringify({ node: pods[0]?.node })));
   const old = readBackedUpNode(files, cluster);
-  const kubeletFlags = '/var/lib/kubelet/kubeadm-flags.env';
-  if (!files.has(kubeletFlags) && cluster.nodes.some(({ name, hasNodeIp }) => name === pods[0]?.node && hasNodeIp))
-    files.set(kubeletFlags, Buffer.from(`KUBELET_KUBEADM_ARGS="--node-ip=${old.address}"\n`));
   const written = new Set([...issuedPaths(old), ...sharedKeyFiles.map((name) => `${old.pki}/${name}`)]);
   const origins = new Map<string, string>();
   const take = (path: string, from: string | undefined): boolean => {

@@ -5,16 +5,13 @@ import type { BundleFile } from '../../../core/bundle/bundle.ts';
 import { parseBundledPod } from '../../../core/bundle/bundled-pod.ts';
 import { readBundleIndex, bundleIndexPath, type BundleEntry } from '../../../core/bundle/contents.ts';
 import { accessStateFolder, kubeadmIssuedFiles, type BundleFiles } from '../../../core/bundle/lacks.ts';
-import { applyAddressMappings } from '../../../core/operation/address-moves.ts';
 import type { ConfigurationDraft } from '../../../core/operation/member-host.ts';
 import { stagedManifestsFolder } from '../../../core/operation/paths.ts';
 import { systemdNoStartDropIn } from '../../../core/operation/workload.ts';
-import { kubeadmConfiguration, rewriteKubeletFile } from './kubeadm-configuration.ts';
-import { rewriteEtcdServersFlag, rewriteNodeNameAndAddresses } from './moved-text.ts';
-import { readManifestFlag } from './old-node.ts';
+import { kubeadmConfiguration } from './kubeadm-configuration.ts';
+import { MachineSettings } from './machine-settings.ts';
 import { buildAgentRegistryFiles } from './register-for.ts';
 import type { MachineAddress, RebuildTarget } from './target.ts';
-import { rewriteSystemdUnitFile } from './unit-files.ts';
 
 const manifestFolder = '/etc/kubernetes/manifests';
 export const controlPlaneComponents: readonly string[] = [
@@ -25,15 +22,17 @@ export const controlPlaneComponents: readonly string[] = [
 
 const file = (path: string, text: string, mode = 0o600): BundleFile => ({ path, mode, bytes: Buffer.from(text) });
 
-/** @returns the files to write, and a digest that is stable for the same input. */
+/** @returns the files to write, a digest that is stable for the same input, and how the files differ from the old ones. */
 export function filesForMachine(machine: MachineAddress, target: RebuildTarget) {
   const { files, old } = target;
+  const settings = new MachineSettings(machine, target);
   const manifests = listBundledStaticPods(files).flatMap(({ path, name, text }) => {
+    const adapted = settings.adapt(path, text, name);
     // The restore writes etcd's manifest: see draftEtcdManifest.
     if (name === 'etcd') return [];
     // Park the control plane's manifests, so that the kubelet starts no API server before the data is checked.
     const folder = controlPlaneComponents.includes(name) ? stagedManifestsFolder : manifestFolder;
-    return [file(posix.join(folder, posix.basename(path)), rewriteManifestForMachine(name, text, machine, target))];
+    return [file(posix.join(folder, posix.basename(path)), adapted)];
   });
   // A unit can't be parked (moved aside) like a manifest, so a drop-in keeps it from starting. An empty file takes the
   // place of the parked manifest.
@@ -54,15 +53,13 @@ export function filesForMachine(machine: MachineAddress, target: RebuildTarget) 
       path,
       mode: modes.get(path) ?? defaultMode(path, bytes),
       // latin1 keeps every byte, whatever the file is.
-      bytes: Buffer.from(textFor(path, bytes.toString('latin1'), machine, target), 'latin1'),
+      bytes: Buffer.from(textFor(path, bytes.toString('latin1'), settings), 'latin1'),
     }));
   const made = [
     ...holds,
     ...manifests,
     ...copied,
-    ...(old.units.length > 0
-      ? []
-      : [file(`${stagedManifestsFolder}/kubeadm.yaml`, kubeadmConfiguration(machine, target))]),
+    ...(old.units.length > 0 ? [] : [file(`${stagedManifestsFolder}/kubeadm.yaml`, kubeadmConfiguration(settings))]),
   ];
   // Write the API server's parked file first: it marks the machine as being rebuilt, even if the rest never arrives.
   const isFirst = ({ path }: BundleFile) => Number(path.startsWith(`${stagedManifestsFolder}/kube-apiserver.`));
@@ -70,7 +67,7 @@ export function filesForMachine(machine: MachineAddress, target: RebuildTarget) 
   made.push(...ownership(new Set(copied.map(({ path }) => path)), target));
   const hash = createHash('sha256');
   for (const { path, bytes } of made) hash.update(`${path} ${bytes.length}\n`).update(bytes);
-  return { files: [...made, ...registered], digest: hash.digest('hex') };
+  return { files: [...made, ...registered], digest: hash.digest('hex'), changes: settings.changes };
 }
 
 /** For a file whose old mode is unknown. haproxy doesn't run as root, and keepalived runs a script. */
@@ -83,7 +80,7 @@ function defaultMode(path: string, bytes: Buffer): number {
 export function draftEtcdManifest(machine: MachineAddress, target: RebuildTarget): ConfigurationDraft | undefined {
   const found = listBundledStaticPods(target.files).find(({ name }) => name === 'etcd');
   if (found === undefined) return undefined;
-  const text = rewriteManifestForMachine('etcd', found.text, machine, target);
+  const text = new MachineSettings(machine, target).adapt(found.path, found.text, 'etcd');
   return { host: 'static-pod', fileName: posix.basename(found.path), text };
 }
 
@@ -106,13 +103,13 @@ function isCopied(path: string, { old }: RebuildTarget): boolean {
   return old.units.length > 0 || !(ofKubeadm.test(path) || kubeadmIssuedFiles(old.pki).includes(path));
 }
 
-function textFor(path: string, text: string, machine: MachineAddress, target: RebuildTarget): string {
+function textFor(path: string, text: string, settings: MachineSettings): string {
   // Don't change addresses in store definitions. If a store was on an old machine, its data didn't move.
   if (path.startsWith(accessStateFolder)) return text;
-  const unit = target.old.units.find(({ files, flags }) => files.includes(path) || flags['config'] === path);
-  return unit === undefined
-    ? rewriteKubeletFile(text, machine, target)
-    : rewriteSystemdUnitFile(text, unit, machine, target);
+  // A binary file has no settings.
+  if (text.includes('\0')) return text;
+  const unit = settings.target.old.units.find(({ files, flags }) => files.includes(path) || flags['config'] === path);
+  return settings.adapt(path, text, unit?.component);
 }
 
 /**
@@ -145,25 +142,4 @@ function mountedFolders(files: BundleFiles): BundleEntry[] {
       return isShared || type === 'Directory' ? [{ path, mode: isShared ? '755' : '700' }] : [];
     }),
   );
-}
-
-/** The old manifest, including manual changes, with the new node's name and address. */
-export function rewriteManifestForMachine(
-  component: string,
-  text: string,
-  { name, address }: MachineAddress,
-  target: RebuildTarget,
-): string {
-  const moved = applyAddressMappings(text, [{ from: target.old.address, to: address }]);
-  const set = (from: string, flag: string, value: string) =>
-    from.replace(new RegExp(`(--${flag}=)[^"'\\s]+`), (_, start: string) => `${start}${value}`);
-  if (component === 'kube-apiserver')
-    return set(
-      moved,
-      'etcd-servers',
-      rewriteEtcdServersFlag(readManifestFlag(text, 'etcd-servers') ?? '', target.machines),
-    );
-  if (component !== 'etcd') return rewriteNodeNameAndAddresses(text, { name, address }, target);
-  // The restore sets the initial cluster when it starts etcd.
-  return set(moved, 'name', name);
 }

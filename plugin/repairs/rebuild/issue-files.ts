@@ -3,7 +3,7 @@
  * the old node's, with the same CAs but a new name and address.
  */
 import { X509Certificate } from 'node:crypto';
-import { isIP } from 'node:net';
+import { isIP, SocketAddress } from 'node:net';
 import { posix } from 'node:path';
 import type { BundleFile } from '../../../core/bundle/bundle.ts';
 import { kubeadmIssuedFiles, type BundleFiles } from '../../../core/bundle/lacks.ts';
@@ -11,7 +11,8 @@ import { issueKeyPair } from '../../../core/certificates/issue-pair.ts';
 import { kubeconfigText } from '../../../core/certificates/kubeconfig.ts';
 import { minorOf } from '../../../core/etcd-versions.ts';
 import type { CertificateProfile } from '../../../core/operation/certificate-profile.ts';
-import { rewriteKubeletFile } from './kubeadm-configuration.ts';
+import { kubeletFlags, kubeletFlagsPath } from './kubeadm-configuration.ts';
+import { MachineSettings } from './machine-settings.ts';
 import type { Machine } from './machine.ts';
 import type { BackedUpNode } from './old-node.ts';
 import type { ClusterInSnapshot } from './recorded-cluster.ts';
@@ -27,7 +28,7 @@ export function hasKubeadm({ kubeadm }: Pick<Machine, 'kubeadm'>, cluster: Clust
 const administrators = ['/etc/kubernetes/admin.conf', '/etc/kubernetes/super-admin.conf'];
 const controllers = ['/etc/kubernetes/controller-manager.conf', '/etc/kubernetes/scheduler.conf'];
 /** Kubelet files, which work on any machine once the name and address are replaced. */
-const ofKubelet = /^\/var\/lib\/kubelet\/|\/kubelet\.service\.d\/10-kubeadm\.conf$/;
+const ofKubelet = /^\/var\/lib\/kubelet\/(?!pki\/)|\/kubelet\.service\.d\/10-kubeadm\.conf$/;
 
 /** The first file that `issuePkiFiles` needs but the bundle lacks. Only kubeadm can set up the machine then. */
 export function findMissingPkiInput(files: BundleFiles, { pki }: BackedUpNode): string | undefined {
@@ -37,11 +38,14 @@ export function findMissingPkiInput(files: BundleFiles, { pki }: BackedUpNode): 
 }
 
 /** Generates new keys on every call. */
-export function issuePkiFiles({ name, address }: MachineAddress, target: RebuildTarget): BundleFile[] {
+export function issuePkiFiles(machine: MachineAddress, target: RebuildTarget): BundleFile[] {
+  const { name, address } = machine;
+  const settings = new MachineSettings(machine, target);
   const { files, old, endpoint } = target;
   const textOf = (path: string) => files.get(path)?.toString('utf8') ?? '';
   const file = (path: string, text: string, mode = 0o600): BundleFile => ({ path, mode, bytes: Buffer.from(text) });
-  const renamed = (text: string) => (text === old.name ? name : text === old.address ? address : text);
+  const renamed = (text: string) =>
+    settings.hostFor(isIP(text) === 6 ? new SocketAddress({ address: text, family: 'ipv6' }).address : text);
   const issue = (ca: string, profile: CertificateProfile) => {
     const path = posix.join(old.pki, ca);
     return issueKeyPair({ authority: { certificate: textOf(`${path}.crt`), key: textOf(`${path}.key`) }, profile });
@@ -73,14 +77,16 @@ export function issuePkiFiles({ name, address }: MachineAddress, target: Rebuild
   };
   const node = { commonName: `system:node:${name}`, organizations: ['system:nodes'], dnsNames: [], ipAddresses: [] };
   const own = `${isIP(address) === 6 ? `[${address}]` : address}:${old.port}`;
+  const flags = [...kubeletFlags(settings)].map(([flag, value]) => `--${flag}=${value}`);
   return [
     ...pairs,
     ...administrators.flatMap((path) => like(path, endpoint)),
     ...controllers.flatMap((path) => like(path, own)),
     kubeconfig('/etc/kubernetes/kubelet.conf', endpoint, { ...node, usages: ['client'] }),
     ...[...files]
-      .filter(([path]) => ofKubelet.test(path))
-      .map(([path, bytes]) => file(path, rewriteKubeletFile(bytes.toString('utf8'), { name, address }, target), 0o644)),
+      .filter(([path]) => ofKubelet.test(path) && path !== kubeletFlagsPath)
+      .map(([path, bytes]) => file(path, settings.adapt(path, bytes.toString('utf8')), 0o644)),
+    file(kubeletFlagsPath, `KUBELET_KUBEADM_ARGS="${flags.join(' ')}"\n`, 0o644),
   ];
 }
 
@@ -111,19 +117,21 @@ function authorityOf(path: string): string {
 /** The subject, names and usages of a certificate, with the node renamed. */
 function profileOf(
   pem: string,
-  { renamed, names }: { readonly renamed: (text: string) => string; readonly names: readonly string[] },
+  { renamed, names }: { readonly renamed: (text: string) => string | undefined; readonly names: readonly string[] },
 ): CertificateProfile {
   // Node's types do not say that a certificate may have no extended key usage.
   const certificate: Omit<X509Certificate, 'keyUsage'> & { readonly keyUsage?: string[] } = new X509Certificate(pem);
   const { subject, subjectAltName = '', keyUsage = [] } = certificate;
   const valuesOf = (text: string, kind: string) =>
-    [...text.matchAll(new RegExp(`(?:^|\\n|, )${kind}([^,\\n]+)`, 'g'))].map(([, value = '']) => renamed(value));
-  const both = (isAddress: boolean) => names.filter((each) => isIP(each) > 0 === isAddress);
+    [...text.matchAll(new RegExp(`(?:^|\\n|, )${kind}([^,\\n]+)`, 'g'))].flatMap(
+      ([, value = '']) => renamed(value) ?? [],
+    );
+  const hosts = [...new Set([...valuesOf(subjectAltName, '(?:DNS|IP Address):'), ...names])];
   return {
     commonName: valuesOf(subject, 'CN=')[0] ?? '',
     organizations: valuesOf(subject, 'O='),
-    dnsNames: [...new Set([...valuesOf(subjectAltName, 'DNS:'), ...both(false)])],
-    ipAddresses: [...new Set([...valuesOf(subjectAltName, 'IP Address:'), ...both(true)])],
+    dnsNames: hosts.filter((host) => isIP(host) === 0),
+    ipAddresses: hosts.filter((host) => isIP(host) !== 0),
     usages: (['server', 'client'] as const).filter((usage) => keyUsage.includes(usageOf[usage])),
   };
 }

@@ -1,53 +1,198 @@
-/** Reconstructs the input of `kubeadm init` from kubeadm's records in the cluster. Pure. */
-import { rewriteNodeNameAndAddresses } from './moved-text.ts';
-import type { MachineAddress, RebuildTarget } from './target.ts';
+/**
+ * kubeadm's configuration after a rebuild. The cluster's part goes back into the ConfigMaps, from which `kubeadm upgrade`
+ * and `join` configure every node, so it must describe no single machine. Each machine's part goes to `kubeadm init`. Pure.
+ */
+import { isMap, isScalar, isSeq, parseDocument, type Document } from 'yaml';
+import { findStaticPodManifest } from '../../../core/bundle/lacks.ts';
+import { isNewerMinor } from '../../../core/etcd-versions.ts';
+import { editSettings, findFlags } from '../../../core/files/settings.ts';
+import { belongsToCluster, moveHosts } from '../../../core/operation/address-moves.ts';
+import { hostOf, isLoopback } from '../../../core/url.ts';
+import {
+  etcdServersFor,
+  hostsIn,
+  systemdResolvConf,
+  type MachineSettings,
+  type SettingChange,
+} from './machine-settings.ts';
+import { counterpartOf, hostMovesOf, listLostNodes } from './successors.ts';
+import type { RebuildTarget } from './target.ts';
 
-export function kubeadmConfiguration({ name, address }: MachineAddress, target: RebuildTarget): string {
-  const { cluster, old, endpoint } = target;
-  const text = cluster.kubeadm?.text ?? '';
+export const kubeletFlagsPath = '/var/lib/kubelet/kubeadm-flags.env';
+const kubeletConfigurationPath = '/var/lib/kubelet/config.yaml';
+
+/** Where the ClusterConfiguration has each component's settings. */
+export const kubeadmSections: Readonly<Record<string, readonly string[]>> = {
+  etcd: ['etcd', 'local'],
+  'kube-apiserver': ['apiServer'],
+  'kube-controller-manager': ['controllerManager'],
+  'kube-scheduler': ['scheduler'],
+};
+const etcdNameLists = ['serverCertSANs', 'peerCertSANs'].map((list) => ['etcd', 'local', list]);
+/** Flags for which each node needs its own value. Without them, kubeadm or the program works one out. */
+const perNodeFlag = /^(?:name|initial-cluster|external-hostname)$|(?:^|-)(?:urls|address|ip)$/;
+
+export interface StoredConfiguration {
+  readonly text: string;
+  readonly changes: readonly SettingChange[];
+}
+
+/** The ClusterConfiguration, with the API servers' address and without the lost machines. */
+export function storedClusterConfiguration(target: Omit<RebuildTarget, 'files'>): StoredConfiguration {
+  const { cluster, old, endpoint, machines } = target;
+  const changes: SettingChange[] = [];
+  if (cluster.kubeadm === undefined) return { text: '', changes };
+  const record = (change: Omit<SettingChange, 'where'>) => changes.push({ ...change, where: 'kubeadm-config' });
+  const lost = listLostNodes(target);
+  const hosts = lost.flatMap((node) => node.hosts);
+  const moves = hostMovesOf(
+    lost.map((node) => ({ ...node, successor: node.successor ?? machines[0] })),
+    target,
+  );
+
+  const flagValue = (name: string, value: string): string | null => {
+    const setting = { name, key: name.toLowerCase().replace(/[-_]/g, ''), form: 'flag', value } as const;
+    if (name === 'etcd-servers') return etcdServersFor(value, target);
+    if (name === 'name' || (perNodeFlag.test(name) && hostsIn(setting, hosts).length > 0)) {
+      record({ action: 'dropped', what: `--${name}` });
+      return null;
+    }
+    if (belongsToCluster(setting)) return value;
+    return moveHosts(setting, moves, ({ from, to }) => from === to || record({ action: 'moved', what: from, to }));
+  };
+  const certificateNames = (name: string): string[] => {
+    const node = lost.find((each) => each.hosts.includes(name));
+    if (node === undefined || name === hostOf(`https://${endpoint}`)) return [name];
+    const names = machines.map((machine) => counterpartOf(name, machine, target, node));
+    if (!names.includes(name)) for (const to of names) record({ action: 'moved', what: name, to });
+    return names;
+  };
+
+  const text = editDocument(cluster.kubeadm.text, (document) => {
+    for (const section of Object.values(kubeadmSections))
+      for (const list of ['extraArgs', 'extraEnvs']) editArguments(document.getIn([...section, list]), flagValue);
+    for (const path of [['apiServer', 'certSANs'], ...etcdNameLists])
+      editNames(document, path, (names) => names.flatMap(certificateNames));
+    // kubeadm adds no control-plane node to a cluster that has no endpoint.
+    const isMissing = cluster.kubeadm?.controlPlaneEndpoint === undefined && !isLoopback(`https://${endpoint}`);
+    if (endpoint === old.endpoint && !isMissing) return;
+    document.set('controlPlaneEndpoint', endpoint);
+    record({ action: 'set', what: 'controlPlaneEndpoint', to: endpoint });
+  });
+  return { text, changes };
+}
+
+/** The KubeletConfiguration that all nodes share. Without `resolvConf`, kubeadm looks for systemd-resolved on each node. */
+export function storedKubeletConfiguration(target: Omit<RebuildTarget, 'files'>): StoredConfiguration {
+  const changes: SettingChange[] = [];
+  const hosts = listLostNodes(target).flatMap((node) => node.hosts);
+  const lacksResolved = target.machines.some(({ resolvConf }) => resolvConf !== systemdResolvConf);
+  const text = editSettings(target.cluster.kubelet ?? '', ({ name, key, value }) => {
+    const isOfMachine =
+      key === 'providerid' ||
+      (key.endsWith('address') && hosts.includes(value)) ||
+      (value === systemdResolvConf && lacksResolved);
+    if (isOfMachine) changes.push({ action: 'dropped', what: `${name} ${value}`, where: 'kubelet-config' });
+    return isOfMachine ? null : value;
+  });
+  return { text, changes };
+}
+
+/** The input of `kubeadm init`'s phases on one machine. */
+export function kubeadmConfiguration(settings: MachineSettings): string {
+  const { machine, target } = settings;
+  const { name, address, runtimes: [criSocket] = [] } = machine;
+  const { text } = storedClusterConfiguration(target);
   const apiVersion = /^apiVersion: (\S+)$/m.exec(text)?.[1] ?? '';
+  // kubeadm rewrites the file of flags, and generates these for each machine and version.
+  const generated = /^(?:container-runtime(?:-endpoint)?|pod-infra-container-image|hostname-override)$/;
+  const flags = [...kubeletFlags(settings)].filter(([flag]) => !generated.test(flag));
+  const kubeletExtraArgs = /v1beta[123]$/.test(apiVersion)
+    ? Object.fromEntries(flags)
+    : flags.map(([flag, value]) => ({ name: flag, value }));
   const init = [
     `apiVersion: ${apiVersion}`,
     'kind: InitConfiguration',
-    `localAPIEndpoint: {advertiseAddress: ${JSON.stringify(address)}, bindPort: ${old.port}}`,
-    `nodeRegistration: {name: ${JSON.stringify(name)}, kubeletExtraArgs: ${kubeletExtraArgs({ name, address }, target, apiVersion)}}`,
+    `localAPIEndpoint: {advertiseAddress: ${JSON.stringify(address)}, bindPort: ${target.old.port}}`,
+    `nodeRegistration: ${JSON.stringify({ name, criSocket: criSocket && `unix://${criSocket}`, kubeletExtraArgs })}`,
   ];
-  const changed = endpoint === old.endpoint ? text : withEndpoint(text, endpoint);
-  return [`${init.join('\n')}\n`, changed, cluster.kubelet ?? ''].filter(Boolean).join('---\n');
+  // kubeadm knows only the API server's address, but etcd may have a network of its own.
+  const ofEtcd = target.old.member.hosts
+    .map((host) => counterpartOf(host, machine, target))
+    .filter((host) => host !== address && host !== name);
+  const own = editDocument(text, (document) => {
+    for (const path of etcdNameLists) editNames(document, path, (names) => [...names, ...ofEtcd]);
+  });
+  const documents = [init.join('\n'), own, kubeletConfiguration(settings)].filter(Boolean);
+  return documents.map((each) => `${each.trimEnd()}\n`).join('---\n');
 }
 
-/** Sets controlPlaneEndpoint in kubeadm's ClusterConfiguration. */
-function withEndpoint(text: string, endpoint: string): string {
-  // YAML would read an IPv6 address in brackets as a list.
-  const line = `controlPlaneEndpoint: ${endpoint.startsWith('[') ? JSON.stringify(endpoint) : endpoint}`;
-  const changed = text.replace(/^controlPlaneEndpoint:.*$/m, line);
-  return changed.includes(line) ? changed : `${text.trimEnd()}\n${line}\n`;
+/** The backed-up node's own file has its owner's edits and patches, but only a bundle has that file. */
+export function kubeletConfiguration(settings: MachineSettings): string {
+  const { files, cluster } = settings.target;
+  const text = files.get(kubeletConfigurationPath)?.toString('utf8') ?? cluster.kubelet ?? '';
+  return settings.adapt(kubeletConfigurationPath, text);
 }
 
-/** A file of the old kubelet, with the new node's name and address. */
-export function rewriteKubeletFile(text: string, machine: MachineAddress, target: RebuildTarget): string {
-  return rewriteNodeNameAndAddresses(text, machine, target).replace(
-    /(--hostname-override=)[^\s"$]+/,
-    `$1${machine.name}`,
-  );
+/** The old kubelet's flags for a new machine. No snapshot has them, so the important ones are derived from the Node. */
+export function kubeletFlags(settings: MachineSettings): Map<string, string> {
+  const { files, cluster, old } = settings.target;
+  const saved = files.get(kubeletFlagsPath)?.toString('utf8');
+  const text = settings.adapt(kubeletFlagsPath, saved ?? '').replace(/^\s*#.*/gm, '');
+  const written = [...text.matchAll(/--([\w-]+)(?:(?:=| +(?=[^\s"-]))([^\s"]*))?/g)];
+  const flags = new Map(written.map(([, name = '', value = 'true']) => [name, value]));
+  const add = (name: string, to: string) => {
+    if (flags.has(name)) return;
+    flags.set(name, to);
+    settings.changes.push({ action: 'set', what: `--${name}`, to, where: kubeletFlagsPath });
+  };
+  if (saved === undefined) for (const [name, value] of cloudFlags(settings.target)) add(name, value);
+
+  // Without --node-ip, the kubelet takes the address of the default route, and only one family.
+  const { internalAddresses = [] } = cluster.nodes.find(({ name }) => name === old.name) ?? {};
+  const addresses = settings.nodeAddresses(internalAddresses.length > 0 ? internalAddresses : [old.address]);
+  const hasCloud = flags.has('cloud-provider') || cloudFlags(settings.target).length > 0;
+  const takesTwo = isNewerMinor(cluster.kubeadm?.kubernetesVersion.slice(1) ?? '', hasCloud ? '1.28.0' : '1.19.0');
+  // An older kubelet refuses two addresses, and gets both from its cloud provider.
+  if (addresses.length === 1 || takesTwo) add('node-ip', addresses.join());
+  return flags;
 }
 
-/** Kubelet flags that kubeadm generates for each machine and version. */
-const generatedFlags = /^(?:container-runtime(?:-endpoint)?|pod-infra-container-image|hostname-override)$/;
+/** These set a provider ID without a cloud controller, so nothing would remove the taint that the flag causes. */
+const withoutCloudController = /^(?:kind|docker|metal3|byoh|tinkerbell):/;
 
-/**
- * The old kubelet's flags from kubeadm-flags.env, except the generated ones, in the format of this kubeadm API version.
- * They must be passed to kubeadm because it rewrites that file.
- */
-function kubeletExtraArgs(machine: MachineAddress, target: RebuildTarget, apiVersion: string): string {
-  const text = rewriteKubeletFile(
-    target.files.get('/var/lib/kubelet/kubeadm-flags.env')?.toString('utf8') ?? '',
-    machine,
-    target,
-  );
-  const flags = [...text.matchAll(/--([\w-]+)=([^\s"]*)/g)]
-    .map(([, name = '', value = '']) => ({ name, value }))
-    .filter(({ name }) => !generatedFlags.test(name));
-  const isMap = /v1beta[123]$/.test(apiVersion);
-  return JSON.stringify(isMap ? Object.fromEntries(flags.map(({ name, value }) => [name, value])) : flags);
+function cloudFlags({ cluster, old, files }: RebuildTarget): [string, string][] {
+  const { providerId } = cluster.nodes.find(({ name }) => name === old.name) ?? {};
+  if (providerId === undefined) return [];
+  const controller = findFlags(findStaticPodManifest('kube-controller-manager', files) ?? '');
+  const provider = controller.get('cloud-provider');
+  if (provider !== undefined && provider !== 'external')
+    return [...controller].filter(([name]) => /^cloud-(?:provider|config)$/.test(name));
+  return withoutCloudController.test(providerId) ? [] : [['cloud-provider', 'external']];
+}
+
+/** Keeps the text as it is unless `edit` changes a value. */
+function editDocument(text: string, edit: (document: Document) => void): string {
+  const document = parseDocument(text, { compat: 'yaml-1.1', uniqueKeys: false });
+  const before = JSON.stringify(document);
+  edit(document);
+  return JSON.stringify(document) === before ? text : document.toString({ indentSeq: false, lineWidth: 0 });
+}
+
+function editNames(document: Document, path: readonly string[], edit: (names: string[]) => string[]): void {
+  const list = document.getIn(path);
+  const names = edit(isSeq(list) ? list.items.map(String) : []);
+  if (names.length > 0) document.setIn(path, document.createNode([...new Set(names)]));
+}
+
+/** Up to v1beta3, extraArgs is a map. Since then it is a list of names and values. @param edit returns null to remove one. */
+function editArguments(list: unknown, edit: (name: string, value: string) => string | null): void {
+  const stays = (name: unknown, node: unknown): boolean => {
+    if (!isScalar(node)) return true;
+    node.value = edit(String(name), String(node.value));
+    return node.value !== null;
+  };
+  if (isMap(list)) list.items = list.items.filter(({ key, value }) => stays(key, value));
+  if (isSeq(list))
+    list.items = list.items.filter((item) => !isMap(item) || stays(item.get('name'), item.get('value', true)));
 }

@@ -1,14 +1,22 @@
 /** Reads facts about the node that a bundle came from. Pure. */
+import { isIP } from 'node:net';
 import { posix } from 'node:path';
 import { readBundleIndex, findBundledSystemdUnit, type BundledSystemdUnit } from '../../../core/bundle/contents.ts';
 import { filesInComponentFlags, findStaticPodManifest, type BundleFiles } from '../../../core/bundle/lacks.ts';
 import { advise, refusalFailure } from '../../../core/failure.ts';
+import { findFlags, findSettings } from '../../../core/files/settings.ts';
 import { hostOf } from '../../../core/url.ts';
 import type { ClusterInSnapshot } from './recorded-cluster.ts';
 
 export interface BackedUpNode {
   readonly name: string;
   readonly address: string;
+  /** All its names and addresses. */
+  readonly hosts: readonly string[];
+  /** Its etcd, which may have had a name and a network of its own. */
+  readonly member: { readonly name: string; readonly peerUrls: string; readonly hosts: readonly string[] };
+  /** The addresses that the other nodes' static pods used, by node. Their Nodes may list different ones. */
+  readonly peerHosts: ReadonlyMap<string, readonly string[]>;
   /** The API server's port. */
   readonly port: number;
   /** Where kubeadm keeps the PKI. */
@@ -29,19 +37,15 @@ export function bracketIfIpv6(address: string): string {
   return address.includes(':') ? `[${address}]` : address;
 }
 
-/** Reads a flag's value from a kubeadm-style manifest. */
-export function readManifestFlag(text: string, flag: string): string | undefined {
-  return new RegExp(`^\\s*- ["']?--${flag}=([^"'\\s]+)`, 'm').exec(text)?.[1];
-}
-
 /** @throws {Failure} `bundle-incomplete` if the bundle lacks the node's name or address. */
 export function readBackedUpNode(files: BundleFiles, cluster: ClusterInSnapshot): BackedUpNode {
   const flagOf = (component: 'etcd' | 'kube-apiserver', flag: string) =>
     findBundledSystemdUnit(component, files)?.flags[flag] ??
-    readManifestFlag(findStaticPodManifest(component, files) ?? '', flag);
+    findFlags(findStaticPodManifest(component, files) ?? '').get(flag);
   const { units, node } = readBundleIndex(files);
-  const name = (units.length > 0 ? node : undefined) ?? flagOf('etcd', 'name');
-  const [peerUrl = ''] = flagOf('etcd', 'initial-advertise-peer-urls')?.split(',') ?? [];
+  const name = node ?? flagOf('etcd', 'name');
+  const peerUrls = flagOf('etcd', 'initial-advertise-peer-urls') ?? '';
+  const [peerUrl = ''] = peerUrls.split(',');
   const address =
     flagOf('kube-apiserver', 'advertise-address') ?? (URL.canParse(peerUrl) ? hostOf(peerUrl) : undefined);
   if (name === undefined || address === undefined)
@@ -61,13 +65,35 @@ export function readBackedUpNode(files: BundleFiles, cluster: ClusterInSnapshot)
   const named = filesInComponentFlags('kube-apiserver', files);
   const pki = posix.dirname(named?.get('client-ca-file') ?? '/etc/kubernetes/pki/ca.crt');
   const manifests = `${findStaticPodManifest('kube-apiserver', files) ?? ''}\n${findStaticPodManifest('etcd', files) ?? ''}`;
+  const hostsOf = (component: (typeof listeners)[number]) =>
+    ownHosts(
+      Object.entries(findBundledSystemdUnit(component, files)?.flags ?? {}).concat([
+        ...findFlags(findStaticPodManifest(component, files) ?? ''),
+      ]),
+    );
+  const ofKubelet = [...files]
+    .filter(([path]) => /kubelet(?!\/pki)/.test(path))
+    .flatMap(([, bytes]) => findSettings(bytes.toString('utf8')))
+    .map(({ name: setting, value }) => [setting, value] as const);
+  const recorded = cluster.nodes.find((each) => each.name === name)?.addresses ?? [];
+  const apiServersFirst = listeners.flatMap((each) => (cluster.staticPods ?? []).filter((pod) => pod.name === each));
   return {
     name,
     address,
+    hosts: [...new Set([name, address, ...listeners.flatMap(hostsOf), ...ownHosts(ofKubelet), ...recorded])].filter(
+      isOfOneMachine,
+    ),
+    member: { name: flagOf('etcd', 'name') ?? name, peerUrls, hosts: hostsOf('etcd') },
+    peerHosts: new Map(
+      [...Map.groupBy(apiServersFirst, (pod) => pod.node)].map(([peer, pods]) => [
+        peer,
+        ownHosts(pods.flatMap(({ manifest }) => [...findFlags(manifest)])),
+      ]),
+    ),
     port: Number(port),
     pki,
     images: [...manifests.matchAll(/^\s*image: ["']?([^"'\s]+)/gm)].map(([, image = '']) => image),
-    endpoint: /:\d+$/.test(endpoint) ? endpoint : `${endpoint}:6443`,
+    endpoint: /:\d+$/.test(endpoint) ? endpoint : `${endpoint}:${port}`,
     dataDir: flagOf('etcd', 'data-dir') ?? '/var/lib/etcd',
     units,
     kubeletConf,
@@ -76,4 +102,21 @@ export function readBackedUpNode(files: BundleFiles, cluster: ClusterInSnapshot)
       keyFile: named?.get('kubelet-client-key') ?? `${pki}/apiserver-kubelet-client.key`,
     },
   };
+}
+
+const listeners = ['kube-apiserver', 'etcd', 'kube-controller-manager', 'kube-scheduler'] as const;
+
+/** The hosts that a program listens on or advertises. */
+function ownHosts(settings: readonly (readonly [name: string, value: string])[]): string[] {
+  const hosts = settings
+    .filter(([name]) =>
+      /(?:listen|advertise)-.*urls$|^(?:(?:advertise-|bind-)?address|node-ip|healthzBindAddress)$/.test(name),
+    )
+    .flatMap(([, value]) => value.split(','))
+    .flatMap((each) => (each.startsWith('http') && URL.canParse(each) ? hostOf(each) : isIP(each) === 0 ? [] : each));
+  return [...new Set(hosts)].filter(isOfOneMachine);
+}
+
+function isOfOneMachine(host: string): boolean {
+  return !/^(?:localhost|127\.[\d.]+|0\.0\.0\.0|::1?|)$|\$/.test(host);
 }

@@ -1,20 +1,23 @@
 /** Plans a restore onto new machines, followed by the start of the control plane. Pure. */
 import { posix } from 'node:path';
+import { commonMarks } from '../../../core/kubernetes/node.ts';
 import { stagedManifestsFolder } from '../../../core/operation/paths.ts';
-import type { ApiServerEndpoint, Phase, Plan, Step } from '../../../core/operation/plan.ts';
+import type { ApiServerEndpoint, Phase, Plan, Step, StepOfKind } from '../../../core/operation/plan.ts';
 import { type Workload, isEtcd } from '../../../core/operation/workload.ts';
 import { createPhase } from '../../operation/plan-parts.ts';
 import { newCaFollowUp, publishPhase } from '../restore/new-control-plane.ts';
 import { planRestore, type RestorePlanInput } from '../restore/plan-restore.ts';
 import { stepsOnEachNode, workloadsWithStashPaths } from '../restore/ready-node.ts';
 import { controlPlaneComponents } from './files-for.ts';
+import { storedClusterConfiguration, storedKubeletConfiguration } from './kubeadm-configuration.ts';
 import type { Machine } from './machine.ts';
 import { bracketIfIpv6, type BackedUpNode } from './old-node.ts';
 import type { ClusterInSnapshot } from './recorded-cluster.ts';
+import { listLostNodes } from './successors.ts';
+import type { MachineAddress } from './target.ts';
 
 export interface RebuildPlanInput extends RestorePlanInput {
-  readonly machines: readonly (Pick<Machine, 'name' | 'address'> &
-    Partial<Pick<Machine, 'runtimes' | 'destination'>>)[];
+  readonly machines: readonly (MachineAddress & Partial<Pick<Machine, 'destination'>>)[];
   readonly old: BackedUpNode;
   readonly recorded: ClusterInSnapshot;
   readonly endpoint: string;
@@ -73,6 +76,7 @@ function controlPlanePhases(machines: RebuildPlanInput['machines'], facts: Rebui
   const [first] = machines;
   if (first === undefined) throw new Error('a rebuild needs at least one machine');
   const apiServer = apiServerOf(first, facts.old);
+  const records = updateRecords(machines, apiServer, facts);
   const start = (machine: Pick<Machine, 'name' | 'address'>, components: readonly string[]) => ({
     node: machine.name,
     does: {
@@ -88,6 +92,7 @@ function controlPlanePhases(machines: RebuildPlanInput['machines'], facts: Rebui
       machines.map((machine) => start(machine, ['kube-apiserver'])),
       servesNewData,
     ),
+    ...recreatePhases(first.name, records, facts),
     createPhase(
       'start-control-plane',
       'controller-manager and scheduler; a write and a read',
@@ -101,9 +106,27 @@ function controlPlanePhases(machines: RebuildPlanInput['machines'], facts: Rebui
     createPhase(
       'update-records',
       "nodes, endpoints and kubeadm's ConfigMaps name these machines",
-      [{ node: first.name, does: updateRecords(machines, apiServer, facts) }],
+      [{ node: first.name, does: records }],
       servesNewData,
     ),
+  ];
+}
+
+/**
+ * A Node's provider ID can't be changed, and the cloud controller deletes a Node whose ID names a lost machine. So a
+ * Node that keeps its name is deleted first. Its kubelet registers only at startup.
+ */
+function recreatePhases(node: string, records: StepOfKind<'update-records'>, { recorded }: RebuildPlanInput): Phase[] {
+  const { kind, apiServer, nodes, joined } = records;
+  const gone = recorded.nodes.flatMap(({ name, providerId }) =>
+    providerId !== undefined && joined.includes(name) ? name : [],
+  );
+  if (gone.length === 0) return [];
+  const does: Step = { kind, apiServer, nodes, gone, joined: [], labels: {}, taints: [] };
+  const restarts = gone.map((name) => ({ node: name, does: { kind: 'restart-kubelet' } as const }));
+  return [
+    createPhase('remove-nodes', "the Nodes that have a lost machine's provider ID", [{ node, does }], servesNewData),
+    createPhase('register-nodes', 'their kubelets register again', restarts, servesNewData),
   ];
 }
 
@@ -146,14 +169,24 @@ function updateRecords(
   machines: RebuildPlanInput['machines'],
   apiServer: ApiServerEndpoint,
   { recorded, old, endpoint }: RebuildPlanInput,
-): Step {
+): StepOfKind<'update-records'> {
+  const target = { cluster: recorded, old, machines, endpoint };
   const before = recorded.nodes.filter(({ isControlPlane, name }) => isControlPlane || name === old.name);
   const known = new Set(before.map(({ name }) => name));
   const names = machines.map(({ name }) => name);
   // Without kubeadm, control-plane nodes often have no role label.
   const isNew = (name: string) =>
     !known.has(name) && (old.units.length === 0 || !recorded.nodes.some((node) => node.name === name));
-  const like = before.find(({ name }) => name === old.name) ?? before[0];
+  const isRecreated = (name: string) => before.some((node) => node.name === name && node.providerId !== undefined);
+  const marksOf = (nodes: typeof before) => {
+    const { labels, taints } = commonMarks(nodes.length > 0 ? nodes : before);
+    return { labels, taints: [...taints] };
+  };
+  const replaced = new Map(listLostNodes(target).map(({ name, successor }) => [successor?.name, name]));
+  const [ClusterConfiguration, kubelet] = [
+    storedClusterConfiguration(target).text,
+    storedKubeletConfiguration(target).text,
+  ];
   return {
     kind: 'update-records',
     apiServer,
@@ -161,11 +194,15 @@ function updateRecords(
       name,
       address,
       port: old.port,
+      marks: marksOf(before.filter((node) => node.name === replaced.get(name))),
       ...(socket === undefined ? {} : { criSocket: `unix://${socket}` }),
     })),
-    joined: old.kubeletConf === undefined ? [] : names.filter(isNew),
-    labels: { ...like?.roles },
-    taints: [...(like?.taints ?? [])],
+    joined: old.kubeletConf === undefined ? [] : names.filter((name) => isNew(name) || isRecreated(name)),
+    ...marksOf(before),
+    configMaps: [
+      ...(recorded.kubeadm === undefined ? [] : [{ name: 'kubeadm-config', data: { ClusterConfiguration } }]),
+      ...(recorded.kubeletConfigMap === undefined ? [] : [{ name: recorded.kubeletConfigMap, data: { kubelet } }]),
+    ],
     gone: [...known].filter((name) => !names.includes(name)),
     ...(endpoint === old.endpoint ? {} : { endpoint: { from: old.endpoint, to: endpoint } }),
   };

@@ -1,5 +1,8 @@
 /** Reads a cluster's setup from a snapshot: kubeadm's ConfigMaps, the nodes, their static pods and the agents' DaemonSet. */
 import * as v from 'valibot';
+import { declarationAnnotation } from '../../../core/access/declaration.ts';
+import { declaredClusterName } from '../../../core/access/declared-name.ts';
+import { clusterNameAnnotation, defaultAgentPort } from '../../../core/access/names.ts';
 import { agentDaemonSetKeyPrefix } from '../../../core/backup/examine.ts';
 import { openDatabase } from '../../../core/database/open-database.ts';
 import { parseBoundedYaml } from '../../../core/files/bounded-yaml.ts';
@@ -9,8 +12,8 @@ import { readKeys, readValue } from '../../../core/keyspace/keyspace.ts';
 import { getStringAtPath } from '../../../core/kubernetes/fields.ts';
 import { nodeRecord, type NodeRecord } from '../../../core/kubernetes/node.ts';
 import { decodeObject } from '../../../core/kubernetes/object.ts';
-import { extractAgentEnvVars } from './agent-variables.ts';
-import { staticPodOf, type StaticPod } from './mirror-pods.ts';
+import { clusterName as validName } from '../../../core/protocol/names.ts';
+import { staticPodsOf, type StaticPod } from './mirror-pods.ts';
 
 export interface ClusterInSnapshot {
   /** kubeadm's ClusterConfiguration. Undefined if kubeadm didn't create the cluster, or the ConfigMap can't be decrypted. */
@@ -19,10 +22,15 @@ export interface ClusterInSnapshot {
     readonly kubernetesVersion: string;
     readonly controlPlaneEndpoint: string | undefined;
     readonly clusterName?: string | undefined;
+    readonly imageRepository?: string | undefined;
   };
   /** The KubeletConfiguration that joining nodes are given. */
   readonly kubelet: string | undefined;
+  /** The ConfigMap that holds it. */
+  readonly kubeletConfigMap?: string | undefined;
   readonly nodes: readonly NodeRecord[];
+  /** The name that the agents were installed under. Their pods come back with it. */
+  readonly installedName?: string | undefined;
   /** The environment variables for the new agents. */
   readonly agentVariables?: Readonly<Record<string, string>>;
   /** The static pods of the control-plane nodes. */
@@ -45,8 +53,17 @@ const prefix = {
   pods: '/registry/pods/',
 };
 
-const text = v.nullish(v.string());
-const clusterConfiguration = v.object({ kubernetesVersion: v.string(), controlPlaneEndpoint: text, clusterName: text });
+/** Older versions of kubeadm write an empty string for a field that isn't set. */
+const text = v.pipe(
+  v.nullish(v.string(), ''),
+  v.transform((value) => (value === '' ? undefined : value)),
+);
+const clusterConfiguration = v.object({
+  kubernetesVersion: v.string(),
+  controlPlaneEndpoint: text,
+  clusterName: text,
+  imageRepository: text,
+});
 const binding = v.object({ subjects: v.array(v.object({ name: v.string() })) });
 
 /** @param atRest the API server's keys, if it encrypts objects. The first that fits is used. */
@@ -59,9 +76,9 @@ export async function readClusterFromSnapshot(
   const database = await openDatabase(source);
   const nodes: NodeRecord[] = [];
   const controlPlane: string[] = [];
-  const staticPods: StaticPod[] = [];
+  const pods: unknown[] = [];
   const boundSubjects: string[] = [];
-  const agentVariables: Record<string, string> = {};
+  const daemonSets: unknown[] = [];
   const kubelets = new Map<string, string | undefined>();
   let kubeadm: string | undefined;
   let authority: string | undefined;
@@ -80,8 +97,8 @@ export async function readClusterFromSnapshot(
     else if (key === prefix.rootCa) authority = entry('ca.crt');
     // Up to Kubernetes 1.23 the name ends in the version, and the last is the newest. A name without it is newer still.
     else if (/kubelet-config(?:-[\d.]+)?$/.test(key) && key.startsWith(configMaps)) kubelets.set(key, entry('kubelet'));
-    else if (key.startsWith(prefix.agents)) Object.assign(agentVariables, extractAgentEnvVars(object));
-    else if (key.startsWith(prefix.pods)) staticPods.push(...[staticPodOf(object) ?? []].flat());
+    else if (key.startsWith(prefix.agents)) daemonSets.push(object);
+    else if (key.startsWith(prefix.pods)) pods.push(object);
     else if (v.is(binding, object)) boundSubjects.push(...object.subjects.map(({ name }) => name));
     else if (key.startsWith(prefix.nodes)) {
       const read = v.safeParse(nodeRecord, object);
@@ -89,20 +106,53 @@ export async function readClusterFromSnapshot(
       if (read.success && read.output.isControlPlane) controlPlane.push(read.output.name);
     }
   }
-  const kubelet = kubelets.get(prefix.kubelet) ?? [...kubelets.values()].at(-1);
-  return { ...parseKubeadm(kubeadm), kubelet, nodes, agentVariables, staticPods, authority, boundSubjects };
+  const kubeletKey = kubelets.has(prefix.kubelet) ? prefix.kubelet : [...kubelets.keys()].at(-1);
+  const configured = parseKubeadm(kubeadm);
+  return {
+    ...configured,
+    kubelet: kubelets.get(kubeletKey ?? ''),
+    kubeletConfigMap: kubeletKey?.slice(configMaps.length),
+    nodes,
+    installedName: daemonSets.map(installedNameOf).find(Boolean),
+    agentVariables: Object.fromEntries(daemonSets.flatMap((each) => Object.entries(extractAgentEnvVars(each)))),
+    staticPods: staticPodsOf(pods, configured.kubeadm?.imageRepository),
+    authority,
+    boundSubjects,
+  };
+}
+
+/** The cluster's name in the agents' DaemonSet, from `install` or from the chart. */
+export function installedNameOf(object: unknown): string | undefined {
+  const annotation = (name: string) => getStringAtPath(object, 'spec', 'template', 'metadata', 'annotations', name);
+  const given = annotation(clusterNameAnnotation);
+  return v.is(validName, given) ? given : declaredClusterName(annotation(declarationAnnotation));
 }
 
 function parseKubeadm(yaml = ''): Pick<ClusterInSnapshot, 'kubeadm'> {
   const read = v.safeParse(clusterConfiguration, parseBoundedYaml(yaml));
-  if (!read.success) return {};
-  const { kubernetesVersion, controlPlaneEndpoint, clusterName } = read.output;
-  return {
-    kubeadm: {
-      text: yaml,
-      kubernetesVersion,
-      controlPlaneEndpoint: controlPlaneEndpoint ?? undefined,
-      clusterName: clusterName ?? undefined,
-    },
-  };
+  return read.success ? { kubeadm: { text: yaml, ...read.output } } : {};
+}
+
+const setByInstall = /^KUBECTL_ETCD_(?:PORT|METRICS|AUTO_ENROLL|DECLARED|INSTALLED|CLUSTER_NAME)$/;
+
+const container = v.object({
+  env: v.nullish(v.array(v.object({ name: v.string(), value: v.nullish(v.string(), '') })), []),
+});
+const daemonSet = v.object({
+  spec: v.object({ template: v.object({ spec: v.object({ containers: v.array(container) }) }) }),
+});
+
+/**
+ * The environment variables that the new agents take from the snapshot's DaemonSet: those that `install` or the chart set. A port
+ * other than the default is left out, because it must be requested with `--port`.
+ */
+export function extractAgentEnvVars(object: unknown): Record<string, string> {
+  const read = v.safeParse(daemonSet, object);
+  const all = read.success ? read.output.spec.template.spec.containers.flatMap(({ env }) => env) : [];
+  return Object.fromEntries(
+    all
+      .filter(({ name }) => setByInstall.test(name))
+      .filter(({ name, value }) => name !== 'KUBECTL_ETCD_PORT' || value === String(defaultAgentPort))
+      .map(({ name, value }) => [name, value]),
+  );
 }

@@ -10,6 +10,7 @@ import { accessStateFolder, filesInComponentFlags } from '../../../core/bundle/l
 import { issueKeyPair } from '../../../core/certificates/issue-pair.ts';
 import { kubeconfigText } from '../../../core/certificates/kubeconfig.ts';
 import { hostOf } from '../../../core/url.ts';
+import { counterpartOf } from './successors.ts';
 import type { MachineAddress, RebuildTarget } from './target.ts';
 
 const adminConf = '/etc/kubernetes/admin.conf';
@@ -88,8 +89,7 @@ function missingNames(
     (isIP(name) === 0 ? certificate.checkHost(name, { subject: 'never' }) : certificate.checkIP(name)) !== undefined;
   const isServing = path === filesInComponentFlags('kube-apiserver', files)?.get('tls-cert-file');
   const wanted = [
-    ...(has(old.address) ? [machine.address] : []),
-    ...(has(old.name) ? [machine.name] : []),
+    ...old.hosts.filter(has).map((host) => counterpartOf(host, machine, target)),
     ...(isServing && target.endpoint !== old.endpoint ? [hostOf(`https://${target.endpoint}`)] : []),
   ];
   return [...new Set(wanted)].filter((name) => !has(name));

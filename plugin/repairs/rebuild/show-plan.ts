@@ -3,6 +3,7 @@ import { formatAge } from '../../report/units.ts';
 import { newTokensEffect } from '../restore/new-control-plane.ts';
 import { listBundledStaticPods } from './files-for.ts';
 import type { Machine } from './machine.ts';
+import { planSettings, settingsLines } from './plan-settings.ts';
 import type { RebuildBackup } from './read-backup.ts';
 import type { RebuildInputs } from './rebuild.ts';
 import { agentSettingsLines } from './show-settings.ts';
@@ -65,6 +66,7 @@ export function renderRebuildPlan(shown: RebuildInputs & { readonly doubts: read
     ...(rehearsal === undefined
       ? ['  The old machines must stay off: if one comes back, there are two clusters.']
       : []),
+    ...settingsLines(planSettings({ ...shown, files: backup.files, cluster })),
     ...agentSettingsLines(shown, Date.now()),
     ...[...lacks, ...doubts].map((each) => `  warning: ${each}`),
     '',

@@ -4,7 +4,8 @@ import type { Machine } from './machine.ts';
 import type { BackedUpNode } from './old-node.ts';
 import type { ClusterInSnapshot } from './recorded-cluster.ts';
 
-export type MachineAddress = Pick<Machine, 'name' | 'address'>;
+export type MachineAddress = Pick<Machine, 'name' | 'address'> &
+  Partial<Pick<Machine, 'networks' | 'resolvConf' | 'runtimes'>>;
 
 /** What the files of the new machines are derived from. */
 export interface RebuildTarget {

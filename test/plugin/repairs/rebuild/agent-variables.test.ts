@@ -2,7 +2,7 @@ import { expect, test } from '@jest/globals';
 import { parse } from 'yaml';
 import { readConfiguration } from '../../../../agent/configuration.ts';
 import daemonSetText from '../../../../manifests/daemonset.yaml';
-import { extractAgentEnvVars } from '../../../../plugin/repairs/rebuild/agent-variables.ts';
+import { extractAgentEnvVars } from '../../../../plugin/repairs/rebuild/recorded-cluster.ts';
 
 const daemonSet = (variables: Readonly<Record<string, string>>) => {
   const env = Object.entries(variables).map(([name, value]) => ({ name, value }));

@@ -1,11 +1,8 @@
 import { expect, test } from '@jest/globals';
 import { emptyRegistry, activeNodeRecords, activeFences, upsertNodeRecord } from '../../../../core/access/register.ts';
 import { stagedManifestsFolder } from '../../../../core/operation/paths.ts';
-import {
-  draftEtcdManifest,
-  filesForMachine,
-  rewriteManifestForMachine,
-} from '../../../../plugin/repairs/rebuild/files-for.ts';
+import { draftEtcdManifest, filesForMachine } from '../../../../plugin/repairs/rebuild/files-for.ts';
+import { MachineSettings } from '../../../../plugin/repairs/rebuild/machine-settings.ts';
 import { readBackedUpNode } from '../../../../plugin/repairs/rebuild/old-node.ts';
 import { rebuildAgentRegistry } from '../../../../plugin/repairs/rebuild/register-for.ts';
 import { bundleFiles } from '../../../core/bundle/bundle-files.ts';
@@ -76,7 +73,7 @@ test("keeps the kubelet's flags, other kubeconfigs and the modes of scripts", ()
   expect(made.has('/etc/kubernetes/konnectivity-server.conf')).toBe(true);
   expect(made.get(script)?.mode).toBe(0o755);
   const kubeadm = made.get(`${stagedManifestsFolder}/kubeadm.yaml`)?.bytes.toString();
-  expect(kubeadm).toContain('kubeletExtraArgs: {"max-pods":"200"}');
+  expect(kubeadm).toContain('"kubeletExtraArgs":{"max-pods":"200","node-ip":"10.1.0.1"}');
   expect(kubeadm).toContain('controlPlaneEndpoint: "[fd00::1]:6443"');
 });
 
@@ -96,7 +93,7 @@ test.each([
   ['https://10.99.0.11:2379,https://10.99.0.12:2379', 'https://10.1.0.1:2379,https://10.1.0.2:2379'],
 ])('rewrites --etcd-servers from %s to %s', (before, after) => {
   const text = `    - --advertise-address=10.99.0.11\n    - --etcd-servers=${before}\n    host: 10.99.0.110\n`;
-  const made = rewriteManifestForMachine('kube-apiserver', text, first, target);
+  const made = new MachineSettings(first, target).adapt('', text, 'kube-apiserver');
   expect(made).toBe(`    - --advertise-address=10.1.0.1\n    - --etcd-servers=${after}\n    host: 10.99.0.110\n`);
 });
 

@@ -21,7 +21,10 @@ for (const name of ['admin', 'controller-manager', 'scheduler']) {
   files.set(`/etc/kubernetes/${name}.conf`, Buffer.from(text));
 }
 files.set('/var/lib/kubelet/config.yaml', Buffer.from('address: 10.99.0.11\n'));
-files.set('/var/lib/kubelet/kubeadm-flags.env', Buffer.from('ARGS="--node-ip=10.99.0.11 --hostname-override=cp1"\n'));
+files.set(
+  '/var/lib/kubelet/kubeadm-flags.env',
+  Buffer.from('KUBELET_KUBEADM_ARGS="--node-ip=10.99.0.11 --hostname-override=cp1"\n'),
+);
 const kubeadm = { text: '', kubernetesVersion: 'v1.30.1', controlPlaneEndpoint: undefined };
 const cluster = { kubeadm, kubelet: undefined, nodes: [] };
 const old = readBackedUpNode(files, cluster);
@@ -66,7 +69,9 @@ test('writes kubeconfigs with the new endpoints and the original groups', () => 
     expect(userIn(text)).toBe(subject);
   }
   expect(made.get('/var/lib/kubelet/config.yaml')).toBe('address: 10.1.0.1\n');
-  expect(made.get('/var/lib/kubelet/kubeadm-flags.env')).toBe('ARGS="--node-ip=10.1.0.1 --hostname-override=new1"\n');
+  expect(made.get('/var/lib/kubelet/kubeadm-flags.env')).toBe(
+    'KUBELET_KUBEADM_ARGS="--node-ip=10.1.0.1 --hostname-override=new1"\n',
+  );
 });
 
 test('ignores a kubeadm of another minor version, and names the file that the bundle lacks', () => {

@@ -13,7 +13,7 @@ port 0016
 free 99999999
 endpoint 10.0.0.11
 `;
-const node = { isControlPlane: true, roles: {}, taints: [] };
+const node = { isControlPlane: true, labels: {}, taints: [] };
 const cluster = {
   kubeadm: { text: '', kubernetesVersion: 'v1.30.1', controlPlaneEndpoint: 'api:6443' },
   kubelet: undefined,
@@ -22,6 +22,9 @@ const cluster = {
 const old = {
   name: 'cp1',
   address: '10.0.0.11',
+  hosts: [],
+  member: { name: 'cp1', peerUrls: '', hosts: [] },
+  peerHosts: new Map(),
   port: 6443,
   pki: '/etc/kubernetes/pki',
   dataDir: '/var/lib/etcd',

@@ -9,12 +9,15 @@ const oldNode = (name: string) => ({
   name,
   addresses: [],
   isControlPlane: true,
-  roles: { [role]: '' },
+  labels: { [role]: '' },
   taints: [{ key: role, effect: 'NoSchedule' }],
 });
 const old = {
   name: 'cp1',
   address: '10.0.0.1',
+  hosts: ['cp1', '10.0.0.1'],
+  member: { name: 'cp1', peerUrls: 'https://10.0.0.1:2380', hosts: ['10.0.0.1'] },
+  peerHosts: new Map(),
   port: 6443,
   pki: '/etc/kubernetes/pki',
   dataDir: '/var/lib/etcd',

@@ -24,7 +24,7 @@ const cluster = {
     controlPlaneEndpoint: 'api.example:6443',
   },
   kubelet: undefined,
-  nodes: [{ name: 'worker1', addresses: ['10.99.0.31'], isControlPlane: false, roles: {}, taints: [] }],
+  nodes: [{ name: 'worker1', addresses: ['10.99.0.31'], isControlPlane: false, labels: {}, taints: [] }],
 };
 const old = readBackedUpNode(files, cluster);
 const machine = (facts = '') =>

@@ -12,7 +12,7 @@ import { memberProfile } from '../../../../core/operation/certificate-profile.ts
 import { stagedManifestsFolder } from '../../../../core/operation/paths.ts';
 import { systemdNoStartDropIn } from '../../../../core/operation/workload.ts';
 import { filesForMachine } from '../../../../plugin/repairs/rebuild/files-for.ts';
-import { rewriteNodeNameAndAddresses } from '../../../../plugin/repairs/rebuild/moved-text.ts';
+import { MachineSettings } from '../../../../plugin/repairs/rebuild/machine-settings.ts';
 import { readBackedUpNode } from '../../../../plugin/repairs/rebuild/old-node.ts';
 import { findCertMissingCaKey, reissuePkiFiles } from '../../../../plugin/repairs/rebuild/reissue-files.ts';
 import type { RebuildTarget } from '../../../../plugin/repairs/rebuild/target.ts';
@@ -122,8 +122,8 @@ test.each([
   ['bind 10.0.0.1:8443\n server a 10.0.0.1:6443', 'bind 10.1.0.2:8443\n server a 10.1.0.1:6443'],
   ['virtual_ipaddress { 10.0.0.100 }', 'virtual_ipaddress { 10.0.0.100 }'],
 ])('adapts the load balancer configuration %j to the second machine', (before, after) => {
-  const nodes = [{ name: 'm2', addresses: ['10.0.0.2'], isControlPlane: true, roles: {}, taints: [] }];
-  expect(rewriteNodeNameAndAddresses(before, place(2), { ...target, cluster: { kubelet: undefined, nodes } })).toBe(
+  const nodes = [{ name: 'm2', addresses: ['10.0.0.2'], isControlPlane: true, labels: {}, taints: [] }];
+  expect(new MachineSettings(place(2), { ...target, cluster: { kubelet: undefined, nodes } }).adapt('', before)).toBe(
     after,
   );
 });

@@ -1,0 +1,97 @@
+/** Decides which new machine replaces which lost node, and which of its addresses replaces which. Pure. */
+import { isIP } from 'node:net';
+import type { HostMove } from '../../../core/operation/address-moves.ts';
+import { isInSubnet, type InterfaceAddress } from './machine.ts';
+import type { MachineAddress, RebuildTarget } from './target.ts';
+
+type Target = Pick<RebuildTarget, 'cluster' | 'old' | 'machines'>;
+
+export interface LostNode {
+  readonly name: string;
+  readonly address: string;
+  /** All its names and addresses. */
+  readonly hosts: readonly string[];
+  /** Undefined if there are fewer machines than before. */
+  readonly successor: MachineAddress | undefined;
+}
+
+/** Pairs the old nodes with the new machines: by name, then by address, then in order. The backed-up node comes first. */
+export function listLostNodes({ cluster, old, machines }: Target): LostNode[] {
+  const others = cluster.nodes
+    .filter(({ isControlPlane, name }) => isControlPlane && name !== old.name)
+    .map(({ name, addresses }) => {
+      const hosts = [...new Set([...addresses, ...(old.peerHosts.get(name) ?? []), name])];
+      return { name, address: old.peerHosts.get(name)?.[0] ?? addresses[0] ?? '', hosts };
+    });
+  const nodes = [old, ...others];
+  const byName = (one: { name: string }, other: { name: string }) => (one.name < other.name ? -1 : 1);
+  const pairs = new Map<string, MachineAddress>();
+  // A resumed rebuild must find the same pairs, whatever the order in --ssh.
+  const free = new Set(machines.toSorted(byName));
+  for (const key of ['name', 'address', undefined] as const)
+    for (const node of nodes.toSorted(byName).filter(({ name }) => !pairs.has(name))) {
+      const machine = [...free].find((each) => key === undefined || node.hosts.includes(each[key]));
+      if (machine !== undefined && free.delete(machine)) pairs.set(node.name, machine);
+    }
+  return nodes.map(({ name, address, hosts }) => ({ name, address, hosts, successor: pairs.get(name) }));
+}
+
+/** The lost nodes as one machine's files see them: that machine takes the place of the backed-up node. */
+export function lostNodesSeenFrom(machine: MachineAddress, target: Target): LostNode[] {
+  const nodes = listLostNodes(target);
+  return nodes.map((node, at) => {
+    if (at === 0) return { ...node, successor: machine };
+    return node.successor?.name === machine.name ? { ...node, successor: nodes[0]?.successor } : node;
+  });
+}
+
+/** The replacement for each host of the nodes that have a successor. */
+export function hostMovesOf(nodes: readonly LostNode[], target: Target): HostMove[] {
+  return nodes.flatMap(({ successor, ...node }) =>
+    successor === undefined
+      ? []
+      : node.hosts.map((from) => ({ from, to: counterpartOf(from, successor, target, node) })),
+  );
+}
+
+/** The machine's name or address that serves the purpose that `host` had on a lost node. */
+export function counterpartOf(
+  host: string,
+  machine: MachineAddress,
+  { old, machines }: Target,
+  node: Pick<LostNode, 'name' | 'address'> = old,
+): string {
+  if (host === node.address) return machine.address;
+  if (host === node.name) return machine.name;
+  // Nothing says that another DNS name leads to a different machine.
+  if (isIP(host) === 0) return machine.name === node.name && machine.address === node.address ? host : machine.address;
+  const usable = (each: MachineAddress) => usableInterfaces(each, machines, isIP(host));
+  const inNetwork = (each: MachineAddress) => usable(each).filter((network) => isInSubnet(host, network));
+  // The members can use a second network only if all of them are in it.
+  const candidates = machines.every((each) => inNetwork(each).length > 0) ? inNetwork(machine) : usable(machine);
+  const chosen =
+    candidates.find(({ address }) => address === host && machine.address === node.address) ??
+    candidates.find(({ address }) => address === machine.address) ??
+    candidates.find((each) => each.interface === mainInterfaceOf(machine)) ??
+    candidates[0];
+  return chosen?.address ?? machine.address;
+}
+
+export function mainInterfaceOf({ networks = [], address }: MachineAddress): string | undefined {
+  return networks.find((each) => each.address === address)?.interface;
+}
+
+const containerBridge = /^(?:docker|br-[\da-f]{12}|virbr|cni|flannel|cilium|tunl|vxlan|kube-|nodelocal)/;
+
+/** Leaves out addresses that other machines can't reach, such as Vagrant's, which is the same on all of them. */
+function usableInterfaces(
+  machine: MachineAddress,
+  machines: readonly MachineAddress[],
+  family: number,
+): InterfaceAddress[] {
+  const others = machines.filter(({ name }) => name !== machine.name).flatMap(({ networks = [] }) => networks);
+  return (machine.networks ?? []).filter(
+    ({ interface: name, address }) =>
+      isIP(address) === family && !containerBridge.test(name) && !others.some((each) => each.address === address),
+  );
+}
