@@ -7,7 +7,7 @@ export interface AdviceStep {
   /** The node to take the step on. */
   readonly on?: string;
   /** The purpose of the command. Without a command, what to do by hand. */
-  readonly note?: string;
+  readonly note?: Message;
   /** One of our commands, as the words after `kubectl etcd`. A word in capitals is a placeholder. */
   readonly args?: readonly string[];
   /** Any other command, quoted for the shell. */
@@ -43,11 +43,11 @@ export class Instructions {
 /** Anything that we tell the user. A string is shown as it is. */
 export type Message = Instructions | string;
 
-/** A string is short for a step that has only a note. */
-export type Advice = AdviceStep | string;
+/** A message is short for a step that has only a note. */
+export type Advice = AdviceStep | Message;
 
 export function toAdviceStep(advice: Advice): AdviceStep {
-  return typeof advice === 'string' ? { note: advice } : advice;
+  return typeof advice === 'string' || advice instanceof Instructions ? { note: advice } : advice;
 }
 
 /** Whether the step runs one of these commands of ours, such as `member rejoin`. */
@@ -68,13 +68,13 @@ export function withCondition(condition: string, advice: Advice): AdviceStep {
 }
 
 /** The explanation, then the command on a line of its own. Either may be missing. */
-export function adviceLines(advice: Advice): string[] {
+export function adviceLines(advice: Advice): Message[] {
   const step = toAdviceStep(advice);
   const { when, on, note } = step;
   const command = stepCommand(step);
   const parts = [when, on && `on ${on}`, note].filter((part) => part !== undefined);
   if (command !== undefined) return parts.length === 0 ? [command] : [`${parts.join(', ')}:`, command];
-  return [[parts.slice(0, -1).join(', '), parts.at(-1)].filter(Boolean).join(': ')];
+  return [joinAdvice([parts.slice(0, -1).join(', '), parts.at(-1)].filter(Boolean), ': ')];
 }
 
 /** The step as a single line. */
@@ -82,35 +82,39 @@ export function adviceText(advice: Advice): string {
   return adviceLines(advice).join(' ');
 }
 
-/** The steps as one line, the form in which advice is stored and sent. */
-export function formatAdviceSteps(steps: readonly Advice[]): string {
-  return steps.map(adviceText).join('; ');
-}
-
 /** Leaves out repeated steps. */
 export function distinctSteps(advice: readonly Advice[]): AdviceStep[] {
   return [...new Map(advice.map((each) => [adviceText(each), toAdviceStep(each)])).values()];
 }
 
-export function partsOf(advice: Advice | Message): readonly MessagePart[] {
+export function partsOf(advice: Advice): readonly MessagePart[] {
   if (advice instanceof Instructions) return advice.parts;
   if (typeof advice === 'string') return [{ kind: 'text', text: advice }];
-  const [text, command = ''] = [adviceText(advice), stepCommand(advice)];
-  return [
-    { kind: advice.role ?? 'text', text: text.slice(0, text.length - command.length) },
-    { kind: 'command', text: command },
-  ];
+  const [lines, command] = [adviceLines(advice), stepCommand(advice)];
+  if (command === undefined) return lines.flatMap(partsOf).map((part) => ({ ...part, kind: advice.role ?? part.kind }));
+  return [...lines.slice(0, -1).flatMap((lead) => partsOf(`${String(lead)} `)), { kind: 'command', text: command }];
 }
 
 /** Like `Array.join`, but keeps the steps and commands, and skips missing items. */
-export function joinAdvice(items: readonly (Advice | Message | undefined)[], separator = '; '): Instructions {
+export function joinAdvice(items: readonly (Advice | undefined)[], separator = '; '): Instructions {
   const between: MessagePart = { kind: separator === '; ' ? 'separator' : 'text', text: separator };
   return new Instructions(items.flatMap((item) => (item === undefined ? [] : [between, ...partsOf(item)])).slice(1));
 }
 
 /** Puts each item on its own line, and skips missing ones. */
-export function inLines(items: readonly (Advice | Message | undefined)[]): Instructions {
+export function inLines(items: readonly (Advice | undefined)[]): Instructions {
   return joinAdvice(items, '\n');
+}
+
+/** Leaves out repeated and missing messages. */
+export function distinctMessages(messages: readonly (Message | null | undefined)[]): Message[] {
+  return [...new Map(messages.flatMap((each) => each ?? []).map((each) => [String(each), each])).values()];
+}
+
+/** Changes a message's text, and keeps its steps and commands. */
+export function mapText(message: Message, change: (text: string) => string): Message {
+  if (typeof message === 'string') return change(message);
+  return new Instructions(message.parts.map(({ kind, text }) => ({ kind, text: change(text) })));
 }
 
 export function splitLines(message: Message): Instructions[] {

@@ -4,6 +4,7 @@
  */
 import { type Advice, type AdviceStep, Instructions, joinAdvice, type Message, partsOf, stepsOf } from './advice.ts';
 import { explainLibraryError } from './library-errors.ts';
+import type { Reason } from './reasons.ts';
 import { quotedCommand } from './shell.ts';
 
 /** The documented exit codes of every command. */
@@ -21,7 +22,7 @@ export type ExitCode = (typeof exitCode)[keyof typeof exitCode];
 
 export interface FailureDetails {
   /** A stable kebab-case identifier for scripts and tests: `etcd-not-found`, `forbidden`. */
-  readonly reason: string;
+  readonly reason: Reason;
   /** What failed, as a clause without a full stop: `cannot read the static manifest`. */
   readonly what: string;
   /** The node where it failed, if any. */
@@ -29,7 +30,7 @@ export interface FailureDetails {
   /** The cause, as reported by the kernel, etcd or the API server. */
   readonly why?: string | undefined;
   /** What to do next, written with `advise` if it has a command or several steps. */
-  readonly next?: readonly (Advice | Message)[] | Message | undefined;
+  readonly next?: readonly Advice[] | Message | undefined;
   /** The flags that `next` offers to overrule a refusal, so that `doctor` can print the whole command. */
   readonly overrule?: { readonly when: string; readonly flags: readonly string[] } | undefined;
   /** Set if the peer didn't answer in time, as opposed to refusing or rejecting the request. */
@@ -41,7 +42,7 @@ export interface FailureDetails {
 
 export class Failure extends Error {
   override readonly name = 'Failure';
-  readonly reason: string;
+  readonly reason: Reason;
   readonly what: string;
   readonly node: string | undefined;
   readonly why: string | undefined;
@@ -73,7 +74,7 @@ export class Failure extends Error {
   }
 }
 
-type Inserted = Advice | Message | number | readonly string[];
+type Inserted = Advice | number | readonly string[];
 
 /**
  * Writes advice: advise`bring it back: $ kubectl etcd member rejoin ${node}; then try again`.
@@ -109,6 +110,11 @@ export const nothingTouched: Instructions = new Instructions([{ kind: 'untouched
 /** The flags of an `overrule`, to insert into the step that offers them. */
 export function offeredFlags(flags: readonly string[]): Instructions {
   return new Instructions([{ kind: 'flags', text: quotedCommand`${flags}` }]);
+}
+
+/** Unlike `[...].includes(reason)`, this doesn't compile with a misspelled reason. */
+export function isOneOf(reason: Reason | undefined, ...wanted: readonly Reason[]): boolean {
+  return reason !== undefined && wanted.includes(reason);
 }
 
 /** A failure with exit code 5: the command was refused, and nothing was changed. */

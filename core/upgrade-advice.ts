@@ -1,5 +1,5 @@
 /** What to do when the plugin and an agent are different builds. */
-import { formatAdviceSteps, type AdviceStep } from './advice.ts';
+import { joinAdvice, type AdviceStep, type Message } from './advice.ts';
 import type { BuildOrder } from './version.ts';
 
 /** The upgrade that needs no API server. @param logins the values of --ssh. */
@@ -8,7 +8,7 @@ export function upgradeOverSshStep(logins: readonly string[]): AdviceStep {
 }
 
 /** For messages that don't know whether the API server works. */
-export const upgradeAgentsAdvice: string = formatAdviceSteps([
+export const upgradeAgentsAdvice: Message = joinAdvice([
   { note: 'upgrade the agents', args: ['install'] },
   { when: 'if the API server is down', ...upgradeOverSshStep(['root@NODE', 'root@NODE']) },
 ]);

@@ -40,7 +40,7 @@ async function packageAll(only: string | undefined, isOfficial: boolean): Promis
   const chosen = platforms.filter((platform) => isMeantBy(only, platform));
   if (chosen.length === 0)
     throw new Failure({
-      reason: 'usage',
+      reason: 'wrong-usage',
       what: `there is no archive for ${String(only)}`,
       next: `--only ${platforms.map(({ os, arch }) => `${os}-${arch}`).join(', or ')}`,
       exit: 2,

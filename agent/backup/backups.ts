@@ -7,7 +7,7 @@ import { readSchedules, type ScheduleRecord, type BackupEncodingSettings } from 
 import type { StoreReference } from '../../core/backup/store-messages.ts';
 import { otherClusterAdvice } from '../../core/backup/verdict.ts';
 import { whyOutsideCluster } from '../../core/cluster-view/outside.ts';
-import { messageOf, refusalFailure, wrongUsageFailure, type Failure } from '../../core/failure.ts';
+import { advise, messageOf, refusalFailure, wrongUsageFailure, type Failure } from '../../core/failure.ts';
 import { once } from '../../core/once.ts';
 import { stagedManifestsFolder } from '../../core/operation/paths.ts';
 import { allSteps } from '../../core/operation/plan.ts';
@@ -362,7 +362,7 @@ export function unencryptedPkiFailure(node: string): Failure {
     what: "cannot store the cluster's certificates and keys without encryption",
     node,
     why: 'neither the command nor the store sets a recipient (an age public key)',
-    next: 'run it again with --encrypt-to age1...; to create a key: age-keygen -o FILE',
+    next: advise`run it again with --encrypt-to age1...; to create a key: $ age-keygen -o FILE`,
   });
 }
 
@@ -374,6 +374,6 @@ export function getScheduleByName(schedules: readonly ScheduleRecord[], name: st
     reason: 'unknown-schedule',
     what: `there is no schedule named "${name}"`,
     why: schedules.length === 0 ? 'no schedule is set' : `defined: ${schedules.map((each) => each.name).join(', ')}`,
-    next: 'kubectl etcd schedule list',
+    next: advise`$ kubectl etcd schedule list`,
   });
 }

@@ -22,7 +22,7 @@ import {
   type StoresReply,
 } from '../../core/backup/store-messages.ts';
 import { omitUndefined } from '../../core/defined.ts';
-import { messageOf, refusalFailure, wrongUsageFailure, type Failure } from '../../core/failure.ts';
+import { advise, messageOf, refusalFailure, wrongUsageFailure, type Failure } from '../../core/failure.ts';
 import { decode } from '../../core/protocol/decode.ts';
 import { redactStoreDefinition, storeDefinition, type StoreDefinition } from '../../core/store/definition.ts';
 import { parseStoreUrl } from '../../core/store/parse-store-url.ts';
@@ -235,7 +235,7 @@ function inUse(name: string, schedules: readonly string[]): Failure {
     reason: 'store-in-use',
     what: `store "${name}" cannot be removed`,
     why: `schedule ${schedules.join(', ')} uses it`,
-    next: `kubectl etcd schedule remove ${schedules[0] ?? ''}`,
+    next: advise`$ kubectl etcd schedule remove ${schedules[0] ?? ''}`,
   });
 }
 

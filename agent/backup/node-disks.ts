@@ -1,8 +1,7 @@
 import { stat, statfs } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { activeStoresOrSchedules } from '../../core/access/register.ts';
-import { refusalFailure, systemErrorCode, type Failure } from '../../core/failure.ts';
-import { quotedCommand } from '../../core/shell.ts';
+import { advise, refusalFailure, systemErrorCode, type Failure } from '../../core/failure.ts';
 import type { InstallationClient } from '../access/installation.ts';
 import { reservedBytes } from '../host/fs/disk.ts';
 import { PersistentCache } from '../host/fs/persistent-cache.ts';
@@ -95,6 +94,6 @@ function notMounted(url: string, node: string): Failure {
     what: `nothing is mounted at ${url}, so nothing was written`,
     node,
     why: `${directory} used to be on its own disk, and is now on the node's root disk, which backups could fill`,
-    next: `mount the disk again; to see what is mounted there: ${quotedCommand`findmnt -T ${directory}`}; or keep backups on the root disk from now on: ${quotedCommand`kubectl etcd store add NAME ${url} --overwrite`}`,
+    next: advise`mount the disk again; to see what is mounted there: $ findmnt -T ${directory}; or keep backups on the root disk from now on: $ kubectl etcd store add NAME ${url} --overwrite`,
   });
 }

@@ -1,4 +1,5 @@
 import { advise, Failure } from '../../core/failure.ts';
+import type { Reason } from '../../core/reasons.ts';
 import {
   planRetention,
   type CatalogCandidate,
@@ -50,7 +51,7 @@ export interface PruneResult extends RetentionPlan<StoredSnapshot> {
 }
 
 /** Store errors that concern a single file, such as an object lock. Other files may still be deletable. */
-const refusals: ReadonlySet<string> = new Set(['store-forbidden', 'store-failed']);
+const refusals = new Set<Reason>(['store-forbidden', 'store-failed']);
 
 /**
  * Deletes the snapshots that core/retention selects. The manifest goes first, so an interruption never leaves a

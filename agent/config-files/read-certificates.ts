@@ -4,7 +4,7 @@ import type { CertificateAndKey } from '../../core/access/certificates.ts';
 import { parseCertificates, findCertificateForKey } from '../../core/certificates/authority.ts';
 import { caIdentityOf } from '../../core/certificates/identity.ts';
 import { omitUndefined } from '../../core/defined.ts';
-import { Failure, messageOf, catchFailure } from '../../core/failure.ts';
+import { advise, Failure, messageOf, catchFailure } from '../../core/failure.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import type { CertificateReport, CertificateRole } from '../../core/protocol/inspection.ts';
 import type { EtcdSetup } from '../../core/protocol/messages.ts';
@@ -203,7 +203,7 @@ export function certificateUnreadableFailure(file: string, why: string | undefin
     reason: 'certificate-unreadable',
     what: `cannot use ${file}`,
     why,
-    next: `on the node: openssl x509 -noout -text -in ${file}; to create a missing certificate: kubeadm init phase certs NAME`,
+    next: advise`on the node: $ openssl x509 -noout -text -in ${file}; to create a missing certificate: $ kubeadm init phase certs NAME`,
     cause,
   });
 }

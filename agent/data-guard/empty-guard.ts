@@ -131,7 +131,7 @@ export class EmptyDataGuard {
         ? { next: advise`$ kubectl etcd member rejoin ${node}` }
         : {
             why: `the file system that was mounted at ${mountPoint} is missing`,
-            next: `on the node: mount ${mountPoint}; etcd then starts by itself; if the disk is lost: kubectl etcd member rejoin ${node}`,
+            next: advise`on the node: $ mount ${mountPoint}; etcd then starts by itself; if the disk is lost: $ kubectl etcd member rejoin ${node}`,
           }),
     });
   }

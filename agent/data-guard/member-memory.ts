@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
 import { omitUndefined } from '../../core/defined.ts';
-import { Failure, messageOf } from '../../core/failure.ts';
+import { Failure, messageOf, isOneOf } from '../../core/failure.ts';
 import type { EtcdSetup, MemberDataRegression } from '../../core/protocol/messages.ts';
 import {
   checkWalBookmark,
@@ -85,7 +85,7 @@ export class RaftLogPositionTracker {
     } catch (thrown) {
       // A node without etcd is reported elsewhere.
       const problem =
-        thrown instanceof Failure && ['etcd-not-found', 'etcd-external'].includes(thrown.reason)
+        thrown instanceof Failure && isOneOf(thrown.reason, 'etcd-not-found', 'etcd-external')
           ? undefined
           : messageOf(thrown);
       if (problem !== undefined && problem !== this.#problem) this.#parts.say(`remembering the member: ${problem}`);

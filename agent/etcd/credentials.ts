@@ -201,6 +201,6 @@ function unfit(file: string, why: string): Failure {
     reason: 'certificate-unfit',
     what: `etcd will reject the certificate ${file}`,
     why,
-    next: `on the node: openssl x509 -noout -text -in ${file}`,
+    next: advise`on the node: $ openssl x509 -noout -text -in ${file}`,
   });
 }

@@ -4,7 +4,7 @@ import { dirname, join, posix } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { declaredVariable } from '../../core/access/declaration.ts';
-import { Failure, messageOf, formatFailureSummary } from '../../core/failure.ts';
+import { advise, Failure, messageOf, formatFailureSummary } from '../../core/failure.ts';
 import { keepPolling, pollUntil } from '../../core/poll.ts';
 import { quotedCommand } from '../../core/shell.ts';
 import { programVersion } from '../../core/version.ts';
@@ -153,7 +153,9 @@ export async function installAgentWithoutDaemonSet(configuration: AgentConfigura
     await waitForAgent(socketPath);
   } catch (thrown) {
     if (!(thrown instanceof Failure)) throw thrown;
-    process.stderr.write(`error: ${thrown.message}\n${thrown.next === undefined ? '' : `  next  ${thrown.next}\n`}`);
+    process.stderr.write(
+      `error: ${thrown.message}\n${String(thrown.next === undefined ? '' : `  next  ${thrown.next}\n`)}`,
+    );
     return thrown.exit;
   }
   process.stdout.write(`The agent ${programVersion} is installed on ${node}, and answers.\n`);
@@ -288,7 +290,7 @@ export async function waitForAgent(socketPath: string): Promise<void> {
       throw new Failure({
         reason: 'resident-silent',
         what: `the agent did not answer within ${answerWithinSeconds} s after it started`,
-        next: `on the node: ${quotedCommand`journalctl -u ${unitName}`}`,
+        next: advise`on the node: $ journalctl -u ${unitName}`,
       });
     return keepPolling;
   });

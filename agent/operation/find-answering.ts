@@ -4,6 +4,7 @@ import { connect } from 'node:net';
 import { connect as connectTls } from 'node:tls';
 import { Failure } from '../../core/failure.ts';
 import type { AssumptionOfKind } from '../../core/operation/plan.ts';
+import type { Reason } from '../../core/reasons.ts';
 
 /** The timeout for a check. A machine that is off never responds, so checking it always takes this long. */
 const answerWithinMs = 1_500;
@@ -11,7 +12,7 @@ const answerWithinMs = 1_500;
 /** Sends any request to another node's agent. @throws {Failure} that agent's error, or why it is unreachable. */
 export type AgentProbeFn = (node: string, signal: AbortSignal) => Promise<unknown>;
 
-const unreached = new Set(['agent-unreachable', 'agent-silent', 'unknown-node', 'not-enrolled']);
+const unreached = new Set<Reason>(['agent-unreachable', 'agent-silent', 'unknown-node', 'not-enrolled']);
 
 /** @returns a description of which nodes respond and where; undefined if none does. */
 export async function findRespondingNodes(

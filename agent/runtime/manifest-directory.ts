@@ -4,7 +4,7 @@ import { yamlLimitBytes } from '../../core/files/bounded-yaml.ts';
 import type { Workload } from '../../core/operation/workload.ts';
 import { parseManifest, type Pod } from '../config-files/static-manifest.ts';
 import { pathExists } from '../host/fs/durable.ts';
-import type { HostFilesystem } from '../host/fs/root.ts';
+import { type HostFilesystem, NotAFileFailure } from '../host/fs/root.ts';
 import { readKubeletSetting, ignoreUnreadableConfig } from './kubelet.ts';
 import { findRancherDataDir } from './rancher-folder.ts';
 import { findSystemdUnitFile, readSystemdService } from './service.ts';
@@ -43,7 +43,7 @@ async function readFolder(root: HostFilesystem, from?: string): Promise<StaticPo
     } catch (thrown) {
       if (!(thrown instanceof Failure)) throw thrown;
       // Ignore directories, pipes and files that have just been deleted.
-      if (thrown.why !== 'it is not a file' && thrown.reason !== 'host-file-missing') unreadable.push(thrown);
+      if (!(thrown instanceof NotAFileFailure) && thrown.reason !== 'host-file-missing') unreadable.push(thrown);
     }
   }
   return { folder, pods, unreadable };

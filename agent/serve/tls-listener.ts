@@ -5,7 +5,7 @@ import { createServer, type Server, type Socket } from 'node:net';
 import { createServer as createTlsServer, type Server as TlsServer, type TLSSocket } from 'node:tls';
 import type { DialCredentials } from '../../core/access/dial.ts';
 import { readCertificate } from '../../core/access/read-certificate.ts';
-import { Failure, messageOf, systemErrorCode, type FailureDetails } from '../../core/failure.ts';
+import { advise, Failure, messageOf, systemErrorCode, type FailureDetails } from '../../core/failure.ts';
 
 export interface TlsListenerOptions {
   readonly node: string;
@@ -141,7 +141,10 @@ export class TlsListener {
     const owner = this.#options.portOwner?.();
     if (owner === undefined) this.#open.listen({ host, port: this.#options.port });
     else
-      this.#retry({ why: `${owner} needs that port`, next: 'choose another port: kubectl etcd install --port PORT' });
+      this.#retry({
+        why: `${owner} needs that port`,
+        next: advise`choose another port: $ kubectl etcd install --port PORT`,
+      });
   }
 
   /**
@@ -153,7 +156,7 @@ export class TlsListener {
     if (noIPv6 && this.#options.host === '::') return this.#listen('0.0.0.0');
     this.#retry({
       why: messageOf(error),
-      next: `on that node, see what listens there: ss -ltnp; or choose another port: kubectl etcd install --port PORT`,
+      next: advise`on that node, see what listens there: $ ss -ltnp; or choose another port: $ kubectl etcd install --port PORT`,
       cause: error,
     });
   }

@@ -2,7 +2,7 @@
 import { Readable } from 'node:stream';
 import type { FileHashes, SnapshotHasher } from '../database/checksum.ts';
 import { omitUndefined } from '../defined.ts';
-import { Failure } from '../failure.ts';
+import { Failure, isOneOf } from '../failure.ts';
 import { compressAndEncrypt, type BackupEncodingOptions } from '../seal/seal.ts';
 import { maybeEncryptField } from '../seal/sealed-field.ts';
 import { signManifest } from '../seal/sign.ts';
@@ -98,7 +98,7 @@ export async function publishSnapshot(publishing: PublishOptions): Promise<Publi
     const mayBeOthers =
       written.exclusive === 'by-looking' &&
       thrown instanceof Failure &&
-      [alteredReason, 'store-file-exists'].includes(thrown.reason);
+      isOneOf(thrown.reason, alteredReason, 'store-file-exists');
     if (!mayBeOthers && (await deleteFailedUpload(store, name, files))) await publishing.onTakenBack?.();
     throw thrown;
   }

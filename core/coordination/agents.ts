@@ -1,6 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type * as v from 'valibot';
 import { Failure } from '../failure.ts';
+import type { Reason } from '../reasons.ts';
 
 /** A coordinator's connections to the agents. Both methods throw a Failure: the agent's own, or why it wasn't reached. */
 export interface AgentConnections {
@@ -49,7 +50,13 @@ export async function retryWhileUnreachable<Value>(ask: () => Promise<Value>, si
     }
 }
 
-const unreachable = new Set(['link-lost', 'agent-unreachable', 'agent-silent', 'agent-gone', 'agent-not-answering']);
+const unreachable = new Set<Reason>([
+  'link-lost',
+  'agent-unreachable',
+  'agent-silent',
+  'agent-gone',
+  'agent-not-answering',
+]);
 
 /** Whether the error means that a node or its agent could not be reached, so the outcome is unknown. */
 export function isUnreachable(thrown: unknown): thrown is Failure {

@@ -1,6 +1,6 @@
 /** What a coordinator asks of all nodes at once. */
 import * as v from 'valibot';
-import { Failure, catchFailure } from '../failure.ts';
+import { Failure, catchFailure, isOneOf } from '../failure.ts';
 import type { JournalRecord, OperationOutcome } from '../operation/journal.ts';
 import { storedOperation, type StoredOperation } from '../operation/messages.ts';
 import { closeOperationPath, verifyPhasePath } from '../operation/paths.ts';
@@ -46,7 +46,7 @@ export async function claimOperationOnNodes(
   const request = { target: coordinatorPath(plan.id, 'claim'), schema: storedOperation, send };
   const found = await fetchJournals(nodes, (node) => agents.ask(node, request, new AbortController().signal));
   const objection = [...found.failures.values()].find(({ reason }) =>
-    ['taken-over', 'being-rolled-back'].includes(reason),
+    isOneOf(reason, 'taken-over', 'being-rolled-back'),
   );
   return { ...found, objection };
 }
@@ -79,5 +79,5 @@ export async function closeOperationOnNodes(
   const request = { target, schema: storedOperation, send: { method: 'POST', json: { outcome, by } } as const };
   // A fresh signal, so that locks are released even after Ctrl-C. Each request still has its own timeout.
   const { failures } = await fetchJournals(nodes, (node) => agents.ask(node, request, new AbortController().signal));
-  return new Map([...failures].filter(([, { reason }]) => !['operation-closed', 'unknown-operation'].includes(reason)));
+  return new Map([...failures].filter(([, { reason }]) => !isOneOf(reason, 'operation-closed', 'unknown-operation')));
 }

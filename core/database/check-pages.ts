@@ -1,7 +1,7 @@
 /** The page check, which a database must pass before its backup counts as good. */
 import { checkDatabase } from '../bbolt/check.ts';
 import type { Page } from '../bbolt/page.ts';
-import { Failure } from '../failure.ts';
+import { Failure, isOneOf } from '../failure.ts';
 import type { RandomAccessSource } from '../files/source.ts';
 import type { NonExpiringKeyTotals } from '../protocol/messages.ts';
 import { openDatabase } from './open-database.ts';
@@ -60,6 +60,6 @@ export async function checkPages(
 
 /** Describes the damage if the error means a damaged database; otherwise undefined. */
 export function damageFromError(thrown: unknown): string | undefined {
-  const isDamage = thrown instanceof Failure && ['snapshot-damaged', 'not-a-database'].includes(thrown.reason);
+  const isDamage = thrown instanceof Failure && isOneOf(thrown.reason, 'snapshot-damaged', 'not-a-database');
   return isDamage ? (thrown.why ?? thrown.what) : undefined;
 }

@@ -3,6 +3,7 @@
  * resume it.
  */
 import * as v from 'valibot';
+import { Instructions, type Message } from '../advice.ts';
 import { operationId } from '../protocol/names.ts';
 import type { MemberDataCopy } from '../protocol/node-data.ts';
 import { shortText, isoTimeString } from '../protocol/values.ts';
@@ -54,6 +55,12 @@ export const phase = v.object({
 });
 export type Phase = v.InferOutput<typeof phase>;
 
+/** A planner's advice has steps. It is sent and stored as plain text, which agents of every version accept. */
+const followUpAdvice = v.pipe(
+  v.union([v.string(), v.instance(Instructions)]),
+  v.transform((advice): Message => String(advice)),
+);
+
 export const plan = v.object({
   format: v.literal(1),
   id: operationId,
@@ -98,7 +105,7 @@ export const plan = v.object({
   phases: v.array(phase),
   /** Manual follow-up work after the operation: a sentence for each item, with the command that fixes it. */
   aftermath: v.optional(
-    v.array(v.object({ what: v.pipe(v.string(), v.maxLength(2000)), next: v.optional(v.string()) })),
+    v.array(v.object({ what: v.pipe(v.string(), v.maxLength(2000)), next: v.optional(followUpAdvice) })),
   ),
 });
 export type Plan = v.InferOutput<typeof plan>;

@@ -1,5 +1,5 @@
 /** Adds up what is needed on each file system, and compares it with what is free. Pure. */
-import { inLines } from '../advice.ts';
+import { inLines, type Message } from '../advice.ts';
 import { advise, refusalFailure, type Failure } from '../failure.ts';
 import { whyNoSpace, type FreeSpace } from '../files/room.ts';
 import { quotedCommand } from '../shell.ts';
@@ -11,7 +11,7 @@ export interface DiskSpaceRequirement {
   readonly bytes: number;
   readonly disk: FreeSpace & { readonly device: number };
   /** Extra text for the error: why the space is needed, and how to free it. */
-  readonly explain?: { readonly why: string; readonly next?: string | undefined };
+  readonly explain?: { readonly why: string; readonly next?: Message | undefined };
 }
 
 /** No single need creates more files and folders than this. */

@@ -1,6 +1,7 @@
 import * as v from 'valibot';
+import type { Message } from '../advice.ts';
+import { advise } from '../failure.ts';
 import { formatSize } from '../files/format-size.ts';
-import { quotedCommand } from '../shell.ts';
 import { nonNegativeInt } from './values.ts';
 
 /** A `db.tmp.*` file that etcd left behind when it exited during a defragmentation. */
@@ -11,6 +12,6 @@ export function describeLeftover({ file, sizeBytes }: DefragLeftover): string {
   return `${file} (${formatSize(sizeBytes)}) is an unfinished copy from a defragmentation; etcd does not use it`;
 }
 
-export function leftoverRemovalCommand({ file }: DefragLeftover, node: string): string {
-  return `on ${node}: ${quotedCommand`rm ${file}`}`;
+export function leftoverRemovalCommand({ file }: DefragLeftover, node: string): Message {
+  return advise`on ${node}: $ rm ${file}`;
 }

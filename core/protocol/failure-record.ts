@@ -7,9 +7,14 @@ import type { FailureRecord } from './messages.ts';
 export function failureToRecord(thrown: unknown, node: string): FailureRecord {
   if (!(thrown instanceof Failure))
     return { reason: 'agent-defect', what: 'the agent failed', node, why: messageOf(thrown) };
-  const { reason, what, why, next, advice, exit, timedOut } = thrown;
-  const nextParts = advice instanceof Instructions ? [...advice.parts] : undefined;
-  return { reason, what, node: thrown.node ?? node, exit, ...omitUndefined({ why, next, nextParts, timedOut }) };
+  const { reason, what, why, advice, exit, timedOut } = thrown;
+  return {
+    reason,
+    what,
+    node: thrown.node ?? node,
+    exit,
+    ...omitUndefined({ why, ...adviceToRecord(advice), timedOut }),
+  };
 }
 
 /** Deserializes the other side's failure. An unknown exit code becomes 1. */
@@ -20,6 +25,10 @@ export function failureFromRecord(record: FailureRecord, node: string | undefine
     node: record.node ?? node,
     exit: knownExit(record.exit),
   });
+}
+
+export function adviceToRecord(advice: Message | undefined): Pick<FailureRecord, 'next' | 'nextParts'> {
+  return advice instanceof Instructions ? { next: String(advice), nextParts: [...advice.parts] } : { next: advice };
 }
 
 /** A record's advice, with its steps if the sender marked them. */

@@ -4,13 +4,14 @@
  */
 import * as v from 'valibot';
 import { partKinds } from '../advice.ts';
+import type { Reason } from '../reasons.ts';
 import { redactMessage } from '../redact.ts';
 import { nodeName, operationId } from './names.ts';
 import { withDecodedTimeout } from './no-answer.ts';
 import { nonNegativeInt, hexId, sha256, quotedText } from './values.ts';
 
 /** The failures whose `why` quotes a log or a file. */
-const quotingReasons = new Set([
+const quotingReasons = new Set<Reason>([
   'not-started',
   'settings-rejected',
   'member-not-in-sync',
@@ -23,7 +24,8 @@ const quotingReasons = new Set([
 /** A serialized Failure. */
 export const failureRecord = v.pipe(
   v.object({
-    reason: v.string(),
+    // Any string is accepted, because agents of other versions have other reasons.
+    reason: v.custom<Reason>((sent) => typeof sent === 'string'),
     what: v.string(),
     node: v.optional(v.string()),
     why: v.optional(v.string()),

@@ -1,10 +1,11 @@
 /** How an agent reports that a call to etcd has timed out. */
+import type { Reason } from '../reasons.ts';
 
 /** Older agents and plugins know a timeout only by these words, so they must never change. */
 const marker = 'no answer within';
 
 interface Reported {
-  readonly reason: string;
+  readonly reason: Reason;
   readonly why?: string | undefined;
   readonly timedOut?: boolean | undefined;
 }

@@ -1,11 +1,10 @@
-import type { FailureDetails } from '../failure.ts';
+import { advise, type FailureDetails } from '../failure.ts';
 
 /**
  * The hint to show when etcd's authentication is enabled. API servers and agents present a certificate but no user
  * name.
  */
-export const etcdAuthHint =
-  "turn authentication off: etcdctl --user root auth disable; or create an etcd user with role root, named as in the agent's certificate";
+export const etcdAuthHint = advise`turn authentication off: $ etcdctl --user root auth disable; or create an etcd user with role root, named as in the agent's certificate`;
 
 /** @param words etcd's error message. */
 export function authRequiredText(words: string): string {

@@ -6,6 +6,7 @@ import { createPrivateKey, sign, verify, X509Certificate } from 'node:crypto';
 import type { CertificateAndKey } from '../access/certificates.ts';
 import { readCertificate, type AccessCertificateInfo } from '../access/read-certificate.ts';
 import { advise, messageOf, refusalFailure, type Failure } from '../failure.ts';
+import type { Reason } from '../reasons.ts';
 import type { SnapshotManifest } from '../snapshot/manifest.ts';
 import { canonicalJson } from './canonical-json.ts';
 
@@ -116,7 +117,7 @@ function forged(why: string, cause?: unknown): Failure {
   return failure('manifest-forged', 'the manifest differs from the signed one', why, cause);
 }
 
-function failure(reason: string, what: string, why: string, cause?: unknown): Failure {
+function failure(reason: Reason, what: string, why: string, cause?: unknown): Failure {
   return refusalFailure({
     reason,
     what,

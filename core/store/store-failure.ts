@@ -48,7 +48,7 @@ export function storeUnreachableFailure(url: string, address: string, why: strin
     reason: 'store-unreachable',
     what: `cannot reach ${url}`,
     why: `${address}: ${why}`,
-    next: `check that the address is right, and reachable from here: nc -vz ${address.replace(/:(\d+)$/, ' $1')}`,
+    next: advise`check that the address is right, and reachable from here: $ ${`nc -vz ${address.replace(/:(\d+)$/, ' $1')}`}`,
     cause,
   });
 }

@@ -3,10 +3,11 @@ import type { FileHandle } from 'node:fs/promises';
 import { guessFileFormat, formatProbeBytes } from '../database/looks-like.ts';
 import { openDatabase } from '../database/open-database.ts';
 import { omitUndefined } from '../defined.ts';
-import { Failure, messageOf, systemErrorCode } from '../failure.ts';
+import { Failure, messageOf, systemErrorCode, isOneOf } from '../failure.ts';
 import { sourceOfHandle, type RandomAccessSource } from '../files/source.ts';
 import { searchClusterUid } from '../keyspace/cluster-uid.ts';
 import type { BackupVerdict, SurveyedBackup } from '../protocol/found-backups.ts';
+import type { Reason } from '../reasons.ts';
 import type { DecryptionKeys } from '../seal/unseal.ts';
 import { sizeProblems } from '../snapshot/verify.ts';
 import { databasesIn, isArchive, looksLikeBbolt } from '../unpack/read-foreign.ts';
@@ -149,7 +150,13 @@ async function identifyMember(source: RandomAccessSource, options: IdentifyOptio
 export const notChosen = 'only the chosen backup is verified';
 export const noTime = 'there was no time';
 const unfinished: BackupVerdict = { state: 'damaged', why: 'it is still being written, or was interrupted' };
-const damageReasons = ['seal-damaged', 'archive-damaged', 'snapshot-damaged', 'snapshot-altered', 'not-a-database'];
+const damageReasons: readonly Reason[] = [
+  'seal-damaged',
+  'archive-damaged',
+  'snapshot-damaged',
+  'snapshot-altered',
+  'not-a-database',
+];
 
 /** Undefined for a file that only shares its name with backups, such as the script that makes them. */
 function verdictOnOtherFormat(name: string, beginning: Buffer): BackupVerdict | undefined {
@@ -166,7 +173,7 @@ function verdictOnOtherFormat(name: string, beginning: Buffer): BackupVerdict | 
 export function verdictOnError(thrown: unknown, signal: AbortSignal): BackupVerdict {
   if (signal.aborted) return { state: 'unverified', why: noTime };
   if (!(thrown instanceof Failure) && systemErrorCode(thrown) === undefined) throw thrown;
-  const reason = thrown instanceof Failure ? thrown.reason : '';
+  const reason = thrown instanceof Failure ? thrown.reason : undefined;
   if (reason === 'seal-identity-needed') return { state: 'unverified', why: 'it is encrypted, and needs --identity' };
-  return { state: damageReasons.includes(reason) ? 'damaged' : 'unverified', why: messageOf(thrown).slice(0, 300) };
+  return { state: isOneOf(reason, ...damageReasons) ? 'damaged' : 'unverified', why: messageOf(thrown).slice(0, 300) };
 }

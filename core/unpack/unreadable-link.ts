@@ -1,12 +1,8 @@
 import { Failure } from '../failure.ts';
+import type { Reason } from '../reasons.ts';
 
 /** Failures that concern one stored file rather than the store or this machine. */
-const ofTheFile: ReadonlySet<string> = new Set([
-  'seal-damaged',
-  'seal-wrong-identity',
-  'snapshot-altered',
-  'store-file-missing',
-]);
+const ofTheFile = new Set<Reason>(['seal-damaged', 'seal-wrong-identity', 'snapshot-altered', 'store-file-missing']);
 
 /** A failure to read one file of a backup. It names the file: a restore may need hundreds. */
 export class UnreadableChainFileFailure extends Failure {

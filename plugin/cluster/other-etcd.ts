@@ -1,4 +1,5 @@
 /** Rewrites advice for `--etcd`, so that a suggested command never changes the API server's etcd by mistake. Pure. */
+import { mapText, type Message } from '../../core/advice.ts';
 import { quotedCommand } from '../../core/shell.ts';
 
 /** Commands that accept `--etcd`. A test checks this list. */
@@ -25,12 +26,14 @@ const ofAny = /^(access|install|kept|operation|snapshot [a-z]+)$/;
 const ownCommand = /kubectl etcd ((?:alarm|certs|snapshot) [a-z]+|[a-z]+)/g;
 
 /** @param etcd the value of `--etcd`; undefined for the API server's etcd, which leaves the advice unchanged. */
-export function withEtcdFlag(command: string, etcd: string | undefined): string {
-  if (etcd === undefined) return command;
-  const names = [...command.matchAll(ownCommand)].map(([, name = '']) => name);
+export function withEtcdFlag(advice: Message, etcd: string | undefined): Message {
+  if (etcd === undefined) return advice;
+  const names = [...String(advice).matchAll(ownCommand)].map(([, name = '']) => name);
   if (names.some((name) => !commandsWithEtcdFlag.includes(name) && !ofAny.test(name)))
     return "use etcdctl: kubectl etcd repairs only the API server's etcd";
-  return command.replace(ownCommand, (text, name: string) =>
-    commandsWithEtcdFlag.includes(name) ? `${text} ${quotedCommand`--etcd ${etcd}`}` : text,
+  return mapText(advice, (part) =>
+    part.replace(ownCommand, (text, name: string) =>
+      commandsWithEtcdFlag.includes(name) ? `${text} ${quotedCommand`--etcd ${etcd}`}` : text,
+    ),
   );
 }

@@ -1,3 +1,4 @@
+import { inLines } from '../../core/advice.ts';
 import { exitCode, Failure, catchFailure, type ExitCode } from '../../core/failure.ts';
 import type { ClusterConnection } from '../connect/agent/connection.ts';
 import type { CommandContext, ClusterAccessFlags } from '../connect/context.ts';
@@ -85,9 +86,9 @@ export async function withCluster(
   const outcome = await catchFailure(work(async () => (last = await openCluster(opening))));
   const hint = last?.toInstall?.hint();
   if (outcome instanceof Failure) {
-    const { reason, what, why, node, exit, next } = outcome;
+    const { reason, what, why, node, exit, advice, next } = outcome;
     if (hint === undefined || next?.includes('kubectl etcd') !== true) throw outcome;
-    throw new Failure({ reason, what, why, node, exit, cause: outcome, next: `${next}\n${hint}` });
+    throw new Failure({ reason, what, why, node, exit, cause: outcome, next: inLines([advice, hint]) });
   }
   if (hint !== undefined && outcome !== exitCode.done && terminal.hasShownCommand) terminal.note(`\n${hint}`);
   return outcome;

@@ -2,7 +2,8 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { readCertificate } from '../../core/access/read-certificate.ts';
 import type { ApiServerRecord } from '../../core/access/register.ts';
 import { accessRoleOf } from '../../core/access/roles.ts';
-import { Failure, catchFailure } from '../../core/failure.ts';
+import { inLines } from '../../core/advice.ts';
+import { advise, Failure, catchFailure } from '../../core/failure.ts';
 import { once } from '../../core/once.ts';
 import { quotedCommand } from '../../core/shell.ts';
 import { formatCount } from '../report/counted.ts';
@@ -229,11 +230,11 @@ function openOrBypassKubelet(
 }
 
 function unreachable(silence: Failure, { refused }: AccessFiles, { own, problem }: LocalNodeLookup): Failure {
-  const { reason, what, why, node, next, exit } = silence;
+  const { reason, what, why, node, advice: next, exit } = silence;
   const hint =
     refused.length > 0
-      ? refused.map(failureAsHint).join('\n')
-      : `no access file in ${accessDirectory()} is for this API server\nif you have one elsewhere, add --access FILE\nto create one while the API server answers:\nkubectl etcd access save`;
+      ? inLines(refused.map(failureAsHint))
+      : advise`no access file in ${accessDirectory()} is for this API server\nif you have one elsewhere, add --access FILE\nto create one while the API server answers:\n$ kubectl etcd access save`;
   const onNode =
     own === undefined
       ? problem && failureAsHint(problem)
@@ -245,7 +246,7 @@ function unreachable(silence: Failure, { refused }: AccessFiles, { own, problem 
     node,
     exit,
     cause: silence,
-    next: [next, hint, onNode].filter(Boolean).join('\n'),
+    next: inLines([next, hint, onNode].filter(Boolean)),
   });
 }
 

@@ -2,11 +2,10 @@ import type { Duplex } from 'node:stream';
 import { accessState } from '../../core/access/messages.ts';
 import { accessApiPaths } from '../../core/access/paths.ts';
 import type { ApiServerRecord, AgentRegistry } from '../../core/access/register.ts';
-import { asFailure, Failure, wrongUsageFailure, catchFailure, refusalFailure } from '../../core/failure.ts';
+import { advise, asFailure, Failure, wrongUsageFailure, catchFailure, refusalFailure } from '../../core/failure.ts';
 import { nodeDetailsPath, nodeDetails } from '../../core/protocol/inspection.ts';
 import { agentReport, membersReply } from '../../core/protocol/messages.ts';
 import { membersFromAnyEndpointPath, agentApiPath } from '../../core/protocol/paths.ts';
-import { quotedCommand } from '../../core/shell.ts';
 import { hostAndPort, isLoopback } from '../../core/url.ts';
 import { fetchAgentReports } from '../cluster/ask-agent.ts';
 import { isAgentReport } from '../cluster/inspect-cluster.ts';
@@ -247,7 +246,7 @@ function notStarted(host: string, said: string): Failure {
     what: 'the agent does not start on this node',
     node: host,
     why: said.trim(),
-    next: `on ${host}: journalctl -u kubectl-etcd-agent`,
+    next: advise`on ${host}: $ journalctl -u kubectl-etcd-agent`,
   });
 }
 
@@ -255,7 +254,7 @@ function noNodesNamed(): Failure {
   return wrongUsageFailure({
     reason: 'wrong-usage',
     what: '--ssh has no hosts',
-    next: 'kubectl etcd install --ssh root@cp1,root@cp2,root@cp3',
+    next: advise`$ kubectl etcd install --ssh root@cp1,root@cp2,root@cp3`,
   });
 }
 
@@ -304,7 +303,7 @@ async function findInstallationToJoin(
       reason: 'other-agents',
       what: `cannot tell whether this etcd belongs to ${connection.cluster.name}`,
       why: "none of that cluster's agents answers",
-      next: `if this etcd belongs to ${connection.cluster.name}, add a control-plane node to --ssh: ${quotedCommand`kubectl etcd install --ssh ${[guessSshDestinations([unheard]), ...destinations].join()}`}; if it belongs to another cluster, name that cluster with --name NAME`,
+      next: advise`if this etcd belongs to ${connection.cluster.name}, add a control-plane node to --ssh: $ kubectl etcd install --ssh ${[guessSshDestinations([unheard]), ...destinations].join()}; if it belongs to another cluster, name that cluster with --name NAME`,
     });
   if (!served.some((each) => used.includes(hostAndPort(each)))) return undefined;
   if (connection.route !== 'access-file') return connection;
@@ -314,7 +313,7 @@ async function findInstallationToJoin(
     reason: 'other-agents',
     what: `this etcd belongs to ${connection.cluster.name}, and its machines must be enrolled with that cluster's agents`,
     why: `the agents' CA has to be fetched through the API server, ${connection.hasNoPods === true ? 'but the agents have no pods' : 'which does not answer'}`,
-    next: `to fetch the CA over SSH instead, add a control-plane node to --ssh: ${quotedCommand`kubectl etcd install --ssh ${all}`}`,
+    next: advise`to fetch the CA over SSH instead, add a control-plane node to --ssh: $ kubectl etcd install --ssh ${all}`,
   });
 }
 
@@ -345,7 +344,7 @@ export async function assertNoOtherInstallation(
       reason: 'other-agents',
       what: `this cluster already has an agent on ${other.name}, and ${machines.join(', ')} must be enrolled through that agent`,
       why: `the access file ${path} lists that agent`,
-      next: `add that node to --ssh: ${quotedCommand`kubectl etcd install --ssh ${[guessSshDestination(other.addresses[0] ?? other.name), ...machines].join()}`}`,
+      next: advise`add that node to --ssh: $ kubectl etcd install --ssh ${[guessSshDestination(other.addresses[0] ?? other.name), ...machines].join()}`,
     });
   }
 }

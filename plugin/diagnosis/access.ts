@@ -1,6 +1,8 @@
 import type { AccessState } from '../../core/access/messages.ts';
 import { activeNodeRecords } from '../../core/access/register.ts';
-import { Failure, formatFailureSummary } from '../../core/failure.ts';
+import type { Message } from '../../core/advice.ts';
+import { advise, Failure, formatFailureSummary } from '../../core/failure.ts';
+import { recordedAdvice } from '../../core/protocol/failure-record.ts';
 import { isPodWaitingForAgentBinary } from '../connect/agent/link-failure.ts';
 import type { ClusterConnection } from '../connect/agent/connection.ts';
 
@@ -28,7 +30,7 @@ export interface Problem {
   readonly node: string | null;
   readonly what: string;
   /** What to do, preferably a command that can be pasted. */
-  readonly next: string | null;
+  readonly next: Message | null;
 }
 
 /** Warn this long before something expires. Agents renew their certificates with a third of a year left. */
@@ -97,7 +99,7 @@ export function findDirectAccessProblems(
     problems.push({
       node: null,
       what: 'no node is enrolled: no scheduled backups are taken, and the agents cannot be reached while the API server is down',
-      next: 'kubectl etcd install',
+      next: advise`$ kubectl etcd install`,
     });
   if (state.authority !== undefined) problems.push(...notEnrolledProblems(view, state));
   return problems;
@@ -109,7 +111,7 @@ function notEnrolledProblems({ agents, notEnrolled }: DirectAccessSummary, { reg
   return (notEnrolled ?? []).map((node) => ({
     node,
     what: `not enrolled: reachable only through the API server, and takes no backups${isReplacing ? '. Nodes are being replaced: backups stop when the last enrolled one is gone' : ''}`,
-    next: isReplacing ? 'kubectl etcd install --auto-enroll' : 'kubectl etcd install',
+    next: isReplacing ? advise`$ kubectl etcd install --auto-enroll` : advise`$ kubectl etcd install`,
   }));
 }
 
@@ -118,13 +120,13 @@ export function findNoAgentRunningProblems(answers: readonly unknown[]): Problem
   if (answers.length === 0 || !answers.every(isPodWaitingForAgentBinary)) return [];
   const what =
     'no node has an agent, so no backups are taken. If all control-plane machines were replaced, their stores and schedules must be set up again';
-  return [{ node: null, what, next: 'kubectl etcd install --auto-enroll' }];
+  return [{ node: null, what, next: advise`$ kubectl etcd install --auto-enroll` }];
 }
 
 function fileProblems(file: DirectAccessSummary['file'], nowMs: number): Problem[] {
   if (file === null || !isSoon(file.expiresAt, nowMs)) return [];
   const what = `the access file ${file.path} expires in ${daysUntil(file.expiresAt, nowMs)}`;
-  return [{ node: null, what, next: 'kubectl etcd access save --overwrite' }];
+  return [{ node: null, what, next: advise`$ kubectl etcd access save --overwrite` }];
 }
 
 function standingProblems({ node, certificate, problem }: AccessState, nowMs: number): Problem[] {
@@ -133,9 +135,10 @@ function standingProblems({ node, certificate, problem }: AccessState, nowMs: nu
     problems.push({
       node,
       what: `the agent's certificate expires in ${daysUntil(certificate.expiresAt, nowMs)} and was not renewed`,
-      next: 'check the clock on that node: date -u',
+      next: advise`check the clock on that node: $ date -u`,
     });
-  if (problem !== undefined) problems.push({ node, what: formatFailureSummary(problem), next: problem.next ?? null });
+  if (problem !== undefined)
+    problems.push({ node, what: formatFailureSummary(problem), next: recordedAdvice(problem) ?? null });
   return problems;
 }
 
@@ -143,7 +146,7 @@ function notReached(node: string, by: string, { what, why }: Failure): Problem {
   return {
     node,
     what: `the agent on ${by} cannot reach this node's agent: ${why ?? what}`,
-    next: `check that the agent's port is open to ${by}; on the node, check that the agent runs: systemctl status kubectl-etcd-agent`,
+    next: advise`check that the agent's port is open to ${by}; on the node, check that the agent runs: $ systemctl status kubectl-etcd-agent`,
   };
 }
 

@@ -1,5 +1,12 @@
 /** Adapts the rules' advice to the cluster as a whole, so that no step is refused or misleads. Pure. */
-import { stepRunsAnyCommand, adviceText, type AdviceStep, toAdviceStep, withCondition } from '../../core/advice.ts';
+import {
+  stepRunsAnyCommand,
+  adviceText,
+  type AdviceStep,
+  toAdviceStep,
+  withCondition,
+  joinAdvice,
+} from '../../core/advice.ts';
 import { clusterOfInspection } from '../cluster/cluster.ts';
 import { deriveClusterFacts, reachableNodes } from '../cluster/facts.ts';
 import type { Inspection } from '../cluster/inspection.ts';
@@ -87,6 +94,6 @@ function forOtherEtcd(step: RepairStep, etcd: string | undefined): AdviceStep {
   if (etcd === undefined || step.run !== undefined) return step;
   const { args, repair: _, ...words } = step;
   return args === undefined
-    ? { note: withEtcdFlag(adviceText(step), etcd) }
-    : { ...words, run: withEtcdFlag(adviceText({ args }), etcd) };
+    ? { note: withEtcdFlag(joinAdvice([step]), etcd) }
+    : { ...words, run: String(withEtcdFlag(adviceText({ args }), etcd)) };
 }

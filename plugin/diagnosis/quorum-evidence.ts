@@ -1,5 +1,5 @@
 /** Describes the members for the findings about quorum. Pure. */
-import type { Advice } from '../../core/advice.ts';
+import { type Advice, splitLines } from '../../core/advice.ts';
 import { mayShareRaftHistory, wouldOverwrite } from '../../core/cluster-view/compare-data.ts';
 import { findUnreplicatedWrites } from '../../core/cluster-view/hazards.ts';
 import { hasMajority, type NodeDataCopy } from '../../core/cluster-view/member-groups.ts';
@@ -47,14 +47,14 @@ export function findUnresponsiveVoters(inspection: Inspection, facts: ClusterFac
     if (found === undefined || details === undefined)
       return { node, stopped: undefined, mayBeOff: true, text: 'it is not on any node of the cluster', repairs: [] };
     if (details instanceof Failure) {
-      const { what, why, next } = details;
+      const { what, why, advice } = details;
       const text = formatFailureSummary({ what, why });
       return {
         node,
         stopped: undefined,
         mayBeOff: !isPodWaitingForAgentBinary(details),
         text,
-        repairs: next?.split('\n') ?? [],
+        repairs: advice === undefined ? [] : splitLines(advice),
       };
     }
     // A member that responds but belongs to another cluster has left this one.

@@ -1,4 +1,5 @@
 /** Types for an installer's own procedures: plain data, built by pure functions. Each installer has its own file. */
+import type { Message } from '../../core/advice.ts';
 import type { InstallerNodeSetup } from '../../core/protocol/distributions.ts';
 import { quotedCommand } from '../../core/shell.ts';
 
@@ -13,9 +14,9 @@ export interface Instruction {
   readonly on: readonly string[];
   /** Commands to paste; on a node, as root. */
   readonly run: readonly string[];
-  readonly expect?: string;
+  readonly expect?: Message;
   /** What to do if the result isn't as expected. */
-  readonly otherwise?: string;
+  readonly otherwise?: Message;
 }
 
 export interface Instructions {

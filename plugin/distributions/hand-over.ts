@@ -4,7 +4,7 @@
  */
 import { omitUndefined } from '../../core/defined.ts';
 import { minorOf } from '../../core/etcd-versions.ts';
-import { Failure, refusalFailure } from '../../core/failure.ts';
+import { advise, Failure, refusalFailure, nothingTouched } from '../../core/failure.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
 import { installerSnapshotPath } from '../../core/protocol/delivery-place.ts';
 import {
@@ -129,7 +129,7 @@ export async function handOverToInstaller(
   return refusalFailure({
     reason: 'managed-by-installer',
     what: `${guide.name} manages this etcd itself: nothing was stopped or changed`,
-    next: `follow the ${steps.length === 1 ? 'step' : `${steps.length} steps`} above, in this order; the installer's own manual: ${guide.manual}`,
+    next: advise`follow the ${steps.length === 1 ? 'step' : `${steps.length} steps`} above, in this order; the installer's own manual: ${guide.manual}`,
   });
 }
 
@@ -263,7 +263,7 @@ function noServer({ name }: DistributionGuide, { cluster }: ClusterConnection): 
   return refusalFailure({
     reason: 'managed-by-installer',
     what: `${name} manages the etcd of ${cluster.name} itself, and no agent answers to prepare the steps`,
-    next: 'nothing was touched; see which agents answer: kubectl etcd version; if they are missing or outdated, install them: kubectl etcd install',
+    next: advise`${nothingTouched}; see which agents answer: $ kubectl etcd version; if they are missing or outdated, install them: $ kubectl etcd install`,
   });
 }
 
@@ -273,6 +273,6 @@ function noRoom(node: string, folder: string, { wanted, freeBytes }: { wanted: n
     what: `not enough space for the snapshot on the file system of ${folder}`,
     node,
     why: `it needs ${formatSize(wanted)}, but only ${formatSize(freeBytes)} is free`,
-    next: 'nothing was touched; free up space there, then run the same command again',
+    next: advise`${nothingTouched}; free up space there, then run the same command again`,
   });
 }

@@ -1,3 +1,4 @@
+import { advise } from '../../core/failure.ts';
 import { quotedCommand } from '../../core/shell.ts';
 import {
   allServers,
@@ -38,9 +39,8 @@ export const k0sGuide: DistributionGuide = {
       does: 'Restart k0s, one controller at a time: it issues new certificates each time',
       on: serverNamesOf(nodes),
       run: ['systemctl restart k0scontroller'],
-      expect:
-        'wait until its member is healthy again before the next one; check the new dates: kubectl etcd certs check',
-      otherwise: 'journalctl -u k0scontroller -n 50; leave the others as they are',
+      expect: advise`wait until its member is healthy again before the next one; check the new dates: $ kubectl etcd certs check`,
+      otherwise: advise`$ journalctl -u k0scontroller -n 50; leave the others as they are`,
     }),
 };
 
@@ -100,7 +100,7 @@ function restored({ path }: DeliveredSnapshot, situation: GuideContext): Instruc
         'k0s start',
       ],
       expect: `k0s kubectl get nodes answers`,
-      otherwise: `leave the others stopped. Back: k0s stop; ${quotedCommand`rm -r ${data}/etcd`}; ${quotedCommand`mv ${data}/etcd-old-${stamp} ${data}/etcd`}; then k0s start on all`,
+      otherwise: advise`leave the others stopped. Back: k0s stop; $ rm -r ${data}/etcd; $ mv ${data}/etcd-old-${stamp} ${data}/etcd; then k0s start on all`,
     },
     ...(others.length === 0 ? [] : joining(others, first, situation)),
   ];

@@ -1,3 +1,4 @@
+import { advise } from '../../core/failure.ts';
 import { quotedCommand } from '../../core/shell.ts';
 import {
   allServers,
@@ -53,7 +54,7 @@ export const kopsGuide: DistributionGuide = {
       does: 'Replace the control-plane nodes, one at a time: etcd-manager issues certificates when it starts',
       on: [],
       run: ['kops rolling-update cluster --instance-group-roles=control-plane --force --yes'],
-      expect: 'kubectl etcd certs check',
+      expect: advise`$ kubectl etcd certs check`,
       otherwise: 'with the API down: the same with --cloudonly',
     }),
 };

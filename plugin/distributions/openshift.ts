@@ -1,3 +1,4 @@
+import { advise } from '../../core/failure.ts';
 import { quotedCommand } from '../../core/shell.ts';
 import {
   allServers,
@@ -80,14 +81,14 @@ export const openshiftGuide: DistributionGuide = {
       does: `Add ${by.name} as a control-plane machine: cluster-etcd-operator makes it a member automatically`,
       on: [],
       run: ['oc get machines -n openshift-machine-api -o wide', 'oc adm wait-for-stable-cluster'],
-      expect: 'it is listed as a member: kubectl etcd member list',
+      expect: advise`it is listed as a member: $ kubectl etcd member list`,
     }),
   remove: ({ node }) =>
     createInstructions({
       does: `Delete the machine of ${node.name}: cluster-etcd-operator removes its member when another has taken its place`,
       on: [],
       run: ['oc get machines -n openshift-machine-api -o wide', 'oc delete machine -n openshift-machine-api MACHINE'],
-      expect: `a new machine appears, and ${node.name} is no longer listed: kubectl etcd member list`,
+      expect: advise`a new machine appears, and ${node.name} is no longer listed: $ kubectl etcd member list`,
     }),
   replace: ({ node, ...situation }) =>
     createInstructions(
@@ -175,7 +176,7 @@ function removal({ name, memberId }: ControlPlaneServer, situation: GuideContext
     does: `Remove the member of ${name}`,
     on: [],
     run: [`oc rsh -n openshift-etcd -c etcdctl etcd-${through} etcdctl member remove ${memberId ?? 'ID'}`],
-    expect: `${name} is no longer listed: kubectl etcd member list`,
+    expect: advise`${name} is no longer listed: $ kubectl etcd member list`,
   };
 }
 

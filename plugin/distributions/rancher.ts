@@ -1,4 +1,5 @@
 /** The guide shared by K3s and RKE2, which is built on the K3s server. */
+import { advise } from '../../core/failure.ts';
 import { quotedCommand } from '../../core/shell.ts';
 import {
   allServers,
@@ -59,8 +60,8 @@ export function rancherGuide(rancher: RancherDistribution): DistributionGuide {
           `${program} certificate rotate --service etcd`,
           quotedCommand`systemctl start ${unit}`,
         ],
-        expect: 'wait until its member is healthy again before the next server: kubectl etcd status',
-        otherwise: `${quotedCommand`journalctl -u ${unit} -n 50`}; leave the other servers as they are`,
+        expect: advise`wait until its member is healthy again before the next server: $ kubectl etcd status`,
+        otherwise: advise`$ journalctl -u ${unit} -n 50; leave the other servers as they are`,
       }),
   };
   return guide;
@@ -147,7 +148,7 @@ function reset(situation: GuideContext, rancher: RancherDistribution, path: stri
       on: [first.name],
       run: [quotedCommand`systemctl start ${unit}`],
       expect: `kubectl get nodes answers, and ${first.name} is Ready`,
-      otherwise: `${quotedCommand`journalctl -u ${unit} -n 50`}; leave the other servers stopped`,
+      otherwise: advise`$ journalctl -u ${unit} -n 50; leave the other servers stopped`,
     },
     ...(others.length === 0 ? [] : joinAgain(others, first, situation, rancher)),
     {
@@ -176,8 +177,8 @@ function joinAgain(
       does: `Let ${servers.length === 1 ? server.name : 'the others'} join without ${their} old data, one at a time`,
       on: serverNamesOf(servers),
       run: [stop, quotedCommand`mv ${db} ${db}-old-${situation.stamp}`, quotedCommand`systemctl start ${unit}`],
-      expect: 'wait until it is a voter before the next one: kubectl etcd member list',
-      otherwise: `${quotedCommand`journalctl -u ${unit} -n 50`}; if "server:" in the configuration of ${name} is missing or does not point to ${to.name}, it starts an empty cluster: stop it and correct the setting`,
+      expect: advise`wait until it is a voter before the next one: $ kubectl etcd member list`,
+      otherwise: advise`$ journalctl -u ${unit} -n 50; if "server:" in the configuration of ${name} is missing or does not point to ${to.name}, it starts an empty cluster: stop it and correct the setting`,
     },
   ];
 }
@@ -244,7 +245,7 @@ function removal({ name }: ControlPlaneServer, { name: installer }: RancherDistr
     does: `Take ${name} out: ${installer} removes its member with the node`,
     on: [],
     run: [`kubectl get node ${name} -o yaml > ${name}.yaml`, `kubectl delete node ${name}`],
-    expect: `labels and taints set by hand are in ${name}.yaml; ${name} no longer has a member: kubectl etcd member list`,
+    expect: advise`labels and taints set by hand are in ${name}.yaml; ${name} no longer has a member: $ kubectl etcd member list`,
     otherwise: 'stop here: it cannot join again until then',
   };
 }
@@ -276,8 +277,8 @@ function addServer(server: ControlPlaneServer, to: ControlPlaneServer, rancher: 
       does: 'Start it',
       on: [server.name],
       run: [quotedCommand`systemctl enable --now ${unit}`],
-      expect: `it is listed as a voter: kubectl etcd member list; then install its agent: kubectl etcd install`,
-      otherwise: quotedCommand`journalctl -u ${unit} -n 50`,
+      expect: advise`it is listed as a voter: $ kubectl etcd member list; then install its agent: $ kubectl etcd install`,
+      otherwise: advise`$ journalctl -u ${unit} -n 50`,
     },
   ];
 }

@@ -1,4 +1,6 @@
-import { joinWithNewlines } from '../report/text.ts';
+import type { Message } from '../../core/advice.ts';
+import { advise } from '../../core/failure.ts';
+import { joinMessageLines } from '../report/text.ts';
 import { formatSize } from '../report/units.ts';
 import type { Instruction, Instructions } from './guide.ts';
 
@@ -21,8 +23,8 @@ export interface HandoverDocument extends Instructions {
 }
 
 /** Renders the prerequisites, then each step with its location, commands and expected result. */
-export function renderHandover({ cluster, installer, request, snapshot, missing, steps }: HandoverDocument): string {
-  return joinWithNewlines([
+export function renderHandover({ cluster, installer, request, snapshot, missing, steps }: HandoverDocument): Message {
+  return joinMessageLines([
     `${installer} manages the etcd of ${cluster} itself: kubectl etcd ${request} changes nothing there. Follow these steps instead:`,
     ...(snapshot === null ? [] : [snapshotLine(snapshot)]),
     ...(missing.length === 0 ? [] : ['', 'Needed first', ...missing.map((each) => `  - ${each}`)]),
@@ -37,13 +39,13 @@ function snapshotLine({ name, sizeBytes, node, path, delivered }: NonNullable<Ha
     : `${name} (${formatSize(sizeBytes)}) would be put ${place}`;
 }
 
-function stepLines({ does, on, run, expect, otherwise }: Instruction, at: number): string[] {
+function stepLines({ does, on, run, expect, otherwise }: Instruction, at: number): Message[] {
   return [
     '',
     `${at + 1}. ${does}`,
     `   on      ${on.length === 0 ? 'this machine' : on.join(', ')}`,
     ...run.map((command, first) => `   ${first === 0 ? 'run' : '   '}     ${command}`),
-    ...(expect === undefined ? [] : [`   expect  ${expect}`]),
-    ...(otherwise === undefined ? [] : [`   if not  ${otherwise}`]),
+    ...(expect === undefined ? [] : [advise`   expect  ${expect}`]),
+    ...(otherwise === undefined ? [] : [advise`   if not  ${otherwise}`]),
   ];
 }

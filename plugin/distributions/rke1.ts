@@ -1,3 +1,4 @@
+import { advise } from '../../core/failure.ts';
 import { quotedCommand } from '../../core/shell.ts';
 import {
   allServers,
@@ -57,6 +58,6 @@ export const rke1Guide: DistributionGuide = {
       does: 'Renew the certificates',
       on: [],
       run: ['rke cert rotate --config cluster.yml --service etcd'],
-      expect: 'kubectl etcd certs check',
+      expect: advise`$ kubectl etcd certs check`,
     }),
 };

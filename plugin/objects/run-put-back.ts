@@ -3,7 +3,7 @@ import { omitUndefined } from '../../core/defined.ts';
 import { advise, exitCode, Failure, refusalFailure, type ExitCode } from '../../core/failure.ts';
 import { defaultPrefix } from '../../core/kubernetes/key-name.ts';
 import { quotedCommand } from '../../core/shell.ts';
-import { isNoResponseFailure } from '../connect/kubeconfig/api-failure.ts';
+import { isNoResponseFailure, verboseAdvice } from '../connect/kubeconfig/api-failure.ts';
 import { loadKubeConfig } from '../connect/kubeconfig/connection.ts';
 import { httpStatusOf, KubernetesApi } from '../connect/kubeconfig/kubernetes-api.ts';
 import { formatValue, parseOutputFormat } from '../report/output.ts';
@@ -175,7 +175,7 @@ export async function restoreAllObjects(found: ObjectsToRestore, options: Puttin
     if (!(thrown instanceof Failure) || signal.aborted) throw thrown;
     if (each === all[0] && (each === wanted || thrown.reason === 'being-deleted')) throw thrown;
     const hasAdvice = thrown.exit === exitCode.refused || httpStatusOf(thrown) === 422;
-    const advice = hasAdvice && thrown.next?.startsWith('run it again') === false ? [thrown.next] : [];
+    const advice = hasAdvice && thrown.next !== undefined && thrown.advice !== verboseAdvice ? [thrown.next] : [];
     return { object: objectDisplayName(each), outcome: 'failed', changes: [thrown.message, ...advice] };
   }
 }

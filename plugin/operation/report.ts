@@ -72,7 +72,7 @@ export function printReport(parts: {
     terminal.print(`  ${name}: ${formatSize(afterBytes)}, was ${formatSize(beforeBytes)}\n`);
   for (const warning of warnings) terminal.note(`warning: ${warning}`);
   for (const { what, next } of plan.aftermath ?? [])
-    terminal.note(`Still to do: ${what}${next === undefined ? '' : `: ${next}`}`);
+    terminal.note(advise`Still to do: ${what}${next === undefined ? '' : advise`: ${next}`}`);
 }
 
 function keptText(plan: Plan): Message {

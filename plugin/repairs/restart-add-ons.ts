@@ -1,4 +1,5 @@
 /** Adds to a plan the restart of the static pods, such as kube-vip, that read a file which the plan replaces. Pure. */
+import { advise } from '../../core/failure.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
 import { allSteps, type NodeStep, type Phase, type Plan } from '../../core/operation/plan.ts';
 
@@ -34,7 +35,7 @@ export function withAddOnRestarts(plan: Plan, nodeStates: readonly NodeState[]):
   if (older.length === 0 || withPods.length === 0) return { ...plan, phases };
   const byHand = {
     what: `the agent on ${namesOf(older)} is too old to restart other static pods, such as kube-vip; on ${namesOf(withPods)}, restart each one that mounts a replaced file`,
-    next: 'crictl stop $(crictl ps -q --name NAME)',
+    next: advise`$ crictl stop $(crictl ps -q --name NAME)`,
   };
   // Every node gets the whole plan, and an older agent would refuse one with another node's restarts.
   return { ...plan, aftermath: [byHand, ...(plan.aftermath ?? [])] };

@@ -1,7 +1,8 @@
 /** Recognizes a member that no new setting, certificate or address brings back. Its data is repaired last. Pure. */
 import type { NodeState } from '../../core/operation/messages.ts';
+import type { Reason } from '../../core/reasons.ts';
 
-const damage = new Set([
+const damage = new Set<Reason | undefined>([
   'member-damaged',
   'database-stale',
   'not-a-database',
@@ -13,7 +14,7 @@ const damage = new Set([
 
 /** Whether etcd is down, and can't start on its files. Files that couldn't be read don't count. */
 export function hasDamagedData({ status, noRaft, places }: NodeState): boolean {
-  return status === undefined && places?.hasMember !== false && damage.has(noRaft?.reason ?? '');
+  return status === undefined && places?.hasMember !== false && damage.has(noRaft?.reason);
 }
 
 /** Whether etcd is down, and its data is damaged or gone. */

@@ -1,6 +1,6 @@
 import { createInterface } from 'node:readline/promises';
 import { Writable } from 'node:stream';
-import { exitCode, Failure } from '../../core/failure.ts';
+import { exitCode, Failure, nothingTouched } from '../../core/failure.ts';
 import type { Dialog } from './terminal.ts';
 
 /**
@@ -39,10 +39,5 @@ export async function askSecret(
 }
 
 function interrupted(): Failure {
-  return new Failure({
-    reason: 'interrupted',
-    what: 'interrupted',
-    next: 'nothing was touched',
-    exit: exitCode.interrupted,
-  });
+  return new Failure({ reason: 'interrupted', what: 'interrupted', next: nothingTouched, exit: exitCode.interrupted });
 }

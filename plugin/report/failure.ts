@@ -2,8 +2,9 @@
  * Renders errors for the user. As in kubectl, they are text even with `-o json`, and standard output holds only
  * results.
  */
-import { Failure, messageOf, systemErrorCode } from '../../core/failure.ts';
-import { toSingleLine, noColors, type Colorizer, joinWithNewlines } from './text.ts';
+import { splitLines, type Message } from '../../core/advice.ts';
+import { advise, Failure, messageOf, systemErrorCode } from '../../core/failure.ts';
+import { toSingleLine, noColors, type Colorizer, joinMessageLines, toSingleLineMessage } from './text.ts';
 
 export interface FailureRenderOptions {
   /** `-v`: also show the reason code, the chain of causes, and a bug's stack trace. */
@@ -11,14 +12,14 @@ export interface FailureRenderOptions {
   readonly paint?: Colorizer;
 }
 
-type Detail = readonly [label: string, text: string | undefined];
+type Detail = readonly [label: string, text: Message | undefined];
 
 /** Renders anything thrown as lines for standard error. Anything other than a Failure is reported as a bug. */
-export function renderFailure(thrown: unknown, view: FailureRenderOptions): string {
+export function renderFailure(thrown: unknown, view: FailureRenderOptions): Message {
   const { verbose, paint = noColors } = view;
   const { what, details } = thrown instanceof Failure ? ofFailure(thrown, verbose) : ofDefect(thrown, verbose);
   const labelColumns = Math.max(0, ...details.map(([label]) => label.length));
-  return joinWithNewlines([
+  return joinMessageLines([
     `${paint('red', 'error:')} ${toSingleLine(what)}`,
     ...details.flatMap(([label, text]) => indented(label.padEnd(labelColumns), text ?? '')),
   ]);
@@ -30,14 +31,14 @@ interface Parts {
 }
 
 function ofFailure(failure: Failure, verbose: boolean): Parts {
-  const { what, node, why, next, reason } = failure;
+  const { what, node, why, advice, reason } = failure;
   const details: Detail[] = [
     ['node', node],
     ['why', why],
-    ['next', next],
+    ['next', advice],
   ];
   if (verbose) details.push(['reason', reason], ...causes(failure));
-  return { what, details: details.filter(([, text]) => text !== undefined && text !== '') };
+  return { what, details: details.filter(([, text]) => String(text ?? '') !== '') };
 }
 
 function ofDefect(thrown: unknown, verbose: boolean): Parts {
@@ -64,11 +65,10 @@ function causes(thrown: unknown): Detail[] {
   return found;
 }
 
-function indented(label: string, text: string): string[] {
+function indented(label: string, text: Message): Message[] {
   const blank = ' '.repeat(label.length);
-  return text
-    .split('\n')
-    .map(toSingleLine)
+  return splitLines(text)
+    .map(toSingleLineMessage)
     .filter((line) => line !== '')
-    .map((line, at) => `  ${at === 0 ? label : blank}  ${line}`);
+    .map((line, at) => advise`  ${at === 0 ? label : blank}  ${line}`);
 }

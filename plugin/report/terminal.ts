@@ -4,9 +4,8 @@
  */
 import { once } from 'node:events';
 import type { Readable, Writable } from 'node:stream';
-import type { Message } from '../../core/advice.ts';
+import { type Message, splitLines } from '../../core/advice.ts';
 import { Failure, messageOf, systemErrorCode } from '../../core/failure.ts';
-import { putCommandsOnOwnLines } from '../../core/advice-layout.ts';
 import { adaptGlyphsToLocale } from './glyphs.ts';
 import { FullScreenDisplay } from './screen.ts';
 import { cutToWidth, stripControlCharacters, ansiColors, noColors, widthOf, type Colorizer } from './text.ts';
@@ -138,8 +137,9 @@ export class Terminal {
 
   /** Writes a result that gives advice. On a terminal, each command gets a line of its own, except in JSON and YAML. */
   printAdvice(message: Message, format = 'table'): void {
-    const text = String(message);
-    this.print(this.isTerminal && format !== 'json' && format !== 'yaml' ? putCommandsOnOwnLines(text) : text);
+    this.print(
+      this.isTerminal && format !== 'json' && format !== 'yaml' ? putCommandsOnOwnLines(message) : String(message),
+    );
   }
 
   /** Streams results with back-pressure, since logs may be long. Stops early if the reader has gone. */
@@ -164,7 +164,7 @@ export class Terminal {
     const message = String(advice);
     if (this.#stderrGone) return;
     this.#hasShownCommand ||= message.includes('kubectl etcd');
-    const text = this.#stderr.isTTY === true ? putCommandsOnOwnLines(message) : message;
+    const text = this.#stderr.isTTY === true ? putCommandsOnOwnLines(advice) : message;
     this.#aroundLive(true, () =>
       this.#stderr.write(stripControlCharacters(adaptGlyphsToLocale(text.endsWith('\n') ? text : `${text}\n`))),
     );
@@ -269,4 +269,29 @@ function colourAllowed(stream: OutputStream, env: TerminalOptions['env']): boole
   if (forced !== undefined) return forced !== '0' && forced !== 'false';
   if ((env['NO_COLOR'] ?? '') !== '' || env['TERM'] === 'dumb') return false;
   return stream.isTTY === true;
+}
+
+/** A line's indentation, with its label or list marker. */
+const marginPattern = /^ *(?:[a-z]+(?: [a-z]+)? {2,}|(?:->|\d+\.) )?/;
+
+/** Gives each step a line of its own, and indents commands below the words that lead up to them. */
+function putCommandsOnOwnLines(message: Message): string {
+  if (typeof message === 'string') return message;
+  return splitLines(message)
+    .map((line, row, lines) => {
+      if (line.parts.every(({ kind }) => kind !== 'command' && kind !== 'separator')) return String(line);
+      const margin = marginPattern.exec(String(line))?.[0] ?? '';
+      const newLine = `\n${' '.repeat(margin.length)}`;
+      const previous = String(lines[row - 1] ?? '');
+      let isLedUpTo = previous.endsWith(':') && marginPattern.exec(previous)?.[0].length === margin.length;
+      let shown = '';
+      for (const { kind, text } of line.parts) {
+        const startsStep = shown.length <= margin.length || shown.endsWith(newLine);
+        if (kind === 'command' && !startsStep) shown = `${shown.replace(/:? *$/, '')}:${newLine}`;
+        shown += kind === 'separator' ? newLine : kind === 'command' && isLedUpTo ? `  ${text}` : text;
+        isLedUpTo ||= kind !== 'command' && kind !== 'separator' && shown.length > margin.length;
+      }
+      return shown;
+    })
+    .join('\n');
 }

@@ -1,6 +1,7 @@
 /** Sanitizes, measures and truncates text for the terminal. */
 import { inspect, stripVTControlCharacters } from 'node:util';
 import { eastAsianWidth } from 'get-east-asian-width';
+import { partsOf, mapText, inLines, type Message } from '../../core/advice.ts';
 import { glyphs } from './glyphs.ts';
 
 export type Style = 'bold' | 'dim' | 'red' | 'yellow' | 'green';
@@ -53,15 +54,27 @@ export function joinWithNewlines(lines: readonly string[]): string {
   return lines.map((line) => `${line}\n`).join('');
 }
 
+/** Like `joinWithNewlines`, but keeps steps and commands. */
+export function joinMessageLines(lines: readonly Message[]): Message {
+  return inLines([...lines, '']);
+}
+
 /**
  * Reduces text to one line without control characters. Errors come from other machines, and must not move the cursor,
  * change colors or break a table's row.
  */
 export function toSingleLine(text: string): string {
-  if (plainAscii.test(text)) return text.trim();
-  return stripVTControlCharacters(text)
-    .replaceAll(/[\p{Cc}\u2028\u2029]+/gu, ' ')
-    .trim();
+  return withoutLineBreaks(text).trim();
+}
+
+/** Like `toSingleLine`, but keeps steps and commands. */
+export function toSingleLineMessage(message: Message): Message {
+  const isPlain = partsOf(message).every(({ kind }) => kind === 'text');
+  return isPlain ? toSingleLine(String(message)) : mapText(message, withoutLineBreaks);
+}
+
+function withoutLineBreaks(text: string): string {
+  return plainAscii.test(text) ? text : stripVTControlCharacters(text).replaceAll(/[\p{Cc}\u2028\u2029]+/gu, ' ');
 }
 
 let segmenter: Intl.Segmenter | undefined;

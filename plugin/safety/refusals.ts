@@ -1,4 +1,5 @@
 /** Refusals shared by several kinds of operations. */
+import { inLines, distinctMessages } from '../../core/advice.ts';
 import { advise, exitCode, refusalFailure, type Failure } from '../../core/failure.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
 import { failureFromRecord } from '../../core/protocol/failure-record.ts';
@@ -13,7 +14,7 @@ export function combineRefusals(what: string, reasons: readonly Failure[]): Fail
     reason: first.reason,
     what: `${what}, for ${reasons.length} reasons; nothing was touched`,
     why: reasons.map(({ message }) => message).join('\n'),
-    next: [...new Set(reasons.map(({ next }) => next).filter((next) => next !== undefined))].join('\n'),
+    next: inLines(distinctMessages(reasons.map(({ advice }) => advice))),
     overrule: reasons.find(({ overrule }) => overrule !== undefined)?.overrule,
   });
 }

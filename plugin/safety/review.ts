@@ -1,5 +1,5 @@
 /** The one review that every plan passes before it runs. Pure. */
-import { refusalFailure } from '../../core/failure.ts';
+import { advise, refusalFailure, nothingTouched, offeredFlags } from '../../core/failure.ts';
 import type { Plan } from '../../core/operation/plan.ts';
 import type { Cluster } from '../cluster/cluster.ts';
 import { clusterReachable, leaderUndamaged, peersNotForced, writesApplied } from './copy-guards.ts';
@@ -38,7 +38,7 @@ export function objectionsTo(effects: readonly Effect[], cluster: Cluster): Obje
     const state = cluster.nodeStates.find((each) => each.node === node);
     return state === undefined ? [] : guards[does].flatMap((guard) => guard(state, { ...cluster, nodesThat }));
   });
-  const textOf = (each: Objection) => (each.level === 'refuse' ? each.failure.message : each.warning);
+  const textOf = (each: Objection) => (each.level === 'refuse' ? each.failure.message : String(each.warning));
   return [...kubeadmFinished(cluster), ...new Map(objections.map((each) => [textOf(each), each])).values()];
 }
 
@@ -73,7 +73,7 @@ export function reviewEffects(effects: readonly Effect[], cluster: Cluster, cons
       node: copy?.node,
       what: `continuing without this node's data would lose ${loses}`,
       why: copy && 'the running members may have started on empty or old disks',
-      next: 'nothing was touched; to see how to keep those writes: kubectl etcd doctor\nto accept losing them, add --allow-data-loss',
+      next: advise`${nothingTouched}; to see how to keep those writes: $ kubectl etcd doctor\nto accept losing them, add ${offeredFlags(['--allow-data-loss'])}`,
       overrule: { when: 'if you accept losing those writes', flags: ['--allow-data-loss'] },
     });
   });

@@ -7,6 +7,7 @@ import { memberGroupOfNode, type ClusterView } from '../../core/cluster-view/vie
 import type { NodeState } from '../../core/operation/messages.ts';
 import { isHeldPod, isEtcd } from '../../core/operation/workload.ts';
 import { quorumSize } from '../../core/quorum.ts';
+import type { Reason } from '../../core/reasons.ts';
 import { forceNewClusterRefusals } from './refusals.ts';
 
 /**
@@ -60,7 +61,7 @@ export function isEtcdUp(state: NodeState): boolean {
 }
 
 /** The obstacles that a node reports while its kubelet is down. */
-export const kubeletDownReasons = ['kubelet-not-running', 'runtime-without-pods'];
+export const kubeletDownReasons: readonly Reason[] = ['kubelet-not-running', 'runtime-without-pods'];
 
 /** Whether the kubelet is already restarting this etcd by itself. */
 export function isRestartedByKubelet({ etcd, obstacles, workloads }: NodeState): boolean {

@@ -4,6 +4,7 @@ import { advise, exitCode, Failure, messageOf, refusalFailure, systemErrorCode }
 import { isNameTaken } from '../../core/files/name-once.ts';
 import { AtomicFileWriter } from '../../core/files/part-file.ts';
 import { requireFreeSpace, getFreeDiskSpace, type FreeSpace } from '../../core/files/room.ts';
+import type { Reason } from '../../core/reasons.ts';
 import { quotedCommand } from '../../core/shell.ts';
 import { diskCauseOf, isOutOfSpace } from '../../core/system-errors.ts';
 
@@ -80,7 +81,7 @@ function unwritable(path: string, cause: unknown, exit: 1 | 5, writtenBytes = 0)
   });
 }
 
-function refused(reason: string, what: string, next: Message, why?: string): Failure {
+function refused(reason: Reason, what: string, next: Message, why?: string): Failure {
   return refusalFailure({ reason, what, why, next });
 }
 

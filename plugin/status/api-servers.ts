@@ -1,4 +1,4 @@
-import { exitCode, Failure } from '../../core/failure.ts';
+import { advise, exitCode, Failure } from '../../core/failure.ts';
 import { apiServerReply, controlPlanePath } from '../../core/protocol/control-plane.ts';
 import { queryNodeAgent } from '../cluster/ask-agent.ts';
 import type { ClusterConnection } from '../connect/agent/connection.ts';
@@ -26,7 +26,7 @@ export async function areAllApiServersDown(connection: ClusterConnection, signal
 
 /** `health` describes only etcd, and stays as it is. So does the exit code, which scripts rely on. */
 export function withApiServerDownProblem({ document, exit }: StatusAssessment): StatusAssessment {
-  const problem = { node: null, what: 'no API server works', next: 'kubectl etcd doctor' };
+  const problem = { node: null, what: 'no API server works', next: advise`$ kubectl etcd doctor` };
   // If etcd is in trouble too, its problems are the cause.
   const problems = exit === exitCode.done ? [problem, ...document.problems] : document.problems;
   return { document: { ...document, noApiServer: true, problems }, exit };

@@ -1,5 +1,7 @@
 import type { AccessState } from '../../core/access/messages.ts';
 import { activeFences } from '../../core/access/register.ts';
+import { advise } from '../../core/failure.ts';
+import { recordedAdvice } from '../../core/protocol/failure-record.ts';
 import type { AgentReport } from '../../core/protocol/messages.ts';
 import type { Problem } from '../diagnosis/access.ts';
 
@@ -12,7 +14,7 @@ export function fencedNodeProblems(
   const own = [...reports].flatMap(([node, { keptStopped }]) =>
     keptStopped === undefined || known.some((problem) => problem.node === node)
       ? []
-      : [{ node, what: keptStopped.what, next: keptStopped.next ?? null }],
+      : [{ node, what: keptStopped.what, next: recordedAdvice(keptStopped) ?? null }],
   );
   return [...known, ...own];
 }
@@ -26,6 +28,6 @@ function standing(state: AccessState): Problem[] {
   return [...byNode.values()].map(({ node, operation }) => ({
     node,
     what: `fenced by operation ${operation}, which left it out; its agent keeps etcd and the API server stopped, and the old data untouched`,
-    next: `kubectl etcd operation show ${operation}`,
+    next: advise`$ kubectl etcd operation show ${operation}`,
   }));
 }

@@ -1,4 +1,4 @@
-import { quotedCommand } from '../../core/shell.ts';
+import { advise } from '../../core/failure.ts';
 import { describeApiServerView, waysToRun } from '../cluster/not-installed.ts';
 import type { ClusterConnection } from '../connect/agent/connection.ts';
 import type { StatusAssessment } from './assess.ts';
@@ -13,7 +13,7 @@ export function withApiServerView(assessed: StatusAssessment, connection: Cluste
     ...waysToRun(['status'], apiServerView, nodes).map((way) => ({
       node: null,
       what: way.note,
-      next: quotedCommand`kubectl etcd ${way.args}`,
+      next: advise`$ kubectl etcd ${way.args}`,
     })),
   ];
   return { ...assessed, document: { ...assessed.document, apiServerView, problems } };

@@ -1,5 +1,5 @@
 import type { RevisionMismatch } from '../../core/cluster-view/same-data.ts';
-import { Failure } from '../../core/failure.ts';
+import { advise, Failure } from '../../core/failure.ts';
 import type {
   AgentReport,
   MemberWithStatus,
@@ -8,7 +8,6 @@ import type {
   MemberDataRegression,
 } from '../../core/protocol/messages.ts';
 import { etcdAuthHint, authRequiredText } from '../../core/protocol/wants-user.ts';
-import { quotedCommand } from '../../core/shell.ts';
 import { buildOrderText, upgradeAgentsAdvice, upgradePluginAdvice } from '../../core/upgrade-advice.ts';
 import { hostOf } from '../../core/url.ts';
 import { type BuildOrder } from '../../core/version.ts';
@@ -66,7 +65,7 @@ export function dataMismatchProblems(
     return `${member?.node ?? id} is at revision ${revision}`;
   });
   const what = `the members' data differs: with the same log applied, ${held.sort().join(', ')}`;
-  return [{ node: null, what, next: 'kubectl etcd doctor' }];
+  return [{ node: null, what, next: advise`$ kubectl etcd doctor` }];
 }
 
 function lostQuorum({ health, quorum, members }: Assessed): Problem[] {
@@ -74,21 +73,25 @@ function lostQuorum({ health, quorum, members }: Assessed): Problem[] {
   const answering = members.filter(({ learner, version }) => !learner && version !== null);
   if (answering.length >= quorum.needed) {
     const what = `${answering.length} of ${quorum.members} voting members answer but too few know a leader: an election is in progress, or they cannot reach each other`;
-    return [{ node: null, what, next: 'kubectl etcd status --watch' }];
+    return [{ node: null, what, next: advise`$ kubectl etcd status --watch` }];
   }
   const [best] = answering
     .filter(({ node }) => node !== null)
     .sort((a, b) => (b.raftAppliedIndex ?? 0) - (a.raftAppliedIndex ?? 0));
   const what = `etcd cannot accept writes: ${quorum.voting} of ${quorum.members} voting members take part, ${quorum.needed} are needed${best?.node ? '; save a snapshot before anything else' : ''}`;
-  const next = best?.node ? quotedCommand`kubectl etcd snapshot save --node ${best.node}` : null;
+  const next = best?.node ? advise`$ kubectl etcd snapshot save --node ${best.node}` : null;
   return [
     { node: null, what, next },
-    { node: null, what: 'the right fix depends on which members still have their data', next: 'kubectl etcd doctor' },
+    {
+      node: null,
+      what: 'the right fix depends on which members still have their data',
+      next: advise`$ kubectl etcd doctor`,
+    },
   ];
 }
 
 /** Reports the missing member list. The failure's details are shown only if there are no member rows to explain it. */
-function noList({ reason, what, why, next, node }: Failure, found: number): Problem {
+function noList({ reason, what, why, advice: next, node }: Failure, found: number): Problem {
   if (reason === 'etcd-wants-user') return { node: null, what: authRequiredText(why ?? what), next: etcdAuthHint };
   if (found > 0)
     return {
@@ -108,7 +111,7 @@ function noReads({ health, quorum, members }: Assessed, reply: MembersReply | Fa
   // Alarms are reported separately, and a CORRUPT alarm blocks reads on every member.
   if (reply instanceof Failure || reply.alarms.length > 0) return [];
   const what = 'no member serves consistent reads: an election may be in progress, which takes seconds';
-  return [{ node: null, what, next: 'kubectl etcd status --watch' }];
+  return [{ node: null, what, next: advise`$ kubectl etcd status --watch` }];
 }
 
 /** Authentication applies to the whole cluster, so report it once. */
@@ -126,7 +129,7 @@ function alarms(reply: MembersReply, members: readonly MemberRow[]): Problem[] {
         return {
           node,
           what: `alarm NOSPACE${of}: a database has reached its quota, and the whole cluster refuses writes`,
-          next: 'kubectl etcd defrag',
+          next: advise`$ kubectl etcd defrag`,
         };
       case 'CORRUPT': {
         const sound = members.find(
@@ -135,11 +138,11 @@ function alarms(reply: MembersReply, members: readonly MemberRow[]): Problem[] {
         return {
           node,
           what: `alarm CORRUPT${of}: its data differs from the other members', and the cluster refuses requests`,
-          next: sound?.node ? quotedCommand`kubectl etcd snapshot save --node ${sound.node}` : null,
+          next: sound?.node ? advise`$ kubectl etcd snapshot save --node ${sound.node}` : null,
         };
       }
       default:
-        return { node, what: `alarm ${alarm}${of}`, next: 'kubectl etcd alarm list' };
+        return { node, what: `alarm ${alarm}${of}`, next: advise`$ kubectl etcd alarm list` };
     }
   });
 }
@@ -154,13 +157,11 @@ function memberProblem(member: MemberRow, { quorum }: Assessed): Problem[] {
   if (!started) {
     const kind = learner ? 'learner' : 'voting member';
     const what = `the ${kind} ${name} was added but never started${learner ? '; it blocks the next one' : ': it still counts towards quorum'}`;
-    return [
-      { node, what, next: `start that member, or remove it: ${quotedCommand`kubectl etcd member remove ${id ?? ''}`}` },
-    ];
+    return [{ node, what, next: advise`start that member, or remove it: $ kubectl etcd member remove ${id ?? ''}` }];
   }
   // A member usually has its node's name, so don't repeat it.
   const what = name === node ? status : `member ${name}: ${status}`;
-  return [{ node, what, next: node === null ? null : quotedCommand`kubectl etcd logs ${node}` }];
+  return [{ node, what, next: node === null ? null : advise`$ kubectl etcd logs ${node}` }];
 }
 
 function nearlyFull(member: MemberRow): Problem[] {
@@ -169,7 +170,11 @@ function nearlyFull(member: MemberRow): Problem[] {
     return [];
   const what = `member ${nameOf(member)}'s database uses ${formatPercent(dbSizeBytes, quotaBytes)} of its ${formatSize(quotaBytes)} quota; at the quota etcd refuses writes`;
   return [
-    { node, what, next: 'kubectl etcd defrag; to see what uses the space: kubectl etcd snapshot usage SNAPSHOT' },
+    {
+      node,
+      what,
+      next: advise`$ kubectl etcd defrag; to see what uses the space: $ kubectl etcd snapshot usage SNAPSHOT`,
+    },
   ];
 }
 
@@ -183,7 +188,7 @@ function withoutAgents(members: readonly MemberRow[]): Problem[] {
     URL.canParse(url) ? [guessSshDestination(hostOf(url))] : [],
   );
   const what = `etcd is external, and ${found.map(nameOf).join(', ')} have no agent that this machine knows. Backups work, but restores and repairs do not`;
-  return [{ node: null, what, next: quotedCommand`kubectl etcd install --ssh ${hosts.join()}` }];
+  return [{ node: null, what, next: advise`$ kubectl etcd install --ssh ${hosts.join()}` }];
 }
 
 function onNoNode(member: MemberRow): Problem[] {
@@ -193,7 +198,7 @@ function onNoNode(member: MemberRow): Problem[] {
 }
 
 function agentProblems({ nodes, agents }: Assessed): Problem[] {
-  const reinstall = 'kubectl etcd install';
+  const reinstall = advise`$ kubectl etcd install`;
   return [
     ...agents.missing.map((node) => ({ node, what: 'no agent on this node', next: reinstall })),
     ...nodes.flatMap(({ name, agent }) =>
@@ -237,7 +242,7 @@ export function openOperationProblems(
   return [...byId.values()].map(({ id, title, by }) => ({
     node: null,
     what: `operation ${id} is not finished (${title}, by ${by}), which may be why something is stopped`,
-    next: `kubectl etcd operation show ${id}`,
+    next: advise`$ kubectl etcd operation show ${id}`,
   }));
 }
 
@@ -245,7 +250,7 @@ export function dataRegressionProblems(setBacks: DataRegressions = new Map()): P
   return [...setBacks].map(([node, { missing }]) => ({
     node,
     what: `its etcd restarted with data missing, but is still a voting member: ${inWords[missing]}`,
-    next: 'kubectl etcd doctor',
+    next: advise`$ kubectl etcd doctor`,
   }));
 }
 

@@ -1,5 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { exitCode, Failure, type ExitCode } from '../../core/failure.ts';
+import type { Message } from '../../core/advice.ts';
+import { advise, exitCode, Failure, type ExitCode } from '../../core/failure.ts';
 import { withEtcdFlag } from '../cluster/other-etcd.ts';
 import type { CommandContext, CommandInput } from '../connect/context.ts';
 import { formatCount } from '../report/counted.ts';
@@ -41,7 +42,7 @@ export async function watchStatus({ flags, context, open }: ShowStatusOptions): 
       const state = withoutTimes(seen);
       if (state !== shown)
         terminal.printAdvice(
-          `${shown === undefined || format !== 'table' ? '' : '\n'}${render(seen.document, format, context)}`,
+          advise`${shown === undefined || format !== 'table' ? '' : '\n'}${render(seen.document, format, context)}`,
           format,
         );
       shown = state;
@@ -79,7 +80,7 @@ async function inspectOnce(
   return isApiDown ? withApiServerDownProblem(assessment) : assessment;
 }
 
-function render(document: StatusAssessment['document'], format: OutputFormat, { terminal }: CommandContext): string {
+function render(document: StatusAssessment['document'], format: OutputFormat, { terminal }: CommandContext): Message {
   return renderStatus(document, { format, widthColumns: terminal.widthColumns, paint: terminal.paint });
 }
 

@@ -3,6 +3,7 @@ import type { MemberGroup } from '../../core/cluster-view/member-groups.ts';
 import type { KnownMember } from '../../core/cluster-view/observation.ts';
 import { whyOutsideCluster } from '../../core/cluster-view/outside.ts';
 import type { AmbiguousCluster } from '../../core/cluster-view/view.ts';
+import { advise } from '../../core/failure.ts';
 import { mapMembersToNodes } from '../cluster/join-nodes.ts';
 import type { Problem } from '../diagnosis/access.ts';
 import type { MemberRow } from './document.ts';
@@ -18,7 +19,7 @@ export function ambiguousClusterRows(
 export function ambiguousClusterProblems(view: AmbiguousCluster): Problem[] {
   const nodes = view.others.flatMap((group) => group.nodes);
   const what = whyOutsideCluster(view, nodes.join(', '));
-  return what === undefined ? [] : [{ node: null, what, next: 'kubectl etcd doctor' }];
+  return what === undefined ? [] : [{ node: null, what, next: advise`$ kubectl etcd doctor` }];
 }
 
 function rowsOf({ clusterId, nodes, members: all }: MemberGroup, context: Omit<MemberContext, 'nodeOf'>): MemberRow[] {

@@ -1,10 +1,12 @@
+import { mapText, type Message } from '../../core/advice.ts';
 import { omitUndefined } from '../../core/defined.ts';
+import { advise } from '../../core/failure.ts';
 import type { Problem } from '../diagnosis/access.ts';
 import { formatCount } from '../report/counted.ts';
 import { adaptGlyphsToLocale } from '../report/glyphs.ts';
 import { formatNames, formatValue, type OutputFormat } from '../report/output.ts';
 import { renderTable, type Cell, type Column } from '../report/table.ts';
-import { toSingleLine, noColors, type Colorizer, joinWithNewlines } from '../report/text.ts';
+import { toSingleLine, noColors, type Colorizer, joinMessageLines, toSingleLineMessage } from '../report/text.ts';
 import { formatAge, formatPercent, formatSize } from '../report/units.ts';
 import type { MemberRow, StatusDocument } from './document.ts';
 
@@ -16,7 +18,7 @@ export interface StatusRenderOptions {
 }
 
 /** Renders the document for standard output in the requested format. */
-export function renderStatus(document: StatusDocument, view: StatusRenderOptions): string {
+export function renderStatus(document: StatusDocument, view: StatusRenderOptions): Message {
   switch (view.format) {
     case 'json':
     case 'yaml':
@@ -30,12 +32,12 @@ export function renderStatus(document: StatusDocument, view: StatusRenderOptions
 }
 
 /** Headline first, then the table, then the problems. */
-function forPerson(document: StatusDocument, view: StatusRenderOptions): string {
+function forPerson(document: StatusDocument, view: StatusRenderOptions): Message {
   const { paint = noColors } = view;
   const table = document.members.length === 0 ? [] : ['', ...memberTable(document.members, view)];
   const problems = document.problems.length === 0 ? [] : ['', ...document.problems.map(problemLine)];
   const apiServers = document.noApiServer === true ? `   ${paint('red', 'NO API SERVER')}` : '';
-  return joinWithNewlines([`${headline(document, paint)}${apiServers}`, ...table, ...problems]);
+  return joinMessageLines([`${headline(document, paint)}${apiServers}`, ...table, ...problems]);
 }
 
 /** Only the default table is cut to the terminal's width; `-o wide` shows everything. */
@@ -73,9 +75,9 @@ function backupText(backups: StatusDocument['backups'], paint: Colorizer): strin
   return `   ${caution === undefined ? text : paint('yellow', `${text}, ${caution}`)}`;
 }
 
-function problemLine({ node, what, next }: Problem): string {
+function problemLine({ node, what, next }: Problem): Message {
   const text = `${node === null ? '' : `${node}: `}${what}`;
-  return adaptGlyphsToLocale(toSingleLine(next === null ? text : `${text}: ${next}`));
+  return mapText(toSingleLineMessage(next === null ? text : advise`${text}: ${next}`), adaptGlyphsToLocale);
 }
 
 const usualColumns: readonly Column<MemberRow>[] = [

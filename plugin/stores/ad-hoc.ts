@@ -1,4 +1,4 @@
-import { wrongUsageFailure } from '../../core/failure.ts';
+import { advise, wrongUsageFailure } from '../../core/failure.ts';
 import { readCaBundle } from '../../core/store/credentials/ca-bundle.ts';
 import type { StoreUrlNeedingCredentials } from '../../core/store/credentials/read-credentials.ts';
 import type { StoreConnectionConfig } from '../../core/store/definition.ts';
@@ -66,7 +66,7 @@ export async function storeDefinitionForAgent(
     reason: 'bad-credentials',
     what: `the AWS profile ${profile} (AWS_PROFILE) provides no credentials`,
     why: 'it is not in ~/.aws/credentials or ~/.aws/config, or its login has expired',
-    next: `aws configure list-profiles; aws sso login --profile ${profile}`,
+    next: advise`$ aws configure list-profiles; $ aws sso login --profile ${profile}`,
   });
 }
 

@@ -1,6 +1,5 @@
 import type { StoreReference } from '../../core/backup/store-messages.ts';
-import { exitCode, Failure, wrongUsageFailure } from '../../core/failure.ts';
-import { quotedCommand } from '../../core/shell.ts';
+import { advise, exitCode, Failure, wrongUsageFailure } from '../../core/failure.ts';
 import type { StoreConnectionConfig, StoreDefinition } from '../../core/store/definition.ts';
 import { openStore } from '../../core/store/open-store.ts';
 import { parseStoreUrl } from '../../core/store/parse-store-url.ts';
@@ -59,7 +58,7 @@ export async function findStore(place: StoreLocation, parts: StoreContext): Prom
     reason: 'unknown-store',
     what: `there is no store named ${place.name}`,
     why: stores.length === 0 ? 'no store is defined' : `defined: ${stores.map(({ name }) => name).join(', ')}`,
-    next: `${quotedCommand`kubectl etcd store add ${place.name} URL`}; if you meant a local directory, use ./${place.name}`,
+    next: advise`$ kubectl etcd store add ${place.name} URL; if you meant a local directory, use ./${place.name}`,
   });
 }
 
@@ -78,7 +77,7 @@ function onlyStore(stores: readonly StoreDefinition[]): StoreDefinition {
     why: stores.length === 0 ? 'no store is defined' : `defined: ${stores.map(({ name }) => name).join(', ')}`,
     next:
       stores.length === 0
-        ? 'kubectl etcd store add NAME URL'
+        ? advise`$ kubectl etcd store add NAME URL`
         : 'name a store with --store NAME, or as the STORE argument',
   });
 }
@@ -210,7 +209,7 @@ async function throughOne(
 }
 
 function withHint(here: Failure, cause: unknown): Failure {
-  const { reason, what, why, next, exit } = here;
+  const { reason, what, why, advice: next, exit } = here;
   const also =
     cause instanceof Failure ? `nor is there an agent to use instead: ${cause.what}` : 'and no agent can reach it';
   return new Failure({ reason, what, next, exit, cause: here, why: [why, also].filter(Boolean).join('\n') });
@@ -220,6 +219,6 @@ function noAgent(url: string): Failure {
   return new Failure({
     reason: 'no-agents',
     what: `${url} is a directory on the nodes, and none has an agent`,
-    next: 'kubectl etcd install',
+    next: advise`$ kubectl etcd install`,
   });
 }

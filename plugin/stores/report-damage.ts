@@ -1,6 +1,7 @@
 import { storePath } from '../../core/backup/paths.ts';
 import { damageRecheckReply, type StoreReference } from '../../core/backup/store-messages.ts';
 import { Failure } from '../../core/failure.ts';
+import type { Reason } from '../../core/reasons.ts';
 import { storesAt } from '../../core/store/same-place.ts';
 import { UnreadableChainFileFailure } from '../../core/unpack/unreadable-link.ts';
 import { askEachAgent } from '../connect/agent/ask-agents.ts';
@@ -8,7 +9,7 @@ import { loadKnownStores } from './known-stores.ts';
 import type { StoreContext } from './reach-store.ts';
 
 /** A wrong key or a missing file is no reason to make the user wait while the agents read. */
-const damageReasons: ReadonlySet<string> = new Set(['seal-damaged', 'snapshot-altered']);
+const damageReasons = new Set<Reason>(['seal-damaged', 'snapshot-altered']);
 
 /** Generous, because an agent reads the file twice. */
 const readsWithinMs = 10 * 60_000;

@@ -9,7 +9,7 @@ import {
   ageHeadersReply,
 } from '../../core/backup/fetch-messages.ts';
 import type { StoreReference } from '../../core/backup/store-messages.ts';
-import { Failure } from '../../core/failure.ts';
+import { Failure, isOneOf } from '../../core/failure.ts';
 import { failureFromRecord } from '../../core/protocol/failure-record.ts';
 import { truncatedResponseFailure, parseJsonLines } from '../../core/protocol/json-lines.ts';
 import { type DecryptionKeys, resolveAgeFileKey } from '../../core/seal/unseal.ts';
@@ -95,7 +95,7 @@ function checkedHeader({ name, manifest }: BackupChainFile, base64: string): Buf
 export function isUnusableBackupFailure(failure: Failure): boolean {
   return (
     failure instanceof UnreadableChainFileFailure ||
-    ['snapshot-not-sound', 'seal-identity-needed'].includes(failure.reason)
+    isOneOf(failure.reason, 'snapshot-not-sound', 'seal-identity-needed')
   );
 }
 

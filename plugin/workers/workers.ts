@@ -1,6 +1,6 @@
 /** Finds workers that have stopped reporting, and renews their kubelets' certificates. */
 import { Readable } from 'node:stream';
-import { type Failure, catchFailure, refusalFailure } from '../../core/failure.ts';
+import { advise, type Failure, catchFailure, refusalFailure } from '../../core/failure.ts';
 import { keepPolling, pollUntil } from '../../core/poll.ts';
 import { certificatesPath, kubeletLeasesReply } from '../../core/protocol/certificates.ts';
 import { quotedCommand } from '../../core/shell.ts';
@@ -88,6 +88,6 @@ function nameless(host: string): Failure {
     what: 'cannot tell which node this is',
     node: host,
     why: "the node's name comes from the kubelet's client certificate, which cannot be read",
-    next: `if it is a worker of this cluster: kubectl etcd certs workers --script NODE | ${quotedCommand`ssh ${guessSshAsRoot(host)}`}`,
+    next: advise`if it is a worker of this cluster: $ ${`kubectl etcd certs workers --script NODE | ${quotedCommand`ssh ${guessSshAsRoot(host)}`}`}`,
   });
 }

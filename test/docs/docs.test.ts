@@ -3,6 +3,7 @@ import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { dirname, join, relative, resolve } from 'node:path';
 import type { Command } from 'commander';
 import { exitCode } from '../../core/failure.ts';
+import { reasons } from '../../core/reasons.ts';
 import { program, reference, referenceFile } from './reference.ts';
 
 /**
@@ -111,24 +112,8 @@ test('the exit code table matches the program', () => {
   expect(codes).toEqual(Object.values(exitCode).sort((one, other) => one - other));
 });
 
-test('every failure reason is documented', () => {
+test('docs/troubleshooting.md explains every failure reason, and no other', () => {
   const { text } = pages.find(({ page }) => page === 'docs/troubleshooting.md') ?? { text: '' };
-  const explained = new Set([...text.matchAll(/`([a-z0-9-]+)`/g)].map(([, word]) => word));
-  const missing = reasonsInCode().filter((reason) => !explained.has(reason));
-  expect(missing).toEqual([]);
+  const firstColumn = text.match(/^\| `[^|]*/gm)?.join('') ?? '';
+  expect(new Set(firstColumn.match(/(?<=`)[a-z0-9-]+(?=`)/g))).toEqual(new Set(reasons));
 });
-
-/** Finds reasons written as `reason: 'word'` or as the first argument of a failure helper. */
-function reasonsInCode(): string[] {
-  const sources = ['core', 'agent', 'plugin'].flatMap((room) =>
-    readdirSync(join(root, room), { recursive: true, encoding: 'utf8' })
-      .filter((name) => name.endsWith('.ts'))
-      .map((name) => readFileSync(join(root, room, name), 'utf8')),
-  );
-  const written =
-    /reason: (?:[^\n']*\? )?'([a-z0-9-]+)'(?: : '([a-z0-9-]+)')?|(?<![#\w])(?:usage|refused|refusal|told)\(\s*'([a-z0-9-]+)'/g;
-  const found = sources.flatMap((source) => [...source.matchAll(written)].flatMap(([, ...words]) => words));
-  const reasons = [...new Set(found.filter(Boolean))].sort();
-  if (reasons.length < 60) throw new Error('the pattern no longer finds the reasons');
-  return reasons;
-}

@@ -42,7 +42,7 @@ test.each([
     thrown = error;
   }
   expect(thrown).toMatchObject({
-    reason: 'usage',
+    reason: 'wrong-usage',
     exit: 2,
     what: says instanceof RegExp ? expect.stringMatching(says) : says,
   });

@@ -95,7 +95,7 @@ export function describeShape(shape: LabShape): string {
 }
 
 export function usage(what: string): Failure {
-  return new Failure({ reason: 'usage', what, next: 'hack/lab help', exit: exitCode.usage });
+  return new Failure({ reason: 'wrong-usage', what, next: 'hack/lab help', exit: exitCode.usage });
 }
 
 function parsed(argv: readonly string[]) {

@@ -161,7 +161,10 @@ export class Agent {
     for (const other of reached) other.merge(this.register);
     const unreached = others
       .filter((other) => !reached.includes(other))
-      .map(({ node }) => ({ node, failure: { reason: 'agent-silent', what: 'the agent does not answer', node } }));
+      .map(({ node }) => ({
+        node,
+        failure: { reason: 'agent-silent' as const, what: 'the agent does not answer', node },
+      }));
     return { told: reached.map(({ node }) => node), unreached };
   }
 

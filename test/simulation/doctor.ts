@@ -87,7 +87,7 @@ async function fix(world: World, allowDataLoss: boolean) {
     const line = words.join(' ');
     if (words[0] === 'snapshot') return exitCode.done;
     const command = words[0] === 'restore' ? undefined : commandOf(line);
-    if (command === undefined) throw refusalFailure({ reason: 'not-simulated', what: line });
+    if (command === undefined) throw refusalFailure({ reason: 'wrong-usage', what: line });
     if (words.includes('--dry-run')) return (await command(typed)) as ExitCode;
     const program = current();
     if (allowDataLoss && line.startsWith('operation resume') && program !== undefined)

@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { activeFences } from '../../../core/access/register.ts';
-import { asFailure, refusalFailure, formatFailureSummary, type Failure } from '../../../core/failure.ts';
+import { advise, asFailure, refusalFailure, formatFailureSummary, type Failure } from '../../../core/failure.ts';
 import { failureFromRecord, failureToRecord } from '../../../core/protocol/failure-record.ts';
 import { generateAgeIdentity } from '../../../core/seal/new-identity.ts';
 import { scaledDelayMs } from '../../../core/time-scale.ts';
@@ -104,6 +104,6 @@ function whyFenced(node: string, { register }: AgentIdentity): Failure | undefin
     reason: 'not-enrolled',
     what: 'this node is fenced, so its agent is not enrolled automatically',
     why: `operation ${fence.operation} left out a node named ${node}, whose etcd must stay stopped`,
-    next: 'enroll the agent yourself: kubectl etcd install',
+    next: advise`enroll the agent yourself: $ kubectl etcd install`,
   });
 }

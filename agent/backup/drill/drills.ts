@@ -6,6 +6,7 @@ import type { StoreReference } from '../../../core/backup/store-messages.ts';
 import { omitUndefined } from '../../../core/defined.ts';
 import { advise, Failure } from '../../../core/failure.ts';
 import { failureToRecord } from '../../../core/protocol/failure-record.ts';
+import type { Reason } from '../../../core/reasons.ts';
 import { decryptAndDecompress } from '../../../core/seal/unseal.ts';
 import { listSnapshots, readStoredManifest } from '../../../core/snapshot/catalog.ts';
 import { BackupChains } from '../../../core/snapshot/increment/chain.ts';
@@ -44,7 +45,7 @@ type OnChosen = (chosen: Chosen | undefined) => void;
 type Chosen = Pick<SnapshotManifest, 'schedule'> & Partial<Pick<SnapshotManifest, 'time'>>;
 
 /** Failures that cast doubt on the backup. Any other failure only means that this node couldn't test it. */
-const ofTheBackup: ReadonlySet<string> = new Set([
+const ofTheBackup = new Set<Reason>([
   'drill-differs',
   'increment-of-another-history',
   'lone-member-failed',

@@ -78,8 +78,7 @@ export class HostFilesystem {
     try {
       await using file = await this.#open(hostPath);
       const status = await file.stat();
-      if (!status.isFile())
-        throw new Failure({ reason: 'host-file-unreadable', what: `cannot read ${hostPath}`, why: 'it is not a file' });
+      if (!status.isFile()) throw new NotAFileFailure(hostPath);
       // Files in /proc and /sys report a size of 0, so count the bytes actually read.
       const bytes = Buffer.alloc(Math.min(Math.max(status.size, 4096), limitBytes) + 1);
       const gathered: Buffer[] = [];
@@ -178,5 +177,12 @@ export async function fileHash(path: string, { root }: { readonly root: HostFile
   } catch (thrown) {
     if (thrown instanceof Failure && thrown.reason === 'host-file-missing') return undefined;
     throw thrown;
+  }
+}
+
+/** The path is a directory, a pipe or a device. */
+export class NotAFileFailure extends Failure {
+  constructor(hostPath: string) {
+    super({ reason: 'host-file-unreadable', what: `cannot read ${hostPath}`, why: 'it is not a file' });
   }
 }

@@ -1,4 +1,5 @@
 /** Measures how much space a need takes on this node, and on which file system. */
+import { inLines } from '../../../core/advice.ts';
 import { Failure, catchFailure } from '../../../core/failure.ts';
 import { measureLiveDataSize } from '../../../core/keyspace/live-bytes.ts';
 import type { RequirementOfKind } from '../../../core/operation/needs.ts';
@@ -41,7 +42,7 @@ export async function defragSpaceRequirements(
     compactsFirst && asItIs.bytes > disk.freeBytes ? defragSpaceRequirement(await liveBytes(on)) : asItIs;
   const leftovers = await findDefragLeftovers(dataDir, on.root);
   const why = [explain?.why, ...leftovers.map(describeLeftover)].join('\n');
-  const next = leftovers.map((each) => leftoverRemovalCommand(each, on.node)).join('\n');
+  const next = inLines(leftovers.map((each) => leftoverRemovalCommand(each, on.node)));
   return [{ folder: dataDir, bytes, disk, explain: { why, next } }];
 }
 

@@ -164,6 +164,6 @@ function wrongAuthority({ source }: Authority, from: string): Failure {
     what: `${source.certFile} and its key are not the ones that the plan expects`,
     node: from,
     why: 'the certificate was replaced in the meantime, or its key does not match',
-    next: `kubectl etcd certs check ${from}; then run the original command again`,
+    next: advise`$ kubectl etcd certs check ${from}; then run the original command again`,
   });
 }

@@ -1,4 +1,4 @@
-import { advise, Failure, refusalFailure } from '../../../core/failure.ts';
+import { advise, Failure, refusalFailure, isOneOf } from '../../../core/failure.ts';
 import { keepPolling, pollUntil } from '../../../core/poll.ts';
 import { keepsQuorum } from '../../../core/quorum.ts';
 import { MemberClient } from '../../etcd/member-client.ts';
@@ -27,7 +27,7 @@ export const memberRemoveStep: StepDriverWithoutUndo<'member-remove'> = {
         await disarmAlarmsOf(id, context);
         return { id, removed };
       } catch (thrown) {
-        const mayCome = thrown instanceof Failure && ['no-quorum', 'would-lose-quorum'].includes(thrown.reason);
+        const mayCome = thrown instanceof Failure && isOneOf(thrown.reason, 'no-quorum', 'would-lose-quorum');
         if (!mayCome || hasTimedOut()) throw thrown;
         context.progress(`waiting for quorum: ${thrown.why ?? thrown.what}`);
         return keepPolling;

@@ -1,7 +1,7 @@
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { hashSource } from '../../../core/database/hash-source.ts';
-import { advise, Failure, catchFailure } from '../../../core/failure.ts';
+import { advise, Failure, catchFailure, isOneOf } from '../../../core/failure.ts';
 import { openFile } from '../../../core/files/source.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
 import { keepPolling, pollUntil } from '../../../core/poll.ts';
@@ -75,7 +75,7 @@ async function fetchFile(step: StepOfKind<'receive'>, from: string, context: Ste
       await context.arrivals.receive(step, context.fetch(from, step.file), context, onBytes);
       return undefined;
     } catch (thrown) {
-      const away = thrown instanceof Failure && ['agent-unreachable', 'agent-silent'].includes(thrown.reason);
+      const away = thrown instanceof Failure && isOneOf(thrown.reason, 'agent-unreachable', 'agent-silent');
       if (!away || hasTimedOut()) throw thrown;
       context.progress(`waiting for the agent of ${from}`);
       return keepPolling;

@@ -13,8 +13,6 @@ interface Link {
 /** The allowed clock skew between two nodes. */
 const clocksDifferMs = 60_000;
 
-export const missingFullSnapshotMessage = 'there is no full snapshot to begin with';
-
 /** Why an increment cannot be restored. */
 export interface ChainBreak {
   /**
@@ -66,7 +64,7 @@ export class BackupChains<Entry extends Link> {
       let before = this.#baseOf(first.manifest);
       if (before === undefined) {
         if (after === undefined) {
-          const why = `${missingFullSnapshotMessage}${anew === undefined ? '' : `: ${anew}`}`;
+          const why = `there is no full snapshot to begin with${anew === undefined ? '' : `: ${anew}`}`;
           return { file: undefined, why };
         }
         const broken = (how: string) => ({ file: after.name, why: `the preceding backup ${after.name} ${how}` });

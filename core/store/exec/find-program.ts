@@ -31,7 +31,7 @@ export async function findExecStoreProgram(
       reason: 'store-program-missing',
       what: `cannot find the program for ${place.url}`,
       why: systemErrorCode(cause) === 'ENOENT' ? `${named} does not exist` : messageOf(cause),
-      next: `put the program there, and allow it to run: chmod 755 ${quotedCommand`${named}`}`,
+      next: advise`put the program there, and allow it to run: $ ${`chmod 755 ${quotedCommand`${named}`}`}`,
       cause,
     });
   }

@@ -1,5 +1,6 @@
 import type { Message } from '../../advice.ts';
 import { advise, Failure } from '../../failure.ts';
+import type { Reason } from '../../reasons.ts';
 import type { StoreAddress } from '../not-answered.ts';
 import { storeBusyFailure, unclassifiedStoreFailure, storeFullFailure } from '../store-failure.ts';
 
@@ -25,7 +26,7 @@ export function serviceFailure(
 ): Failure {
   const { url, bucket } = place;
   const why = [status, code, message].filter((part) => part !== '' && part !== 0).join(' ');
-  const told = (reason: string, what: string, next: Message) => new Failure({ reason, what, why, next, cause });
+  const told = (reason: Reason, what: string, next: Message) => new Failure({ reason, what, why, next, cause });
   if (status === 404)
     return told(
       'store-bucket-missing',

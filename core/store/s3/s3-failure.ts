@@ -1,6 +1,8 @@
 /** Converts S3 and network errors to Failures that name the store, but never a key or token. */
 import { S3ServiceException } from '@aws-sdk/client-s3';
-import { Failure, messageOf } from '../../failure.ts';
+import type { Message } from '../../advice.ts';
+import { advise, Failure, messageOf } from '../../failure.ts';
+import type { Reason } from '../../reasons.ts';
 import { storeBusyFailure, unclassifiedStoreFailure, storeFullFailure } from '../store-failure.ts';
 import { s3NoResponseFailure } from './not-answered.ts';
 import type { S3Session } from './s3-client.ts';
@@ -31,7 +33,7 @@ export function s3Failure(session: S3Session, doing: string, thrown: unknown): F
       return told({
         reason: 'store-credentials-expired',
         what: `the credentials for ${url} have expired`,
-        next: 'log in again, and retry; agents need permanent credentials, or a credentials file that is renewed on the nodes',
+        next: advise`log in again, and retry; agents need permanent credentials, or a credentials file that is renewed on the nodes`,
       });
     case 'InvalidAccessKeyId':
     case 'SignatureDoesNotMatch':
@@ -43,7 +45,7 @@ export function s3Failure(session: S3Session, doing: string, thrown: unknown): F
         what: `${url} rejects these credentials`,
         next:
           error.code === 'RequestTimeTooSkewed'
-            ? "compare this machine's clock with the server's: date -u"
+            ? advise`compare this machine's clock with the server's: $ date -u`
             : otherCredentials,
       });
     case 'PermanentRedirect':
@@ -95,10 +97,9 @@ export async function callS3<Answer>(
   }
 }
 
-const otherCredentials =
-  'check AWS_ACCESS_KEY_ID, AWS_PROFILE and ~/.aws here; to renew the credentials of a named store: kubectl etcd store add NAME URL --overwrite';
+const otherCredentials = advise`check AWS_ACCESS_KEY_ID, AWS_PROFILE and ~/.aws here; to renew the credentials of a named store: $ kubectl etcd store add NAME URL --overwrite`;
 
-type Told = (failure: { readonly reason: string; readonly what: string; readonly next: string }) => Failure;
+type Told = (failure: { readonly reason: Reason; readonly what: string; readonly next: Message }) => Failure;
 
 function forbidden(told: Told, doing: string, url: string): Failure {
   const rights = 's3:ListBucket, GetObject, PutObject, DeleteObject, AbortMultipartUpload, ListBucketMultipartUploads';

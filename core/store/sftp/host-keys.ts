@@ -1,6 +1,7 @@
 /** Host key verification. There is no trust on first use. */
 import { createHash, createHmac } from 'node:crypto';
 import type { ServerHostKeyAlgorithm } from 'ssh2';
+import { joinAdvice, type Message } from '../../advice.ts';
 import { advise, refusalFailure, wrongUsageFailure, type Failure } from '../../failure.ts';
 
 /** A trusted host key or fingerprint, or a revoked key. */
@@ -103,7 +104,7 @@ export function untrustedHostKeyFailure(
   const fingerprint = hostKeyFingerprint(key);
   const type = keyTypeOf(key);
   const judgement = verifyHostKey(known, key);
-  const refused = (what: string, why: string, next: string) =>
+  const refused = (what: string, why: string, next: Message) =>
     refusalFailure({ reason: 'store-host-key', what, why, next });
   const shown = `it shows ${type} ${fingerprint}`;
   if (judgement === 'revoked')
@@ -119,8 +120,13 @@ export function untrustedHostKeyFailure(
   return refused(
     `cannot tell whether ${server.host} is the right server for ${server.url}`,
     shown,
-    `compare that with the key on the server: ssh-keygen -lf /etc/ssh/ssh_host_${typeName(type)}_key.pub; then pin it for the store: ` +
-      `--host-key ${fingerprint}; or on this machine: ssh-keyscan${port} ${server.host} >> ~/.ssh/known_hosts`,
+    joinAdvice(
+      [
+        advise`compare that with the key on the server: $ ssh-keygen -lf /etc/ssh/ssh_host_${typeName(type)}_key.pub; then pin it for the store: `,
+        `--host-key ${fingerprint}; or on this machine: ssh-keyscan${port} ${server.host} >> ~/.ssh/known_hosts`,
+      ],
+      '',
+    ),
   );
 }
 

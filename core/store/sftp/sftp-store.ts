@@ -6,7 +6,7 @@ import { raceAbort, streamUntilAborted } from '../until-aborted.ts';
 import { connectSftp, type SftpServer } from './connect-sftp.ts';
 import { sftpNoSuchFileCode, sftpErrorCode, type SftpConnection } from './sftp-connection.ts';
 import { sftpFailure } from './sftp-failure.ts';
-import { readRange } from './sftp-transfer.ts';
+import { EarlyEndError, readRange } from './sftp-transfer.ts';
 import { writeFile } from './write-file.ts';
 
 /** A directory on an SSH server. Uses one connection, opened lazily and reopened if it breaks. */
@@ -68,8 +68,7 @@ export class SftpStore implements Store {
       signal.throwIfAborted();
       if (handle === undefined && sftpErrorCode(thrown) === sftpNoSuchFileCode)
         throw fileMissingFailure(this.url, name);
-      if (thrown instanceof Error && /^the file ends/.test(thrown.message))
-        throw storeInterruptedFailure(this.url, doing, thrown.message, thrown);
+      if (thrown instanceof EarlyEndError) throw storeInterruptedFailure(this.url, doing, thrown.message, thrown);
       throw sftpFailure(this.url, doing, thrown, connection.open);
     } finally {
       if (handle !== undefined) void connection.closeFile(handle).catch(() => undefined);

@@ -96,7 +96,9 @@ class WritesUnderWay {
   }
 }
 
-/** Reads a range of an open file, in order. @throws ssh2's errors; an Error if the file ends early. */
+export class EarlyEndError extends Error {}
+
+/** Reads a range of an open file, in order. @throws ssh2's errors; an EarlyEndError if the file ends early. */
 export async function* readRange(
   connection: SftpConnection,
   handle: Buffer,
@@ -145,7 +147,7 @@ async function readPiece(
         else reject(failed);
       });
     });
-    if (read === 0) throw new Error(`the file ends at ${position + offset}`);
+    if (read === 0) throw new EarlyEndError(`the file ends at ${position + offset}`);
     filled += read;
   }
   return buffer;

@@ -2,6 +2,7 @@ import { ensureReadme } from '../../../core/backup/readme.ts';
 import { readStatus } from '../../../core/database/status.ts';
 import { advise, exitCode, Failure, wrongUsageFailure, type ExitCode } from '../../../core/failure.ts';
 import { openFile } from '../../../core/files/source.ts';
+import type { Reason } from '../../../core/reasons.ts';
 import type { BackupEncodingOptions } from '../../../core/seal/seal.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import { parseStoreUrl } from '../../../core/store/parse-store-url.ts';
@@ -82,7 +83,7 @@ interface Parts {
 }
 
 /** Failures specific to the node's route or credentials, where saving through this machine may work. */
-const anotherWay: ReadonlySet<string> = new Set([
+const anotherWay = new Set<Reason>([
   'store-unreachable',
   'store-credentials-missing',
   'store-credentials-refused',

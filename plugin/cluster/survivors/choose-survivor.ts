@@ -1,10 +1,9 @@
 /** Chooses the member to recover the cluster from, or explains why there is none. Pure. */
-import { inLines } from '../../../core/advice.ts';
+import { inLines, type Message } from '../../../core/advice.ts';
 import { clusterViewFromStates, memberGroupOfNode } from '../../../core/cluster-view/view.ts';
 import { advise, refusalFailure, type Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
-import { quotedCommand } from '../../../core/shell.ts';
 import { compareLogFreshness, lastCommittedEntry, lastRaftLogEntry, rankSurvivors, type Survivor } from './rank.ts';
 
 /** A node whose member could continue alone. */
@@ -90,7 +89,7 @@ function noSurvivor(nodeStates: readonly NodeState[], unreached: ReadonlyMap<str
 }
 
 /** Advice for members that can't start although their database is intact, newest first. */
-export function intactDatabaseAdvice(nodeStates: readonly NodeState[]): string[] {
+export function intactDatabaseAdvice(nodeStates: readonly NodeState[]): Message[] {
   return nodeStates
     .flatMap(({ node, remains, fencedBy }) =>
       remains?.database === undefined || fencedBy !== undefined ? [] : [{ node, ...remains.database }],
@@ -98,7 +97,7 @@ export function intactDatabaseAdvice(nodeStates: readonly NodeState[]): string[]
     .toSorted((one, other) => other.revision - one.revision)
     .map(
       ({ node, file, revision }) =>
-        `the database on ${node} is sound up to revision ${revision}; to use it and lose later writes, on ${node}: ${quotedCommand`kubectl-etcd restore ${file}`}`,
+        advise`the database on ${node} is sound up to revision ${revision}; to use it and lose later writes, on ${node}: $ kubectl-etcd restore ${file}`,
     );
 }
 

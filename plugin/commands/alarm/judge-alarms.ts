@@ -1,4 +1,5 @@
 /** Lists the raised alarms and whether their cause is gone. Pure. */
+import type { Message } from '../../../core/advice.ts';
 import { parseAlarms, type RaisedAlarm } from '../../../core/protocol/alarm-text.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import {
@@ -21,7 +22,7 @@ export interface AlarmAssessment extends RaisedAlarm {
   /** Whether its cause is known to be gone. */
   readonly isOver: boolean;
   /** The command that fixes the cause; null if the cause is gone. */
-  readonly next: string | null;
+  readonly next: Message | null;
 }
 
 export function assessAlarms(inspection: Inspection): AlarmAssessment[] {

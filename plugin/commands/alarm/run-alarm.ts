@@ -1,3 +1,4 @@
+import { distinctMessages } from '../../../core/advice.ts';
 import { exitCode, refusalFailure, type ExitCode } from '../../../core/failure.ts';
 import { alarmsReply, maintenancePath } from '../../../core/protocol/maintenance.ts';
 import { findWritableMemberNode } from '../../cluster/inspect-cluster.ts';
@@ -95,7 +96,11 @@ function show(
   ];
   const nexts = alarms.map(({ next, isOver }) => (isOver ? 'kubectl etcd alarm disarm' : next));
   const table = alarms.length === 0 ? [] : ['', ...renderTable(columns, alarms, terminal), ''];
-  const lines = [`${name}: ${headline}`, ...table, ...[...new Set(nexts)].map((next) => `Next: ${next ?? ''}`)];
+  const lines = [
+    `${name}: ${headline}`,
+    ...table,
+    ...[...distinctMessages(nexts)].map((next) => `Next: ${next ?? ''}`),
+  ];
   terminal.printAdvice(lines.map((line) => `${line}\n`).join(''));
 }
 

@@ -1,14 +1,14 @@
 import { autoRenewalPath } from '../../../core/access/auto-renewal.ts';
 import { accessState, broadcastReply } from '../../../core/access/messages.ts';
 import { accessApiPaths } from '../../../core/access/paths.ts';
-import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
+import { advise, exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
 import { askAnyAgent, askEachAgent } from '../../connect/agent/ask-agents.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { renewalDueDays } from '../../repairs/certs/automatic.ts';
 import { inspectForRenewal, draftRenewalOf } from '../../repairs/certs/renew.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
-import { joinWithNewlines } from '../../report/text.ts';
+import { joinMessageLines } from '../../report/text.ts';
 import { review } from '../../safety/review.ts';
 
 /** `certs auto`: turns the automatic renewal on or off, and shows the setting. */
@@ -45,11 +45,11 @@ export async function runCertsAuto(
   });
   const answer = enabled
     ? `Automatic renewal is on: each node renews its certificates ${renewalDueDays} days before they expire`
-    : 'Automatic renewal is off; to turn it on: kubectl etcd certs auto on';
-  terminal.print(
+    : advise`Automatic renewal is off; to turn it on: $ kubectl etcd certs auto on`;
+  terminal.printAdvice(
     format === 'json' || format === 'yaml'
       ? formatValue({ enabled, dueDays: renewalDueDays, notApplied }, format)
-      : joinWithNewlines([answer, ...notApplied.map(({ node, why }) => `  not on ${node}: ${why}`)]),
+      : joinMessageLines([answer, ...notApplied.map(({ node, why }) => `  not on ${node}: ${why}`)]),
   );
   return notApplied.length === 0 ? exitCode.done : exitCode.degraded;
 }

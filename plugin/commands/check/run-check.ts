@@ -54,7 +54,9 @@ export async function runCheck({ flags, context, open }: CommandInput<CheckFlags
   const { cluster, etcd } = connection;
   const next = withEtcdFlag('kubectl etcd doctor', etcd);
   terminal.print(
-    format === 'table' ? tableOf(checks, cluster.name, next) : formatValue({ cluster: cluster.name, checks }, format),
+    format === 'table'
+      ? tableOf(checks, cluster.name, String(next))
+      : formatValue({ cluster: cluster.name, checks }, format),
   );
   return exitCodeOfChecks(checks);
 }

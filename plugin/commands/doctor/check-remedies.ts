@@ -2,6 +2,7 @@
 import { PassThrough, Writable } from 'node:stream';
 import { stepRunsAnyCommand, type AdviceStep, type Advice, adviceText } from '../../../core/advice.ts';
 import { Failure, catchFailure, type ExitCode } from '../../../core/failure.ts';
+import type { Reason } from '../../../core/reasons.ts';
 import { SerialQueue } from '../../../core/serial-queue.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import type { CommandContext, CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
@@ -108,7 +109,7 @@ function checkableCommand(step: AdviceStep): AdviceStep[] {
  * These failures are about the caller, not the cluster: someone with more permissions or an access file could run the
  * remedy.
  */
-const ofCaller = new Set(['role-forbids', 'forbidden', 'no-way-past-api-server']);
+const ofCaller = new Set<Reason>(['role-forbids', 'forbidden', 'no-way-past-api-server']);
 
 /**
  * Tries each remedy and suggested command with `--dry-run`, and keeps those that pass, best first. A refused command is

@@ -1,6 +1,6 @@
 /** Diagnoses the cluster for `doctor --fix`, once whatever is starting has had time to start. */
 import { setTimeout as sleep } from 'node:timers/promises';
-import { Failure, catchFailure } from '../../../core/failure.ts';
+import { Failure, catchFailure, isOneOf } from '../../../core/failure.ts';
 import { keepPolling, pollUntil } from '../../../core/poll.ts';
 import { runnableRemedies } from './check-remedies.ts';
 import type { DiagnosisResult } from './diagnosis-result.ts';
@@ -53,7 +53,7 @@ async function oncePermitted({ inspectAndDiagnose, context: { signal } }: Inspec
   return await pollUntil({ timeoutMs: settlesWithinMs, intervalMs: 500, signal }, async (hasTimedOut) => {
     const diagnosed = await catchFailure(inspectAndDiagnose());
     if (!(diagnosed instanceof Failure)) return diagnosed;
-    if (!['forbidden', 'api-starting'].includes(diagnosed.reason) || hasTimedOut()) throw diagnosed;
+    if (!isOneOf(diagnosed.reason, 'forbidden', 'api-starting') || hasTimedOut()) throw diagnosed;
     return keepPolling;
   });
 }

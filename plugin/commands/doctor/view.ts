@@ -1,5 +1,13 @@
-import { type AdviceStep, adviceLines, distinctSteps, stepRunsAnyCommand } from '../../../core/advice.ts';
+import {
+  type AdviceStep,
+  adviceLines,
+  distinctSteps,
+  stepRunsAnyCommand,
+  mapText,
+  type Message,
+} from '../../../core/advice.ts';
 import { omitUndefined } from '../../../core/defined.ts';
+import { advise } from '../../../core/failure.ts';
 import { type CauseGroup, groupByCause } from '../../diagnosis/causes.ts';
 import type { Diagnosis } from '../../diagnosis/diagnose.ts';
 import type { Severity, ReportedFinding } from '../../diagnosis/finding.ts';
@@ -7,7 +15,14 @@ import { formatRemedyCommand, reportRemedy } from '../../diagnosis/remedy.ts';
 import { formatCount } from '../../report/counted.ts';
 import { adaptGlyphsToLocale } from '../../report/glyphs.ts';
 import { formatValue, type OutputFormat } from '../../report/output.ts';
-import { toSingleLine, noColors, type Colorizer, type Style, joinWithNewlines } from '../../report/text.ts';
+import {
+  toSingleLine,
+  noColors,
+  type Colorizer,
+  type Style,
+  joinMessageLines,
+  toSingleLineMessage,
+} from '../../report/text.ts';
 import { runnableRemedies } from './check-remedies.ts';
 import type { AttemptedRemedy } from './fix.ts';
 
@@ -19,7 +34,7 @@ const indent = ' '.repeat(10);
 export function renderDiagnosis(
   diagnosis: Diagnosis & { readonly ran?: readonly AttemptedRemedy[] },
   { format, paint = noColors }: { readonly format: OutputFormat; readonly paint?: Colorizer },
-): string {
+): Message {
   if (format === 'json' || format === 'yaml') {
     const findings = diagnosis.findings.map((each) => ({
       ...each,
@@ -44,7 +59,7 @@ export function renderDiagnosis(
       : ['', `${formatCount(folded.length, 'note')} can wait. Add -o wide to see everything.`]),
     ...(diagnosis.controlPlaneWorks === true && diagnosis.critical === 0 ? ['', outOfScope] : []),
   ];
-  return adaptGlyphsToLocale(joinWithNewlines([...lines, ...(diagnosis.ran ?? []).flatMap(ranLines)]));
+  return mapText(joinMessageLines([...lines, ...(diagnosis.ran ?? []).flatMap(ranLines)]), adaptGlyphsToLocale);
 }
 
 type Group = CauseGroup<ReportedFinding>;
@@ -107,14 +122,14 @@ function headline({ cluster, quorum }: Diagnosis, groups: readonly Group[]): str
   return [`${name}: no problems found (${members})`, ...notes].join('; ');
 }
 
-function stepLines(step: AdviceStep, at: number, all: readonly AdviceStep[]): string[] {
+function stepLines(step: AdviceStep, at: number, all: readonly AdviceStep[]): Message[] {
   const mark = all.length === 1 ? '->' : `${at + 1}.`;
   return adviceLines(step).map(
-    (line, row) => `${indent}${row === 0 ? mark : ' '.repeat(mark.length)} ${toSingleLine(line)}`,
+    (line, row) => advise`${indent}${row === 0 ? mark : ' '.repeat(mark.length)} ${toSingleLineMessage(line)}`,
   );
 }
 
-function linesOf(finding: ReportedFinding, paint: Colorizer): string[] {
+function linesOf(finding: ReportedFinding, paint: Colorizer): Message[] {
   const { severity, what, evidence, advice } = finding;
   return [
     `${paint(styles[severity], severity.toUpperCase())}${indent.slice(severity.length)}${toSingleLine(what)}`,

@@ -1,5 +1,5 @@
 import { clusterOf } from '../../cluster/cluster.ts';
-import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
+import { exitCode, Failure, type ExitCode, isOneOf } from '../../../core/failure.ts';
 import { membersReply, type MembersReply } from '../../../core/protocol/messages.ts';
 import { agentApiPath } from '../../../core/protocol/paths.ts';
 import { authRequiredText } from '../../../core/protocol/wants-user.ts';
@@ -98,7 +98,7 @@ async function listed(open: () => Promise<ClusterConnection>, { terminal, signal
   try {
     return readMembership(inspection);
   } catch (thrown) {
-    if (!(thrown instanceof Failure) || !['no-quorum', 'two-clusters', 'etcd-wants-user'].includes(thrown.reason))
+    if (!(thrown instanceof Failure) || !isOneOf(thrown.reason, 'no-quorum', 'two-clusters', 'etcd-wants-user'))
       throw thrown;
     terminal.note(`warning: ${thrown.message}`);
     const view = await largestView(inspection, connection, signal);

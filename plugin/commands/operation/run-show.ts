@@ -1,4 +1,5 @@
-import { exitCode, type ExitCode } from '../../../core/failure.ts';
+import type { Message } from '../../../core/advice.ts';
+import { advise, exitCode, type ExitCode } from '../../../core/failure.ts';
 import type { StepState } from '../../../core/operation/state.ts';
 import {
   operationToJsonOutput,
@@ -13,7 +14,7 @@ import {
 } from '../../operation/resume/find-operation.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { renderTable } from '../../report/table.ts';
-import { joinWithNewlines } from '../../report/text.ts';
+import { joinMessageLines } from '../../report/text.ts';
 import { formatDuration } from '../../report/units.ts';
 
 /** `operation show` */
@@ -34,7 +35,7 @@ export async function runShow(options: OperationCommandInput): Promise<ExitCode>
   return exitCode.done;
 }
 
-function showLines(operation: MergedOperation): string {
+function showLines(operation: MergedOperation): Message {
   const { plan, journals, state, open } = operation;
   const times = phaseTimes(plan, journals);
   // In a closed operation, show pending steps as "not started".
@@ -57,7 +58,7 @@ function showLines(operation: MergedOperation): string {
         : [],
     ),
   );
-  return joinWithNewlines([
+  return joinMessageLines([
     `${plan.id}   ${plan.title}   ${describeOperationState(operation)}`,
     `by ${plan.by} at ${plan.createdAt}, cluster ${plan.cluster.name}`,
     '',
@@ -75,7 +76,9 @@ function showLines(operation: MergedOperation): string {
       : [
           '',
           'Still to do:',
-          ...(plan.aftermath ?? []).map(({ what, next }) => `  ${what}${next === undefined ? '' : `: ${next}`}`),
+          ...(plan.aftermath ?? []).map(
+            ({ what, next }) => advise`  ${what}${next === undefined ? '' : advise`: ${next}`}`,
+          ),
         ]),
     ...(failures.length === 0 ? [] : ['', 'What failed:', ...failures.map((line) => `  ${line}`)]),
   ]);

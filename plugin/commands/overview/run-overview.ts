@@ -20,7 +20,7 @@ export async function runOverview(context: CommandContext, help: () => string): 
     if (!(thrown instanceof Failure) || thrown.reason !== 'no-kubeconfig') throw thrown;
     terminal.print(`${help()}\n`);
     terminal.note(advise`No cluster yet: ${thrown.what}. With a kubeconfig: $ kubectl etcd install`);
-    terminal.note(`Or, ${await (await import('../../deliver/machines/ways-in.ts')).connectionAdvice(undefined)}`);
+    terminal.note(advise`Or, ${await (await import('../../deliver/machines/ways-in.ts')).connectionAdvice(undefined)}`);
     return exitCode.done;
   }
   if (found.unsupported !== undefined) {
@@ -31,7 +31,7 @@ export async function runOverview(context: CommandContext, help: () => string): 
   if (found.nodes.every(({ agent }) => agent === undefined)) {
     const count = `${found.nodes.length} control-plane ${found.nodes.length === 1 ? 'node' : 'nodes'}`;
     terminal.print(`CLUSTER ${found.cluster.name}   ${count.toUpperCase()}, NO AGENTS YET\n\n`);
-    terminal.print('Next: kubectl etcd install\n');
+    terminal.printAdvice(advise`Next: $ kubectl etcd install\n`);
     return exitCode.done;
   }
   const [exit, backups] = await Promise.all([
@@ -39,7 +39,7 @@ export async function runOverview(context: CommandContext, help: () => string): 
     fetchBackupStates(found, context.signal),
   ]);
   if (found.toInstall !== undefined) {
-    if (exit === exitCode.done) terminal.print('\nNext: kubectl etcd install\n');
+    if (exit === exitCode.done) terminal.printAdvice(advise`\nNext: $ kubectl etcd install\n`);
     return exit;
   }
   if (backups.states.length > 0 && newestVerifiedRestorePoint(backups.states) === undefined)

@@ -1,4 +1,3 @@
-import { adviceText } from '../../../core/advice.ts';
 import type { ScheduleAssessment } from '../../../core/backup/assess.ts';
 import type { RunRecord } from '../../../core/backup/node-state.ts';
 import type { BackupProblemKind, BackupVerdict } from '../../../core/backup/verdict.ts';
@@ -103,7 +102,7 @@ function drillCell(run: RunRecord | null, age: (time: string) => string): Cell {
 
 function problemBlocks(judged: BackupVerdict, nowMs: number): string[][] {
   return judged.problems.map((problem) => {
-    const details = [...evidenceOf(problem, judged, nowMs), ...problem.next.map((step) => `next: ${adviceText(step)}`)];
+    const details = [...evidenceOf(problem, judged, nowMs), ...problem.next.map((step) => `next: ${step}`)];
     return [problem.what, ...details.map((line) => `  ${line}`)];
   });
 }

@@ -3,7 +3,6 @@ import { resolve } from 'node:path';
 import { exitCode, type ExitCode } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
 import { formatNodeFileUrl } from '../../../core/protocol/found-backups.ts';
-import { missingFullSnapshotMessage } from '../../../core/snapshot/increment/chain.ts';
 import { parseStoreUrl } from '../../../core/store/parse-store-url.ts';
 import { storeNamePattern } from '../../../core/store/store-name.ts';
 import { backupName, describeBackup } from '../../../core/survey/describe.ts';
@@ -163,19 +162,19 @@ function listedOf(
   const { manifest, sizeBytes } = entry;
   const { increment } = manifest;
   const links = increment === undefined ? [] : linksOf({ store, name, manifest });
-  const problem = typeof links === 'string' ? links : null;
+  const problem = 'why' in links ? links.why : null;
   return {
     name,
     node,
     time: manifest.time,
     sizeBytes,
     // An increment's missing base may still be uploading.
-    state: problem === null ? 'complete' : problem.startsWith(missingFullSnapshotMessage) ? 'unfinished' : 'broken',
+    state: !('why' in links) ? 'complete' : links.file === undefined ? 'unfinished' : 'broken',
     problem,
     increment:
       increment === undefined
         ? null
-        : { after: increment.after?.name ?? null, base: typeof links === 'string' ? null : (links[0]?.name ?? null) },
+        : { after: increment.after?.name ?? null, base: 'why' in links ? null : (links[0]?.name ?? null) },
     plainBytes: manifest.sizeBytes,
     revision: manifest.revision,
     keys: manifest.keys ?? null,

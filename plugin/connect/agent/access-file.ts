@@ -2,8 +2,10 @@ import { stat } from 'node:fs/promises';
 import { dirname, resolve } from 'node:path';
 import * as v from 'valibot';
 import { readCertificate } from '../../../core/access/read-certificate.ts';
+import type { Message } from '../../../core/advice.ts';
 import { Failure, messageOf, systemErrorCode, wrongUsageFailure } from '../../../core/failure.ts';
 import { readTextFile } from '../../../core/files/text-file.ts';
+import type { Reason } from '../../../core/reasons.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import {
   accessFileVersion,
@@ -120,6 +122,6 @@ function unreadable(path: string, why: string, next = `${nameAnother}; ${howToRe
 }
 
 /** A bad access file is a usage error, not a problem with the cluster. */
-function refused(reason: string, details: { what: string; why?: string; next: string }): Failure {
+function refused(reason: Reason, details: { what: string; why?: string; next: Message }): Failure {
   return wrongUsageFailure({ reason, ...details });
 }

@@ -5,7 +5,7 @@ import type * as v from 'valibot';
 import { advise, Failure } from '../../../core/failure.ts';
 import { ChunkQueue } from '../../../core/protocol/chunk-queue.ts';
 import { decodeJson } from '../../../core/protocol/decode.ts';
-import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
+import { adviceToRecord, failureFromRecord } from '../../../core/protocol/failure-record.ts';
 import { failureRecord } from '../../../core/protocol/messages.ts';
 import { etcdAddressQueryParam } from '../../../core/protocol/paths.ts';
 import { sendChunk } from '../../../core/protocol/send-piece.ts';
@@ -13,7 +13,7 @@ import { upgradeAgentsAdvice } from '../../../core/upgrade-advice.ts';
 import { AgentConnection } from './agent-connection.ts';
 
 const largestJsonBytes = 8 * 1024 * 1024;
-const olderAgent = { why: 'the agent is older than this plugin', next: upgradeAgentsAdvice };
+const olderAgent = { why: 'the agent is older than this plugin', ...adviceToRecord(upgradeAgentsAdvice) };
 
 export interface StreamingResponse {
   readonly headers: IncomingHttpHeaders;

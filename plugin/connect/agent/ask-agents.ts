@@ -1,6 +1,7 @@
 import type * as v from 'valibot';
 import { omitUndefined } from '../../../core/defined.ts';
 import { advise, Failure } from '../../../core/failure.ts';
+import type { Reason } from '../../../core/reasons.ts';
 import type { RequestBody } from './agent-session.ts';
 import { nodesWithAgent, openShortRequestSession, type ClusterNodeInfo, type ClusterConnection } from './connection.ts';
 
@@ -75,7 +76,7 @@ export function isForbidden(thrown: unknown): thrown is Failure & { readonly rea
 }
 
 /** Failures specific to one agent, such as being unreachable or not enrolled. Another agent may succeed. */
-const isWorthAskingAnother = new Set([
+const isWorthAskingAnother = new Set<Reason>([
   'no-agent',
   'no-pod',
   'agent-unreachable',

@@ -1,6 +1,6 @@
 import type { Duplex } from 'node:stream';
 import type { ApiServerRecord } from '../../../core/access/register.ts';
-import { Failure, wrongUsageFailure } from '../../../core/failure.ts';
+import { advise, Failure, wrongUsageFailure, isOneOf } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
 import type { SshLogin } from '../ssh/logins.ts';
 import type { AgentSession } from './agent-session.ts';
@@ -152,7 +152,12 @@ export async function openSession(
   signal: AbortSignal,
 ): Promise<AgentSession> {
   if (node.agent === undefined)
-    throw new Failure({ reason: 'no-agent', what: 'there is no agent', node: node.name, next: 'kubectl etcd install' });
+    throw new Failure({
+      reason: 'no-agent',
+      what: 'there is no agent',
+      node: node.name,
+      next: advise`$ kubectl etcd install`,
+    });
   const timeout = AbortSignal.timeout(openWithinMs);
   try {
     const idle = signal.aborted ? undefined : getIdleConnectionPool(connection.open);
@@ -167,7 +172,7 @@ export async function openSession(
       reason: 'agent-silent',
       what: `the agent cannot be reached within ${openWithinMs / 1000} s`,
       node: node.name,
-      next: 'check that the node is Ready: kubectl get nodes; check that its agent pod is running: kubectl -n kubectl-etcd get pods -o wide',
+      next: advise`check that the node is Ready: $ kubectl get nodes; check that its agent pod is running: $ kubectl -n kubectl-etcd get pods -o wide`,
       cause: thrown,
     });
   }
@@ -185,7 +190,7 @@ export async function openShortRequestSession(
 
 /** Whether an exec failed on its way through the API server, the kubelet or the pod. The agent may still be healthy. */
 export function isExecTransportFailure({ reason }: Failure): boolean {
-  return ['exec-refused', 'agent-gone', 'agent-not-answering', 'link-lost', 'api-unreachable'].includes(reason);
+  return isOneOf(reason, 'exec-refused', 'agent-gone', 'agent-not-answering', 'link-lost', 'api-unreachable');
 }
 
 /** Loads HTTP/2 lazily: it takes 10 ms, which can overlap with opening the connection. */

@@ -3,7 +3,7 @@ import type { DialCredentials } from '../../../core/access/dial.ts';
 import { accessState, temporaryCertificateReply, type AccessState } from '../../../core/access/messages.ts';
 import { accessApiPaths } from '../../../core/access/paths.ts';
 import { activeNodeRecords } from '../../../core/access/register.ts';
-import { Failure, systemErrorCode } from '../../../core/failure.ts';
+import { advise, Failure, systemErrorCode } from '../../../core/failure.ts';
 import { AgentSession } from './agent-session.ts';
 import type { ClusterConnection, ConnectionBy } from './connection.ts';
 import { abortable, dialAddress, clusterNodeFromAddress } from './dial-place.ts';
@@ -33,7 +33,7 @@ export async function findLocalNode(socketPath: string, signal: AbortSignal): Pr
     const code = systemErrorCode(thrown.cause);
     if (code === 'ENOENT' || code === 'ENOTDIR') return undefined;
     if (code === 'EACCES' || code === 'EPERM') throw notRoot(socketPath, thrown);
-    throw new Failure({ ...details(thrown), next: 'on this node: systemctl status kubectl-etcd-agent' });
+    throw new Failure({ ...details(thrown), next: advise`on this node: $ systemctl status kubectl-etcd-agent` });
   }
 }
 
@@ -99,7 +99,7 @@ function notRoot(socketPath: string, cause: Failure): Failure {
     reason: 'not-root',
     what: `only root can use this node's agent, on ${socketPath}`,
     why: cause.why,
-    next: 'run it again as root: sudo /usr/local/bin/kubectl-etcd ...',
+    next: advise`run it again as root: $ sudo /usr/local/bin/kubectl-etcd ...`,
     cause,
   });
 }

@@ -1,6 +1,6 @@
 import type { IncomingMessage } from 'node:http';
 import * as v from 'valibot';
-import { advise, Failure } from '../../../core/failure.ts';
+import { advise, Failure, isOneOf } from '../../../core/failure.ts';
 import { rbacAdvice } from './permission.ts';
 
 /** Printed by a pod that is still waiting for the agent's program (plugin/commands/install/without-image.yaml). */
@@ -15,7 +15,7 @@ export function isPodWaitingForAgentBinary(answer: unknown): boolean {
 /** Whether `install` would help. */
 export function isAgentMissing(answer: unknown): boolean {
   return (
-    isPodWaitingForAgentBinary(answer) || (answer instanceof Failure && ['no-agent', 'no-pod'].includes(answer.reason))
+    isPodWaitingForAgentBinary(answer) || (answer instanceof Failure && isOneOf(answer.reason, 'no-agent', 'no-pod'))
   );
 }
 

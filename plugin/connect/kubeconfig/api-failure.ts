@@ -1,6 +1,6 @@
 import * as v from 'valibot';
-import { inLines } from '../../../core/advice.ts';
-import { advise, Failure, messageOf } from '../../../core/failure.ts';
+import { inLines, type Message } from '../../../core/advice.ts';
+import { advise, Failure, messageOf, isOneOf } from '../../../core/failure.ts';
 import { connectionAdvice } from '../../../core/system-advice.ts';
 import { connectionCauseOf, isConnectionError } from '../../../core/system-errors.ts';
 import { rbacAdvice } from '../agent/permission.ts';
@@ -63,7 +63,7 @@ export function apiFailure(thrown: unknown, doing: string, server: string): Fail
     reason: 'api-error',
     what: `the API server cannot ${doing}`,
     why,
-    next: 'for details, run the command again with -v',
+    next: verboseAdvice,
     cause: thrown,
   });
 }
@@ -110,7 +110,7 @@ export async function withApiServerRequiredHint<Result>(what: string, act: () =>
 /** Whether the API server is unreachable or unable to serve. A refusal or a bad certificate counts as an answer. */
 export function isNoResponseFailure(thrown: unknown): thrown is Failure {
   if (!(thrown instanceof Failure)) return false;
-  if (['api-unreachable', 'api-starting', 'etcd-behind-api-empty', 'etcd-behind-api-silent'].includes(thrown.reason))
+  if (isOneOf(thrown.reason, 'api-unreachable', 'api-starting', 'etcd-behind-api-empty', 'etcd-behind-api-silent'))
     return true;
   return thrown.reason === 'api-error' && thrown.cause instanceof ApiStatusError && thrown.cause.code >= 500;
 }
@@ -135,3 +135,6 @@ function messageIn(body: string): string | undefined {
     return body.trim() === '' ? undefined : body.slice(0, 300);
   }
 }
+
+/** The advice for a response that we can't explain. */
+export const verboseAdvice: Message = advise`for details, run the command again with -v`;

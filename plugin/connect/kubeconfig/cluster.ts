@@ -3,7 +3,7 @@ import * as v from 'valibot';
 import { declarationAnnotation } from '../../../core/access/declaration.ts';
 import { autoEnrollVariable, clusterNameAnnotation } from '../../../core/access/names.ts';
 import { compareNames } from '../../../core/compare-names.ts';
-import { Failure, catchFailure, messageOf, refusalFailure } from '../../../core/failure.ts';
+import { advise, Failure, catchFailure, messageOf, refusalFailure } from '../../../core/failure.ts';
 import { clusterName } from '../../../core/protocol/names.ts';
 import type { ClusterNodeInfo } from '../agent/connection.ts';
 import type { ExecTarget } from '../agent/exec-stream.ts';
@@ -327,7 +327,7 @@ async function stillStartingFailure(config: KubeConfig, signal: AbortSignal): Pr
     reason: 'api-starting',
     what: `API server ${config.getCurrentCluster()?.server ?? ''} is still starting`,
     why: 'it denies requests until it has read the RBAC roles from etcd',
-    next: 'try again in a few seconds; if it stays like this, run on a control-plane node:\nsudo /usr/local/bin/kubectl-etcd doctor',
+    next: advise`try again in a few seconds; if it stays like this, run on a control-plane node:\n$ sudo /usr/local/bin/kubectl-etcd doctor`,
   });
 }
 
@@ -357,13 +357,13 @@ function noControlPlaneRefusal(workers: readonly Node[] = []): Failure {
     return refusalFailure({
       reason,
       what: 'this is a k0s cluster whose controllers are not Kubernetes nodes, so no pod can run on them',
-      next: 'if they store their data in etcd, install the agents over SSH:\nkubectl etcd install --ssh root@CONTROLLER1,root@CONTROLLER2,root@CONTROLLER3',
+      next: advise`if they store their data in etcd, install the agents over SSH:\n$ kubectl etcd install --ssh root@CONTROLLER1,root@CONTROLLER2,root@CONTROLLER3`,
     });
   return refusalFailure({
     reason,
     what: 'Kubernetes lists no control-plane nodes in this cluster',
     why: 'no node has the label node-role.kubernetes.io/control-plane or node-role.kubernetes.io/master; managed clusters hide theirs',
-    next: 'in a managed cluster the provider runs etcd. Otherwise label the nodes that run etcd, or install over SSH:\nkubectl etcd install --ssh root@HOST1,root@HOST2,root@HOST3',
+    next: advise`in a managed cluster the provider runs etcd. Otherwise label the nodes that run etcd, or install over SSH:\n$ kubectl etcd install --ssh root@HOST1,root@HOST2,root@HOST3`,
   });
 }
 
@@ -375,7 +375,7 @@ function unsupportedClusterFailure(nodes: readonly Node[]): Failure | undefined 
       reason: 'unsupported-cluster',
       what: 'the control-plane nodes run Talos, which allows no agent on the host',
       why: 'Talos runs etcd itself; kubectl etcd snapshot verify, objects and get can read its snapshots',
-      next: 'take a snapshot with Talos:\ntalosctl -n IP etcd snapshot FILE',
+      next: advise`take a snapshot with Talos:\n$ talosctl -n IP etcd snapshot FILE`,
     });
   // k3s labels every server that runs its embedded etcd.
   const lacksEtcd = (node: Node) =>
@@ -392,7 +392,7 @@ function k3sWithoutEtcd(servers: readonly Node[]): Failure {
     return refusalFailure({
       reason: 'unsupported-cluster',
       what: 'this k3s cluster uses an external datastore, not the embedded etcd',
-      next: "back up a SQL database with its own tools. If it is etcd, install the agents on etcd's machines:\nkubectl etcd install --ssh root@ETCD1,root@ETCD2,root@ETCD3",
+      next: advise`back up a SQL database with its own tools. If it is etcd, install the agents on etcd's machines:\n$ kubectl etcd install --ssh root@ETCD1,root@ETCD2,root@ETCD3`,
     });
   return refusalFailure({
     reason: 'unsupported-cluster',

@@ -3,6 +3,7 @@ import { devNull, homedir } from 'node:os';
 import { delimiter, join } from 'node:path';
 import type { Message } from '../../../core/advice.ts';
 import { advise, wrongUsageFailure, type Failure } from '../../../core/failure.ts';
+import type { Reason } from '../../../core/reasons.ts';
 import type { CommandContext, ConnectionFlags } from '../context.ts';
 import { apiFailure } from './api-failure.ts';
 import type { KubeConfig } from './client-node.ts';
@@ -187,7 +188,7 @@ function byName<Named extends { readonly name: string }>(
   return all.find((one) => one.name === name);
 }
 
-function usage(reason: string, what: string, next: Message): Failure {
+function usage(reason: Reason, what: string, next: Message): Failure {
   return wrongUsageFailure({ reason, what, next });
 }
 

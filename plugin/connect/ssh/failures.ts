@@ -1,8 +1,8 @@
-import { advise, Failure, refusalFailure } from '../../../core/failure.ts';
+import { advise, exitCode, Failure, refusalFailure } from '../../../core/failure.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import type { SshSettings } from './settings.ts';
 
-const notKnown = 'is not known yet';
+class UnknownHostKeyFailure extends Failure {}
 
 /** ssh exits with 255 whatever went wrong, so only its messages tell the causes apart. They are never translated. */
 export function loginFailure(settings: SshSettings, stderr: string): Failure {
@@ -34,14 +34,17 @@ export function hostKeyFailure(
       'has changed: a different machine, or someone is intercepting the connection',
       `if it was reinstalled: ${quotedCommand`ssh-keygen -R ${knownAs}`}, then ${sshTo(destination)}`,
     ],
-    unknown: [notKnown, `compare it, then answer yes: ${sshTo(destination)}`],
+    unknown: ['is not known yet', advise`compare it, then answer yes: $ ${sshTo(destination)}`],
   }[state];
-  return refusalFailure({ reason: 'ssh-host-key', what: `the host key of ${host} ${problem}`, why, next });
+  const details = { reason: 'ssh-host-key', what: `the host key of ${host} ${String(problem)}`, why, next } as const;
+  return state === 'unknown'
+    ? new UnknownHostKeyFailure({ ...details, exit: exitCode.refused })
+    : refusalFailure(details);
 }
 
 /** Whether the host key has changed or was revoked. */
-export function isDistrusted({ reason, what }: Failure): boolean {
-  return reason === 'ssh-host-key' && !what.endsWith(notKnown);
+export function isDistrusted(failure: Failure): boolean {
+  return failure.reason === 'ssh-host-key' && !(failure instanceof UnknownHostKeyFailure);
 }
 
 /** Whether ssh has skipped a key file that the built-in client may accept, such as a mounted Secret with mode 0644. */

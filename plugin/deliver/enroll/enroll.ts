@@ -14,7 +14,7 @@ import {
 } from '../../../core/access/register.ts';
 import { mayHaveEtcdMachines } from '../../../core/cluster-view/etcd-machines.ts';
 import { nodeByAddress, type NodeAddresses } from '../../../core/cluster-view/node-of-member.ts';
-import { Failure, refusalFailure } from '../../../core/failure.ts';
+import { advise, Failure, refusalFailure } from '../../../core/failure.ts';
 import { agentReport, membersReply, type AgentReport, type MembersReply } from '../../../core/protocol/messages.ts';
 import { membersFromAnyEndpointPath, agentApiPath } from '../../../core/protocol/paths.ts';
 import { askAgent, askEachAgent } from '../../connect/agent/ask-agents.ts';
@@ -177,7 +177,7 @@ function refuseTwoAuthorities(enrolled: readonly { readonly node: string; readon
     reason: 'two-authorities',
     what: 'the agents belong to different kubectl-etcd installations',
     why: groups.map(([fingerprint, nodes]) => `${nodes.join(', ')}: CA ${fingerprint.slice(0, 16)}`).join('; '),
-    next: 'give all of them a new CA, which invalidates all access files: kubectl etcd access replace-ca',
+    next: advise`give all of them a new CA, which invalidates all access files: $ kubectl etcd access replace-ca`,
   });
 }
 

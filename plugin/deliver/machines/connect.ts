@@ -2,7 +2,7 @@ import { once as nextEvent } from 'node:events';
 import { connect } from 'node:net';
 import { defaultAgentPort } from '../../../core/access/names.ts';
 import { omitUndefined } from '../../../core/defined.ts';
-import { Failure, refusalFailure } from '../../../core/failure.ts';
+import { advise, Failure, refusalFailure, nothingTouched } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
 import type { ClusterNodeInfo, ClusterConnection } from '../../connect/agent/connection.ts';
 import { connectThroughAgent } from '../../connect/agent/from-node.ts';
@@ -98,7 +98,7 @@ function notLoggedIn({ name, why, needsLogin }: UnknownNode, found: FoundMachine
     what: "cannot log in over SSH, so the node's state is unknown",
     node: name,
     why,
-    next: `${step}: kubectl etcd doctor ${suggestedSshFlag(found)}`,
+    next: advise`${step}: $ ${`kubectl etcd doctor ${suggestedSshFlag(found)}`}`,
   });
 }
 
@@ -168,7 +168,7 @@ export async function assertNoExistingAgents(found: FoundMachines, signal: Abort
     reason: 'other-agents',
     what: `${other} already has an agent, and new agents must be enrolled through that agent`,
     why: `its port ${defaultAgentPort} answers, but the SSH login there fails`,
-    next: `nothing was touched; run the command from a machine that can log in to ${other} over SSH, with:\n${suggestedSshFlag(found)}`,
+    next: advise`${nothingTouched}; run the command from a machine that can log in to ${other} over SSH, with:\n${suggestedSshFlag(found)}`,
   });
 }
 

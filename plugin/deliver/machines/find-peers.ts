@@ -2,6 +2,7 @@
 import { Failure, catchFailure, formatFailureSummary } from '../../../core/failure.ts';
 import { peersReply, type Peer, type PeersReply } from '../../../core/protocol/messages.ts';
 import { agentApiPath } from '../../../core/protocol/paths.ts';
+import type { Reason } from '../../../core/reasons.ts';
 import { hostOf, isLoopback } from '../../../core/url.ts';
 import type { ClusterNodeInfo } from '../../connect/agent/connection.ts';
 import type { SshLogin } from '../../connect/ssh/agent-behind.ts';
@@ -11,7 +12,7 @@ import type { Machine } from './machine.ts';
 import type { MachineConnections } from './machines.ts';
 
 const answersWithinMs = 20_000;
-const turnedAway: readonly string[] = ['ssh-host-key', 'ssh-refused', 'no-root'];
+const turnedAway: readonly Reason[] = ['ssh-host-key', 'ssh-refused', 'no-root'];
 
 /** A node that has a member, but that we could not log in to. Nothing is known about its state. */
 export interface UnknownNode extends Pick<ClusterNodeInfo, 'name' | 'addresses'> {

@@ -1,6 +1,8 @@
 /** Advice on how to reach a cluster that has no agents, for where the user is. */
 import { existsSync } from 'node:fs';
 import { delimiter, join } from 'node:path';
+import { inLines, type Message } from '../../../core/advice.ts';
+import { advise } from '../../../core/failure.ts';
 import { quotedCommand, userCommand } from '../../../core/shell.ts';
 import { hostOf, isLoopback } from '../../../core/url.ts';
 import { guessSshDestinations } from '../../connect/ssh/guess-destinations.ts';
@@ -29,17 +31,17 @@ export async function connectionFlagsHint(found: FoundMachines): Promise<string 
  * How to get in when the API server and the agents are out of reach.
  * @param apiServer the kubeconfig's URL. Its host is often a control-plane node.
  */
-export async function connectionAdvice(apiServer: string | undefined, command = 'doctor --fix'): Promise<string> {
+export async function connectionAdvice(apiServer: string | undefined, command = 'doctor --fix'): Promise<Message> {
   if (isControlPlaneNode() && !isRoot())
-    return `this machine is a control-plane node, so run the command as root:\nsudo ${await ownCommand()} ${command}`;
+    return advise`this machine is a control-plane node, so run the command as root:\n$ ${`sudo ${await ownCommand()} ${command}`}`;
   const host =
     apiServer === undefined || !URL.canParse(apiServer) || isLoopback(apiServer) ? 'NODE' : hostOf(apiServer);
-  return [
+  return inLines([
     'if the cluster is down, connect to a control-plane node over SSH (nothing has to be installed there):',
-    `kubectl etcd ${command} ${quotedCommand`--ssh ${guessSshDestinations([{ name: host, addresses: [] }])}`}`,
+    advise`$ ${`kubectl etcd ${command} ${quotedCommand`--ssh ${guessSshDestinations([{ name: host, addresses: [] }])}`}`}`,
     'without SSH, unpack the Linux archive on a control-plane node, and run there:',
-    `sudo ./kubectl-etcd ${command}`,
-  ].join('\n');
+    advise`$ ${`sudo ./kubectl-etcd ${command}`}`,
+  ]);
 }
 
 /** The full path, because sudo has a PATH of its own. */

@@ -3,7 +3,7 @@ import { existsSync } from 'node:fs';
 import { hostname } from 'node:os';
 import type { ApiServerRecord } from '../../../core/access/register.ts';
 import { inLines } from '../../../core/advice.ts';
-import { advise, Failure } from '../../../core/failure.ts';
+import { advise, Failure, isOneOf } from '../../../core/failure.ts';
 import { defaultSocketPath } from '../../../core/protocol/paths.ts';
 import { hasSameCa } from '../../connect/agent/access-directory.ts';
 import type { CommandContext, ConnectionFlags } from '../../connect/context.ts';
@@ -56,7 +56,7 @@ function isOutOfReach(failure: Failure): boolean {
   const isLockedOut = reason === 'unauthorized' && isControlPlaneNode();
   return (
     isLockedOut ||
-    ['no-kubeconfig', 'no-way-past-api-server'].includes(reason) ||
+    isOneOf(reason, 'no-kubeconfig', 'no-way-past-api-server') ||
     isNoResponseFailure(failure) ||
     isCertificateExpiredFailure(failure)
   );

@@ -146,7 +146,7 @@ function connectionTo(
 
 /** Keeps only the cause, because the advice of exec failures is about the installed agents' pods. */
 function noAgentOn(node: string, thrown: unknown): Failure {
-  const details = { reason: 'no-pod', what: 'cannot use a temporary pod', node };
+  const details = { reason: 'no-pod', what: 'cannot use a temporary pod', node } as const;
   const { why, what } = asFailure(thrown, details);
   return new Failure({ ...details, why: why ?? what, cause: thrown });
 }

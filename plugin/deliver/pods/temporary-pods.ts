@@ -1,9 +1,8 @@
 import { randomBytes } from 'node:crypto';
 import type { Duplex } from 'node:stream';
 import * as v from 'valibot';
-import { Failure, catchFailure, formatFailureSummary } from '../../../core/failure.ts';
+import { advise, Failure, catchFailure, formatFailureSummary } from '../../../core/failure.ts';
 import { keepPolling, pollUntil } from '../../../core/poll.ts';
-import { quotedCommand } from '../../../core/shell.ts';
 import { raceAbort } from '../../../core/store/until-aborted.ts';
 import { openExecStream } from '../../connect/agent/exec-stream.ts';
 import { connectionLostFailure } from '../../connect/agent/link-failure.ts';
@@ -58,9 +57,9 @@ export class TemporaryPods implements AsyncDisposable {
     this.#created.clear();
     const failure = (await Promise.all(removals)).find((each) => each instanceof Failure);
     if (failure === undefined) return;
-    const command = quotedCommand`kubectl -n ${podNamespace} delete job ${this.#name}`;
+    const command = advise`$ kubectl -n ${podNamespace} delete job ${this.#name}`;
     this.#context.terminal.note(
-      `warning: ${formatFailureSummary(failure)}\nThe temporary pods expire in a minute. To delete them now: ${command}`,
+      advise`warning: ${formatFailureSummary(failure)}\nThe temporary pods expire in a minute. To delete them now: ${command}`,
     );
   }
 

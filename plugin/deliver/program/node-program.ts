@@ -6,7 +6,7 @@ import { access, readdir, readFile, realpath } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { pipeline } from 'node:stream/promises';
 import { promisify } from 'node:util';
-import { refusalFailure, Failure, messageOf } from '../../../core/failure.ts';
+import { advise, refusalFailure, Failure, messageOf } from '../../../core/failure.ts';
 import { readTar } from '../../../core/files/archive/read-tar.ts';
 import { streamFileChunks, streamGunzippedFile } from '../../../core/files/file-bytes.ts';
 import { libraryFolderForArch, bundledLibraryFolder, listProgramFiles } from '../../../core/files/program-files.ts';
@@ -53,7 +53,7 @@ export async function readAgentProgram(folder: string): Promise<AgentProgram> {
     throw refusalFailure({
       reason: 'no-node-program',
       what: `the agent's program for the nodes is missing from ${folder}`,
-      next: 'use the complete release archive; or use an image: kubectl etcd install --image REF',
+      next: advise`use the complete release archive; or use an image: $ kubectl etcd install --image REF`,
     });
   // One at a time: there are more files than macOS lets a process open by default.
   const files: ProgramFile[] = [];
@@ -86,7 +86,7 @@ export async function resolveNodeJsBinary(
     reason: 'no-node-for-machine',
     what: `there is no Node.js for ${machine} nodes`,
     why: 'the agent runs only on x86_64 and aarch64',
-    next: 'build an image for that architecture; then: kubectl etcd install --image REF',
+    next: advise`build an image for that architecture; then: $ kubectl etcd install --image REF`,
   });
 }
 
@@ -150,7 +150,7 @@ export async function downloadNodeJs(wanted: NodeJsPackage, directory: string): 
   throw new Failure({
     reason: 'node-altered',
     what: `${archive} does not contain Node.js`,
-    next: 'npm cache clean --force; then try again',
+    next: advise`$ npm cache clean --force; then try again`,
   });
 }
 
@@ -165,7 +165,7 @@ async function fetchPackage(specifier: string, directory: string): Promise<strin
       reason: 'node-unavailable',
       what: `cannot get ${specifier}, Node.js for another architecture`,
       why: messageOf(thrown).trim(),
-      next: 'try again where npm can reach its registry; or use a release archive of kubectl etcd, which includes Node.js',
+      next: advise`try again where npm can reach its registry; or use a release archive of kubectl etcd, which includes Node.js`,
       cause: thrown,
     });
   }
@@ -182,6 +182,6 @@ export async function checkIntegrity(file: string, integrity: string): Promise<v
       reason: 'node-altered',
       what: `${file} does not match package-lock.json`,
       why: `${algorithm} is ${found}, not ${String(expected)}`,
-      next: 'npm cache clean --force; then try again; if it still differs, do not install it',
+      next: advise`$ npm cache clean --force; then try again; if it still differs, do not install it`,
     });
 }

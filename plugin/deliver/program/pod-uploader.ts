@@ -1,5 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { advise, asFailure, type Failure } from '../../../core/failure.ts';
+import { advise, asFailure, type Failure, isOneOf } from '../../../core/failure.ts';
 import { openExecStream } from '../../connect/agent/exec-stream.ts';
 import type { ClusterNodeInfo } from '../../connect/agent/connection.ts';
 import type { KubernetesClusterClient } from '../../connect/kubeconfig/cluster.ts';
@@ -136,6 +136,6 @@ export class PodProgramUploader implements AsyncDisposable {
  */
 function isNotLetIn({ reason, why = '' }: Failure): boolean {
   return (
-    ['exec-refused', 'agent-gone'].includes(reason) || /unable to upgrade connection|error dialing backend/.test(why)
+    isOneOf(reason, 'exec-refused', 'agent-gone') || /unable to upgrade connection|error dialing backend/.test(why)
   );
 }

@@ -59,5 +59,5 @@ export const backupsUnsearchedRule: Rule = ({ foundBackups }) =>
     what: `${node} could not be searched for backups`,
     where: [node],
     evidence: [failure.message],
-    commands: failure.next === undefined ? [{ note: 'check again', args: ['doctor'] }] : [failure.next],
+    commands: failure.advice === undefined ? [{ note: 'check again', args: ['doctor'] }] : [failure.advice],
   }));

@@ -1,6 +1,8 @@
 /** Asks the planner of `restore` whether it would refuse, while there is still time to do something about it. */
-import { Failure } from '../../../core/failure.ts';
+import { splitLines } from '../../../core/advice.ts';
+import { Failure, isOneOf } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
+import type { Reason } from '../../../core/reasons.ts';
 import { clusterOfInspection } from '../../cluster/cluster.ts';
 import { deriveClusterFacts, reachableNodes } from '../../cluster/facts.ts';
 import type { Inspection } from '../../cluster/inspection.ts';
@@ -13,7 +15,8 @@ import type { Rule } from '../finding.ts';
 import { effectsOfRepair } from '../weigh-remedy.ts';
 
 /** Other rules report these. */
-const reportedElsewhere = /^(?:operation-open|node-fenced|certificate-.*)$/;
+const reportedElsewhere = (reason: Reason) =>
+  isOneOf(reason, 'operation-open', 'node-fenced') || reason.startsWith('certificate-');
 
 export const restoreWouldBeRefusedRule: Rule = (inspection) => {
   const { quorum, members } = deriveClusterFacts(inspection);
@@ -28,14 +31,14 @@ export const restoreWouldBeRefusedRule: Rule = (inspection) => {
     ...refusalsOf(inspection, nodeStates),
     ...objections.flatMap((each) => (each.level === 'refuse' ? each.failure : [])),
   ]
-    .filter(({ reason }) => !reportedElsewhere.test(reason))
-    .map(({ node, what, why, next }) => ({
+    .filter(({ reason }) => !reportedElsewhere(reason))
+    .map(({ node, what, why, advice }) => ({
       severity: 'warning',
       rule: 'restore-refused',
       what: `a restore would be refused${node === undefined ? '' : ` on ${node}`}: ${what}`,
       where: node === undefined ? [] : [node],
       evidence: why?.split('\n') ?? [],
-      commands: next?.split('\n') ?? [],
+      commands: advice === undefined ? [] : splitLines(advice),
     }));
 };
 

@@ -5,6 +5,7 @@ import { advise, exitCode, Failure, formatFailureSummary } from '../../../core/f
 import type { Plan } from '../../../core/operation/plan.ts';
 import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
 import type { FailureRecord } from '../../../core/protocol/messages.ts';
+import type { Reason } from '../../../core/reasons.ts';
 import { getOperationKindMessages } from '../kinds.ts';
 
 /** Says what went wrong, and how to continue. @returns undefined if the operation has reached its goal on every node. */
@@ -53,7 +54,7 @@ function notClosed({ id }: Plan, failure: Failure, by: 'resume' | 'rollback'): F
  * Failures whose advice is to run the command again. That advice is omitted, because the open operation would block the
  * command.
  */
-const plannedAnew = new Set(['cluster-changed', 'link-lost']);
+const plannedAnew = new Set<Reason>(['cluster-changed', 'link-lost']);
 
 /** Builds the failure that tells the user how to resume or roll back. */
 function explainInterruption(

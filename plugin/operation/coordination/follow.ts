@@ -11,7 +11,7 @@ import {
   type CoordinatorJob,
   type CoordinatorPrompt,
 } from '../../../core/coordination/messages.ts';
-import { advise, exitCode, Failure, catchFailure, formatFailureSummary } from '../../../core/failure.ts';
+import { advise, exitCode, Failure, catchFailure, formatFailureSummary, isOneOf } from '../../../core/failure.ts';
 import { wholeQueryParam } from '../../../core/operation/understood.ts';
 import { truncatedResponseFailure, parseJsonLines } from '../../../core/protocol/json-lines.ts';
 import { scaledDelayMs } from '../../../core/time-scale.ts';
@@ -72,7 +72,7 @@ export class CoordinatorWatcher {
       const failure = await catchFailure(this.#listen());
       if (!(failure instanceof Failure)) return failure;
       this.#left.signal.throwIfAborted();
-      if (['taken-over', 'being-rolled-back'].includes(failure.reason)) throw failure;
+      if (isOneOf(failure.reason, 'taken-over', 'being-rolled-back')) throw failure;
       if (failure.reason === 'coordinator-lost') return this.#lost(failure);
       // An API server that is starting fails in many ways, and even denies access for a moment.
       if (isHungUp(signal) || (isDirect && !isUnreachable(failure)))

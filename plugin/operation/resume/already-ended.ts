@@ -3,7 +3,7 @@
  * with 6 while a node finishes the work, so the `resume` or `rollback` that follows may find nothing left to do. It
  * must still end as the operation did.
  */
-import { exitCode, refusalFailure, formatFailureSummary, type ExitCode } from '../../../core/failure.ts';
+import { advise, exitCode, refusalFailure, formatFailureSummary, type ExitCode } from '../../../core/failure.ts';
 import type { OperationOutcome } from '../../../core/operation/journal.ts';
 import type { OutputFormat } from '../../report/output.ts';
 import type { Terminal } from '../../report/terminal.ts';
@@ -39,7 +39,7 @@ export function reportAlreadyDone(found: MergedOperation, format: OutputFormat, 
 /** @throws {Failure} `node-not-reached` for a silent node that is not in `dead`: the rollback may have left it out. */
 export function describeEarlierRollback(found: MergedOperation, dead: readonly string[]): string {
   const { plan, state, unreached } = found;
-  const again = `kubectl etcd operation rollback ${plan.id}`;
+  const again = advise`$ kubectl etcd operation rollback ${plan.id}`;
   const [silent] = [...unreached].filter(([node]) => !dead.includes(node));
   if (silent !== undefined)
     throw refusalFailure({
@@ -47,18 +47,18 @@ export function describeEarlierRollback(found: MergedOperation, dead: readonly s
       what: `${plan.id} is rolled back on ${[...state.closed.keys()].join(', ')}, but may still be open on this node`,
       node: silent[0],
       why: formatFailureSummary(silent[1]),
-      next: `once its agent answers: ${again}`,
+      next: advise`once its agent answers: ${again}`,
     });
   return `Rolled back ${plan.id} already, at ${closingTime(found)}; this command has changed nothing.\n`;
 }
 
 export function reportAlreadyRolledBack(found: MergedOperation, dead: readonly string[], terminal: Terminal): ExitCode {
   const { plan, state, unreached } = found;
-  const again = `kubectl etcd operation rollback ${plan.id}`;
+  const again = advise`$ kubectl etcd operation rollback ${plan.id}`;
   terminal.print(describeEarlierRollback(found, dead));
   for (const node of nodesLeftStopped(plan, state.steps)) terminal.note(leftStoppedNote(plan, node));
   for (const node of unreached.keys())
-    terminal.note(`${node} may have the new data, and may still have ${plan.id} open. When it is back: ${again}`);
+    terminal.note(advise`${node} may have the new data, and may still have ${plan.id} open. When it is back: ${again}`);
   return exitCode.done;
 }
 

@@ -1,5 +1,6 @@
 /** Lookups and checks shared by the `operation` commands. */
-import { refusalFailure, formatFailureSummary, wrongUsageFailure } from '../../../core/failure.ts';
+import { inLines, joinAdvice, type Message } from '../../../core/advice.ts';
+import { advise, refusalFailure, formatFailureSummary, wrongUsageFailure } from '../../../core/failure.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
 import { formatCount } from '../../report/counted.ts';
@@ -49,7 +50,7 @@ export function assertOperationOpen({ plan, open, state }: MergedOperation): voi
   throw refusalFailure({
     reason: 'operation-closed',
     what: `operation ${plan.id} is closed: ${[...new Set(state.closed.values())].join(', ')}`,
-    next: `kubectl etcd operation show ${plan.id}`,
+    next: advise`$ kubectl etcd operation show ${plan.id}`,
   });
 }
 
@@ -97,16 +98,18 @@ export function assertNodesReachable(
   const silent = [...unreached].filter(([node]) => needed.has(node) && !dead.includes(node));
   const [first] = silent;
   if (first === undefined) return;
-  const [node, { what, why, next }] = first;
+  const [node, { what, why, advice: next }] = first;
   const names = silent.map(([name]) => name);
   throw refusalFailure({
     reason: 'node-not-reached',
     what: `cannot reach ${names.join(', ')}, where ${plan.id} still has work to do`,
     node,
     why: formatFailureSummary({ what, why }),
-    next: [next, `if the node is gone for good and powered off: ${goneForGood([...dead, ...names].sort())}`]
-      .filter(Boolean)
-      .join('\n'),
+    next: inLines(
+      [next, `if the node is gone for good and powered off: ${goneForGood([...dead, ...names].sort())}`].filter(
+        Boolean,
+      ),
+    ),
   });
 }
 
@@ -133,12 +136,13 @@ export function operationToJsonOutput(operation: MergedOperation) {
 }
 
 /** The commands that resume or roll back an open operation. */
-export function nextStepLines({ plan, state, coordinator }: MergedOperation): string {
+export function nextStepLines({ plan, state, coordinator }: MergedOperation): Message {
   const { id } = plan;
-  if (coordinator !== undefined && !state.undoing) return `${id}   follow it: kubectl etcd operation resume ${id}`;
+  if (coordinator !== undefined && !state.undoing)
+    return advise`${id}   follow it: $ kubectl etcd operation resume ${id}`;
   if (!isPastPreparation({ plan, state }))
-    return `${id}   nothing was stopped; discard it: kubectl etcd operation rollback ${id}`;
-  const resume = state.undoing ? '' : `resume it: kubectl etcd operation resume ${id}`;
-  const undo = state.served ? '' : `undo it: kubectl etcd operation rollback ${id}`;
-  return `${id}   ${[resume, undo].filter(Boolean).join('     ')}`;
+    return advise`${id}   nothing was stopped; discard it: $ kubectl etcd operation rollback ${id}`;
+  const resume = state.undoing ? '' : advise`resume it: $ kubectl etcd operation resume ${id}`;
+  const undo = state.served ? '' : advise`undo it: $ kubectl etcd operation rollback ${id}`;
+  return advise`${id}   ${joinAdvice([resume, undo].filter(Boolean), '     ')}`;
 }

@@ -1,4 +1,5 @@
-import { refusalFailure, type ExitCode, type Failure } from '../../../core/failure.ts';
+import { inLines, type Message } from '../../../core/advice.ts';
+import { advise, refusalFailure, type ExitCode, type Failure } from '../../../core/failure.ts';
 import { allSteps, type Plan } from '../../../core/operation/plan.ts';
 import { isEtcd } from '../../../core/operation/workload.ts';
 import { confirmDestructiveAction } from '../../report/ask.ts';
@@ -63,7 +64,7 @@ async function draftResume({ id, dead = [] }: ResumeRequest, sources: Sources): 
     throw refusalFailure({
       reason: 'being-rolled-back',
       what: `operation ${id} is being rolled back`,
-      next: `continue the rollback: kubectl etcd operation rollback ${id}`,
+      next: advise`continue the rollback: $ kubectl etcd operation rollback ${id}`,
     });
   // A plan that was only prepared is stale if the cluster has changed since.
   const isPrepared = !isPastPreparation(found);
@@ -71,7 +72,7 @@ async function draftResume({ id, dead = [] }: ResumeRequest, sources: Sources): 
   const given = [...found.state.closed].filter(([, outcome]) => outcome === 'abandoned').map(([node]) => node);
   if (given.length > 0) throw abandonedOn(found.plan, given);
   const plan = dead.length === 0 ? found.plan : planWithoutDeadNodes(found.plan, dead, found.state.steps);
-  const notes: string[] = [];
+  const notes: Message[] = [];
   if (dead.length > 0) {
     await assertDeadMembersUnreachable(connection, found.plan, dead, signal);
     notes.push(
@@ -116,16 +117,16 @@ const consentValidMs = 10 * 60_000;
  * @returns a warning if etcd may have accepted writes for longer than `consentValidMs`. Applies only to restores, since
  * a recovery requires that no cluster is serving.
  */
-function writesWarning({ journals, state }: MergedOperation, plan: Plan): string | undefined {
+function writesWarning({ journals, state }: MergedOperation, plan: Plan): Message | undefined {
   const stops = allSteps(plan).filter(({ does }) => does.kind === 'stop' && does.workloads.some(isEtcd));
   if (plan.kind !== 'restore' || stops.every(({ id }) => state.steps.get(id) === 'done')) return undefined;
   const lastMs = Math.max(...[...journals.values()].flat().map(({ at }) => Date.parse(at)));
   const agoMs = Date.now() - lastMs;
   if (agoMs < consentValidMs) return undefined;
-  return [
+  return inLines([
     `${plan.id} stopped ${formatAge(agoMs)} ago, before all of etcd was stopped: anything written since then will be lost.`,
-    `To see a new plan first: kubectl etcd operation rollback ${plan.id}; then run the same restore again.`,
-  ].join('\n');
+    advise`To see a new plan first: $ kubectl etcd operation rollback ${plan.id}; then run the same restore again.`,
+  ]);
 }
 
 /** The refusal to resume an outdated plan that has stopped nothing yet. Planning again loses nothing. */
@@ -135,7 +136,7 @@ function nothingStopped({ id, title }: Plan, dead: readonly string[]): Failure {
     reason: 'nothing-to-resume',
     what: `operation ${id} had not stopped anything yet, so there is nothing to resume`,
     why: `${title} was planned earlier, and the cluster may have changed since`,
-    next: `discard it: kubectl etcd operation rollback ${id}${without}; then run the command again for a new plan`,
+    next: advise`discard it: $ ${`kubectl etcd operation rollback ${id}${without}`}; then run the command again for a new plan`,
   });
 }
 
@@ -152,7 +153,7 @@ function abandonedOn({ id }: Plan, nodes: readonly string[]): Failure {
   return refusalFailure({
     reason: 'operation-closed',
     what: `operation ${id} was abandoned on ${nodes.join(', ')}, but is open on other nodes`,
-    next: `undo it on those nodes: kubectl etcd operation rollback ${id}; or abandon it there too: kubectl etcd operation abandon ${id}`,
+    next: advise`undo it on those nodes: $ kubectl etcd operation rollback ${id}; or abandon it there too: $ kubectl etcd operation abandon ${id}`,
   });
 }
 

@@ -2,7 +2,8 @@
  * Rewrites a plan to resume or roll back after a node is lost for good mid-operation. Pure: uses only the plan and the
  * surviving journals.
  */
-import { refusalFailure } from '../../../core/failure.ts';
+import { inLines } from '../../../core/advice.ts';
+import { advise, refusalFailure } from '../../../core/failure.ts';
 import type { ClusterIdentity } from '../../../core/operation/identity.ts';
 import {
   allSteps,
@@ -146,7 +147,7 @@ function assertPrepared(left: Plan, dead: readonly string[], states: States): vo
   throw refusalFailure({
     reason: 'not-prepared',
     what: `operation ${left.id} was interrupted before all nodes were prepared, so it cannot be resumed without ${names}`,
-    next: `kubectl etcd operation rollback ${left.id} --dead ${names}; then restore again, with --dead ${names}`,
+    next: advise`$ ${`kubectl etcd operation rollback ${left.id} --dead ${names}`}; then restore again, with --dead ${names}`,
   });
 }
 
@@ -164,10 +165,10 @@ function assertQuorum(plan: Plan, living: readonly string[], dead: readonly stri
   throw refusalFailure({
     reason: 'no-quorum-left',
     what: `without ${dead.join(', ')} the new cluster has no quorum: it needs a majority of its ${members} members`,
-    next: [
-      `kubectl etcd operation rollback ${plan.id} --dead ${names}`,
+    next: inLines([
+      advise`$ ${`kubectl etcd operation rollback ${plan.id} --dead ${names}`}`,
       `then restore again, with --nodes ${living.join(',')} --dead ${names}`,
-    ].join('\n'),
+    ]),
   });
 }
 
@@ -228,6 +229,6 @@ function withPhases({ phases }: Plan): Phase[] {
 function aftermathOfDead(node: string) {
   return {
     what: `${node} was declared dead during the operation, and is fenced. When it returns, its agent stops etcd and the API server, and leaves its data untouched`,
-    next: `kubectl etcd member rejoin ${node}`,
+    next: advise`$ kubectl etcd member rejoin ${node}`,
   };
 }

@@ -1,7 +1,6 @@
 /** Recommends a renewal, but only if the planner would be able to renew the certificates involved. Pure. */
 import type { Advice } from '../../../core/advice.ts';
 import { Failure } from '../../../core/failure.ts';
-import { parseAdviceSteps } from '../../../core/read-advice.ts';
 import { deriveClusterFacts, reachableNodes } from '../../cluster/facts.ts';
 import type { Inspection } from '../../cluster/inspection.ts';
 import { minimalRenewalScope, type RenewScope } from '../../cluster/renew-command.ts';
@@ -25,7 +24,7 @@ export function broaderRenewalAdvice(inspection: Inspection): Advice[] | undefin
     if (scope.all === true) for (const node of nodes) controlPlaneRenewalFiles(node, inspection);
   } catch (thrown) {
     if (!(thrown instanceof Failure)) throw thrown;
-    return [thrown.message, ...(thrown.next === undefined ? [] : parseAdviceSteps(thrown.next))];
+    return [thrown.message, ...thrown.steps];
   }
   return chooseRenewalScopes(
     inspection,

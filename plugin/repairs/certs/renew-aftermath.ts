@@ -1,6 +1,6 @@
 /** What is left to do after a renewal. Pure. */
+import { advise } from '../../../core/failure.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
-import { quotedCommand } from '../../../core/shell.ts';
 import { allCertificates, isCaRole, isEtcdCertificate, certificateProblems } from '../../cluster/judge-certificates.ts';
 import { isFixedByRenewal, renewCommand } from '../../cluster/renew-command.ts';
 import { guessSshDestination } from '../../connect/ssh/guess-destinations.ts';
@@ -16,7 +16,7 @@ export function renewalFollowUps(facts: RenewPlanInput, nodes: readonly NodeRene
   return [
     ...missed.map(({ name }) => ({
       what: `${name} was not reached, and still has its old certificates`,
-      next: `when it is back: ${renewCommand({ all: facts.all, extendCa: facts.extendCa, only: name })}`,
+      next: advise`when it is back: $ ${renewCommand({ all: facts.all, extendCa: facts.extendCa, only: name })}`,
     })),
     ...outOfScope(facts, nodes),
     ...nodes.flatMap(({ node, controlPlane }) =>
@@ -54,10 +54,10 @@ function outOfScope({ all, inspection }: RenewPlanInput, nodes: readonly NodeRen
 function clients({ sshMachine }: RenewPlanInput, nodes: readonly NodeRenewal[]): Aftermath {
   if (!nodes.some(({ controlPlane }) => (controlPlane?.kubeconfigs.length ?? 0) > 0)) return [];
   const ssh = sshMachine === undefined ? [] : ['--ssh', sshMachine];
-  const workers = quotedCommand`kubectl etcd certs workers --ssh ${[...ssh.slice(1), guessSshDestination('WORKER')].join()}`;
+  const workers = advise`$ kubectl etcd certs workers --ssh ${[...ssh.slice(1), guessSshDestination('WORKER')].join()}`;
   const kubeconfig = {
     what: 'copies of admin.conf are not renewed; to get a new kubeconfig',
-    next: quotedCommand`kubectl etcd ${['certs', 'kubeconfig', ...ssh]}`,
+    next: advise`$ kubectl etcd ${['certs', 'kubeconfig', ...ssh]}`,
   };
   if (extendedKubernetesCa(nodes) === undefined)
     return [kubeconfig, { what: "if a worker's certificate has expired too", next: workers }];
@@ -66,7 +66,7 @@ function clients({ sshMachine }: RenewPlanInput, nodes: readonly NodeRenewal[]):
     { what: 'every worker needs the CA certificate with the new expiry date', next: workers },
     {
       what: 'running pods keep the old CA, so restart those that call the API server (except for kube-proxy and CoreDNS)',
-      next: 'kubectl -n NAMESPACE rollout restart daemonsets,deployments',
+      next: advise`$ kubectl -n NAMESPACE rollout restart daemonsets,deployments`,
     },
   ];
 }

@@ -36,7 +36,7 @@ async function draftRenewWorkers({ ssh = [] }: WorkersRequest, { open }: Sources
 /** `certs workers --script`: prints the renewal script for one worker. */
 export async function printRenewalScript(node: string, { flags, context, open }: CommandInput): Promise<ExitCode> {
   const { terminal, signal } = context;
-  const next = 'kubectl etcd certs workers --script NODE | ssh root@NODE sh';
+  const next = advise`$ kubectl etcd certs workers --script NODE | ssh root@NODE sh`;
   const wrong = (what: string) => wrongUsageFailure({ reason: 'wrong-usage', what, next });
   if (flags.output !== undefined) throw wrong('--script cannot be combined with --output');
   if (!v.safeParse(nodeName, node).success) throw wrong(`"${node}" is not a node name`);

@@ -5,6 +5,7 @@ import { advise, formatFailureSummary, refusalFailure, type Failure } from '../.
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Workload } from '../../../core/operation/workload.ts';
 import type { Component, ControlPlaneReport, ComponentFault } from '../../../core/protocol/control-plane.ts';
+import type { Reason } from '../../../core/reasons.ts';
 import { findStartHazards } from '../../safety/start-guard.ts';
 import type { StartPlanInput } from '../member/plan-start.ts';
 import { hasUnusableData } from '../unusable-data.ts';
@@ -32,7 +33,7 @@ export function etcdToHold(facts: RepairPlanInput): Workload[] {
   const etcd = affectedEtcd(facts);
   const pods = own.workloads.filter((each) => each.component === 'etcd' && each.by === 'static-pod');
   if (etcd === undefined || own.openOperation !== undefined) return [];
-  if (!hasUnusableData(own) || harmlessDamage.has(own.noRaft?.reason ?? '')) return [];
+  if (!hasUnusableData(own) || harmlessDamage.has(own.noRaft?.reason)) return [];
   const hasFault = (wanted: ComponentFault['kind']) => etcd.faults.some(({ kind }) => kind === wanted);
   // A running etcd may have the last copy of deleted files.
   const mayHaveData = etcd.state === 'working' || mayHaveUnmountedData(own.data) || hasFault('data-not-mounted');
@@ -134,7 +135,7 @@ function harmOfStartingEtcd(facts: RepairPlanInput): Failure[] {
 }
 
 /** etcd exits on such files without changing them. The repairs for them need a kubelet and a manifest. */
-const harmlessDamage = new Set(['not-a-database', 'snapshot-damaged', 'wal-damaged']);
+const harmlessDamage = new Set<Reason | undefined>(['not-a-database', 'snapshot-damaged', 'wal-damaged']);
 
 function whyEtcdMustNotStart({ faults }: Component, { own, view }: RepairPlanInput): string | undefined {
   const unmounted = faults.find(({ kind }) => kind === 'data-not-mounted');
@@ -150,6 +151,6 @@ function whyEtcdMustNotStart({ faults }: Component, { own, view }: RepairPlanInp
 }
 
 function whyDataUnusable({ raft, noRaft, noEtcd }: NodeState): string | undefined {
-  if (raft !== undefined || harmlessDamage.has(noRaft?.reason ?? '')) return undefined;
+  if (raft !== undefined || harmlessDamage.has(noRaft?.reason)) return undefined;
   return formatFailureSummary(noRaft ?? noEtcd) || 'its data cannot be read';
 }

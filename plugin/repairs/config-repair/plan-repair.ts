@@ -12,7 +12,6 @@ import {
   isUnstable,
   rejectsSettings,
 } from '../../../core/protocol/control-plane.ts';
-import { quotedCommand } from '../../../core/shell.ts';
 import { isStarting, componentDisplayName } from '../../cluster/control-plane.ts';
 import { withPreconditions, sameMemberAssumptions } from '../../operation/assumptions.ts';
 import {
@@ -149,7 +148,7 @@ export function planRepair(facts: RepairPlanInput): Plan {
         : [
             {
               what: `${held.length === 0 ? componentDisplayName(component) : 'etcd'} on ${node} needs another repair before it can run`,
-              next: 'kubectl etcd doctor --fix',
+              next: advise`$ kubectl etcd doctor --fix`,
             },
           ]),
       ...(report.stalledOperation === undefined
@@ -157,7 +156,7 @@ export function planRepair(facts: RepairPlanInput): Plan {
         : [
             {
               what: 'finish the open operation',
-              next: quotedCommand`kubectl etcd operation resume ${report.stalledOperation}`,
+              next: advise`$ kubectl etcd operation resume ${report.stalledOperation}`,
             },
           ]),
       ...edited.map(({ path, aside }) => ({
@@ -167,7 +166,7 @@ export function planRepair(facts: RepairPlanInput): Plan {
         ? [
             {
               what: `on ${node}, make ${componentDisplayName(component)} start at boot`,
-              next: quotedCommand`systemctl enable ${name}`,
+              next: advise`$ systemctl enable ${name}`,
             },
           ]
         : []),

@@ -1,5 +1,6 @@
 import { exitCode, Failure, advise } from '../../../core/failure.ts';
 import { operationStateOf } from '../../../core/operation/state.ts';
+import type { Reason } from '../../../core/reasons.ts';
 import { inspectForOperation } from '../../cluster/inspect-for-operation.ts';
 import { inspectNodes, busyAgentTimeoutMs } from '../../cluster/inspect-nodes.ts';
 import { renderPhaseTable } from '../../operation/phase-table.ts';
@@ -19,7 +20,7 @@ export type ConfigSetRequest = Readonly<{ setting: string; value: string } | { s
  * Failures that mean the member didn't restart. Only these trigger a rollback: after any other failure, it could stop a
  * second member.
  */
-const notBack = new Set(['settings-rejected', 'not-started']);
+const notBack = new Set<Reason>(['settings-rejected', 'not-started']);
 
 /** `config set`: changes etcd's settings, one member at a time. */
 export const proposeConfigSet: Propose<ConfigSetRequest> = proposing(draftConfigSet);

@@ -4,6 +4,7 @@ import { omitUndefined } from '../../../core/defined.ts';
 import { advise, refusalFailure, wrongUsageFailure, type Failure } from '../../../core/failure.ts';
 import { defragPhases, isWorthDefragmenting, sortLeaderLast } from '../../../core/operation/defrag.ts';
 import type { Plan, StepOfKind } from '../../../core/operation/plan.ts';
+import type { Reason } from '../../../core/reasons.ts';
 import { defragDoubleApplyWarnings } from '../../cluster/applied-twice.ts';
 import {
   deriveClusterFacts,
@@ -184,6 +185,6 @@ function memberOn({ name: node, details: { etcd, member } }: ReachableNode): Def
   return [{ node, endpoint, sizeBytes, inUseBytes, leads: leader === member.memberId, version }];
 }
 
-function refused(reason: string, what: string, next: Message): Failure {
+function refused(reason: Reason, what: string, next: Message): Failure {
   return refusalFailure({ reason, what, next });
 }

@@ -1,6 +1,7 @@
 /** Member commands that take one request and destroy nothing, so they need no operation. */
 import { exitCode, refusalFailure, type Failure } from '../../../core/failure.ts';
 import { memberChangeReply, memberPath } from '../../../core/operation/member-requests.ts';
+import type { Reason } from '../../../core/reasons.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
 import { getNodeByName } from '../../connect/agent/connection.ts';
 import { type Propose, proposing, type Sources, type Draft, type ActionDraft } from '../../operation/propose.ts';
@@ -48,6 +49,6 @@ async function findMember(node: string, sources: Sources) {
   return { member: { ...member, name }, become };
 }
 
-function refused(reason: string, node: string, what: string, why?: string): Failure {
+function refused(reason: Reason, node: string, what: string, why?: string): Failure {
   return refusalFailure({ reason, node, what, why, next: 'kubectl etcd member list' });
 }

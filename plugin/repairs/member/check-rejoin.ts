@@ -1,7 +1,7 @@
 /** Checks whether a node can join or rejoin, finding every obstacle before anything is touched. Pure. */
 import { inLines } from '../../../core/advice.ts';
 import { isEmptyCopy } from '../../../core/cluster-view/compare-data.ts';
-import { advise, refusalFailure, type Failure, nothingTouched } from '../../../core/failure.ts';
+import { advise, refusalFailure, type Failure, nothingTouched, offeredFlags } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import { isEtcd } from '../../../core/operation/workload.ts';
@@ -128,7 +128,7 @@ function largerCluster({ nodeStates, dropped = [] }: MembersInspection, membersh
         why: `the cluster that answers, on ${through.node}, has ${members.length}. A node that lost its disk may have started a new, empty cluster`,
         next: inLines([
           advise`${nothingTouched}; see how to bring back the larger cluster: $ kubectl etcd doctor`,
-          `${when}, try again with --drop-cluster ${raft.clusterId}`,
+          advise`${when}, try again with ${offeredFlags(['--drop-cluster', raft.clusterId])}`,
         ]),
         overrule: { when, flags: ['--drop-cluster', raft.clusterId] },
       }),

@@ -5,7 +5,6 @@
 import { inLines } from '../../../core/advice.ts';
 import { advise, refusalFailure, type Failure, nothingTouched } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
-import { quotedCommand } from '../../../core/shell.ts';
 import type { MemberOnNode } from './membership.ts';
 
 export interface CopiedMember {
@@ -50,7 +49,7 @@ function hasLeader(status: NodeState['status']): boolean {
 export function takeoverNotice(copy: string, { original: { node } }: CopiedMember) {
   return {
     what: `${node} is left without a member: ${copy} had taken over that member with a copy of its data`,
-    next: quotedCommand`kubectl etcd member add ${node}`,
+    next: advise`$ kubectl etcd member add ${node}`,
   };
 }
 

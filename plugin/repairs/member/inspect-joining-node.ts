@@ -2,6 +2,7 @@
  * Inspects the node where a member will be added, by asking its agent and the agent of a healthy member. Changes
  * nothing.
  */
+import type { Reason } from '../../../core/reasons.ts';
 import { clusterOf } from '../../cluster/cluster.ts';
 import { omitUndefined } from '../../../core/defined.ts';
 import { advise, exitCode, type Failure, refusalFailure, nothingTouched } from '../../../core/failure.ts';
@@ -171,21 +172,21 @@ function newMember(
 }
 
 /** Problems that a manifest derived from another node's would fix. */
-const curedByManifest = new Set(['etcd-not-found', 'etcd-external']);
+const curedByManifest = new Set<Reason | undefined>(['etcd-not-found', 'etcd-external']);
 
 /**
  * The draft of an etcd configuration for a node that has none.
  * @throws {Failure} if a new configuration wouldn't help, or the other node has none to derive it from.
  */
 function draftFor(nodeState: NodeState, { draft, noDraft }: MemberTemplate, from: string): ConfigurationDraft {
-  if (!curedByManifest.has(nodeState.noEtcd?.reason ?? '')) throw etcdNotConfiguredFailure(nodeState);
+  if (!curedByManifest.has(nodeState.noEtcd?.reason)) throw etcdNotConfiguredFailure(nodeState);
   if (draft !== undefined) return draft;
   const record = {
     reason: 'host-not-supported',
     what: 'found no etcd configuration to copy for the new member',
     ...noDraft,
     exit: exitCode.refused,
-  };
+  } as const;
   throw failureFromRecord(record, from);
 }
 

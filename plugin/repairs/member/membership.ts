@@ -5,7 +5,14 @@
 import type { Message } from '../../../core/advice.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import { omitUndefined } from '../../../core/defined.ts';
-import { advise, Failure, refusalFailure, type FailureDetails, nothingTouched } from '../../../core/failure.ts';
+import {
+  advise,
+  Failure,
+  refusalFailure,
+  type FailureDetails,
+  nothingTouched,
+  offeredFlags,
+} from '../../../core/failure.ts';
 import { membersReply, type MemberWithStatus, type MembersReply } from '../../../core/protocol/messages.ts';
 import { agentApiPath } from '../../../core/protocol/paths.ts';
 import { inspectNodesAndEtcdData } from '../../cluster/inspect-for-operation.ts';
@@ -216,7 +223,7 @@ function twoClustersAdvice(
   return without === undefined
     ? { next: advise`${nothingTouched}; ${when}: $ kubectl etcd member rejoin ${node}` }
     : {
-        next: advise`${nothingTouched}; ${when}: try again with --wiped ${node}`,
+        next: advise`${nothingTouched}; ${when}: try again with ${offeredFlags(['--wiped', node])}`,
         overrule: { when, flags: ['--wiped', node] },
       };
 }

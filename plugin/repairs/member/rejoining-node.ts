@@ -72,6 +72,6 @@ export function currentEtcdConfigPath(node: Pick<RejoiningNode, 'etcd' | 'worklo
 }
 
 export function etcdNotConfiguredFailure({ node, noEtcd }: NodeState): Failure {
-  const record = { reason: 'etcd-not-found', what: 'found no etcd configuration for this node', ...noEtcd };
+  const record = { reason: 'etcd-not-found', what: 'found no etcd configuration for this node', ...noEtcd } as const;
   return failureFromRecord({ ...record, exit: exitCode.refused }, node);
 }

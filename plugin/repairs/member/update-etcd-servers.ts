@@ -137,7 +137,7 @@ function outsideChanges(
   return [
     {
       what: "the installer's configuration still lists the old members, and an upgrade would point the API servers at them again",
-      next: `with kubeadm, set etcd.external.endpoints to ${is.join()}: kubectl -n kube-system edit configmap kubeadm-config`,
+      next: advise`with kubeadm, set etcd.external.endpoints to ${is.join()}: $ kubectl -n kube-system edit configmap kubeadm-config`,
     },
   ];
 }

@@ -1,5 +1,6 @@
 /** Plans the move of nodes to new addresses. Pure. */
 import { omitUndefined } from '../../../core/defined.ts';
+import { advise } from '../../../core/failure.ts';
 import { applyAddressMappings, type AddressMappings } from '../../../core/operation/address-moves.ts';
 import type { NodeStep, Plan, Step } from '../../../core/operation/plan.ts';
 import { quotedCommand } from '../../../core/shell.ts';
@@ -58,13 +59,13 @@ export function planReaddress(facts: ReaddressPlanInput): Plan {
     aftermath: [
       ...stopped.map(({ node }) => ({
         what: `etcd on ${node.name} stays stopped until its data is repaired`,
-        next: 'kubectl etcd doctor --fix',
+        next: advise`$ kubectl etcd doctor --fix`,
       })),
       ...(isUnrecorded
         ? [
             {
               what: "once an API server works, update kubeadm's ConfigMaps and the workers",
-              next: 'kubectl etcd readdress',
+              next: advise`$ kubectl etcd readdress`,
             },
           ]
         : []),
@@ -148,15 +149,15 @@ function aftermathOf({ id, changes, moves, unreached, recovery }: ReaddressPlanI
       ? [
           {
             what: 'workers that were not listed in --ssh may still use an old address',
-            next: `kubectl etcd readdress --ssh root@WORKER,root@WORKER; or on each, as root: ${addressReplacementCommand(id, moves)}`,
+            next: advise`$ kubectl etcd readdress --ssh root@WORKER,root@WORKER; or on each, as root: ${addressReplacementCommand(id, moves)}`,
           },
           {
             what: 'your kubeconfig, DNS, a load balancer or the pod network may still use an old address',
-            next: 'for the kubeconfig: kubectl config set-cluster CLUSTER --server https://NEW_ADDRESS:6443',
+            next: advise`for the kubeconfig: $ kubectl config set-cluster CLUSTER --server https://NEW_ADDRESS:6443`,
           },
           {
             what: 'access files on other machines still have the old addresses',
-            next: 'on each of those machines, once its kubeconfig works: kubectl etcd access save --overwrite',
+            next: advise`on each of those machines, once its kubeconfig works: $ kubectl etcd access save --overwrite`,
           },
         ]
       : []),

@@ -6,6 +6,7 @@ import { memberHostReply } from '../../../core/operation/member-host.ts';
 import { memberPath } from '../../../core/operation/member-requests.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { keepPolling, pollUntil } from '../../../core/poll.ts';
+import type { Reason } from '../../../core/reasons.ts';
 import { askAgent, askEachNode } from '../../connect/agent/ask-agents.ts';
 import type { ClusterNodeInfo, ClusterConnection } from '../../connect/agent/connection.ts';
 import { draftEtcdManifest } from './files-for.ts';
@@ -21,7 +22,7 @@ interface Options {
 /** The agents and the kubelets have only just been started. */
 const startedWithinMs = 60_000;
 const pollEveryMs = 250;
-const stillStarting = new Set(['kubelet-not-running', 'runtime-unavailable', 'runtime-without-pods']);
+const stillStarting = new Set<Reason>(['kubelet-not-running', 'runtime-unavailable', 'runtime-without-pods']);
 
 /**
  * Reports each machine as if etcd's manifest were in place. Its agent takes etcd's version and tools from the image.

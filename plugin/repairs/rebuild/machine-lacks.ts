@@ -1,6 +1,6 @@
 /** Finds every reason why machines can't become the control plane. Pure. */
 import { isIP } from 'node:net';
-import { formatAdviceSteps } from '../../../core/advice.ts';
+import { joinAdvice, type Message } from '../../../core/advice.ts';
 import { usesKms, type BundleFiles } from '../../../core/bundle/lacks.ts';
 import { isNewerMinor } from '../../../core/etcd-versions.ts';
 import { refusalFailure, type Failure } from '../../../core/failure.ts';
@@ -33,7 +33,7 @@ export interface MachineRequirements {
 interface Lack {
   readonly what: string;
   readonly why?: string;
-  readonly next: string;
+  readonly next: Message;
 }
 
 /** Space needed in addition to the snapshot and the data built from it, such as for the agent's program. */
@@ -86,7 +86,7 @@ export function describeNeededFile({ path, pod }: NeededFile): Lack {
 
 function workerLacks(machines: readonly Machine[], { workers = [] }: MachineRequirements): Failure[] {
   return workers.flatMap(({ destination, joined }) => {
-    const lack = (what: string, next: string) => [lackOf(destination, { what, next })];
+    const lack = (what: string, next: Message) => [lackOf(destination, { what, next })];
     if (joined?.isForeign === true)
       return lack(
         "this is a node of another cluster: it doesn't trust the snapshot's CA",
@@ -212,7 +212,7 @@ function diskLacks({ freeBytes, freeInodes, dataFreeBytes, readOnly = [] }: Mach
     ...(ofAll.length > 0 ? ofAll : ofData),
     ...readOnly.map((folder) => ({
       what: `${folder} is read-only`,
-      next: formatAdviceSteps(diskAdvice('read-only', folder)),
+      next: joinAdvice(diskAdvice('read-only', folder)),
     })),
   ];
 }

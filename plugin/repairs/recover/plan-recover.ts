@@ -1,6 +1,7 @@
 /** Plans a recovery from the inspection. Pure. */
 import { posix } from 'node:path';
 import { omitUndefined } from '../../../core/defined.ts';
+import { advise } from '../../../core/failure.ts';
 import {
   restoredClusterIdentity,
   formatInitialClusterFlag,
@@ -251,11 +252,11 @@ function aftermathOf({ leftOut, held, elsewhere = [] }: RecoverPlanInput): NonNu
     ...leftOut.map(leftOutFollowUp),
     ...elsewhere.map((name) => ({
       what: `${name} is no longer a member, because no agent was found on its machine`,
-      next: `if you still need it, switch ${name} on and install its agent: kubectl etcd install; then: kubectl etcd doctor`,
+      next: advise`if you still need it, switch ${name} on and install its agent: $ kubectl etcd install; then: $ kubectl etcd doctor`,
     })),
     ...[...held].map(([node, failures]) => ({
       what: `${node} was not brought back, and its etcd and API server are stopped: ${failures.map(({ what }) => what).join('; ')}`,
-      next: `once that is fixed: kubectl etcd member rejoin ${node}`,
+      next: advise`once that is fixed: $ kubectl etcd member rejoin ${node}`,
     })),
   ];
 }

@@ -5,6 +5,7 @@
 import type { SnapshotFacts } from '../../../core/backup/examine.ts';
 import type { DataLossDocument } from '../../../core/compare/compare-snapshot.ts';
 import type { KeyDiffGroup } from '../../../core/compare/difference.ts';
+import { advise } from '../../../core/failure.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import { listRbacRevivedByRestore } from '../../compare/lost-lines.ts';
 import { agentNamespace } from '../../connect/kubeconfig/cluster.ts';
@@ -45,13 +46,13 @@ export function restoreFollowUps(
   if (hadDaemonSet && !snapshot.hasAgents && snapshot.clusterUid !== undefined)
     found.push({
       what: 'the snapshot was taken before the agents were installed, so it lacks their DaemonSet. The agents on the nodes keep running',
-      next: 'kubectl etcd install',
+      next: advise`$ kubectl etcd install`,
     });
   const { hasAgents, manifest } = snapshot;
   if (hasAgents && manifest !== undefined && installedAt.some((at) => Date.parse(at) > Date.parse(manifest.time)))
     found.push({
       what: 'the agents were reinstalled after this snapshot, so the restored DaemonSet is out of date. The agents on the nodes are unchanged',
-      next: 'install again, with the flags you last used: kubectl etcd install',
+      next: advise`install again, with the flags you last used: $ kubectl etcd install`,
     });
   const nodes = groups
     .filter(({ resource }) => resource === 'nodes')
@@ -63,7 +64,7 @@ export function restoreFollowUps(
   if (nodes.length > 0)
     found.push({
       what: `${namesIn(nodes)} joined after this snapshot, and will not register again by itself`,
-      next: 'on each of them: systemctl restart kubelet',
+      next: advise`on each of them: $ systemctl restart kubelet`,
     });
   found.push(...unmarked(nodes, controlPlane));
   if (!bumped && !losesNothing)
@@ -74,7 +75,7 @@ export function restoreFollowUps(
   if (snapshot.webhooks.length > 0)
     found.push({
       what: `webhooks may refuse writes until their pods run again: ${snapshot.webhooks.slice(0, 5).join(', ')}`,
-      next: 'kubectl get validatingwebhookconfigurations,mutatingwebhookconfigurations',
+      next: advise`$ kubectl get validatingwebhookconfigurations,mutatingwebhookconfigurations`,
     });
   if (hasNewCa) return found;
   if (!losesNothing) found.push(...permissionsOf(snapshot, lost));
@@ -84,13 +85,13 @@ export function restoreFollowUps(
   if (credentials.length > 0)
     found.push({
       what: `credentials issued since the snapshot are no longer valid: ${namesIn(credentials)}`,
-      next: 'for a new bootstrap token: kubeadm token create; service accounts get new tokens when their pods restart',
+      next: advise`for a new bootstrap token: $ kubeadm token create; service accounts get new tokens when their pods restart`,
     });
   const pods = groups.filter(({ resource }) => resource === 'pods').reduce((sum, { keys }) => sum + keys, 0);
   if (pods > 0)
     found.push({
       what: `${pods} ${pods === 1 ? 'running pod is' : 'running pods are'} not in the restored data: the kubelets will stop them`,
-      next: 'kubectl get pods -A -w',
+      next: advise`$ kubectl get pods -A -w`,
     });
   return found;
 }
@@ -108,8 +109,7 @@ const mostPermissionLetters = 1_500;
 
 /** Warns that permissions revoked since the snapshot are in force again. */
 function permissionsOf({ clusterUid }: Pick<SnapshotFacts, 'clusterUid'>, lost: DataLossDocument): Aftermath[] {
-  const next =
-    'see who has access now: kubectl get clusterrolebindings,rolebindings -A -o wide; delete the bindings that you had withdrawn';
+  const next = advise`see who has access now: $ kubectl get clusterrolebindings,rolebindings -A -o wide; delete the bindings that you had withdrawn`;
   if (lost.live === null)
     return clusterUid === undefined
       ? []
@@ -135,7 +135,7 @@ function unmarked(joined: readonly KeyDiffGroup[], controlPlane: readonly string
   return [
     {
       what: `${known.length === 0 ? 'any control-plane node that joined after the snapshot' : known.join(', ')} registers without the control-plane label and taint`,
-      next: `once the node has registered, add them: kubectl label node ${nodes} ${roleKey}= node.kubernetes.io/exclude-from-external-load-balancers=; kubectl taint node ${nodes} ${roleKey}=:NoSchedule`,
+      next: advise`once the node has registered, add them: $ ${`kubectl label node ${nodes} ${roleKey}= node.kubernetes.io/exclude-from-external-load-balancers=`}; $ ${`kubectl taint node ${nodes} ${roleKey}=:NoSchedule`}`,
     },
   ];
 }

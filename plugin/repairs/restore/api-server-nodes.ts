@@ -1,10 +1,12 @@
 /** Nodes that run an API server but no member, and their part in a restore or recovery. Pure. */
+import type { Message } from '../../../core/advice.ts';
 import { nodeByAddress, type NodeAddresses } from '../../../core/cluster-view/node-of-member.ts';
 import { omitUndefined } from '../../../core/defined.ts';
 import { advise, refusalFailure, type Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { EtcdServers, Phase, Plan, Step } from '../../../core/operation/plan.ts';
 import { type Workload, isApiServer, isControlPlane } from '../../../core/operation/workload.ts';
+import type { Reason } from '../../../core/reasons.ts';
 import { upgradeAgentsAdvice } from '../../../core/upgrade-advice.ts';
 import { hostOf } from '../../../core/url.ts';
 import { createPhase } from '../../operation/plan-parts.ts';
@@ -77,7 +79,7 @@ function runsOnlyEtcd({ workloads }: NodeState): boolean {
 
 function obstaclesOn(nodeState: NodeState, { dead }: NodeSelectionFlags): Failure[] {
   const { node, obstacles, workloads } = nodeState;
-  const refuse = (reason: string, what: string, next: string) => [refusalFailure({ reason, node, what, next })];
+  const refuse = (reason: Reason, what: string, next: Message) => [refusalFailure({ reason, node, what, next })];
   if (dead.includes(node))
     return refuse('dead-node-answers', 'it is declared dead, but its agent answers', 'remove it from --dead');
   if (!workloads.some(isApiServer))

@@ -111,11 +111,11 @@ export function leftOutFollowUp({ node, isMemberId }: ExcludedNode): NonNullable
   return isMemberId === true
     ? {
         what: `member ${node} was left out. Its node is unknown, so nothing stops it from starting with the old data`,
-        next: 'keep that machine off; to use it again, wipe it and add it as a new node',
+        next: advise`keep that machine off; to use it again, wipe it and add it as a new node`,
       }
     : {
         what: `${node} was left out, and is fenced. When it returns, its agent stops etcd and the API server, and leaves the old data untouched`,
-        next: `once it is back: kubectl etcd member rejoin ${node}`,
+        next: advise`once it is back: $ kubectl etcd member rejoin ${node}`,
       };
 }
 

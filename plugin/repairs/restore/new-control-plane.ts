@@ -1,9 +1,9 @@
 /** The last steps of a restore onto a control plane that didn't write the snapshot. Pure. */
 import type { SnapshotFacts } from '../../../core/backup/examine.ts';
+import { advise } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Phase, Plan, StepOfKind } from '../../../core/operation/plan.ts';
 import { isApiServer } from '../../../core/operation/workload.ts';
-import { quotedCommand } from '../../../core/shell.ts';
 import { createPhase } from '../../operation/plan-parts.ts';
 
 type Publish = Omit<StepOfKind<'publish-control-plane'>, 'kind'>;
@@ -23,7 +23,7 @@ export const newTokensEffect =
 export function newCaFollowUp(login: string | undefined): NonNullable<Plan['aftermath']>[number] {
   return {
     what: "the old cluster's kubeconfigs no longer work, so save a new one and use that from now on",
-    next: quotedCommand`kubectl etcd certs ${['kubeconfig', ...(login === undefined ? [] : ['--ssh', login])]}`,
+    next: advise`$ kubectl etcd certs ${['kubeconfig', ...(login === undefined ? [] : ['--ssh', login])]}`,
   };
 }
 

@@ -1,4 +1,5 @@
 import type { SnapshotFacts } from '../../../core/backup/examine.ts';
+import { advise } from '../../../core/failure.ts';
 import { isApiServer } from '../../../core/operation/workload.ts';
 import type { RestorableNode } from './ready-node.ts';
 
@@ -20,7 +21,7 @@ export function missingApiServerWarnings(
   return [
     {
       what: `no API server found on ${names.join(', ')} (no manifest in the kubelet's folder, no unit), so none is stopped or started there`,
-      next: 'check that none is running there (crictl ps); if its manifest was moved away, put it back after the restore',
+      next: advise`check that none is running there (crictl ps); if its manifest was moved away, put it back after the restore`,
     },
   ];
 }

@@ -3,10 +3,9 @@ import { inLines } from '../../../core/advice.ts';
 import type { SnapshotFacts } from '../../../core/backup/examine.ts';
 import { newerSnapshotRefusals } from '../../../core/backup/newer-etcd.ts';
 import { minorOf } from '../../../core/etcd-versions.ts';
-import { advise, refusalFailure, type Failure } from '../../../core/failure.ts';
+import { advise, refusalFailure, type Failure, offeredFlags } from '../../../core/failure.ts';
 import { findMissingEncryptionKeys } from '../../../core/keyspace/decryptable.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
-import { quotedCommand } from '../../../core/shell.ts';
 import { hostAndPort } from '../../../core/url.ts';
 import {
   openOperationRefusals,
@@ -178,13 +177,16 @@ function memberRefusals({ elsewhere }: NodeSelection): Failure[] {
   const dead = elsewhere.map(({ id, name }) => name || id);
   const when = `if ${dead.join(', ')} ${dead.length === 1 ? 'is gone for good and its machine is' : 'are gone for good and their machines are'} off`;
   const flags = ['--dead', dead.join()];
-  const offer = `\n${when}, add ${quotedCommand`${flags}`}`;
+  const offer = advise`${when}, add ${offeredFlags(flags)}`;
   return elsewhere.map(({ id, name, peerUrls }, at) =>
     refusalFailure({
       reason: 'member-elsewhere',
       what: `member ${name === '' ? `${id} (${peerUrls.join(', ')})` : `${name} (${id})`} is on none of the nodes to be restored`,
       why: `${name === '' ? 'it may never have started, but if it has, ' : ''}its etcd would keep running with the old data`,
-      next: `if its node has no agent yet, switch ${name || 'it'} on and install one: kubectl etcd install${at === dead.length - 1 ? offer : ''}`,
+      next: inLines([
+        advise`if its node has no agent yet, switch ${name || 'it'} on and install one: $ kubectl etcd install`,
+        at === dead.length - 1 ? offer : undefined,
+      ]),
       overrule: { when, flags },
     }),
   );

@@ -1,3 +1,4 @@
+import { advise } from '../../../core/failure.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import { isApiServer } from '../../../core/operation/workload.ts';
 import type { ExcludedNode } from './left-out.ts';
@@ -18,7 +19,7 @@ export function strandedPodAdvice(
   return [
     {
       what: `pods on ${names} move to other nodes only after five minutes, and cluster DNS may be among them`,
-      next: 'to move cluster DNS now: kubectl -n kube-system rollout restart deployment coredns',
+      next: advise`to move cluster DNS now: $ kubectl -n kube-system rollout restart deployment coredns`,
     },
   ];
 }

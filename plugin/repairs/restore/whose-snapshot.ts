@@ -2,9 +2,8 @@
 import { unchosenClusterName } from '../../../core/access/register.ts';
 import { inLines } from '../../../core/advice.ts';
 import type { SnapshotFacts } from '../../../core/backup/examine.ts';
-import { advise, refusalFailure, type Failure, nothingTouched } from '../../../core/failure.ts';
+import { advise, refusalFailure, type Failure, nothingTouched, offeredFlags } from '../../../core/failure.ts';
 import type { ClusterIdentifiers } from '../../../core/protocol/cluster-marks.ts';
-import { quotedCommand } from '../../../core/shell.ts';
 import { unknownEtcdClusterId } from '../../../core/snapshot/confirmed.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import { contentsText } from '../../../core/survey/contents.ts';
@@ -205,7 +204,7 @@ function otherClusterRefusals(identities: ClusterIdentityEvidence): Failure[] {
   if (isNamed || isAnonymous(identities)) return [];
   if (whose === 'unknown' && canAsk && differentCluster === undefined) return [];
   const overrule = { when: 'if that is the data you want', flags: ['--different-cluster', of ?? uid ?? 'NAME'] };
-  const flag = quotedCommand`${overrule.flags}`;
+  const flag = offeredFlags(overrule.flags);
   if (verdict.whose === 'unknown')
     return [
       refusalFailure({
@@ -214,7 +213,7 @@ function otherClusterRefusals(identities: ClusterIdentityEvidence): Failure[] {
         why: [...comparison(identities), verdict.because].join('\n'),
         next: inLines([
           advise`${nothingTouched}; to see what it holds: $ kubectl etcd snapshot objects ${snapshot.file}`,
-          `to restore it, whichever cluster it is from: ${flag}`,
+          advise`to restore it, whichever cluster it is from: ${flag}`,
         ]),
         overrule,
       }),

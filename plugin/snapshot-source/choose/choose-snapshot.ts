@@ -1,6 +1,6 @@
 /** Chooses a snapshot among the files of a folder or store, or inside an archive. */
 import { tmpdir } from 'node:os';
-import { Failure } from '../../../core/failure.ts';
+import { Failure, isOneOf } from '../../../core/failure.ts';
 import { getFreeDiskSpace } from '../../../core/files/room.ts';
 import { openFile } from '../../../core/files/source.ts';
 import { openUnlinkedFile } from '../../../core/files/unlinked-file.ts';
@@ -108,8 +108,8 @@ export async function openOrChooseInArchive(
   try {
     return await open(entry);
   } catch (thrown) {
-    const reason = thrown instanceof Failure && entry === undefined ? thrown.reason : '';
-    if (!['import-ambiguous', 'seal-damaged', 'archive-damaged'].includes(reason)) throw thrown;
+    const reason = thrown instanceof Failure && entry === undefined ? thrown.reason : undefined;
+    if (!isOneOf(reason, 'import-ambiguous', 'seal-damaged', 'archive-damaged')) throw thrown;
     const survey = await surveyFiles([file], opening);
     if (reason !== 'import-ambiguous' && survey.backups.every(({ identity }) => identity === undefined)) throw thrown;
     return await chooseSnapshot(survey, { title: file.listed.path, open: (_, chosen) => open(chosen) }, opening);

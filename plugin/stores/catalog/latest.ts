@@ -74,7 +74,7 @@ export function latestSnapshotOf(
   const linksOf = createBackupChainLookup(entries);
   const unsound = (one: Candidate) => {
     const links = linksOf(one);
-    if (typeof links === 'string') return links;
+    if ('why' in links) return links.why;
     for (const link of links.toReversed()) {
       const why = whyNot(link);
       if (why !== undefined) return link.name === one.name ? why : `it needs ${link.name}, and ${why}`;
@@ -89,7 +89,7 @@ export function latestSnapshotOf(
   for (const one of own) {
     const why = unsound(one) ?? outdone(one);
     const links = linksOf(one);
-    if (why !== undefined || typeof links === 'string') {
+    if (why !== undefined || 'why' in links) {
       passedOver.push({ name: one.name, why: why ?? '' });
       continue;
     }
@@ -124,7 +124,7 @@ export function latestSnapshotOf(
   if (newest === undefined && ofCluster.length === 0) throw noneOfCluster(cluster, snapshots, isForRestore);
   // Suggest only a backup with a complete chain. Choosing one by name overrides doubts about its origin, but can't
   // repair its chain.
-  const usable = own.find((one) => typeof linksOf(one) !== 'string');
+  const usable = own.find((one) => !('why' in linksOf(one)));
   throw refusalFailure({
     reason: 'no-verified-snapshot',
     what: noSnapshotOf(cluster),
@@ -163,7 +163,7 @@ function wantedAmong(
 }
 
 function noneOfCluster(cluster: ClusterSelector, others: readonly Candidate[], isForRestore: boolean): Failure {
-  const facts = { reason: 'no-verified-snapshot', what: noSnapshotOf(cluster) };
+  const facts = { reason: 'no-verified-snapshot', what: noSnapshotOf(cluster) } as const;
   const describe = ({ name, uid }: NonNullable<ClusterSelector>) =>
     uid === undefined ? name : `${name} (kube-system ${uid.slice(0, 8)})`;
   const first = others[0]?.manifest.cluster;
@@ -211,7 +211,7 @@ export function createLatestFoundPredicate(options: LatestOptions): (found: Cata
     // A snapshot of a cut-off member must be compared with all the others.
     if (!isQuorumConfirmed(newest.manifest)) return false;
     const links = createBackupChainLookup(found)(newest);
-    if (typeof links === 'string' || !links.every(isCounted)) return false;
+    if ('why' in links || !links.every(isCounted)) return false;
     const larger = links[0]?.manifest.holdsLess?.than;
     return larger === undefined || found.some((each) => each.entry.name === larger);
   };

@@ -1,11 +1,11 @@
 /** Finds the chain needed to restore an increment. */
 import { advise, refusalFailure } from '../../../core/failure.ts';
 import { userCommand } from '../../../core/shell.ts';
-import { BackupChains } from '../../../core/snapshot/increment/chain.ts';
+import { BackupChains, type ChainBreak } from '../../../core/snapshot/increment/chain.ts';
 import { parseBackupFileName } from '../../../core/snapshot/store-names.ts';
 import type { Catalog, StoredBackupChainFile, StoredSnapshot } from './catalog.ts';
 
-export type BackupChainLookup = (one: StoredBackupChainFile) => readonly StoredBackupChainFile[] | string;
+export type BackupChainLookup = (one: StoredBackupChainFile) => readonly StoredBackupChainFile[] | ChainBreak;
 
 /**
  * Chains never span stores, and each node's directory is its own store.
@@ -18,7 +18,7 @@ export function createBackupChainLookup(entries: Catalog['entries']): BackupChai
       return [store, new BackupChains(linksAmong(own), unusable)];
     }),
   );
-  return (one) => chains.get(one.store)?.of(one) ?? [one];
+  return (one) => chains.get(one.store)?.follow(one) ?? [one];
 }
 
 /**
@@ -30,17 +30,17 @@ export function findBackupWithChain({ entries }: Catalog, name: string): StoredS
   const linksOf = createBackupChainLookup(entries);
   const found = snapshots.find((each) => each.name === name);
   const [unusable] = entries.flatMap(({ entry }) => (entry.kind !== 'snapshot' && entry.name === name ? [entry] : []));
-  const links = found === undefined ? (unusable?.why ?? 'its file is missing') : linksOf(found);
-  if (found !== undefined && typeof links !== 'string') return { ...found, links };
+  const links = found === undefined ? { why: unusable?.why ?? 'its file is missing' } : linksOf(found);
+  if (found !== undefined && !('why' in links)) return { ...found, links };
   const time = found?.manifest.time ?? parseBackupFileName(name)?.time.toISOString();
   const earlier = snapshots
     .filter(({ manifest }) => time === undefined || manifest.time < time)
     .toSorted((one, other) => (one.manifest.time < other.manifest.time ? 1 : -1))
-    .find((each) => typeof linksOf(each) !== 'string');
+    .find((each) => !('why' in linksOf(each)));
   throw refusalFailure({
     reason: 'increment-incomplete',
     what: `${name} is an incremental backup that cannot be restored`,
-    why: typeof links === 'string' ? links : undefined,
+    why: 'why' in links ? links.why : undefined,
     next:
       earlier === undefined
         ? advise`list the snapshots: $ kubectl etcd snapshot list STORE`

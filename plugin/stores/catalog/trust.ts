@@ -1,6 +1,7 @@
 import { accessState } from '../../../core/access/messages.ts';
 import { accessApiPaths } from '../../../core/access/paths.ts';
 import { advise, Failure, refusalFailure, formatFailureSummary, nothingTouched } from '../../../core/failure.ts';
+import type { Reason } from '../../../core/reasons.ts';
 import { checkSignature } from '../../../core/seal/sign.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
@@ -71,7 +72,7 @@ export function signatureVerdictOf(manifest: SnapshotManifest, { authority, revo
   }
 }
 
-const verdictOfReason: Readonly<Record<string, 'unsigned' | 'foreign' | 'forged'>> = {
+const verdictOfReason: Readonly<Partial<Record<Reason, 'unsigned' | 'foreign' | 'forged'>>> = {
   'manifest-unsigned': 'unsigned',
   'manifest-forged': 'forged',
   'manifest-foreign-authority': 'foreign',
@@ -144,7 +145,7 @@ export function enforceSignatureVerdict(
   }
 }
 
-const doubts: Readonly<Record<Doubt, { readonly what: string; readonly so: string; readonly reason: string }>> = {
+const doubts: Readonly<Record<Doubt, { readonly what: string; readonly so: string; readonly reason: Reason }>> = {
   unsigned: {
     reason: 'manifest-unsigned',
     what: 'is not signed',

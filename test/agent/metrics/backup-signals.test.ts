@@ -2,6 +2,7 @@ import { describe, expect, test } from '@jest/globals';
 import { computeScheduleMetrics } from '../../../agent/metrics/backup-signals.ts';
 import type { RunRecord } from '../../../core/backup/node-state.ts';
 import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
+import type { Reason } from '../../../core/reasons.ts';
 
 const schedule: ScheduleRecord = {
   version: 1,
@@ -57,7 +58,7 @@ test('counts a backup that another node took, even while that node is down', () 
 });
 
 test('counts failures by reason, and not as backups', () => {
-  const failed = (reason: string) => run({ result: 'failed', failure: { reason, what: 'w' } });
+  const failed = (reason: Reason) => run({ result: 'failed', failure: { reason, what: 'w' } });
   const signal = only([failed('store-full'), failed('store-unreachable'), failed('store-full')]);
   expect(signal?.lastBackup).toBeUndefined();
   expect([...(signal?.failures ?? [])]).toEqual([

@@ -13,7 +13,7 @@ const run: RunRecord = {
   name: 'prod-20261120T020000Z.db.zst',
   verified: 'read back',
 };
-const failure = { reason: 'store-forbidden', what: 'the store refuses', why: '403' };
+const failure = { reason: 'store-forbidden', what: 'the store refuses', why: '403' } as const;
 const drill = { snapshot: 'a.db', from: 'stored', time: run.startedAt, etcdVersion: '3.5.16' } as const;
 
 test.each<[string, RunRecord, string | undefined]>([

@@ -14,6 +14,7 @@ import * as v from 'valibot';
 import type { JournalRecord } from '../../../core/operation/journal.ts';
 import { plan as planSchema } from '../../../core/operation/plan.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
+import type { Reason } from '../../../core/reasons.ts';
 import { planOf } from '../../core/operation/plans.ts';
 import { Killed, stoppable } from './steps/stoppable-files.ts';
 
@@ -58,7 +59,7 @@ test('keeps the journal when the same plan is opened again', async () => {
 });
 
 describe('opening an operation', () => {
-  test.each<[what: string, before: Plan, isClosed: boolean, wanted: Plan, reason: string | undefined]>([
+  test.each<[what: string, before: Plan, isClosed: boolean, wanted: Plan, reason: Reason | undefined]>([
     ['is refused while another operation is open', plan, false, other, 'operation-open'],
     ['succeeds once the previous operation is closed', plan, true, other, undefined],
     ['is refused if the same operation was already closed', plan, true, plan, 'operation-differs'],
@@ -337,11 +338,11 @@ describe('changing the plan of an open operation', () => {
 test('lets only a repair run during a stalled operation, which then waits for it', async () => {
   const steps = [{ id: 'start', node: 'n1', does: { kind: 'start' as const, workloads: [] } }];
   const repair: Plan = { ...plan, id: 'f-23456', kind: 'config-repair' };
-  const refused = { reason: 'operation-open' };
+  const refused = { reason: 'operation-open' } as const;
   await store.takeUp({ ...plan, phases: [{ name: 'start', what: '', steps }] });
   await store.append(plan.id, { ...begun, step: 'start' });
   await expect(store.takeUp(repair)).rejects.toMatchObject(refused);
-  const failure = { reason: 'not-started', what: 'etcd keeps exiting' };
+  const failure = { reason: 'not-started', what: 'etcd keeps exiting' } as const;
   await store.append(plan.id, { event: 'failed', step: 'start', at: begun.at, tookMs: 1, failure });
   await expect(store.takeUp(other)).rejects.toMatchObject(refused);
   await store.takeUp(repair);

@@ -8,6 +8,7 @@ import { HostFilesystem } from '../../../agent/host/fs/root.ts';
 import { assertPlanAssumptionsHold, type PlanAssumptionContext } from '../../../agent/operation/verify.ts';
 import { Failure } from '../../../core/failure.ts';
 import type { PlanAssumption } from '../../../core/operation/assumptions.ts';
+import type { Reason } from '../../../core/reasons.ts';
 
 let root: string;
 let listening: Server;
@@ -24,7 +25,7 @@ afterAll(() => {
   rmSync(root, { recursive: true, force: true });
 });
 
-const failing = (reason: string) => () => Promise.reject(new Failure({ reason, what: 'it fails' }));
+const failing = (reason: Reason) => () => Promise.reject(new Failure({ reason, what: 'it fails' }));
 const looking = (more: Partial<PlanAssumptionContext> = {}): PlanAssumptionContext => ({
   node: 'cp1',
   root: new HostFilesystem(root),

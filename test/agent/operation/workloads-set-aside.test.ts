@@ -78,7 +78,12 @@ describe('a manifest that an operation moved aside', () => {
 });
 
 describe('when a node has no etcd manifest', () => {
-  const noEtcd = { reason: 'etcd-not-found', what: 'there is no etcd on this node', exit: 1, next: 'where is it?' };
+  const noEtcd = {
+    reason: 'etcd-not-found',
+    what: 'there is no etcd on this node',
+    exit: 1,
+    next: 'where is it?',
+  } as const;
   const nodeState = { node: 'cp3', workloads: [], obstacles: [], noEtcd };
   const next = async (outcome: 'abandoned' | 'done') => {
     const ended = { event: 'closed', at: '2026-11-27T09:00:00.000Z', outcome, by: 'anna' } as const;

@@ -23,7 +23,7 @@ const schedule: ScheduleRecord = {
   by: 'anna',
   at: ago(600),
 };
-const failure = { reason: 'store-forbidden', what: 'no permission' };
+const failure = { reason: 'store-forbidden', what: 'no permission' } as const;
 const unclaimed = [{ name: 'x.db', node: 'cp3', writer: '0123456789ab', number: 9 }];
 const month = 30 * 24 * 60;
 
@@ -191,7 +191,7 @@ test("a suspended schedule's status doesn't repeat for each node that it is paus
 });
 
 test('reports a declaration that the agents ignore, but not a node that cannot read it while another can', () => {
-  const problem = { reason: 'bad-declaration', what: 'the declaration is rejected', why: 'no such store' };
+  const problem = { reason: 'bad-declaration', what: 'the declaration is rejected', why: 'no such store' } as const;
   const readAt = new Date(nowMs).toISOString();
   const kinds = (...all: BackupState['declaration'][]) =>
     judgeBackups(

@@ -71,9 +71,9 @@ describe("decoding an agent's response", () => {
   );
 
   test('round-trips a Failure, sends only the message of an unexpected error, and maps unknown exit codes to 1', () => {
-    const sent = new Failure({ reason: 'a-b', what: 'w', node: 'cp2', why: 'y', next: 'n', exit: 5 });
+    const sent = new Failure({ reason: 'etcd-silent', what: 'w', node: 'cp2', why: 'y', next: 'n', exit: 5 });
     expect(failureFromRecord(failureToRecord(sent, 'cp1'), 'cp1')).toMatchObject({
-      reason: 'a-b',
+      reason: 'etcd-silent',
       what: 'w',
       node: 'cp2',
       why: 'y',
@@ -86,7 +86,10 @@ describe("decoding an agent's response", () => {
       node: 'cp1',
       why: 'boom',
     });
-    expect(failureFromRecord({ reason: 'r', what: 'w', exit: 77 }, 'cp3')).toMatchObject({ exit: 1, node: 'cp3' });
+    expect(failureFromRecord({ reason: 'etcd-silent', what: 'w', exit: 77 }, 'cp3')).toMatchObject({
+      exit: 1,
+      node: 'cp3',
+    });
   });
 
   test('encodes and decodes the query parameters of a logs request', () => {

@@ -121,7 +121,7 @@ describe('a stream of keys', () => {
   async function sent(tampered = (bytes: Buffer) => bytes): Promise<Buffer[]> {
     const bytes = Buffer.concat(written(keys, 100));
     const end = () => ({ lengthBytes: bytes.length, sha256: createHash('sha256').update(bytes).digest('hex') });
-    const failure = () => ({ reason: 'agent-defect', what: 'the agent failed' });
+    const failure = () => ({ reason: 'agent-defect' as const, what: 'the agent failed' });
     const blocks: Buffer[] = [];
     for await (const block of writeBlocks(fed([tampered(bytes)]), { compression: 'zstd', end, failure }))
       blocks.push(Buffer.from(block));

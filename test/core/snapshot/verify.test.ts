@@ -4,6 +4,7 @@ import { gunzipSync, gzipSync, zstdCompressSync } from 'node:zlib';
 import { describe, expect, test } from '@jest/globals';
 import { Failure } from '../../../core/failure.ts';
 import { openFile, type RandomAccessSource } from '../../../core/files/source.ts';
+import type { Reason } from '../../../core/reasons.ts';
 import { manifestFormat, readManifest, writeManifest, type SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import { adviceForSoundPages, verifySnapshot } from '../../../core/snapshot/verify.ts';
 import { fixtures, flipped, inMemory, readFixture, resealed, temporaryFile } from './fixtures/fixtures.ts';
@@ -136,7 +137,7 @@ describe('verifying bad input', () => {
     }
   });
 
-  test.each<[what: string, file: (directory: string) => Promise<string>, reason: string]>([
+  test.each<[what: string, file: (directory: string) => Promise<string>, reason: Reason]>([
     [
       'a directory',
       async (directory) => (await mkdir(path.join(directory, 'd')), path.join(directory, 'd')),
@@ -147,7 +148,7 @@ describe('verifying bad input', () => {
   ])('refuses to open %s as a snapshot', async (_what, file, reason) => {
     await using made = await temporaryFile(Buffer.alloc(1));
     const target = await file(path.dirname(made.path));
-    await expect(openFile(target)).rejects.toMatchObject({ name: 'Failure', reason } satisfies Partial<Failure>);
+    await expect(openFile(target)).rejects.toMatchObject({ name: 'Failure', reason });
   });
 
   test.each([

@@ -123,7 +123,7 @@ describe('the printed lines', () => {
       what: 'etcd does not answer',
       node: 'cp1',
       why: 'connect ECONNREFUSED',
-    };
+    } as const;
     expect(dataLossLines({ snapshot: { file: 'backup.db', revision: 10 }, live: null, unreadable })).toEqual([
       'Lost, compared with now:   unknown, because the running etcd cannot be read: cp1: etcd does not answer: connect ECONNREFUSED',
     ]);

@@ -2,6 +2,7 @@
 import { expect, test } from '@jest/globals';
 import type { BackupState, RunRecord } from '../../../core/backup/node-state.ts';
 import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
+import type { Reason } from '../../../core/reasons.ts';
 import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
 import type { InspectedNode } from '../../../plugin/cluster/inspection.ts';
 import { inDays, inspected } from './inspections.ts';
@@ -22,7 +23,7 @@ function run(days: number, more: Partial<RunRecord> = {}): RunRecord {
   const times = { startedAt: inDays(days), endedAt: inDays(days) };
   return { kind: 'backup', node: 'cp1', schedule: 'main', store: 'nas', ...times, result: 'done', ...more };
 }
-const failed = (reason: string, next: string) =>
+const failed = (reason: Reason, next: string) =>
   ({ result: 'failed', failure: { reason, what: 'it did not work', next } }) as const;
 const changes = (days: number, more: Partial<RunRecord> = {}) => run(days, { kind: 'increment', ...more });
 

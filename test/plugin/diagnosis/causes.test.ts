@@ -22,7 +22,7 @@ const lacking = (...files: string[]) =>
   chainOf({ etcd: { state: 'exiting', faults: files.map((file) => ({ kind: 'file-missing', file, flag: 'x' })) } });
 
 const peerFile = certificate('etcd-peer').file;
-const problem = { reason: 'certificate-unreadable', what: 'it contains no certificate' };
+const problem = { reason: 'certificate-unreadable', what: 'it contains no certificate' } as const;
 const emptied = exits('x', { certificates: certificates({ role: 'etcd-peer', file: peerFile, problem }) });
 const changed = (path: string) =>
   chainOf({
@@ -35,9 +35,11 @@ const onAll = (change: Change) => inspected([change, change, change]);
 
 function report(inspection: Inspection, format: 'table' | 'wide' | 'json'): string {
   const { diagnosis } = diagnose(inspection);
-  return renderDiagnosis(
-    { ...diagnosis, findings: diagnosis.findings.map((each) => withRemedies(each, inspection)) },
-    { format },
+  return String(
+    renderDiagnosis(
+      { ...diagnosis, findings: diagnosis.findings.map((each) => withRemedies(each, inspection)) },
+      { format },
+    ),
   );
 }
 

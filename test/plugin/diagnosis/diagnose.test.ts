@@ -2,6 +2,7 @@
 import { describe, expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import { Failure } from '../../../core/failure.ts';
+import type { Reason } from '../../../core/reasons.ts';
 import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
 import { runs } from '../../local/tier.ts';
 import {
@@ -347,14 +348,14 @@ test('handles any mix of faults, and never exits with 0 if quorum is lost', () =
 describe('unreadable nodes count as unknown, not broken', () => {
   const destroys =
     /kubectl etcd (?:recover|restore|member (?:remove|rejoin|replace)|operation abandon|kept delete)|kubectl delete|\bmv /;
-  const unread = (reason: string, next?: string): Change => ({
+  const unread = (reason: Reason, next?: string): Change => ({
     member: gone,
     etcd: gone,
     certificates: [],
     process: gone,
     noEtcd: { reason, what: 'it cannot be read', ...(next === undefined ? {} : { next }) },
   });
-  const runsAnd = (reason: string, why: string, timedOut = false): Change => ({
+  const runsAnd = (reason: Reason, why: string, timedOut = false): Change => ({
     member: gone,
     process: { state: 'running' },
     silent: { reason, what: 'etcd does not answer', why, timedOut },

@@ -149,7 +149,7 @@ export function exits(lastError: string, more: Partial<NodeDetails> = {}): Parti
 
 /** A node whose etcd has exited, and whose agent has found damage in the write-ahead log. */
 export function withDamagedLog(more: Partial<NodeDetails> = {}): Change {
-  const noRaft = { reason: 'wal-damaged', what: 'the write-ahead log is damaged' };
+  const noRaft = { reason: 'wal-damaged', what: 'the write-ahead log is damaged' } as const;
   return { ...exits('walpb: crc mismatch', more), state: { node: '', noRaft, workloads: [], obstacles: [] } };
 }
 

@@ -12,7 +12,7 @@ function withState(at: number, more: Partial<NodeState> = {}): { readonly state:
   return { state: { node, etcd, members, places, etcdVersion: '3.5.32', workloads: [], obstacles: [], ...more } };
 }
 
-const noKubelet = { reason: 'kubelet-not-running', what: 'the kubelet is not running', next: 'start it' };
+const noKubelet = { reason: 'kubelet-not-running', what: 'the kubelet is not running', next: 'start it' } as const;
 
 test.each<[string, Partial<NodeState>, string[]]>([
   ['nothing is in the way', {}, []],

@@ -43,7 +43,7 @@ function sound(at: number, log = 'stopped by a signal', more: Partial<NodeState>
 /** A damaged member whose log doesn't mention the damage. */
 function damaged(at: number, logEnd?: number, more: Partial<NodeDetails> = {}): Node {
   const remains = logEnd === undefined ? {} : { log: { clusterId: 'c0ffee', last: { term: 7, index: logEnd } } };
-  const noRaft = { reason: 'member-damaged', what: 'its database is damaged' };
+  const noRaft = { reason: 'member-damaged', what: 'its database is damaged' } as const;
   return [exits('x', more), stateOf(at, { noRaft, remains, places })];
 }
 
@@ -192,7 +192,7 @@ test('treats "permission denied" as wrong file ownership, not as damage', () => 
 
 test('points to an intact database when no member can start', () => {
   const remains = { database: { file: '/var/lib/etcd/member/snap/db', revision: 88 } };
-  const noRaft = { reason: 'wal-damaged', what: 'the write-ahead log is damaged' };
+  const noRaft = { reason: 'wal-damaged', what: 'the write-ahead log is damaged' } as const;
   const [finding] = findingsOf([damaged(0), damaged(1), [exits('x'), stateOf(2, { noRaft, remains })]]);
   expect(finding?.commands.join('\n')).toMatch(/sound up to revision 88.*restore \/var\/lib\/etcd\/member\/snap\/db/);
 });

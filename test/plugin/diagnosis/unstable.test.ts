@@ -60,7 +60,7 @@ test('shows the log instead of advising recover if no member runs for an unknown
 });
 
 test('advises salvage and no restore if the damaged files are readable, even with a broken kubelet', () => {
-  const noRaft = { reason: 'not-a-database', what: 'the database is damaged' };
+  const noRaft = { reason: 'not-a-database', what: 'the database is damaged' } as const;
   const remains = { log: { clusterId: 'c0ffee', last: { term: 2, index: 900 } } };
   const damaged = { ...exits('invalid database'), state: { node: '', noRaft, remains, workloads: [], obstacles: [] } };
   const { commands } = found(onAll({ kubelet: { state: 'stopped' } }, damaged), 'quorum-lost');

@@ -1,13 +1,14 @@
 import { expect, test } from '@jest/globals';
+import type { Reason } from '../../../core/reasons.ts';
 import { etcdAuthRefusal } from '../../../plugin/safety/refusals.ts';
 
-const refusalOf = (reason: string, why: string) =>
+const refusalOf = (reason: Reason, why: string) =>
   etcdAuthRefusal([{ node: 'cp1' }, { node: 'cp2', silent: { reason, what: '', why } }]);
 
 test.each([
   ['a current agent', 'etcd-wants-user'],
   ['an older agent', 'agent-defect'],
-])('stops the operation if etcd denies access to %s', (_, reason) => {
+] as const)('stops the operation if etcd denies access to %s', (_, reason) => {
   const why = 'etcdserver: user name not found';
   expect(refusalOf(reason, why)).toMatchObject({ reason: 'etcd-wants-user', node: 'cp2', why, exit: 5 });
 });

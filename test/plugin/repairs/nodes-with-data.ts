@@ -84,7 +84,7 @@ export function node(at: number, how: 'serves' | 'leaderless' | 'stopped' | 'dam
   });
   if (how === 'serves' || how === 'leaderless') return { seen: { member: answer }, state, data };
   const damage = {
-    noRaft: { reason: 'member-damaged', what: 'its database is damaged', exit: 1 },
+    noRaft: { reason: 'member-damaged' as const, what: 'its database is damaged', exit: 1 },
     remains: { log: { clusterId, last: lastEntry } },
   };
   const down =

@@ -1,21 +1,31 @@
 import { expect, test } from '@jest/globals';
-import { Failure, type FailureDetails } from '../../../core/failure.ts';
+import fc from 'fast-check';
+import * as v from 'valibot';
+import { advise, Failure, type FailureDetails, nothingTouched, offeredFlags } from '../../../core/failure.ts';
+import { plan } from '../../../core/operation/plan.ts';
+import { failureFromRecord, failureToRecord } from '../../../core/protocol/failure-record.ts';
+import { failureRecord } from '../../../core/protocol/messages.ts';
 import { quotedCommand } from '../../../core/shell.ts';
-import { putCommandsOnOwnLines } from '../../../core/advice-layout.ts';
 import { renderFailure } from '../../../plugin/report/failure.ts';
+import { formatValue } from '../../../plugin/report/output.ts';
 import { openScreen } from './screen.ts';
 
-function shown(next: FailureDetails['next']): string[] {
-  const text = renderFailure(new Failure({ reason: 'any', what: 'it failed', next }), { verbose: false });
-  return putCommandsOnOwnLines(text).split('\n').slice(1, -1);
+const failing = (next: FailureDetails['next']) => new Failure({ reason: 'etcd-silent', what: 'it failed', next });
+const received = (record: object) =>
+  failureFromRecord(v.parse(failureRecord, JSON.parse(JSON.stringify(record))), undefined);
+
+function shown(failure: Failure, verbose = false): string[] {
+  const { terminal, written } = openScreen({ terminals: ['stderr'] });
+  terminal.note(renderFailure(failure, { verbose }));
+  return written.stderr.split('\n').slice(1, -1);
 }
 
-test("stores an error's steps as one line, and shows each command on its own line", () => {
-  const next = ['nothing was touched', { on: 'cp1', run: 'df -h' }, { when: 'if it is lost', args: ['recover'] }];
-  expect(new Failure({ reason: 'any', what: 'it failed', next }).next).toBe(
-    'nothing was touched; on cp1: df -h; if it is lost: kubectl etcd recover',
-  );
-  expect(shown(next)).toEqual([
+test.each([
+  ['a list', [nothingTouched, { on: 'cp1', run: 'df -h' }, { when: 'if it is lost', args: ['recover'] }]],
+  ['a template', advise`${nothingTouched}; on cp1: $ df -h; if it is lost: $ kubectl etcd recover`],
+])('keeps the steps of %s, and shows each command on its own line', (_form, next) => {
+  expect(failing(next).next).toBe('nothing was touched; on cp1: df -h; if it is lost: kubectl etcd recover');
+  expect(shown(failing(next))).toEqual([
     '  next  nothing was touched',
     '        on cp1:',
     '          df -h',
@@ -24,57 +34,65 @@ test("stores an error's steps as one line, and shows each command on its own lin
   ]);
 });
 
-test("lays out an older agent's advice without mistaking a sentence for a command", () => {
-  expect(shown('kubectl etcd status; then kubectl etcd doctor\nif not: kubectl etcd logs shows why; retry')).toEqual([
-    '  next  kubectl etcd status',
-    '        then:',
-    '          kubectl etcd doctor',
-    '        if not: kubectl etcd logs shows why',
-    '        retry',
-  ]);
-});
-
-test.each(['/a; rm b', "/it's; the: ls x", '/a"; (b', "'; '"])('keeps the quoted path %s in its command', (path) => {
-  const command = quotedCommand`rm -r ${path}`;
-  expect(shown(`delete etcd's copy: ${command}; then resume`)).toEqual([
-    "  next  delete etcd's copy:",
-    `          ${command}`,
-    '        then resume',
+test("a failure's steps keep their roles on the way from an agent", () => {
+  const sent = failing(
+    advise`${nothingTouched}; look (here; there): $ kubectl etcd doctor\nor add ${offeredFlags(['--dead', 'cp1'])}`,
+  );
+  expect(received(failureToRecord(sent, 'cp1')).steps).toEqual([
+    { note: 'nothing was touched', role: 'untouched' },
+    { note: 'look (here; there)', run: 'kubectl etcd doctor' },
+    { note: 'or add --dead cp1', role: 'flags' },
   ]);
 });
 
 test.each([
-  '  why   exit 1: rm failed; giving up',
-  '+ command: rm -r /cache; ls',
-  'error: kubectl etcd cannot write etcd.service',
-  'warning: cp1 is slow; cp2 is not',
-  '  next  if true; then kubectl etcd status; fi',
-  '    kubectl etcd status',
-  'Ran: kubectl etcd recover',
-  'cp3   no agent: kubectl etcd install   3.5.16',
-])('leaves "%s" as it is', (line) => {
-  expect(putCommandsOnOwnLines(line)).toBe(line);
+  ['no steps', undefined],
+  ['steps that differ from its text', [{ kind: 'command', text: 'rm -r /' }]],
+  ['an unknown kind of step', [{ kind: 'link', text: 'wait; then: kubectl etcd doctor' }]],
+])('shows a failure with an unknown reason and %s as it is', (_what, nextParts) => {
+  const failure = received({ reason: 'brand-new', what: 'no', next: 'wait; then: kubectl etcd doctor', nextParts });
+  expect(shown(failure, true)).toEqual(['  next    wait; then: kubectl etcd doctor', '  reason  brand-new']);
 });
 
-test('indents a command that the previous line introduces', () => {
-  expect(putCommandsOnOwnLines('  next  check the nodes:\n        kubectl get nodes\n        or wait')).toBe(
-    '  next  check the nodes:\n          kubectl get nodes\n        or wait',
+test('an inserted value never starts a step or a command', () => {
+  const hostile = fc.string({ unit: fc.constantFrom('; ', '$ ', "'", '(', ')', ': ', 'rm ', '\0') });
+  fc.assert(
+    fc.property(hostile, (path) => {
+      expect(failing(advise`delete ${path} now: $ rm -r ${path}; then resume`).steps).toEqual([
+        { note: `delete ${path} now`, run: quotedCommand`rm -r ${path}` },
+        { note: 'then resume' },
+      ]);
+    }),
   );
 });
 
-test.each(['json', 'yaml'])('never changes %s', (format) => {
+test('indents a command that the previous line introduces', () => {
+  expect(shown(failing(advise`check the nodes:\n$ kubectl get nodes\nor wait`))).toEqual([
+    '  next  check the nodes:',
+    '          kubectl get nodes',
+    '        or wait',
+  ]);
+});
+
+test("sends a plan's follow-ups as plain text, which older agents understand", () => {
+  const followUps = [{ what: 'check', next: advise`$ kubectl etcd doctor` }];
+  expect(v.parse(plan.entries.aftermath, followUps)).toEqual([{ what: 'check', next: 'kubectl etcd doctor' }]);
+});
+
+test.each(['json', 'yaml'] as const)('is plain text in %s', (format) => {
   const { terminal, written } = openScreen({ terminals: ['stdout'] });
-  terminal.printAdvice('next: kubectl etcd doctor\n', format);
-  expect(written.stdout).toBe('next: kubectl etcd doctor\n');
+  terminal.printAdvice(formatValue({ next: advise`wait; check: $ kubectl etcd doctor` }, format), format);
+  expect(written.stdout).toBe(formatValue({ next: 'wait; check: kubectl etcd doctor' }, format));
 });
 
 test('changes the layout only on a terminal', () => {
+  const message = advise`cp3 is fenced: $ kubectl etcd member rejoin cp3\n`;
   const line = 'cp3 is fenced: kubectl etcd member rejoin cp3\n';
   const apart = 'cp3 is fenced:\n  kubectl etcd member rejoin cp3\n';
   const writtenWith = (stream: 'stdout' | 'stderr') => {
     const { terminal, written } = openScreen({ terminals: [stream] });
-    terminal.note(line);
-    terminal.printAdvice(line);
+    terminal.note(message);
+    terminal.printAdvice(message);
     return written;
   };
   expect(writtenWith('stdout')).toEqual({ stdout: apart, stderr: line });

@@ -14,19 +14,23 @@ const failure = new Failure({
 });
 
 test('prints what failed, on which node, why, and what to do next', () => {
-  expect(renderFailure(failure, { verbose: false })).toBe(
+  expect(String(renderFailure(failure, { verbose: false }))).toBe(
     'error: cannot reach etcd\n  node  cp2\n  why   nobody listens\n        on 10.0.0.12:2379\n  next  kubectl etcd logs cp2\n',
   );
 });
 
 test('omits missing details', () => {
-  expect(renderFailure(new Failure({ reason: 'x', what: 'cannot go on' }), { verbose: false })).toBe(
+  expect(String(renderFailure(new Failure({ reason: 'etcd-silent', what: 'cannot go on' }), { verbose: false }))).toBe(
     'error: cannot go on\n',
   );
 });
 
 test('adds the reason and all causes with -v', () => {
-  expect(renderFailure(failure, { verbose: true }).split('\n').slice(4)).toEqual([
+  expect(
+    String(renderFailure(failure, { verbose: true }))
+      .split('\n')
+      .slice(4),
+  ).toEqual([
     '  next    kubectl etcd logs cp2',
     '  reason  etcd-silent',
     '  cause   Error: the call failed',
@@ -36,13 +40,13 @@ test('adds the reason and all causes with -v', () => {
 });
 
 test('reports other errors as bugs, and suggests -v', () => {
-  expect(renderFailure(new TypeError('x is not a function'), { verbose: false })).toBe(
+  expect(String(renderFailure(new TypeError('x is not a function'), { verbose: false }))).toBe(
     'error: a bug in kubectl etcd: x is not a function\n  next  run it again with -v to see where it happened, and please report it\n',
   );
 });
 
 test("prints a bug's stack trace with -v", () => {
-  const text = renderFailure(new TypeError('x is not a function', { cause: refused }), { verbose: true });
+  const text = String(renderFailure(new TypeError('x is not a function', { cause: refused }), { verbose: true }));
   expect(text).toContain('stack  TypeError: x is not a function');
   expect(text).toContain('failure.test.ts');
   expect(text).toContain('cause  Error ECONNREFUSED');
@@ -52,25 +56,31 @@ test.each([
   ['a string', 'error: a bug in kubectl etcd: a string\n'],
   [undefined, 'error: a bug in kubectl etcd: undefined\n'],
 ])('reports the thrown value %p, which is not an Error, as a bug', (thrown, start) =>
-  expect(renderFailure(thrown, { verbose: false })).toMatch(start),
+  expect(String(renderFailure(thrown, { verbose: false }))).toMatch(start),
 );
 
 test('does not loop forever on a cycle of error causes', () => {
   const first = new Error('first');
   first.cause = new Error('second', { cause: first });
   expect(
-    renderFailure(new Failure({ reason: 'x', what: 'y', cause: first }), { verbose: true }).match(/cause/g),
+    String(renderFailure(new Failure({ reason: 'etcd-silent', what: 'y', cause: first }), { verbose: true })).match(
+      /cause/g,
+    ),
   ).toHaveLength(2);
 });
 
 test('strips escape sequences from messages', () => {
-  const text = renderFailure(new Failure({ reason: 'x', what: 'y\u001b[2J', why: 'a\u001b[31mb\r\nc' }), {
-    verbose: false,
-  });
+  const text = String(
+    renderFailure(new Failure({ reason: 'etcd-silent', what: 'y\u001b[2J', why: 'a\u001b[31mb\r\nc' }), {
+      verbose: false,
+    }),
+  );
   expect(text).toBe('error: y\n  why  ab\n       c\n');
 });
 
 test('colors the word "error"', () => {
-  const text = renderFailure(new Failure({ reason: 'x', what: 'y' }), { verbose: false, paint: ansiColors });
+  const text = String(
+    renderFailure(new Failure({ reason: 'etcd-silent', what: 'y' }), { verbose: false, paint: ansiColors }),
+  );
   expect(stripControlCharacters(text)).toBe('\u001b[31merror:\u001b[39m y\n');
 });

@@ -66,7 +66,7 @@ describe('a renewal', () => {
     const data = { setAside: [], listenPeerUrls: [], peers: [] };
     const empty = {
       ...without(state, 'raft', 'members'),
-      noRaft: { reason: 'snapshot-not-found', what: 'no file', exit: 1 },
+      noRaft: { reason: 'snapshot-not-found' as const, what: 'no file', exit: 1 },
       etcd: state.etcd && { ...state.etcd, host: 'systemd' as const },
       places: state.places && { ...state.places, hasMember: false },
     };

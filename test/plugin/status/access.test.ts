@@ -98,7 +98,7 @@ test('warns that backups will stop when enrolled nodes leave and new ones are no
   expect(problemsWith(['cp1', 'cp3'])).toEqual([
     { node: 'cp3', what: expect.stringContaining('backups stop when'), next: 'kubectl etcd install --auto-enroll' },
   ]);
-  const refused = { ...bare, node: 'cp3', problem: { reason: 'etcd-open-to-all', what: 'it was refused' } };
+  const refused = { ...bare, node: 'cp3', problem: { reason: 'etcd-open-to-all' as const, what: 'it was refused' } };
   expect(problemsWith(['cp1', 'cp3'], { state, file, peers: new Map([['cp3', refused]]) })).toContainEqual({
     node: 'cp3',
     what: 'it was refused',

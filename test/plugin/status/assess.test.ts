@@ -236,7 +236,7 @@ test('reports a node fenced by a restore, whether known from the register or fro
   const fence = { node: 'cp3', operation: 'r-2345', at, by: 'anna' };
   const fences = [fence, { ...fence, node: 'cp4', lifted: { at, by: 'anna' } }];
   const register = { nodes: [], certificates: [], revocations: [], fences };
-  const keptStopped = { reason: 'fence-lifted', what: 'the fence was lifted', next: 'mv a b' };
+  const keptStopped = { reason: 'fence-lifted', what: 'the fence was lifted', next: 'mv a b' } as const;
   const report = { protocol: 1, version: pluginVersion, node: 'cp4', keptStopped };
   const { document, exit } = assessStatus({
     ...inspected(membersOf(['cp1 leader', 'cp2 follower']), nodes, [['cp4', report]]),
@@ -400,7 +400,9 @@ describe('when it is unclear which members form the cluster', () => {
         next: 'kubectl etcd doctor',
       },
     ]);
-    expect(renderStatus(document, { format: 'table' })).toMatch(/^CLUSTER prod-eu1 {3}DIVIDED INTO SEVERAL CLUSTERS\n/);
+    expect(String(renderStatus(document, { format: 'table' }))).toMatch(
+      /^CLUSTER prod-eu1 {3}DIVIDED INTO SEVERAL CLUSTERS\n/,
+    );
   });
 
   test('reports unknown health when one member lists only itself and the others are silent', () => {

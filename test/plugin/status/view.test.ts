@@ -9,7 +9,7 @@ const three = nodesNamed(['cp1', 'cp2', 'cp3']);
 const healthy = assessStatus(inspected(membersOf(['cp1 leader', 'cp2 follower', 'cp3 follower']), three)).document;
 
 test('puts the verdict on the first line for a healthy cluster', () => {
-  expect(renderStatus(healthy, { format: 'table' })).toBe(
+  expect(String(renderStatus(healthy, { format: 'table' }))).toBe(
     lines(
       'CLUSTER prod-eu1   MEMBERS 3 of 3 healthy   QUORUM 2, may lose 1',
       '',
@@ -24,7 +24,7 @@ test('puts the verdict on the first line for a healthy cluster', () => {
 test('suggests a first command when quorum is lost', () => {
   const reply = membersOf(['cp1 no-leader', 'cp2 down', 'cp3 down']);
   const reports = [['cp3', reportOf('cp3', 'walpb: crc mismatch')]] as const;
-  expect(renderStatus(assessStatus(inspected(reply, three, reports)).document, { format: 'table' })).toBe(
+  expect(String(renderStatus(assessStatus(inspected(reply, three, reports)).document, { format: 'table' }))).toBe(
     lines(
       'CLUSTER prod-eu1   MEMBERS 0 of 3 healthy   QUORUM LOST (needs 2)',
       '',
@@ -43,7 +43,7 @@ test('suggests a first command when quorum is lost', () => {
 
 test('shows an alarm and a learner that never started', () => {
   const reply = membersOf(['cp1 leader', 'cp2 follower NOSPACE', '? learner unstarted']);
-  expect(renderStatus(assessStatus(inspected(reply, three)).document, { format: 'table' })).toBe(
+  expect(String(renderStatus(assessStatus(inspected(reply, three)).document, { format: 'table' }))).toBe(
     lines(
       'CLUSTER prod-eu1   MEMBERS 1 of 2 healthy and 1 learner   QUORUM 2, may lose none',
       '',
@@ -64,7 +64,7 @@ test('shows no figures when the members are unknown', () => {
     what: 'there is no agent on any control-plane node',
     next: 'kubectl etcd install',
   });
-  expect(renderStatus(assessStatus(inspected(silence, [])).document, { format: 'table' })).toBe(
+  expect(String(renderStatus(assessStatus(inspected(silence, [])).document, { format: 'table' }))).toBe(
     lines(
       'CLUSTER prod-eu1   MEMBERS UNKNOWN',
       '',
@@ -74,7 +74,7 @@ test('shows no figures when the members are unknown', () => {
 });
 
 test('shows the extra columns with -o wide, without truncating', () => {
-  expect(renderStatus(healthy, { format: 'wide', widthColumns: 80 }).split('\n')[3]).toBe(
+  expect(String(renderStatus(healthy, { format: 'wide', widthColumns: 80 })).split('\n')[3]).toBe(
     'cp1    a001     leader     healthy   3.5.16    1.1 GiB (63 %)     -     48120994   cp1    https://10.0.0.11:2379   https://10.0.0.11:2380   7           5000         717 MiB   0.1.0',
   );
 });
@@ -83,7 +83,9 @@ test('fits a narrow terminal by shortening the status, then cutting the line', (
   const reply = membersOf(['cp1 leader', 'cp2 follower', 'cp3 down']);
   const document = assessStatus(inspected(reply, three)).document;
   const rows = (widthColumns: number) =>
-    renderStatus(document, { format: 'table', widthColumns }).split('\n').slice(2, 6);
+    String(renderStatus(document, { format: 'table', widthColumns }))
+      .split('\n')
+      .slice(2, 6);
   expect(rows(89)).toEqual([
     'NODE   MEMBER   ROLE       STATUS             VERSION   DB SIZE (IN USE)   LAG   REVISION',
     'cp1    a001     leader     healthy            3.5.16    1.1 GiB (63 %)     -     48120994',
@@ -95,9 +97,9 @@ test('fits a narrow terminal by shortening the status, then cutting the line', (
 
 test('prints only the document with -o name, json and yaml', () => {
   const unstarted = assessStatus(inspected(membersOf(['cp1 leader', '? learner unstarted']), three)).document;
-  expect(renderStatus(unstarted, { format: 'name' })).toBe('member/cp1\nmember/a002\n');
-  expect(JSON.parse(renderStatus(healthy, { format: 'json' }))).toEqual(healthy);
-  expect(parse(renderStatus(healthy, { format: 'yaml' }))).toEqual(healthy);
+  expect(String(renderStatus(unstarted, { format: 'name' }))).toBe('member/cp1\nmember/a002\n');
+  expect(JSON.parse(String(renderStatus(healthy, { format: 'json' })))).toEqual(healthy);
+  expect(parse(String(renderStatus(healthy, { format: 'yaml' })))).toEqual(healthy);
 });
 
 test('JSON has the fields that the documentation promises', () => {
@@ -119,7 +121,9 @@ test("strips terminal escape sequences from a member's error", () => {
     ...member,
     ...(member.error === undefined ? {} : { error: '\u001b[2J\nhealthy' }),
   }));
-  const text = renderStatus(assessStatus(inspected({ ...reply, members }, three)).document, { format: 'table' });
+  const text = String(
+    renderStatus(assessStatus(inspected({ ...reply, members }, three)).document, { format: 'table' }),
+  );
   expect(text).not.toContain('\u001b');
   expect(text.split('\n')[4]).toMatch(/^cp2 .* does not answer \( healthy\)/);
 });

@@ -2,6 +2,7 @@
 import { expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import { exitCode, Failure, catchFailure } from '../../../../core/failure.ts';
+import type { Reason } from '../../../../core/reasons.ts';
 import { capturingTerminal } from '../../../../plugin/commands/doctor/check-remedies.ts';
 import { applyRemedies } from '../../../../plugin/commands/doctor/fix.ts';
 import type { CommandContext } from '../../../../plugin/connect/context.ts';
@@ -40,7 +41,9 @@ test('doctor --fix always terminates, saves a snapshot first, never runs a refus
           const isDry = more.includes('--dry-run');
           if (!isDry && calls.push(name) > 20) throw new Error('it goes in a circle');
           const isFailing = kinds[Number(name)]?.outcome === (isDry ? 'refused' : 'fails');
-          return isFailing ? Promise.reject(new Failure({ reason: 'no', what: 'no' })) : Promise.resolve(exitCode.done);
+          return isFailing
+            ? Promise.reject(new Failure({ reason: 'etcd-silent', what: 'no' }))
+            : Promise.resolve(exitCode.done);
         },
       };
       const { stopped } = await applyRemedies({
@@ -83,7 +86,7 @@ test.each([
       inspectAndDiagnose: () => {
         const state = coming.next().value ?? 'healthy';
         if (state !== 'broken' && state !== 'healthy')
-          return Promise.reject(new Failure({ reason: state, what: 'no' }));
+          return Promise.reject(new Failure({ reason: state as Reason, what: 'no' }));
         const findings =
           state === 'broken' ? [{ ...finding, remedies: [{ kind: 'start', node: 'cp1' } as const] }] : [];
         return Promise.resolve({ inspection, findings });
@@ -141,7 +144,7 @@ test.each([
   const remedies: Remedy[] = [{ kind: 'recover' }, { kind: 'restore', snapshot: 'latest', loses: 'a day' }];
   const runCommand: CommandContext['runCommand'] = (args) =>
     args[0] === 'recover' && (isRefused || !args.includes('--dry-run'))
-      ? Promise.reject(new Failure({ reason: 'no-space', what: 'the disk is full' }))
+      ? Promise.reject(new Failure({ reason: 'disk-full', what: 'the disk is full' }))
       : Promise.resolve(exitCode.done);
   const { signal } = new AbortController();
   const { stopped } = await applyRemedies({
@@ -180,7 +183,7 @@ test.each([
   const findings = [{ ...finding, remedies }];
   const runCommand: CommandContext['runCommand'] = (args) =>
     args.includes('--dry-run') && isRefused((tries += 1))
-      ? Promise.reject(new Failure({ reason, what: 'no' }))
+      ? Promise.reject(new Failure({ reason: reason as Reason, what: 'no' }))
       : Promise.resolve(exitCode.done);
   const { ran, last } = await applyRemedies({
     flags: { yes: true, clusterName: 'prod-eu1' },

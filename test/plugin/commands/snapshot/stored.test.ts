@@ -151,7 +151,7 @@ describe('resolving "latest"', () => {
         unfinished('prod-eu1-20261120T090000Z.db.zst'),
         unfinished('test7-20261120T150000Z.db.zst'),
       ),
-      unreached: new Map([['cp2', new Failure({ reason: 'x', what: 'the agent does not answer' })]]),
+      unreached: new Map([['cp2', new Failure({ reason: 'agent-silent', what: 'the agent does not answer' })]]),
     };
     const notes: string[] = [];
     const terminal = { note: (text: string) => void notes.push(text) };

@@ -11,7 +11,7 @@ const unlisted = [
 ];
 const { etcd } = nodeStateOf('cp1');
 const runs = (host: EtcdSetup['host']) => ({ etcd: etcd && { ...etcd, host } });
-const external = { noEtcd: { reason: 'etcd-external', what: 'etcd is external' } };
+const external = { noEtcd: { reason: 'etcd-external' as const, what: 'etcd is external' } };
 const listed = { members: [memberOf('cp1'), memberOf('cp2')] };
 const byAlias = { members: [{ ...memberOf('cp2'), peerUrls: ['https://etcd-b.example:2380'], clientUrls: [] }] };
 const nodes = [{ name: 'cp1', addresses: [] }];

@@ -198,7 +198,7 @@ test('renews a certificate only once if it serves several roles', () => {
 });
 
 test('records missing files, so that a rollback leaves them missing', () => {
-  const missing = { problem: { reason: 'host-file-missing', what: 'no' }, facts: gone, hasKey: false };
+  const missing = { problem: { reason: 'host-file-missing' as const, what: 'no' }, facts: gone, hasKey: false };
   const some = withKey().map((each) => (each.role === 'etcd-peer' ? { ...each, ...missing } : each));
   const { phases } = plan([{ certificates: some }], 'cp1');
   const exchange = phases.find(({ name }) => name === 'renew-1')?.steps[1]?.does;

@@ -1,4 +1,5 @@
 /** Tests the moves that `readdress` refuses. */
+import type { Reason } from '../../../../core/reasons.ts';
 import { review } from '../../../../plugin/safety/review.ts';
 import { describe, expect, test } from '@jest/globals';
 import type { NodeState } from '../../../../core/operation/messages.ts';
@@ -90,7 +91,7 @@ test('refuses any move if two clusters of the same size serve', async () => {
   });
 });
 
-test.each<[what: string, words: string, cp3: Agent, reason: string, text: string]>([
+test.each<[what: string, words: string, cp3: Agent, reason: Reason, text: string]>([
   ['while an operation is open', move, withState(cp3, { openOperation: 'r-2345' }), 'operation-open', 'r-2345'],
   ["if etcd's version is unknown", move, withState(cp3, { etcdVersion: undefined }), 'etcd-version-unknown', 'version'],
   ["if the node's agent is silent", move, { ...cp3, isSilent: true }, 'agent-unreachable', '--dead cp3'],
@@ -167,7 +168,7 @@ test('refuses a move without a quorum if another node is silent and not declared
 });
 
 test('refuses a move if an API server runs on a node without a member', async () => {
-  const noEtcd = { reason: 'etcd-external', what: 'etcd runs elsewhere' };
+  const noEtcd = { reason: 'etcd-external', what: 'etcd runs elsewhere' } as const;
   const cp4 = withState(stopped(serving(4)), { etcd: undefined, raft: undefined, members: undefined, noEtcd });
   await expect(plan(move, [cp1, cp2, cp3, cp4])).rejects.toMatchObject({
     reason: 'host-not-supported',

@@ -1,6 +1,7 @@
 /** Builds the input for recovery plans. Two of three members are gone unless a test says otherwise. */
 import type { NodeState } from '../../../../core/operation/messages.ts';
 import type { MemberWithStatus } from '../../../../core/protocol/messages.ts';
+import type { Reason } from '../../../../core/reasons.ts';
 import type { RaftState } from '../../../../plugin/cluster/survivors/rank.ts';
 import { nodeStateOf, without } from '../restore/facts.ts';
 
@@ -44,7 +45,7 @@ export function wiped(node: string, more: Partial<NodeState> = {}): NodeState {
 }
 
 /** A node whose data exists but can't be read. */
-export function unread(node: string, reason: string): NodeState {
+export function unread(node: string, reason: Reason): NodeState {
   const noRaft = { reason, what: 'it cannot be read', why: 'for a reason', next: 'look there', exit: 1 };
   return without(nodeStateOf(node, { noRaft }), 'status');
 }

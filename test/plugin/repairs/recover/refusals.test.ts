@@ -162,7 +162,7 @@ describe('choosing the survivor', () => {
 });
 
 test('with --method restore, rejoins a node with a mounted WAL directory, but not one with other obstacles', () => {
-  const obstacles = [{ reason: 'certificate-expired', what: 'it has expired', next: 'mend it', exit: 1 }];
+  const obstacles = [{ reason: 'certificate-expired' as const, what: 'it has expired', next: 'mend it', exit: 1 }];
   const nodeStates = [live('cp1'), withMountedLog('cp2'), { ...withMountedLog('cp3'), obstacles }];
   const may = checkRecoverable(
     nobody,

@@ -54,7 +54,7 @@ test.each([
     bumped: true,
     installedAt: ['2026-11-01T08:00:00.000Z', installedAt],
   });
-  expect(found.some(({ next }) => next?.endsWith('kubectl etcd install') === true)).toBe(said);
+  expect(found.some(({ next }) => String(next).endsWith('kubectl etcd install'))).toBe(said);
 });
 
 test.each([

@@ -28,7 +28,7 @@ function onlyApiServer(node: string, list = direct): NodeState {
     workloads: [, workload, ...rest],
   } = nodeStateOf(node);
   if (workload === undefined) throw new Error('the fixture has no API server');
-  const noEtcd = { reason: 'etcd-external', what: 'etcd is not running on this node' };
+  const noEtcd = { reason: 'etcd-external', what: 'etcd is not running on this node' } as const;
   return { node, noEtcd, apiServer, workloads: [workload, ...rest], obstacles: [], etcdServers: { list, workload } };
 }
 

@@ -3,6 +3,7 @@ import { describe, expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import { Failure } from '../../../../core/failure.ts';
 import type { NodeState } from '../../../../core/operation/messages.ts';
+import type { Reason } from '../../../../core/reasons.ts';
 import {
   describeLeftOut,
   selectNodes,
@@ -189,7 +190,7 @@ describe('restoring on only some nodes', () => {
   });
 
   test('allows leaving out an answering node that has no etcd', () => {
-    const noEtcd = { reason: 'etcd-not-found', what: 'there is no etcd on this node' };
+    const noEtcd = { reason: 'etcd-not-found', what: 'there is no etcd on this node' } as const;
     const empty = without(nodeStateOf('cp3', { noEtcd }), 'etcd', 'status', 'members');
     expect(reasons(onto('cp1 cp2'), [nodeStateOf('cp1'), nodeStateOf('cp2'), empty])).toEqual([]);
   });
@@ -201,7 +202,7 @@ describe('wrong usage: exit code 2', () => {
     expect(thrownBy(() => parseNodeSelection(flags))).toMatchObject({ reason: 'wrong-usage', exit: 2 });
   });
 
-  test.each<[what: string, asked: NodeSelectionFlags, reason: string]>([
+  test.each<[what: string, asked: NodeSelectionFlags, reason: Reason]>([
     ['an unknown node in --nodes', { nodes: ['cp1', 'cp9'], dead: [] }, 'unknown-node'],
     ['an unknown node in --dead', { nodes: ['cp1'], dead: ['cp9'] }, 'unknown-node'],
     ['--dead for all nodes', { nodes: undefined, dead: names(3) }, 'wrong-usage'],

@@ -1,6 +1,7 @@
 import { describe, expect, test } from '@jest/globals';
 import { Failure } from '../../../../core/failure.ts';
 import type { NodeState } from '../../../../core/operation/messages.ts';
+import type { Reason } from '../../../../core/reasons.ts';
 import { selectNodes } from '../../../../plugin/repairs/restore/left-out.ts';
 import { requireRestorableNodes, type RestoreInspection } from '../../../../plugin/repairs/restore/refusals.ts';
 import { manifestOf, prod, snapshotWith, nodeStateOf, test7, without } from './facts.ts';
@@ -64,11 +65,11 @@ const expired = {
   reason: 'certificate-expired',
   what: 'the certificate /etc/kubernetes/pki/etcd/server.crt has expired',
   exit: 1,
-};
+} as const;
 const secrets = { resource: 'secrets', provider: 'aescbc', version: 'v1', keyName: 'key1', keys: 40 } as const;
 
 describe('individual refusals', () => {
-  test.each<[reason: string, what: string, looked: Partial<RestoreInspection>, says: RegExp]>([
+  test.each<[reason: Reason, what: string, looked: Partial<RestoreInspection>, says: RegExp]>([
     [
       'node-not-reached',
       "a node's agent does not answer",
