@@ -58,12 +58,14 @@ export function hasAllAcknowledgedWrites(
   salvaged: SnapshotManifest['salvaged'],
   cluster: {
     readonly nodeStates: readonly NodeState[];
+    /** The members that have a known node. The member lists may have more. */
     readonly memberCount: number;
     /** The node whose files were salvaged a moment ago. Its log counts even if its agent can't read past the damage. */
     readonly salvagedNode?: string | undefined;
   },
 ): boolean {
-  const { nodeStates, memberCount, salvagedNode } = cluster;
+  const { nodeStates, salvagedNode } = cluster;
+  const memberCount = Math.max(cluster.memberCount, ...possibleSizes(nodeStates, []));
   const end = salvaged?.isExact === true ? salvaged.log : undefined;
   if (end === undefined || nodeStates.some(({ status }) => status !== undefined)) return false;
   const logs = nodeStates.flatMap(

@@ -1,8 +1,11 @@
 /** Plans a certificate renewal from the inspection, or explains why it is refused. Pure. */
-import { quorumSize } from '../../../core/quorum.ts';
+import { votersOf } from '../../../core/cluster-view/member-groups.ts';
+import { memberGroupOfNode } from '../../../core/cluster-view/view.ts';
 import { omitUndefined } from '../../../core/defined.ts';
-import type { Phase, Plan, Step, StepOfKind } from '../../../core/operation/plan.ts';
+import type { Phase, Plan } from '../../../core/operation/plan.ts';
+import type { Step, StepOfKind } from '../../../core/operation/steps.ts';
 import { isApiServer, isEtcd } from '../../../core/operation/workload.ts';
+import { quorumSize } from '../../../core/quorum.ts';
 import { deriveClusterFacts, type ClusterFacts } from '../../cluster/facts.ts';
 import { withPreconditions, votersServingAssumptions } from '../../operation/assumptions.ts';
 import { createPhase, mutatingPhaseOptions } from '../../operation/plan-parts.ts';
@@ -43,7 +46,8 @@ export function planRenew(facts: RenewPlanInput): Plan {
   const nodes = chosen.map((each) => (leftOf(each) === undefined ? each : { ...each, alsoNeeds: undefined }));
   const started = nodes.filter((each) => leftOf(each) === undefined);
   const keptDown = nodes.filter((each) => leftOf(each)?.isForGood);
-  const restart = { started, keptDown, needed: second?.needed ?? votersNeeded(facts, seen) };
+  const needed = second?.needed ?? votersNeeded(started, facts, seen);
+  const restart = { started, keptDown, awaited: reachableQuorum(started, needed) };
   const { name, uid } = inspection.cluster;
   const plan: Plan = {
     format: 1,
@@ -71,10 +75,11 @@ export function planRenew(facts: RenewPlanInput): Plan {
         mutatingPhaseOptions,
       ),
       ...(rolling ? oneByOne(facts, nodes, seen) : allAtOnce(facts, nodes, seen, restart)),
-      ...(rolling || willServe(restart) ? publish(started.filter(mayServe), rolling) : []),
+      ...(rolling || restart.awaited !== undefined ? publish(started.filter(mayServe), rolling) : []),
     ].filter(({ steps }) => steps.length > 0),
     aftermath: [
       ...leftStopped.map(({ note }) => note),
+      ...(needed === undefined && started.filter(hasEtcd).some(mayServe) ? [quorumNotChecked] : []),
       ...nodes.flatMap(({ node, alsoNeeds }) =>
         alsoNeeds === undefined
           ? []
@@ -145,25 +150,46 @@ function publish(nodes: readonly NodeRenewal[], rolling: boolean): Phase[] {
   ];
 }
 
-/** The nodes that a renewal without a quorum starts again, and the number of voters that make a quorum. */
+/** The nodes that a renewal without a quorum starts again. */
 interface Restart {
   readonly started: readonly NodeRenewal[];
   /** The nodes whose etcd is stopped first, so that neither a revived kubelet nor a rollback starts it. */
   readonly keptDown: readonly NodeRenewal[];
-  readonly needed: number;
+  /** The number of voters to wait for. Undefined if the plan must not wait for etcd to serve. */
+  readonly awaited: number | undefined;
 }
 
-/** Whether enough members with usable data are renewed to form a quorum. If not, the plan must not wait for etcd to serve. */
-function willServe({ started, needed }: Restart): boolean {
-  const hasUsableData = ({ nodeState: { noRaft } }: NodeRenewal) =>
-    noRaft === undefined || noRaft.reason === 'data-in-use';
-  return started.filter(hasEtcd).filter(mayServe).filter(hasUsableData).length >= needed;
+/** The size of the quorum, if enough voters with usable data are started to form it. */
+function reachableQuorum(started: readonly NodeRenewal[], needed: number | undefined): number | undefined {
+  const canVote = ({ nodeState: { noRaft, data } }: NodeRenewal) =>
+    (noRaft === undefined || noRaft.reason === 'data-in-use') &&
+    data?.own?.members?.find(({ id }) => id === data.own?.memberId)?.learner !== true;
+  return needed !== undefined && started.filter(hasEtcd).filter(mayServe).filter(canVote).length >= needed
+    ? needed
+    : undefined;
 }
 
-function votersNeeded({ inspection }: RenewPlanInput, seen: ClusterFacts): number {
-  const withEtcd = inspection.nodes.length - apiServerNodes(inspection).length;
-  return seen.main === undefined ? quorumSize(withEtcd) : seen.needed;
+/**
+ * The size of a quorum, from a member that answers or else from the disks. Undefined if no member list is readable:
+ * the number of nodes says nothing, because a member's machine may have no agent, and a node may have no member.
+ */
+function votersNeeded(
+  started: readonly NodeRenewal[],
+  { view }: RenewPlanInput,
+  seen: ClusterFacts,
+): number | undefined {
+  if (seen.main !== undefined) return seen.needed;
+  const groups = started.map(
+    ({ nodeState: { node, members = [] } }) => view.cluster ?? memberGroupOfNode(node, view) ?? { members },
+  );
+  const voters = Math.max(0, ...groups.map((group) => votersOf(group).length));
+  return voters === 0 ? undefined : quorumSize(voters);
 }
+
+const quorumNotChecked = {
+  what: "etcd's member list is unreadable, so the renewal does not check that a quorum forms",
+  next: 'kubectl etcd doctor',
+};
 
 /**
  * Checks the other members before the first voter is stopped, unless that voter is already down. Runs on another node,
@@ -234,13 +260,16 @@ function allAtOnce(
   restart: Restart,
 ): Phase[] {
   const { id, all } = facts;
-  const { started, keptDown, needed } = restart;
+  const { started, keptDown, awaited } = restart;
   const each = (stepsOf: (renewed: NodeRenewal) => readonly Step[]) => onEach(started, stepsOf);
-  const serves = willServe(restart);
+  const serves = awaited !== undefined;
   // A member may be down for another reason too. That must not fail a renewal that brings the cluster back.
   const including = seen.members.filter(({ standing }) => standing === 'voting').map(({ name }) => name);
-  const quorum = { size: needed, including };
-  const settle: Step = { kind: 'settle', endpoints: endpointsOf(started, seen), quorum };
+  const settle = (size: number): Step => ({
+    kind: 'settle',
+    endpoints: endpointsOf(started, seen),
+    quorum: { size, including },
+  });
   return [
     createPhase(
       'exchange',
@@ -261,7 +290,7 @@ function allAtOnce(
           createPhase(
             'settle',
             'wait until a quorum is ready, and briefly for the other members',
-            started.slice(0, 1).map(({ node }) => ({ node: node.name, does: settle })),
+            started.slice(0, 1).map(({ node }) => ({ node: node.name, does: settle(awaited) })),
             mutatingPhaseOptions,
           ),
         ]

@@ -83,6 +83,8 @@ async function draftReaddress(request: ReaddressRequest, sources: Planning): Pro
     connection,
     plan,
     cluster: moving.seen,
+    // Confirming the plan accepts what a recovery may lose: there is no --allow-data-loss here.
+    consent: { isStrict: false },
     lines: [planLines(plan, moving), ...formatWorkerChanges(changes)].join('\n'),
     // Announce the new addresses before the first step, so that the agents can reach each other and `operation resume`
     // can reach them.

@@ -78,6 +78,16 @@ test.each<[string, NodeState[], boolean]>([
   expect(hasAllAcknowledgedWrites({ ...salvaged, isExact: false }, cluster)).toBe(false);
 });
 
+test('a single log does not vouch for a salvage if it lists members that have no agent', () => {
+  const members = ['cp1', 'cp2', 'cp3'].map((name, at) => ({ id: `a00${at + 1}`, name, peerUrls: [] }));
+  const listing = (count: number) => ({
+    nodeStates: [{ ...damaged('cp1', 7, 6500), members: members.slice(0, count) }],
+    memberCount: 1,
+  });
+  expect(hasAllAcknowledgedWrites(salvaged, listing(1))).toBe(true);
+  expect(hasAllAcknowledgedWrites(salvaged, listing(3))).toBe(false);
+});
+
 test.each<[what: string, others: NodeState[], unreached: string[], doubt: string | undefined]>([
   ['one member is unreachable', [damaged('cp2', 7, 6400)], ['cp3'], undefined],
   ['one member was wiped', [damaged('cp2', 7, 6500), wiped('cp3')], [], undefined],

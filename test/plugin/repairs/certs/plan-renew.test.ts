@@ -65,7 +65,10 @@ function plan(
   only?: string,
   unreached: ReadonlyMap<string, Failure> = new Map(),
 ): Plan {
-  const nodeStates = [0, 1, 2, 3, 4].map(nodeState).filter(({ node }) => !unreached.has(node));
+  const members = inspection(changes).nodes.map(({ name }, at) => ({ id: `a00${at + 1}`, name, peerUrls: [] }));
+  const nodeStates = [0, 1, 2, 3, 4]
+    .map((at) => ({ ...nodeState(at), members }))
+    .filter(({ node }) => !unreached.has(node));
   const made = planRenew(
     clusterOf({
       id: 'c-test1',

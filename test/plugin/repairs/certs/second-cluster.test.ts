@@ -1,4 +1,4 @@
-/** A renewal of a down cluster must not start a second cluster beside it. */
+/** A renewal of a down cluster must not start a second cluster beside it, or wait for a quorum that cannot form. */
 import { clusterOf } from '../../../../plugin/cluster/cluster.ts';
 import { expect, test } from '@jest/globals';
 import type { NodeState } from '../../../../core/operation/messages.ts';
@@ -26,13 +26,14 @@ function stopped(node: string, revision = 2000, more: Partial<MemberDataCopy> = 
   return leftOver(node, '5000/7.5000', { data });
 }
 
-function plan(first: NodeState, only?: string): Plan {
+function plan(first: NodeState, only?: string, others = [stopped('cp2'), stopped('cp3')]): Plan {
+  const nodeStates = [first, ...others];
   const withKeys = certificates({
     ...certificate('etcd-ca', { key: 'matches' }),
     keyFile: '/etc/kubernetes/pki/etcd/ca.key',
   }).map((each) => ({ ...each, hasKey: true }));
-  const inspection = inspected(names.map(() => exits('certificate has expired', { certificates: withKeys })));
-  const nodeStates = [first, stopped('cp2'), stopped('cp3')];
+  const whole = inspected(names.map(() => exits('certificate has expired', { certificates: withKeys })));
+  const inspection = { ...whole, nodes: whole.nodes.slice(0, nodeStates.length) };
   return planRenew(
     clusterOf({ id: 'c-test1', now: new Date(0), by: 'anna', inspection, nodeStates, unreached: new Map(), only }),
   );
@@ -78,4 +79,31 @@ test('lets the user choose if each cluster has writes of its own', () => {
   expect(nodesWith(plan(forced), 'start')).toEqual([]);
   expect(nodesWith(plan(forced, 'cp1'), 'start')).toEqual(['cp1']);
   expect(nodesWith(plan(forced, 'cp2'), 'start')).toEqual(['cp2']);
+});
+
+const five = [...members, ...[4, 5].map((at) => ({ id: `a00${at}`, name: `cp${at}`, peerUrls: [] }))];
+const withLearner = (learner: string) => members.map((each) => ({ ...each, learner: each.name === learner }));
+const awaitedQuorum = (made: Plan) =>
+  allSteps(made).flatMap(({ does }) => (does.kind === 'settle' ? does.quorum?.size : []))[0];
+
+test.each<[what: string, agents: number, listed: typeof members, awaited: number | undefined]>([
+  ['the only member', 1, alone, 1],
+  ['one of three members', 1, members, undefined],
+  ['two of three members', 2, members, 2],
+  ['two of five members', 2, five, undefined],
+  ['three of five members', 3, five, 3],
+  ['one of two voters, and a learner', 2, withLearner('cp2'), undefined],
+  ['both voters, but not the learner', 2, withLearner('cp3'), 2],
+])('takes the quorum from the data if there are agents for %s', (_, agents, listed, awaited) => {
+  const state = (node: string) => stopped(node, 2000, { members: listed });
+  const made = plan(state('cp1'), undefined, names.slice(1, agents).map(state));
+  expect(nodesWith(made, 'start')).toEqual(names.slice(0, agents));
+  expect(awaitedQuorum(made)).toBe(awaited);
+});
+
+test('does not wait for a quorum of unknown size, and says so', () => {
+  const made = plan({ ...stopped('cp1', 2000, { members: undefined }), members: undefined }, undefined, []);
+  expect(nodesWith(made, 'start')).toEqual(['cp1']);
+  expect(awaitedQuorum(made)).toBeUndefined();
+  expect(made.aftermath?.[0]?.what).toContain('does not check that a quorum forms');
 });
