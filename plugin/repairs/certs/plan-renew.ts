@@ -13,7 +13,7 @@ import { electionWaitPhases } from '../member/settle-first.ts';
 import { participatingNodes } from '../participating-nodes.ts';
 import { withAddOnRestarts } from '../restart-add-ons.ts';
 import { apiServerNodes } from './external-etcd.ts';
-import { findLeftStopped } from './left-stopped.ts';
+import { findLeftStopped, findSecondCluster } from './left-stopped.ts';
 import { extendedKubernetesCa, renewalFollowUps } from './renew-aftermath.ts';
 import {
   isController,
@@ -24,7 +24,6 @@ import {
   stopAndReplaceCertsSteps,
 } from './renew-steps.ts';
 import { assertFaultTolerance, planNodeRenewals, type NodeRenewal, type RenewPlanInput } from './renewed-nodes.ts';
-import { findSecondCluster } from './second-cluster.ts';
 
 /**
  * With a quorum, renews one node at a time, the leader last. Without one, renews all at once, because members with

@@ -1,16 +1,16 @@
 /** Checks whether a node can join or rejoin, finding every obstacle before anything is touched. Pure. */
 import { inLines } from '../../../core/advice.ts';
 import { isEmptyCopy } from '../../../core/cluster-view/compare-data.ts';
+import { findNodeObservation, listensAsAdvertised, unreachablePeerUrls } from '../../../core/cluster-view/hazards.ts';
+import type { ClusterView } from '../../../core/cluster-view/view.ts';
 import { advise, refusalFailure, type Failure, nothingTouched, offeredFlags } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import { isEtcd } from '../../../core/operation/workload.ts';
-import { quorumSize } from '../../../core/quorum.ts';
+import { quorumSize, keepsQuorum } from '../../../core/quorum.ts';
 import { evenMemberCountWarning } from '../../report/even-count.ts';
 import { combineRefusals, obstaclesToRefusals, openOperationRefusals } from '../../safety/refusals.ts';
-import { shouldJoinAsLearner, learnerRestartBugWarnings } from './by-version.ts';
-import { memberExists, nameTaken, urlTaken } from './check-identity.ts';
-import { additionReasons, quorumReasons } from './check-others.ts';
+import { shouldJoinAsLearner, learnerRestartBugWarnings, canAddMember } from './by-version.ts';
 import { findCopiedMember, staleNameRefusal, takeoverNotice } from './copied-member.ts';
 import type { JoiningNode } from './inspect-joining-node.ts';
 import {
@@ -19,9 +19,12 @@ import {
   type MembersInspection,
   type Membership,
   type MemberOnNode,
+  nameOf,
+  soleMemberAdvice,
 } from './membership.ts';
-import type { RejoinPlanInput } from './plan-rejoin.ts';
-import { toRejoiningNode, type RejoiningNode } from './rejoining-node.ts';
+import type { RejoinPlanInput, MembershipApiNode } from './plan-rejoin.ts';
+import { toRejoiningNode, type RejoiningNode, currentEtcdConfigPath } from './rejoining-node.ts';
+import { quorumLossRefusal } from './would-lose-quorum.ts';
 
 export interface RejoinCheckResult {
   readonly facts: Omit<RejoinPlanInput, 'id' | 'by'>;
@@ -207,4 +210,145 @@ function notReached(node: string, failure: Failure | undefined): Failure {
     why: failure?.message,
     next: failure?.advice,
   });
+}
+
+// Checks that a new member's node, name and peer URLs aren't taken.
+
+function memberExists(target: string, members: readonly MemberOnNode[]): Failure[] {
+  return filterMembersByNode(members, target).map((member) =>
+    refusalFailure({
+      reason: 'member-exists',
+      node: target,
+      what: `this node already has a member, ${nameOf(member)}`,
+      why: member.isWell ? 'it is healthy' : (member.error ?? 'it is unhealthy'),
+      next: advise`${nothingTouched}; to repair it: $ kubectl etcd member rejoin ${target}`,
+    }),
+  );
+}
+
+/** --initial-cluster identifies members by name, so names must be unique. */
+function nameTaken(rejoining: RejoiningNode, others: readonly MemberOnNode[]): Failure[] {
+  const { name: node, etcd } = rejoining;
+  return others
+    .filter(({ name }) => name !== '' && name === etcd.name)
+    .map((other) =>
+      refusalFailure({
+        reason: 'member-name-taken',
+        node,
+        what: `its etcd would be named ${etcd.name}, and a member already has that name`,
+        why: other.node === undefined ? undefined : `that member runs on ${other.node}`,
+        next: advise`${nothingTouched}; give the new member another name in ${currentEtcdConfigPath(rejoining)}`,
+      }),
+    );
+}
+
+/**
+ * Two members can't share a peer URL.
+ * @param isDrafted the node's configuration will be generated, so the command's flags can change the URL.
+ */
+function urlTaken(rejoining: RejoiningNode, others: readonly MemberOnNode[], isDrafted: boolean): Failure[] {
+  const { name: node, etcd } = rejoining;
+  return others
+    .filter(({ peerUrls }) => peerUrls.some((url) => etcd.peerUrls.includes(url)))
+    .map((other) =>
+      refusalFailure({
+        reason: 'peer-url-taken',
+        node,
+        what: `its member would use ${etcd.peerUrls.join(', ')}, which ${nameOf(other)} already uses`,
+        next: isDrafted
+          ? advise`${nothingTouched}; set its addresses: --peer-url https://ADDRESS:2380 --client-url https://ADDRESS:2379`
+          : advise`${nothingTouched}; give it its own addresses in ${currentEtcdConfigPath(rejoining)}`,
+      }),
+    );
+}
+
+// Checks that the other members let the old member leave and the new one join.
+
+/** @param stale the members to remove, in the order of their removal. */
+function quorumReasons(target: string, members: readonly MemberOnNode[], stale: readonly MemberOnNode[]): Failure[] {
+  const voters = members.filter(({ learner }) => !learner);
+  if (voters.every((voter) => stale.includes(voter)))
+    return [
+      refusalFailure({
+        reason: 'only-member',
+        node: target,
+        what: 'this node has the only member: there is no other member to copy data from',
+        next: soleMemberAdvice(target),
+      }),
+    ];
+  return stale.flatMap(({ name, id, learner }, at) => {
+    const left = voters.filter((voter) => !stale.slice(0, at).includes(voter));
+    if (learner || keepsQuorum(left, id)) return [];
+    const staying = left.filter((voter) => voter.id !== id);
+    return quorumLossRefusal(name, staying, { node: target, way: 'bring back' });
+  });
+}
+
+interface AdditionInput {
+  /** The members that are still listed when the new one is added. */
+  readonly others: readonly MemberOnNode[];
+  readonly stale: readonly MemberOnNode[];
+  readonly through: MembershipApiNode;
+  readonly view: ClusterView;
+}
+
+/**
+ * etcd allows one learner at a time, and the member that gets the request must be connected to enough voters
+ * (etcd's `mayAddMember` in etcdserver/server.go). A voter that it can't dial counts as disconnected, even if that voter serves
+ * over the connections that it opened itself.
+ */
+function additionReasons({ others, stale, through, view }: AdditionInput): Failure[] {
+  const broken = unreachablePeerUrls(view).filter(({ from }) => from === through.node);
+  const linkTo = ({ peerUrls }: MemberOnNode) => broken.find(({ probe }) => peerUrls.includes(probe.url));
+  const asEtcdSees = others.map((member) => ({ ...member, isWell: member.isWell && linkTo(member) === undefined }));
+  const isBothDown = stale.some(({ isWell }) => !isWell);
+  return others
+    .filter(({ learner }) => learner || !canAddMember(asEtcdSees, through.name))
+    .flatMap((member) => {
+      const link = member.isWell && !member.learner ? linkTo(member) : undefined;
+      return link === undefined ? othersReason(member, isBothDown) : unreachablePeerRefusal(link, view);
+    });
+}
+
+function unreachablePeerRefusal(
+  { from, to, probe }: ReturnType<typeof unreachablePeerUrls>[number],
+  view: ClusterView,
+): Failure {
+  const hasMoved =
+    findNodeObservation(to, view)?.peerUrls?.includes(probe.url) === false && listensAsAdvertised(to, view);
+  return refusalFailure({
+    reason: 'peer-unreachable',
+    node: to,
+    what: `${from} cannot reach this member's peer URL, and etcd refuses to add another member now`,
+    why: `${probe.url}: ${probe.why ?? probe.result}`,
+    next: hasMoved
+      ? advise`${nothingTouched}; correct the member list first: $ kubectl etcd readdress`
+      : advise`${nothingTouched}; on ${to}: check that --listen-peer-urls covers ${probe.url}, and that no firewall blocks it`,
+  });
+}
+
+function othersReason(member: MemberOnNode, isBothDown: boolean): Failure[] {
+  if (member.learner)
+    return [
+      refusalFailure({
+        reason: 'learner-left',
+        node: member.node,
+        what: `there is already a learner, ${nameOf(member)}, and etcd allows one at a time`,
+        why: member.name === '' ? 'it was added but never started: an earlier join was abandoned' : undefined,
+        next: advise`${nothingTouched}; remove the learner: $ kubectl etcd member remove ${member.id}`,
+      }),
+    ];
+  if (member.isWell) return [];
+  return [
+    refusalFailure({
+      reason: 'another-member-down',
+      node: member.node,
+      what: `member ${nameOf(member)} is unhealthy too, and etcd refuses to add another now`,
+      why: member.error ?? 'it does not serve consistent reads',
+      // If both members are down, each would block the other's rejoin.
+      next: isBothDown
+        ? advise`${nothingTouched}; remove that member first: $ kubectl etcd member remove ${member.id}; add it again after this join: $ kubectl etcd member add ${member.node ?? 'NODE'}`
+        : advise`${nothingTouched}; bring that member back first; if it is gone for good: $ kubectl etcd member remove ${member.id}`,
+    }),
+  ];
 }

@@ -1,7 +1,7 @@
 /** Plans how a member joins on a node, from the checked facts. Pure. */
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Phase, Plan } from '../../../core/operation/plan.ts';
-import { isEtcd } from '../../../core/operation/workload.ts';
+import { isEtcd, isControlPlane } from '../../../core/operation/workload.ts';
 import { formatNodeFileUrl } from '../../../core/protocol/found-backups.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import {
@@ -12,13 +12,12 @@ import {
 } from '../../operation/assumptions.ts';
 import { operationDirectories, planHeader, type PlanOrigin } from '../../operation/plan-parts.ts';
 import type { RejoinCheckResult } from './check-rejoin.ts';
-import { controlPlaneKeepsServing } from './keeps-serving.ts';
 import { filterMembersByNode, type MembersInspection, type MemberOnNode } from './membership.ts';
 import { preparationPhases, buildRejoinPhases } from './plan-rejoin.ts';
 import { retiredMachineAdvice } from './plan-remove.ts';
 import { buildReplacementPhases, type LeavingMember } from './plan-replace.ts';
 import { electionWaitPhases } from './settle-first.ts';
-import { planEtcdServersUpdate, type EtcdServersUpdate } from './update-etcd-servers.ts';
+import { planEtcdServersUpdate, type EtcdServersUpdate, usesOtherMember } from './update-etcd-servers.ts';
 import { initialClusterEntry, planInitialClusterUpdate, type InitialClusterUpdate } from './update-initial-cluster.ts';
 
 export interface JoinSpec {
@@ -188,4 +187,31 @@ function aftermathOf({ node, nodeState }: LeavingMember, isExternal: boolean): N
 function compareOldDataAdvice(id: string, { name, places }: RejoinCheckResult['facts']['node']): string {
   const old = formatNodeFileUrl(name, `${operationDirectories(id, places).besideData}/old`);
   return quotedCommand`see which objects differ: kubectl etcd snapshot diff ${old}; get one back: kubectl etcd snapshot put-back --snapshot ${old} KIND/NAME -n NAMESPACE`;
+}
+
+/** Whether the joining node's control plane can be left alone, because its API server also uses a healthy member. Pure. */
+export function controlPlaneKeepsServing(
+  { facts: { node, stale, setup }, membership }: RejoinCheckResult,
+  { nodeStates, memberLists }: MembersInspection,
+): boolean {
+  const nodeState = nodeStates.find((each) => each.node === node.name);
+  if (nodeState === undefined) return false;
+  const { etcdServers, raft, damage } = nodeState;
+  // The kubelet keeps a static pod running, but a unit may be stopped, and then relies on the plan to start it.
+  const runs =
+    etcdServers?.workload.by === 'static-pod' &&
+    node.fencedBy === undefined &&
+    node.parked?.some(isControlPlane) !== true;
+  const clusterIds = [memberLists.get(node.name)?.etcdClusterId, raft?.clusterId];
+  // Only a restart empties the API server's cache of what it has read from such a member.
+  const mayHaveWrongData =
+    damage !== undefined ||
+    node.wouldSplit === true ||
+    clusterIds.some((id) => id !== undefined && id !== membership.clusterId);
+  if (!runs || mayHaveWrongData || (setup?.exchanged ?? []).length > 0) return false;
+  const staying = membership.members.filter(({ id }) => !stale.some((gone) => gone.id === id));
+  return usesOtherMember(
+    nodeState,
+    staying.filter(({ isWell, learner }) => isWell && !learner),
+  );
 }

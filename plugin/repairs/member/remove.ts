@@ -4,10 +4,9 @@ import { nodeOfMemberId } from '../../distributions/servers.ts';
 import { renderPhaseTable } from '../../operation/phase-table.ts';
 import { type Propose, proposing, type Sources, type Draft } from '../../operation/propose.ts';
 import { connectToInspect, newPlanOrigin } from '../drafts.ts';
-import { checkRemove, type RemoveCheckResult } from './check-remove.ts';
 import { clusterApiPauseAdvice } from './cluster-api.ts';
 import { inspectMembers } from './membership.ts';
-import { planRemove } from './plan-remove.ts';
+import { checkRemove, type RemoveCheckResult, planRemove } from './plan-remove.ts';
 
 export interface RemoveRequest {
   /** A node's name or a member's ID. */

@@ -1,28 +1,27 @@
 /** Every operation, planned by its real planner for three nodes. cp1 leads, and cp3 is the node to repair. */
 import type { Plan } from '../../../core/operation/plan.ts';
-import type { Repair } from '../../../plugin/repairs/repair.ts';
+import { hostOf } from '../../../core/url.ts';
 import { clusterOf } from '../../../plugin/cluster/cluster.ts';
 import { planRenew } from '../../../plugin/repairs/certs/plan-renew.ts';
+import { planRepair } from '../../../plugin/repairs/config-repair/plan-repair.ts';
 import { planConfigChange } from '../../../plugin/repairs/config/plan-config.ts';
-import { checkRejoin } from '../../../plugin/repairs/member/check-rejoin.ts';
-import { checkRemove } from '../../../plugin/repairs/member/check-remove.ts';
-import { type JoinSpec, planJoin } from '../../../plugin/repairs/member/plan-join.ts';
-import { planRemove } from '../../../plugin/repairs/member/plan-remove.ts';
-import { planStart } from '../../../plugin/repairs/member/plan-start.ts';
 import { planDefrag } from '../../../plugin/repairs/defrag/plan-defrag.ts';
+import { checkRejoin } from '../../../plugin/repairs/member/check-rejoin.ts';
+import { type JoinSpec, planJoin } from '../../../plugin/repairs/member/plan-join.ts';
+import { checkRemove, planRemove } from '../../../plugin/repairs/member/plan-remove.ts';
+import { planStart } from '../../../plugin/repairs/member/plan-start.ts';
 import { inspectAddressChanges } from '../../../plugin/repairs/readdress/inspect-moves.ts';
 import { planReaddress } from '../../../plugin/repairs/readdress/plan-readdress.ts';
 import { planRecover } from '../../../plugin/repairs/recover/plan-recover.ts';
 import { checkRecoverable } from '../../../plugin/repairs/recover/refusals.ts';
-import { planRepair } from '../../../plugin/repairs/config-repair/plan-repair.ts';
+import type { Repair } from '../../../plugin/repairs/repair.ts';
 import { planRestore } from '../../../plugin/repairs/restore/plan-restore.ts';
+import { details } from '../diagnosis/inspections.ts';
+import { chainOf, componentOf, edited } from '../repairs/config-repair/chains.ts';
 import { inspectionOf as membersOf, type Standing } from '../repairs/member/inspections.ts';
 import { facts, inspectionOf, statesOf, type Node } from '../repairs/nodes-with-data.ts';
 import { connectTo } from '../repairs/readdress/agents.ts';
 import { known } from '../repairs/recover/facts.ts';
-import { hostOf } from '../../../core/url.ts';
-import { details } from '../diagnosis/inspections.ts';
-import { chainOf, componentOf, edited } from '../repairs/config-repair/chains.ts';
 import { factsOf, nodeStateOf } from '../repairs/restore/facts.ts';
 
 export interface Operation {

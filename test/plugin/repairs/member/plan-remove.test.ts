@@ -1,8 +1,7 @@
 /** Tests whether a member can be removed, and with which phases. */
 import { describe, expect, test } from '@jest/globals';
 import { Failure } from '../../../../core/failure.ts';
-import { checkRemove } from '../../../../plugin/repairs/member/check-remove.ts';
-import { planRemove, buildRemovalPhases } from '../../../../plugin/repairs/member/plan-remove.ts';
+import { checkRemove, planRemove, buildRemovalPhases } from '../../../../plugin/repairs/member/plan-remove.ts';
 import { nodeStateOf } from '../restore/facts.ts';
 import { inspectionOf, memberOf, type Cluster } from './inspections.ts';
 
