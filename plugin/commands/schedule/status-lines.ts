@@ -1,10 +1,12 @@
+import { inLines, type Message } from '../../../core/advice.ts';
 import type { ScheduleAssessment } from '../../../core/backup/assess.ts';
 import type { RunRecord } from '../../../core/backup/node-state.ts';
 import type { BackupProblemKind, BackupVerdict } from '../../../core/backup/verdict.ts';
+import { advise } from '../../../core/failure.ts';
 import { evidenceOf } from '../../diagnosis/restorable-text.ts';
 import { renderTable, type Cell } from '../../report/table.ts';
 import type { Terminal } from '../../report/terminal.ts';
-import { joinWithNewlines } from '../../report/text.ts';
+import { joinMessageLines } from '../../report/text.ts';
 import { formatAge, formatDuration, formatSize } from '../../report/units.ts';
 
 /** Renders a headline, one row per schedule, then any problems and their fixes. */
@@ -12,7 +14,7 @@ export function formatScheduleStatus(
   judged: BackupVerdict,
   nowMs: number,
   terminal: Pick<Terminal, 'widthColumns' | 'paint'>,
-): string {
+): Message {
   const { schedules, newest } = judged;
   const age = (time: string) => formatAge(nowMs - Date.parse(time));
   const ahead = (time: string | null) => (time === null ? '' : `in ${formatAge(Date.parse(time) - nowMs)}`);
@@ -46,10 +48,7 @@ export function formatScheduleStatus(
   const table = schedules.length === 0 ? [] : renderTable(columns, schedules, terminal);
   const headline = `${terminal.paint(verdictStyles[judged.verdict], answerOf(judged))}; ${backup}`;
   const blocks = [[headline], table, ...problemBlocks(judged, nowMs), notes(schedules)];
-  return blocks
-    .filter((lines) => lines.length > 0)
-    .map(joinWithNewlines)
-    .join('\n');
+  return inLines(blocks.filter((lines) => lines.length > 0).map(joinMessageLines));
 }
 
 const verdictStyles = { restorable: 'green', pending: 'yellow', 'at-risk': 'red' } as const;
@@ -100,10 +99,10 @@ function drillCell(run: RunRecord | null, age: (time: string) => string): Cell {
   return run.result === 'done' ? `restored ${when}` : { text: `FAILED ${when}`, style: 'red' };
 }
 
-function problemBlocks(judged: BackupVerdict, nowMs: number): string[][] {
+function problemBlocks(judged: BackupVerdict, nowMs: number): Message[][] {
   return judged.problems.map((problem) => {
-    const details = [...evidenceOf(problem, judged, nowMs), ...problem.next.map((step) => `next: ${step}`)];
-    return [problem.what, ...details.map((line) => `  ${line}`)];
+    const details = [...evidenceOf(problem, judged, nowMs), ...problem.next.map((step) => advise`next: ${step}`)];
+    return [problem.what, ...details.map((line) => advise`  ${line}`)];
   });
 }
 

@@ -148,7 +148,12 @@ test.each<[what: string, runs: readonly RunRecord[], expected: readonly string[]
 
 const nowMs = Date.parse(at('09:00'));
 const linesOf = (states: readonly BackupState[]) =>
-  formatScheduleStatus(judgeBackups(states, nowMs), nowMs, { widthColumns: undefined, paint: (_style, text) => text });
+  String(
+    formatScheduleStatus(judgeBackups(states, nowMs), nowMs, {
+      widthColumns: undefined,
+      paint: (_style, text) => text,
+    }),
+  );
 
 test('warns about a backup that holds far less data than an earlier one', () => {
   const holdsLess = { than: 'prod-1.db', why: '3 keys instead of 1023' };

@@ -103,7 +103,9 @@ test.each([
     });
 
     const judged = judgeBackups([own], nowMs);
-    const lines = formatScheduleStatus(judged, nowMs, { widthColumns: undefined, paint: (_style, text) => text });
+    const lines = String(
+      formatScheduleStatus(judged, nowMs, { widthColumns: undefined, paint: (_style, text) => text }),
+    );
     expect(lines).toContain(`1 of 1 schedules ${headline}; latest verified backup ${minutes}m ago`);
     expect(lines).toContain(broken.why);
 

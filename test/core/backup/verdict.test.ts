@@ -90,7 +90,7 @@ test.each<[what: string, more: Partial<BackupState>, kind: BackupProblemKind]>([
   expect([judged.verdict, ...judged.problems.map((problem) => problem.kind)]).toEqual(['at-risk', kind]);
   const what = judged.problems[0]?.what ?? '';
 
-  const lines = formatScheduleStatus(judged, nowMs, { widthColumns: undefined, paint: (_style, text) => text });
+  const lines = String(formatScheduleStatus(judged, nowMs, { widthColumns: undefined, paint: (_style, text) => text }));
   expect(lines).toContain(what);
   expect(lines).not.toContain('on time');
   expect(summarizeBackups([backups], nowMs)).toMatchObject({ verdict: 'at-risk', problems: [{ kind }] });
@@ -186,7 +186,7 @@ test("a suspended schedule's status doesn't repeat for each node that it is paus
   const schedules = [{ schedule: { ...schedule, paused: true }, held: 'it is paused' }];
   const judged = judgeBackups([state({ schedules })], nowMs);
   expect(judged.schedules[0]?.held).toHaveLength(1);
-  const lines = formatScheduleStatus(judged, nowMs, { widthColumns: undefined, paint: (_style, text) => text });
+  const lines = String(formatScheduleStatus(judged, nowMs, { widthColumns: undefined, paint: (_style, text) => text }));
   expect(lines).not.toContain('would reject');
 });
 
