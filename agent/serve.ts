@@ -27,12 +27,14 @@ import { controlPlaneRoutes } from './control-plane/routes.ts';
 import { RaftLogPositionTracker } from './data-guard/member-memory.ts';
 import { followDeclaration } from './declaration/start.ts';
 import { DistributionRestoreService } from './distributions/routes.ts';
+import { factRoutes } from './facts/routes.ts';
 import { createHostCommandRunner } from './host/host-commands.ts';
 import { agentRoutes } from './inspect/agent-routes.ts';
 import { backupDiscoveryRoutes } from './inspect/found-backups/routes.ts';
 import { etcdEvenIfHeld } from './inspect/held-etcd.ts';
+import { inspectDataWithManifest } from './inspect/inspect-data.ts';
 import { inspectPeers } from './inspect/peers.ts';
-import { inspectDataWithManifest, inspectionRoutes } from './inspect/routes.ts';
+import { inspectionRoutes } from './inspect/routes.ts';
 import { uninstalledExitCode } from './install/places.ts';
 import { removeCachedState } from './install/remove.ts';
 import { installedAgentRoutes } from './install/routes.ts';
@@ -48,7 +50,7 @@ import { createControlPlaneContext } from './operation/control-plane-host.ts';
 import { memberRoutes } from './operation/member-routes.ts';
 import { NodeOperationService } from './operation/operations.ts';
 import { createOperationCoordinator, operationRoutes } from './operation/routes.ts';
-import { createAgentServer, listenOnSocket } from './serve/server.ts';
+import { createAgentServer, listenOnSocket, type Routes } from './serve/server.ts';
 import { temporaryAgentRoutes } from './serve/temporary.ts';
 import { createLocalEtcdAccessor, withCachedEtcd } from './setups/local-etcd.ts';
 
@@ -140,6 +142,7 @@ export async function runAgentServer(configuration: AgentConfiguration, inPod?: 
         forgetLiftedFence: () => operations.fenceKeeper.forgetIfOver(),
         openOperation: async () => (await operations.store.open())?.plan.id,
       }),
+      ...factRoutes(controlPlane, (): Routes => access.routes),
       ...operationRoutes(operations, coordinator),
       ...inspectionRoutes(inspection, () => doesEtcdKeepRestarting(withCachedEtcd({ ...controlPlane, etcd }))),
       ...controlPlaneRoutes(controlPlane, operations.nodeStateWith, (manifest) =>

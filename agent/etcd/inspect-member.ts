@@ -14,16 +14,42 @@ import { memberNotRespondingFailure } from './silent-member.ts';
 /** A member that takes longer than this is shown as not answering, so that `status` finishes within 3 s. */
 const answerWithinMs = 1_500;
 
+interface Answers {
+  readonly status: StatusReply;
+  readonly members: MemberListReply;
+  readonly confirmRead: LinearizableReadResult;
+}
+
+const asked = new WeakMap<MemberEndpoint, Map<keyof Answers, Promise<unknown>>>();
+
+/**
+ * Asks this node's member. The facts of one request have the same shared endpoint, so they get the same answer, within
+ * the timeout of the first that asks.
+ */
+export function askMember<Question extends keyof Answers>(
+  own: MemberEndpoint,
+  question: Question,
+  timeoutMs: number = answerWithinMs,
+): Promise<Answers[Question]> {
+  const ask = async () => {
+    using client = new MemberClient(own);
+    return await client[question](timeoutMs);
+  };
+  const answers = asked.get(own) ?? new Map<keyof Answers, Promise<unknown>>();
+  const answer = answers.get(question) ?? ask();
+  if (own.isShared === true) asked.set(own, answers.set(question, answer));
+  return answer as Promise<Answers[Question]>;
+}
+
 /**
  * Gets the member list from this node's member, then queries all members in parallel. Needs no quorum.
  * @throws {Failure} `etcd-silent` if this node's member does not answer.
  */
 export async function inspectMembers(own: MemberEndpoint, node: string): Promise<MembersReply> {
-  using client = new MemberClient(own);
-  const { header, members } = await client.members(answerWithinMs).catch((thrown: unknown) => {
+  const { header, members } = await askMember(own, 'members').catch((thrown: unknown) => {
     throw memberNotRespondingFailure(thrown, node);
   });
-  const answers = await Promise.all(members.map((member) => askMember(member, { own, header, members })));
+  const answers = await Promise.all(members.map((member) => probeMember(member, { own, header, members })));
   return {
     node,
     etcdClusterId: header.clusterId,
@@ -41,16 +67,16 @@ interface AskOptions {
   readonly members: readonly ListedMember[];
 }
 
-async function askMember(member: ListedMember, { own, header, members }: AskOptions): Promise<MemberWithStatus> {
+async function probeMember(member: ListedMember, { own, header, members }: AskOptions): Promise<MemberWithStatus> {
   const isOwn = member.id === header.memberId;
   const url = isOwn ? own.url : member.clientUrls[0];
   if (url === undefined) return { ...member, error: 'it was added but never started' };
   try {
-    using client = isOwn ? new MemberClient(own) : createPeerMemberClient(url, own);
+    using peer = isOwn ? undefined : createPeerMemberClient(url, own);
     const [status, read, theirs] = await Promise.all([
-      client.status(answerWithinMs),
-      client.confirmRead(answerWithinMs),
-      isOwn ? undefined : client.membersNow(answerWithinMs).catch(() => undefined),
+      peer?.status(answerWithinMs) ?? askMember(own, 'status'),
+      peer?.confirmRead(answerWithinMs) ?? askMember(own, 'confirmRead'),
+      peer?.membersNow(answerWithinMs).catch(() => undefined),
     ]);
     const { memberId, clusterId } = status.header;
     // If a member advertises only a loopback address, dialling it from here reaches a different member. Don't confuse

@@ -10,6 +10,7 @@ import type { MemberDataCopy, NodeData } from '../../core/protocol/node-data.ts'
 import { resolveMemberPaths } from '../data-dir/copy-member.ts';
 import { readMembersFromDisk } from '../data-dir/stored-members.ts';
 import { peerCredentials, probePeer } from '../etcd/ask-peer.ts';
+import { askMember } from '../etcd/inspect-member.ts';
 import { MemberClient } from '../etcd/member-client.ts';
 import { isAuthError } from '../etcd/silent-member.ts';
 import { GrpcError } from '../grpc/session.ts';
@@ -27,6 +28,8 @@ import { mountPoints } from './mounts.ts';
 import { inspectDataCopy, readDatabaseSummary } from './read-copy.ts';
 
 const answerWithinMs = 1_500;
+/** As long as for the node's state, which shares the answer. */
+const listWithinMs = 2_000;
 const writeWithinMs = 3_000;
 const searchWithinMs = 1_000;
 const mostSetAside = 3;
@@ -36,7 +39,7 @@ export async function inspectMemberData(parts: InspectionDependencies, triesWrit
   const { store } = parts.operations;
   const root = parts.operations.root.cached();
   const { etcd, tls, inEffect } = await parts.etcd.find();
-  const [live, replacement] = await Promise.all([askMember(parts.etcd), store.lastDataReplacement()]);
+  const [live, replacement] = await Promise.all([liveIdentity(parts.etcd), store.lastDataReplacement()]);
   const folder = posix.join(etcd.dataDir, 'member');
   const hasData = await hasMemberFolder(await root.here(etcd.dataDir));
   const members = live?.members ?? (hasData ? await readMembersFromDisk(etcd, parts.operations) : []);
@@ -84,12 +87,13 @@ export function inspectDataWithManifest(
   return inspectMemberData({ ...parts, etcd: { ...etcd, find } }, false);
 }
 
-async function askMember(etcd: LocalEtcdAccessor) {
+async function liveIdentity(etcd: LocalEtcdAccessor) {
   try {
-    using client = new MemberClient(await etcd.endpoint());
+    const own = await etcd.endpoint();
+    using client = new MemberClient(own);
     const [{ members }, read, namespace] = await Promise.all([
-      client.members(answerWithinMs),
-      client.confirmRead(answerWithinMs),
+      askMember(own, 'members', listWithinMs),
+      askMember(own, 'confirmRead'),
       client.keyValue(Buffer.from(kubeSystemKey), answerWithinMs).catch(() => undefined),
     ]);
     return {

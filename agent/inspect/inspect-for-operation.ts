@@ -12,8 +12,8 @@ import { findWorkloadStopBlockers } from '../control/stop-obstacles.ts';
 import { resolveStoredMembers, membersFromSummary, readDatabaseSummary } from '../data-dir/stored-members.ts';
 import { findEtcdProgram } from '../etcd-tools/find-etcd.ts';
 import { findBestRestoreTool } from '../etcd-tools/find-tool.ts';
-import { toMemberStatus } from '../etcd/inspect-member.ts';
-import { MemberClient, type MemberEndpoint } from '../etcd/member-client.ts';
+import { toMemberStatus, askMember } from '../etcd/inspect-member.ts';
+import type { MemberEndpoint } from '../etcd/member-client.ts';
 import type { StatusReply } from '../etcd/messages.ts';
 import { memberNotRespondingFailure } from '../etcd/silent-member.ts';
 import { findFullDisks } from '../host/fs/full-disks.ts';
@@ -70,7 +70,7 @@ export async function inspectNodeState(parts: NodeStateDependencies): Promise<No
   };
   try {
     const { etcd, tls, obstacles = [] } = await findEtcdIncludingStopped(manifests, parts);
-    const { reply, ...asked } = await askMember(parts);
+    const { reply, ...asked } = await liveMembership(parts);
     const onDisk = asked.members === undefined ? await readDatabaseSummary(etcd, parts) : undefined;
     const members = asked.members ?? membersFromSummary(onDisk);
     const versions = { answered: asked.status?.version, ofData: onDisk?.clusterVersion };
@@ -176,15 +176,18 @@ export async function findEtcdIncludingStopped<Found>(
   }
 }
 
-async function askMember({
+async function liveMembership({
   endpoint,
   node,
 }: NodeStateDependencies): Promise<
   Pick<NodeState, 'status' | 'members' | 'silent'> & { readonly reply?: StatusReply }
 > {
   try {
-    using client = new MemberClient(await endpoint());
-    const [status, { members }] = await Promise.all([client.status(answerWithinMs), client.members(answerWithinMs)]);
+    const own = await endpoint();
+    const [status, { members }] = await Promise.all([
+      askMember(own, 'status', answerWithinMs),
+      askMember(own, 'members', answerWithinMs),
+    ]);
     return {
       reply: status,
       status: toMemberStatus(status, undefined),

@@ -20,8 +20,7 @@ import { resolveMemberPaths } from '../data-dir/copy-member.ts';
 import { readWalTail } from '../data-dir/member-files.ts';
 import { membersFromSummary, readDatabaseSummary } from '../data-dir/stored-members.ts';
 import type { RaftLogPositionTracker } from '../data-guard/member-memory.ts';
-import { toMemberStatus } from '../etcd/inspect-member.ts';
-import { MemberClient } from '../etcd/member-client.ts';
+import { toMemberStatus, askMember } from '../etcd/inspect-member.ts';
 import { parseHistogram, readMetrics, sumMetric } from '../etcd/metrics.ts';
 import { memberNotRespondingFailure } from '../etcd/silent-member.ts';
 import { findDefragLeftovers } from '../host/defrag-leftovers.ts';
@@ -152,7 +151,7 @@ async function etcdOf(etcd: LocalEtcdAccessor, parts: NodeParts) {
     const places = await certificateLocations({ root, etcd: found.etcd, tls: found.tls, apiServer: server?.etcdTls });
     const [process, member, disk, measured, certificates] = await Promise.all([
       etcd.process(),
-      askMember(etcd, node),
+      describeMember(etcd, node),
       diskOf(found.etcd, root),
       measuredBy(etcd, found, parts.signal),
       Promise.all(places.map((place) => inspectCertificateFile(place, { root, node }))),
@@ -195,20 +194,20 @@ async function etcdOf(etcd: LocalEtcdAccessor, parts: NodeParts) {
   }
 }
 
-async function askMember(
+async function describeMember(
   etcd: LocalEtcdAccessor,
   node: string,
 ): Promise<{ readonly member: LocalMemberInfo } | { readonly silent: ReturnType<typeof failureToRecord> }> {
   try {
-    using client = new MemberClient(await etcd.endpoint());
+    const own = await etcd.endpoint();
     const [status, members, read] = await Promise.all([
-      client.status(partWithinMs),
+      askMember(own, 'status'),
       // A learner refuses this call (server/etcdserver/api/v3rpc/interceptor.go).
-      client.members(partWithinMs).then(
+      askMember(own, 'members').then(
         (list) => list.members,
         () => [],
       ),
-      client.confirmRead(partWithinMs),
+      askMember(own, 'confirmRead'),
     ]);
     const { clusterId: etcdClusterId, memberId } = status.header;
     return { member: { etcdClusterId, memberId, status: toMemberStatus(status, read), members } };

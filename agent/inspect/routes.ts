@@ -16,14 +16,14 @@ import { inspectMemberData, dropsWrites } from './inspect-data.ts';
 import { inspectNode, inspectSecondaryEtcd, type InspectionDependencies } from './inspect-node.ts';
 import { salvageFileRoutes } from './remains.ts';
 
-export { inspectDataWithManifest } from './inspect-data.ts';
-
 /** etcd hashes about 200 MB per second. The caller decides whether that is worth the wait. */
 const hashWithinMs = 10 * 60_000;
 
 /** Routes for diagnosing this node. */
 export function inspectionRoutes(parts: InspectionDependencies, keepsRestarting?: () => Promise<boolean>): Routes {
-  const { node } = parts.operations;
+  const { node, root, store, heldPods, fenceKeeper } = parts.operations;
+  const forOneRequest = () =>
+    withHeldEtcd(withCachedEtcd({ ...parts, operations: { node, store, heldPods, fenceKeeper, root: root.cached() } }));
   return {
     ...salvageFileRoutes(etcdEvenIfHeld(parts), parts.operations),
 
@@ -46,12 +46,12 @@ export function inspectionRoutes(parts: InspectionDependencies, keepsRestarting?
     },
 
     [nodeDataPath]: async ({ query }) => ({
-      json: await inspectMemberData(await withHeldEtcd(withCachedEtcd(parts)), query.has(testWriteQueryParam)),
+      json: await inspectMemberData(await forOneRequest(), query.has(testWriteQueryParam)),
     }),
 
     [nodeDetailsPath]: async ({ query }) => {
       const wanted = query.get(etcdAddressQueryParam);
-      if (wanted === null) return { json: await inspectNode(await withHeldEtcd(withCachedEtcd(parts))) };
+      if (wanted === null) return { json: await inspectNode(await forOneRequest()) };
       return { json: await inspectSecondaryEtcd({ ...parts, etcd: selectEtcdFromQuery(parts.etcd, query) }, wanted) };
     },
 

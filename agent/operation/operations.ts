@@ -9,7 +9,7 @@ import {
   type ConfigurationDraft,
   type MemberHostState,
 } from '../../core/operation/member-host.ts';
-import type { StoredOperation, NodeState } from '../../core/operation/messages.ts';
+import { type StoredOperation, type NodeState, agentCapabilities } from '../../core/operation/messages.ts';
 import type { PreflightReply, PreflightRequest } from '../../core/operation/needs.ts';
 import {
   operationCaPath,
@@ -157,6 +157,8 @@ export class NodeOperationService implements NodeOperationContext {
     const [fence] = fences.own();
     return {
       ...nodeState,
+      capabilities: [...agentCapabilities],
+      // For older plugins.
       sharesBuild: true,
       checksGmac: true,
       holdsWithoutRuntime: true,

@@ -1,14 +1,13 @@
-import { accessApiPaths, allNodesPathPrefix, nodeForwardingPathPrefix } from '../../core/access/paths.ts';
-import { backupPath, storePath } from '../../core/backup/paths.ts';
+import { allNodesPathPrefix, nodeForwardingPathPrefix } from '../../core/access/paths.ts';
+import { backupPath } from '../../core/backup/paths.ts';
+import { type FactName, facts, factsPath } from '../../core/facts/facts.ts';
 import { advise, refusalFailure } from '../../core/failure.ts';
 import { clusterIdentifiersPath } from '../../core/protocol/cluster-marks.ts';
 import { controlPlanePath } from '../../core/protocol/control-plane.ts';
-import { nodeDetailsPath, keySpaceHashPath } from '../../core/protocol/inspection.ts';
+import { keySpaceHashPath } from '../../core/protocol/inspection.ts';
 import { watchWritesPath } from '../../core/protocol/key-changes.ts';
-import { kubernetesHealthPath } from '../../core/protocol/kubernetes-health.ts';
 import { usagePath } from '../../core/protocol/live-usage.ts';
 import { maintenancePath } from '../../core/protocol/maintenance.ts';
-import { nodeDataPath } from '../../core/protocol/node-data.ts';
 import { agentApiPath } from '../../core/protocol/paths.ts';
 import { changesPath } from '../../core/snapshot/history/changes.ts';
 import type { Caller } from './asked.ts';
@@ -16,23 +15,18 @@ import type { Caller } from './asked.ts';
 /** Requests that change nothing and return no secrets. */
 const readOnly: ReadonlySet<string> = new Set(
   [
-    agentApiPath.agent,
-    agentApiPath.members,
+    // Each fact in such a request is checked by itself.
+    factsPath,
+    ...Object.values(facts).flatMap(({ role, route }) => (role === 'read-only' ? (route ?? []) : [])),
     agentApiPath.logs,
     agentApiPath.setBack,
-    accessApiPaths.state,
     clusterIdentifiersPath,
     controlPlanePath.apiServer,
-    kubernetesHealthPath,
-    nodeDetailsPath,
     keySpaceHashPath,
-    nodeDataPath,
     maintenancePath.history,
     maintenancePath.load,
-    backupPath.state,
     backupPath.history,
     backupPath.schedules,
-    storePath.stores,
   ].map((each) => `GET ${each}`),
 );
 
@@ -52,9 +46,18 @@ const backup: ReadonlySet<string> = new Set([
 
 /** Only administrators may send requests that are not listed here. @throws {Failure} `role-forbids`. */
 export function assertCallerAuthorized(caller: Caller, method: string, target: string): void {
-  if (caller.by === 'socket' || (caller.role !== 'read-only' && caller.role !== 'backup')) return;
   const request = forwardedRequest(method, target);
-  if (readOnly.has(request) || (caller.role === 'backup' && backup.has(request))) return;
+  assertRole(caller, readOnly.has(request) ? 'read-only' : backup.has(request) ? 'backup' : 'admin');
+}
+
+/** @throws {Failure} `role-forbids`. */
+export function assertMayReadFact(caller: Caller, name: FactName): void {
+  assertRole(caller, facts[name].role);
+}
+
+function assertRole(caller: Caller, lowest: 'read-only' | 'backup' | 'admin'): void {
+  if (caller.by === 'socket' || (caller.role !== 'read-only' && caller.role !== 'backup')) return;
+  if (lowest === 'read-only' || lowest === caller.role) return;
   throw refusalFailure({
     reason: 'role-forbids',
     what: `the access file of ${caller.name} does not allow this`,

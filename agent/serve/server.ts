@@ -157,7 +157,7 @@ function respondJson(stream: ServerHttp2Stream, status: number, value: unknown):
   stream.end(JSON.stringify(value));
 }
 
-class UnknownRequest extends Failure {
+export class UnknownRequest extends Failure {
   constructor(method: string | undefined, pathname: string) {
     super({
       reason: 'unknown-request',

@@ -32,6 +32,8 @@ export function createLocalEtcdAccessor(told: Told, isCached = false): LocalEtcd
   const root = isCached ? new HostFilesystem(hostRoot).cached() : new HostFilesystem(hostRoot);
   const otherEtcds = stateDirectory === undefined ? undefined : openEtcdInstanceCache(stateDirectory);
   const cache = <Value>(read: () => Promise<Value>) => (isCached ? once(read) : read);
+  // Readers that share the node's files also share its etcd.
+  const cachedCopies = new WeakMap<HostFilesystem, LocalEtcdAccessor>();
   const host = cache(() => detectEtcd({ root, node, processDirectory, wanted, otherEtcds }));
   const databaseIn = (dataDir: string) => root.here(posix.join(dataDir, 'member/snap/db'));
   const findDatabase = async () => databaseIn((await (await host()).find()).etcd.dataDir);
@@ -43,7 +45,11 @@ export function createLocalEtcdAccessor(told: Told, isCached = false): LocalEtcd
     remote: async () => ({ ...(await findRemoteMemberEndpoint({ root, node })), openScratch }),
     find: async () => (await host()).find(),
     survey: cache(() => listEtcdsAndInstallers({ root, node, processDirectory })),
-    cached: () => createLocalEtcdAccessor(told, true),
+    cached: () => {
+      const copy = cachedCopies.get(root.cached()) ?? createLocalEtcdAccessor(told, true);
+      cachedCopies.set(root.cached(), copy);
+      return copy;
+    },
     process: async () => (await host()).state(),
     endpoint: cache(async () => {
       const { etcd, tls } = await (await host()).find();

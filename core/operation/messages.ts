@@ -217,11 +217,11 @@ export const nodeStateReply = v.object({
    * a reboot while the API server is down.
    */
   inPod: v.optional(v.string()),
-  /** Whether this agent understands `whileArriving` and `shared` in the steps of a restore. */
+  /** Read with `agentCan`. */
+  capabilities: v.optional(v.array(v.string())),
+  /** The capabilities that are older than that list. */
   sharesBuild: v.optional(v.boolean()),
-  /** Whether this agent understands `gmac` in a `receive` step. */
   checksGmac: v.optional(v.boolean()),
-  /** Whether this agent understands `withoutRuntime` in a `stop` step. */
   holdsWithoutRuntime: v.optional(v.boolean()),
   /** The version in the image tag of the API server's manifest, such as `1.34.3`. */
   kubernetesVersion: v.optional(v.string()),
@@ -237,6 +237,20 @@ export type NodeState = v.InferOutput<typeof nodeStateReply> & {
   readonly noData?: Pick<FailureRecord, 'what' | 'why'> | undefined;
   readonly process?: EtcdProcess | undefined;
 };
+
+/** What the agents of this build can do, and older ones may not. */
+export const agentCapabilities = [
+  // `whileArriving` and `shared` in the steps of a restore.
+  'sharesBuild',
+  // `gmac` in a `receive` step.
+  'checksGmac',
+  // `withoutRuntime` in a `stop` step.
+  'holdsWithoutRuntime',
+] as const;
+
+export function agentCan(state: NodeState, capability: (typeof agentCapabilities)[number]): boolean {
+  return state.capabilities?.includes(capability) ?? Reflect.get(state, capability) === true;
+}
 
 /** GET /v1/kept: the files that operations moved aside on this node. DELETE: the files that were deleted. */
 export const retainedDataReply = v.object({

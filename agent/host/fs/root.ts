@@ -34,6 +34,7 @@ export class HostFilesystem {
    * change on it. Requests that arrive together get the same copy.
    */
   cached(): HostFilesystem {
+    if (this.#results !== undefined) return this;
     const known = copiesOfThisTurn.get(this.#root);
     if (known !== undefined) return known;
     const copy = new HostFilesystem(this.#root);

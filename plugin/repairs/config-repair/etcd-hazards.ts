@@ -2,7 +2,7 @@
 import { mayHaveUnmountedData } from '../../../core/cluster-view/hazards.ts';
 import { hasQuorumNow } from '../../../core/cluster-view/view.ts';
 import { advise, formatFailureSummary, refusalFailure, type Failure } from '../../../core/failure.ts';
-import type { NodeState } from '../../../core/operation/messages.ts';
+import { type NodeState, agentCan } from '../../../core/operation/messages.ts';
 import type { Workload } from '../../../core/operation/workload.ts';
 import type { Component, ControlPlaneReport, ComponentFault } from '../../../core/protocol/control-plane.ts';
 import type { Reason } from '../../../core/reasons.ts';
@@ -38,7 +38,7 @@ export function etcdToHold(facts: RepairPlanInput): Workload[] {
   // A running etcd may have the last copy of deleted files.
   const mayHaveData = etcd.state === 'working' || mayHaveUnmountedData(own.data) || hasFault('data-not-mounted');
   const canStop =
-    (component.role !== 'runtime' || own.holdsWithoutRuntime === true) &&
+    (component.role !== 'runtime' || agentCan(own, 'holdsWithoutRuntime')) &&
     !own.obstacles.some(({ reason }) => reason === 'runtime-without-pods');
   // A rejoin writes a new manifest.
   const canRejoin = hasFault('manifest-missing') && hasQuorumNow(view, nodeStates);

@@ -7,7 +7,7 @@ import {
   formatInitialClusterFlag,
   type ClusterIdentity,
 } from '../../../core/operation/identity.ts';
-import type { NodeState } from '../../../core/operation/messages.ts';
+import { type NodeState, agentCan } from '../../../core/operation/messages.ts';
 import type { Phase, NodeAssumption, Plan, Step, StepOfKind } from '../../../core/operation/plan.ts';
 import { isEtcd } from '../../../core/operation/workload.ts';
 import {
@@ -175,10 +175,10 @@ function preparingPhases(
   const isShared =
     others.length > 0 &&
     sizeBytes >= leastSharedBytes &&
-    nodes.every(({ nodeState }) => nodeState.sharesBuild === true);
+    nodes.every(({ nodeState }) => agentCan(nodeState, 'sharesBuild'));
   const isFollowed = isShared && !isFetched;
   const safe = safetySnapshotNodes(nodes, isShared ? (others.at(-1)?.name ?? first) : first);
-  const gmac = nodes.every(({ nodeState }) => nodeState.checksGmac === true) ? snapshot.gmac : undefined;
+  const gmac = nodes.every(({ nodeState }) => agentCan(nodeState, 'checksGmac')) ? snapshot.gmac : undefined;
   const receive = { kind: 'receive', file: snapshotFile, sizeBytes, sha256, ...omitUndefined({ gmac }) } as const;
   const save = ({ name, places }: RestorableNode): Step[] =>
     safe.has(name) ? [{ kind: 'safeguard', file: safeguardFile, places: operationDirectories(facts.id, places) }] : [];

@@ -3,7 +3,7 @@ import { expect, test } from '@jest/globals';
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { InspectionDependencies } from '../../../agent/inspect/inspect-node.ts';
-import { inspectDataWithManifest } from '../../../agent/inspect/routes.ts';
+import { inspectDataWithManifest } from '../../../agent/inspect/inspect-data.ts';
 import { readManifests } from '../../../agent/runtime/manifest-directory.ts';
 import { createLocalEtcdAccessor } from '../../../agent/setups/local-etcd.ts';
 import { readFixture } from '../../core/snapshot/fixtures/fixtures.ts';

@@ -1,0 +1,67 @@
+/** Answers a request for a set of facts. */
+import { setTimeout as sleep } from 'node:timers/promises';
+import {
+  type FactLine,
+  type FactName,
+  factQueryParam,
+  type Facts,
+  facts,
+  factsPath,
+  type FactWithoutRoute,
+  isFactName,
+  timeoutMsOf,
+} from '../../core/facts/facts.ts';
+import { Failure } from '../../core/failure.ts';
+import { failureToRecord } from '../../core/protocol/failure-record.ts';
+import type { ControlPlaneContext } from '../control-plane/observe.ts';
+import type { IncomingRequest } from '../serve/asked.ts';
+import { assertMayReadFact } from '../serve/permissions.ts';
+import { jsonLinesReply, type Routes, UnknownRequest } from '../serve/server.ts';
+import { withCachedEtcd } from '../setups/local-etcd.ts';
+
+/** `host` remembers the files that it has read, for all collectors of one request. */
+type Collector<Value> = (host: ControlPlaneContext, asked: IncomingRequest) => Promise<Value>;
+
+/** A fact that has a route of its own is collected by that route's handler, so that the two can't differ. */
+const collectors: { readonly [Name in FactWithoutRoute]: Collector<Facts[Name]> } = {};
+
+/** @param routes all routes of this agent. */
+export function factRoutes(host: ControlPlaneContext, routes: () => Routes): Routes {
+  const collect = async (name: FactName, asked: IncomingRequest): Promise<unknown> => {
+    assertMayReadFact(asked.caller, name);
+    const collector = (collectors as Partial<Record<FactName, Collector<unknown>>>)[name];
+    if (collector !== undefined) return await collector(withCachedEtcd({ ...host, root: host.root.cached() }), asked);
+    const reply = await routes()[facts[name].route ?? '']?.(asked);
+    if (reply === undefined || !('json' in reply)) throw new UnknownRequest('for', name);
+    return reply.json;
+  };
+  const lineOf = async (fact: string, asked: IncomingRequest): Promise<FactLine> => {
+    try {
+      if (!isFactName(fact)) throw new UnknownRequest('for', fact);
+      return { fact, value: await Promise.race([collect(fact, asked), failAfter(timeoutMsOf(fact), asked.signal)]) };
+    } catch (thrown) {
+      return { fact, why: failureToRecord(thrown, host.node) };
+    }
+  };
+  return {
+    [factsPath]: (asked) => {
+      // Start all collectors in this turn of the event loop: that is what makes them share their reads.
+      const names = [...new Set(asked.query.getAll(factQueryParam))];
+      return Promise.resolve(jsonLinesReply(asTheyFinish(new Map(names.map((name) => [name, lineOf(name, asked)])))));
+    },
+  };
+}
+
+async function failAfter(timeoutMs: number, signal: AbortSignal): Promise<never> {
+  // A signal of its own, because Node warns of more than ten listeners on one.
+  await sleep(timeoutMs, undefined, { signal: AbortSignal.any([signal]) });
+  throw new Failure({ reason: 'agent-silent', what: `the agent does not answer within ${timeoutMs / 1000} s` });
+}
+
+async function* asTheyFinish(pending: Map<string, Promise<FactLine>>): AsyncGenerator<FactLine, void, undefined> {
+  while (pending.size > 0) {
+    const line = await Promise.race(pending.values());
+    pending.delete(line.fact);
+    yield line;
+  }
+}

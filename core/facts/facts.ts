@@ -1,0 +1,105 @@
+/** Every fact that an agent can report about its node. Collecting a fact changes no data. */
+import * as v from 'valibot';
+import { accessState } from '../access/messages.ts';
+import { accessApiPaths } from '../access/paths.ts';
+import { backupState } from '../backup/node-state.ts';
+import { backupPath, storePath } from '../backup/paths.ts';
+import { storesReply } from '../backup/store-messages.ts';
+import { nodeStateReply } from '../operation/messages.ts';
+import { operationPath } from '../operation/paths.ts';
+import { controlPlanePath, controlPlaneReport } from '../protocol/control-plane.ts';
+import { nodeDetails, nodeDetailsPath, unreadableObjects, unreadableObjectsPath } from '../protocol/inspection.ts';
+import { kubernetesHealth, kubernetesHealthPath } from '../protocol/kubernetes-health.ts';
+import { agentReport, failureRecord, membersReply } from '../protocol/messages.ts';
+import { nodeData, nodeDataPath } from '../protocol/node-data.ts';
+import { agentApiPath } from '../protocol/paths.ts';
+
+interface Fact {
+  readonly schema: v.GenericSchema;
+  /** The lowest role that may ask. `read-only` is for facts that can hold no secret. */
+  readonly role: 'read-only' | 'admin';
+  /** Completes "doctor could not check ...", for an agent that is too old. */
+  readonly checks?: string;
+  readonly withinMs?: number;
+  /** Set if the fact also exists for an etcd that `--etcd` names. */
+  readonly isOfAnyEtcd?: true;
+  /** The route that serves this fact alone, also on agents that lack `factsPath`. A new fact needs none. */
+  readonly route?: string;
+}
+
+const declared = {
+  /** The agent's build, and the etcd process that it finds. */
+  report: { schema: agentReport, role: 'read-only', isOfAnyEtcd: true, route: agentApiPath.agent },
+  /** The health of etcd, its disk and its certificates. */
+  details: { schema: nodeDetails, role: 'read-only', isOfAnyEtcd: true, route: nodeDetailsPath },
+  /** The member list from this node's etcd, with each member's status as seen from this node. */
+  memberList: { schema: membersReply, role: 'read-only', isOfAnyEtcd: true, route: agentApiPath.members },
+  /** The agent's enrollment, and the fences that it knows of. */
+  access: { schema: accessState, role: 'read-only', route: accessApiPaths.state },
+  backups: { schema: backupState, role: 'read-only', route: backupPath.state },
+  /** The stores' definitions, without secrets. */
+  stores: {
+    schema: v.pipe(
+      storesReply,
+      v.transform(({ stores }) => stores),
+    ),
+    role: 'read-only',
+    route: storePath.stores,
+  },
+  /** What a plan is made from: workloads, tools and free space. */
+  state: {
+    schema: nodeStateReply,
+    role: 'admin',
+    checks: 'which repairs are possible',
+    route: operationPath.nodeState,
+  },
+  /** What is on the node's disk. An agent reads up to 200 MB of log for each copy of the data. */
+  data: { schema: nodeData, role: 'read-only', checks: "etcd's files", withinMs: 20_000, route: nodeDataPath },
+  /** The programs that `kubectl` needs on this node. */
+  controlPlane: {
+    schema: controlPlaneReport,
+    role: 'admin',
+    checks: "the control plane's components",
+    route: controlPlanePath.report,
+  },
+  /** What this node's API server accepts. It waits up to 30 s for a webhook. */
+  kubernetes: {
+    schema: kubernetesHealth,
+    role: 'read-only',
+    checks: 'whether Kubernetes works',
+    withinMs: 45_000,
+    route: kubernetesHealthPath,
+  },
+  unreadableObjects: {
+    schema: unreadableObjects,
+    role: 'admin',
+    checks: 'whether all objects are readable',
+    withinMs: 10_000,
+    route: unreadableObjectsPath,
+  },
+} as const satisfies Record<string, Fact>;
+
+export type FactName = keyof typeof declared;
+export type Facts = { readonly [Name in keyof typeof declared]: v.InferOutput<(typeof declared)[Name]['schema']> };
+export type FactWithoutRoute = {
+  [Name in FactName]: 'route' extends keyof (typeof declared)[Name] ? never : Name;
+}[FactName];
+
+export const facts: Readonly<Record<FactName, Fact>> = declared;
+export const factNames: readonly FactName[] = Object.keys(facts).filter(isFactName);
+
+export function isFactName(name: string): name is FactName {
+  return Object.hasOwn(facts, name);
+}
+
+/** The default allows for a busy machine, where querying the container runtime takes seconds. */
+export function timeoutMsOf(name: FactName): number {
+  return facts[name].withinMs ?? 15_000;
+}
+
+/** GET with `?fact=NAME&fact=NAME`: a `factLine` for each, as soon as it is ready. Collectors see the whole query. */
+export const factsPath = '/v1/facts';
+export const factQueryParam = 'fact';
+
+export const factLine = v.object({ fact: v.string(), value: v.optional(v.unknown()), why: v.optional(failureRecord) });
+export type FactLine = v.InferOutput<typeof factLine>;
