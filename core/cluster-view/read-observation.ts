@@ -1,7 +1,7 @@
 /** Turns an agent's response into an observation of its node's etcd. Pure. */
 import { omitUndefined } from '../defined.ts';
 import { Failure, formatFailureSummary } from '../failure.ts';
-import type { NodeState } from '../operation/messages.ts';
+import type { PartialNodeState } from '../operation/messages.ts';
 import type { NodeDetails } from '../protocol/inspection.ts';
 import type { AgentReport, EtcdProcess, FailureRecord, EtcdSetup, MembersReply } from '../protocol/messages.ts';
 import { isNoAnswer } from '../protocol/no-answer.ts';
@@ -43,7 +43,7 @@ export function observationFromDetails(node: string, details: NodeDetails | Fail
 }
 
 /** Builds the observation from the state that the planners use. */
-export function observationFromState(state: NodeState): NodeObservation {
+export function observationFromState(state: PartialNodeState): NodeObservation {
   const { node, etcd, noEtcd, fencedBy, raft, status, members = [], silent = nothingSaid, places } = state;
   if (fencedBy !== undefined) return { node, etcd: { state: 'left-out' } };
   if (etcd === undefined) return { node, etcd: unread(noEtcd ?? nothingSaid) };
@@ -77,7 +77,7 @@ export function ownPeerUrlProbes({ data, peerUrls = [] }: NodeObservation): Peer
 }
 
 /** The little that an older agent's state says about its data. Undefined if none of it is readable. */
-export function nodeDataFromState({ raft, remains, members, etcd }: NodeState): NodeData | undefined {
+export function nodeDataFromState({ raft, remains, members, etcd }: PartialNodeState): NodeData | undefined {
   const revision = raft?.revision ?? remains?.database?.revision;
   const lastEntry = raft === undefined ? remains?.log?.last : (raft.lastEntry ?? { term: 0, index: raft.commitIndex });
   if (revision === undefined && lastEntry === undefined) return undefined;

@@ -238,6 +238,9 @@ export type NodeState = v.InferOutput<typeof nodeStateReply> & {
   readonly process?: EtcdProcess | undefined;
 };
 
+/** A state whose workloads and obstacles may be unknown. */
+export type PartialNodeState = Pick<NodeState, 'node'> & Partial<NodeState>;
+
 /** What the agents of this build can do, and older ones may not. */
 export const agentCapabilities = [
   // `whileArriving` and `shared` in the steps of a restore.

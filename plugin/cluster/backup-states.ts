@@ -10,10 +10,8 @@ export interface BackupStates {
   readonly unreached: ReadonlyMap<string, Failure>;
 }
 
-/**
- * A request that makes the agent check its stores first. If they are slow, it returns the result of its previous check.
- */
-export const backupStateWithChecksPath = `${backupPath.state}?${chainCheckQueryParam}=2000`;
+/** An agent checks its stores first. If that takes longer than this, it returns the result of its previous check. */
+export const checkStoresWithinMs = 2_000;
 
 /** Asks every agent, because each knows only its own backups. An agent that doesn't answer doesn't fail the call. */
 export async function fetchBackupStates(connection: ClusterConnection, signal: AbortSignal): Promise<BackupStates> {
@@ -21,7 +19,7 @@ export async function fetchBackupStates(connection: ClusterConnection, signal: A
   const unreached = new Map<string, Failure>();
   for (const [node, answer] of await askEachAgent(
     connection,
-    { target: backupStateWithChecksPath, schema: backupState },
+    { target: `${backupPath.state}?${chainCheckQueryParam}=${checkStoresWithinMs}`, schema: backupState },
     signal,
   ))
     if (answer instanceof Failure) unreached.set(node, answer);

@@ -1,34 +1,339 @@
-/** The cluster as the planners and the guards see it. Pure. */
-import { type ClusterView, clusterViewFromStates } from '../../core/cluster-view/view.ts';
+/** The one model of the cluster, for rules, planners and guards. Pure. */
+import type { AccessState } from '../../core/access/messages.ts';
+import { activeFences } from '../../core/access/register.ts';
+import type { MemberGroup } from '../../core/cluster-view/member-groups.ts';
+import { nodeOfMember } from '../../core/cluster-view/node-of-member.ts';
+import type { NodeObservation } from '../../core/cluster-view/observation.ts';
+import type { QuorumState, VoterState } from '../../core/cluster-view/quorum.ts';
+import { observationFromDetails, nodeDataFromState, withDiskData } from '../../core/cluster-view/read-observation.ts';
+import { clusterViewFromStates, buildClusterView, type ClusterView, quorumOf } from '../../core/cluster-view/view.ts';
+import { compareNames } from '../../core/compare-names.ts';
 import { omitUndefined } from '../../core/defined.ts';
-import { Failure } from '../../core/failure.ts';
-import type { NodeState } from '../../core/operation/messages.ts';
-import { deriveClusterFacts, reachableNodes } from './facts.ts';
-import type { Inspection } from './inspection.ts';
+import type { FactName, Facts } from '../../core/facts/facts.ts';
+import type { Failure } from '../../core/failure.ts';
+import type { AddressMappings } from '../../core/operation/address-moves.ts';
+import type { NodeState, PartialNodeState } from '../../core/operation/messages.ts';
+import type { PublicationReport } from '../../core/protocol/certificates.ts';
+import type { FoundBackupsReply } from '../../core/protocol/found-backups.ts';
+import type { KeySpaceHash, NodeDetails } from '../../core/protocol/inspection.ts';
+import { type MembersReply, type ListedMember, type MemberStatus } from '../../core/protocol/messages.ts';
+import { programBuild } from '../../core/version.ts';
+import type { ClusterConnection } from '../connect/agent/connection.ts';
+import type { InspectedWorker } from './inspect-workers.ts';
 
-export interface Cluster {
-  /** The nodes whose agents answer. */
+/** A fact is known if the node has it, unread if `unread` says why not, and otherwise wasn't asked for. */
+export type InspectedNode = { readonly [Name in Exclude<FactName, 'state'>]?: Facts[Name] | undefined } & {
+  readonly name: string;
+  /** As in `ClusterNodeInfo`. */
+  readonly sshToTry?: string | undefined;
+  /** IP addresses and host names, as the cluster knows them. */
+  readonly addresses: readonly string[];
+  readonly unread: { readonly [Name in FactName]?: Failure | undefined };
+  /** Includes the node's `data`, and the process from its `report`, if those were asked for. */
+  readonly state?: NodeState | undefined;
+  /** Measured along with `details`. */
+  readonly clock?: ClockOffset | undefined;
+  readonly hash?: KeySpaceHash | undefined;
+  /** The agent's build, or only the version of an early agent. Absent if unknown. */
+  readonly agentVersion?: string | undefined;
+};
+
+/** A node whose agent answered. */
+export type ReachableNode = InspectedNode & { readonly details: NodeDetails };
+
+export interface MemberObservation extends ListedMember {
+  /** Undefined if the member isn't on any known node. */
+  readonly node: string | undefined;
+  readonly started: boolean;
+  /** Undefined if no agent got an answer from the member. */
+  readonly status: MemberStatus | undefined;
+  /** Whether the member is voting, as far as we know; undefined for a learner. */
+  readonly standing: VoterState | undefined;
+}
+
+/** How far a node's clock is ahead of ours, with an uncertainty of half the round trip. */
+export interface ClockOffset {
+  readonly aheadMs: number;
+  readonly withinMs: number;
+}
+
+/** A check that a node's agent is too old for. `check` completes "could not check ...". */
+export interface UnsupportedCheck {
+  readonly node: string;
+  readonly check: string;
+}
+
+export interface ExpiredKubeconfigCredential {
+  /** The certificate's subject, such as `O=kubeadm:cluster-admins, CN=kubernetes-admin`. */
+  readonly subject: string;
+  readonly expiredAt: string;
+  /** The kubeconfig, if it has nothing else in it. */
+  readonly soleFile: string | undefined;
+}
+
+/** Why the user's `kubectl` doesn't reach an API server that works. */
+export type KubeconfigProblem =
+  | { readonly trouble: 'missing' }
+  | {
+      readonly trouble: 'silent';
+      readonly server: string;
+      readonly why: string;
+      /** The cluster's name in the kubeconfig. */
+      readonly cluster: string;
+      /** The value of --kubeconfig. */
+      readonly file: string | undefined;
+      /** A server that answers from this machine. */
+      readonly answering: string | undefined;
+    };
+
+/** What was read. */
+interface Readings {
+  readonly identity: { readonly name: string; readonly uid: string | undefined };
+  /** The value of `--etcd`, if an etcd other than the API server's was inspected. */
+  readonly etcd?: string | undefined;
+  /** The control-plane nodes. */
+  readonly nodes: readonly InspectedNode[];
+  /** The nodes and members that the user has declared dead. */
+  readonly dead?: readonly string[];
+  /** A second member list from a few seconds later, taken if a member was far behind. */
+  readonly later?: MembersReply | undefined;
+  /** The backups that people left on the nodes. Absent if the nodes were not searched. */
+  readonly foundBackups?: {
+    readonly nodes: readonly (FoundBackupsReply & { readonly node: string })[];
+    /** The nodes whose search failed, unless the agent is just too old. */
+    readonly unsearched?: readonly { readonly node: string; readonly failure: Failure }[];
+    /** The cluster's kube-system UID, or those in the nodes' files. Empty if it is unknown. */
+    readonly clusterUids: readonly string[];
+    /** The Kubernetes CAs on the nodes. Read only if the UID is unknown. */
+    readonly authorities?: readonly string[];
+  };
+  /** Set by `doctor` if an API server answers. `logins` has the control-plane machines in --ssh. */
+  readonly publication?: PublicationReport & { readonly logins: readonly string[] };
+  /** Set by `doctor` if --ssh names workers. */
+  readonly ssh?: {
+    /** The control-plane machines in --ssh. */
+    readonly nodes: readonly string[];
+    readonly workers: readonly InspectedWorker[];
+    /** The addresses that `readdress` has moved the control plane away from. */
+    readonly abandonedAddresses: AddressMappings;
+  };
+  /** Set by `doctor` if the user's kubeconfig is for this cluster, and its certificate has expired. */
+  readonly expiredLogin?: ExpiredKubeconfigCredential | undefined;
+  readonly ownKubeconfig?: KubeconfigProblem | undefined;
+  /** Set if there are no agents to ask. */
+  readonly apiServerView?: ClusterConnection['apiServerView'];
+  /** The access file in use, if any. */
+  readonly accessFile?: ClusterConnection['access'];
+  /** Whether the cluster should be reachable without its API server. False in local mode, which has no API server. */
+  readonly expectsEnrolment?: boolean;
+  readonly nowMs: number;
+  /** The plugin's build. */
+  readonly pluginVersion: string;
+  /** Set by `doctor`. */
+  readonly unsupported?: readonly UnsupportedCheck[];
+  /** Set by `doctor`: the control-plane machines in --ssh. */
+  readonly sshLogins?: readonly string[] | undefined;
+}
+
+/** What was read, and what follows from it. After changing `nodes` or `dead`, pass it through `clusterOf` again. */
+export interface Cluster extends Readings {
+  /** The states that are known. */
   readonly nodeStates: readonly NodeState[];
-  /** Why the agents of the other nodes don't. */
+  /** Why the agents of the other nodes don't answer. */
   readonly unreached: ReadonlyMap<string, Failure>;
   /** Which members form the cluster, and whether it has a quorum. */
   readonly view: ClusterView;
+  /** Undefined if it is unclear which members form the cluster. */
+  readonly main: MemberGroup | undefined;
+  readonly members: readonly MemberObservation[];
+  /** Nodes whose etcd answers and belongs to the cluster, among those whose `details` are known. */
+  readonly answering: readonly ReachableNode[];
+  readonly voters: number;
+  readonly needed: number;
+  /** Voters that answer, if only to their peers. */
+  readonly alive: number;
+  /** Voters that answer and know a leader. */
+  readonly voting: number;
+  readonly quorum: QuorumState;
 }
 
-/** Adds the view. Call it again after replacing a node's state. */
-export function clusterOf<Nodes extends Omit<Cluster, 'view'>>(nodes: Nodes): Nodes & Cluster {
-  return { ...nodes, view: clusterViewFromStates(nodes.nodeStates, nodes.unreached) };
-}
-
-/** The same value from the inspection of `doctor`, which lacks the nodes' states unless an administrator asks. */
-export function clusterOfInspection(inspection: Inspection): Cluster {
-  const nodeStates = reachableNodes(inspection).map(({ name: node, details, state, data, noData, backups }) => {
-    const { etcd, process, fencedBy, kubeadm, member } = details;
-    const seen = { etcd, process, fencedBy, kubeadm, damage: backups?.damage, data, noData };
-    return { node, workloads: [], obstacles: [], ...state, ...omitUndefined(seen), status: member?.status };
-  });
-  const unreached = inspection.nodes.flatMap(({ name, details }) =>
-    details instanceof Failure ? [[name, details] as const] : [],
+export function clusterOf<Read extends Readings>(read: Read): Read & Cluster {
+  const { nodes, dead = [] } = read;
+  const nodeStates = nodes.flatMap(({ state }) => state ?? []);
+  const unreached = new Map(
+    nodes.flatMap(({ name, unread: { details, state } }) => {
+      const why = details ?? (state?.reason === 'role-forbids' ? undefined : state);
+      return why === undefined ? [] : [[name, why] as const];
+    }),
   );
-  return { nodeStates, unreached: new Map(unreached), view: deriveClusterFacts(inspection).view };
+  const observations = markFencedNodes(
+    nodes.flatMap((node) => observationOf(node, dead) ?? []),
+    nodes.map(({ access }) => access),
+  );
+  const view = observations.length > 0 ? buildClusterView(observations) : clusterViewFromStates(nodeStates, unreached);
+  return {
+    ...read,
+    nodeStates,
+    unreached,
+    ...membershipOf(view, read, observations.length > 0 ? observations : view.observations),
+  };
+}
+
+/** A cluster of which only these states are known, such as one that is yet to be built. */
+export function clusterOfStates(identity: Cluster['identity'], states: readonly NodeState[]): Cluster {
+  const nodes = states.map((state) => ({ name: state.node, addresses: [], unread: {}, state }));
+  return clusterOf({ identity, nodes, nowMs: Date.now(), pluginVersion: programBuild });
+}
+
+/** The cluster as it would be if some of its nodes had these states. */
+export function withStates<Seen extends Cluster>(cluster: Seen, states: readonly NodeState[]): Seen {
+  const nodes = cluster.nodes.map((node) => {
+    const state = states.find((each) => each.node === node.name);
+    return state === undefined ? node : { ...node, state, unread: { ...node.unread, state: undefined } };
+  });
+  return clusterOf({ ...cluster, nodes });
+}
+
+/** Why a fact is missing that the agent should have given. Not being allowed to ask, or too old to answer, is no fault. */
+export function whyFailed({ unread }: InspectedNode, name: FactName): Failure | undefined {
+  const why = unread[name];
+  return why?.reason === 'unknown-request' || why?.reason === 'role-forbids' ? undefined : why;
+}
+
+export function reachableNodes({ nodes }: Pick<Cluster, 'nodes'>): ReachableNode[] {
+  return nodes.filter((node): node is ReachableNode => node.details !== undefined);
+}
+
+/** As much of each node's state as is known. Only administrators get `state`, but other facts tell a part of it. */
+export function partialStates({ nodes }: Cluster): PartialNodeState[] {
+  return nodes.flatMap((node): PartialNodeState | [] => {
+    const { name, details, state, data, backups } = node;
+    if (details === undefined) return state ?? [];
+    const { etcd, process, fencedBy, kubeadm, member } = details;
+    const seen = { etcd, process, fencedBy, kubeadm, damage: backups?.damage, data, noData: whyFailed(node, 'data') };
+    return { node: name, ...state, ...omitUndefined(seen), status: member?.status };
+  });
+}
+
+function membershipOf(
+  view: ClusterView,
+  read: Readings,
+  observations: readonly NodeObservation[],
+): Omit<Cluster, keyof Readings | 'nodeStates' | 'unreached'> {
+  const { cluster: main, quorum } = view;
+  if (main === undefined) {
+    const { state, ...counted } = quorumOf(view);
+    const common = { view, main, members: [], answering: [], alive: 0, voting: 0 };
+    // The repairs for a lost quorum must wait until the user has chosen one of the clusters.
+    return { ...common, ...counted, quorum: view.verdict === 'divided' ? 'unknown' : state };
+  }
+  const members = main.members
+    .map(({ learner = false, clientUrls = [], ...member }): MemberObservation => {
+      const listed = { ...member, learner, clientUrls: [...clientUrls], peerUrls: [...member.peerUrls] };
+      const { status } = member;
+      const standing = quorum.voters.find(({ id }) => id === member.id)?.standing;
+      const own = reachableNodes(read).find(
+        ({ name, details }) => main.nodes.includes(name) && details.member?.memberId === member.id,
+      );
+      const node = own?.name ?? nodeOfMember(listed, observations);
+      return { ...listed, node, started: member.name !== '' || status !== undefined, status, standing };
+    })
+    .sort(byName);
+  const voters = members.filter(({ learner }) => !learner);
+  return {
+    view,
+    main,
+    members,
+    voters: voters.length,
+    needed: quorum.needed,
+    quorum: quorum.state,
+    answering: reachableNodes(read).filter(({ name }) => main.nodes.includes(name)),
+    alive: voters.filter(({ standing }) => standing === 'voting' || standing === 'leaderless').length,
+    voting: voters.filter(({ standing }) => standing === 'voting').length,
+  };
+}
+
+/**
+ * Summarizes a node. Includes what the other members told this node's agent, because a member may be healthy even
+ * though the agent on its node doesn't answer.
+ */
+function observationOf(node: InspectedNode, dead: readonly string[]): NodeObservation | undefined {
+  const { name, addresses, memberList, data, state, unread } = node;
+  const details = node.details ?? unread.details;
+  if (details === undefined) return undefined;
+  if (node.details === undefined && dead.includes(name))
+    return { node: name, addresses, etcd: { state: 'stopped', holds: 'nothing' } };
+  const observation = withDiskData(
+    { ...observationFromDetails(name, details), addresses },
+    data ?? (state && nodeDataFromState(state)),
+  );
+  const { etcd } = observation;
+  return etcd.state === 'answering' && memberList?.memberId === etcd.memberId
+    ? { ...observation, etcd: { ...etcd, members: memberList.members } }
+    : observation;
+}
+
+/**
+ * Marks the nodes that any agent knows to be fenced. The cluster can't be on such a node, so a lone survivor isn't in
+ * doubt just because the machines that it left behind don't answer.
+ */
+export function markFencedNodes(
+  observations: readonly NodeObservation[],
+  states: readonly (AccessState | undefined)[],
+): NodeObservation[] {
+  const registers = states.flatMap((state) => state?.register ?? []);
+  const fenced = new Set(registers.flatMap(activeFences).map(({ node }) => node));
+  return observations.map((observation) =>
+    fenced.has(observation.node) && observation.etcd.state !== 'answering'
+      ? { ...observation, etcd: { state: 'left-out' } }
+      : observation,
+  );
+}
+
+/** At this share of its quota, a database is about to raise the NOSPACE alarm. */
+const fullShare = 0.9;
+
+export function isDatabaseNearQuota({ details: { etcd, member } }: ReachableNode): boolean {
+  return etcd !== undefined && member !== undefined && member.status.dbSizeBytes >= fullShare * etcd.quotaBytes;
+}
+
+/** etcd sorts members by ID, which means nothing to users. */
+function byName(one: MemberObservation, other: MemberObservation): number {
+  return compareNames(memberDisplayName(one), memberDisplayName(other));
+}
+
+/** A member's display name: its node, else its name, else its ID. */
+export function memberDisplayName({ node, name, id }: Pick<MemberObservation, 'node' | 'name' | 'id'>): string {
+  return node ?? (name === '' ? id : name);
+}
+
+/** Nodes that a snapshot can be taken from now, highest applied index first. */
+export function snapshotSourceNodes({ answering }: Cluster): string[] {
+  const applied = ({ details }: ReachableNode) => details.member?.status.raftAppliedIndex ?? 0;
+  return answering
+    .filter(({ details }) => details.member?.status.learner !== true)
+    .toSorted((one, other) => applied(other) - applied(one))
+    .map(({ name }) => name);
+}
+
+/** Describes how many more members the cluster can lose without losing quorum. */
+export function faultToleranceText({ voting: seen, voters, needed }: Cluster): string {
+  // A confirmed read proves a quorum, even if some of its voters didn't answer us.
+  const voting = Math.max(seen, needed);
+  const margin = voting === needed ? 'losing another member loses quorum' : `${voting - needed} more may be lost`;
+  return `quorum is intact (${voting} of ${voters}): don't recover or restore; ${margin}`;
+}
+
+/**
+ * The machines that don't answer, and that the user hasn't declared dead. A machine that was off when the agents were
+ * installed is known only by its member's name.
+ */
+export function unreachableNodesNotMarkedDead(inspection: Cluster): string[] {
+  const { nodes, dead = [] } = inspection;
+  const withoutNode = inspection.members.filter(
+    ({ node, name, status, learner }) => node === undefined && name !== '' && status === undefined && !learner,
+  );
+  return [...nodes.filter(({ details }) => details === undefined), ...withoutNode]
+    .map(({ name }) => name)
+    .filter((name) => !dead.includes(name));
 }

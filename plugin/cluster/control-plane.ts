@@ -1,5 +1,4 @@
-/** The chain that `kubectl` needs on each node, and its first broken link. */
-import { Failure, catchFailure } from '../../core/failure.ts';
+/** The programs that `kubectl` needs on each node, and the first of them that is broken. */
 import {
   controlPlanePath,
   controlPlaneReport,
@@ -12,9 +11,8 @@ import {
 } from '../../core/protocol/control-plane.ts';
 import { askAgent } from '../connect/agent/ask-agents.ts';
 import { getNodeByName, type ClusterConnection } from '../connect/agent/connection.ts';
-import type { ReachableNode } from './facts.ts';
-import { busyAgentTimeoutMs } from './inspect-nodes.ts';
-import type { Inspection } from './inspection.ts';
+import type { InspectedNode } from './cluster.ts';
+import { busyAgentTimeoutMs } from './inspect.ts';
 
 /** @throws {Failure} also if the agent is too old, or the caller is no administrator. */
 export function fetchControlPlaneReport(
@@ -24,24 +22,6 @@ export function fetchControlPlaneReport(
 ): Promise<ControlPlaneReport> {
   const request = { target: controlPlanePath.report, schema: controlPlaneReport, withinMs: busyAgentTimeoutMs };
   return askAgent(connection, getNodeByName(connection, node), request, signal);
-}
-
-/** Adds the report of each agent that gives one. */
-export async function addControlPlaneReports(
-  inspection: Inspection,
-  connection: ClusterConnection,
-  signal: AbortSignal,
-): Promise<Inspection> {
-  if (connection.etcd !== undefined) return inspection;
-  const nodes = await Promise.all(
-    inspection.nodes.map(async (node) => {
-      if (node.details instanceof Failure || node.details.etcd?.host === 'process') return node;
-      const chain = await catchFailure(fetchControlPlaneReport(connection, node.name, signal));
-      return chain instanceof Failure ? node : { ...node, chain };
-    }),
-  );
-  signal.throwIfAborted();
-  return { ...inspection, nodes };
 }
 
 /**
@@ -120,9 +100,9 @@ export function componentDisplayName({ name, role }: Pick<Component, 'name' | 'r
 }
 
 /** The agent asks twice. On a busy node, either request may time out. */
-export function hasReadyApiServer({ details, chain }: ReachableNode): boolean {
+export function hasReadyApiServer({ details, controlPlane }: InspectedNode): boolean {
   return (
-    details.apiServer?.state === 'ready' ||
-    chain?.components.some((each) => each.role === 'kube-apiserver' && isComponentUp(each)) === true
+    details?.apiServer?.state === 'ready' ||
+    controlPlane?.components.some((each) => each.role === 'kube-apiserver' && isComponentUp(each)) === true
   );
 }

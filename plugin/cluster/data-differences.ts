@@ -1,8 +1,7 @@
 /** Finds members that don't hold the same keys. Pure. */
 import { findRevisionMismatch } from '../../core/cluster-view/same-data.ts';
 import { Failure } from '../../core/failure.ts';
-import { deriveClusterFacts, memberDisplayName } from './facts.ts';
-import type { Inspection } from './inspection.ts';
+import { memberDisplayName, type Cluster } from './cluster.ts';
 
 export interface DataDifference {
   /** A revision that all these members have, and at which they differ. */
@@ -12,9 +11,8 @@ export interface DataDifference {
 }
 
 /** Hashes are comparable only at the same revision and compaction point. */
-export function findHashDifferences(inspection: Inspection): DataDifference[] {
-  const facts = deriveClusterFacts(inspection);
-  const hashes = facts.answering.flatMap(({ name, hash }) => (hash === undefined ? [] : [{ name, ...hash }]));
+export function findHashDifferences(inspection: Cluster): DataDifference[] {
+  const hashes = inspection.answering.flatMap(({ name, hash }) => (hash === undefined ? [] : [{ name, ...hash }]));
   const groups = Map.groupBy(hashes, ({ revision, compactRevision }) => `${revision} ${compactRevision}`);
   return [...groups.values()].flatMap((group) =>
     unlessEqual({
@@ -29,9 +27,8 @@ export function findHashDifferences(inspection: Inspection): DataDifference[] {
 }
 
 /** Members at the same raft index but different revisions, as after restoring each from a different snapshot. */
-export function findRevisionDifferences(inspection: Inspection): DataDifference[] {
-  const facts = deriveClusterFacts(inspection);
-  const seen = facts.answering.flatMap(({ details: { member }, seen: all }) => [
+export function findRevisionDifferences(inspection: Cluster): DataDifference[] {
+  const seen = inspection.answering.flatMap(({ details: { member }, seen: all }) => [
     ...(member === undefined ? [] : [{ id: member.memberId, status: member.status }]),
     ...(all === undefined || all instanceof Failure ? [] : all.members).flatMap(({ id, status }) =>
       status === undefined ? [] : [{ id, status }],
@@ -40,7 +37,7 @@ export function findRevisionDifferences(inspection: Inspection): DataDifference[
   const found = findRevisionMismatch(seen);
   if (found === undefined) return [];
   const held = found.members.flatMap(({ id, revision }) => {
-    const member = facts.members.find((each) => each.id === id);
+    const member = inspection.members.find((each) => each.id === id);
     return member === undefined ? [] : [{ name: memberDisplayName(member), value: revision }];
   });
   return unlessEqual({

@@ -1,4 +1,5 @@
 /** Asks as many agents as needed to tell which members form the cluster. In a healthy cluster, one is enough. */
+import { markFencedNodes } from './cluster.ts';
 import type { NodeAddresses } from './join-nodes.ts';
 import type { NodeData } from '../../core/protocol/node-data.ts';
 import type { AccessState } from '../../core/access/messages.ts';
@@ -15,7 +16,6 @@ import type { AgentReport, MemberWithStatus, MembersReply } from '../../core/pro
 import { queryFirstRespondingAgent } from '../connect/agent/first-answer.ts';
 import { getNodeByName, type ClusterNodeInfo, type ClusterConnection } from '../connect/agent/connection.ts';
 import { fetchAccessState, queryNodeAgent, fetchMembers, noAnswerFailure, fetchAgentReport } from './ask-agent.ts';
-import { markFencedNodes } from './left-out.ts';
 
 /** One agent's answers: the member list, the access state (which has the fences), and the report on its node. */
 export interface AgentResponses {

@@ -1,7 +1,6 @@
 /** Measures how far members lag behind the leader, and whether they are catching up. Pure. */
-import { Failure } from '../../core/failure.ts';
 import type { MemberWithStatus, MembersReply } from '../../core/protocol/messages.ts';
-import type { Inspection } from './inspection.ts';
+import type { Cluster } from './cluster.ts';
 
 /** The lag, in log entries, that counts as far behind. A healthy follower in a busy cluster is a few dozen behind. */
 const farBehind = 1_000;
@@ -37,14 +36,12 @@ export interface StuckMember extends MemberLag {
 }
 
 /** Members that stay far behind and are known not to be receiving a snapshot. */
-export function stuckMembers({ nodes, later }: Pick<Inspection, 'nodes' | 'later'>): StuckMember[] {
-  const before = nodes.find(({ name }) => name === later?.node)?.seen;
-  if (later === undefined || before === undefined || before instanceof Failure) return [];
+export function stuckMembers({ nodes, later }: Pick<Cluster, 'nodes' | 'later'>): StuckMember[] {
+  const before = nodes.find(({ name }) => name === later?.node)?.memberList;
+  if (later === undefined || before === undefined) return [];
   const since = new Map(lags(later.members).map(({ id, entries }) => [id, entries]));
   const leftAlone = new Set(
-    nodes.flatMap(({ details }) =>
-      !(details instanceof Failure) && details.receivesSnapshot === false ? [details.member?.memberId] : [],
-    ),
+    nodes.flatMap(({ details }) => (details?.receivesSnapshot === false ? [details.member?.memberId] : [])),
   );
   return laggingMembers(before).flatMap(({ id, entries }) => {
     const entriesLater = since.get(id) ?? 0;

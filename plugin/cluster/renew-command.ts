@@ -1,7 +1,6 @@
 /** Chooses the `certs renew` command that fixes a cluster's certificates. Pure. */
 import { quotedCommand } from '../../core/shell.ts';
-import { reachableNodes } from './facts.ts';
-import type { Inspection } from './inspection.ts';
+import { reachableNodes, type Cluster } from './cluster.ts';
 import {
   allCertificates,
   isCaRole,
@@ -32,7 +31,7 @@ export function isFixedByRenewal(role: Parameters<typeof isCaRole>[0], trouble: 
  * @param lostKeys the nodes to which the renewal must also copy lost keys.
  */
 export function minimalRenewalScope(
-  inspection: Inspection,
+  inspection: Cluster,
   lostKeys: readonly { readonly node: string; readonly isOfEtcd: boolean }[] = [],
 ): RenewScope | undefined {
   const found = reachableNodes(inspection).flatMap(({ name: node, details }) =>

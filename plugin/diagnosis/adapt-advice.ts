@@ -7,24 +7,22 @@ import {
   withCondition,
   joinAdvice,
 } from '../../core/advice.ts';
-import { clusterOfInspection } from '../cluster/cluster.ts';
-import { deriveClusterFacts, reachableNodes } from '../cluster/facts.ts';
-import type { Inspection } from '../cluster/inspection.ts';
+import { reachableNodes, type Cluster } from '../cluster/cluster.ts';
 import { withEtcdFlag } from '../cluster/other-etcd.ts';
 import { adaptAdviceToInstaller } from '../distributions/advice.ts';
 import { detectEtcdInstaller } from '../distributions/servers.ts';
 import { broaderRenewalAdvice } from '../repairs/certs/renew-advice.ts';
+import { repairStep, type RepairStep } from '../repairs/repair.ts';
 import { objectionsTo } from '../safety/review.ts';
 import { brokenDisksInTheWay } from './disk-trouble.ts';
 import { type ReportedFinding, withAdvice, type Finding } from './finding.ts';
-import { repairStep, type RepairStep } from '../repairs/repair.ts';
 import { effectsOfRepair, joinFlags, needsChoiceOfData } from './weigh-remedy.ts';
 
-export function adaptAdviceToCluster(findings: readonly Finding[], inspection: Inspection): ReportedFinding[] {
+export function adaptAdviceToCluster(findings: readonly Finding[], inspection: Cluster): ReportedFinding[] {
   const installer = detectEtcdInstaller(reachableNodes(inspection).map(({ details }) => details.etcd));
   // If certificates other than etcd's need renewal too, a single renewal covers everything.
   const renewal = installer === undefined ? broaderRenewalAdvice(inspection)?.map(toAdviceStep) : undefined;
-  const hasQuorum = deriveClusterFacts(inspection).quorum === 'kept';
+  const hasQuorum = inspection.quorum === 'kept';
   return findings
     .filter(({ rule }) => installer === undefined || !rulesAboutFiles.has(rule))
     .map((finding) => {
@@ -54,11 +52,11 @@ const rulesAboutFiles = new Set([
 const operations = ['member add', 'member rejoin', 'member remove', 'member replace', 'defrag'];
 
 /** Says what a join loses. Drops it if that data is the better one: another finding then offers the choice. */
-function joinStep(step: RepairStep, inspection: Inspection): RepairStep[] {
+function joinStep(step: RepairStep, inspection: Cluster): RepairStep[] {
   const { repair } = step;
   if (repair?.kind !== 'rejoin' && repair?.kind !== 'add') return [step];
   const { node } = repair;
-  const objections = objectionsTo(effectsOfRepair(repair, inspection), clusterOfInspection(inspection));
+  const objections = objectionsTo(effectsOfRepair(repair, inspection), inspection);
   const isAccepted = repair.allowDataLoss === true;
   const loses = !isAccepted && objections.some((each) => 'loses' in each);
   const command = repairStep({ ...repair, ...joinFlags(node, loses, inspection) });
@@ -67,7 +65,7 @@ function joinStep(step: RepairStep, inspection: Inspection): RepairStep[] {
   return [{ ...step, ...command, ...(loses && { note: `give up the writes that only ${node} has` }) }];
 }
 
-function afterDiskRepair(step: AdviceStep, inspection: Inspection): AdviceStep {
+function afterDiskRepair(step: AdviceStep, inspection: Cluster): AdviceStep {
   const nodes = brokenDisksInTheWay(step, inspection);
   return nodes.length === 0 ? step : { when: `once the disk on ${nodes.join(', ')} works again`, args: ['doctor'] };
 }
@@ -77,7 +75,7 @@ function needsQuorum(step: AdviceStep): boolean {
 }
 
 /** Drops the advice to roll back once that is too late, and postpones what an open operation would block. */
-function duringOperation(step: AdviceStep, inspection: Inspection): AdviceStep[] {
+function duringOperation(step: AdviceStep, inspection: Cluster): AdviceStep[] {
   const open = reachableNodes(inspection).flatMap(({ details }) => details.openOperation ?? []);
   const [first] = open;
   if (first === undefined) return [step];

@@ -1,6 +1,5 @@
 /** Traces findings to their root causes, so that a report shows each cause once. Pure. */
-import { reachableNodes } from '../cluster/facts.ts';
-import type { Inspection } from '../cluster/inspection.ts';
+import { reachableNodes, type Cluster } from '../cluster/cluster.ts';
 import { type Explanation, explanations } from './explanations.ts';
 import type { Finding } from './finding.ts';
 
@@ -10,7 +9,7 @@ interface Link {
 }
 
 /** Sets `causedBy`, and removes what would mislead. Keeps the order, in which `--fix` tries the remedies. */
-export function traceCauses(findings: readonly Finding[], inspection: Inspection): Finding[] {
+export function traceCauses(findings: readonly Finding[], inspection: Cluster): Finding[] {
   const links = new Map(findings.map((effect) => [effect, findLink(effect, findings, inspection)]));
   const rootOf = (finding: Finding): Finding => {
     const link = links.get(finding);
@@ -27,7 +26,7 @@ export function traceCauses(findings: readonly Finding[], inspection: Inspection
 }
 
 /** A finding about several nodes needs a cause on each of them. Otherwise it would hide a second fault. */
-function findLink(effect: Finding, findings: readonly Finding[], inspection: Inspection): Link | undefined {
+function findLink(effect: Finding, findings: readonly Finding[], inspection: Cluster): Link | undefined {
   const fitting = explanations
     .filter(({ effects }) => effects.includes(effect.rule))
     .flatMap((row) => findings.filter(({ rule }) => row.causes.includes(rule)).map((cause) => ({ ...row, cause })))

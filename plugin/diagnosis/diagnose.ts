@@ -1,6 +1,5 @@
 import type { ExitCode } from '../../core/failure.ts';
-import { deriveClusterFacts } from '../cluster/facts.ts';
-import type { Inspection } from '../cluster/inspection.ts';
+import type { Cluster } from '../cluster/cluster.ts';
 import { adaptAdviceToCluster } from './adapt-advice.ts';
 import { traceCauses } from './causes.ts';
 import { sortBySeverity, exitCodeOf, type Finding, type Rule, type ReportedFinding } from './finding.ts';
@@ -215,15 +214,15 @@ const notWorking = new Set([
 ]);
 
 /** Applies all rules to an inspection. Pure. */
-export function diagnose(inspection: Inspection): { readonly diagnosis: Diagnosis; readonly exit: ExitCode } {
-  const { main, quorum, voters, needed, voting } = deriveClusterFacts(inspection);
+export function diagnose(inspection: Cluster): { readonly diagnosis: Diagnosis; readonly exit: ExitCode } {
+  const { main, quorum, voters, needed, voting } = inspection;
   // The other rules would mistake the missing agents for machines that are down.
   const found = (inspection.apiServerView === undefined ? rules : [notInstalledRule])
     .flatMap((rule) => rule(inspection))
     .filter((each) => !isCausedByKubeadm(each, inspection) && !isCausedByBlockedExec(each, inspection));
   const findings = adaptAdviceToCluster(sortBySeverity(traceCauses(found, inspection)), inspection);
   const count = (severity: Finding['severity']) => findings.filter((each) => each.severity === severity).length;
-  const { name, uid } = inspection.cluster;
+  const { name, uid } = inspection.identity;
   return {
     diagnosis: {
       cluster: { name, uid: uid ?? null, etcdClusterId: main?.clusterId ?? null },
@@ -241,6 +240,6 @@ export function diagnose(inspection: Inspection): { readonly diagnosis: Diagnosi
 }
 
 /** Whether the nodes are worth searching for backups: no member has usable data, or the cluster may have started empty. */
-export function needsBackupSearch(inspection: Inspection): boolean {
+export function needsBackupSearch(inspection: Cluster): boolean {
   return hasNoUsableData(inspection) || findDataOfNewCluster(inspection) !== undefined;
 }

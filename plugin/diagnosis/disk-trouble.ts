@@ -4,8 +4,7 @@ import { leftoverRemovalCommand } from '../../core/protocol/defrag-leftovers.ts'
 import type { NodeDetails } from '../../core/protocol/inspection.ts';
 import { diskAdvice } from '../../core/system-advice.ts';
 import { type DiskCause, diskCauseInMessage, isOutOfSpace } from '../../core/system-errors.ts';
-import { reachableNodes } from '../cluster/facts.ts';
-import type { Inspection } from '../cluster/inspection.ts';
+import { reachableNodes, type Cluster } from '../cluster/cluster.ts';
 
 export interface DiskTrouble {
   readonly cause: DiskCause;
@@ -69,7 +68,7 @@ export function diskTroubleAdvice(node: string, details: NodeDetails): Advice[] 
 }
 
 /** The nodes on which this step would write new data to a read-only or failing disk. */
-export function brokenDisksInTheWay(step: AdviceStep, inspection: Inspection): string[] {
+export function brokenDisksInTheWay(step: AdviceStep, inspection: Cluster): string[] {
   const isOnAll = stepRunsAnyCommand(step, 'recover', 'restore') || step.args?.includes('--restore') === true;
   return reachableNodes(inspection)
     .filter(({ name }) =>

@@ -1,8 +1,7 @@
 /** Which findings follow from which. causes.ts applies this table. Pure. */
 import { type Component, isMisconfigured } from '../../core/protocol/control-plane.ts';
 import { leaderRoles } from '../../core/protocol/kubernetes-health.ts';
-import { type ReachableNode } from '../cluster/facts.ts';
-import type { Inspection } from '../cluster/inspection.ts';
+import { type ReachableNode, type Cluster } from '../cluster/cluster.ts';
 import { allCertificates, certificateProblems } from '../cluster/judge-certificates.ts';
 import { diskTroubleInMessage, findDiskTrouble, isFull } from './disk-trouble.ts';
 import type { Finding } from './finding.ts';
@@ -16,7 +15,7 @@ interface Pair {
   readonly cause: Finding;
   readonly effect: Finding;
   readonly node: ReachableNode;
-  readonly inspection: Inspection;
+  readonly inspection: Cluster;
 }
 
 export interface Explanation {
@@ -143,7 +142,7 @@ function isCertain({ cause }: Pair): boolean {
 }
 
 function componentOf({ effect, node }: Pick<Pair, 'effect' | 'node'>): Component | undefined {
-  return node.chain?.components.find(({ name }) => name === effect.component);
+  return node.controlPlane?.components.find(({ name }) => name === effect.component);
 }
 
 /** The cause's component, if etcd can't start without it. */
@@ -225,7 +224,7 @@ function lacksOnlyPki(pair: Pair): boolean {
 function lostLeaseToWebhook(pair: Pair): boolean {
   const component = componentOf(pair);
   if (component === undefined || component.faults.length > 0 || isMisconfigured(component)) return false;
-  const { writes = [] } = pair.inspection.kubernetes?.get(pair.node.name) ?? {};
+  const { writes = [] } = pair.node.kubernetes ?? {};
   return (
     leaderRoles.some((role) => role === component.role) &&
     writes.some(({ verb, resource, webhooks }) => verb === 'update' && resource === 'leases' && webhooks.length > 0)

@@ -1,6 +1,6 @@
 import { distinctSteps, adviceText, type Advice } from '../../core/advice.ts';
 import { exitCode, type ExitCode, type Failure } from '../../core/failure.ts';
-import type { Inspection } from '../cluster/inspection.ts';
+import type { Cluster } from '../cluster/cluster.ts';
 import type { RepairStep } from '../repairs/repair.ts';
 import type { Remedy } from './remedy.ts';
 
@@ -52,7 +52,7 @@ export function withAdvice(finding: Finding, steps: readonly Advice[]): Reported
 export type Findings = Finding | readonly Finding[];
 
 /** Rules are pure: they make no requests. */
-export type Rule = (inspection: Inspection) => Findings;
+export type Rule = (inspection: Cluster) => Findings;
 
 const order: readonly Severity[] = ['critical', 'warning', 'info'];
 

@@ -1,8 +1,7 @@
 /** Steps that several rules put before their repairs. Pure. */
 import type { Advice } from '../../core/advice.ts';
 import type { MemberGroup } from '../../core/cluster-view/member-groups.ts';
-import { memberDisplayName, type ClusterFacts, type MemberObservation } from '../cluster/facts.ts';
-import type { Inspection } from '../cluster/inspection.ts';
+import { memberDisplayName, type MemberObservation, type Cluster } from '../cluster/cluster.ts';
 import { guessSshDestination } from '../connect/ssh/guess-destinations.ts';
 import { repairStep } from '../repairs/repair.ts';
 
@@ -35,7 +34,7 @@ export function votersDownAdvice(
  * The last resort for members that answer but don't follow the leader, as when the others' disks were reset. Only if a
  * quorum works without them.
  */
-export function rejoinIfStuckAdvice(nodes: readonly string[], { members, needed }: ClusterFacts): Advice[] {
+export function rejoinIfStuckAdvice(nodes: readonly string[], { members, needed }: Cluster): Advice[] {
   const isStuck = ({ node }: MemberObservation) => nodes.includes(node ?? '');
   const sound = members.filter((member) => !isStuck(member) && !member.learner && member.status?.readMs !== undefined);
   return (sound.length < needed ? [] : members.filter(isStuck)).map((member) => ({
@@ -44,7 +43,7 @@ export function rejoinIfStuckAdvice(nodes: readonly string[], { members, needed 
   }));
 }
 
-export function powerOnAdvice(nodes: readonly string[], inspection: Inspection): Advice[] {
+export function powerOnAdvice(nodes: readonly string[], inspection: Cluster): Advice[] {
   const up = inspection.nodes.filter(({ name, sshToTry }) => nodes.includes(name) && sshToTry !== undefined);
   const off = nodes.filter((node) => !up.some(({ name }) => name === node));
   const ssh = up[0]?.sshToTry;
@@ -62,7 +61,7 @@ export function deadNodeArguments(dead: readonly string[]): string[] {
   return dead.flatMap((node) => ['--dead', node]);
 }
 
-export function powerOnOrMarkDeadAdvice(nodes: readonly string[], inspection: Inspection): Advice[] {
+export function powerOnOrMarkDeadAdvice(nodes: readonly string[], inspection: Cluster): Advice[] {
   const when = 'only if they are off for good, which cannot be seen from here';
   return [...powerOnAdvice(nodes, inspection), { when, args: ['doctor', '--fix', '--dead', nodes.join(',')] }];
 }

@@ -2,7 +2,7 @@
 import { formatNodeFileUrl, type SurveyedBackup } from '../../core/protocol/found-backups.ts';
 import { likelyTimeMs } from '../../core/survey/choose.ts';
 import { backupName } from '../../core/survey/describe.ts';
-import type { Inspection } from '../cluster/inspection.ts';
+import type { Cluster } from '../cluster/cluster.ts';
 
 export interface NodeBackup extends SurveyedBackup {
   readonly node: string;
@@ -11,7 +11,7 @@ export interface NodeBackup extends SurveyedBackup {
 }
 
 /** Newest first. */
-export function backupsOnNodes({ foundBackups }: Inspection): NodeBackup[] {
+export function backupsOnNodes({ foundBackups }: Cluster): NodeBackup[] {
   return (foundBackups?.nodes ?? [])
     .flatMap(({ node, backups }) =>
       backups.map((backup) => ({ ...withIdentity(backup), node, url: formatNodeFileUrl(node, backupName(backup)) })),

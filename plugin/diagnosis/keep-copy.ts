@@ -4,27 +4,26 @@ import { listMemberDataCopies, findNodeObservation } from '../../core/cluster-vi
 import { hasMajority, type NodeDataCopy } from '../../core/cluster-view/member-groups.ts';
 import { memberGroupOfNode } from '../../core/cluster-view/view.ts';
 import { formatNodeFileUrl } from '../../core/protocol/found-backups.ts';
-import { deriveClusterFacts } from '../cluster/facts.ts';
-import type { Inspection } from '../cluster/inspection.ts';
+import type { Cluster } from '../cluster/cluster.ts';
 import { chooseSurvivor } from '../cluster/survivors/choose-survivor.ts';
 import { formatFileTimestamp } from '../report/units.ts';
 import { unfencedNodeStates } from './new-cluster.ts';
 import { type Repair, repairStep } from '../repairs/repair.ts';
 
 /** The `member` folders that somebody has moved aside, newest data first. */
-export function findMovedMemberDirectories({ nodes }: Inspection): NodeDataCopy[] {
+export function findMovedMemberDirectories({ nodes }: Cluster): NodeDataCopy[] {
   return nodes
     .flatMap(({ name, data }) => data?.setAside.map((copy) => ({ ...copy, node: name })) ?? [])
     .sort((one, other) => other.newestRevision - one.newestRevision);
 }
 
-export function keepCopyAdvice(copy: NodeDataCopy, inspection: Inspection, when?: string): Advice[] {
+export function keepCopyAdvice(copy: NodeDataCopy, inspection: Cluster, when?: string): Advice[] {
   when ??= `if you want only the data of ${copy.node}`;
   return repairsFromDataCopy(copy, inspection).map((repair) => ({ when, ...repairStep(repair) }));
 }
 
-export function repairsFromDataCopy({ node, folder, uid }: NodeDataCopy, inspection: Inspection): Repair[] {
-  const { view, quorum } = deriveClusterFacts(inspection);
+export function repairsFromDataCopy({ node, folder, uid }: NodeDataCopy, inspection: Cluster): Repair[] {
+  const { view, quorum } = inspection;
   const { data, etcd } = findNodeObservation(node, view) ?? {};
   const { dead } = inspection;
   const flags = { differentCluster: differentClusterUid(uid, inspection), dead };
@@ -50,10 +49,9 @@ export function repairsFromDataCopy({ node, folder, uid }: NodeDataCopy, inspect
 }
 
 /** The --different-cluster that `restore` needs for data with this UID, if the cluster is known by another. */
-export function differentClusterUid(uid: string | undefined, inspection: Inspection): string | undefined {
+export function differentClusterUid(uid: string | undefined, inspection: Cluster): string | undefined {
   const known = [
-    inspection.cluster.uid ??
-      listMemberDataCopies(deriveClusterFacts(inspection).view).flatMap((copy) => copy.uid ?? []),
+    inspection.identity.uid ?? listMemberDataCopies(inspection.view).flatMap((copy) => copy.uid ?? []),
   ].flat();
   return uid === undefined || known.includes(uid) ? undefined : uid;
 }

@@ -6,7 +6,7 @@ import type { Advice } from '../../core/advice.ts';
 import { correctSettingAdvice, rejectedSettingError, settingRejected } from '../../core/protocol/rejected-settings.ts';
 import { quotedCommand } from '../../core/shell.ts';
 import { diskCauseInMessage } from '../../core/system-errors.ts';
-import type { ReachableNode } from '../cluster/facts.ts';
+import type { ReachableNode } from '../cluster/cluster.ts';
 import { repairStep } from '../repairs/repair.ts';
 
 type Hint = (node: ReachableNode) => Advice;

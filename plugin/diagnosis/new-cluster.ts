@@ -7,8 +7,7 @@ import { omitUndefined } from '../../core/defined.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
 import type { MemberDataCopy } from '../../core/protocol/node-data.ts';
 import { quorumSize } from '../../core/quorum.ts';
-import { deriveClusterFacts, reachableNodes } from '../cluster/facts.ts';
-import type { Inspection } from '../cluster/inspection.ts';
+import { reachableNodes, type Cluster } from '../cluster/cluster.ts';
 import { chooseSurvivor, type SurvivorCandidate } from '../cluster/survivors/choose-survivor.ts';
 import { lastRaftLogEntry } from '../cluster/survivors/rank.ts';
 import { bestNodeToSalvage } from '../cluster/survivors/surviving-log.ts';
@@ -16,7 +15,7 @@ import type { Remedy } from './remedy.ts';
 
 export const inexactSalvageLoss = 'the objects that its report lists as uncertain or lost';
 
-export function clusterRecreationRemedies(inspection: Inspection, dead: readonly string[]): Remedy[] {
+export function clusterRecreationRemedies(inspection: Cluster, dead: readonly string[]): Remedy[] {
   const states = unfencedNodeStates(inspection);
   const { survivor } = chooseSurvivor(states, undefined);
   const backup = newestVerifiedRestorePoint(inspection.nodes.flatMap(({ backups }) => backups ?? []));
@@ -45,26 +44,26 @@ export function clusterRecreationRemedies(inspection: Inspection, dead: readonly
 }
 
 /** The newest backup, if it has writes that this copy of the same cluster lacks, even with its whole log applied. */
-export function backupAheadOf(copy: MemberDataCopy | undefined, { nodes }: Inspection): RestorePoint | undefined {
+export function backupAheadOf(copy: MemberDataCopy | undefined, { nodes }: Cluster): RestorePoint | undefined {
   const backup = newestVerifiedRestorePoint(nodes.flatMap(({ backups }) => backups ?? []));
   if (copy?.log === undefined || backup === undefined) return undefined;
   return backup.etcdClusterId === copy.clusterId && backup.revision > copy.newestRevision ? backup : undefined;
 }
 
-export function backupAheadOfSurvivor(inspection: Inspection): RestorePoint | undefined {
+export function backupAheadOfSurvivor(inspection: Cluster): RestorePoint | undefined {
   const { survivor } = chooseSurvivor(unfencedNodeStates(inspection), undefined);
   return backupAheadOf(survivor?.nodeState.data?.own, inspection);
 }
 
 /** The writes that a recovery may lose because the members that had them are gone or unreadable. */
-export function describeRecoveryLoss(inspection: Inspection): string | undefined {
+export function describeRecoveryLoss(inspection: Cluster): string | undefined {
   const { survivor } = chooseSurvivor(unfencedNodeStates(inspection), undefined);
   if (survivor === undefined) return 'writes that only the members without readable data had';
   const { node, raft } = survivor;
   return lostBy(survivor, { node, last: lastRaftLogEntry(raft), end: `revision ${raft.revision}` }, inspection);
 }
 
-export function unfencedNodeStates({ nodes }: Inspection): NodeState[] {
+export function unfencedNodeStates({ nodes }: Cluster): NodeState[] {
   return nodes.flatMap(({ state }) => state ?? []).filter(({ fencedBy }) => fencedBy === undefined);
 }
 
@@ -86,7 +85,7 @@ function byCorrectingValues(
 function byNewerFiles(
   survivor: SurvivorCandidate,
   best: NodeState | undefined,
-  inspection: Inspection,
+  inspection: Cluster,
   dead: readonly string[],
 ): Remedy[] {
   const log = best?.remains?.log;
@@ -117,9 +116,9 @@ interface Source {
 function lostBy(
   { raft, nodeState }: SurvivorCandidate,
   { node, last: own, end }: Source,
-  inspection: Inspection,
+  inspection: Cluster,
 ): string | undefined {
-  const { view } = deriveClusterFacts(inspection);
+  const { view } = inspection;
   const group = memberGroupOfNode(node, view);
   const voters = (nodeState.members ?? []).filter(({ learner }) => learner !== true);
   const mayBeAhead = voters.filter((voter) => {

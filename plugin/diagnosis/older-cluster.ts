@@ -5,8 +5,7 @@ import { listMemberDataCopies, dataOfServingMembers } from '../../core/cluster-v
 import type { NodeDataCopy } from '../../core/cluster-view/member-groups.ts';
 import { formatNodeFileUrl } from '../../core/protocol/found-backups.ts';
 import { choosePerCluster } from '../../core/survey/choose.ts';
-import { deriveClusterFacts, reachableNodes } from '../cluster/facts.ts';
-import type { Inspection } from '../cluster/inspection.ts';
+import { reachableNodes, type Cluster } from '../cluster/cluster.ts';
 import { backupsOnNodes } from './found-backups.ts';
 import { findMovedMemberDirectories, differentClusterUid, repairsFromDataCopy } from './keep-copy.ts';
 import type { Repair } from '../repairs/repair.ts';
@@ -23,13 +22,13 @@ export interface PreviousClusterEvidence {
 }
 
 /** The data of the running cluster, if it is so young that its log goes back to its empty beginning. */
-export function findDataOfNewCluster(inspection: Inspection): NodeDataCopy | undefined {
-  const { view, quorum } = deriveClusterFacts(inspection);
+export function findDataOfNewCluster(inspection: Cluster): NodeDataCopy | undefined {
+  const { view, quorum } = inspection;
   return quorum === 'kept' ? dataOfServingMembers(view).find(logStartsFromEmptyCluster) : undefined;
 }
 
 /** The signs, with the one that offers the most data first. */
-export function findPreviousClusterEvidence(inspection: Inspection): PreviousClusterEvidence[] {
+export function findPreviousClusterEvidence(inspection: Cluster): PreviousClusterEvidence[] {
   const young = findDataOfNewCluster(inspection);
   if (young === undefined) return [];
   return [...inCopies(young, inspection), ...inBackups(young, inspection), ...onNodes(young, inspection)].sort(
@@ -37,8 +36,8 @@ export function findPreviousClusterEvidence(inspection: Inspection): PreviousClu
   );
 }
 
-function inCopies(young: NodeDataCopy, inspection: Inspection): PreviousClusterEvidence[] {
-  const own = listMemberDataCopies(deriveClusterFacts(inspection).view);
+function inCopies(young: NodeDataCopy, inspection: Cluster): PreviousClusterEvidence[] {
+  const own = listMemberDataCopies(inspection.view);
   return [...own, ...findMovedMemberDirectories(inspection)]
     .filter((copy) => isFromNewerCluster(young, copy))
     .map((copy) => {
@@ -55,7 +54,7 @@ function inCopies(young: NodeDataCopy, inspection: Inspection): PreviousClusterE
     });
 }
 
-function inBackups(young: NodeDataCopy, inspection: Inspection): PreviousClusterEvidence[] {
+function inBackups(young: NodeDataCopy, inspection: Cluster): PreviousClusterEvidence[] {
   const restore = { kind: 'restore', dead: inspection.dead } as const;
   const stored = [newestVerifiedRestorePoint(inspection.nodes.flatMap(({ backups }) => backups ?? [])) ?? []]
     .flat()
@@ -90,13 +89,13 @@ function inBackups(young: NodeDataCopy, inspection: Inspection): PreviousCluster
   return [...stored, ...found].filter(({ wayBack }) => wayBack.revision > young.newestRevision);
 }
 
-function onNodes(young: NodeDataCopy, inspection: Inspection): PreviousClusterEvidence[] {
-  const { uid = young.uid } = inspection.cluster;
-  const { members } = deriveClusterFacts(inspection);
+function onNodes(young: NodeDataCopy, inspection: Cluster): PreviousClusterEvidence[] {
+  const { uid = young.uid } = inspection.identity;
+  const { members } = inspection;
   const wasAlwaysAlone = members.length === 1 && young.removed.length === 0;
-  const texts = reachableNodes(inspection).flatMap(({ name, data, chain, details: { etcd, setBack } }) => [
+  const texts = reachableNodes(inspection).flatMap(({ name, data, controlPlane, details: { etcd, setBack } }) => [
     // An API server creates kube-system only when it starts.
-    ...(young.uid === undefined ? (chain?.components ?? []) : [])
+    ...(young.uid === undefined ? (controlPlane?.components ?? []) : [])
       .flatMap(({ faults }) => faults)
       .flatMap((fault) =>
         fault.kind === 'cache-ahead' ? `the API server on ${name} has seen revision ${fault.cached}` : [],

@@ -4,8 +4,7 @@ import { mayShareRaftHistory, wouldOverwrite } from '../../core/cluster-view/com
 import { findUnreplicatedWrites } from '../../core/cluster-view/hazards.ts';
 import { hasMajority, type NodeDataCopy } from '../../core/cluster-view/member-groups.ts';
 import { Failure, formatFailureSummary } from '../../core/failure.ts';
-import { deriveClusterFacts, memberDisplayName, reachableNodes, type ClusterFacts } from '../cluster/facts.ts';
-import type { Inspection } from '../cluster/inspection.ts';
+import { memberDisplayName, reachableNodes, type Cluster } from '../cluster/cluster.ts';
 import { isPodWaitingForAgentBinary } from '../connect/agent/link-failure.ts';
 import { repairStep } from '../repairs/repair.ts';
 import { diagnoseDownMember } from './why-down.ts';
@@ -23,20 +22,17 @@ export interface UnresponsiveVoter {
 }
 
 /** The voters that don't respond, or all control-plane nodes if there is no member list. */
-export function findUnresponsiveVoters(inspection: Inspection, facts: ClusterFacts): UnresponsiveVoter[] {
+export function findUnresponsiveVoters(inspection: Cluster): UnresponsiveVoter[] {
   const names =
-    facts.main === undefined
+    inspection.main === undefined
       ? inspection.nodes
-          .filter(
-            ({ details }) =>
-              facts.voters === 0 || details instanceof Failure || details.noEtcd?.reason !== 'etcd-external',
-          )
+          .filter(({ details }) => inspection.voters === 0 || details?.noEtcd?.reason !== 'etcd-external')
           .map(({ name }) => name)
-      : facts.members.filter(({ learner, status }) => !learner && status === undefined).map(memberDisplayName);
+      : inspection.members.filter(({ learner, status }) => !learner && status === undefined).map(memberDisplayName);
   return names.map((node) => {
     const found = inspection.nodes.find(({ name }) => name === node);
-    const details = found?.details;
-    if (facts.members.some(({ id, started }) => id === node && !started))
+    const details = found?.details ?? found?.unread.details;
+    if (inspection.members.some(({ id, started }) => id === node && !started))
       return {
         node,
         stopped: { cause: 'data-missing', text: '' },
@@ -69,7 +65,7 @@ export function findUnresponsiveVoters(inspection: Inspection, facts: ClusterFac
   });
 }
 
-export function describeMembers({ answering }: ClusterFacts): string[] {
+export function describeMembers({ answering }: Cluster): string[] {
   return answering.map(({ name, details }) => {
     const { raftAppliedIndex = 0, revision = 0, leader = '0' } = details.member?.status ?? {};
     return `${name}: answers, applied up to ${raftAppliedIndex}, revision ${revision}${leader === '0' ? ', knows no leader' : ''}`;
@@ -77,7 +73,7 @@ export function describeMembers({ answering }: ClusterFacts): string[] {
 }
 
 /** A ready API server suggests that the data is intact and needs no restore. */
-export function apiServerEvidenceLines(inspection: Inspection): string[] {
+export function apiServerEvidenceLines(inspection: Cluster): string[] {
   const ready = reachableNodes(inspection).filter(({ details }) => details.apiServer?.state === 'ready');
   return ready.length === 0
     ? []
@@ -88,24 +84,23 @@ export function apiServerEvidenceLines(inspection: Inspection): string[] {
  * Whether the quorum returns once the members that have their data run again. Not so if they lack writes that another
  * node has, or if they would become a second cluster beside one that serves.
  */
-export function canRegainQuorum(inspection: Inspection): boolean {
-  const facts = deriveClusterFacts(inspection);
-  const { view, members, needed, main } = facts;
+export function canRegainQuorum(inspection: Cluster): boolean {
+  const { view, members, needed, main } = inspection;
   const returning = [
     ...members.filter(({ learner, status }) => !learner && status !== undefined).map(memberDisplayName),
-    ...findUnresponsiveVoters(inspection, facts).flatMap(({ node, stopped }) =>
+    ...findUnresponsiveVoters(inspection).flatMap(({ node, stopped }) =>
       stopped !== undefined && canRestartWithData(stopped.cause) ? node : [],
     ),
   ];
   const outlined = main?.copies.filter(({ log }) => log !== undefined) ?? [];
   const kept = outlined.filter(({ node }) => returning.includes(node));
-  const isBehind = kept.length === returning.length && findCopyAheadOf(kept, facts) !== undefined;
+  const isBehind = kept.length === returning.length && findCopyAheadOf(kept, inspection) !== undefined;
   const hasDiverged = outlined.some((copy) => kept.some((other) => wouldOverwrite(other, copy)));
   return returning.length >= needed && !isBehind && !hasDiverged && !view.others.some(hasMajority);
 }
 
 /** Finds a copy with writes that `kept` lacks, even if the copy has lost its log or its member list. */
-export function findCopyAheadOf(kept: readonly NodeDataCopy[], { main, view }: ClusterFacts): NodeDataCopy | undefined {
+export function findCopyAheadOf(kept: readonly NodeDataCopy[], { main, view }: Cluster): NodeDataCopy | undefined {
   const unplaced = view.stopped
     .flatMap(({ members, copies }) => (members.length === 0 ? copies : []))
     .filter((copy) => kept.some((each) => mayShareRaftHistory(copy, each)));

@@ -1,15 +1,13 @@
 /** Suggests remedies for findings about members, quorum and operations. Pure. */
-import { Failure } from '../../core/failure.ts';
 import { isOperationIdOfKind } from '../../core/operation/kinds.ts';
 import { isMisconfigured } from '../../core/protocol/control-plane.ts';
 import {
-  deriveClusterFacts,
   reachableNodes,
   unreachableNodesNotMarkedDead,
   type ReachableNode,
   type MemberObservation,
-} from '../cluster/facts.ts';
-import type { Inspection } from '../cluster/inspection.ts';
+  type Cluster,
+} from '../cluster/cluster.ts';
 import { detectEtcdInstaller } from '../distributions/servers.ts';
 import { brokenDisksInTheWay } from './disk-trouble.ts';
 import type { Finding, ReportedFinding } from './finding.ts';
@@ -23,7 +21,7 @@ import { assessRemedyDataLoss } from './weigh-remedy.ts';
 import { diagnoseDownMember } from './why-down.ts';
 
 /** @param dead the nodes that the user has declared dead. */
-type Proposer = (finding: ReportedFinding, inspection: Inspection, dead: readonly string[]) => readonly Remedy[];
+type Proposer = (finding: ReportedFinding, inspection: Cluster, dead: readonly string[]) => readonly Remedy[];
 
 const disarm: Remedy = { kind: 'disarm' };
 
@@ -58,10 +56,10 @@ const rejoinFenced: Proposer = (finding) =>
  */
 const removeDead: Proposer = ({ where }, inspection, dead) => {
   const silent = inspection.nodes
-    .filter(({ name, details }) => where.includes(name) && dead.includes(name) && details instanceof Failure)
+    .filter(({ name, details }) => where.includes(name) && dead.includes(name) && details === undefined)
     .map(({ name }) => name);
   // A machine that died before the agents were installed is known only as a member, so its finding names no node.
-  const withoutNode = (where.length === 0 ? deriveClusterFacts(inspection).members : [])
+  const withoutNode = (where.length === 0 ? inspection.members : [])
     .filter(({ name, node, status }) => node === undefined && status === undefined && dead.includes(name))
     .map(({ id }) => id);
   return [...silent, ...withoutNode].map((member) => ({ kind: 'remove', member }));
@@ -108,7 +106,7 @@ const proposers: Readonly<Record<string, Proposer>> = {
 };
 
 /** Adds remedies to a finding if its rule didn't provide any. */
-export function withRemedies(finding: ReportedFinding, inspection: Inspection): ReportedFinding {
+export function withRemedies(finding: ReportedFinding, inspection: Cluster): ReportedFinding {
   // We never modify an etcd that an installer manages, or one that the API server doesn't use.
   const installer = detectEtcdInstaller(reachableNodes(inspection).map(({ details }) => details.etcd));
   if (installer !== undefined || inspection.etcd !== undefined) return { ...finding, remedies: [] };
@@ -117,12 +115,12 @@ export function withRemedies(finding: ReportedFinding, inspection: Inspection): 
   return { ...finding, remedies: possible.flatMap((remedy) => assessRemedyDataLoss(remedy, inspection)) };
 }
 
-function nodesAt(where: readonly string[], inspection: Inspection): ReachableNode[] {
+function nodesAt(where: readonly string[], inspection: Cluster): ReachableNode[] {
   return reachableNodes(inspection).filter(({ name }) => where.includes(name));
 }
 
 /** One remedy for each node, so that an obstacle on one doesn't hold up the others. The newest data goes first, and so wins the election. */
-function start(where: readonly string[], inspection: Inspection): Remedy[] {
+function start(where: readonly string[], inspection: Cluster): Remedy[] {
   return nodesAt(where, inspection)
     .filter(
       (node) =>
@@ -137,8 +135,8 @@ function start(where: readonly string[], inspection: Inspection): Remedy[] {
 }
 
 /** No member may join while a damaged one leads. That one can't rejoin first if another member is damaged or down. */
-function moveLeaderAway({ where }: Finding, inspection: Inspection): Remedy[] {
-  const { answering, voters } = deriveClusterFacts(inspection);
+function moveLeaderAway({ where }: Finding, inspection: Cluster): Remedy[] {
+  const { answering, voters } = inspection;
   const leader = answering.find(({ details: { member } }) => member?.status.leader === member?.memberId);
   const sound = answering.filter(
     ({ backups, details }) => backups?.damage === undefined && details.member?.status.readMs !== undefined,
@@ -151,8 +149,8 @@ function isRunning({ details }: ReachableNode): boolean {
   return details.process?.state === 'running';
 }
 
-function forQuorum({ where }: Finding, inspection: Inspection, dead: readonly string[]): readonly Remedy[] {
-  const { quorum, view, members } = deriveClusterFacts(inspection);
+function forQuorum({ where }: Finding, inspection: Cluster, dead: readonly string[]): readonly Remedy[] {
+  const { quorum, view, members } = inspection;
   const isSilent = ({ node, name, standing }: MemberObservation) =>
     standing === 'unknown' && !dead.includes(node ?? name);
   const isInDoubt = quorum !== 'lost' && (members.length === 0 || members.some(isSilent));
@@ -165,7 +163,7 @@ function forQuorum({ where }: Finding, inspection: Inspection, dead: readonly st
     : clusterRecreationRemedies(inspection, dead);
 }
 
-function forOperation({ where }: Finding, inspection: Inspection): readonly Remedy[] {
+function forOperation({ where }: Finding, inspection: Cluster): readonly Remedy[] {
   const open = nodesAt(where, inspection).flatMap(({ details }) => details.openOperation ?? []);
   const [first] = open;
   if (first === undefined) return [];
@@ -174,9 +172,9 @@ function forOperation({ where }: Finding, inspection: Inspection): readonly Reme
   if (open.some(({ undoing }) => undoing)) return [rollback];
   // Resuming would fail in the same way until the component's files are corrected.
   const isBlocked = nodesAt(where, inspection).some(
-    ({ chain }) =>
-      chain?.stalledOperation !== undefined &&
-      chain.components.some((each) => ['etcd', 'kube-apiserver'].includes(each.role) && isMisconfigured(each)),
+    ({ controlPlane }) =>
+      controlPlane?.stalledOperation !== undefined &&
+      controlPlane.components.some((each) => ['etcd', 'kube-apiserver'].includes(each.role) && isMisconfigured(each)),
   );
   if (isBlocked && !isOperationIdOfKind('config-set', first.id)) return [];
   // The operation is confirmed and still running, so `resume` only follows it.
@@ -187,7 +185,7 @@ function forOperation({ where }: Finding, inspection: Inspection): readonly Reme
     return [{ ...resume, loses: `everything newer than the snapshot: ${first.title}` }];
   // Without a quorum, `readdress` recovers the cluster from one survivor. In that case either no member is serving yet,
   // or only the survivor is.
-  const { quorum, voters } = deriveClusterFacts(inspection);
+  const { quorum, voters } = inspection;
   const isFromSurvivor = inspection.nodes.length > 1 && (quorum !== 'kept' || voters === 1);
   // The recovery may have begun from a member that is behind, so prefer a rollback. Doctor can then work out what a
   // recovery would lose.

@@ -1,12 +1,11 @@
 /** Finds machines that appear only in --initial-cluster. Pure. */
 import type { Advice } from '../../core/advice.ts';
-import { deriveClusterFacts, reachableNodes, type ReachableNode } from '../cluster/facts.ts';
-import type { Inspection } from '../cluster/inspection.ts';
+import { reachableNodes, type ReachableNode, type Cluster } from '../cluster/cluster.ts';
 
 /** The names in this node's --initial-cluster that belong to no member and no known node. */
-export function unknownPeersOf({ details: { etcd } }: ReachableNode, inspection: Inspection): string[] {
+export function unknownPeersOf({ details: { etcd } }: ReachableNode, inspection: Cluster): string[] {
   const known = new Set([
-    ...deriveClusterFacts(inspection).members.map(({ name }) => name),
+    ...inspection.members.map(({ name }) => name),
     ...inspection.nodes.map(({ name }) => name),
     ...reachableNodes(inspection).flatMap(({ details }) => details.etcd?.name ?? []),
   ]);
@@ -15,12 +14,12 @@ export function unknownPeersOf({ details: { etcd } }: ReachableNode, inspection:
 }
 
 /** Once the member list is lost with the data, nothing else points to a machine that is off. */
-export function checkUnknownPeersAdvice(inspection: Inspection): Advice[] {
+export function checkUnknownPeersAdvice(inspection: Cluster): Advice[] {
   const nodes = reachableNodes(inspection);
   const names = [...new Set(nodes.flatMap((node) => unknownPeersOf(node, inspection)))].join(', ');
   if (names === '') return [];
   const care =
-    deriveClusterFacts(inspection).quorum === 'kept'
+    inspection.quorum === 'kept'
       ? ' while clients are kept away, because a second cluster may start there. Then'
       : ', and';
   return [

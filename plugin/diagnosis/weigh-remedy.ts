@@ -1,9 +1,7 @@
 /** Asks the guards what a remedy loses, and whether `doctor --fix` may run it. Pure. */
 import { isClusterAmbiguous } from '../../core/cluster-view/view.ts';
 import type { NodeAssumption } from '../../core/operation/plan.ts';
-import { clusterOfInspection } from '../cluster/cluster.ts';
-import { deriveClusterFacts, reachableNodes, snapshotSourceNodes } from '../cluster/facts.ts';
-import type { Inspection } from '../cluster/inspection.ts';
+import { reachableNodes, snapshotSourceNodes, type Cluster, partialStates } from '../cluster/cluster.ts';
 import { chooseSurvivor } from '../cluster/survivors/choose-survivor.ts';
 import { bestNodeToSalvage } from '../cluster/survivors/surviving-log.ts';
 import { stillDownAssumptions } from '../operation/assumptions.ts';
@@ -16,8 +14,8 @@ import type { Repair } from '../repairs/repair.ts';
 import { wouldCopyDoubtfulData } from './rules/same-data.ts';
 
 /** Whether the remedy stops every member, and starts a new cluster from one copy of the data. */
-export function recreatesCluster(remedy: Repair, inspection: Inspection): boolean {
-  const { quorum } = deriveClusterFacts(inspection);
+export function recreatesCluster(remedy: Repair, inspection: Cluster): boolean {
+  const { quorum } = inspection;
   return (
     ['recover', 'salvage', 'restore'].includes(remedy.kind) ||
     (remedy.kind === 'readdress' && quorum !== 'kept' && inspection.nodes.length > 1)
@@ -25,8 +23,8 @@ export function recreatesCluster(remedy: Repair, inspection: Inspection): boolea
 }
 
 /** The remedy with all that it loses. Empty if a person must decide or act first. */
-export function assessRemedyDataLoss(remedy: Remedy, inspection: Inspection): Remedy[] {
-  const objections = objectionsTo(effectsOfRepair(remedy, inspection), clusterOfInspection(inspection));
+export function assessRemedyDataLoss(remedy: Remedy, inspection: Cluster): Remedy[] {
+  const objections = objectionsTo(effectsOfRepair(remedy, inspection), inspection);
   if (objections.some(({ level }) => level !== 'warn') || needsChoiceOfData(remedy, inspection)) return [];
   const found = objections.flatMap((each) => (each.level === 'warn' ? (each.loses ?? []) : []));
   const isRecovery = remedy.kind === 'readdress' && recreatesCluster(remedy, inspection);
@@ -36,10 +34,10 @@ export function assessRemedyDataLoss(remedy: Remedy, inspection: Inspection): Re
 }
 
 /** What the repair's plan will do to the data. The dry run of its command reviews the rest. */
-export function effectsOfRepair(repair: Repair, inspection: Inspection): Effect[] {
+export function effectsOfRepair(repair: Repair, inspection: Cluster): Effect[] {
   if (repair.kind === 'rejoin' || repair.kind === 'add') {
     const own = [repair.node];
-    const others = snapshotSourceNodes(deriveClusterFacts(inspection)).filter((node) => node !== repair.node);
+    const others = snapshotSourceNodes(inspection).filter((node) => node !== repair.node);
     const through = others.slice(0, 1);
     return expectedEffects({
       'discard-data': own,
@@ -61,23 +59,23 @@ export function effectsOfRepair(repair: Repair, inspection: Inspection): Effect[
 }
 
 /** Whether the user must first say which data is right. Typing the command is how they say it. */
-export function needsChoiceOfData(repair: Repair, inspection: Inspection): boolean {
+export function needsChoiceOfData(repair: Repair, inspection: Cluster): boolean {
   if (repair.kind === 'rejoin' || repair.kind === 'add')
     return findPreviousClusterEvidence(inspection).length > 0 || wouldCopyDoubtfulData(repair.node, inspection);
-  return recreatesCluster(repair, inspection) && isClusterAmbiguous(deriveClusterFacts(inspection).view);
+  return recreatesCluster(repair, inspection) && isClusterAmbiguous(inspection.view);
 }
 
 /** The flags that `member rejoin` or `member add` needs in this cluster. */
-export function joinFlags(node: string, losesData: boolean, inspection: Inspection) {
-  const { verdict, others } = deriveClusterFacts(inspection).view;
+export function joinFlags(node: string, losesData: boolean, inspection: Cluster) {
+  const { verdict, others } = inspection.view;
   const wiped = verdict === 'found' ? others.flatMap(({ nodes }) => nodes).filter((each) => each !== node) : [];
   return { ...(wiped.length > 0 && { wiped }), ...(losesData && { allowDataLoss: true as const }) };
 }
 
 /** The members that a remedy stops were down when it was chosen, and must still be down when it begins. */
-export function remedyAssumptions(remedy: Remedy, inspection: Inspection): NodeAssumption[] {
+export function remedyAssumptions(remedy: Remedy, inspection: Cluster): NodeAssumption[] {
   const stops = (node: string) =>
     ((remedy.kind === 'rejoin' || remedy.kind === 'start') && remedy.node === node) ||
-    (recreatesCluster(remedy, inspection) && deriveClusterFacts(inspection).quorum !== 'kept');
-  return stillDownAssumptions(clusterOfInspection(inspection).nodeStates.filter(({ node }) => stops(node)));
+    (recreatesCluster(remedy, inspection) && inspection.quorum !== 'kept');
+  return stillDownAssumptions(partialStates(inspection).filter(({ node }) => stops(node)));
 }

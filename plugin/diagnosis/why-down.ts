@@ -4,9 +4,8 @@ import { isEmptyCopy } from '../../core/cluster-view/compare-data.ts';
 import { unreachablePeerUrls, findNodeObservation, whyUnsafeToStart } from '../../core/cluster-view/hazards.ts';
 import type { ClusterView } from '../../core/cluster-view/view.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
+import { type ReachableNode, type Cluster } from '../cluster/cluster.ts';
 import { componentDisplayName } from '../cluster/control-plane.ts';
-import { deriveClusterFacts, type ReachableNode } from '../cluster/facts.ts';
-import type { Inspection } from '../cluster/inspection.ts';
 import { hasDamagedData } from '../repairs/unusable-data.ts';
 import { hintFromLog, isConfigRejectedByEtcd } from './log-hints.ts';
 import { findBrokenEtcdDependency, describeComponentState, lacksDataMount } from './rules/control-plane/links.ts';
@@ -23,9 +22,9 @@ export interface DownMember extends StoppedMember {
 const inconclusive = new Set<StopCause>(['stopped', 'silent', 'disk-full', 'disk-faulty']);
 
 /** Returns undefined if the member responds, and isn't known to be outside the cluster. */
-export function diagnoseDownMember(node: ReachableNode, inspection: Inspection): DownMember | undefined {
+export function diagnoseDownMember(node: ReachableNode, inspection: Cluster): DownMember | undefined {
   const { name, details, state, data } = node;
-  const { view } = deriveClusterFacts(inspection);
+  const { view } = inspection;
   const without = ({ cause, text }: StoppedMember): DownMember => ({
     cause,
     text,
@@ -47,7 +46,7 @@ export function diagnoseDownMember(node: ReachableNode, inspection: Inspection):
     return without({ cause: 'unmounted', text: `nothing is mounted at ${data.missingMount}` });
   const { cause, text } = stopped;
   // These causes have findings of their own, with the steps.
-  if (node.chain?.wasReset === true) return { cause, text: 'the node was reset', repairs: [], mayStart: false };
+  if (node.controlPlane?.wasReset === true) return { cause, text: 'the node was reset', repairs: [], mayStart: false };
   const link = findBrokenEtcdDependency(node, inspection);
   const hasUnusableData = (faultOfFiles(node) ?? lagBehindCluster(node, inspection)) !== undefined;
   if (link !== undefined && (!hasUnusableData || lacksDataMount(link)))
@@ -65,7 +64,7 @@ export function diagnoseDownMember(node: ReachableNode, inspection: Inspection):
   if (cause === 'silent' && !isStuck(name, view))
     return without({ cause: 'waiting', text: 'etcd is running, and waits for the other members' });
   // A restart would only make it begin again.
-  if (cause === 'silent' && node.chain?.components.some(({ isLoading }) => isLoading === true) === true)
+  if (cause === 'silent' && node.controlPlane?.components.some(({ isLoading }) => isLoading === true) === true)
     return {
       cause: 'loading',
       text: 'etcd is still starting',
@@ -109,9 +108,9 @@ function faultOfFiles({ state, data, details }: ReachableNode): StoppedMember | 
 }
 
 /** Finds sound files that don't fit the cluster, as on a disk that was copied, forced or reset to an earlier state. */
-function lagBehindCluster(node: ReachableNode, inspection: Inspection): StoppedMember | undefined {
+function lagBehindCluster(node: ReachableNode, inspection: Cluster): StoppedMember | undefined {
   const { details, state } = node;
-  const { quorum, view } = deriveClusterFacts(inspection);
+  const { quorum, view } = inspection;
   const hazard = whyUnsafeToStart(node.name, view);
   if (hazard !== undefined) return { cause: 'not-a-member', text: hazard };
   // Without a quorum, these files may be the best that are left.

@@ -1,7 +1,7 @@
 /** Builds a plan's assumptions from the inspection. Pure. */
 import { omitUndefined } from '../../core/defined.ts';
 import { anyMemberId } from '../../core/operation/assumptions.ts';
-import type { NodeState } from '../../core/operation/messages.ts';
+import { type NodeState, type PartialNodeState } from '../../core/operation/messages.ts';
 import type { PlanAssumption, Phase, NodeAssumption, Plan } from '../../core/operation/plan.ts';
 import type { MemberWithStatus } from '../../core/protocol/messages.ts';
 
@@ -56,7 +56,7 @@ export function deadNodeAssumptions(nodes: readonly string[], silent: readonly P
 }
 
 /** Assumes that those of these members that have no leader don't get one, and with it newer writes. */
-export function stillDownAssumptions(nodeStates: readonly NodeState[]): NodeAssumption[] {
+export function stillDownAssumptions(nodeStates: readonly PartialNodeState[]): NodeAssumption[] {
   return nodeStates
     .filter(({ etcd, status }) => etcd !== undefined && (status?.leader ?? '0') === '0')
     .map(({ node }) => ({ node, assumes: { that: 'no-quorum', memberId: anyMemberId } }));

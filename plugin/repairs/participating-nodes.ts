@@ -1,14 +1,13 @@
 /** Chooses the nodes on which to open an operation that was planned from the doctor's inspection. Pure. */
 import { refusalFailure, type Failure } from '../../core/failure.ts';
-import { reachableNodes, type ReachableNode } from '../cluster/facts.ts';
-import type { Inspection } from '../cluster/inspection.ts';
+import { reachableNodes, type ReachableNode, type Cluster } from '../cluster/cluster.ts';
 
 /**
  * Returns all answering nodes, so that no other operation can begin on them. Skips fenced nodes, where everything is
  * stopped.
  * @throws {Failure} `operation-open`, exit code 5.
  */
-export function participatingNodes(inspection: Pick<Inspection, 'nodes'>): string[] {
+export function participatingNodes(inspection: Pick<Cluster, 'nodes'>): string[] {
   const nodes = reachableNodes(inspection).filter(({ details }) => details.fencedBy === undefined);
   const [open] = nodes.flatMap(openOn);
   if (open !== undefined) throw open;

@@ -3,11 +3,14 @@ import { votersOf } from '../../core/cluster-view/member-groups.ts';
 import { nodeOfMember } from '../../core/cluster-view/node-of-member.ts';
 import { memberGroupOfNode } from '../../core/cluster-view/view.ts';
 import { advise, nothingTouched } from '../../core/failure.ts';
-import type { NodeState } from '../../core/operation/messages.ts';
+import type { PartialNodeState } from '../../core/operation/messages.ts';
 import { type Guard, type GuardContext, refuse } from './guard.ts';
 
 /** The voters that the new member joins. `state` is absent if a voter's agent doesn't answer. */
-function stayingVoters({ node, status, members = [] }: NodeState, { nodeStates, view, nodesThat }: GuardContext) {
+function stayingVoters(
+  { node, status, members = [] }: PartialNodeState,
+  { nodeStates, view, nodesThat }: GuardContext,
+) {
   const leaving = [...nodesThat('leave'), ...nodesThat('replace-data')];
   return votersOf(memberGroupOfNode(node, view) ?? { members }).flatMap((member) => {
     const own = nodeOfMember(member, view.observations) ?? member.name;

@@ -2,7 +2,7 @@
 import type { Message } from '../../core/advice.ts';
 import type { NodeDataCopy } from '../../core/cluster-view/member-groups.ts';
 import { type Failure, type FailureDetails, refusalFailure } from '../../core/failure.ts';
-import type { NodeState } from '../../core/operation/messages.ts';
+import type { PartialNodeState } from '../../core/operation/messages.ts';
 import type { Cluster } from '../cluster/cluster.ts';
 import type { EffectKind } from './effects.ts';
 
@@ -39,13 +39,15 @@ export interface Doubt {
   readonly otherwise: { readonly refusal: Failure } | { readonly warning: Message };
 }
 
-export interface GuardContext extends Cluster {
+export interface GuardContext extends Omit<Cluster, 'nodeStates'> {
+  /** The guards also judge the advice for a user who may not read the whole state. */
+  readonly nodeStates: readonly PartialNodeState[];
   /** The nodes on which the plan has this effect. */
   readonly nodesThat: (does: EffectKind) => readonly string[];
 }
 
 /** Judges one effect on one node. Guards are pure. */
-export type Guard = (nodeState: NodeState, context: GuardContext) => Objection | readonly Objection[];
+export type Guard = (nodeState: PartialNodeState, context: GuardContext) => Objection | readonly Objection[];
 
 export function refuse(details: FailureDetails): Objection {
   return { level: 'refuse', failure: refusalFailure(details) };

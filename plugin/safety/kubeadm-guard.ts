@@ -1,12 +1,11 @@
 import { advise, nothingTouched } from '../../core/failure.ts';
-import type { Cluster } from '../cluster/cluster.ts';
-import { type Objection, refuse } from './guard.ts';
+import { type Objection, refuse, type GuardContext } from './guard.ts';
 
 /**
  * Applies to every plan, on any node. kubeadm overwrites manifests, rolls back if a component goes away, and stops its
  * own member without asking whether we have stopped another.
  */
-export function kubeadmFinished({ nodeStates }: Cluster): Objection[] {
+export function kubeadmFinished({ nodeStates }: GuardContext): Objection[] {
   return nodeStates.flatMap(({ node, kubeadm }) =>
     kubeadm === undefined
       ? []

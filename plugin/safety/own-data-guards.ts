@@ -33,7 +33,7 @@ export const survivesRestart: Guard = ({ node, damage, status, obstacles }, { no
   const what = 'its database is damaged, so etcd may not start again';
   const stopsServing = nodesThat('stop').includes(node) && (status?.leader ?? '0') !== '0';
   // Replacing the data is refused until these are corrected, so the two repairs would wait for each other.
-  const comesFirst = obstacles.length > 0 || nodesThat('correct-addresses').includes(node);
+  const comesFirst = (obstacles !== undefined && obstacles.length > 0) || nodesThat('correct-addresses').includes(node);
   return stopsServing && !comesFirst
     ? refuse({
         reason: 'member-damaged',

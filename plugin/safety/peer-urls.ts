@@ -3,11 +3,11 @@ import { type AdviceStep, adviceText } from '../../core/advice.ts';
 import { staleAdvertisedUrls, findNodeObservation, listensAsAdvertised } from '../../core/cluster-view/hazards.ts';
 import type { ClusterView } from '../../core/cluster-view/view.ts';
 import { advise, type Failure, refusalFailure } from '../../core/failure.ts';
-import type { NodeState } from '../../core/operation/messages.ts';
+import type { PartialNodeState } from '../../core/operation/messages.ts';
 import type { EtcdSetup } from '../../core/protocol/messages.ts';
 
 /** Refuses to list this node's member at a peer URL where it doesn't listen. */
-export function deadPeerUrlRefusal({ node, etcd }: NodeState, view: ClusterView): Failure | undefined {
+export function deadPeerUrlRefusal({ node, etcd }: PartialNodeState, view: ClusterView): Failure | undefined {
   const urls = staleAdvertisedUrls(node, view);
   if (urls === undefined || etcd === undefined) return undefined;
   return refusalFailure({

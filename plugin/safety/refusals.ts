@@ -1,7 +1,7 @@
 /** Refusals shared by several kinds of operations. */
 import { inLines, distinctMessages } from '../../core/advice.ts';
 import { advise, exitCode, refusalFailure, type Failure } from '../../core/failure.ts';
-import type { NodeState } from '../../core/operation/messages.ts';
+import { type NodeState, type PartialNodeState } from '../../core/operation/messages.ts';
 import { failureFromRecord } from '../../core/protocol/failure-record.ts';
 import { isAuthErrorText, authRequiredDetails } from '../../core/protocol/wants-user.ts';
 
@@ -83,7 +83,7 @@ export function etcdAuthRefusal(nodes: readonly Pick<NodeState, 'node' | 'silent
  * Refuses if `--force-new-cluster` is still set. A member restarted with that flag drops its peers and forms a second
  * cluster.
  */
-export function forceNewClusterRefusals({ node, etcd, members }: NodeState): Failure[] {
+export function forceNewClusterRefusals({ node, etcd, members }: PartialNodeState): Failure[] {
   if (etcd?.initial?.forcesNewCluster !== true || members?.length === 1) return [];
   const what = 'etcd still has --force-new-cluster, so it would leave the other members when it restarts';
   return [

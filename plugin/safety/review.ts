@@ -1,7 +1,7 @@
 /** The one review that every plan passes before it runs. Pure. */
 import { advise, refusalFailure, nothingTouched, offeredFlags } from '../../core/failure.ts';
 import type { Plan } from '../../core/operation/plan.ts';
-import type { Cluster } from '../cluster/cluster.ts';
+import { type Cluster, partialStates } from '../cluster/cluster.ts';
 import { clusterReachable, leaderUndamaged, peersNotForced, writesApplied } from './copy-guards.ts';
 import { type Effect, type EffectKind, effectsOf } from './effects.ts';
 import type { Guard, Objection, Doubt, DoubtFlags } from './guard.ts';
@@ -34,12 +34,13 @@ export function objectionsTo(effects: readonly Effect[], cluster: Cluster): Obje
   const nodesThat = (kind: EffectKind) => [
     ...new Set(effects.flatMap(({ does, node }) => (does === kind ? node : []))),
   ];
+  const context = { ...cluster, nodeStates: partialStates(cluster), nodesThat };
   const objections = effects.flatMap(({ does, node }) => {
-    const state = cluster.nodeStates.find((each) => each.node === node);
-    return state === undefined ? [] : guards[does].flatMap((guard) => guard(state, { ...cluster, nodesThat }));
+    const state = context.nodeStates.find((each) => each.node === node);
+    return state === undefined ? [] : guards[does].flatMap((guard) => guard(state, context));
   });
   const textOf = (each: Objection) => (each.level === 'refuse' ? each.failure.message : String(each.warning));
-  return [...kubeadmFinished(cluster), ...new Map(objections.map((each) => [textOf(each), each])).values()];
+  return [...kubeadmFinished(context), ...new Map(objections.map((each) => [textOf(each), each])).values()];
 }
 
 /** The losses that the user accepts. By default, confirming a plan accepts those that it only warns of. */

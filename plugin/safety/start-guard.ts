@@ -4,7 +4,7 @@ import { mayHaveUnmountedData, whyUnsafeToStart } from '../../core/cluster-view/
 import { hasMajority, votersOf, type MemberGroup } from '../../core/cluster-view/member-groups.ts';
 import { observationFromState, ownPeerUrlProbes } from '../../core/cluster-view/read-observation.ts';
 import { memberGroupOfNode, type ClusterView } from '../../core/cluster-view/view.ts';
-import type { NodeState } from '../../core/operation/messages.ts';
+import type { PartialNodeState } from '../../core/operation/messages.ts';
 import { isHeldPod, isEtcd } from '../../core/operation/workload.ts';
 import { quorumSize } from '../../core/quorum.ts';
 import type { Reason } from '../../core/reasons.ts';
@@ -24,7 +24,7 @@ export interface StartHazard {
 }
 
 /** The nodes among `starting` whose etcd must stay stopped, by name. The rest may be started together. */
-export function findStartHazards(starting: readonly NodeState[], view: ClusterView): Map<string, StartHazard> {
+export function findStartHazards(starting: readonly PartialNodeState[], view: ClusterView): Map<string, StartHazard> {
   const alone = new Map(starting.map((each) => [each.node, hazardAlone(each, view)]));
   const names = [...alone.keys()];
   const fit = names.filter((node) => alone.get(node) === undefined);
@@ -37,9 +37,9 @@ export function findStartHazards(starting: readonly NodeState[], view: ClusterVi
 }
 
 /** The nodes among `stopped` whose etcd a rollback must not start. */
-export function nodesUnsafeToRollBack(stopped: readonly NodeState[], view: ClusterView): string[] {
+export function nodesUnsafeToRollBack(stopped: readonly PartialNodeState[], view: ClusterView): string[] {
   const hazards = findStartHazards(stopped, view);
-  const staysStopped = (state: NodeState) => {
+  const staysStopped = (state: PartialNodeState) => {
     if (forceNewClusterRefusals(state).length > 0) return true;
     const hazard = hazards.get(state.node);
     if (hazard === undefined || (isEtcdUp(state) && hazard.kind !== 'no-data')) return false;
@@ -50,12 +50,12 @@ export function nodesUnsafeToRollBack(stopped: readonly NodeState[], view: Clust
 }
 
 /** Whether a rollback must leave this node's etcd stopped, because starting it would harm the cluster. */
-export function wouldSplitCluster(nodeState: NodeState, view: ClusterView): boolean {
+export function wouldSplitCluster(nodeState: PartialNodeState, view: ClusterView): boolean {
   return nodesUnsafeToRollBack([nodeState], view).length > 0;
 }
 
 /** Whether etcd runs and responds. If it rejects the agent, it may still serve clients that connected earlier. */
-export function isEtcdUp(state: NodeState): boolean {
+export function isEtcdUp(state: PartialNodeState): boolean {
   const probes = ownPeerUrlProbes(observationFromState(state));
   return state.status !== undefined || probes.some(({ result }) => result === 'answers' || result === 'rejects');
 }
@@ -63,9 +63,9 @@ export function isEtcdUp(state: NodeState): boolean {
 /** The obstacles that a node reports while its kubelet is down. */
 export const kubeletDownReasons: readonly Reason[] = ['kubelet-not-running', 'runtime-without-pods'];
 
-/** Whether the kubelet is already restarting this etcd by itself. */
-export function isRestartedByKubelet({ etcd, obstacles, workloads }: NodeState): boolean {
-  if (workloads.filter(isEtcd).some(isHeldPod)) return false;
+/** Whether the kubelet is known to be restarting this etcd by itself. */
+export function isRestartedByKubelet({ etcd, obstacles, workloads }: PartialNodeState): boolean {
+  if (workloads === undefined || obstacles === undefined || workloads.filter(isEtcd).some(isHeldPod)) return false;
   return etcd?.host === 'static-pod' && !obstacles.some(({ reason }) => kubeletDownReasons.includes(reason));
 }
 
@@ -74,7 +74,7 @@ export function canServe(group: MemberGroup): boolean {
   return group.members.length > 0 && group.holders.length >= quorumSize(votersOf(group).length);
 }
 
-function hazardAlone(state: NodeState, view: ClusterView): StartHazard | undefined {
+function hazardAlone(state: PartialNodeState, view: ClusterView): StartHazard | undefined {
   const { node, status, places, data } = state;
   // An etcd that answers is running already.
   if (status !== undefined) return undefined;

@@ -8,7 +8,7 @@ import type { NodeAssumption } from '../../core/operation/plan.ts';
 import type { SalvageResult } from '../../core/salvage/salvage.ts';
 import { quotedCommand } from '../../core/shell.ts';
 import type { Cluster } from '../cluster/cluster.ts';
-import { inspectNodesAndEtcdData } from '../cluster/inspect-for-operation.ts';
+import { dataFacts, inspect } from '../cluster/inspect.ts';
 import { bestNodeToSalvage, whyLogMayBeIncomplete, hasNewestLog } from '../cluster/survivors/surviving-log.ts';
 import { getNodeByName, type ClusterConnection } from '../connect/agent/connection.ts';
 import { stillDownAssumptions } from '../operation/assumptions.ts';
@@ -41,7 +41,7 @@ export async function salvageNode(asked: Asked, parts: SalvageContext): Promise<
   const connection = await parts.open();
   if (asked.node !== undefined) getNodeByName(connection, asked.node);
   progress.wait('checking the nodes');
-  const cluster = await inspectNodesAndEtcdData(connection, context.signal);
+  const cluster = await inspect(connection, dataFacts, { signal: context.signal });
   const { nodeStates, unreached, view } = cluster;
   const node = asked.node ?? bestNodeToSalvage(nodeStates)?.node ?? connection.nodes[0]?.name ?? '';
   const silence = unreached.get(node);

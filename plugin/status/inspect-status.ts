@@ -9,7 +9,6 @@ import { findRevisionMismatch, mayDataDiffer, type RevisionMismatch } from '../.
 import { Failure, asFailure } from '../../core/failure.ts';
 import type { AgentReport, MembersReply } from '../../core/protocol/messages.ts';
 import { fetchAccessState, fetchMembers, fetchAgentReports, memberListTimeoutMs } from '../cluster/ask-agent.ts';
-import { fetchNodeData } from '../cluster/ask-data.ts';
 import { queryOtherAgentsIfNeeded, memberListOf, viewOfResponses } from '../cluster/inspect-cluster.ts';
 import { mapMembersToNodes } from '../cluster/join-nodes.ts';
 import type { AgentSession } from '../connect/agent/agent-session.ts';
@@ -53,13 +52,12 @@ export async function inspectStatus(connection: ClusterConnection, signal: Abort
   };
   if (first instanceof Failure) {
     // Only now are the disks worth reading: they have the member list.
-    const [reports, data] = await Promise.all([
+    const { inspect } = await import('../cluster/inspect.ts');
+    const [reports, { nodes }] = await Promise.all([
       fetchAgentReports(connection, nodesWithAgent(connection), signal),
-      fetchNodeData({ ...connection, nodes: nodesWithAgent(connection) }, signal),
+      inspect(connection, ['data'], { signal }),
     ]);
-    const responses = new Map(
-      connection.nodes.map(({ name }) => [name, { reply: first, report: reports.get(name), data: data.get(name) }]),
-    );
+    const responses = new Map(nodes.map(({ name, data }) => [name, { reply: first, report: reports.get(name), data }]));
     return {
       ...common,
       reply: first,

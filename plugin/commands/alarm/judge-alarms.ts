@@ -2,14 +2,7 @@
 import type { Message } from '../../../core/advice.ts';
 import { parseAlarms, type RaisedAlarm } from '../../../core/protocol/alarm-text.ts';
 import { quotedCommand } from '../../../core/shell.ts';
-import {
-  deriveClusterFacts,
-  isDatabaseNearQuota,
-  memberDisplayName,
-  type ClusterFacts,
-  type MemberObservation,
-} from '../../cluster/facts.ts';
-import type { Inspection } from '../../cluster/inspection.ts';
+import { isDatabaseNearQuota, memberDisplayName, type MemberObservation, type Cluster } from '../../cluster/cluster.ts';
 import { dataHashMismatchRule } from '../../diagnosis/rules/same-data.ts';
 import { formatSize } from '../../report/units.ts';
 
@@ -25,25 +18,22 @@ export interface AlarmAssessment extends RaisedAlarm {
   readonly next: Message | null;
 }
 
-export function assessAlarms(inspection: Inspection): AlarmAssessment[] {
-  const facts = deriveClusterFacts(inspection);
-  return parseAlarms(facts.members.flatMap(({ status }) => status?.errors ?? [])).map((raised): AlarmAssessment => {
-    const member = facts.members.find(({ id }) => id === raised.memberId);
-    const node = member === undefined ? null : memberDisplayName(member);
-    return { ...raised, node, ...judge(raised, member, { facts, inspection }) };
-  });
+export function assessAlarms(inspection: Cluster): AlarmAssessment[] {
+  return parseAlarms(inspection.members.flatMap(({ status }) => status?.errors ?? [])).map(
+    (raised): AlarmAssessment => {
+      const member = inspection.members.find(({ id }) => id === raised.memberId);
+      const node = member === undefined ? null : memberDisplayName(member);
+      return { ...raised, node, ...judge(raised, member, inspection) };
+    },
+  );
 }
 
 type Judgement = Pick<AlarmAssessment, 'why' | 'isOver' | 'next'>;
 
-function judge(
-  { alarm }: RaisedAlarm,
-  member: MemberObservation | undefined,
-  seen: { readonly facts: ClusterFacts; readonly inspection: Inspection },
-): Judgement {
+function judge({ alarm }: RaisedAlarm, member: MemberObservation | undefined, seen: Cluster): Judgement {
   switch (alarm) {
     case 'NOSPACE':
-      return member === undefined ? over('its member has left the cluster') : noSpace(member, seen.facts);
+      return member === undefined ? over('its member has left the cluster') : noSpace(member, seen);
     case 'CORRUPT':
       return corrupt(member, seen);
     default:
@@ -55,7 +45,7 @@ function judge(
  * Judges a NOSPACE alarm. It still applies while the member is near its quota, because the next write would raise it
  * again.
  */
-function noSpace(member: MemberObservation, { answering }: ClusterFacts): Judgement {
+function noSpace(member: MemberObservation, { answering }: Cluster): Judgement {
   const on = answering.find(({ details }) => details.member?.memberId === member.id);
   const next = 'kubectl etcd defrag';
   if (on?.details.etcd === undefined)
@@ -67,11 +57,8 @@ function noSpace(member: MemberObservation, { answering }: ClusterFacts): Judgem
 }
 
 /** Judges a CORRUPT alarm. The data is proven identical only if all members have the same hash at the same revision. */
-function corrupt(
-  member: MemberObservation | undefined,
-  { facts, inspection }: { readonly facts: ClusterFacts; readonly inspection: Inspection },
-): Judgement {
-  const { members, answering } = facts;
+function corrupt(member: MemberObservation | undefined, inspection: Cluster): Judgement {
+  const { members, answering } = inspection;
   if (members.length === 1) return over('there is no other member to compare it with');
   const hashes = answering.flatMap(({ hash }) => (hash === undefined ? [] : [hash]));
   const different = dataHashMismatchRule(inspection).length > 0;

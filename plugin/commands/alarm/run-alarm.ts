@@ -2,7 +2,7 @@ import { distinctMessages } from '../../../core/advice.ts';
 import { exitCode, refusalFailure, type ExitCode } from '../../../core/failure.ts';
 import { alarmsReply, maintenancePath } from '../../../core/protocol/maintenance.ts';
 import { findWritableMemberNode } from '../../cluster/inspect-cluster.ts';
-import { assertAnyMemberAnswers, inspectNodes, busyAgentTimeoutMs } from '../../cluster/inspect-nodes.ts';
+import { assertAnyMemberAnswers, healthFacts, inspect } from '../../cluster/inspect.ts';
 import { withEtcdFlag } from '../../cluster/other-etcd.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
@@ -55,13 +55,13 @@ async function inspectAlarms({ context, open }: Pick<CommandInput, 'context' | '
   using progress = new Progress(context.terminal, 'connecting to the nodes');
   const connection = await open();
   progress.wait('looking for alarms');
-  const inspection = await inspectNodes(connection, context.signal, { reachWithinMs: busyAgentTimeoutMs });
+  const inspection = await inspect(connection, healthFacts, { signal: context.signal });
   assertAnyMemberAnswers(inspection);
   const alarms = assessAlarms(inspection);
   const isUnclear = alarms.some(({ alarm, isOver }) => alarm === 'CORRUPT' && !isOver);
   if (isUnclear) progress.wait("comparing the members' data");
   const judged = isUnclear
-    ? assessAlarms(await inspectNodes(connection, context.signal, { hashes: 'all', reachWithinMs: busyAgentTimeoutMs }))
+    ? assessAlarms(await inspect(connection, [...healthFacts, 'fullHash'], { signal: context.signal }))
     : alarms;
   return {
     connection,

@@ -1,5 +1,5 @@
 import type { ExitCode } from '../../../core/failure.ts';
-import { inspectNodes } from '../../cluster/inspect-nodes.ts';
+import { healthFacts, inspect, quickConnectMs } from '../../cluster/inspect.ts';
 import { minimalRenewalScope, renewCommand } from '../../cluster/renew-command.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { buildCertificatesDocument, exitCodeOfCertificates } from '../../repairs/certs/certificate-rows.ts';
@@ -17,7 +17,7 @@ export async function runCheck({
   using progress = new Progress(terminal, 'connecting to the nodes');
   const connection = await open();
   progress.wait(`checking ${connection.nodes.length} ${connection.nodes.length === 1 ? 'node' : 'nodes'}`);
-  const inspection = await inspectNodes(connection, signal);
+  const inspection = await inspect(connection, healthFacts, { signal, connectWithinMs: quickConnectMs(connection) });
   progress.end();
   const document = buildCertificatesDocument(inspection);
   const { widthColumns, paint } = terminal;

@@ -1,8 +1,7 @@
 /** Checks that the members hold the same data, and that disks, network and writes meet etcd's recommendations. Pure. */
 import { exitCode, Failure, formatFailureSummary, type ExitCode } from '../../../core/failure.ts';
 import type { MemberLoad, WriteBenchmarkResult } from '../../../core/protocol/maintenance.ts';
-import { deriveClusterFacts } from '../../cluster/facts.ts';
-import type { Inspection } from '../../cluster/inspection.ts';
+import type { Cluster } from '../../cluster/cluster.ts';
 import { dataHashMismatchRule } from '../../diagnosis/rules/same-data.ts';
 import { percentileMs } from '../../report/percentile.ts';
 import { formatMs } from '../../report/units.ts';
@@ -22,7 +21,7 @@ export interface ClusterCheckResult {
 export type MemberLoadByNode = ReadonlyMap<string, MemberLoad | Failure>;
 
 export interface CheckMeasurements {
-  readonly inspection: Inspection;
+  readonly inspection: Cluster;
   /** Each node's metrics right before and right after the write test. */
   readonly before: MemberLoadByNode;
   readonly after: MemberLoadByNode;
@@ -56,9 +55,9 @@ export function exitCodeOfChecks(checks: readonly ClusterCheckResult[]): ExitCod
   return checks.every(({ result }) => result === 'passed') ? exitCode.done : exitCode.degraded;
 }
 
-function sameData(inspection: Inspection): ClusterCheckResult {
+function sameData(inspection: Cluster): ClusterCheckResult {
   const common = { check: 'same-data', recommended: 'equal hashes', milliseconds: {} } as const;
-  const { answering, members } = deriveClusterFacts(inspection);
+  const { answering, members } = inspection;
   const [differing] = dataHashMismatchRule(inspection);
   if (differing !== undefined) return { ...common, result: 'failed', measured: differing.what };
   const hashes = answering.flatMap(({ hash }) => (hash === undefined ? [] : [hash]));

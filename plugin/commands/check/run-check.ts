@@ -1,9 +1,8 @@
 import { Failure, catchFailure, type ExitCode } from '../../../core/failure.ts';
 import { maintenancePath, memberLoad, writeBenchmarkResult } from '../../../core/protocol/maintenance.ts';
-import { deriveClusterFacts, isDatabaseNearQuota } from '../../cluster/facts.ts';
+import { isDatabaseNearQuota, type Cluster } from '../../cluster/cluster.ts';
+import { assertAnyMemberAnswers, healthFacts, inspect } from '../../cluster/inspect.ts';
 import { isUnknownEtcdFailure, findWritableMemberNode } from '../../cluster/inspect-cluster.ts';
-import { assertAnyMemberAnswers, inspectNodes, busyAgentTimeoutMs } from '../../cluster/inspect-nodes.ts';
-import type { Inspection } from '../../cluster/inspection.ts';
 import { withEtcdFlag } from '../../cluster/other-etcd.ts';
 import { askAgent, askEachAgent } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
@@ -29,7 +28,7 @@ export async function runCheck({ flags, context, open }: CommandInput<CheckFlags
   using progress = new Progress(terminal, 'connecting to the nodes');
   const connection = await open();
   progress.wait("comparing the members' data");
-  const inspection = await inspectNodes(connection, signal, { hashes: 'all', reachWithinMs: busyAgentTimeoutMs });
+  const inspection = await inspect(connection, [...healthFacts, 'fullHash'], { signal });
   assertAnyMemberAnswers(inspection);
   const loads = async () => {
     const answers = await askEachAgent(connection, { target: maintenancePath.load, schema: memberLoad }, signal);
@@ -68,8 +67,8 @@ async function testWrites(connection: ClusterConnection, signal: AbortSignal) {
 }
 
 /** The test writes two megabytes, which is too much for a database near its quota. */
-function whyNotWrite(inspection: Inspection): Failure | undefined {
-  const full = deriveClusterFacts(inspection).answering.filter(isDatabaseNearQuota);
+function whyNotWrite(inspection: Cluster): Failure | undefined {
+  const full = inspection.answering.filter(isDatabaseNearQuota);
   if (full.length === 0) return undefined;
   const why = `the database is close to its quota on ${full.map(({ name }) => name).join(', ')}`;
   return new Failure({ reason: 'database-full', what: 'not tested', why });

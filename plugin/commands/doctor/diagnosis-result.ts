@@ -1,7 +1,7 @@
-import type { Inspection } from '../../cluster/inspection.ts';
+import type { Cluster } from '../../cluster/cluster.ts';
 import type { ReportedFinding } from '../../diagnosis/finding.ts';
 
 export interface DiagnosisResult {
-  readonly inspection: Inspection;
+  readonly inspection: Cluster;
   readonly findings: readonly ReportedFinding[];
 }

@@ -3,7 +3,7 @@
  * members, so nothing that a restart depends on may be broken or unknown. Pure.
  */
 import { refusalFailure } from '../../../core/failure.ts';
-import { reachableNodes } from '../../cluster/facts.ts';
+import { reachableNodes } from '../../cluster/cluster.ts';
 import type { Finding } from '../../diagnosis/finding.ts';
 import type { Remedy } from '../../diagnosis/remedy.ts';
 import { isRenewalDue } from '../../repairs/certs/automatic.ts';

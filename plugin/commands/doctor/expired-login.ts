@@ -2,13 +2,12 @@ import type { X509Certificate } from 'node:crypto';
 import { parseCertificates } from '../../../core/certificates/authority.ts';
 import { caIdentityOf } from '../../../core/certificates/identity.ts';
 import { Failure } from '../../../core/failure.ts';
-import { reachableNodes } from '../../cluster/facts.ts';
-import type { ExpiredKubeconfigCredential, Inspection } from '../../cluster/inspection.ts';
+import { reachableNodes, type ExpiredKubeconfigCredential, type Cluster } from '../../cluster/cluster.ts';
 import type { CommandContext, ConnectionFlags } from '../../connect/context.ts';
 
 /** Checks the certificate in the user's kubeconfig. Undefined if it is valid, or if the kubeconfig is for another cluster. */
 export async function findExpiredLogin(
-  inspection: Inspection,
+  inspection: Cluster,
   flags: ConnectionFlags,
   context: Pick<CommandContext, 'environment'>,
 ): Promise<ExpiredKubeconfigCredential | undefined> {
@@ -32,11 +31,11 @@ export async function findExpiredLogin(
 }
 
 /** Whether a kubeconfig's embedded CA is that of the inspected cluster. */
-export function isThisClustersCa(caData: string | undefined, inspection: Inspection): boolean {
+export function isThisClustersCa(caData: string | undefined, inspection: Cluster): boolean {
   return decoded(caData).some((each) => authoritiesIn(inspection).includes(caIdentityOf(each)));
 }
 
-function authoritiesIn(inspection: Inspection): string[] {
+function authoritiesIn(inspection: Cluster): string[] {
   return reachableNodes(inspection)
     .flatMap(({ details }) => details.controlPlane ?? [])
     .flatMap(({ role, facts }) => (role === 'kubernetes-ca' ? (facts?.identity ?? []) : []));

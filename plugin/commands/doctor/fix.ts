@@ -6,8 +6,7 @@ import { isEmptyCopy } from '../../../core/cluster-view/compare-data.ts';
 import { listMemberDataCopies } from '../../../core/cluster-view/hazards.ts';
 import { exitCode, Failure, catchFailure, refusalFailure } from '../../../core/failure.ts';
 import { scaledDelayMs } from '../../../core/time-scale.ts';
-import { deriveClusterFacts, snapshotSourceNodes } from '../../cluster/facts.ts';
-import type { Inspection } from '../../cluster/inspection.ts';
+import { snapshotSourceNodes, type Cluster } from '../../cluster/cluster.ts';
 import type { Finding } from '../../diagnosis/finding.ts';
 import { sortByDataLoss, formatRemedyCommand, type Remedy } from '../../diagnosis/remedy.ts';
 import { continuesOperation, needsNoConfirmation, repairArguments } from '../../repairs/repair.ts';
@@ -79,7 +78,7 @@ export async function applyRemedies(fixing: FixContext): Promise<FixResult> {
       terminal.note('Stopped, because the cluster keeps changing. Once it has settled, run this again.');
       return { last: left, ran };
     }
-    const cluster = last.inspection.cluster.name;
+    const cluster = last.inspection.identity.name;
     if (flags.yes === true) await confirmDestructiveAction(flags, { terminal, cluster, signal: fixing.context.signal });
     const { what = '' } = last.findings.find(({ remedies }) => remedies?.includes(remedy)) ?? {};
     terminal.note(
@@ -143,10 +142,10 @@ function withUnfinishedRepairs({ inspection, findings }: DiagnosisResult, repair
 }
 
 /** Identifies a remedy. `config repair` counts as two: it may restart a component, or put its files back. */
-function attemptOf(remedy: Remedy, { nodes }: Inspection): string {
+function attemptOf(remedy: Remedy, { nodes }: Cluster): string {
   const command = formatRemedyCommand(remedy);
   if (remedy.kind !== 'config-repair') return command;
-  const { components = [] } = nodes.find(({ name }) => name === remedy.node)?.chain ?? {};
+  const { components = [] } = nodes.find(({ name }) => name === remedy.node)?.controlPlane ?? {};
   return components.some(({ name, earlier }) => name === remedy.component && earlier !== undefined)
     ? `${command} (files)`
     : command;
@@ -193,9 +192,9 @@ async function nextRemedy(
  * Saves a snapshot from the first member that can provide one. A failure is only a warning, because operations keep the
  * old data on the nodes anyway.
  */
-async function saveWhatAnswers(inspection: Inspection, fixing: FixContext): Promise<void> {
-  const file = `${inspection.cluster.name.replaceAll('/', '-')}-before-fix-${formatFileTimestamp(new Date())}.db`;
-  for (const node of snapshotSourceNodes(deriveClusterFacts(inspection))) {
+async function saveWhatAnswers(inspection: Cluster, fixing: FixContext): Promise<void> {
+  const file = `${inspection.identity.name.replaceAll('/', '-')}-before-fix-${formatFileTimestamp(new Date())}.db`;
+  for (const node of snapshotSourceNodes(inspection)) {
     const saved = await catchFailure(
       runCommand(['snapshot', 'save', '--node', node, file], fixing, { terminal: fixing.terminal }),
     );
@@ -208,10 +207,10 @@ async function saveWhatAnswers(inspection: Inspection, fixing: FixContext): Prom
 /** @returns undefined if the remedy changed nothing, because the facts that justified it no longer hold. */
 async function runRemedy(
   remedy: Remedy,
-  inspection: Inspection,
+  inspection: Cluster,
   fixing: FixContext,
 ): Promise<AttemptedRemedy | undefined> {
-  const cluster = inspection.cluster.name;
+  const cluster = inspection.identity.name;
   const { flags, context, terminal } = fixing;
   // A command with a plan shows that plan and asks for confirmation itself.
   if (!supportsDryRun(remedy))
@@ -236,15 +235,15 @@ async function runRemedy(
 }
 
 /** While we fetch a backup or wait for confirmation, a member may come back or lose its data. */
-async function assertStillBest(remedy: Remedy, before: Inspection, { inspectAndDiagnose }: FixContext): Promise<void> {
+async function assertStillBest(remedy: Remedy, before: Cluster, { inspectAndDiagnose }: FixContext): Promise<void> {
   const { findings, inspection } = await inspectAndDiagnose();
   const isProposed = runnableRemedies(findings).some(
     (each) =>
       formatRemedyCommand(each) === formatRemedyCommand(remedy) &&
       (each.loses === undefined || remedy.loses !== undefined),
   );
-  const withData = (seen: Inspection) =>
-    listMemberDataCopies(deriveClusterFacts(seen).view).flatMap((copy) => (isEmptyCopy(copy) ? [] : copy.node));
+  const withData = (seen: Cluster) =>
+    listMemberDataCopies(seen.view).flatMap((copy) => (isEmptyCopy(copy) ? [] : copy.node));
   const gained = withData(inspection).filter((node) => !withData(before).includes(node));
   if (isProposed && gained.length === 0) return;
   throw refusalFailure({

@@ -32,8 +32,7 @@ export async function onceSettled(fixing: Inspector, isAfterRemedy: boolean): Pr
   for (let looks = 1; ; looks += 1) {
     const diagnosed = await (isAfterRemedy ? oncePermitted(fixing) : fixing.inspectAndDiagnose());
     const isStarting = diagnosed.inspection.nodes.some(({ details }) => {
-      if (details instanceof Failure || details.member !== undefined || details.process?.state !== 'running')
-        return false;
+      if (details === undefined || details.member !== undefined || details.process?.state !== 'running') return false;
       return Date.parse(details.answeredAt) - Date.parse(details.process.startedAt ?? '') < settlesWithinMs;
     });
     const hasStopped = diagnosed.findings.some(({ rule }) => rule === 'quorum-lost');

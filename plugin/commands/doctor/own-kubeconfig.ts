@@ -1,8 +1,7 @@
 import { Failure } from '../../../core/failure.ts';
 import { isLoopback } from '../../../core/url.ts';
+import { reachableNodes, type KubeconfigProblem, type Cluster } from '../../cluster/cluster.ts';
 import { hasReadyApiServer } from '../../cluster/control-plane.ts';
-import { reachableNodes } from '../../cluster/facts.ts';
-import type { Inspection, KubeconfigProblem } from '../../cluster/inspection.ts';
 import type { CommandContext, ConnectionFlags } from '../../connect/context.ts';
 import { isThisClustersCa } from './expired-login.ts';
 
@@ -12,7 +11,7 @@ import { isThisClustersCa } from './expired-login.ts';
  * @param isOnNode whether this command runs on one of the nodes.
  */
 export async function findKubeconfigProblem(
-  inspection: Inspection,
+  inspection: Cluster,
   {
     flags,
     context,
@@ -29,7 +28,7 @@ export async function findKubeconfigProblem(
     if (silence?.reason !== 'api-unreachable') return undefined;
     // Prefer the load balancer, which survives the loss of the next node.
     const urls = [
-      ...ready.map(({ chain }) => chain?.endpoint?.url),
+      ...ready.map(({ controlPlane }) => controlPlane?.endpoint?.url),
       ...ready.map(({ details }) => details.apiServer?.url),
     ];
     const others = [...new Set(urls)]
@@ -49,7 +48,7 @@ export async function findKubeconfigProblem(
   } catch (thrown) {
     context.signal.throwIfAborted();
     if (!(thrown instanceof Failure)) throw thrown;
-    const hasAdminConf = ready.some(({ chain }) => chain?.endpoint !== undefined);
+    const hasAdminConf = ready.some(({ controlPlane }) => controlPlane?.endpoint !== undefined);
     return thrown.reason === 'no-kubeconfig' && isOnNode && hasAdminConf ? { trouble: 'missing' } : undefined;
   }
 }

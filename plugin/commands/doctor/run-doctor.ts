@@ -1,12 +1,10 @@
 import type { Message } from '../../../core/advice.ts';
-import { inspectInDepth } from './inspect-in-depth.ts';
+import { type Cluster, clusterOf } from '../../cluster/cluster.ts';
+import { inspectForDiagnosis } from '../../diagnosis/inspect.ts';
 import { advise, Failure, wrongUsageFailure, type ExitCode } from '../../../core/failure.ts';
-import { deriveClusterFacts, reachableNodes } from '../../cluster/facts.ts';
-import { inspectNodes } from '../../cluster/inspect-nodes.ts';
-import type { InspectedNode, Inspection } from '../../cluster/inspection.ts';
 import { getNodeByName } from '../../connect/agent/connection.ts';
 import type { CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
-import { diagnose, needsBackupSearch } from '../../diagnosis/diagnose.ts';
+import { diagnose } from '../../diagnosis/diagnose.ts';
 import { withRemedies } from '../../diagnosis/suggest-remedies.ts';
 import { validateConfirmationFlags, type ConfirmationFlags } from '../../report/ask.ts';
 import { parseOutputFormat } from '../../report/output.ts';
@@ -15,11 +13,9 @@ import { filterRemediesByDryRun, capturingTerminal } from './check-remedies.ts';
 import type { DiagnosisResult } from './diagnosis-result.ts';
 import { findExpiredLogin } from './expired-login.ts';
 import { type FixContext, type FixResult, applyRemedies } from './fix.ts';
-import { addNodeBackupsToInspection } from './found-backups.ts';
-import { onceLeasesSettle } from './kubernetes-health.ts';
+import { findKubeconfigProblem } from './own-kubeconfig.ts';
 import { withEarlierCorruption } from './remember-corruption.ts';
 import { findChangedNodes, steadyReport } from './steady-report.ts';
-import { recordUnsupportedChecks } from './unsupported-checks.ts';
 import { renderDiagnosis } from './view.ts';
 
 export interface DoctorFlags extends ConfirmationFlags {
@@ -42,7 +38,7 @@ export async function runDoctor(input: Input): Promise<ExitCode> {
     format === 'table' || format === 'wide'
       ? context.terminal
       : capturingTerminal((text) => context.terminal.note(text));
-  let earlier: Inspection | undefined;
+  let earlier: Cluster | undefined;
   const look = async () => {
     const result = await inspectAndDiagnose(input, earlier);
     earlier = result.inspection;
@@ -83,26 +79,26 @@ function checkFlags(flags: Input['flags']): void {
 }
 
 /** @param earlier the previous inspection of this run. */
-async function inspectAndDiagnose(input: Input, earlier: Inspection | undefined): Promise<DiagnosisResult> {
+async function inspectAndDiagnose(input: Input, earlier: Cluster | undefined): Promise<DiagnosisResult> {
   const declared = input.flags.dead ?? [];
   const ofCluster = withEarlierCorruption(await inspect(input), earlier);
   const unknown = declared.filter((name) => !isKnown(name, ofCluster));
   // Later, a remedy may have removed a member that `--dead` names.
   if (earlier === undefined) for (const name of unknown) getNodeByName(await input.open(), name);
   const dead = declared.filter((name) => !unknown.includes(name));
-  const inspection = {
+  const inspection = clusterOf({
     ...ofCluster,
     dead,
     expiredLogin: await findExpiredLogin(ofCluster, input.flags, input.context),
-  };
+  });
   const { findings } = diagnose(inspection).diagnosis;
   return { inspection, findings: findings.map((each) => withRemedies(each, inspection)) };
 }
 
-async function inspect({ flags, context, open }: Input): Promise<Inspection> {
+async function inspect({ flags, context, open }: Input): Promise<Cluster> {
   const { terminal, signal } = context;
   using progress = new Progress(terminal, 'connecting to the cluster');
-  const { connection, unsupported } = recordUnsupportedChecks(await open());
+  const connection = await open();
   if (connection.unsupported !== undefined) throw connection.unsupported;
   if (connection.nodes.length === 0)
     throw new Failure({
@@ -111,30 +107,19 @@ async function inspect({ flags, context, open }: Input): Promise<Inspection> {
       next: advise`in a managed cluster the provider runs etcd, so this plugin cannot be used; otherwise label the nodes that run etcd with node-role.kubernetes.io/control-plane`,
     });
   progress.wait(`checking ${connection.nodes.length} ${connection.nodes.length === 1 ? 'node' : 'nodes'}`);
-  const first = await inspectNodes(connection, signal);
-  // A busy machine may miss one connection. A repair must not give up over that, or advise declaring the node dead.
-  const mayBeBusy = ({ name, details }: InspectedNode) =>
-    details instanceof Failure && details.reason === 'agent-unreachable' && flags.dead?.includes(name) !== true;
-  const ofNodes = flags.fix === true && first.nodes.some(mayBeBusy) ? await inspectNodes(connection, signal) : first;
-  const inDepth = await inspectInDepth(ofNodes, connection, { flags, context, progress });
-  const inspection = {
-    ...inDepth,
-    unsupported,
-    sshLogins: connection.ssh?.nodes.length ? connection.ssh.nodes : undefined,
-  };
-  if (reachableNodes(inspection).length === 0 || connection.etcd !== undefined) return inspection;
-  const whole = await onceLeasesSettle(
-    { ...inspection, dead: flags.dead ?? [] },
-    { connection, signal, waiting: () => progress.wait('waiting for the controllers and kubelets to report') },
-  );
-  if (!needsBackupSearch(whole)) return whole;
-  progress.wait('looking for backups on the nodes');
-  return await addNodeBackupsToInspection(whole, { connection, scope: 'everywhere', signal });
+  const cluster = await inspectForDiagnosis(connection, {
+    signal,
+    progress,
+    dead: flags.dead,
+    retriesConnecting: flags.fix === true,
+  });
+  const isOnNode = connection.fromNode !== undefined;
+  return { ...cluster, ownKubeconfig: await findKubeconfigProblem(cluster, { flags, context, isOnNode }) };
 }
 
 /** Accepts members as well as nodes, because a member that died before the agents were installed has no known node. */
-function isKnown(name: string, inspection: Inspection): boolean {
-  const withoutNode = deriveClusterFacts(inspection).members.filter(({ node }) => node === undefined);
+function isKnown(name: string, inspection: Cluster): boolean {
+  const withoutNode = inspection.members.filter(({ node }) => node === undefined);
   return [...inspection.nodes, ...withoutNode].some((each) => each.name === name);
 }
 

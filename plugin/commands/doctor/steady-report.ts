@@ -1,8 +1,8 @@
 /** An inspection and its dry runs take seconds. If the cluster changes meanwhile, they contradict each other. */
 import { Failure, catchFailure } from '../../../core/failure.ts';
 import { nodeDetails, nodeDetailsPath, type NodeDetails } from '../../../core/protocol/inspection.ts';
-import { reachableNodes } from '../../cluster/facts.ts';
-import { busyAgentTimeoutMs } from '../../cluster/inspect-nodes.ts';
+import { reachableNodes } from '../../cluster/cluster.ts';
+import { busyAgentTimeoutMs } from '../../cluster/inspect.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import { withAdvice, type ReportedFinding } from '../../diagnosis/finding.ts';

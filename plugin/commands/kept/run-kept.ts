@@ -12,7 +12,7 @@ import { operationPath } from '../../../core/operation/paths.ts';
 import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
 import { membersReply } from '../../../core/protocol/messages.ts';
 import { agentApiPath } from '../../../core/protocol/paths.ts';
-import { inspectForOperation } from '../../cluster/inspect-for-operation.ts';
+import { inspect } from '../../cluster/inspect.ts';
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
@@ -104,7 +104,7 @@ export async function runRetainedDataDelete(
 async function servedNow(connection: ClusterConnection, signal: AbortSignal): Promise<Served> {
   const [answers, { nodeStates }] = await Promise.all([
     askEachAgent(connection, { target: agentApiPath.members, schema: membersReply }, signal),
-    inspectForOperation(connection, signal),
+    inspect(connection, ['state'], { signal }),
   ]);
   const serving = [...answers.values()].flatMap((answer) => {
     if (answer instanceof Failure) return [];

@@ -1,8 +1,8 @@
-import { clusterOf } from '../../cluster/cluster.ts';
 import { exitCode, Failure, type ExitCode, isOneOf } from '../../../core/failure.ts';
 import { membersReply, type MembersReply } from '../../../core/protocol/messages.ts';
 import { agentApiPath } from '../../../core/protocol/paths.ts';
 import { authRequiredText } from '../../../core/protocol/wants-user.ts';
+import { inspect } from '../../cluster/inspect.ts';
 import { askAnyAgent, isForbidden } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
@@ -87,12 +87,10 @@ async function listed(open: () => Promise<ClusterConnection>, { terminal, signal
     async (thrown: unknown): Promise<MembersInspection> => {
       if (!isForbidden(thrown)) throw thrown;
       // Only admins may inspect the nodes, but every role may list the members.
-      return clusterOf({
-        nodes: connection.nodes,
-        nodeStates: [],
-        unreached: new Map(),
+      return {
+        ...(await inspect(connection, [], { signal })),
         memberLists: await memberListsByNode(connection, signal),
-      });
+      };
     },
   );
   try {

@@ -2,7 +2,7 @@
 import { withCondition } from '../../../core/advice.ts';
 import { staleAdvertisedUrls, whyUnsafeToStart } from '../../../core/cluster-view/hazards.ts';
 import { isClusterAmbiguous } from '../../../core/cluster-view/view.ts';
-import { deriveClusterFacts, reachableNodes, type ReachableNode } from '../../cluster/facts.ts';
+import { reachableNodes, type ReachableNode } from '../../cluster/cluster.ts';
 import { hasAddressChanged, isSameUrls, proposeAddressChange, wantedPeerUrls } from '../../repairs/readdress/moves.ts';
 import type { Rule } from '../finding.ts';
 import { repairStep } from '../../repairs/repair.ts';
@@ -39,7 +39,7 @@ export const addressLostRule: Rule = (inspection) => {
  */
 export const memberListOutdatedRule: Rule = (inspection) => {
   // With a quorum, `peer-urls-differ` reads the list from the members.
-  const { quorum, view } = deriveClusterFacts(inspection);
+  const { quorum, view } = inspection;
   if (quorum === 'kept' || isClusterAmbiguous(view)) return [];
   const outdated = reachableNodes(inspection).filter(
     ({ name, details: { etcd, storedPeerUrls } }: ReachableNode) =>

@@ -1,16 +1,20 @@
 /** Rules for agents of another build, and for the checks that an agent couldn't make. */
 import { withCondition, type Advice } from '../../../core/advice.ts';
+import { factNames, facts } from '../../../core/facts/facts.ts';
 import { buildOrderText, upgradeOverSshStep, upgradePluginAdvice } from '../../../core/upgrade-advice.ts';
 import { compareBuilds } from '../../../core/version.ts';
+import { reachableNodes, type Cluster } from '../../cluster/cluster.ts';
 import { hasReadyApiServer } from '../../cluster/control-plane.ts';
-import { deriveClusterFacts, reachableNodes } from '../../cluster/facts.ts';
-import type { Inspection } from '../../cluster/inspection.ts';
 import type { Finding, Rule } from '../finding.ts';
 
 export const agentVersionMismatchRule: Rule = (inspection) => {
   const { nodes, pluginVersion, unsupported = [] } = inspection;
-  const compared = nodes.map(({ name, agentVersion = pluginVersion }) => {
-    const skipped = [...new Set(unsupported.filter(({ node }) => node === name).map(({ check }) => check))].sort();
+  const compared = nodes.map(({ name, unread, agentVersion = pluginVersion }) => {
+    const ofFacts = factNames.flatMap((fact) =>
+      unread[fact]?.reason === 'unknown-request' ? (facts[fact].checks ?? []) : [],
+    );
+    const others = unsupported.filter(({ node }) => node === name).map(({ check }) => check);
+    const skipped = [...new Set([...ofFacts, ...others])].sort();
     const order = compareBuilds(agentVersion, pluginVersion);
     // A missing request shows that the agent is older, even if its build doesn't.
     return { name, agentVersion, skipped, order: skipped.length > 0 && order !== 'newer' ? 'older' : order };
@@ -42,11 +46,10 @@ export const agentVersionMismatchRule: Rule = (inspection) => {
 };
 
 /** `install` needs an API server that can write, unless it logs in to the nodes. */
-export function upgradeAgentsSteps(inspection: Inspection): Advice[] {
+export function upgradeAgentsSteps(inspection: Cluster): Advice[] {
   const reached = reachableNodes(inspection);
   const note = 'upgrade the agents';
-  if (deriveClusterFacts(inspection).quorum === 'kept' && reached.some(hasReadyApiServer))
-    return [{ note, args: ['install'] }];
+  if (inspection.quorum === 'kept' && reached.some(hasReadyApiServer)) return [{ note, args: ['install'] }];
   const logins = reached.map(({ name, addresses }) => `root@${addresses[0] ?? name}`);
   return [{ note: `${note} without the API server`, ...upgradeOverSshStep(inspection.sshLogins ?? logins) }];
 }

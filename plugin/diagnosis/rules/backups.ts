@@ -3,8 +3,7 @@ import { newestScheduleRecords, newestVerifiedRestorePoint } from '../../../core
 import type { Advice } from '../../../core/advice.ts';
 import type { BackupState } from '../../../core/backup/node-state.ts';
 import { judgeBackups } from '../../../core/backup/verdict.ts';
-import { deriveClusterFacts, reachableNodes } from '../../cluster/facts.ts';
-import type { Inspection } from '../../cluster/inspection.ts';
+import { reachableNodes, type Cluster } from '../../cluster/cluster.ts';
 import { formatAge } from '../../report/units.ts';
 import type { Findings, Rule } from '../finding.ts';
 import { evidenceOf } from '../restorable-text.ts';
@@ -14,7 +13,7 @@ const dayMs = 24 * 3_600_000;
 /** Covers only snapshots that the agents know about, not files that users save themselves. */
 export const noRecentSnapshotRule: Rule = (inspection) => {
   // Without quorum, another finding already advises saving a snapshot.
-  if (deriveClusterFacts(inspection).quorum !== 'kept') return [];
+  if (inspection.quorum !== 'kept') return [];
   if (hasRecentSnapshot(inspection)) return [];
   const { newest, ageMs, backup, backupAgeMs } = newestSnapshots(inspection);
   const isUnscheduled = newestScheduleRecords(backupsOf(inspection)).every(({ paused }) => paused === true);
@@ -37,13 +36,13 @@ export const noRecentSnapshotRule: Rule = (inspection) => {
   };
 };
 
-function hasRecentSnapshot(inspection: Inspection): boolean {
+function hasRecentSnapshot(inspection: Cluster): boolean {
   const { ageMs, backupAgeMs } = newestSnapshots(inspection);
   return Math.min(ageMs, backupAgeMs) < dayMs;
 }
 
 /** The newest snapshot that an operation has left on a node, and the newest backup in a store. */
-function newestSnapshots(inspection: Inspection) {
+function newestSnapshots(inspection: Cluster) {
   const known = reachableNodes(inspection).flatMap(({ name, details }) =>
     details.snapshots.map((snapshot) => ({ name, ...snapshot })),
   );
@@ -55,7 +54,7 @@ function newestSnapshots(inspection: Inspection) {
 }
 
 /** A command that saves a snapshot where the agents can see it. A local file wouldn't clear the finding. */
-function oneThatAgentsKnow(inspection: Inspection): Advice {
+function oneThatAgentsKnow(inspection: Cluster): Advice {
   const schedule = newestScheduleRecords(backupsOf(inspection)).find(({ paused }) => paused !== true);
   if (schedule !== undefined) return { args: ['schedule', 'run', schedule.name] };
   const [store] = inspection.nodes.flatMap(({ stores = [] }) => stores);
@@ -66,7 +65,7 @@ function oneThatAgentsKnow(inspection: Inspection): Advice {
 
 /** Reports the problems of the backups' verdict. */
 export const backupProblemsRule: Rule = (inspection) => {
-  const { main, quorum } = deriveClusterFacts(inspection);
+  const { main, quorum } = inspection;
   const states = backupsOf(inspection);
   if (states.length === 0) return [];
   const judged = judgeBackups(states, inspection.nowMs, { inCluster: main?.nodes ?? [] });
@@ -87,6 +86,6 @@ export const backupProblemsRule: Rule = (inspection) => {
   });
 };
 
-function backupsOf({ nodes }: Inspection): BackupState[] {
+function backupsOf({ nodes }: Cluster): BackupState[] {
   return nodes.flatMap(({ backups: state }) => (state === undefined ? [] : [state]));
 }

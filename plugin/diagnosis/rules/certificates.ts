@@ -3,8 +3,7 @@ import { posix } from 'node:path';
 import type { Advice } from '../../../core/advice.ts';
 import type { CertificateReport } from '../../../core/protocol/inspection.ts';
 import { quotedCommand } from '../../../core/shell.ts';
-import { reachableNodes } from '../../cluster/facts.ts';
-import type { Inspection } from '../../cluster/inspection.ts';
+import { reachableNodes, type Cluster } from '../../cluster/cluster.ts';
 import {
   allCertificates,
   isCaRole,
@@ -132,14 +131,14 @@ function commonFolder(files: readonly string[]): string {
   return folder;
 }
 
-function serves(node: string, inspection: Inspection): boolean {
+function serves(node: string, inspection: Cluster): boolean {
   return reachableNodes(inspection).some(
     ({ name, details }) => name === node && (details.member?.status.leader ?? '0') !== '0',
   );
 }
 
 /** Leaves out the CAs that `sharedKeysLostRule` can copy. */
-function judgeAll(inspection: Inspection): Judged[] {
+function judgeAll(inspection: Cluster): Judged[] {
   const nodes = reachableNodes(inspection).map((node) => withCopiedKeys(node, inspection, true));
   return nodes.flatMap(({ name, details }) =>
     allCertificates(details).flatMap((report) =>
@@ -152,7 +151,7 @@ function repairCertificate(
   trouble: CertificateProblemKind,
   all: readonly string[],
   found: readonly Judged[],
-  inspection: Inspection,
+  inspection: Cluster,
 ): Advice[] {
   const { nodes } = inspection;
   // Renewal is refused on a fenced node. It gets new certificates when it rejoins.

@@ -2,14 +2,13 @@
 import { describeAlteredValues } from '../../../core/cluster-view/hazards.ts';
 import { formatNodeFileUrl } from '../../../core/protocol/found-backups.ts';
 import { quotedCommand } from '../../../core/shell.ts';
-import { deriveClusterFacts, reachableNodes } from '../../cluster/facts.ts';
-import type { Inspection } from '../../cluster/inspection.ts';
+import { reachableNodes, type Cluster } from '../../cluster/cluster.ts';
 import type { Finding, Findings, Rule } from '../finding.ts';
 import { repairStep } from '../../repairs/repair.ts';
 
 export const corruptValuesRule: Rule = (inspection) => {
   // Data that isn't the cluster's must not be salvaged over it. Other findings say what to do with that data.
-  const { main, members } = deriveClusterFacts(inspection);
+  const { main, members } = inspection;
   const altered = (main?.copies ?? []).filter(
     ({ node, alteredCount }) => alteredCount !== undefined && members.some((member) => member.node === node),
   );
@@ -28,8 +27,8 @@ export const corruptValuesRule: Rule = (inspection) => {
   });
 };
 
-function cure(node: string, inspection: Inspection): Pick<Finding, 'commands' | 'remedies'> {
-  const { quorum, voters } = deriveClusterFacts(inspection);
+function cure(node: string, inspection: Cluster): Pick<Finding, 'commands' | 'remedies'> {
+  const { quorum, voters } = inspection;
   const rejoin = { kind: 'rejoin', node } as const;
   const salvage = repairStep({ kind: 'salvage', node });
   if (voters > 1)

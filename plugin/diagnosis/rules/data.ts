@@ -5,13 +5,12 @@ import { describeLeftover, leftoverRemovalCommand } from '../../../core/protocol
 import { quotedCommand } from '../../../core/shell.ts';
 import { defragDoubleApplyWarnings } from '../../cluster/applied-twice.ts';
 import {
-  deriveClusterFacts,
   memberDisplayName,
   reachableNodes,
   snapshotSourceNodes,
-  type ClusterFacts,
   type ReachableNode,
-} from '../../cluster/facts.ts';
+  type Cluster,
+} from '../../cluster/cluster.ts';
 import { formatPercent, formatSize } from '../../report/units.ts';
 import type { Rule, Findings } from '../finding.ts';
 import { votersDownAdvice, safetySnapshotAdvice } from '../first-steps.ts';
@@ -26,36 +25,37 @@ const diskCriticalShare = 0.03;
 
 /** Reads alarms from each member's status. The alarm list API goes through raft, and hangs without quorum. */
 export const alarmsRule: Rule = (inspection) => {
-  const facts = deriveClusterFacts(inspection);
-  const raised = parseAlarms(facts.members.flatMap(({ status }) => status?.errors ?? []));
+  const raised = parseAlarms(inspection.members.flatMap(({ status }) => status?.errors ?? []));
   const by = (wanted: string) => raised.filter(({ alarm }) => alarm === wanted).map(({ memberId: id }) => ({ id }));
-  return [noSpace(by('NOSPACE'), facts), corrupt(by('CORRUPT'), facts)].flat();
+  return [noSpace(by('NOSPACE'), inspection), corrupt(by('CORRUPT'), inspection)].flat();
 };
 
 type Raised = readonly { readonly id: string }[];
 
-function noSpace(raised: Raised, facts: ClusterFacts): Findings {
+function noSpace(raised: Raised, inspection: Cluster): Findings {
   if (raised.length === 0) return [];
   return {
     severity: 'critical',
     rule: 'alarm-nospace',
     what: 'alarm NOSPACE: a database has reached its quota, and the whole cluster refuses writes',
-    where: nodesOfAlarm(raised, facts),
+    where: nodesOfAlarm(raised, inspection),
     evidence: [
-      ...facts.members.flatMap((member) =>
+      ...inspection.members.flatMap((member) =>
         member.status === undefined
           ? []
           : [
               `${memberDisplayName(member)}: ${formatSize(member.status.dbSizeBytes)}, ${formatSize(member.status.dbInUseBytes)} in use`,
             ],
       ),
-      ...defragDoubleApplyWarnings(versionsOf(facts)),
+      ...defragDoubleApplyWarnings(versionsOf(inspection)),
     ],
     commands: [
-      ...safetySnapshotAdvice(snapshotSourceNodes(facts).slice(0, 1)),
-      ...promoteFirst(facts),
+      ...safetySnapshotAdvice(snapshotSourceNodes(inspection).slice(0, 1)),
+      ...promoteFirst(inspection),
       // Each member pauses while it is defragmented, which would break quorum if another is down.
-      ...(facts.voters > 2 && facts.alive - 1 < facts.needed ? votersDownAdvice(facts.members, facts.view.others) : []),
+      ...(inspection.voters > 2 && inspection.alive - 1 < inspection.needed
+        ? votersDownAdvice(inspection.members, inspection.view.others)
+        : []),
       repairStep({ kind: 'defrag' }),
     ],
   };
@@ -65,23 +65,23 @@ function noSpace(raised: Raised, facts: ClusterFacts): Findings {
  * Commands that promote the learners first. etcd doesn't defragment learners, and a full learner would raise the alarm
  * again.
  */
-function promoteFirst({ members }: ClusterFacts): Advice[] {
+function promoteFirst({ members }: Cluster): Advice[] {
   const learners = members.filter(({ learner, status }) => learner && status !== undefined);
   return learners.map((member) => ({ args: ['member', 'promote', memberDisplayName(member)] }));
 }
 
-function versionsOf({ members }: ClusterFacts) {
+function versionsOf({ members }: Cluster) {
   return members.flatMap((member) =>
     member.status === undefined ? [] : [{ name: memberDisplayName(member), version: member.status.version }],
   );
 }
 
-function corrupt(raised: Raised, facts: ClusterFacts): Findings {
+function corrupt(raised: Raised, inspection: Cluster): Findings {
   if (raised.length === 0) return [];
-  const where = nodesOfAlarm(raised, facts);
+  const where = nodesOfAlarm(raised, inspection);
   // Save snapshots of the healthy members first, then of the corrupt member, which may hold data that no other member
   // has.
-  const all = snapshotSourceNodes(facts);
+  const all = snapshotSourceNodes(inspection);
   const first = [...all.filter((node) => !where.includes(node)), ...all.filter((node) => where.includes(node))];
   return {
     severity: 'critical',
@@ -93,7 +93,7 @@ function corrupt(raised: Raised, facts: ClusterFacts): Findings {
       ...safetySnapshotAdvice(first),
       ...where.map((node) => repairStep({ kind: 'rejoin', node })),
       // An alarm for a removed member, or for member `0` (etcd before 3.5.5), stays until it is disarmed.
-      ...(raised.every(({ id }) => facts.members.some((member) => member.id === id))
+      ...(raised.every(({ id }) => inspection.members.some((member) => member.id === id))
         ? []
         : [
             {
@@ -105,12 +105,12 @@ function corrupt(raised: Raised, facts: ClusterFacts): Findings {
   };
 }
 
-function nodesOfAlarm(raised: Raised, { members }: ClusterFacts): string[] {
+function nodesOfAlarm(raised: Raised, { members }: Cluster): string[] {
   return raised.flatMap(({ id }) => members.find((member) => member.id === id)?.node ?? []);
 }
 
 export const quotaNearlyFullRule: Rule = (inspection) => {
-  const { answering, members } = deriveClusterFacts(inspection);
+  const { answering, members } = inspection;
   const alarmed = parseAlarms(members.flatMap(({ status }) => status?.errors ?? [])).some(
     ({ alarm }) => alarm === 'NOSPACE',
   );
@@ -127,7 +127,7 @@ export const quotaNearlyFullRule: Rule = (inspection) => {
   if (alarmed && !inUse) return [];
   // etcd raises the alarm only at the next write.
   const refusesWrites = alarmed || full.some(({ dbSizeBytes, quotaBytes }) => dbSizeBytes >= quotaBytes);
-  const raised = raiseQuotaRemedies(deriveClusterFacts(inspection));
+  const raised = raiseQuotaRemedies(inspection);
   return {
     severity: inUse ? 'warning' : 'info',
     rule: 'quota-nearly-full',

@@ -1,5 +1,5 @@
 import { diskCauseTexts } from '../../../core/system-advice.ts';
-import { deriveClusterFacts, reachableNodes } from '../../cluster/facts.ts';
+import { reachableNodes } from '../../cluster/cluster.ts';
 import { diskTroubleAdvice, findDiskTrouble } from '../disk-trouble.ts';
 import type { Findings, Rule } from '../finding.ts';
 
@@ -9,7 +9,7 @@ export const diskUnwritableRule: Rule = (inspection) =>
     const trouble = findDiskTrouble(details);
     if (trouble === undefined) return [];
     const { cause, path, isConfirmed } = trouble;
-    const { voting, needed } = deriveClusterFacts(inspection);
+    const { voting, needed } = inspection;
     const { state, lastError } = details.process ?? {};
     return {
       severity: voting > needed ? 'warning' : 'critical',

@@ -1,10 +1,8 @@
 /** Offers the backups that people made themselves, when no member has usable data. */
-import { Failure } from '../../../core/failure.ts';
 import { chooseBackup, likelyTimeMs, type BackupChoice } from '../../../core/survey/choose.ts';
 import { contentsText } from '../../../core/survey/contents.ts';
 import { backupName, describeBackup } from '../../../core/survey/describe.ts';
-import { reachableNodes } from '../../cluster/facts.ts';
-import type { Inspection } from '../../cluster/inspection.ts';
+import { reachableNodes, type Cluster } from '../../cluster/cluster.ts';
 import { formatAge, formatSize } from '../../report/units.ts';
 import type { Rule } from '../finding.ts';
 import { backupsOnNodes, type NodeBackup } from '../found-backups.ts';
@@ -30,7 +28,7 @@ interface Way {
 const mostListed = 8;
 
 /** Whether the data of every member that we can see is damaged or gone. Only then are the nodes searched. */
-export function hasNoUsableData(inspection: Inspection): boolean {
+export function hasNoUsableData(inspection: Cluster): boolean {
   const nodes = reachableNodes(inspection).filter(({ details }) => details.noEtcd?.reason !== 'etcd-external');
   return (
     nodes.length > 0 &&
@@ -83,7 +81,7 @@ function caveats(backups: readonly Backup[], choice: BackupChoice<Backup> | unde
 }
 
 /** Whether `backups-found` has a command to offer. */
-export function canSuggestBackupRestore(inspection: Inspection): boolean {
+export function canSuggestBackupRestore(inspection: Cluster): boolean {
   return hasNoUsableData(inspection) && waysBack(inspection, []).length > 0;
 }
 
@@ -91,7 +89,7 @@ export function canSuggestBackupRestore(inspection: Inspection): boolean {
  * The ways that `--fix` may take. It leaves a backup to the user if it could be forged, is of unknown origin, or if
  * another one may be better.
  */
-export function remediesFromBackups(inspection: Inspection, dead: readonly string[]): Remedy[] {
+export function remediesFromBackups(inspection: Cluster, dead: readonly string[]): Remedy[] {
   const isServing = reachableNodes(inspection).some(({ details }) => details.member !== undefined);
   if (isServing || silentNodes(inspection).some((node) => !dead.includes(node))) return [];
 
@@ -101,12 +99,12 @@ export function remediesFromBackups(inspection: Inspection, dead: readonly strin
   return ways.map(({ remedy }) => remedy);
 }
 
-function silentNodes({ nodes }: Inspection): string[] {
-  return nodes.filter(({ details }) => details instanceof Failure).map(({ name }) => name);
+function silentNodes({ nodes }: Cluster): string[] {
+  return nodes.filter(({ details }) => details === undefined).map(({ name }) => name);
 }
 
 /** The backups, newest first, and the choice among those that may be this cluster's. */
-function surveyOf(inspection: Inspection): { backups: Backup[]; choice: BackupChoice<Backup> | undefined } {
+function surveyOf(inspection: Cluster): { backups: Backup[]; choice: BackupChoice<Backup> | undefined } {
   const { clusterUids: uids = [], authorities = [] } = inspection.foundBackups ?? {};
   const whose = ({ identity, verdict }: NodeBackup): Backup['whose'] => {
     const uid = identity?.clusterUid ?? (verdict.state === 'unverified' ? undefined : verdict.clusterUid);
@@ -125,7 +123,7 @@ function surveyOf(inspection: Inspection): { backups: Backup[]; choice: BackupCh
 }
 
 /** The ways back, with the one that keeps the most first. */
-function waysBack(inspection: Inspection, dead: readonly string[]): Way[] {
+function waysBack(inspection: Cluster, dead: readonly string[]): Way[] {
   const { backups, choice } = surveyOf(inspection);
   const { best, rivals = [] } = choice ?? {};
   const newer = backups.slice(0, best && backups.indexOf(best)).filter(({ whose }) => whose !== 'another');
@@ -175,14 +173,14 @@ function lossOf({ identity }: Backup): string {
 }
 
 /** Whether a member's damaged files may hold writes after this revision. They may be just a bad copy of a backup. */
-function mayHaveLaterWrites(inspection: Inspection, revision: number): boolean {
+function mayHaveLaterWrites(inspection: Cluster, revision: number): boolean {
   return reachableNodes(inspection).some(
     ({ state }) => state?.remains?.log !== undefined || (state?.remains?.database?.revision ?? 0) > revision,
   );
 }
 
 /** Starts with the backups that decide the choice, and counts those that aren't listed. */
-function describeAll(inspection: Inspection): string[] {
+function describeAll(inspection: Cluster): string[] {
   const { backups, choice } = surveyOf(inspection);
   const nodes = inspection.foundBackups?.nodes ?? [];
   const decisive = choice

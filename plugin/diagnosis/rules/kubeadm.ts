@@ -1,14 +1,13 @@
 /** While kubeadm works on a node, its components are expected to come and go. */
 import { quotedCommand } from '../../../core/shell.ts';
-import { deriveClusterFacts, reachableNodes } from '../../cluster/facts.ts';
-import type { Inspection } from '../../cluster/inspection.ts';
+import { reachableNodes, type Cluster } from '../../cluster/cluster.ts';
 import { formatAge } from '../../report/units.ts';
 import type { Finding, Rule } from '../finding.ts';
 
 /** kubeadm waits at most five minutes for each of four components. After that, it may be sitting at a prompt. */
 const stuckAfterSeconds = 30 * 60;
 
-function kubeadmRuns(inspection: Inspection) {
+function kubeadmRuns(inspection: Cluster) {
   return reachableNodes(inspection).flatMap(({ name: node, details, state }) => {
     const run = details.kubeadm ?? state?.kubeadm;
     return run === undefined ? [] : { ...run, node, isStuck: run.ageSeconds > stuckAfterSeconds };
@@ -41,12 +40,12 @@ const ofCluster =
   /^(?:quorum-|endpoint-|writes-unconfirmed|kubernetes-|no-leader|reads-unconfirmed|peers-unreachable|member-lists-differ|even-number|kubeconfig-server-down|kubelet-silent|lease-expired|salvageable|backups-found)/;
 
 /** Whether a finding may only describe a step of kubeadm's work. */
-export function isCausedByKubeadm({ rule, where }: Finding, inspection: Inspection): boolean {
+export function isCausedByKubeadm({ rule, where }: Finding, inspection: Cluster): boolean {
   const busy = kubeadmRuns(inspection).flatMap(({ node, isStuck }) => (isStuck ? [] : node));
   if (busy.length === 0 || independent.test(rule)) return false;
   if (rule === 'restore-refused') return true;
   if (!ofCluster.test(rule)) return where.length > 0 && where.every((node) => busy.includes(node));
-  const { members, quorum } = deriveClusterFacts(inspection);
+  const { members, quorum } = inspection;
   const down =
     members.length > 0
       ? members.filter(({ status }) => status === undefined).map(({ node }) => node ?? '')

@@ -1,4 +1,4 @@
-import { reachableNodes } from '../../cluster/facts.ts';
+import { reachableNodes } from '../../cluster/cluster.ts';
 import type { Rule } from '../finding.ts';
 import { repairStep } from '../../repairs/repair.ts';
 

@@ -1,7 +1,7 @@
 /** Rules for static pod manifests. */
 import { posix } from 'node:path';
 import { quotedCommand } from '../../../core/shell.ts';
-import { reachableNodes, deriveClusterFacts } from '../../cluster/facts.ts';
+import { reachableNodes } from '../../cluster/cluster.ts';
 import type { Rule, Findings } from '../finding.ts';
 import type { Remedy } from '../remedy.ts';
 import { repairStep } from '../../repairs/repair.ts';
@@ -53,9 +53,11 @@ export const strayManifestCopyRule: Rule = (inspection) =>
   });
 
 export const unreadableManifestRule: Rule = (inspection) =>
-  reachableNodes(inspection).flatMap(({ name, chain, details: { manifests } }): Findings =>
+  reachableNodes(inspection).flatMap(({ name, controlPlane, details: { manifests } }): Findings =>
     // A component's own manifest has a finding of its own.
-    (manifests?.unreadable ?? []).every((text) => chain?.components.some(({ source }) => text.includes(`${source}:`)))
+    (manifests?.unreadable ?? []).every((text) =>
+      controlPlane?.components.some(({ source }) => text.includes(`${source}:`)),
+    )
       ? []
       : {
           severity: 'warning',
@@ -73,9 +75,8 @@ export const unreadableManifestRule: Rule = (inspection) =>
  * then serve.
  */
 export const wouldStartNewClusterRule: Rule = (inspection) => {
-  const facts = deriveClusterFacts(inspection);
   // Applies only if we know that there are other members.
-  if (facts.members.length < 2) return [];
+  if (inspection.members.length < 2) return [];
   const alone = reachableNodes(inspection).filter(({ details: { etcd } }) => {
     const { cluster, state } = etcd?.initial ?? {};
     return cluster !== undefined && state !== 'existing' && cluster.split(',').length === 1;
@@ -88,7 +89,7 @@ export const wouldStartNewClusterRule: Rule = (inspection) => {
   });
   const where = alone.map(({ name }) => name);
   return {
-    severity: imminent.length > 0 ? 'critical' : facts.quorum === 'kept' ? 'info' : 'warning',
+    severity: imminent.length > 0 ? 'critical' : inspection.quorum === 'kept' ? 'info' : 'warning',
     rule: 'initial-cluster-alone',
     what:
       imminent.length > 0

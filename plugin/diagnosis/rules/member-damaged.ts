@@ -1,5 +1,5 @@
 /** A member whose database failed the page check. Its etcd looks healthy until it reads the bad page. */
-import { deriveClusterFacts, snapshotSourceNodes } from '../../cluster/facts.ts';
+import { snapshotSourceNodes } from '../../cluster/cluster.ts';
 import { repairStep } from '../../repairs/repair.ts';
 import type { Findings, Rule } from '../finding.ts';
 import { safetySnapshotAdvice } from '../first-steps.ts';
@@ -8,10 +8,9 @@ export const memberDamagedRule: Rule = (inspection) =>
   inspection.nodes.flatMap(({ name, backups }): Findings => {
     if (backups?.damage === undefined) return [];
     const { foundAt, why } = backups.damage;
-    const facts = deriveClusterFacts(inspection);
     const damaged = inspection.nodes.filter((node) => node.backups?.damage !== undefined).map((node) => node.name);
-    const isSoundLeft = facts.members.some(({ node, learner }) => !learner && !damaged.includes(node ?? ''));
-    const sound = snapshotSourceNodes(facts).filter((node) => !damaged.includes(node));
+    const isSoundLeft = inspection.members.some(({ node, learner }) => !learner && !damaged.includes(node ?? ''));
+    const sound = snapshotSourceNodes(inspection).filter((node) => !damaged.includes(node));
     const finding = {
       severity: 'critical',
       rule: 'member-damaged',
@@ -20,7 +19,7 @@ export const memberDamagedRule: Rule = (inspection) =>
     const evidence = [`found at ${foundAt}: ${why}`, 'etcd may crash or return wrong data when it reads that page'];
     const disk = { on: name, note: 'check the disk', run: 'journalctl -k -p err' };
     // Without a member list we can't tell whether a restore is needed. The quorum findings give that advice.
-    if (facts.answering.length === 0) return { ...finding, where: [name], evidence, commands: [disk] };
+    if (inspection.answering.length === 0) return { ...finding, where: [name], evidence, commands: [disk] };
     return {
       ...finding,
       where: [name],

@@ -1,18 +1,15 @@
 /** Rules for single members while the cluster has quorum. Without quorum, quorum-lost.ts reports them in one finding. */
 import type { Advice } from '../../../core/advice.ts';
-import { Failure } from '../../../core/failure.ts';
 import { etcdAuthHint, authRequiredText } from '../../../core/protocol/wants-user.ts';
 import { canAddMemberWithVotersDown, quorumSize } from '../../../core/quorum.ts';
 import {
-  deriveClusterFacts,
   memberDisplayName,
   faultToleranceText,
   reachableNodes,
   snapshotSourceNodes,
-  type ClusterFacts,
   type MemberObservation,
-} from '../../cluster/facts.ts';
-import type { Inspection } from '../../cluster/inspection.ts';
+  type Cluster,
+} from '../../cluster/cluster.ts';
 import { guessSshDestination } from '../../connect/ssh/guess-destinations.ts';
 import { repairStep } from '../../repairs/repair.ts';
 import { evenMemberCountWarning } from '../../report/even-count.ts';
@@ -26,28 +23,29 @@ import { unexplainedExitLines } from './control-plane/links.ts';
 
 /** A member that has run before but doesn't respond. */
 export const memberDownRule: Rule = (inspection) => {
-  const facts = deriveClusterFacts(inspection);
   // If the quorum has lost its data, the member that is down may be the right one.
-  if (facts.quorum !== 'kept' || findPreviousClusterEvidence(inspection).length > 0) return [];
+  if (inspection.quorum !== 'kept' || findPreviousClusterEvidence(inspection).length > 0) return [];
   // A member that formed its own cluster gets a separate finding.
-  const apart = new Set(facts.view.verdict === 'found' ? facts.view.others.flatMap(({ nodes }) => nodes) : []);
-  return facts.members
+  const apart = new Set(
+    inspection.view.verdict === 'found' ? inspection.view.others.flatMap(({ nodes }) => nodes) : [],
+  );
+  return inspection.members
     .filter(({ started, status, node }) => started && status === undefined && !apart.has(node ?? ''))
-    .map((member) => ofMember(member, inspection, facts));
+    .map((member) => ofMember(member, inspection));
 };
 
-function ofMember(member: MemberObservation, inspection: Inspection, facts: ClusterFacts): Finding {
+function ofMember(member: MemberObservation, inspection: Cluster): Finding {
   const name = memberDisplayName(member);
   const node = inspection.nodes.find((each) => each.name === member.node);
-  const mayLose = facts.voting - facts.needed;
+  const mayLose = inspection.voting - inspection.needed;
   const common = {
     severity: mayLose <= 0 && !member.learner ? ('critical' as const) : ('warning' as const),
     rule: 'member-down',
     where: member.node === undefined ? [] : [member.node],
   };
-  const quorum = faultToleranceText(facts);
+  const quorum = faultToleranceText(inspection);
   // If one more failure would lose quorum, save a snapshot first.
-  const first = mayLose <= 0 ? safetySnapshotAdvice(snapshotSourceNodes(facts).slice(0, 1)) : [];
+  const first = mayLose <= 0 ? safetySnapshotAdvice(snapshotSourceNodes(inspection).slice(0, 1)) : [];
   if (node === undefined)
     return {
       ...common,
@@ -59,18 +57,19 @@ function ofMember(member: MemberObservation, inspection: Inspection, facts: Clus
         { when: 'if it is gone for good', ...repairStep({ kind: 'remove', member: member.id }) },
       ],
     };
-  if (node.details instanceof Failure && node.details.reason === 'no-pod')
+  const why = node.unread.details;
+  if (why?.reason === 'no-pod')
     return {
       ...common,
       what: `etcd on ${name} does not answer, and no pod starts there to find out why`,
-      evidence: [node.details.message, "the machine may be up: a kubelet often depends on its own node's etcd", quorum],
+      evidence: [why.message, "the machine may be up: a kubelet often depends on its own node's etcd", quorum],
       commands: [...first, { args: ['doctor', '--ssh', guessSshDestinations(inspection.nodes)] }],
     };
-  if (node.details instanceof Failure)
+  if (node.details === undefined)
     return {
       ...common,
       what: `${name} does not answer: neither etcd nor the agent`,
-      evidence: [node.details.message, quorum],
+      evidence: [...(why === undefined ? [] : [why.message]), quorum],
       commands: [
         ...first,
         ...powerOnAdvice([name], inspection),
@@ -89,7 +88,7 @@ function ofMember(member: MemberObservation, inspection: Inspection, facts: Clus
   const stopped = diagnoseDownMember({ ...node, details: node.details }, inspection);
   const own = node.details.member;
   // The node reuses the name or address of a dead member, and runs a healthy member itself.
-  if (stopped === undefined && own !== undefined && facts.main?.nodes.includes(node.name) === true)
+  if (stopped === undefined && own !== undefined && inspection.main?.nodes.includes(node.name) === true)
     return {
       ...common,
       what: `member ${member.id} does not answer, and ${name} now runs a different member`,
@@ -104,7 +103,7 @@ function ofMember(member: MemberObservation, inspection: Inspection, facts: Clus
       ...common,
       what: `etcd on ${name} is no longer a member of this cluster`,
       evidence: [
-        `it is in a cluster of its own, ${own?.etcdClusterId ?? ''}; the others are in ${facts.main?.clusterId ?? ''}`,
+        `it is in a cluster of its own, ${own?.etcdClusterId ?? ''}; the others are in ${inspection.main?.clusterId ?? ''}`,
         quorum,
       ],
       commands: [...first, repairStep({ kind: 'rejoin', node: name })],
@@ -124,7 +123,7 @@ function ofMember(member: MemberObservation, inspection: Inspection, facts: Clus
     evidence: [...(stopped.cause === 'stopped' ? unexplainedExitLines(node.name, inspection) : []), quorum],
     commands: [
       ...first,
-      ...othersFirst(member, stopped, facts),
+      ...othersFirst(member, stopped, inspection),
       ...stopped.repairs,
       ...(stopped.cause === 'waiting'
         ? [{ when: 'if it keeps waiting although the network is sound', ...repairStep({ kind: 'rejoin', node: name }) }]
@@ -134,17 +133,14 @@ function ofMember(member: MemberObservation, inspection: Inspection, facts: Clus
 }
 
 /** Whether another node's agent tried to reach the member and failed. */
-function wasAsked({ id }: MemberObservation, inspection: Inspection): boolean {
+function wasAsked({ id }: MemberObservation, inspection: Cluster): boolean {
   return reachableNodes(inspection).some(
-    ({ seen }) =>
-      seen !== undefined &&
-      !(seen instanceof Failure) &&
-      seen.members.some((member) => member.id === id && member.error !== undefined),
+    ({ memberList }) => memberList?.members.some((member) => member.id === id && member.error !== undefined) === true,
   );
 }
 
 /** A rejoin adds a new member, which most etcd versions refuse while another voter is down. */
-function othersFirst(member: MemberObservation, { cause }: StoppedMember, { members }: ClusterFacts): Advice[] {
+function othersFirst(member: MemberObservation, { cause }: StoppedMember, { members }: Cluster): Advice[] {
   const others = members.filter((other) => other !== member);
   const voters = others.filter(({ learner }) => !learner);
   const there = voters.flatMap(({ status }) => status?.version ?? []);
@@ -156,8 +152,7 @@ function othersFirst(member: MemberObservation, { cause }: StoppedMember, { memb
 
 /** A member that was added but never started, as left by a failed join. */
 export const neverStartedRule: Rule = (inspection) => {
-  const facts = deriveClusterFacts(inspection);
-  return facts.members
+  return inspection.members
     .filter(({ started }) => !started)
     .map((member) => ({
       severity: member.learner ? ('warning' as const) : ('critical' as const),
@@ -168,7 +163,7 @@ export const neverStartedRule: Rule = (inspection) => {
       where: [],
       evidence: [
         `member ${member.id} at ${member.peerUrls.join(', ')}, unnamed: a failed join leaves one behind`,
-        ...(member.learner ? [] : [`${facts.voting} of ${facts.voters} vote, ${facts.needed} needed`]),
+        ...(member.learner ? [] : [`${inspection.voting} of ${inspection.voters} vote, ${inspection.needed} needed`]),
       ],
       commands: [
         { when: 'unless this member is still being added', ...repairStep({ kind: 'remove', member: member.id }) },
@@ -178,8 +173,8 @@ export const neverStartedRule: Rule = (inspection) => {
 
 /** A running learner that needs to be promoted. */
 export const stillLearnerRule: Rule = (inspection) =>
-  deriveClusterFacts(inspection)
-    .members.filter(({ learner, status }) => learner && status !== undefined)
+  inspection.members
+    .filter(({ learner, status }) => learner && status !== undefined)
     .map((member) => ({
       severity: 'warning',
       rule: 'learner',
@@ -196,7 +191,7 @@ export const stillLearnerRule: Rule = (inspection) =>
 
 /** An even number of voters adds a member that can fail, but no fault tolerance. */
 export const evenVoterCountRule: Rule = (inspection) => {
-  const { voters, main } = deriveClusterFacts(inspection);
+  const { voters, main } = inspection;
   if (main === undefined || main.nodes.length === 0 || voters % 2 === 1) return [];
   const isExternal = reachableNodes(inspection).some(({ details }) => details.noEtcd?.reason === 'etcd-external');
   return {
@@ -216,8 +211,7 @@ export const evenVoterCountRule: Rule = (inspection) => {
 
 /** etcd's authentication rejects the agents. The setting is cluster-wide, so there is one finding. */
 export const authRequiredRule: Rule = (inspection) => {
-  const facts = deriveClusterFacts(inspection);
-  const refusing = facts.members.flatMap((member) =>
+  const refusing = inspection.members.flatMap((member) =>
     member.status?.wantsUser === undefined ? [] : [{ name: memberDisplayName(member), words: member.status.wantsUser }],
   );
   const refused = reachableNodes(inspection).flatMap(({ name, details: { silent } }) =>

@@ -4,13 +4,7 @@ import { staleAdvertisedUrls, listensAsAdvertised } from '../../../core/cluster-
 import { etcdVersionHasBehavior } from '../../../core/etcd-versions.ts';
 import { correctSettingAdvice, rejectedSettingError } from '../../../core/protocol/rejected-settings.ts';
 import { hostAndPort, hostOf, isLoopback } from '../../../core/url.ts';
-import {
-  reachableNodes,
-  deriveClusterFacts,
-  memberDisplayName,
-  type ReachableNode,
-  type ClusterFacts,
-} from '../../cluster/facts.ts';
+import { reachableNodes, memberDisplayName, type ReachableNode, type Cluster } from '../../cluster/cluster.ts';
 import { repairStep } from '../../repairs/repair.ts';
 import type { Rule, Findings } from '../finding.ts';
 import { findPreviousClusterEvidence } from '../older-cluster.ts';
@@ -20,7 +14,7 @@ import { checkUnknownPeersAdvice, unknownPeersOf } from '../unknown-peers.ts';
  * Members disagree on the member list: one is stale, or a removal reached only one of etcd's two stores (etcd#20967).
  */
 export const memberListsDifferRule: Rule = (inspection) => {
-  const { main, answering } = deriveClusterFacts(inspection);
+  const { main, answering } = inspection;
   const told = answering.filter(({ details }) => (details.member?.members.length ?? 0) > 0);
   const lists = told.map(({ name, details }) => ({
     name,
@@ -52,8 +46,8 @@ export const memberListsDifferRule: Rule = (inspection) => {
 
 /** A running member that isn't on any node known to Kubernetes. It votes, but nothing manages it. */
 export const memberWithoutNodeRule: Rule = (inspection) =>
-  deriveClusterFacts(inspection)
-    .members.filter(({ node, started, status }) => node === undefined && started && status !== undefined)
+  inspection.members
+    .filter(({ node, started, status }) => node === undefined && started && status !== undefined)
     .map((member) => ({
       severity: 'warning',
       rule: 'member-on-no-node',
@@ -73,12 +67,11 @@ export const memberWithoutNodeRule: Rule = (inspection) =>
 
 /** A control-plane node that should have a member but isn't in the member list. */
 export const nodeWithoutMemberRule: Rule = (inspection) => {
-  const facts = deriveClusterFacts(inspection);
   // Joining a cluster that has lost its data would only spread the loss.
-  if (facts.main === undefined || findPreviousClusterEvidence(inspection).length > 0) return [];
+  if (inspection.main === undefined || findPreviousClusterEvidence(inspection).length > 0) return [];
   return reachableNodes(inspection).flatMap(({ name, details }): Findings => {
     const { member, etcd, noEtcd, fencedBy } = details;
-    const isMember = facts.members.some(({ node }) => node === name);
+    const isMember = inspection.members.some(({ node }) => node === name);
     // Fenced nodes and members of another cluster get their own findings. An external etcd isn't on these nodes.
     if (isMember || member !== undefined || fencedBy !== undefined) return [];
     // The node may run etcd in a way that we couldn't parse.
@@ -94,7 +87,7 @@ export const nodeWithoutMemberRule: Rule = (inspection) => {
           ? (noEtcd?.what ?? '')
           : `${etcd.source} runs etcd as ${etcd.name}, which is in no member list`,
         ...(error === undefined ? [] : [`etcd exits: "${error}"`]),
-        `members: ${facts.members.map(memberDisplayName).join(', ')}`,
+        `members: ${inspection.members.map(memberDisplayName).join(', ')}`,
       ],
       commands: [
         ...(error === undefined ? [] : [correctSettingAdvice(name, etcd)]),
@@ -106,13 +99,12 @@ export const nodeWithoutMemberRule: Rule = (inspection) => {
 
 /** Compares a member's listed peer URLs with those in its manifest. */
 export const peerUrlMismatchRule: Rule = (inspection) => {
-  const facts = deriveClusterFacts(inspection);
-  return facts.answering.flatMap(({ name, details: { etcd, member } }): Findings => {
-    const listed = facts.members.find(({ id }) => id === member?.memberId);
+  return inspection.answering.flatMap(({ name, details: { etcd, member } }): Findings => {
+    const listed = inspection.members.find(({ id }) => id === member?.memberId);
     if (etcd === undefined || listed === undefined) return [];
     const wanted = etcd.peerUrls.toSorted().join(', ');
     const known = listed.peerUrls.toSorted().join(', ');
-    if (wanted === known || staleAdvertisedUrls(name, facts.view) !== undefined) return [];
+    if (wanted === known || staleAdvertisedUrls(name, inspection.view) !== undefined) return [];
     return {
       severity: 'warning',
       rule: 'peer-urls-differ',
@@ -120,7 +112,7 @@ export const peerUrlMismatchRule: Rule = (inspection) => {
       where: [name],
       evidence: [`listed: ${known}`, `${etcd.source}: ${wanted}`],
       commands: [{ args: ['logs', name] }, repairStep({ kind: 'readdress' })],
-      remedies: listensAsAdvertised(name, facts.view) ? [{ kind: 'readdress' }] : [],
+      remedies: listensAsAdvertised(name, inspection.view) ? [{ kind: 'readdress' }] : [],
     };
   });
 };
@@ -130,8 +122,7 @@ export const peerUrlMismatchRule: Rule = (inspection) => {
  * contact them if it lost its data.
  */
 export const initialClusterStaleRule: Rule = (inspection) => {
-  const facts = deriveClusterFacts(inspection);
-  if (facts.main === undefined || facts.quorum !== 'kept') return [];
+  if (inspection.main === undefined || inspection.quorum !== 'kept') return [];
   // A member whose node still exists may return. Other rules cover that node.
   const stale = reachableNodes(inspection).flatMap((node) => {
     const [{ name }, { etcd, openOperation }] = [node, node.details];
@@ -141,8 +132,8 @@ export const initialClusterStaleRule: Rule = (inspection) => {
   if (stale.length === 0) return [];
   // Members that were left out of a repair by hand aren't fenced, and may come back as a second cluster.
   const mayReturn =
-    facts.main.copies.some(({ log }) => log?.forcedAt !== undefined || log?.origin === 'restored') &&
-    stale.some(({ gone }) => gone.length >= facts.voters);
+    inspection.main.copies.some(({ log }) => log?.forcedAt !== undefined || log?.origin === 'restored') &&
+    stale.some(({ gone }) => gone.length >= inspection.voters);
   const which = mayReturn ? 'that a restore or --force-new-cluster has left out' : 'that no longer exist';
   const edit = 'remove those members from --initial-cluster at a quiet time, because the edit restarts etcd';
   return {
@@ -152,7 +143,7 @@ export const initialClusterStaleRule: Rule = (inspection) => {
     where: stale.map(({ name }) => name),
     evidence: [
       ...stale.map(({ name, gone, source }) => `${name}: ${gone.join(', ')} in --initial-cluster of ${source}`),
-      `members: ${facts.members.map(({ name, id }) => name || id).join(', ')}; etcd reads --initial-cluster only when it starts without data`,
+      `members: ${inspection.members.map(({ name, id }) => name || id).join(', ')}; etcd reads --initial-cluster only when it starts without data`,
     ],
     commands: mayReturn
       ? [...checkUnknownPeersAdvice(inspection), { when: 'if they are gone for good', note: edit }]
@@ -165,10 +156,11 @@ export const initialClusterStaleRule: Rule = (inspection) => {
  * remaining endpoints are gone.
  */
 export const staleEtcdServersRule: Rule = (inspection) => {
-  const facts = deriveClusterFacts(inspection);
   // A member list from the disks has no client URLs.
-  if (facts.answering.length === 0) return [];
-  const known = new Set([...facts.members.flatMap(({ clientUrls }) => clientUrls), ...ownUrls(facts)].map(hostAndPort));
+  if (inspection.answering.length === 0) return [];
+  const known = new Set(
+    [...inspection.members.flatMap(({ clientUrls }) => clientUrls), ...ownUrls(inspection)].map(hostAndPort),
+  );
   return reachableNodes(inspection).flatMap(({ name, details }): Findings => {
     const servers = details.apiServer?.etcdServers ?? [];
     const gone = servers.filter((url) => isAddress(url) && !isLoopback(url) && !known.has(hostAndPort(url)));
@@ -191,7 +183,7 @@ export const staleEtcdServersRule: Rule = (inspection) => {
   });
 };
 
-function ownUrls({ answering }: ClusterFacts): string[] {
+function ownUrls({ answering }: Cluster): string[] {
   return answering.flatMap(({ details: { etcd } }: ReachableNode) =>
     etcd === undefined ? [] : [etcd.clientUrl, ...etcd.advertisedClientUrls],
   );

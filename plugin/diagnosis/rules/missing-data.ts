@@ -9,7 +9,7 @@ import {
 } from '../../../core/cluster-view/hazards.ts';
 import { formatNodeFileUrl } from '../../../core/protocol/found-backups.ts';
 import { quotedCommand } from '../../../core/shell.ts';
-import { type ReachableNode, snapshotSourceNodes, reachableNodes, deriveClusterFacts } from '../../cluster/facts.ts';
+import { type ReachableNode, snapshotSourceNodes, reachableNodes, whyFailed } from '../../cluster/cluster.ts';
 import type { Rule, Findings } from '../finding.ts';
 import { safetySnapshotAdvice, deadNodeArguments } from '../first-steps.ts';
 import { keepCopyAdvice, findMovedMemberDirectories } from '../keep-copy.ts';
@@ -64,10 +64,9 @@ export const mountMissingRule: Rule = (inspection) => {
           },
         ];
       }),
-      ...(deriveClusterFacts(inspection).quorum === 'kept' && findPreviousClusterEvidence(inspection).length === 0
-        ? where
-        : []
-      ).map((node) => ({ when: 'if the disk is lost', ...repairStep({ kind: 'rejoin', node }) })),
+      ...(inspection.quorum === 'kept' && findPreviousClusterEvidence(inspection).length === 0 ? where : []).map(
+        (node) => ({ when: 'if the disk is lost', ...repairStep({ kind: 'rejoin', node }) }),
+      ),
     ],
   };
 };
@@ -75,7 +74,7 @@ export const mountMissingRule: Rule = (inspection) => {
 export const clusterStartedEmptyRule: Rule = (inspection) => {
   const [young, signs] = [findDataOfNewCluster(inspection), findPreviousClusterEvidence(inspection)];
   if (young === undefined || signs.length === 0) return [];
-  const { answering, members } = deriveClusterFacts(inspection);
+  const { answering, members } = inspection;
   const where = answering.map(({ name }) => name);
   const ways = signs.flatMap(({ wayBack }) => wayBack ?? []);
   const [best] = ways;
@@ -125,7 +124,7 @@ export const clusterStartedEmptyRule: Rule = (inspection) => {
 
 /** A quorum was restored or reset to older data. That may have been on purpose, so there is no remedy. */
 export const memberAheadOfClusterRule: Rule = (inspection) => {
-  const { view, quorum } = deriveClusterFacts(inspection);
+  const { view, quorum } = inspection;
   if (quorum !== 'kept' || findPreviousClusterEvidence(inspection).length > 0) return [];
   const ahead = listMemberDataCopies(view)
     .flatMap(({ node }) => writesMissingFromCluster(node, view) ?? [])
@@ -143,7 +142,7 @@ export const memberAheadOfClusterRule: Rule = (inspection) => {
       'possible causes: only some nodes were restored, disks were reverted to an older state, or --force-new-cluster was used',
     ],
     commands: [
-      ...safetySnapshotAdvice(snapshotSourceNodes(deriveClusterFacts(inspection)).slice(0, 1)),
+      ...safetySnapshotAdvice(snapshotSourceNodes(inspection).slice(0, 1)),
       ...keepCopyAdvice(best.copy, inspection),
       ...where.map((node) => ({
         when: "if you want only the running cluster's data",
@@ -154,7 +153,7 @@ export const memberAheadOfClusterRule: Rule = (inspection) => {
 };
 
 export const movedMemberDirectoryRule: Rule = (inspection) => {
-  const { view, quorum } = deriveClusterFacts(inspection);
+  const { view, quorum } = inspection;
   if (quorum !== 'kept' || findPreviousClusterEvidence(inspection).length > 0) return [];
   const served = dataOfServingMembers(view);
   const copies = findMovedMemberDirectories(inspection).filter(
@@ -189,7 +188,7 @@ export const movedMemberDirectoryRule: Rule = (inspection) => {
 
 /** The cluster has gone back in time under its old ID, as when all its disks are reset. */
 export const clusterOlderThanBackupRule: Rule = (inspection) => {
-  const [served] = dataOfServingMembers(deriveClusterFacts(inspection).view);
+  const [served] = dataOfServingMembers(inspection.view);
   const backup = backupAheadOf(served, inspection);
   if (served === undefined || backup === undefined || findPreviousClusterEvidence(inspection).length > 0) return [];
   return {
@@ -208,15 +207,16 @@ export const clusterOlderThanBackupRule: Rule = (inspection) => {
 
 /** Without a node's data the rules above are blind, so "no problems" would be a guess. */
 export const dataNotInspectedRule: Rule = (inspection) =>
-  reachableNodes(inspection).flatMap(({ name, details, noData }): Findings =>
-    noData === undefined || details.etcd === undefined
-      ? []
-      : {
-          severity: 'warning',
-          rule: 'data-unread',
-          what: `the data on ${name} could not be checked`,
-          where: [name],
-          evidence: [noData.message],
-          commands: [{ note: 'the node may be busy, so check again', args: ['doctor'] }],
-        },
-  );
+  reachableNodes(inspection).flatMap((node): Findings => {
+    const { name, details } = node;
+    const why = whyFailed(node, 'data');
+    if (why === undefined || details.etcd === undefined) return [];
+    return {
+      severity: 'warning',
+      rule: 'data-unread',
+      what: `the data on ${name} could not be checked`,
+      where: [name],
+      evidence: [why.message],
+      commands: [{ note: 'the node may be busy, so check again', args: ['doctor'] }],
+    };
+  });

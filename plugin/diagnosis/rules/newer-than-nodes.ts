@@ -1,7 +1,7 @@
 /** The rule for a cluster that may have replaced an older one without leaving any other sign. */
 import { isEmptyCopy } from '../../../core/cluster-view/compare-data.ts';
 import { dataOfServingMembers } from '../../../core/cluster-view/hazards.ts';
-import { deriveClusterFacts, reachableNodes } from '../../cluster/facts.ts';
+import { reachableNodes } from '../../cluster/cluster.ts';
 import { formatAge } from '../../report/units.ts';
 import type { Rule } from '../finding.ts';
 import { deadNodeArguments } from '../first-steps.ts';
@@ -16,7 +16,7 @@ const recentMs = 7 * dayMs;
  * than those was probably started on an emptied disk. It may also have been set up slowly, so this is only a warning.
  */
 export const clusterNewerThanNodesRule: Rule = (inspection) => {
-  const { view, quorum } = deriveClusterFacts(inspection);
+  const { view, quorum } = inspection;
   const served = dataOfServingMembers(view);
   if (quorum !== 'kept' || served.length === 0 || findPreviousClusterEvidence(inspection).length > 0) return [];
   const { nowMs } = inspection;

@@ -6,7 +6,8 @@ import type { Rule } from '../finding.ts';
  * A single unreadable object makes every list of its resource fail. There is no automatic remedy: only a person can
  * decide to delete it.
  */
-export const objectsUnreadableRule: Rule = ({ unreadable }) => {
+export const objectsUnreadableRule: Rule = ({ nodes }) => {
+  const [unreadable] = nodes.flatMap(({ unreadableObjects }) => unreadableObjects ?? []);
   if (unreadable === undefined || unreadable.count === 0) return [];
   const { objects, count, isComplete } = unreadable;
   const resources = [...new Set(objects.map(({ resource }) => resource))].join(', ');

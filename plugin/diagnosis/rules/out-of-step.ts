@@ -1,8 +1,7 @@
 /** Rules for members that answer, but don't keep step with the others. */
-import { Failure } from '../../../core/failure.ts';
 import { parseAlarm } from '../../../core/protocol/alarm-text.ts';
 import { quotedCommand } from '../../../core/shell.ts';
-import { deriveClusterFacts, memberDisplayName, faultToleranceText, reachableNodes } from '../../cluster/facts.ts';
+import { memberDisplayName, faultToleranceText, reachableNodes } from '../../cluster/cluster.ts';
 import { stuckMembers } from '../../cluster/lag.ts';
 import { repairStep } from '../../repairs/repair.ts';
 import type { Rule, Findings } from '../finding.ts';
@@ -10,14 +9,13 @@ import { rejoinIfStuckAdvice, votersDownAdvice } from '../first-steps.ts';
 
 /** Members that respond to the agent on their node, but not to other nodes. */
 export const memberIsolatedRule: Rule = (inspection) => {
-  const facts = deriveClusterFacts(inspection);
-  return facts.members.flatMap((member): Findings => {
+  return inspection.members.flatMap((member): Findings => {
     // A member that formed its own cluster isn't a network problem.
-    const own = facts.answering.find(({ details }) => details.member?.memberId === member.id);
+    const own = inspection.answering.find(({ details }) => details.member?.memberId === member.id);
     if (own === undefined) return [];
-    const blind = reachableNodes(inspection).flatMap(({ name, seen }) => {
-      if (name === own.name || seen === undefined || seen instanceof Failure) return [];
-      const error = seen.members.find(({ id }) => id === member.id)?.error;
+    const blind = reachableNodes(inspection).flatMap(({ name, memberList }) => {
+      if (name === own.name || memberList === undefined) return [];
+      const error = memberList.members.find(({ id }) => id === member.id)?.error;
       return error === undefined ? [] : [{ name, error }];
     });
     if (blind.length === 0) return [];
@@ -41,10 +39,9 @@ export const memberIsolatedRule: Rule = (inspection) => {
 
 /** A follower that responds but never catches up with the leader. */
 export const memberLaggingRule: Rule = (inspection) => {
-  const facts = deriveClusterFacts(inspection);
-  if (facts.quorum !== 'kept') return [];
+  if (inspection.quorum !== 'kept') return [];
   return stuckMembers(inspection).flatMap(({ id, entries, entriesLater }): Findings => {
-    const member = facts.members.find((each) => each.id === id);
+    const member = inspection.members.find((each) => each.id === id);
     if (member?.node === undefined) return [];
     return {
       severity: 'warning',
@@ -53,19 +50,18 @@ export const memberLaggingRule: Rule = (inspection) => {
       where: [member.node],
       evidence: [
         `${entries} log entries behind the leader, and ${entriesLater} some seconds later; the leader is not sending it a snapshot to catch up`,
-        faultToleranceText(facts),
+        faultToleranceText(inspection),
       ],
-      commands: [...votersDownAdvice(facts.members), repairStep({ kind: 'rejoin', node: member.node })],
+      commands: [...votersDownAdvice(inspection.members), repairStep({ kind: 'rejoin', node: member.node })],
     };
   });
 };
 
 /** A member that responds but can't serve linearizable reads: its disk is stuck, or its peers can't hear it. */
 export const linearizableReadsFailRule: Rule = (inspection) => {
-  const facts = deriveClusterFacts(inspection);
-  if (facts.quorum !== 'kept') return [];
+  if (inspection.quorum !== 'kept') return [];
   const behind = new Set(stuckMembers(inspection).map(({ id }) => id));
-  const stuck = facts.members.filter(
+  const stuck = inspection.members.filter(
     ({ id, learner, status }) =>
       !learner &&
       !behind.has(id) &&
@@ -87,7 +83,7 @@ export const linearizableReadsFailRule: Rule = (inspection) => {
     commands: [
       { note: 'a leader election may be in progress, so check again in a few seconds', args: ['doctor'] },
       ...where.map((node) => ({ args: ['logs', node] })),
-      ...rejoinIfStuckAdvice(where, facts),
+      ...rejoinIfStuckAdvice(where, inspection),
     ],
   };
 };

@@ -1,11 +1,11 @@
 /** Rules for the URLs at which the members reach each other. */
 import { unreachablePeerUrls, findNodeObservation, staleAdvertisedUrls } from '../../../core/cluster-view/hazards.ts';
-import { deriveClusterFacts, reachableNodes } from '../../cluster/facts.ts';
+import { reachableNodes } from '../../cluster/cluster.ts';
 import { fixAdvertisedUrlsAdvice } from '../../safety/peer-urls.ts';
 import type { Findings, Rule } from '../finding.ts';
 
 export const peersUnreachableRule: Rule = (inspection) => {
-  const { view, quorum } = deriveClusterFacts(inspection);
+  const { view, quorum } = inspection;
   const links = unreachablePeerUrls(view);
   const targets = [...new Map(links.map(({ to, probe }) => [to, probe]))].sort(([one], [other]) =>
     one.localeCompare(other),
@@ -37,7 +37,7 @@ export const peersUnreachableRule: Rule = (inspection) => {
 /** The member list is right and the flag is wrong, so `readdress` would break the cluster at its next restart. */
 export const advertisedUrlsStaleRule: Rule = (inspection) =>
   reachableNodes(inspection).flatMap(({ name, details: { etcd } }): Findings => {
-    const urls = staleAdvertisedUrls(name, deriveClusterFacts(inspection).view);
+    const urls = staleAdvertisedUrls(name, inspection.view);
     if (urls === undefined || etcd === undefined) return [];
     return {
       severity: 'warning',

@@ -3,8 +3,7 @@ import { listBackupRuns, newestScheduleRecords } from '../../../core/backup/asse
 import { isEncrypted } from '../../../core/backup/encoding.ts';
 import type { BackupState } from '../../../core/backup/node-state.ts';
 import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
-import { reachableNodes } from '../../cluster/facts.ts';
-import type { Inspection } from '../../cluster/inspection.ts';
+import { reachableNodes, type Cluster } from '../../cluster/cluster.ts';
 import { detectEtcdInstaller } from '../../distributions/servers.ts';
 import type { Rule, Findings } from '../finding.ts';
 
@@ -77,7 +76,7 @@ function incomplete(saving: readonly ScheduleRecord[], states: readonly BackupSt
  * Whether a schedule encrypts its backups, to either its own recipients or its store's. Undefined if no node reports
  * the store.
  */
-function encrypts({ encryptTo, store }: ScheduleRecord, { nodes }: Inspection): boolean | undefined {
+function encrypts({ encryptTo, store }: ScheduleRecord, { nodes }: Cluster): boolean | undefined {
   const known = nodes.flatMap(({ stores = [] }) => stores.filter(({ name }) => name === store));
   // A node that was down may have an outdated definition.
   const [newest] = known.toSorted((one, other) => other.version - one.version);

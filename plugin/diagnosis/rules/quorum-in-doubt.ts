@@ -2,9 +2,7 @@
 import { type Advice, withCondition } from '../../../core/advice.ts';
 import { unreachablePeerUrls } from '../../../core/cluster-view/hazards.ts';
 import { isClusterAmbiguous } from '../../../core/cluster-view/view.ts';
-import { Failure } from '../../../core/failure.ts';
-import { deriveClusterFacts, memberDisplayName, snapshotSourceNodes } from '../../cluster/facts.ts';
-import type { InspectedNode, Inspection } from '../../cluster/inspection.ts';
+import { memberDisplayName, snapshotSourceNodes, type InspectedNode, type Cluster } from '../../cluster/cluster.ts';
 import { isAgentMissing } from '../../connect/agent/link-failure.ts';
 import { guessSshDestination, guessSshDestinations } from '../../connect/ssh/guess-destinations.ts';
 import { repairStep } from '../../repairs/repair.ts';
@@ -23,28 +21,27 @@ import { canRestartWithData } from '../why-stopped.ts';
  * Enough members respond, but there is no leader. That points to the network or overload, and recovery wouldn't help.
  */
 export const noLeaderRule: Rule = (inspection) => {
-  const facts = deriveClusterFacts(inspection);
-  if (facts.quorum !== 'leaderless') return [];
-  const peers = [...new Set(facts.members.flatMap(({ peerUrls }) => peerUrls))].join(', ');
-  const silent = findUnresponsiveVoters(inspection, facts);
+  if (inspection.quorum !== 'leaderless') return [];
+  const peers = [...new Set(inspection.members.flatMap(({ peerUrls }) => peerUrls))].join(', ');
+  const silent = findUnresponsiveVoters(inspection);
   const isNetworkSound =
-    inspection.nodes.every(({ data }) => data !== undefined) && unreachablePeerUrls(facts.view).length === 0;
+    inspection.nodes.every(({ data }) => data !== undefined) && unreachablePeerUrls(inspection.view).length === 0;
   return {
     severity: 'critical',
     rule: 'no-leader',
-    what: `etcd cannot accept writes: ${facts.alive} of ${facts.voters} voting members answer, but too few know a leader`,
+    what: `etcd cannot accept writes: ${inspection.alive} of ${inspection.voters} voting members answer, but too few know a leader`,
     where: [],
     evidence: [
-      ...describeMembers(facts),
+      ...describeMembers(inspection),
       ...silent.map(({ node, text }) => `${node}: ${text}`),
       'they cannot reach each other at their peer URLs, or an election is in progress, which takes seconds',
       'no recovery or restore is needed: enough members are up, with their data',
     ],
     commands: [
-      ...safetySnapshotAdvice(snapshotSourceNodes(facts)),
+      ...safetySnapshotAdvice(snapshotSourceNodes(inspection)),
       { note: 'a leader election may be in progress, so check again in a few seconds', args: ['doctor'] },
       `on each control-plane node: can the others be reached? ${peers}`,
-      ...facts.answering.slice(0, 1).map(({ name }) => ({ args: ['logs', name] })),
+      ...inspection.answering.slice(0, 1).map(({ name }) => ({ args: ['logs', name] })),
       ...inspectAgain(silent, inspection),
       ...(isNetworkSound
         ? [{ when: 'if they still elect no leader after a minute', ...repairStep({ kind: 'recover' }) }]
@@ -58,10 +55,9 @@ export const noLeaderRule: Rule = (inspection) => {
  * the same as one behind a network partition.
  */
 export const noReachableQuorumRule: Rule = (inspection) => {
-  const facts = deriveClusterFacts(inspection);
-  if (facts.quorum !== 'unseen') return [];
-  const others = findUnresponsiveVoters(inspection, facts).filter(({ stopped }) => stopped?.cause !== 'waiting');
-  const here = facts.members
+  if (inspection.quorum !== 'unseen') return [];
+  const others = findUnresponsiveVoters(inspection).filter(({ stopped }) => stopped?.cause !== 'waiting');
+  const here = inspection.members
     .filter(({ status, standing }) => status !== undefined || standing === 'leaderless')
     .map(memberDisplayName);
   return {
@@ -70,24 +66,23 @@ export const noReachableQuorumRule: Rule = (inspection) => {
     what: `etcd cannot accept writes on ${here.join(', ')}; cannot tell whether ${others.map(({ node }) => node).join(', ')} ${others.length === 1 ? 'still has' : 'still have'} quorum`,
     where: others.map(({ node }) => node),
     evidence: [
-      `${facts.alive} of ${facts.voters} voting members answer, ${facts.needed} needed`,
-      ...describeMembers(facts),
+      `${inspection.alive} of ${inspection.voters} voting members answer, ${inspection.needed} needed`,
+      ...describeMembers(inspection),
       ...others.map(({ node, text }) => `${node}: ${text}`),
       ...apiServerEvidenceLines(inspection),
     ],
-    commands: [...safetySnapshotAdvice(snapshotSourceNodes(facts)), ...inspectAgain(others, inspection)],
+    commands: [...safetySnapshotAdvice(snapshotSourceNodes(inspection)), ...inspectAgain(others, inspection)],
   };
 };
 
 /** Quorum is unknown: too few agents respond, or they can't read how etcd is run. */
 export const quorumUnknownRule: Rule = (inspection) => {
-  const facts = deriveClusterFacts(inspection);
   // `ambiguousClusterRule` covers the case where the responding members may not be the real cluster.
-  if (facts.quorum !== 'unknown' || isClusterAmbiguous(facts.view)) return [];
+  if (inspection.quorum !== 'unknown' || isClusterAmbiguous(inspection.view)) return [];
   // `noAgentRunningRule` explains why nothing is known.
-  if (findNoAgentRunningProblems(inspection.nodes.map(({ details }) => details)).length > 0) return [];
-  const unknown = findUnresponsiveVoters(inspection, facts);
-  const elsewhere = facts.voters === 0;
+  if (findNoAgentRunningProblems(inspection.nodes.map(({ unread }) => unread.details)).length > 0) return [];
+  const unknown = findUnresponsiveVoters(inspection);
+  const elsewhere = inspection.voters === 0;
   return {
     severity: 'critical',
     rule: 'quorum-unknown',
@@ -109,15 +104,15 @@ export const quorumUnknownRule: Rule = (inspection) => {
 };
 
 /** Advice for a cluster of which no agent answers, or whose machines have neither etcd nor an API server. */
-function whenAllAreGone({ nodes }: Inspection): Advice[] | undefined {
+function whenAllAreGone({ nodes }: Cluster): Advice[] | undefined {
   const machines = guessSshDestinations(nodes);
   const rebuild = {
     note: 'set up the control plane from a backup',
     args: ['rebuild', '--snapshot', 'BACKUP', '--ssh', machines],
   };
-  if (nodes.every(({ details }) => details instanceof Failure))
+  if (nodes.every(({ details }) => details === undefined))
     return [
-      ...(nodes.some(({ details }) => isAgentMissing(details)) ? [{ args: ['install'] }] : []),
+      ...(nodes.some(({ unread }) => isAgentMissing(unread.details)) ? [{ args: ['install'] }] : []),
       'switch the machines on, or reconnect them, if they are off',
       {
         when: 'if they are up',
@@ -127,8 +122,7 @@ function whenAllAreGone({ nodes }: Inspection): Advice[] | undefined {
       withCondition('if they are lost or were reinstalled', rebuild),
     ];
   const isBare = ({ details }: InspectedNode) =>
-    !(details instanceof Failure) &&
-    details.noEtcd?.reason === 'etcd-not-found' &&
+    details?.noEtcd?.reason === 'etcd-not-found' &&
     details.apiServer === undefined &&
     (details.manifests?.unreadable ?? []).length === 0 &&
     details.openOperation === undefined &&
@@ -141,7 +135,7 @@ function whenAllAreGone({ nodes }: Inspection): Advice[] | undefined {
 }
 
 /** Advice that gathers more information without risking data. */
-function inspectAgain(nodes: readonly UnresponsiveVoter[], inspection: Inspection): Advice[] {
+function inspectAgain(nodes: readonly UnresponsiveVoter[], inspection: Cluster): Advice[] {
   const silent = nodes.filter(({ mayBeOff }) => mayBeOff).map(({ node }) => node);
   return [
     // Skip repairs that would set a member's data aside.

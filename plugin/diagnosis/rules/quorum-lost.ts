@@ -1,7 +1,6 @@
 /** The rule for a lost quorum, which decides whether to recover, restore or do neither. */
 import { withCondition, type AdviceStep, type Advice } from '../../../core/advice.ts';
-import { deriveClusterFacts, reachableNodes, snapshotSourceNodes } from '../../cluster/facts.ts';
-import type { Inspection } from '../../cluster/inspection.ts';
+import { reachableNodes, snapshotSourceNodes, type Cluster } from '../../cluster/cluster.ts';
 import { chooseSurvivor, intactDatabaseAdvice } from '../../cluster/survivors/choose-survivor.ts';
 import { repairStep, type Repair } from '../../repairs/repair.ts';
 import type { Finding, Rule } from '../finding.ts';
@@ -30,13 +29,12 @@ const mostQuotedLines = 5;
  * cluster from the best member, and restoring a snapshot. The last two are omitted while any member's state is unknown.
  */
 export const quorumLostRule: Rule = (inspection) => {
-  const facts = deriveClusterFacts(inspection);
-  if (facts.quorum !== 'lost') return [];
-  const lost = findUnresponsiveVoters(inspection, facts);
+  if (inspection.quorum !== 'lost') return [];
+  const lost = findUnresponsiveVoters(inspection);
   const dead = lost.filter(({ stopped }) => stopped === undefined).map(({ node }) => node);
   const repairable = lost.filter(({ stopped }) => stopped !== undefined && canRestartWithData(stopped.cause));
   const unread = repairable.filter(({ stopped }) => stopped !== undefined && isUnread(stopped));
-  const survivors = snapshotSourceNodes(facts);
+  const survivors = snapshotSourceNodes(inspection);
   const canMend = canRegainQuorum(inspection);
   const hasData = survivors.length > 0 || repairable.some(({ stopped }) => stopped?.cause !== 'unmounted');
   const sound = intactDatabaseAdvice(inspection.nodes.flatMap(({ state }) => state ?? []));
@@ -73,10 +71,10 @@ export const quorumLostRule: Rule = (inspection) => {
   const finding: Finding = {
     severity: 'critical',
     rule: 'quorum-lost',
-    what: `quorum is lost: ${facts.alive} of ${facts.voters} voting members answer, ${facts.needed} needed`,
+    what: `quorum is lost: ${inspection.alive} of ${inspection.voters} voting members answer, ${inspection.needed} needed`,
     where: lost.map(({ node }) => node),
     evidence: [
-      ...describeMembers(facts),
+      ...describeMembers(inspection),
       ...lost.map(({ node, text }) => `${node}: ${text}`),
       ...repairable
         .flatMap(({ node, stopped }) => (stopped?.cause === 'stopped' ? unexplainedExitLines(node, inspection) : []))
@@ -99,7 +97,7 @@ export const quorumLostRule: Rule = (inspection) => {
       ...(isExplained ? ['repair the causes shown above, and the members return by themselves'] : []),
       ...(canMend || unread.length > 0 ? combineRepairs(repairable) : []),
       ...(dead.length > 0 && !canMend ? powerOnAdvice(dead, inspection) : []),
-      ...(facts.main === undefined && !hasData ? checkUnknownPeersAdvice(inspection) : []),
+      ...(inspection.main === undefined && !hasData ? checkUnknownPeersAdvice(inspection) : []),
       ...open.flatMap(resumeOrRollbackAdvice),
       ...lastResort.map((command) => (mayHelp ? withCondition('if that does not help', command) : command)),
     ],
@@ -108,7 +106,7 @@ export const quorumLostRule: Rule = (inspection) => {
 };
 
 /** The open operations, deduplicated across nodes. */
-function openOperations(inspection: Inspection) {
+function openOperations(inspection: Cluster) {
   const told = reachableNodes(inspection).flatMap(({ details: { openOperation: open } }) =>
     open === undefined ? [] : [[open.id, open] as const],
   );
@@ -134,7 +132,7 @@ function isUnread({ cause }: StoppedMember): boolean {
  * Advises `recover` without naming a survivor. The command also reads stopped members' disks to find the best survivor,
  * and would refuse a worse one. A backup that is ahead of the survivor comes first.
  */
-function recover(inspection: Inspection, dead: readonly string[]): Advice[] {
+function recover(inspection: Cluster, dead: readonly string[]): Advice[] {
   const node = corruptSurvivor(inspection);
   const repair: Repair = node === undefined ? { kind: 'recover', dead } : { kind: 'salvage', node, dead };
   const step = (each: Repair) => ({ ...off(dead), ...repairStep(each) });
@@ -149,7 +147,7 @@ function recover(inspection: Inspection, dead: readonly string[]): Advice[] {
   ];
 }
 
-function explainSource(inspection: Inspection): string {
+function explainSource(inspection: Cluster): string {
   const backup = backupAheadOfSurvivor(inspection);
   return backup === undefined
     ? `why ${corruptSurvivor(inspection) === undefined ? 'recover' : 'salvage'}, not restore: a member has data, and no backup is known to be newer`
@@ -157,18 +155,17 @@ function explainSource(inspection: Inspection): string {
 }
 
 /** The survivor's node, if its database has corrupt values. A recovery would keep them, and a salvage corrects them. */
-function corruptSurvivor(inspection: Inspection): string | undefined {
+function corruptSurvivor(inspection: Cluster): string | undefined {
   const { survivor } = chooseSurvivor(unfencedNodeStates(inspection), undefined);
   return survivor?.nodeState.data?.own?.alteredCount === undefined ? undefined : survivor.node;
 }
 
 /** `recover` uses only members that can start, but a damaged one may have newer data. */
-function salvageNewer(inspection: Inspection): Advice[] {
-  const facts = deriveClusterFacts(inspection);
-  const startable = (facts.main?.copies ?? []).filter(({ node }) =>
+function salvageNewer(inspection: Cluster): Advice[] {
+  const startable = (inspection.main?.copies ?? []).filter(({ node }) =>
     inspection.nodes.some(({ name, state }) => name === node && state?.raft !== undefined),
   );
-  const newer = findCopyAheadOf(startable, facts);
+  const newer = findCopyAheadOf(startable, inspection);
   if (newer === undefined) return [];
   const when = `if you want the newer data in the damaged files on ${newer.node}`;
   return keepCopyAdvice(newer, inspection, when);
@@ -182,7 +179,7 @@ function off(dead: readonly string[]): AdviceStep {
 }
 
 /** Names the newest snapshot that the agents know of. The user may have a newer one. */
-function restore(inspection: Inspection, dead: readonly string[], canSalvage: boolean): Advice[] {
+function restore(inspection: Cluster, dead: readonly string[], canSalvage: boolean): Advice[] {
   const [newest] = reachableNodes(inspection)
     .flatMap(({ name, details }) => details.snapshots.map((snapshot) => ({ name, ...snapshot })))
     .sort((one, other) => (one.takenAt < other.takenAt ? 1 : -1));
@@ -197,7 +194,7 @@ function restore(inspection: Inspection, dead: readonly string[], canSalvage: bo
 }
 
 /** Suggests salvage first, because damaged files are newer than any snapshot and often still hold all the data. */
-function salvageFirst(inspection: Inspection): Advice[] {
+function salvageFirst(inspection: Cluster): Advice[] {
   return [salvageableRule(inspection)]
     .flat()
     .map(() => ({

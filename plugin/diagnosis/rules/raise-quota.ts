@@ -1,4 +1,4 @@
-import type { ClusterFacts } from '../../cluster/facts.ts';
+import type { Cluster } from '../../cluster/cluster.ts';
 import { largestQuotaBytes } from '../../repairs/config/plan-config.ts';
 import type { Remedy } from '../remedy.ts';
 
@@ -8,7 +8,7 @@ const mib = 1024 ** 2;
  * Doubles the quota, up to what etcd recommends. Offers nothing if a disk could not hold that much: a full disk is worse
  * than a full quota.
  */
-export function raiseQuotaRemedies({ answering }: ClusterFacts): Remedy[] {
+export function raiseQuotaRemedies({ answering }: Cluster): Remedy[] {
   const sizes = answering.flatMap(({ details: { etcd, member, disk } }) =>
     etcd === undefined || member === undefined
       ? []

@@ -3,9 +3,7 @@ import { splitLines } from '../../../core/advice.ts';
 import { Failure, isOneOf } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Reason } from '../../../core/reasons.ts';
-import { clusterOfInspection } from '../../cluster/cluster.ts';
-import { deriveClusterFacts, reachableNodes } from '../../cluster/facts.ts';
-import type { Inspection } from '../../cluster/inspection.ts';
+import { reachableNodes, type Cluster } from '../../cluster/cluster.ts';
 import { detectEtcdInstaller } from '../../distributions/servers.ts';
 import { nodesByRole } from '../../repairs/restore/api-server-nodes.ts';
 import { selectNodes } from '../../repairs/restore/left-out.ts';
@@ -19,14 +17,14 @@ const reportedElsewhere = (reason: Reason) =>
   isOneOf(reason, 'operation-open', 'node-fenced') || reason.startsWith('certificate-');
 
 export const restoreWouldBeRefusedRule: Rule = (inspection) => {
-  const { quorum, members } = deriveClusterFacts(inspection);
+  const { quorum, members } = inspection;
   const nodeStates = inspection.nodes.flatMap(({ state }) => state ?? []);
   const isHealthy = quorum === 'kept' && members.every(({ status }) => status !== undefined);
   if (!isHealthy || nodeStates.length < inspection.nodes.length) return [];
   // For these, `restore` prints the installer's own commands.
   if (detectEtcdInstaller(reachableNodes(inspection).map(({ details }) => details.etcd)) !== undefined) return [];
   const effects = effectsOfRepair({ kind: 'restore', snapshot: 'latest' }, inspection);
-  const objections = objectionsTo(effects, clusterOfInspection(inspection));
+  const objections = objectionsTo(effects, inspection);
   return [
     ...refusalsOf(inspection, nodeStates),
     ...objections.flatMap((each) => (each.level === 'refuse' ? each.failure : [])),
@@ -42,7 +40,7 @@ export const restoreWouldBeRefusedRule: Rule = (inspection) => {
     }));
 };
 
-function refusalsOf({ nodes: known }: Inspection, nodeStates: readonly NodeState[]): Failure[] {
+function refusalsOf({ nodes: known }: Cluster, nodeStates: readonly NodeState[]): Failure[] {
   try {
     const roles = nodesByRole({ nodes: undefined, dead: [] }, { known, nodeStates, unreached: new Map() });
     return nodeRefusals({ ...roles, roles, part: selectNodes(roles.asked, roles) });

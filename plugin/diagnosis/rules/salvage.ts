@@ -1,6 +1,6 @@
 /** The last resort when no member can start on its files. */
 import { isClusterAmbiguous } from '../../../core/cluster-view/view.ts';
-import { reachableNodes, deriveClusterFacts, unreachableNodesNotMarkedDead } from '../../cluster/facts.ts';
+import { reachableNodes, unreachableNodesNotMarkedDead } from '../../cluster/cluster.ts';
 import type { Rule } from '../finding.ts';
 import { inexactSalvageLoss as loses } from '../new-cluster.ts';
 import { repairStep } from '../../repairs/repair.ts';
@@ -12,7 +12,7 @@ export const salvageableRule: Rule = (inspection) => {
   if (
     unreachableNodesNotMarkedDead(inspection).length > 0 ||
     inspection.etcd !== undefined ||
-    isClusterAmbiguous(deriveClusterFacts(inspection).view)
+    isClusterAmbiguous(inspection.view)
   )
     return [];
   const damaged = nodes.filter(
@@ -26,7 +26,7 @@ export const salvageableRule: Rule = (inspection) => {
   // If a quorum of logs is readable, the newest has every acknowledged write. For a single member, the salvage report
   // says what is lost.
   const logs = damaged.filter(({ state }) => state?.remains?.log !== undefined);
-  const { voters, needed } = deriveClusterFacts(inspection);
+  const { voters, needed } = inspection;
   const mayBeWhole = voters === 1 || logs.length >= needed;
   const salvage = { kind: 'salvage', dead: inspection.dead } as const;
   return {

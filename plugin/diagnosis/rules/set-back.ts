@@ -2,7 +2,7 @@
 import { memberGroupOfNode } from '../../../core/cluster-view/view.ts';
 import type { MemberDataRegression } from '../../../core/protocol/messages.ts';
 import { quotedCommand } from '../../../core/shell.ts';
-import { reachableNodes, deriveClusterFacts, snapshotSourceNodes } from '../../cluster/facts.ts';
+import { reachableNodes, snapshotSourceNodes } from '../../cluster/cluster.ts';
 import { repairStep } from '../../repairs/repair.ts';
 import type { Rule, Severity, Findings } from '../finding.ts';
 import { safetySnapshotAdvice } from '../first-steps.ts';
@@ -25,7 +25,7 @@ export const memberDataRegressedRule: Rule = (inspection) =>
     if (setBack === undefined || findPreviousClusterEvidence(inspection).length > 0) return [];
     const { had, foundAt } = setBack;
     // An only member has nobody to catch up from, so a log of the same length has other entries.
-    const isAlone = memberGroupOfNode(name, deriveClusterFacts(inspection).view)?.members.length === 1;
+    const isAlone = memberGroupOfNode(name, inspection.view)?.members.length === 1;
     const missing = isAlone ? 'something' : setBack.missing;
     const revision = had.revision === undefined ? '' : `, and revision ${had.revision} or later`;
     return {
@@ -48,7 +48,7 @@ export const memberDataRegressedRule: Rule = (inspection) =>
               },
             ]
           : [
-              ...safetySnapshotAdvice(snapshotSourceNodes(deriveClusterFacts(inspection))),
+              ...safetySnapshotAdvice(snapshotSourceNodes(inspection)),
               { note: 'compare the cluster with an earlier backup', args: ['snapshot', 'diff', 'SNAPSHOT'] },
               isAlone
                 ? { when: 'if the backup has what you need', args: ['restore', 'SNAPSHOT'] }

@@ -7,12 +7,11 @@ import type { KnownMember } from '../../../core/cluster-view/observation.ts';
 import { whyOutsideCluster } from '../../../core/cluster-view/outside.ts';
 import { isClusterAmbiguous, type ClusterView } from '../../../core/cluster-view/view.ts';
 import {
-  deriveClusterFacts,
   faultToleranceText,
   reachableNodes,
   unreachableNodesNotMarkedDead,
-} from '../../cluster/facts.ts';
-import type { Inspection } from '../../cluster/inspection.ts';
+  type Cluster,
+} from '../../cluster/cluster.ts';
 import { repairStep } from '../../repairs/repair.ts';
 import type { Rule } from '../finding.ts';
 import { powerOnOrMarkDeadAdvice, safetySnapshotAdvice } from '../first-steps.ts';
@@ -21,8 +20,7 @@ import { diagnoseDownMember } from '../why-down.ts';
 
 /** A wiped node whose manifest lists only itself starts an empty cluster, which its API server then serves. */
 export const accidentalNewClusterRule: Rule = (inspection) => {
-  const facts = deriveClusterFacts(inspection);
-  const { view } = facts;
+  const { view } = inspection;
   if (view.verdict !== 'found') return [];
   const { cluster, others } = view;
   return others
@@ -35,7 +33,7 @@ export const accidentalNewClusterRule: Rule = (inspection) => {
       evidence: [
         `cluster ${clusterId} with members ${members.map(nameOfListed).join(', ')}; the others are in ${cluster.clusterId} with ${cluster.members.map(nameOfListed).join(', ')}`,
         ...whyFounded(inspection, nodes),
-        ...(facts.quorum === 'kept' ? [faultToleranceText(facts)] : []),
+        ...(inspection.quorum === 'kept' ? [faultToleranceText(inspection)] : []),
       ],
       commands: [
         ...safetySnapshotAdvice([...nodes, ...cluster.nodes]),
@@ -49,7 +47,7 @@ export const accidentalNewClusterRule: Rule = (inspection) => {
  * Only a person can tell which is the real cluster, so there is no remedy.
  */
 export const ambiguousClusterRule: Rule = (inspection) => {
-  const { view } = deriveClusterFacts(inspection);
+  const { view } = inspection;
   if (!isClusterAmbiguous(view)) return [];
   const groups = [...view.others, ...view.stopped].sort((one, other) => other.revision - one.revision);
   const running = view.others.flatMap(({ nodes }) => nodes);
@@ -95,13 +93,13 @@ function describeGroup({ clusterId, holders, members, revision, copies }: Member
   ].join('; ');
 }
 
-function keepGroup({ holders, copies, nodes }: MemberGroup, inspection: Inspection): Advice[] {
+function keepGroup({ holders, copies, nodes }: MemberGroup, inspection: Cluster): Advice[] {
   const best = copies.find(({ node }) => nodes.includes(node)) ?? copies[0];
   const when = `if you want only the data of ${holders.join(', ')}`;
   return best === undefined ? [] : keepCopyAdvice(best, inspection, when);
 }
 
-function whyFounded(inspection: Inspection, nodes: readonly string[]): string[] {
+function whyFounded(inspection: Cluster, nodes: readonly string[]): string[] {
   return reachableNodes(inspection).flatMap(({ name, details: { etcd, apiServer } }) => [
     ...(nodes.includes(name) && etcd?.initial?.cluster !== undefined
       ? [`${name}: --initial-cluster=${etcd.initial.cluster}, state ${etcd.initial.state ?? 'new (the default)'}`]

@@ -1,6 +1,6 @@
 /** Rules for disk latency and clock skew. */
 import type { Histogram } from '../../../core/protocol/inspection.ts';
-import { reachableNodes } from '../../cluster/facts.ts';
+import { reachableNodes } from '../../cluster/cluster.ts';
 import { formatDuration } from '../../report/units.ts';
 import type { Rule, Findings } from '../finding.ts';
 

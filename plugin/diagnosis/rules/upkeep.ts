@@ -3,7 +3,7 @@ import { activeNodeRecords } from '../../../core/access/register.ts';
 import { Failure, formatFailureSummary } from '../../../core/failure.ts';
 import { isWarningOf } from '../../../core/protocol/node-warnings.ts';
 import { quotedCommand } from '../../../core/shell.ts';
-import { reachableNodes, deriveClusterFacts } from '../../cluster/facts.ts';
+import { reachableNodes } from '../../cluster/cluster.ts';
 import { isAgentMissing } from '../../connect/agent/link-failure.ts';
 import { repairStep } from '../../repairs/repair.ts';
 import { findDirectAccessProblems, summarizeDirectAccess, findNoAgentRunningProblems } from '../access.ts';
@@ -13,7 +13,7 @@ import { upgradeAgentsSteps } from './agent-builds.ts';
 
 /** Every control-plane machine was replaced, and none of the new ones has an agent. */
 export const noAgentRunningRule: Rule = ({ nodes }) =>
-  findNoAgentRunningProblems(nodes.map(({ details }) => details)).map(({ what, next }) => ({
+  findNoAgentRunningProblems(nodes.map(({ unread }) => unread.details)).map(({ what, next }) => ({
     severity: 'critical',
     rule: 'no-agent-left',
     what,
@@ -24,17 +24,16 @@ export const noAgentRunningRule: Rule = ({ nodes }) =>
 
 /** Nodes whose agent is missing, unresponsive or too old. */
 export const agentUnavailableRule: Rule = (inspection) => {
-  const facts = deriveClusterFacts(inspection);
-  if (facts.quorum === 'unknown' || facts.quorum === 'unseen') return [];
-  const isDown = (name: string) => facts.members.some(({ node, status }) => node === name && status === undefined);
-  return inspection.nodes.flatMap(({ name, details }): Findings => {
+  if (inspection.quorum === 'unknown' || inspection.quorum === 'unseen') return [];
+  const isDown = (name: string) => inspection.members.some(({ node, status }) => node === name && status === undefined);
+  return inspection.nodes.flatMap(({ name, unread: { details: why } }): Findings => {
     // If etcd is down too, the member or quorum finding covers the node.
-    if (!(details instanceof Failure) || isDown(name) || facts.main === undefined) return [];
-    const old = details.reason === 'unknown-request';
-    const isMissing = isAgentMissing(details);
+    if (why === undefined || isDown(name) || inspection.main === undefined) return [];
+    const old = why.reason === 'unknown-request';
+    const isMissing = isAgentMissing(why);
     // An unreachable node without a member, such as one left out of a recovery. We can't tell whether anything runs
     // there.
-    if (!old && !isMissing && !facts.members.some(({ node }) => node === name)) return [withoutMember(name, details)];
+    if (!old && !isMissing && !inspection.members.some(({ node }) => node === name)) return [withoutMember(name, why)];
     return {
       severity: 'warning',
       rule: 'agent-silent',
@@ -44,11 +43,11 @@ export const agentUnavailableRule: Rule = (inspection) => {
           ? `there is no agent on ${name}`
           : `the agent on ${name} does not answer, but its etcd does`,
       where: [name],
-      evidence: [details.message],
+      evidence: [why.message],
       commands: old
         ? upgradeAgentsSteps(inspection)
         : isMissing
-          ? [details.next ?? { args: ['install'] }]
+          ? [why.next ?? { args: ['install'] }]
           : [{ on: name, run: 'systemctl status kubectl-etcd-agent' }],
     };
   });

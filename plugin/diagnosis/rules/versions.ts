@@ -1,9 +1,9 @@
 /** Known bugs in the running etcd versions that affect member changes, restarts or upgrades. */
 import { etcdVersionHasBehavior, type EtcdVersionBehavior } from '../../../core/etcd-versions.ts';
-import { deriveClusterFacts, type ClusterFacts } from '../../cluster/facts.ts';
+import type { Cluster } from '../../cluster/cluster.ts';
 import type { Rule } from '../finding.ts';
 
-function versionsOf({ answering }: ClusterFacts): { readonly name: string; readonly version: string }[] {
+function versionsOf({ answering }: Cluster): { readonly name: string; readonly version: string }[] {
   return answering.map(({ name, details }) => ({ name, version: details.member?.status.version ?? '' }));
 }
 
@@ -11,9 +11,8 @@ function versionsOf({ answering }: ClusterFacts): { readonly name: string; reado
  * Upgrades from 3.5 to 3.6 must go through 3.5.32 (etcd#20967). Otherwise learners and removed members may reappear.
  */
 export const unsafeUpgradeRule: Rule = (inspection) => {
-  const facts = deriveClusterFacts(inspection);
-  if (facts.quorum !== 'kept') return [];
-  const versions = versionsOf(facts);
+  if (inspection.quorum !== 'kept') return [];
+  const versions = versionsOf(inspection);
   const old = versions.filter(({ version }) => etcdVersionHasBehavior(version, 'needsPatchBefore36'));
   if (old.length === 0) return [];
   const has = (trait: EtcdVersionBehavior) => versions.some(({ version }) => etcdVersionHasBehavior(version, trait));
@@ -40,7 +39,7 @@ export const unsafeUpgradeRule: Rule = (inspection) => {
  * joins all but the first that way.
  */
 export const learnerRestartBugRule: Rule = (inspection) => {
-  const affected = versionsOf(deriveClusterFacts(inspection)).filter(({ version }) =>
+  const affected = versionsOf(inspection).filter(({ version }) =>
     etcdVersionHasBehavior(version, 'failsAfterPromotion'),
   );
   if (affected.length === 0) return [];
@@ -59,16 +58,14 @@ export const learnerRestartBugRule: Rule = (inspection) => {
 
 /** etcd 3.7 needs 3.6.11 on all members first, and refuses to start with an `--experimental-*` flag. */
 export const etcd37PrerequisiteRule: Rule = (inspection) => {
-  const obstacles = deriveClusterFacts(inspection).answering.flatMap(
-    ({ name, details: { member, experimentalFlags = [] } }) => {
-      const version = member?.status.version ?? '';
-      const flags = etcdVersionHasBehavior(version, 'deprecatesExperimentalFlags') ? experimentalFlags : [];
-      return [
-        ...(etcdVersionHasBehavior(version, 'needsPatchBefore37') ? [{ name, why: `runs ${version}` }] : []),
-        ...flags.map((flag) => ({ name, why: `has --${flag}` })),
-      ];
-    },
-  );
+  const obstacles = inspection.answering.flatMap(({ name, details: { member, experimentalFlags = [] } }) => {
+    const version = member?.status.version ?? '';
+    const flags = etcdVersionHasBehavior(version, 'deprecatesExperimentalFlags') ? experimentalFlags : [];
+    return [
+      ...(etcdVersionHasBehavior(version, 'needsPatchBefore37') ? [{ name, why: `runs ${version}` }] : []),
+      ...flags.map((flag) => ({ name, why: `has --${flag}` })),
+    ];
+  });
   if (obstacles.length === 0) return [];
   return {
     severity: 'info',

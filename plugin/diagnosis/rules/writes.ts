@@ -1,5 +1,4 @@
 /** Rules for members that serve reads, but don't apply writes. */
-import { deriveClusterFacts } from '../../cluster/facts.ts';
 import type { Rule } from '../finding.ts';
 import { rejoinIfStuckAdvice } from '../first-steps.ts';
 import type { Remedy } from '../remedy.ts';
@@ -7,7 +6,7 @@ import { repairStep } from '../../repairs/repair.ts';
 
 /** etcd has begun a new log under its old database, and skips every entry that the database seems to have. */
 export const writesDroppedRule: Rule = (inspection) => {
-  const { answering, needed, voting } = deriveClusterFacts(inspection);
+  const { answering, needed, voting } = inspection;
   const dropping = answering.filter(({ data }) => data?.writes === 'dropped');
   if (dropping.length === 0) return [];
   const where = dropping.map(({ name }) => name);
@@ -33,8 +32,7 @@ export const writesDroppedRule: Rule = (inspection) => {
 };
 
 export const writesUnconfirmedRule: Rule = (inspection) => {
-  const facts = deriveClusterFacts(inspection);
-  const { answering, quorum } = facts;
+  const { answering, quorum } = inspection;
   const isUntried =
     quorum === 'kept' &&
     answering.every(
@@ -54,6 +52,6 @@ export const writesUnconfirmedRule: Rule = (inspection) => {
     what: `etcd on ${where.join(', ')} serves consistent reads, but did not apply a test request in time`,
     where,
     evidence: ['the request changes nothing, and takes the same path as a write'],
-    commands: [...where.map((node) => ({ args: ['logs', node] })), ...rejoinIfStuckAdvice(where, facts)],
+    commands: [...where.map((node) => ({ args: ['logs', node] })), ...rejoinIfStuckAdvice(where, inspection)],
   };
 };

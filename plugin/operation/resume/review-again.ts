@@ -1,4 +1,4 @@
-import { inspectForOperation } from '../../cluster/inspect-for-operation.ts';
+import { inspect } from '../../cluster/inspect.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import { reviewEffects } from '../../safety/review.ts';
 import type { MergedOperation } from './gather.ts';
@@ -14,5 +14,5 @@ export async function assertSafeToContinue(
   signal: AbortSignal,
 ): Promise<void> {
   const nodes = connection.nodes.filter(({ name }) => plan.nodes.includes(name) && !unreached.has(name));
-  reviewEffects([], await inspectForOperation({ ...connection, nodes }, signal));
+  reviewEffects([], await inspect({ ...connection, nodes }, ['state'], { signal }));
 }

@@ -1,6 +1,6 @@
 import { exitCode, refusalFailure, type ExitCode, type Failure } from '../../../core/failure.ts';
 import { allSteps, type Plan } from '../../../core/operation/plan.ts';
-import { inspectForOperation } from '../../cluster/inspect-for-operation.ts';
+import { inspect } from '../../cluster/inspect.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import { confirmDestructiveAction } from '../../report/ask.ts';
@@ -60,7 +60,7 @@ async function draftRollback(
   const silent = assertCanRollBack(found, { force }, dead);
   const assertSafe = async () => {
     if (isPastPreparation(found)) await assertSafeToContinue(connection, found, signal);
-    if (!force) await assertRollbackKeepsQuorum(found, () => inspectForOperation(connection, signal), signal);
+    if (!force) await assertRollbackKeepsQuorum(found, () => inspect(connection, ['state'], { signal }), signal);
   };
   await assertSafe();
   const run = async ({ context, flags }: RunContext) => {

@@ -1,5 +1,5 @@
 import * as v from 'valibot';
-import { inspectForOperation } from '../../cluster/inspect-for-operation.ts';
+import { inspect } from '../../cluster/inspect.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import type { MergedOperation } from './gather.ts';
 
@@ -31,7 +31,7 @@ export async function isSafetySnapshotCurrent(
 ): Promise<boolean> {
   const revision = safetySnapshotRevision(found);
   if (revision === undefined) return false;
-  const { nodeStates } = await inspectForOperation(connection, signal);
+  const { nodeStates } = await inspect(connection, ['state'], { signal });
   const revisions = new Map(nodeStates.map(({ node, raft }) => [node, raft?.revision]));
   return found.plan.nodes.every((node) => [revision, emptyRevision].includes(revisions.get(node) ?? NaN));
 }

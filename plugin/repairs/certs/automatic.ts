@@ -1,8 +1,7 @@
 /** Decides whether an agent may renew its node's certificates unattended. Pure. */
-import { advise, Failure, refusalFailure } from '../../../core/failure.ts';
+import { advise, refusalFailure } from '../../../core/failure.ts';
 import type { CertificateReport, NodeDetails } from '../../../core/protocol/inspection.ts';
-import { deriveClusterFacts } from '../../cluster/facts.ts';
-import type { InspectedNode, Inspection } from '../../cluster/inspection.ts';
+import { type InspectedNode, type Cluster, clusterOf } from '../../cluster/cluster.ts';
 import {
   allCertificates,
   isCaRole,
@@ -38,8 +37,8 @@ export function isRenewalDue(details: NodeDetails, nowMs: number): boolean {
 }
 
 /** @throws {Failure} `cluster-not-healthy`, exit code 5. */
-export function assertClusterHealthy(inspection: Inspection): void {
-  const { members, quorum } = deriveClusterFacts(inspection);
+export function assertClusterHealthy(inspection: Cluster): void {
+  const { members, quorum } = inspection;
   const troubles = [
     ...(quorum === 'kept' ? [] : ['there is no quorum']),
     ...members
@@ -60,20 +59,20 @@ export function assertClusterHealthy(inspection: Inspection): void {
 }
 
 /** Hides lost keys from the planner, because a private key moves between nodes only if a person confirms that. */
-export function withoutKeyCopies(inspection: Inspection): Inspection {
+export function withoutKeyCopies(inspection: Cluster): Cluster {
   const hide = (details: NodeDetails): NodeDetails => ({ ...details, sharedKeys: [] });
   const nodes = inspection.nodes.map((node) =>
-    node.details instanceof Failure ? node : { ...node, details: hide(node.details) },
+    node.details === undefined ? node : { ...node, details: hide(node.details) },
   );
-  return { ...inspection, nodes };
+  return clusterOf({ ...inspection, nodes });
 }
 
-function troubleOn({ details, seen, backups, clock }: InspectedNode, nowMs: number): string | undefined {
-  if (details instanceof Failure) return 'its agent does not answer';
+function troubleOn({ details, memberList, backups, clock }: InspectedNode, nowMs: number): string | undefined {
+  if (details === undefined) return 'its agent does not answer';
   if (details.openOperation !== undefined) return `operation ${details.openOperation.id} is open`;
   if (details.apiServer !== undefined && details.apiServer.state !== 'ready') return 'its API server is not ready';
   if (backups?.damage !== undefined) return 'its database is damaged';
-  const [alarm] = seen === undefined || seen instanceof Failure ? [] : seen.alarms;
+  const [alarm] = memberList?.alarms ?? [];
   if (alarm !== undefined) return `alarm ${alarm.alarm} is raised`;
   // A clock that has jumped ahead makes certificates look due for renewal, and the other nodes would reject the new
   // ones.

@@ -1,9 +1,9 @@
 /** The certificates of all nodes as rows: what `certs check` prints. Pure. */
 import type { AccessState } from '../../../core/access/messages.ts';
 import { agentServerName } from '../../../core/access/names.ts';
-import { exitCode, Failure, formatFailureSummary, type ExitCode } from '../../../core/failure.ts';
+import { exitCode, formatFailureSummary, type ExitCode } from '../../../core/failure.ts';
 import type { CertificateReport } from '../../../core/protocol/inspection.ts';
-import type { Inspection } from '../../cluster/inspection.ts';
+import type { Cluster } from '../../cluster/cluster.ts';
 import {
   allCertificates,
   daysLeft,
@@ -38,17 +38,17 @@ export interface CertificatesDocument {
 
 const agentsCaSoonDays = 180;
 
-export function buildCertificatesDocument(inspection: Inspection): CertificatesDocument {
-  const { cluster, nodes, nowMs } = inspection;
+export function buildCertificatesDocument(inspection: Cluster): CertificatesDocument {
+  const { identity, nodes, nowMs } = inspection;
   return {
-    cluster: { name: cluster.name, uid: cluster.uid ?? null },
+    cluster: { name: identity.name, uid: identity.uid ?? null },
     soonDays: expiryWarningDays,
     certificates: nodes.flatMap(({ name, details, access }) => [
-      ...(details instanceof Failure ? [] : allCertificates(details).map((report) => rowOf(name, report, nowMs))),
+      ...(details === undefined ? [] : allCertificates(details).map((report) => rowOf(name, report, nowMs))),
       ...(access === undefined ? [] : ofAgent(access, nowMs)),
     ]),
-    notReached: nodes.flatMap(({ name, details }) =>
-      details instanceof Failure ? [{ node: name, why: formatFailureSummary(details) }] : [],
+    notReached: nodes.flatMap(({ name, unread }) =>
+      unread.details === undefined ? [] : [{ node: name, why: formatFailureSummary(unread.details) }],
     ),
   };
 }

@@ -2,8 +2,7 @@
 import { advise, refusalFailure, type Failure } from '../../../core/failure.ts';
 import type { CertificateReport } from '../../../core/protocol/inspection.ts';
 import { upgradeAgentsAdvice } from '../../../core/upgrade-advice.ts';
-import { reachableNodes } from '../../cluster/facts.ts';
-import type { Inspection } from '../../cluster/inspection.ts';
+import { reachableNodes, type Cluster } from '../../cluster/cluster.ts';
 import { allCertificates, isCaRole, isEtcdCertificate } from '../../cluster/judge-certificates.ts';
 import type { RenewScope } from '../../cluster/renew-command.ts';
 import { withCopiedKeys } from './lost-keys.ts';
@@ -36,7 +35,7 @@ const recentMs = 9 * 365 * 24 * 3_600_000;
  * @throws {Failure} `authority-unusable`, `protocol-mismatch`; exit code 5.
  */
 export function planCaValidityExtensions(
-  inspection: Inspection,
+  inspection: Cluster,
   { all, extendCa, only }: RenewScope,
 ): CaValidityExtension[] {
   const nodes = reachableNodes(inspection);

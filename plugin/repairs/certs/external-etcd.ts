@@ -3,13 +3,12 @@
  * etcd's CA is often on a single machine. Pure.
  */
 import type { CertificateReport } from '../../../core/protocol/inspection.ts';
-import { deriveClusterFacts, reachableNodes } from '../../cluster/facts.ts';
-import type { Inspection } from '../../cluster/inspection.ts';
+import { reachableNodes, type Cluster } from '../../cluster/cluster.ts';
 import { findCaForRole, type KeyPairToIssue } from '../new-pair.ts';
 
 /** The nodes that run only the API server of an external etcd. */
-export function apiServerNodes(inspection: Inspection): string[] {
-  const { members } = deriveClusterFacts(inspection);
+export function apiServerNodes(inspection: Cluster): string[] {
+  const { members } = inspection;
   return reachableNodes(inspection)
     .filter(({ details }) => details.noEtcd?.reason === 'etcd-external')
     .flatMap(({ name }) => (members.some(({ node }) => node === name) ? [] : [name]));
@@ -24,7 +23,7 @@ export function apiServerNodes(inspection: Inspection): string[] {
 export function findIssuingEtcdNode(
   role: CertificateReport['role'],
   trusted: CertificateReport | undefined,
-  inspection: Inspection,
+  inspection: Cluster,
 ): Pick<KeyPairToIssue, 'authority' | 'issuedOn'> | undefined {
   if (apiServerNodes(inspection).length === 0) return undefined;
   const isClient = role === 'apiserver-etcd-client' && trusted === undefined;

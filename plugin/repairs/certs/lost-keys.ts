@@ -4,15 +4,14 @@ import type { CertificateProfile } from '../../../core/operation/certificate-pro
 import type { StepOfKind } from '../../../core/operation/plan.ts';
 import type { CertificateReport, NodeDetails, SharedKey } from '../../../core/protocol/inspection.ts';
 import { hostOf } from '../../../core/url.ts';
-import { reachableNodes, type ReachableNode } from '../../cluster/facts.ts';
-import type { Inspection } from '../../cluster/inspection.ts';
+import { reachableNodes, type ReachableNode, type Cluster } from '../../cluster/cluster.ts';
 import { allCertificates } from '../../cluster/judge-certificates.ts';
 
 /**
  * A CA's key counts as lost only if the other nodes show that this one should have it. Some owners keep it on a single
  * node, or on none.
  */
-export function findLostKeys(node: ReachableNode, inspection: Inspection): SharedKey[] {
+export function findLostKeys(node: ReachableNode, inspection: Cluster): SharedKey[] {
   const intact = otherNodes(node, inspection).filter(({ details }) => !lacksFiles(details));
   return (node.details.sharedKeys ?? []).filter(({ role, certFile, missing }) => {
     if (missing.length === 0) return false;
@@ -26,7 +25,7 @@ export function findLostKeys(node: ReachableNode, inspection: Inspection): Share
 export function planKeyCopy(
   node: ReachableNode,
   lost: readonly SharedKey[],
-  inspection: Inspection,
+  inspection: Cluster,
 ): StepOfKind<'fetch-authority'> | string {
   const others = otherNodes(node, inspection);
   const holders = others.filter(({ details }) => lost.every(({ role }) => isComplete(keyOf(role, details))));
@@ -53,7 +52,7 @@ export function planKeyCopy(
 /** The copy that a renewal begins with, if any. @param all false if only etcd's certificates are renewed. */
 export function keyCopyFor(
   node: ReachableNode,
-  inspection: Inspection,
+  inspection: Cluster,
   all: boolean,
 ): StepOfKind<'fetch-authority'> | undefined {
   const lost = findLostKeys(node, inspection).filter((key) => all || isKeyOfEtcd(key));
@@ -66,7 +65,7 @@ export function isKeyOfEtcd({ role }: SharedKey): boolean {
 }
 
 /** The node as it will be once its lost keys are copied. */
-export function withCopiedKeys(node: ReachableNode, inspection: Inspection, all: boolean): ReachableNode {
+export function withCopiedKeys(node: ReachableNode, inspection: Cluster, all: boolean): ReachableNode {
   const copy = keyCopyFor(node, inspection, all);
   const from = reachableNodes(inspection).find(({ name }) => name === copy?.from);
   if (copy === undefined || from === undefined) return node;
@@ -90,7 +89,7 @@ export function withCopiedKeys(node: ReachableNode, inspection: Inspection, all:
 export function profileFromOtherNode(
   { role }: CertificateReport,
   node: ReachableNode,
-  inspection: Inspection,
+  inspection: Cluster,
 ): CertificateProfile | undefined {
   const namesOf = ({ name, details: { apiServer } }: ReachableNode) => [
     name,
@@ -146,7 +145,7 @@ function lacksFiles(details: NodeDetails): boolean {
   );
 }
 
-function otherNodes({ name }: ReachableNode, inspection: Inspection): ReachableNode[] {
+function otherNodes({ name }: ReachableNode, inspection: Cluster): ReachableNode[] {
   return reachableNodes(inspection).filter((each) => each.name !== name && each.details.fencedBy === undefined);
 }
 

@@ -6,7 +6,7 @@ import type { Phase, Plan } from '../../../core/operation/plan.ts';
 import type { Step, StepOfKind } from '../../../core/operation/steps.ts';
 import { isApiServer, isEtcd } from '../../../core/operation/workload.ts';
 import { quorumSize } from '../../../core/quorum.ts';
-import { deriveClusterFacts, type ClusterFacts } from '../../cluster/facts.ts';
+import type { Cluster } from '../../cluster/cluster.ts';
 import { withPreconditions, votersServingAssumptions } from '../../operation/assumptions.ts';
 import { createPhase, mutatingPhaseOptions } from '../../operation/plan-parts.ts';
 import { electionWaitPhases } from '../member/settle-first.ts';
@@ -32,7 +32,7 @@ import { assertFaultTolerance, planNodeRenewals, type NodeRenewal, type RenewPla
  */
 export function planRenew(facts: RenewPlanInput): Plan {
   const { id, now, by, inspection, all } = facts;
-  const seen = deriveClusterFacts(inspection);
+  const seen = inspection;
   const takesPart = participatingNodes(inspection);
   const chosen = planNodeRenewals(facts, seen);
   const names = chosen.map(({ node }) => node.name);
@@ -47,7 +47,7 @@ export function planRenew(facts: RenewPlanInput): Plan {
   const keptDown = nodes.filter((each) => leftOf(each)?.isForGood);
   const needed = second?.needed ?? votersNeeded(started, facts, seen);
   const restart = { started, keptDown, awaited: reachableQuorum(started, needed) };
-  const { name, uid } = inspection.cluster;
+  const { name, uid } = inspection.identity;
   const plan: Plan = {
     format: 1,
     id,
@@ -172,11 +172,7 @@ function reachableQuorum(started: readonly NodeRenewal[], needed: number | undef
  * The size of a quorum, from a member that answers or else from the disks. Undefined if no member list is readable:
  * the number of nodes says nothing, because a member's machine may have no agent, and a node may have no member.
  */
-function votersNeeded(
-  started: readonly NodeRenewal[],
-  { view }: RenewPlanInput,
-  seen: ClusterFacts,
-): number | undefined {
+function votersNeeded(started: readonly NodeRenewal[], { view }: RenewPlanInput, seen: Cluster): number | undefined {
   if (seen.main !== undefined) return seen.needed;
   const groups = started.map(
     ({ nodeState: { node, members = [] } }) => view.cluster ?? memberGroupOfNode(node, view) ?? { members },
@@ -194,7 +190,7 @@ const quorumNotChecked = {
  * Checks the other members before the first voter is stopped, unless that voter is already down. Runs on another node,
  * since the voter's own certificates may be broken.
  */
-function stillSpare([first]: readonly NodeRenewal[], { members, answering }: ClusterFacts): Phase[] {
+function stillSpare([first]: readonly NodeRenewal[], { members, answering }: Cluster): Phase[] {
   const own = members.find(({ node }) => node === first?.node.name);
   const through = answering.find(({ name }) => name !== own?.node) ?? answering[0];
   if (own?.status === undefined || own.learner || through === undefined) return [];
@@ -209,7 +205,7 @@ function stillSpare([first]: readonly NodeRenewal[], { members, answering }: Clu
  * Assumes that the other voters keep serving while this node's voter is stopped, unless it is already down. Checked
  * from another node, since this node's certificates may be broken.
  */
-function othersKeepServing(own: string, { members, answering }: ClusterFacts) {
+function othersKeepServing(own: string, { members, answering }: Cluster) {
   const stopped = members.find(({ node }) => node === own);
   if (stopped?.status === undefined || stopped.learner) return [];
   const through = answering.find(({ name }) => name !== own)?.name;
@@ -219,7 +215,7 @@ function othersKeepServing(own: string, { members, answering }: ClusterFacts) {
   );
 }
 
-function oneByOne({ id, all, inspection }: RenewPlanInput, nodes: readonly NodeRenewal[], seen: ClusterFacts): Phase[] {
+function oneByOne({ id, all, inspection }: RenewPlanInput, nodes: readonly NodeRenewal[], seen: Cluster): Phase[] {
   const others = all === true ? 'the control plane' : 'the API server';
   const phases = nodes.map((renewed, at) => {
     const { node } = renewed;
@@ -252,12 +248,7 @@ function oneByOne({ id, all, inspection }: RenewPlanInput, nodes: readonly NodeR
   return withPreconditions(phases, (_, at) => othersKeepServing(nodes[at]?.node.name ?? '', seen));
 }
 
-function allAtOnce(
-  facts: RenewPlanInput,
-  nodes: readonly NodeRenewal[],
-  seen: ClusterFacts,
-  restart: Restart,
-): Phase[] {
+function allAtOnce(facts: RenewPlanInput, nodes: readonly NodeRenewal[], seen: Cluster, restart: Restart): Phase[] {
   const { id, all } = facts;
   const { started, keptDown, awaited } = restart;
   const each = (stepsOf: (renewed: NodeRenewal) => readonly Step[]) => onEach(started, stepsOf);
@@ -312,7 +303,7 @@ function allAtOnce(
 }
 
 /** The members that serve now, plus those already renewed at this point of the plan. */
-function endpointsOf(renewed: readonly NodeRenewal[], { members }: ClusterFacts): StepOfKind<'settle'>['endpoints'] {
+function endpointsOf(renewed: readonly NodeRenewal[], { members }: Cluster): StepOfKind<'settle'>['endpoints'] {
   const done = renewed.filter(mayServe);
   const listed = members
     .filter(

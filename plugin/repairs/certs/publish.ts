@@ -1,5 +1,5 @@
 import { exitCode } from '../../../core/failure.ts';
-import { inspectForOperation } from '../../cluster/inspect-for-operation.ts';
+import { inspect } from '../../cluster/inspect.ts';
 import { type Propose, proposing, type Sources, type Draft, type RunContext } from '../../operation/propose.ts';
 import { fetchPublicationReport, reconnectWorkers } from '../../workers/reconnect.ts';
 import { nothingToDo, newPlanOrigin } from '../drafts.ts';
@@ -12,7 +12,7 @@ async function draftPublish(_: object, { open, signal }: Sources): Promise<Draft
   const connection = await open();
   const [report, cluster] = await Promise.all([
     fetchPublicationReport(connection, signal),
-    inspectForOperation(connection, signal),
+    inspect(connection, ['state'], { signal }),
   ]);
   const afterwards = async ({ context }: RunContext) =>
     (await reconnectWorkers(connection, context)) === 'done' ? exitCode.done : exitCode.degraded;

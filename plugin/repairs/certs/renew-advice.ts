@@ -1,8 +1,7 @@
 /** Recommends a renewal, but only if the planner would be able to renew the certificates involved. Pure. */
 import type { Advice } from '../../../core/advice.ts';
 import { Failure } from '../../../core/failure.ts';
-import { deriveClusterFacts, reachableNodes } from '../../cluster/facts.ts';
-import type { Inspection } from '../../cluster/inspection.ts';
+import { reachableNodes, type Cluster } from '../../cluster/cluster.ts';
 import { minimalRenewalScope, type RenewScope } from '../../cluster/renew-command.ts';
 import { repairStep } from '../repair.ts';
 import { planCaValidityExtensions } from './extended-authorities.ts';
@@ -13,7 +12,7 @@ import { controlPlaneRenewalFiles } from './renewed-control-plane.ts';
  * The commands for a cluster that needs more than new etcd certificates: one renewal that covers everything, or what
  * has to be done by hand first. Undefined if a plain `certs renew` is enough.
  */
-export function broaderRenewalAdvice(inspection: Inspection): Advice[] | undefined {
+export function broaderRenewalAdvice(inspection: Cluster): Advice[] | undefined {
   const scope = neededRenewalScope(inspection);
   if (scope === undefined) return undefined;
   const nodes = reachableNodes(inspection).filter(
@@ -36,7 +35,7 @@ export function broaderRenewalAdvice(inspection: Inspection): Advice[] | undefin
  * The single renewal that the cluster needs or, if the planner would refuse that, a separate renewal for each of these
  * nodes.
  */
-export function chooseRenewalScopes(inspection: Inspection, nodes: readonly string[]): RenewScope[] {
+export function chooseRenewalScopes(inspection: Cluster, nodes: readonly string[]): RenewScope[] {
   const scope = neededRenewalScope(inspection);
   if (scope === undefined) return [];
   const isChoice = scope.only !== undefined && wouldChooseSide(scope.only, inspection);
@@ -45,20 +44,20 @@ export function chooseRenewalScopes(inspection: Inspection, nodes: readonly stri
 }
 
 /** Whether renewing only this node would start one of several clusters. That choice is the user's. */
-export function wouldChooseSide(node: string, inspection: Inspection): boolean {
+export function wouldChooseSide(node: string, inspection: Cluster): boolean {
   const details = reachableNodes(inspection).find(({ name }) => name === node)?.details;
   const isStopped = details?.etcd !== undefined && details.member === undefined && details.process?.state !== 'running';
-  return isStopped && deriveClusterFacts(inspection).view.verdict === 'divided';
+  return isStopped && inspection.view.verdict === 'divided';
 }
 
 /** Renewing all nodes is refused if a node is fenced, or if a node is unreachable while the cluster has a quorum. */
-function takesAllNodes(inspection: Inspection): boolean {
+function takesAllNodes(inspection: Cluster): boolean {
   const reached = reachableNodes(inspection);
   if (reached.some(({ details }) => details.fencedBy !== undefined)) return false;
-  return reached.length === inspection.nodes.length || deriveClusterFacts(inspection).quorum !== 'kept';
+  return reached.length === inspection.nodes.length || inspection.quorum !== 'kept';
 }
 
-function neededRenewalScope(inspection: Inspection): RenewScope | undefined {
+function neededRenewalScope(inspection: Cluster): RenewScope | undefined {
   const copied = reachableNodes(inspection)
     .filter((node) => node.details.fencedBy === undefined && keyCopyFor(node, inspection, true) !== undefined)
     .map((node) => ({ node: node.name, isOfEtcd: findLostKeys(node, inspection).every(isKeyOfEtcd) }));

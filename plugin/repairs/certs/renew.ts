@@ -1,12 +1,8 @@
 import { autoRenewalRequesterName } from '../../../core/access/auto-renewal.ts';
 import { exitCode } from '../../../core/failure.ts';
 import { caCertificateReply, certificatesPath } from '../../../core/protocol/certificates.ts';
-import { fetchNodeData } from '../../cluster/ask-data.ts';
-import { clusterOf, type Cluster } from '../../cluster/cluster.ts';
-import { deriveClusterFacts, reachableNodes } from '../../cluster/facts.ts';
-import { inspectForOperation } from '../../cluster/inspect-for-operation.ts';
-import { inspectNodes, busyAgentTimeoutMs } from '../../cluster/inspect-nodes.ts';
-import type { Inspection } from '../../cluster/inspection.ts';
+import { healthFacts, inspect } from '../../cluster/inspect.ts';
+import { type Cluster, reachableNodes } from '../../cluster/cluster.ts';
 import type { RenewScope } from '../../cluster/renew-command.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
 import { getNodeByName, type ClusterConnection } from '../../connect/agent/connection.ts';
@@ -40,7 +36,7 @@ export interface RenewRequest extends RenewScope {
 
 interface Inspected extends Cluster {
   readonly connection: ClusterConnection;
-  readonly inspection: Inspection;
+  readonly inspection: Cluster;
 }
 
 /** `certs renew`: renews etcd's certificates, or all of the control plane's. */
@@ -57,15 +53,13 @@ export async function inspectForRenewal(sources: Pick<Sources, 'open' | 'progres
   const { signal } = sources;
   const connection = await connectToInspect(sources);
   const [inspection, inspected] = await Promise.all([
-    inspectNodes(connection, signal, { reachWithinMs: busyAgentTimeoutMs }),
-    inspectForOperation(connection, signal),
+    inspect(connection, healthFacts, { signal }),
+    inspect(connection, ['state'], { signal }),
   ]);
   const doAllAnswer = inspected.nodeStates.every(({ etcd, status }) => etcd === undefined || status !== undefined);
-  if (doAllAnswer && deriveClusterFacts(inspection).quorum === 'kept') return { ...inspected, connection, inspection };
+  if (doAllAnswer && inspection.quorum === 'kept') return { ...inspected, connection, inspection };
   // Only the disks can show whether members that are down still belong to the cluster.
-  const data = await fetchNodeData(connection, signal);
-  const nodeStates = inspected.nodeStates.map((state) => ({ ...state, data: data.get(state.node) }));
-  return clusterOf({ ...inspected, nodeStates, connection, inspection });
+  return { ...(await inspect(connection, ['data'], { signal, addTo: inspected })), connection, inspection };
 }
 
 /** Plans the renewal without changing anything on the nodes. @throws {Failure} if the renewal is refused. */

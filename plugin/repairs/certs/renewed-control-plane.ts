@@ -3,8 +3,7 @@ import { advise, refusalFailure } from '../../../core/failure.ts';
 import { clientProfile, kubeletProfile, type CertificateProfile } from '../../../core/operation/certificate-profile.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
 import type { CertificateReport } from '../../../core/protocol/inspection.ts';
-import type { ReachableNode } from '../../cluster/facts.ts';
-import type { Inspection } from '../../cluster/inspection.ts';
+import { type ReachableNode, type Cluster } from '../../cluster/cluster.ts';
 import { isCaRole, isFatalCertificateProblem, certificateProblems } from '../../cluster/judge-certificates.ts';
 import { keyPairReplacement, type KeyPairToIssue } from '../new-pair.ts';
 import { agentTooOldRefusal } from './extended-authorities.ts';
@@ -23,7 +22,7 @@ export interface ControlPlaneRenewalFiles {
 }
 
 /** @throws {Failure} `certificate-not-renewable` if one is broken and can't be renewed; `protocol-mismatch`. */
-export function controlPlaneRenewalFiles(node: ReachableNode, inspection: Inspection): ControlPlaneRenewalFiles {
+export function controlPlaneRenewalFiles(node: ReachableNode, inspection: Cluster): ControlPlaneRenewalFiles {
   const { name, details } = withCopiedKeys(node, inspection, true);
   const reports = details.controlPlane;
   if (reports === undefined) throw agentTooOldRefusal(name);

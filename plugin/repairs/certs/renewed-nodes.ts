@@ -1,11 +1,9 @@
 /** Chooses the nodes to renew and their order, or refuses. */
-import type { Cluster } from '../../cluster/cluster.ts';
+import { type Cluster, reachableNodes, type ReachableNode } from '../../cluster/cluster.ts';
 import { advise, exitCode, Failure, refusalFailure, wrongUsageFailure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
 import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
-import { reachableNodes, type ClusterFacts, type ReachableNode } from '../../cluster/facts.ts';
-import type { Inspection } from '../../cluster/inspection.ts';
 import { isFatalCertificateProblem, certificateProblems } from '../../cluster/judge-certificates.ts';
 import type { RenewScope } from '../../cluster/renew-command.ts';
 import { kubeletDownReasons } from '../../safety/start-guard.ts';
@@ -20,7 +18,7 @@ export interface RenewPlanInput extends Cluster, RenewScope {
   readonly id: string;
   readonly now: Date;
   readonly by: string;
-  readonly inspection: Inspection;
+  readonly inspection: Cluster;
   /** The result of `planCaValidityExtensions`, with each new certificate. */
   readonly extended?: readonly ExtendedCaCertificate[];
   /** A control-plane machine from --ssh. The advice names it, because the user's access file may have expired too. */
@@ -40,7 +38,7 @@ export interface NodeRenewal extends KeyPairsToRenew {
 }
 
 /** Returns the nodes in renewal order. @throws {Failure} */
-export function planNodeRenewals(facts: RenewPlanInput, seen: ClusterFacts): NodeRenewal[] {
+export function planNodeRenewals(facts: RenewPlanInput, seen: Cluster): NodeRenewal[] {
   const { inspection, nodeStates, only } = facts;
   const wanted = inspection.nodes.filter(({ name }) => only === undefined || name === only);
   if (wanted.length === 0)
@@ -67,7 +65,7 @@ export function planNodeRenewals(facts: RenewPlanInput, seen: ClusterFacts): Nod
  * The node's position in the renewal order. Members that are down go first, since stopping them costs nothing. The
  * leader is the last member, to avoid repeated elections. Nodes without etcd follow it.
  */
-function rank({ node }: NodeRenewal, { members }: ClusterFacts): number {
+function rank({ node }: NodeRenewal, { members }: Cluster): number {
   if (node.details.etcd === undefined) return 3;
   const member = members.find((each) => each.node === node.name);
   if (member?.status === undefined) return 0;
@@ -141,7 +139,7 @@ function assertRestartable(
 }
 
 /** Refuses if stopping a member would lose quorum. Clusters of one or two are exempt, since they always lose it. */
-export function assertFaultTolerance(nodes: readonly NodeRenewal[], { voters, needed, members }: ClusterFacts): void {
+export function assertFaultTolerance(nodes: readonly NodeRenewal[], { voters, needed, members }: Cluster): void {
   if (voters < 3) return;
   let alive = members.filter(({ learner, status }) => !learner && status !== undefined).length;
   for (const { node, alsoNeeds } of nodes) {
@@ -161,12 +159,11 @@ export function assertFaultTolerance(nodes: readonly NodeRenewal[], { voters, ne
 }
 
 function notReached(node: string, { inspection, unreached, only }: RenewPlanInput): Failure {
-  const details = inspection.nodes.find(({ name }) => name === node)?.details;
   return refusalFailure({
     reason: 'node-not-reached',
     what: 'its agent does not answer',
     node,
-    why: (details instanceof Failure ? details : unreached.get(node))?.message,
+    why: (inspection.unreached.get(node) ?? unreached.get(node))?.message,
     next:
       only === undefined
         ? advise`bring the node back, or renew node by node: $ kubectl etcd certs renew NODE`

@@ -1,8 +1,7 @@
 /** Chooses which of a node's certificates to renew, and the CA that signs each. */
 import { advise, refusalFailure, nothingTouched } from '../../../core/failure.ts';
 import type { CertificateReport } from '../../../core/protocol/inspection.ts';
-import type { ReachableNode } from '../../cluster/facts.ts';
-import type { Inspection } from '../../cluster/inspection.ts';
+import { type ReachableNode, type Cluster } from '../../cluster/cluster.ts';
 import { isCaRole } from '../../cluster/judge-certificates.ts';
 import {
   findCaForRole,
@@ -19,7 +18,7 @@ export interface KeyPairsToRenew {
 }
 
 /** @throws {Failure} `nothing-to-renew`, `certificate-shares-key`, `authority-unusable`; exit code 5. */
-export function keyPairsToRenew(node: ReachableNode, inspection: Inspection): KeyPairsToRenew {
+export function keyPairsToRenew(node: ReachableNode, inspection: Cluster): KeyPairsToRenew {
   const { certificates } = node.details;
   const leaves = certificates.filter(({ role, keyFile }) => !isCaRole(role) && keyFile !== undefined);
   if (leaves.length === 0)
@@ -51,7 +50,7 @@ export function keyPairsToRenew(node: ReachableNode, inspection: Inspection): Ke
 function pairOf(
   { role, file, keyFile = '' }: CertificateReport,
   { name, details }: ReachableNode,
-  inspection: Inspection,
+  inspection: Cluster,
 ): KeyPairToIssue {
   const authority = findCaForRole(role, details.certificates);
   const issuer =

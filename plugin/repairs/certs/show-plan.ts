@@ -3,8 +3,7 @@ import { X509Certificate } from 'node:crypto';
 import { newCertificateExpiryMs } from '../../../core/certificates/issue-pair.ts';
 import { allSteps, type Plan } from '../../../core/operation/plan.ts';
 import type { Step } from '../../../core/operation/steps.ts';
-import { deriveClusterFacts } from '../../cluster/facts.ts';
-import type { Inspection } from '../../cluster/inspection.ts';
+import type { Cluster } from '../../cluster/cluster.ts';
 import { renderPhaseTable } from '../../operation/phase-table.ts';
 import { formatCount } from '../../report/counted.ts';
 import { joinWithNewlines } from '../../report/text.ts';
@@ -73,7 +72,7 @@ function lifeMsOf(row: CertificateRow | undefined): number | undefined {
 }
 
 /** The plan as shown before confirmation. */
-export function renewalPlanLines(plan: Plan, inspection: Inspection, all: boolean): string {
+export function renewalPlanLines(plan: Plan, inspection: Cluster, all: boolean): string {
   const issued = issuedCertificates(plan, buildCertificatesDocument(inspection));
   const nodes = [...new Set(issued.map(({ node }) => node))].sort();
   const days = [...Map.groupBy(issued, ({ expiryMs }) => dayOf(expiryMs))];
@@ -97,7 +96,7 @@ export function renewalPlanLines(plan: Plan, inspection: Inspection, all: boolea
     ...[...new Set(issued.flatMap(({ limitedBy }) => limitedBy ?? []))].map(
       (file) => `  the CA ${file} expires first, and cuts its certificates short; --extend-ca extends it`,
     ),
-    rolling && deriveClusterFacts(inspection).voters > 2
+    rolling && inspection.voters > 2
       ? '  one node at a time: etcd keeps its quorum, and each API server is down for a few seconds'
       : '  etcd and the API servers are down for a few seconds; the new certificates are ready before anything stops',
     '',

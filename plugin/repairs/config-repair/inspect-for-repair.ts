@@ -1,10 +1,9 @@
-import { type Cluster, clusterOf } from '../../cluster/cluster.ts';
+import { type Cluster, withStates } from '../../cluster/cluster.ts';
 import { Failure, catchFailure } from '../../../core/failure.ts';
 import { type NodeState, nodeStateReply } from '../../../core/operation/messages.ts';
 import { controlPlanePath } from '../../../core/protocol/control-plane.ts';
 import { nodeData } from '../../../core/protocol/node-data.ts';
-import { fetchNodeData } from '../../cluster/ask-data.ts';
-import { inspectForOperation } from '../../cluster/inspect-for-operation.ts';
+import { inspect } from '../../cluster/inspect.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
 import { type ClusterConnection, getNodeByName } from '../../connect/agent/connection.ts';
 
@@ -37,12 +36,11 @@ export async function inspectForRepair(
     const [state, data] = await Promise.all([catchFailure(earlierState(now.node)), earlierData(now.node)]);
     return state instanceof Failure ? now : { ...state, data };
   };
-  const [ownState, { nodeStates, unreached }, data] = await Promise.all([
+  const [ownState, cluster] = await Promise.all([
     earlierState(node),
-    inspectForOperation({ ...connection, nodes: connection.nodes.filter(({ name }) => name !== node) }, signal),
-    fetchNodeData(connection, signal),
+    inspect(connection, ['state', 'data'], { signal }),
   ]);
-  const others = await Promise.all(nodeStates.map((state) => withManifest({ ...state, data: data.get(state.node) })));
-  const own = { ...ownState, data: data.get(node) ?? (await earlierData(node)) };
-  return clusterOf({ own, nodeStates: [own, ...others], unreached });
+  const others = await Promise.all(cluster.nodeStates.filter((state) => state.node !== node).map(withManifest));
+  const own = { ...ownState, data: cluster.nodes.find(({ name }) => name === node)?.data ?? (await earlierData(node)) };
+  return { ...withStates(cluster, [own, ...others]), own };
 }

@@ -1,12 +1,11 @@
 /** Checks that every member can take the new settings, or refuses. Pure. */
-import type { Cluster } from '../../cluster/cluster.ts';
+import { type Cluster, memberDisplayName, type MemberObservation } from '../../cluster/cluster.ts';
 import { advise, exitCode, refusalFailure, type Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
 import type { Installer, MemberStatus } from '../../../core/protocol/messages.ts';
 import { settingNames, type MemberSettings, type SettingName } from '../../../core/protocol/settings.ts';
 import { upgradeAgentsAdvice } from '../../../core/upgrade-advice.ts';
-import { memberDisplayName, type ClusterFacts, type MemberObservation } from '../../cluster/facts.ts';
 import { formatSize } from '../../report/units.ts';
 import { configSetArguments, valueInEffect, type SettingChanges } from './settings.ts';
 
@@ -32,11 +31,7 @@ const ownPlace: Readonly<Record<Installer, string>> = {
 };
 
 /** All members, the leader last. @throws {Failure} exit code 5. */
-export function listMembersToConfigure(
-  changes: SettingChanges,
-  seen: ClusterFacts,
-  found: Cluster,
-): MemberToConfigure[] {
+export function listMembersToConfigure(changes: SettingChanges, seen: Cluster, found: Cluster): MemberToConfigure[] {
   const installer = found.nodeStates.find(({ etcd }) => etcd?.managedBy !== undefined)?.etcd?.managedBy;
   if (installer !== undefined)
     throw refusalFailure({
@@ -58,7 +53,7 @@ export function listMembersToConfigure(
 function configuredMember(
   member: MemberObservation,
   changes: SettingChanges,
-  { answering }: ClusterFacts,
+  { answering }: Cluster,
   { nodeStates, unreached }: Cluster,
 ): MemberToConfigure {
   const { status, learner } = member;

@@ -1,10 +1,8 @@
 /** Plans a change of etcd's settings, or explains why it is refused. Pure. */
-import type { Cluster } from '../../cluster/cluster.ts';
+import { type Cluster } from '../../cluster/cluster.ts';
 import { omitUndefined } from '../../../core/defined.ts';
 import type { EtcdFlags, Phase, Plan, Step } from '../../../core/operation/plan.ts';
 import { isApiServer, isEtcd } from '../../../core/operation/workload.ts';
-import { deriveClusterFacts } from '../../cluster/facts.ts';
-import type { Inspection } from '../../cluster/inspection.ts';
 import { endpointsOf, votersServingAssumptions } from '../../operation/assumptions.ts';
 import {
   stopGracePeriodSeconds,
@@ -21,7 +19,7 @@ export interface ConfigPlanInput extends Cluster {
   readonly id: string;
   readonly now: Date;
   readonly by: string;
-  readonly inspection: Inspection;
+  readonly inspection: Cluster;
   readonly changes: SettingChanges;
 }
 
@@ -44,11 +42,11 @@ export const largestQuotaBytes = 8 * 1024 ** 3;
 export function planConfigChange(facts: ConfigPlanInput): ConfigPlan {
   const { id, now, by, inspection, changes } = facts;
   const nodes = participatingNodes(inspection);
-  const members = listMembersToConfigure(changes, deriveClusterFacts(inspection), facts);
+  const members = listMembersToConfigure(changes, inspection, facts);
   const changed = members.filter(({ differing }) => differing.length > 0);
   const isFull = members.some(({ status }) => status.errors.some((error) => error.includes('NOSPACE')));
   const disarming = isFull && 'quota-backend-bytes' in changes ? members.slice(0, 1) : [];
-  const { name, uid } = inspection.cluster;
+  const { name, uid } = inspection.identity;
   const phases = [
     createPhase('prepare', "save a snapshot, and try the edit of etcd's configuration", [
       ...changed.flatMap((each) => rehearsal(facts, each)),

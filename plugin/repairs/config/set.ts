@@ -1,8 +1,7 @@
 import { exitCode, Failure, advise } from '../../../core/failure.ts';
 import { operationStateOf } from '../../../core/operation/state.ts';
 import type { Reason } from '../../../core/reasons.ts';
-import { inspectForOperation } from '../../cluster/inspect-for-operation.ts';
-import { inspectNodes, busyAgentTimeoutMs } from '../../cluster/inspect-nodes.ts';
+import { healthFacts, inspect } from '../../cluster/inspect.ts';
 import { renderPhaseTable } from '../../operation/phase-table.ts';
 import { type Propose, proposing, type Sources, type Draft, type RunContext } from '../../operation/propose.ts';
 import { rollBackAndCloseOperation, type RunOperationOptions } from '../../operation/run-operation.ts';
@@ -30,8 +29,8 @@ async function draftConfigSet(request: ConfigSetRequest, sources: Sources): Prom
   const changes = parseChanges('settings' in request ? request.settings : [`${request.setting}=${request.value}`]);
   const connection = await connectToInspect(sources);
   const [inspection, inspected] = await Promise.all([
-    inspectNodes(connection, signal, { reachWithinMs: busyAgentTimeoutMs }),
-    inspectForOperation(connection, signal),
+    inspect(connection, healthFacts, { signal }),
+    inspect(connection, ['state'], { signal }),
   ]);
   const planned = planConfigChange({ ...newPlanOrigin('config-set', connection), inspection, ...inspected, changes });
   const { plan } = planned;

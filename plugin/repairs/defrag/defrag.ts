@@ -2,10 +2,8 @@ import { type Message, joinAdvice } from '../../../core/advice.ts';
 import { Failure, advise } from '../../../core/failure.ts';
 import { formatSize } from '../../../core/files/format-size.ts';
 import { revisionHistory, maintenancePath, type RevisionHistory } from '../../../core/protocol/maintenance.ts';
-import { clusterOfInspection } from '../../cluster/cluster.ts';
-import { deriveClusterFacts } from '../../cluster/facts.ts';
+import { healthFacts, inspect } from '../../cluster/inspect.ts';
 import { findWritableMemberNode } from '../../cluster/inspect-cluster.ts';
-import { inspectNodes, busyAgentTimeoutMs } from '../../cluster/inspect-nodes.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import { renderPhaseTable } from '../../operation/phase-table.ts';
@@ -26,10 +24,10 @@ export const proposeDefrag: Propose<DefragRequest> = proposing(draftDefrag);
 async function draftDefrag({ nodes: named = [] }: DefragRequest, sources: Sources): Promise<Draft> {
   const { signal } = sources;
   const connection = await connectToInspect(sources);
-  const inspection = await inspectNodes(connection, signal, { reachWithinMs: busyAgentTimeoutMs });
+  const inspection = await inspect(connection, healthFacts, { signal });
   const planned = planDefrag({ ...newPlanOrigin('defrag', connection), inspection, named });
   if (planned === undefined) {
-    const { answering } = deriveClusterFacts(inspection);
+    const { answering } = inspection;
     const voters = answering.filter(({ details }) => details.member?.status.learner !== true);
     const nothing = nothingToDefragmentText(
       await historyIfKnown(connection, signal),
@@ -38,7 +36,7 @@ async function draftDefrag({ nodes: named = [] }: DefragRequest, sources: Source
     return nothingToDo(`${nothing}\n`, { defragmented: [] });
   }
   const { plan } = planned;
-  const cluster = clusterOfInspection(inspection);
+  const cluster = inspection;
   return { is: 'operation', connection, plan, cluster, lines: planLines(planned) };
 }
 

@@ -6,14 +6,7 @@ import { defragPhases, isWorthDefragmenting, sortLeaderLast } from '../../../cor
 import type { Plan, StepOfKind } from '../../../core/operation/plan.ts';
 import type { Reason } from '../../../core/reasons.ts';
 import { defragDoubleApplyWarnings } from '../../cluster/applied-twice.ts';
-import {
-  deriveClusterFacts,
-  isDatabaseNearQuota,
-  memberDisplayName,
-  type ClusterFacts,
-  type ReachableNode,
-} from '../../cluster/facts.ts';
-import type { Inspection } from '../../cluster/inspection.ts';
+import { isDatabaseNearQuota, memberDisplayName, type ReachableNode, type Cluster } from '../../cluster/cluster.ts';
 import { endpointsOf } from '../../operation/assumptions.ts';
 import { createPhase, mutatingPhaseOptions } from '../../operation/plan-parts.ts';
 import { participatingNodes } from '../participating-nodes.ts';
@@ -22,7 +15,7 @@ export interface DefragPlanInput {
   readonly id: string;
   readonly now: Date;
   readonly by: string;
-  readonly inspection: Inspection;
+  readonly inspection: Cluster;
   /** Nodes to defragment regardless of the gain. If empty, all nodes where it is worthwhile. */
   readonly named: readonly string[];
 }
@@ -56,7 +49,7 @@ export interface DefragPlan {
  */
 export function planDefrag(facts: DefragPlanInput): DefragPlan | undefined {
   const { id, now, by, inspection } = facts;
-  const seen = deriveClusterFacts(inspection);
+  const seen = inspection;
   const takesPart = participatingNodes(inspection);
   assertMayPause(seen);
   const alarmed = seen.members.some(({ status }) => status?.errors.some((error) => error.includes('NOSPACE')) === true);
@@ -71,7 +64,7 @@ export function planDefrag(facts: DefragPlanInput): DefragPlan | undefined {
     what: 'rewrite the file to release its free space, once all other members are healthy',
     others: endpointsOf(voters.filter((each) => each.node !== node)),
   }));
-  const { name, uid } = inspection.cluster;
+  const { name, uid } = inspection.identity;
   const names = members.map(({ node }) => node).sort();
   const plan: Plan = {
     format: 1,
@@ -107,7 +100,7 @@ export function planDefrag(facts: DefragPlanInput): DefragPlan | undefined {
  * Refuses unless the other members form a quorum, because a member doesn't vote while it defragments. Clusters of one
  * or two members are exempt, since they always pause.
  */
-function assertMayPause({ quorum, voters, alive, needed, members }: ClusterFacts): void {
+function assertMayPause({ quorum, voters, alive, needed, members }: Cluster): void {
   if (quorum !== 'kept')
     throw refused(
       'quorum-lost',
@@ -123,7 +116,7 @@ function assertMayPause({ quorum, voters, alive, needed, members }: ClusterFacts
   );
 }
 
-function membersOf({ inspection, named }: DefragPlanInput, seen: ClusterFacts, alarmed: boolean): DefragMember[] {
+function membersOf({ inspection, named }: DefragPlanInput, seen: Cluster, alarmed: boolean): DefragMember[] {
   const known = inspection.nodes.map(({ name }) => name);
   const unknown = named.find((name) => !known.includes(name));
   if (unknown !== undefined)
@@ -155,7 +148,7 @@ function membersOf({ inspection, named }: DefragPlanInput, seen: ClusterFacts, a
  * The nodes with learners, which can't be defragmented: in every etcd version, a learner serves only status requests
  * and local reads (etcd#21740).
  */
-function learnersOf({ answering }: ClusterFacts): ReachableNode[] {
+function learnersOf({ answering }: Cluster): ReachableNode[] {
   return answering.filter(({ details: { member } }) => member?.status.learner === true);
 }
 
@@ -167,7 +160,7 @@ function refusedForLearner(node: string, raisesAlarm: boolean): Failure {
   );
 }
 
-function warningsOf(members: readonly DefragMember[], seen: ClusterFacts): Message[] {
+function warningsOf(members: readonly DefragMember[], seen: Cluster): Message[] {
   return [
     ...learnersOf(seen).map(
       ({ name }) =>

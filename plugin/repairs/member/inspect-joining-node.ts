@@ -2,8 +2,6 @@
  * Inspects the node where a member will be added, by asking its agent and the agent of a healthy member. Changes
  * nothing.
  */
-import type { Reason } from '../../../core/reasons.ts';
-import { clusterOf } from '../../cluster/cluster.ts';
 import { omitUndefined } from '../../../core/defined.ts';
 import { advise, exitCode, type Failure, refusalFailure, nothingTouched } from '../../../core/failure.ts';
 import {
@@ -18,8 +16,10 @@ import { memberPath } from '../../../core/operation/member-requests.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { isEtcd } from '../../../core/operation/workload.ts';
 import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
+import type { Reason } from '../../../core/reasons.ts';
 import { hostOf, isLoopback } from '../../../core/url.ts';
-import { fetchEtcdProcess } from '../../cluster/inspect-for-operation.ts';
+import { withStates } from '../../cluster/cluster.ts';
+import { etcdProcessOf } from '../../cluster/inspect.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
 import { getNodeByName, type ClusterConnection } from '../../connect/agent/connection.ts';
 import { filterMembersByNode, readMembership, type MembersInspection } from './membership.ts';
@@ -76,10 +76,11 @@ export async function inspectJoiningNode(
   // The node's second answer doesn't repeat what is on its disk.
   const { data, noData } = inspection.nodeStates.find((each) => each.node === node) ?? {};
   const process =
-    draft === undefined && mayRestart(found) ? await fetchEtcdProcess(connection, node, signal) : undefined;
-  const others = inspection.nodeStates.filter((each) => each.node !== node);
+    draft === undefined && mayRestart(found)
+      ? etcdProcessOf(inspection.nodes.find(({ name }) => name === node))
+      : undefined;
   return {
-    inspection: clusterOf({ ...inspection, nodeStates: [...others, { ...nodeState, data, noData, process }] }),
+    inspection: withStates(inspection, [{ ...nodeState, data, noData, process }]),
     parked,
     setup: planJoiningNodeSetup({
       node,

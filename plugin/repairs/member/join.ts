@@ -2,7 +2,7 @@
 import { wrongUsageFailure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { findHashDifferences, findRevisionDifferences } from '../../cluster/data-differences.ts';
-import { inspectNodes } from '../../cluster/inspect-nodes.ts';
+import { healthFacts, inspect, quickConnectMs } from '../../cluster/inspect.ts';
 import { getNodeByName, type ClusterConnection } from '../../connect/agent/connection.ts';
 import { installerRefusal } from '../../distributions/hand-over.ts';
 import { type Propose, proposing, type Sources, type Draft } from '../../operation/propose.ts';
@@ -121,7 +121,10 @@ async function draftJoin(does: JoinKind, request: ReplaceRequest, sources: Sourc
 
 async function membersDiffer(connection: ClusterConnection, { progress, signal }: Sources): Promise<boolean> {
   progress.wait("comparing the members' data");
-  const inspection = await inspectNodes(connection, signal, { hashes: 'all' });
+  const inspection = await inspect(connection, [...healthFacts, 'fullHash'], {
+    signal,
+    connectWithinMs: quickConnectMs(connection),
+  });
   return [...findHashDifferences(inspection), ...findRevisionDifferences(inspection)].length > 0;
 }
 

@@ -15,8 +15,8 @@ import {
 } from '../../../core/failure.ts';
 import { membersReply, type MemberWithStatus, type MembersReply } from '../../../core/protocol/messages.ts';
 import { agentApiPath } from '../../../core/protocol/paths.ts';
-import { inspectNodesAndEtcdData } from '../../cluster/inspect-for-operation.ts';
-import { mapMembersToNodes, type NodeAddresses } from '../../cluster/join-nodes.ts';
+import { dataFacts, inspect } from '../../cluster/inspect.ts';
+import { mapMembersToNodes } from '../../cluster/join-nodes.ts';
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
 import { getNodeByName, type ClusterConnection } from '../../connect/agent/connection.ts';
 import { etcdAuthRefusal } from '../../safety/refusals.ts';
@@ -39,7 +39,6 @@ export interface Membership {
 }
 
 export interface MembersInspection extends Cluster {
-  readonly nodes: readonly NodeAddresses[];
   /** Each answering member's member list, by node. */
   readonly memberLists: ReadonlyMap<string, MembersReply>;
   /** IDs of larger clusters whose members may join another cluster anyway (`--drop-cluster`). */
@@ -56,13 +55,13 @@ export async function inspectMembers(
   wiped: readonly string[] = [],
 ): Promise<MembersInspection> {
   for (const node of wiped) getNodeByName(connection, node);
-  const cluster = await inspectNodesAndEtcdData(connection, signal);
+  const cluster = await inspect(connection, dataFacts, { signal });
   const answering = new Set(cluster.nodeStates.flatMap(({ node, status }) => (status === undefined ? [] : [node])));
   const asked = {
     ...connection,
     nodes: connection.nodes.filter(({ name }) => answering.has(name) && !wiped.includes(name)),
   };
-  return { ...cluster, nodes: connection.nodes, memberLists: await memberListsByNode(asked, signal) };
+  return { ...cluster, memberLists: await memberListsByNode(asked, signal) };
 }
 
 /** Each member's list of members, by node. Leaves out nodes that do not answer. */

@@ -2,7 +2,7 @@ import { Failure, refusalFailure, exitCode, advise } from '../../../core/failure
 import { keepPolling, pollUntil } from '../../../core/poll.ts';
 import { nodeDetailsPath, nodeDetails } from '../../../core/protocol/inspection.ts';
 import { clusterOf } from '../../cluster/cluster.ts';
-import { inspectNodesAndEtcdData } from '../../cluster/inspect-for-operation.ts';
+import { dataFacts, inspect } from '../../cluster/inspect.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
 import { getNodeByName, type ClusterConnection } from '../../connect/agent/connection.ts';
 import { renderPhaseTable } from '../../operation/phase-table.ts';
@@ -23,15 +23,16 @@ export const proposeStart: Propose<StartRequest> = proposing(draftStart);
 async function draftStart({ node, dead = [] }: StartRequest, sources: Sources): Promise<Draft> {
   const connection = await connectToInspect(sources);
   getNodeByName(connection, node);
-  const { nodeStates, unreached } = await inspectNodesAndEtcdData(connection, sources.signal);
+  const inspection = await inspect(connection, dataFacts, { signal: sources.signal });
+  const { nodeStates, unreached } = inspection;
   const own = nodeStates.find((each) => each.node === node);
   if (own === undefined) {
     const { message: why, next } = unreached.get(node) ?? {};
     throw refusalFailure({ reason: 'node-not-reached', node, what: 'its agent does not answer', why, next });
   }
   const cluster = clusterOf({
-    nodeStates,
-    unreached: new Map([...unreached].filter(([name]) => !dead.includes(name))),
+    ...inspection,
+    nodes: inspection.nodes.filter(({ name, state }) => state !== undefined || !dead.includes(name)),
   });
   const plan = planStart({ ...cluster, ...newPlanOrigin('member-start', connection), own });
   const table = renderPhaseTable(plan).map((line) => `  ${line}`);

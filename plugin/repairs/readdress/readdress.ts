@@ -4,7 +4,7 @@ import { exitCode, Failure } from '../../../core/failure.ts';
 import { applyAddressMappings } from '../../../core/operation/address-moves.ts';
 import { isOperationIdOfKind } from '../../../core/operation/kinds.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
-import { inspectForOperation } from '../../cluster/inspect-for-operation.ts';
+import { inspect } from '../../cluster/inspect.ts';
 import { inspectWorkers } from '../../cluster/inspect-workers.ts';
 import { loadAccessFiles } from '../../connect/agent/access-directory.ts';
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
@@ -98,7 +98,7 @@ async function draftReaddress(request: ReaddressRequest, sources: Planning): Pro
 }
 
 async function findInterruptedMove(connection: ClusterConnection, signal: AbortSignal): Promise<string | undefined> {
-  const { nodeStates } = await inspectForOperation(connection, signal);
+  const { nodeStates } = await inspect(connection, ['state'], { signal });
   return nodeStates
     .flatMap(({ openOperation }) => openOperation ?? [])
     .find((id) => isOperationIdOfKind('readdress', id));

@@ -1,4 +1,4 @@
-import { clusterOf } from '../../cluster/cluster.ts';
+import { clusterOfStates } from '../../cluster/cluster.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import { review } from '../../safety/review.ts';
 import { chooseRestoreRevisionBump } from '../restore/bump.ts';
@@ -51,5 +51,5 @@ export async function planDataRestore(
     first: connection.nodes.map(({ name }) => name).sort()[0] ?? '',
     isBumpChosen: bump !== undefined,
   });
-  return review(plan, clusterOf({ nodeStates, unreached: new Map() }));
+  return review(plan, clusterOfStates(connection.cluster, nodeStates));
 }

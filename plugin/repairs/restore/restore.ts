@@ -2,7 +2,7 @@ import { exitCode } from '../../../core/failure.ts';
 import { SortedKeys } from '../../../core/keyspace/sorted-keys.ts';
 import { type NodeStep, allSteps } from '../../../core/operation/plan.ts';
 import { fetchClusterIdentifiers } from '../../cluster/cluster-marks.ts';
-import { inspectNodesAndEtcdData } from '../../cluster/inspect-for-operation.ts';
+import { dataFacts, inspect } from '../../cluster/inspect.ts';
 import { collectUnverifiedMemberLists } from '../../cluster/survivors/member-hints.ts';
 import { hasAllAcknowledgedWrites } from '../../cluster/survivors/surviving-log.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
@@ -122,7 +122,7 @@ async function inspectAndPlan(request: RestoreRequest, sources: WithSnapshot): P
   progress.wait('connecting to the nodes');
   const connection = await open();
   progress.wait(`checking ${formatCount(connection.nodes.length, 'node')}`);
-  const seen = await inspectNodesAndEtcdData(connection, signal);
+  const seen = await inspect(connection, dataFacts, { signal });
   const { nodeStates, unreached } = seen;
   const { cluster } = connection;
   const answering = nodeStates.map(({ node }) => node);

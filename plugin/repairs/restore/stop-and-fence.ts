@@ -1,5 +1,5 @@
 /** Phases that stop all nodes and fence the left-out ones before the cluster is replaced. */
-import { clusterOf } from '../../cluster/cluster.ts';
+import { clusterViewFromStates } from '../../../core/cluster-view/view.ts';
 import { omitUndefined } from '../../../core/defined.ts';
 import { Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
@@ -37,7 +37,7 @@ export function controlPlaneStopPhases(
   const nodeStates = nodes.map(({ nodeState }) => nodeState);
   const unseen = new Failure({ reason: 'node-not-reached', what: 'it is left out' });
   const unreached = new Map(leftOut.map(({ node }) => [node, unseen]));
-  const unsafe = nodesUnsafeToRollBack(nodeStates, clusterOf({ nodeStates, unreached }).view);
+  const unsafe = nodesUnsafeToRollBack(nodeStates, clusterViewFromStates(nodeStates, unreached));
   const undoneInTurn = mustStartSequentially(nodes);
   const stop = (which: (workload: Workload) => boolean, graceSeconds: number): PhaseSteps =>
     stepsOnEachNode(nodes, (node) => {

@@ -5,7 +5,7 @@ import type { RandomAccessSource } from '../../../core/files/source.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import { requireUnusedPath } from '../../backups/save/save.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
-import { inspectNodesAndEtcdData } from '../../cluster/inspect-for-operation.ts';
+import { dataFacts, inspect } from '../../cluster/inspect.ts';
 import { detectEtcdInstaller } from '../../distributions/servers.ts';
 import {
   type Draft,
@@ -120,7 +120,7 @@ async function expectedRestore(
 ): Promise<PreparationDraft['expects']> {
   const cluster =
     salvaged.cluster ??
-    (await catchFailure<Cluster>(open().then((connection) => inspectNodesAndEtcdData(connection, signal))));
+    (await catchFailure<Cluster>(open().then((connection) => inspect(connection, dataFacts, { signal }))));
   if (cluster instanceof Failure || detectEtcdInstaller(cluster.nodeStates.map(({ etcd }) => etcd)) !== undefined)
     return undefined;
   const effects = expectedEffects({

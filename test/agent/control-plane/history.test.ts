@@ -4,7 +4,7 @@ import { findUnitLoop } from '../../../agent/control-plane/history/unit-loop.ts'
 import { loopsFromBelow } from '../../../agent/control-plane/untried-files.ts';
 import { wouldFailAgain } from '../../../agent/control-plane/would-fail-again.ts';
 import type { EndedRun } from '../../../agent/runtime/container-runs.ts';
-import { componentOf } from '../../plugin/repairs/config-repair/chains.ts';
+import { componentOf } from '../../plugin/repairs/config-repair/control-planes.ts';
 import { scratchRoot } from '../host/fs/scratch-root.ts';
 
 const endedMs = Date.parse('2026-11-21T10:00:00Z');

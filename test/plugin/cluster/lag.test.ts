@@ -2,7 +2,7 @@
 import { describe, expect, test } from '@jest/globals';
 import { Failure } from '../../../core/failure.ts';
 import type { NodeDetails } from '../../../core/protocol/inspection.ts';
-import type { Inspection } from '../../../plugin/cluster/inspection.ts';
+import type { Cluster } from '../../../plugin/cluster/cluster.ts';
 import { laggingMembers } from '../../../plugin/cluster/lag.ts';
 import { found, member, inspected, rulesIn } from '../diagnosis/inspections.ts';
 
@@ -30,8 +30,8 @@ function lookedAtTwice(
   return { ...cluster(...before, more), later: seenBy(cluster(...after)) };
 }
 
-function seenBy({ nodes: [first] }: Inspection) {
-  return first?.seen instanceof Failure ? undefined : first?.seen;
+function seenBy({ nodes: [first] }: Cluster) {
+  return first?.memberList instanceof Failure ? undefined : first?.memberList;
 }
 
 describe('a member that is far behind', () => {

@@ -1,11 +1,11 @@
 import { expect, test } from '@jest/globals';
-import type { Inspection } from '../../../plugin/cluster/inspection.ts';
+import type { Cluster } from '../../../plugin/cluster/cluster.ts';
 import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
 import { agentSilent, exits, inspected } from './inspections.ts';
 
 const pluginVersion = '0.1.0+2.aaaa';
 const builds = (...all: string[]) => ({ pluginVersion, ofNodes: all.map((agentVersion) => ({ agentVersion })) });
-const found = (inspection: Inspection, name = 'agent-version') =>
+const found = (inspection: Cluster, name = 'agent-version') =>
   diagnose(inspection).diagnosis.findings.filter(({ rule }) => rule === name);
 const allDown = [exits('no data'), exits('no data'), exits('no data')];
 

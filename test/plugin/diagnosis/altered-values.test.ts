@@ -1,5 +1,6 @@
 /** What doctor proposes for a member whose database has values that differ from its log. */
 import { expect, test } from '@jest/globals';
+import { clusterOf } from '../../../plugin/cluster/cluster.ts';
 import { withEarlierCorruption } from '../../../plugin/commands/doctor/remember-corruption.ts';
 import { sortByDataLoss } from '../../../plugin/diagnosis/remedy.ts';
 import { copy, inspectionOf, members, node, remediesFor, type Node } from '../repairs/nodes-with-data.ts';
@@ -53,7 +54,9 @@ test.each([
 test('doctor has the only member stopped for a salvage, and its manifest put back before the restore', () => {
   const only = altered(0, 'serves');
   const inspection = inspectionOf([{ ...only, seen: { member: member(0, ['cp1']) } }]);
-  expect(found({ ...inspection, nodes: inspection.nodes.slice(0, 1) }, 'values-corrupt').commands.slice(1)).toEqual([
+  expect(
+    found(clusterOf({ ...inspection, nodes: inspection.nodes.slice(0, 1) }), 'values-corrupt').commands.slice(1),
+  ).toEqual([
     'on cp1, stop etcd: mv /etc/kubernetes/manifests/etcd.yaml /etc/kubernetes/etcd.yaml.stopped',
     'kubectl etcd salvage node://cp1/var/lib/etcd/member --to corrected.db',
     'on cp1, start etcd again: mv /etc/kubernetes/etcd.yaml.stopped /etc/kubernetes/manifests/etcd.yaml',
@@ -64,5 +67,7 @@ test('doctor has the only member stopped for a salvage, and its manifest put bac
 test('doctor does not offer to salvage a former member over the cluster', () => {
   const only = node(0, 'serves', { ...copy(0, { 2: 5000 }), members: members.slice(0, 1), removed: ['a002', 'a003'] });
   const inspection = inspectionOf([{ ...only, seen: { member: member(0, ['cp1']) } }, altered(1, 'stopped')]);
-  expect(rulesIn({ ...inspection, nodes: inspection.nodes.slice(0, 2) }).join()).not.toContain('values-corrupt');
+  expect(rulesIn(clusterOf({ ...inspection, nodes: inspection.nodes.slice(0, 2) })).join()).not.toContain(
+    'values-corrupt',
+  );
 });

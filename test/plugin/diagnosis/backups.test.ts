@@ -3,8 +3,8 @@ import { expect, test } from '@jest/globals';
 import type { BackupState, RunRecord } from '../../../core/backup/node-state.ts';
 import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
 import type { Reason } from '../../../core/reasons.ts';
+import type { InspectedNode } from '../../../plugin/cluster/cluster.ts';
 import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
-import type { InspectedNode } from '../../../plugin/cluster/inspection.ts';
 import { inDays, inspected } from './inspections.ts';
 
 const main: ScheduleRecord = {

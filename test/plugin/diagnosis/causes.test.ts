@@ -1,39 +1,41 @@
 import { expect, test } from '@jest/globals';
 import type { ControlPlaneReport } from '../../../core/protocol/control-plane.ts';
-import type { Inspection } from '../../../plugin/cluster/inspection.ts';
+import type { Cluster } from '../../../plugin/cluster/cluster.ts';
 import { renderDiagnosis } from '../../../plugin/commands/doctor/view.ts';
 import { groupByCause } from '../../../plugin/diagnosis/causes.ts';
 import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
 import { explanations } from '../../../plugin/diagnosis/explanations.ts';
 import { withRemedies } from '../../../plugin/diagnosis/suggest-remedies.ts';
-import { chainOf, edited } from '../repairs/config-repair/chains.ts';
+import { controlPlaneOf, edited } from '../repairs/config-repair/control-planes.ts';
 import { certificate, certificates, type Change, exits, inDays, inspected, withDamagedLog } from './inspections.ts';
 
 const dataDir = '/var/lib/etcd';
 const readOnly = { diskFault: { path: dataDir, cause: 'read-only' } } as const;
 const full = { disk: { dataDir, totalBytes: 9e9, freeBytes: 0, hasMember: true } };
 const expired = { certificates: certificates(certificate('etcd-server', { notAfter: inDays(-1) })) };
-const noRuntime = chainOf({ runtime: { state: 'stopped' } });
+const noRuntime = controlPlaneOf({ runtime: { state: 'stopped' } });
 const ca = '/pki/etcd/ca.crt';
 const noCa = exits('x', {
   sharedKeys: [{ role: 'etcd-ca', certFile: ca, keyFile: '/pki/etcd/ca.key', missing: [ca], publicKeys: [] }],
 });
 const lacking = (...files: string[]) =>
-  chainOf({ etcd: { state: 'exiting', faults: files.map((file) => ({ kind: 'file-missing', file, flag: 'x' })) } });
+  controlPlaneOf({
+    etcd: { state: 'exiting', faults: files.map((file) => ({ kind: 'file-missing', file, flag: 'x' })) },
+  });
 
 const peerFile = certificate('etcd-peer').file;
 const problem = { reason: 'certificate-unreadable', what: 'it contains no certificate' } as const;
 const emptied = exits('x', { certificates: certificates({ role: 'etcd-peer', file: peerFile, problem }) });
 const changed = (path: string) =>
-  chainOf({
+  controlPlaneOf({
     etcd: { state: 'exiting', earlier: { ...edited, changes: edited.changes.map((each) => ({ ...each, path })) } },
   });
 
-const onFirst = (change: Change, chain?: ControlPlaneReport) =>
-  inspected([change], { ofNodes: chain ? [{ chain }] : [] });
+const onFirst = (change: Change, controlPlane?: ControlPlaneReport) =>
+  inspected([change], { ofNodes: controlPlane ? [{ controlPlane }] : [] });
 const onAll = (change: Change) => inspected([change, change, change]);
 
-function report(inspection: Inspection, format: 'table' | 'wide' | 'json'): string {
+function report(inspection: Cluster, format: 'table' | 'wide' | 'json'): string {
   const { diagnosis } = diagnose(inspection);
   return String(
     renderDiagnosis(
@@ -43,7 +45,7 @@ function report(inspection: Inspection, format: 'table' | 'wide' | 'json'): stri
   );
 }
 
-test.each<[string, Inspection, string[]]>([
+test.each<[string, Cluster, string[]]>([
   ['a stopped runtime', onFirst(exits('x'), noRuntime), ['component-down member-down']],
   ['a full disk', onFirst(exits('x', full)), ['disk-unwritable member-down disk-nearly-full']],
   ['expired certificates', onAll(exits('x', expired)), ['certificate-expired quorum-lost']],
@@ -121,13 +123,13 @@ test.each<[string, Change]>([
 test('sends a kubelet that fails on a read-only disk to the disk, not to its settings', () => {
   const error = 'open /var/lib/kubelet/cpu_manager_state: read-only file system';
   const runsAs = { by: 'systemd', unit: 'kubelet.service' } as const;
-  expect(report(onFirst({}, chainOf({ kubelet: { state: 'exiting', error, runsAs } })), 'table')).toMatch(
+  expect(report(onFirst({}, controlPlaneOf({ kubelet: { state: 'exiting', error, runsAs } })), 'table')).toMatch(
     /remount,rw .* \/var\/lib\/kubelet\)/,
   );
 });
 
 test('points to the file that the error names', () => {
   const error = `error decoding encryption provider configuration file "/etc/enc.yaml": Object 'Kind' is missing in (hidden)`;
-  const chain = chainOf({ 'kube-apiserver': { state: 'exiting', error, wouldFailAgain: true } });
-  expect(report(onFirst({}, chain), 'table')).toContain('fix the cause of the error in /etc/enc.yaml or ');
+  const controlPlane = controlPlaneOf({ 'kube-apiserver': { state: 'exiting', error, wouldFailAgain: true } });
+  expect(report(onFirst({}, controlPlane), 'table')).toContain('fix the cause of the error in /etc/enc.yaml or ');
 });

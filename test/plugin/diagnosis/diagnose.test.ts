@@ -1,8 +1,8 @@
 /** Tests the findings and suggested commands for each disaster. */
 import { describe, expect, test } from '@jest/globals';
-import fc from 'fast-check';
 import { Failure } from '../../../core/failure.ts';
 import type { Reason } from '../../../core/reasons.ts';
+import { clusterOf } from '../../../plugin/cluster/cluster.ts';
 import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
 import { runs } from '../../local/tier.ts';
 import {
@@ -19,6 +19,7 @@ import {
   withDamagedLog,
   type Change,
 } from './inspections.ts';
+import fc from 'fast-check';
 
 const gone = undefined as never;
 const leaderless = (at: number) => ({ member: member(at, undefined, { leader: '0', readMs: gone }) });
@@ -35,7 +36,7 @@ test('reports nothing for a healthy cluster', () => {
 test('advises another login if the SSH server of an unreachable node answers', () => {
   const inspection = inspected([undefined, undefined, agentSilent]);
   const nodes = inspection.nodes.map((node) => (node.name === 'cp3' ? { ...node, sshToTry: 'jo@cp1,jo@cp3' } : node));
-  const findings = JSON.stringify(diagnose({ ...inspection, nodes }).diagnosis.findings);
+  const findings = JSON.stringify(diagnose(clusterOf({ ...inspection, nodes })).diagnosis.findings);
   expect(findings).toMatch(/SSH answers on cp3.*--ssh.{1,3}jo@cp1,jo@cp3/);
   expect(findings).not.toContain('switch cp3');
 });
@@ -383,7 +384,7 @@ describe('unreadable nodes count as unknown, not broken', () => {
         const ofNodes = changes.map((change, at) =>
           change === undefined
             ? {
-                seen: {
+                memberList: {
                   node: `cp${at + 1}`,
                   etcdClusterId: 'c0ffee',
                   memberId: member(at).memberId,

@@ -7,8 +7,8 @@ import type {
   LocalMemberInfo,
 } from '../../../core/protocol/inspection.ts';
 import type { MembersReply } from '../../../core/protocol/messages.ts';
+import { type InspectedNode, type Cluster, clusterOf } from '../../../plugin/cluster/cluster.ts';
 import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
-import type { Inspection, InspectedNode } from '../../../plugin/cluster/inspection.ts';
 
 const gib = 1024 ** 3;
 export const now = Date.parse('2026-11-21T10:00:00Z');
@@ -156,8 +156,8 @@ export function withDamagedLog(more: Partial<NodeDetails> = {}): Change {
 /** Nodes `cp1` to `cp3`, each with its change applied. Fields set to undefined are removed. */
 export function inspected(
   changes: readonly (Change | undefined)[] = [],
-  more: Partial<Inspection> & { readonly ofNodes?: readonly Partial<InspectedNode>[] } = {},
-): Inspection {
+  more: Partial<Cluster> & { readonly ofNodes?: readonly Partial<InspectedNode>[] } = {},
+): Cluster {
   const { ofNodes = [], ...rest } = more;
   const count = Math.max(3, changes.length);
   const nodes = Array.from({ length: count }, (_, at): InspectedNode => {
@@ -167,26 +167,27 @@ export function inspected(
       name: `cp${at + 1}`,
       addresses: [addresses(at)],
       clock: { aheadMs: 0, withinMs: 20 },
-      details: whole instanceof Failure ? whole : (JSON.parse(JSON.stringify(whole)) as NodeDetails),
+      unread: whole instanceof Failure ? { details: whole } : {},
+      details: whole instanceof Failure ? undefined : (JSON.parse(JSON.stringify(whole)) as NodeDetails),
       state: change instanceof Failure ? undefined : change?.state,
       ...ofNodes[at],
     };
   });
-  return {
-    cluster: { name: 'prod-eu1', uid: '91fe22b0' },
-    nodes: nodes.map((node) => ({ seen: seenBy(node, nodes), ...node })),
+  return clusterOf({
+    identity: { name: 'prod-eu1', uid: '91fe22b0' },
+    nodes: nodes.map((node) => ({ memberList: seenBy(node, nodes), ...node })),
     expectsEnrolment: false,
     nowMs: now,
     pluginVersion: '0.1.0',
     ...rest,
-  };
+  });
 }
 
 /** Simulates an agent querying all listed members. Only responding members of the same cluster get a status. */
 function seenBy({ name, details: own }: InspectedNode, nodes: readonly InspectedNode[]): MembersReply | undefined {
-  if (own instanceof Failure || own.member === undefined) return undefined;
+  if (own?.member === undefined) return undefined;
   const { etcdClusterId, memberId, members } = own.member;
-  const answers = nodes.flatMap(({ details: each }) => (each instanceof Failure ? [] : (each.member ?? [])));
+  const answers = nodes.flatMap(({ details: each }) => each?.member ?? []);
   return {
     node: name,
     etcdClusterId,
@@ -201,13 +202,13 @@ function seenBy({ name, details: own }: InspectedNode, nodes: readonly Inspected
 }
 
 /** One `severity rule node,node` string per finding, in order. */
-export function rulesIn(inspection: Inspection): string[] {
+export function rulesIn(inspection: Cluster): string[] {
   return diagnose(inspection).diagnosis.findings.map(({ severity, rule, where }) =>
     [severity, rule, where.join()].join(' ').trim(),
   );
 }
 
-export function found(inspection: Inspection, rule: string) {
+export function found(inspection: Cluster, rule: string) {
   const finding = diagnose(inspection).diagnosis.findings.find((each) => each.rule === rule);
   if (finding === undefined) throw new Error(`no finding ${rule}: ${rulesIn(inspection).join('; ')}`);
   return finding;

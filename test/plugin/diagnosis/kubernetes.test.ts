@@ -4,7 +4,7 @@ import type { KubernetesHealth, Leader, TestWrite, Webhook } from '../../../core
 import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
 import { withRemedies } from '../../../plugin/diagnosis/suggest-remedies.ts';
 import { mayLeasesRecover } from '../../../plugin/diagnosis/rules/kubernetes/leases.ts';
-import { chainOf, type Troubles } from '../repairs/config-repair/chains.ts';
+import { controlPlaneOf, type Troubles } from '../repairs/config-repair/control-planes.ts';
 import { certificate, exits, found, inDays, inspected, member, now, rulesIn, type Change } from './inspections.ts';
 
 type Seen = Partial<KubernetesHealth>;
@@ -32,10 +32,10 @@ const startedAgo = (seconds: number): Troubles => ({
 
 /** @param seen what cp1, cp2 and so on report. */
 function cluster(seen: readonly Seen[], troubles: Troubles = {}) {
-  const kubernetes = new Map(
-    seen.map((each, at) => [`cp${at + 1}`, { writes: [], leaders: [], silentKubelets: [], ...each }]),
-  );
-  return inspected([], { kubernetes, ofNodes: [{ chain: chainOf(troubles) }] });
+  const [first, ...others] = seen.map((each) => ({
+    kubernetes: { writes: [], leaders: [], silentKubelets: [], ...each },
+  }));
+  return inspected([], { ofNodes: [{ ...first, controlPlane: controlPlaneOf(troubles) }, ...others] });
 }
 
 test.each<[string, Seen[], Troubles, string[]]>([

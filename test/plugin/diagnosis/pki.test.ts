@@ -2,8 +2,8 @@
 import { expect, test } from '@jest/globals';
 import type { BackupState } from '../../../core/backup/node-state.ts';
 import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
+import type { InspectedNode } from '../../../plugin/cluster/cluster.ts';
 import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
-import type { InspectedNode } from '../../../plugin/cluster/inspection.ts';
 import { details, inDays, inspected } from './inspections.ts';
 import type { Change } from './inspections.ts';
 

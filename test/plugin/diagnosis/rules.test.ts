@@ -1,8 +1,8 @@
 /** Tests each rule with inspections that trigger it and inspections that don't. */
 import { describe, expect, test } from '@jest/globals';
 import { Failure } from '../../../core/failure.ts';
+import type { Cluster } from '../../../plugin/cluster/cluster.ts';
 import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
-import type { Inspection } from '../../../plugin/cluster/inspection.ts';
 import {
   agentSilent,
   certificate,
@@ -83,7 +83,7 @@ describe('doctor', () => {
     certificates: certificates(certificate(role, facts)),
   });
 
-  const cases: [string, Inspection, string[]][] = [
+  const cases: [string, Cluster, string[]][] = [
     ['warns about a disk with 9 % free', inspected([disk(9 * gib)]), ['warning disk-nearly-full cp1']],
     ['reports a disk with 1 % free as critical', inspected([disk(1 * gib)]), ['critical disk-nearly-full cp1']],
     ['accepts a disk with 10 % free', inspected([disk(10 * gib)]), []],
@@ -399,9 +399,9 @@ describe('doctor', () => {
     };
   }
   function seenFromOthers() {
-    return { ofNodes: [{}, { seen: reply() }] };
+    return { ofNodes: [{}, { memberList: reply() }] };
   }
   function cutOff() {
-    return { ofNodes: [{}, { seen: reply('no answer within 1.5 s') }] };
+    return { ofNodes: [{}, { memberList: reply('no answer within 1.5 s') }] };
   }
 });

@@ -50,7 +50,7 @@ test('says who can read which files, and how to stop them', () => {
 test('suggests looking for a lost encryption key before deleting objects', () => {
   const objects = [{ key: '/registry/secrets/a/b', resource: 'secrets', why: 'it is encrypted by aescbc' }];
   expect(
-    objectsUnreadableRule({ ...inspected([]), unreadable: { objects, count: 1, isComplete: true } }),
+    objectsUnreadableRule(inspected([], { ofNodes: [{ unreadableObjects: { objects, count: 1, isComplete: true } }] })),
   ).toMatchObject({
     commands: [
       expect.stringContaining('old key'),

@@ -4,11 +4,11 @@ import fc from 'fast-check';
 import { Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { NodeDetails } from '../../../core/protocol/inspection.ts';
+import { reachableNodes } from '../../../plugin/cluster/cluster.ts';
 import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
 import { isConfigRejectedByEtcd } from '../../../plugin/diagnosis/log-hints.ts';
 import { withRemedies } from '../../../plugin/diagnosis/suggest-remedies.ts';
 import { sortByDataLoss, reportRemedy } from '../../../plugin/diagnosis/remedy.ts';
-import { reachableNodes } from '../../../plugin/cluster/facts.ts';
 import {
   agentSilent,
   certificate,

@@ -2,16 +2,16 @@ import { expect, test } from '@jest/globals';
 import type { Component } from '../../../core/protocol/control-plane.ts';
 import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
 import { withRemedies } from '../../../plugin/diagnosis/suggest-remedies.ts';
-import { chainOf, edited, type Troubles } from '../repairs/config-repair/chains.ts';
+import { controlPlaneOf, edited, type Troubles } from '../repairs/config-repair/control-planes.ts';
 import { exits, found, inspected, rulesIn, type Change } from './inspections.ts';
 
 const loop = { restarts: 9, livedMs: 120_000, endedAt: '2026-11-21T09:59:00.000Z' };
 const probe = { kind: 'startup', target: 'http://127.0.0.1:2382/readyz', allowsMs: 250_000 } as const;
 const cgroupMismatch = { kubelet: 'systemd', runtime: 'cgroupfs', runtimeName: 'containerd' } as const;
 const onFirst = (troubles: Troubles) =>
-  inspected([], { ofNodes: [troubles, {}, {}].map((each) => ({ chain: chainOf(each) })) });
+  inspected([], { ofNodes: [troubles, {}, {}].map((each) => ({ controlPlane: controlPlaneOf(each) })) });
 const onAll = (troubles: Troubles, change?: Change) =>
-  inspected([change, change, change], { ofNodes: [1, 2, 3].map(() => ({ chain: chainOf(troubles) })) });
+  inspected([change, change, change], { ofNodes: [1, 2, 3].map(() => ({ controlPlane: controlPlaneOf(troubles) })) });
 
 test.each<[RegExp, Partial<Component>]>([
   [/limit of 64Mi.*resources.limits.memory/, { restartLoop: { ...loop, endedBy: 'memory', memoryLimit: '64Mi' } }],

@@ -4,11 +4,11 @@ import { omitUndefined } from '../../../core/defined.ts';
 import { Failure, catchFailure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { NodeData } from '../../../core/protocol/node-data.ts';
-import { clusterOf, clusterOfInspection } from '../../../plugin/cluster/cluster.ts';
 import { effectsOfRepair } from '../../../plugin/diagnosis/weigh-remedy.ts';
 import { effectsOf } from '../../../plugin/safety/effects.ts';
 import { assertDisksMounted } from '../../../plugin/safety/new-data-guards.ts';
 import { type Consent, objectionsTo, reviewEffects, unsettledDoubts } from '../../../plugin/safety/review.ts';
+import { clusterWith } from '../cluster/clusters.ts';
 import { truthful } from '../repairs/member/join-plans.ts';
 import { copy, inspectionOf, members, node, statesOf, withCaKey, type Node } from '../repairs/nodes-with-data.ts';
 import { operations, type Operation } from './operations.ts';
@@ -153,8 +153,8 @@ describe.each(rows.map(([hazard = '', ...cells]) => ({ hazard, cells })))('$haza
   )('doctor has the same objections to $kind as the command', async ({ operation, repair }) => {
     const nodes = nodesWith(hazard, operation);
     const [plan, inspection] = [await operation.plan(nodes), inspectionOf(nodes)];
-    const cluster = clusterOf({ nodeStates: statesOf(nodes), unreached: new Map() });
-    const ofDoctor = objectionsTo(effectsOfRepair(repair, inspection), clusterOfInspection(inspection));
+    const cluster = clusterWith({ nodeStates: statesOf(nodes), unreached: new Map() });
+    const ofDoctor = objectionsTo(effectsOfRepair(repair, inspection), inspection);
     expect(ofDoctor).toEqual(plan && objectionsTo(effectsOf(plan, cluster), cluster));
   });
 });
@@ -214,7 +214,7 @@ describe('with --yes', () => {
   });
 
   test('a doubtful peer URL does not stop a restore, but stays unsettled without its flag', () => {
-    const cluster = clusterOfInspection(inspectionOf(nodesWith('dead-peer-url', operations.restore)));
+    const cluster = inspectionOf(nodesWith('dead-peer-url', operations.restore));
     const effects = [{ does: 'replace-data', node: 'cp3' }] as const;
     const unsettled = (consent: Consent) => unsettledDoubts(objectionsTo(effects, cluster), consent);
     expect(reviewEffects(effects, cluster, { isUnattended })).toHaveLength(1);

@@ -1,5 +1,4 @@
 /** A plan that gives a node new data removes a leftover --force-new-cluster there, or is refused. */
-import { clusterOf } from '../../../plugin/cluster/cluster.ts';
 import { describe, expect, test } from '@jest/globals';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { allSteps, type Plan } from '../../../core/operation/plan.ts';
@@ -10,6 +9,7 @@ import { checkRecoverable } from '../../../plugin/repairs/recover/refusals.ts';
 import { planRestore } from '../../../plugin/repairs/restore/plan-restore.ts';
 import { requireRestorableNodes } from '../../../plugin/repairs/restore/refusals.ts';
 import { selectNodes } from '../../../plugin/repairs/restore/left-out.ts';
+import { clusterWith } from '../cluster/clusters.ts';
 import { reviewOn } from '../safety/reviewed.ts';
 import { known, leftOver, wiped } from '../repairs/recover/facts.ts';
 import { factsOf, podOf, prod, snapshotWith } from '../repairs/restore/facts.ts';
@@ -31,7 +31,7 @@ function restore(nodeStates: readonly NodeState[]): Plan {
 function recover(nodeStates: readonly NodeState[]): Plan {
   const now = new Date();
   const inspection = { known, nodeStates, now, unreached: new Map(), live: [], snapshots: [] };
-  const checked = checkRecoverable({ from: undefined, dead: [] }, clusterOf(inspection));
+  const checked = checkRecoverable({ from: undefined, dead: [] }, clusterWith(inspection));
   return reviewOn(nodeStates, planRecover({ ...checked, now, id: 'v-7kq2m', by: 'anna', cluster: prod })).plan;
 }
 

@@ -1,7 +1,6 @@
 /** Every operation, planned by its real planner for three nodes. cp1 leads, and cp3 is the node to repair. */
 import type { Plan } from '../../../core/operation/plan.ts';
 import { hostOf } from '../../../core/url.ts';
-import { clusterOf } from '../../../plugin/cluster/cluster.ts';
 import { planRenew } from '../../../plugin/repairs/certs/plan-renew.ts';
 import { planRepair } from '../../../plugin/repairs/config-repair/plan-repair.ts';
 import { planConfigChange } from '../../../plugin/repairs/config/plan-config.ts';
@@ -16,8 +15,9 @@ import { planRecover } from '../../../plugin/repairs/recover/plan-recover.ts';
 import { checkRecoverable } from '../../../plugin/repairs/recover/refusals.ts';
 import type { Repair } from '../../../plugin/repairs/repair.ts';
 import { planRestore } from '../../../plugin/repairs/restore/plan-restore.ts';
+import { clusterWith } from '../cluster/clusters.ts';
 import { details } from '../diagnosis/inspections.ts';
-import { chainOf, componentOf, edited } from '../repairs/config-repair/chains.ts';
+import { controlPlaneOf, componentOf, edited } from '../repairs/config-repair/control-planes.ts';
 import { inspectionOf as membersOf, type Standing } from '../repairs/member/inspections.ts';
 import { facts, inspectionOf, statesOf, type Node } from '../repairs/nodes-with-data.ts';
 import { connectTo } from '../repairs/readdress/agents.ts';
@@ -35,12 +35,12 @@ export interface Operation {
 function inputOf(nodes: readonly Node[]) {
   const nodeStates = statesOf(nodes);
   const own = nodeStates[2] ?? nodeStateOf('cp3');
-  return { ...facts, ...clusterOf({ nodeStates, unreached: new Map() }), own, inspection: inspectionOf(nodes) };
+  return { ...facts, ...clusterWith({ nodeStates, unreached: new Map() }), own, inspection: inspectionOf(nodes) };
 }
 
 const membersInspection = (nodes: readonly Node[], cp3: Standing) => ({
   ...membersOf({ standings: { cp3 } }),
-  ...clusterOf({ nodeStates: statesOf(nodes), unreached: new Map() }),
+  ...clusterWith({ nodeStates: statesOf(nodes), unreached: new Map() }),
 });
 
 function join(kind: JoinSpec['kind']): Operation {
@@ -91,7 +91,7 @@ export const operations: Readonly<Record<Exclude<Plan['kind'], 'certs-publish'> 
     stopped: 1,
     plan: (nodes) => {
       const etcd = { state: 'exiting', earlier: edited } as const;
-      return planRepair({ ...inputOf(nodes), report: chainOf({ etcd }), component: componentOf('etcd', etcd) });
+      return planRepair({ ...inputOf(nodes), report: controlPlaneOf({ etcd }), component: componentOf('etcd', etcd) });
     },
   },
   'certs-renew': { stopped: 0, plan: (nodes) => planRenew({ ...inputOf(nodes), only: undefined }) },

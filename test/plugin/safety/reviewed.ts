@@ -1,15 +1,15 @@
 /** Reviews plans as the commands do. */
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
-import { clusterOf } from '../../../plugin/cluster/cluster.ts';
 import { checkRejoin } from '../../../plugin/repairs/member/check-rejoin.ts';
 import type { MembersInspection } from '../../../plugin/repairs/member/membership.ts';
 import { planJoin } from '../../../plugin/repairs/member/plan-join.ts';
 import { type Consent, review } from '../../../plugin/safety/review.ts';
+import { clusterWith } from '../cluster/clusters.ts';
 import { common } from '../repairs/member/join-plans.ts';
 
 export function reviewOn(nodeStates: readonly NodeState[], plan: Plan, consent?: Consent) {
-  return review(plan, clusterOf({ nodeStates, unreached: new Map() }), consent);
+  return review(plan, clusterWith({ nodeStates, unreached: new Map() }), consent);
 }
 
 export function reviewJoin(
@@ -22,7 +22,7 @@ export function reviewJoin(
   const kind = replaces === 'own' ? 'rejoin' : 'member-add';
   return review(
     planJoin({ kind, leaving: undefined }, { ...common, checked, inspection }),
-    clusterOf(inspection),
+    clusterWith(inspection),
     consent,
   );
 }

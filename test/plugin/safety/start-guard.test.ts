@@ -1,5 +1,4 @@
 /** Plans and their rollbacks agree on which etcds may start together. */
-import { clusterOf } from '../../../plugin/cluster/cluster.ts';
 import { expect, test } from '@jest/globals';
 import { Failure } from '../../../core/failure.ts';
 import type { Phase } from '../../../core/operation/plan.ts';
@@ -8,6 +7,7 @@ import { planRenew } from '../../../plugin/repairs/certs/plan-renew.ts';
 import { planStart } from '../../../plugin/repairs/member/plan-start.ts';
 import { toRestorableNode } from '../../../plugin/repairs/restore/ready-node.ts';
 import { controlPlaneStopPhases } from '../../../plugin/repairs/restore/stop-and-fence.ts';
+import { clusterWith } from '../cluster/clusters.ts';
 import { certificate, certificates, inDays } from '../diagnosis/inspections.ts';
 import { reviewOn } from '../safety/reviewed.ts';
 import {
@@ -63,7 +63,7 @@ test.each<[string, Node[], RegExp]>([
   const off = new Failure({ reason: 'node-not-reached', what: 'it is off' });
   const seen = [...nodes, ...intact.slice(nodes.length)];
   const { phases, aftermath } = planRenew(
-    clusterOf({
+    clusterWith({
       ...facts,
       only: undefined,
       inspection: inspectionOf(seen.map((each) => ({ ...each, seen: { ...each.seen, certificates: withCaKey } }))),
@@ -92,7 +92,7 @@ test('member start is refused while a separate cluster serves', () => {
   const nodeStates = statesOf(refounded);
   for (const state of nodeStates.slice(1))
     expect(() =>
-      reviewOn(nodeStates, planStart(clusterOf({ unreached: new Map(), ...facts, own: state, nodeStates }))),
+      reviewOn(nodeStates, planStart(clusterWith({ unreached: new Map(), ...facts, own: state, nodeStates }))),
     ).toThrow(/a separate cluster serves on cp1/);
 });
 

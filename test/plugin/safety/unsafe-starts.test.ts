@@ -1,5 +1,4 @@
 /** No plan, rollback or remedy starts etcd on data that would harm the cluster, or drops such data unannounced. */
-import { clusterOf } from '../../../plugin/cluster/cluster.ts';
 import { clusterViewFromStates } from '../../../core/cluster-view/view.ts';
 import { describe, expect, test } from '@jest/globals';
 import { nodeOfMemberId } from '../../../plugin/distributions/servers.ts';
@@ -7,6 +6,7 @@ import { planRenew } from '../../../plugin/repairs/certs/plan-renew.ts';
 import { planStart } from '../../../plugin/repairs/member/plan-start.ts';
 import { whyLogMayBeIncomplete } from '../../../plugin/cluster/survivors/surviving-log.ts';
 import { wouldSplitCluster } from '../../../plugin/safety/start-guard.ts';
+import { clusterWith } from '../cluster/clusters.ts';
 import { reviewOn } from '../safety/reviewed.ts';
 import {
   copy,
@@ -44,7 +44,7 @@ describe('beside a cluster that serves', () => {
     const nodes = [...serving, third];
     const renew = () =>
       planRenew(
-        clusterOf({
+        clusterWith({
           ...facts,
           only: 'cp3',
           inspection: inspectionOf(nodes),
@@ -75,7 +75,13 @@ describe('a renewal', () => {
   const renew = (given: readonly Node[], only?: string) => {
     const nodes = given.map((each) => ({ ...each, seen: { ...each.seen, certificates: withCaKey } }));
     return planRenew(
-      clusterOf({ ...facts, only, inspection: inspectionOf(nodes), nodeStates: statesOf(nodes), unreached: new Map() }),
+      clusterWith({
+        ...facts,
+        only,
+        inspection: inspectionOf(nodes),
+        nodeStates: statesOf(nodes),
+        unreached: new Map(),
+      }),
     );
   };
 
@@ -124,7 +130,7 @@ describe("after two disks were reset, and went on without the third member's wri
     const nodeStates = statesOf(nodes);
     for (const own of nodeStates.slice(at, at + 1))
       expect(() =>
-        reviewOn(nodeStates, planStart(clusterOf({ unreached: new Map(), ...facts, own, nodeStates }))),
+        reviewOn(nodeStates, planStart(clusterWith({ unreached: new Map(), ...facts, own, nodeStates }))),
       ).toThrow(why);
   });
 });

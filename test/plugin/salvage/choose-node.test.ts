@@ -1,9 +1,9 @@
 /** Which member is salvaged, and when a salvage must not replace the cluster's data. */
 import { expect, test } from '@jest/globals';
 import { sortByDataLoss } from '../../../plugin/diagnosis/remedy.ts';
-import { clusterOf } from '../../../plugin/cluster/cluster.ts';
 import { bestNodeToSalvage } from '../../../plugin/cluster/survivors/surviving-log.ts';
 import { refuseIfServing } from '../../../plugin/salvage/salvage-node.ts';
+import { clusterWith } from '../cluster/clusters.ts';
 import { copy, node, remediesFor, statesOf, type Node } from '../repairs/nodes-with-data.ts';
 import { without, nodeStateOf } from '../repairs/restore/facts.ts';
 
@@ -39,7 +39,7 @@ test.each([0, 1, 3])('a salvage does not replace a quorum, with %i nodes that ru
   const apiServers = Array.from({ length: count }, (_, at) =>
     without(nodeStateOf(`api${at}`, { noEtcd: { reason: 'etcd-external', what: 'external' } }), 'etcd', 'status'),
   );
-  const cluster = clusterOf({ nodeStates: [...statesOf(members), ...apiServers], unreached: new Map() });
+  const cluster = clusterWith({ nodeStates: [...statesOf(members), ...apiServers], unreached: new Map() });
   expect(() => refuseIfServing('cp3', cluster, true)).toThrow('the cluster works without cp3');
   expect(() => refuseIfServing('cp3', cluster, false)).not.toThrow();
 });

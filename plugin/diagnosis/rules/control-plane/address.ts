@@ -1,16 +1,20 @@
 /** Rules for the way from `kubectl` to API servers that work: a load balancer, and the user's kubeconfig. */
 import { quotedCommand } from '../../../../core/shell.ts';
 import { hostAndPort } from '../../../../core/url.ts';
+import { reachableNodes } from '../../../cluster/cluster.ts';
 import { hasReadyApiServer } from '../../../cluster/control-plane.ts';
-import { reachableNodes } from '../../../cluster/facts.ts';
 import type { Rule } from '../../finding.ts';
 import { findBrokenComponents } from './links.ts';
 
 export const apiEndpointDownRule: Rule = (inspection) => {
   const nodes = reachableNodes(inspection);
   const ready = nodes.filter(hasReadyApiServer);
-  const { url, why } = ready[0]?.chain?.endpoint ?? {};
-  if (url === undefined || why === undefined || ready.some(({ chain }) => chain?.endpoint?.why === undefined))
+  const { url, why } = ready[0]?.controlPlane?.endpoint ?? {};
+  if (
+    url === undefined ||
+    why === undefined ||
+    ready.some(({ controlPlane }) => controlPlane?.endpoint?.why === undefined)
+  )
     return [];
   const isOfNode = inspection.nodes.some(
     ({ addresses }) => addresses.includes(URL.parse(url)?.hostname ?? '') && url.endsWith(':6443'),
@@ -22,8 +26,8 @@ export const apiEndpointDownRule: Rule = (inspection) => {
   );
   if (isOfNode || isExplained) return [];
   const servers = ready.map(({ details }) => hostAndPort(details.apiServer?.url ?? '')).join(', ');
-  const { name: node = '', chain } = ready[0] ?? {};
-  const balancers = (chain?.components ?? []).filter(({ role }) => role === 'load-balancer');
+  const { name: node = '', controlPlane } = ready[0] ?? {};
+  const balancers = (controlPlane?.components ?? []).filter(({ role }) => role === 'load-balancer');
   return {
     severity: 'critical',
     rule: 'endpoint-down',
@@ -52,7 +56,9 @@ export const kubeconfigMisdirectedRule: Rule = ({ ownKubeconfig: own, nodes }) =
       commands: [{ run: 'export KUBECONFIG=/etc/kubernetes/admin.conf' }],
     };
   const { server, why, answering, cluster, file } = own;
-  const isShared = nodes.some(({ chain }) => chain?.endpoint?.url === server && chain.endpoint.why !== undefined);
+  const isShared = nodes.some(
+    ({ controlPlane }) => controlPlane?.endpoint?.url === server && controlPlane.endpoint.why !== undefined,
+  );
   return {
     severity: 'warning',
     rule: 'kubeconfig-server-down',

@@ -8,14 +8,13 @@ import {
   isMisconfigured,
 } from '../../../../core/protocol/control-plane.ts';
 import { quotedCommand } from '../../../../core/shell.ts';
+import { reachableNodes, type ReachableNode, type Cluster } from '../../../cluster/cluster.ts';
 import {
   rootCauseComponents,
   hasReadyApiServer,
   isStarting,
   componentDisplayName,
 } from '../../../cluster/control-plane.ts';
-import { deriveClusterFacts, reachableNodes, type ReachableNode } from '../../../cluster/facts.ts';
-import type { Inspection } from '../../../cluster/inspection.ts';
 import { allCertificates } from '../../../cluster/judge-certificates.ts';
 import { keyCopyFor } from '../../../repairs/certs/lost-keys.ts';
 import {
@@ -31,20 +30,20 @@ import { hintFromLog } from '../../log-hints.ts';
 import { componentRepairAdvice, componentRepair } from './steps.ts';
 
 /** Leaves out what follows from a lost address, bad certificates or damaged data, because other rules have the cure for those. */
-export function findBrokenComponents(node: ReachableNode, inspection: Inspection): Component[] {
-  const { chain, details } = node;
-  if (chain === undefined) return [];
-  const { quorum, main } = deriveClusterFacts(inspection);
+export function findBrokenComponents(node: ReachableNode, inspection: Cluster): Component[] {
+  const { controlPlane, details } = node;
+  if (controlPlane === undefined) return [];
+  const { quorum, main } = inspection;
   const isMember = details.member !== undefined && main?.nodes.includes(details.node) === true;
   const hasEtcd = quorum === 'kept' && (isMember || details.noEtcd?.reason === 'etcd-external');
   // Skip held pods: repairing the member puts their manifests back.
   const held = (node.state?.workloads ?? []).filter(isHeldPod).map(({ component }) => component);
-  return rootCauseComponents(chain, hasEtcd)
+  return rootCauseComponents(controlPlane, hasEtcd)
     .filter(({ role }) => !(held.includes('etcd') && held.includes(role)))
     .filter((component) => !hasOtherCause(component, node, inspection));
 }
 
-function hasOtherCause(component: Component, node: ReachableNode, inspection: Inspection): boolean {
+function hasOtherCause(component: Component, node: ReachableNode, inspection: Cluster): boolean {
   const { role, state, faults } = component;
   const { details } = node;
   if (role === 'runtime' || isMisconfigured(component) || faults.some(({ kind }) => kind !== 'file-missing'))
@@ -63,7 +62,7 @@ function hasOtherCause(component: Component, node: ReachableNode, inspection: In
 }
 
 /** The link that keeps this node's etcd from starting. */
-export function findBrokenEtcdDependency(node: ReachableNode, inspection: Inspection): Component | undefined {
+export function findBrokenEtcdDependency(node: ReachableNode, inspection: Cluster): Component | undefined {
   const needed = node.details.etcd?.host === 'systemd' ? ['etcd'] : ['runtime', 'kubelet', 'etcd'];
   // An etcd in a restart loop may run without ever answering.
   const isUp = (each: Component) => isComponentUp(each) && (each.role !== 'etcd' || node.details.member !== undefined);
@@ -73,15 +72,15 @@ export function findBrokenEtcdDependency(node: ReachableNode, inspection: Inspec
 }
 
 /** The end of etcd's log, if etcd has exited without naming a reason and no other finding explains that. */
-export function unexplainedExitLines(name: string, inspection: Inspection): string[] {
+export function unexplainedExitLines(name: string, inspection: Cluster): string[] {
   const node = reachableNodes(inspection).find((each) => each.name === name);
-  const etcd = node?.chain?.components.find(({ role }) => role === 'etcd');
+  const etcd = node?.controlPlane?.components.find(({ role }) => role === 'etcd');
   if (node === undefined || etcd === undefined || findBrokenEtcdDependency(node, inspection) !== undefined) return [];
   return describeLastLines(etcd).map((line, at) => (at === 0 ? `${name}: ${line}` : line));
 }
 
 /** Whether every node was inspected, and none has an API server that is ready. */
-export function hasNoReadyApiServer(inspection: Inspection): boolean {
+export function hasNoReadyApiServer(inspection: Cluster): boolean {
   const reached = reachableNodes(inspection);
   return reached.length === inspection.nodes.length && !reached.some(hasReadyApiServer);
 }
@@ -132,15 +131,17 @@ export const componentBrokenRule: Rule = (inspection) =>
   );
 
 /** Whether `kubectl` fails each time that this component goes down. */
-function lacksStandIn({ role }: Component, inspection: Inspection): boolean {
-  const { voting, needed } = deriveClusterFacts(inspection);
-  const same = inspection.nodes.flatMap(({ chain }) => chain?.components.filter((each) => each.role === role) ?? []);
+function lacksStandIn({ role }: Component, inspection: Cluster): boolean {
+  const { voting, needed } = inspection;
+  const same = inspection.nodes.flatMap(
+    ({ controlPlane }) => controlPlane?.components.filter((each) => each.role === role) ?? [],
+  );
   if (role === 'etcd') return voting - same.filter((each) => isComponentUp(each) && isUnstable(each)).length < needed;
   return role === 'kube-apiserver' && !same.some(isComponentHealthy);
 }
 
-function findingFor(component: Component, reached: ReachableNode, inspection: Inspection): Finding {
-  const { name: node, chain } = reached;
+function findingFor(component: Component, reached: ReachableNode, inspection: Cluster): Finding {
+  const { name: node, controlPlane } = reached;
   const { role, earlier, isDisabled } = component;
   const isDown = hasNoReadyApiServer(inspection);
   const servesWrongData = component.faults.some(({ kind }) => kind === 'cache-ahead' || kind === 'empty-prefix');
@@ -158,13 +159,13 @@ function findingFor(component: Component, reached: ReachableNode, inspection: In
     severity: isCritical ? 'critical' : 'warning',
     rule: isStarting(component) ? 'component-starting' : isComponentUp(component) ? 'component-unstable' : ruleIfDown,
     what:
-      isDown && isApiServer && deriveClusterFacts(inspection).quorum === 'kept'
+      isDown && isApiServer && inspection.quorum === 'kept'
         ? `no API server works, although etcd does: the one on ${node} ${describeComponentState(component)}`
         : own,
     where: [node],
     component: component.name,
     evidence: [
-      ...(role === 'load-balancer' ? [`${chain?.endpoint?.url ?? ''} does not answer`] : []),
+      ...(role === 'load-balancer' ? [`${controlPlane?.endpoint?.url ?? ''} does not answer`] : []),
       ...describeFailureCauses(component),
       ...(isDisabled === true ? ['it is not enabled, so it does not start at boot'] : []),
       ...(earlier === undefined ? comparedWithOthers(component, inspection) : describeConfigChanges(earlier)),
@@ -175,9 +176,9 @@ function findingFor(component: Component, reached: ReachableNode, inspection: In
   };
 }
 
-function comparedWithOthers({ name, flags }: Component, inspection: Inspection): string[] {
-  const [healthy] = reachableNodes(inspection).flatMap(({ name: node, chain }) =>
-    (chain?.components ?? [])
+function comparedWithOthers({ name, flags }: Component, inspection: Cluster): string[] {
+  const [healthy] = reachableNodes(inspection).flatMap(({ name: node, controlPlane }) =>
+    (controlPlane?.components ?? [])
       .filter((each) => each.name === name && isComponentHealthy(each))
       .map((each) => ({ ...each, node })),
   );
@@ -191,8 +192,8 @@ function comparedWithOthers({ name, flags }: Component, inspection: Inspection):
 }
 
 export const podDiskFullRule: Rule = (inspection) =>
-  reachableNodes(inspection).flatMap(({ name, chain }) =>
-    (chain?.fullDisks ?? []).map(({ folder, why }): Finding => ({
+  reachableNodes(inspection).flatMap(({ name, controlPlane }) =>
+    (controlPlane?.fullDisks ?? []).map(({ folder, why }): Finding => ({
       severity: hasNoReadyApiServer(inspection) ? 'critical' : 'warning',
       rule: 'pod-disk-full',
       what: `the file system of ${folder} on ${name} is full, so the kubelet cannot start pods`,
@@ -202,9 +203,9 @@ export const podDiskFullRule: Rule = (inspection) =>
     })),
   );
 
-/** For nodes that gave no report on their chain: the agent is older, the caller is no administrator, or an installer runs it. */
+/** For nodes that gave no report on their control plane: the agent is older, the caller is no administrator, or an installer runs it. */
 export const apiServerNotReadyRule: Rule = (inspection): Findings => {
-  if (deriveClusterFacts(inspection).quorum !== 'kept') return [];
+  if (inspection.quorum !== 'kept') return [];
   const down = reachableNodes(inspection).filter((node) => {
     const { apiServer, member } = node.details;
     const isExplained = hasReadyApiServer(node) || findBrokenComponents(node, inspection).length > 0;
@@ -218,8 +219,8 @@ export const apiServerNotReadyRule: Rule = (inspection): Findings => {
     what: `etcd works, but the API server on ${where.join(', ')} does not`,
     where,
     evidence: down.map(({ name, details: { apiServer } }) => `${name}: ${apiServer?.why ?? 'it does not answer'}`),
-    commands: down.map(({ name, chain }) =>
-      chain === undefined
+    commands: down.map(({ name, controlPlane }) =>
+      controlPlane === undefined
         ? { on: name, run: 'tail -n 30 /var/log/pods/*_kube-apiserver-*/*/*.log' }
         : { args: ['logs', name, 'kube-apiserver', '--tail', '30'] },
     ),
@@ -227,14 +228,16 @@ export const apiServerNotReadyRule: Rule = (inspection): Findings => {
 };
 
 /** Whether all links were checked and work, so that any remaining trouble lies outside the control plane. */
-export function isControlPlaneHealthy({ nodes, ownKubeconfig }: Inspection): boolean {
-  const hasApiServer = nodes.some(({ chain }) => chain?.components.some(({ role }) => role === 'kube-apiserver'));
+export function isControlPlaneHealthy({ nodes, ownKubeconfig }: Cluster): boolean {
+  const hasApiServer = nodes.some(({ controlPlane }) =>
+    controlPlane?.components.some(({ role }) => role === 'kube-apiserver'),
+  );
   const allWork = nodes.every(
-    ({ chain }) =>
-      chain !== undefined &&
-      chain.components.length > 0 &&
-      chain.components.every(isComponentHealthy) &&
-      chain.endpoint?.why === undefined,
+    ({ controlPlane }) =>
+      controlPlane !== undefined &&
+      controlPlane.components.length > 0 &&
+      controlPlane.components.every(isComponentHealthy) &&
+      controlPlane.endpoint?.why === undefined,
   );
   return hasApiServer && allWork && ownKubeconfig?.trouble !== 'silent';
 }

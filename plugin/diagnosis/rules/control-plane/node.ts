@@ -1,19 +1,19 @@
 /** Rules for a node that is no longer the one that joined the cluster. */
 import type { Advice } from '../../../../core/advice.ts';
 import { quotedCommand } from '../../../../core/shell.ts';
+import { reachableNodes } from '../../../cluster/cluster.ts';
 import { hasReadyApiServer } from '../../../cluster/control-plane.ts';
-import { deriveClusterFacts, reachableNodes } from '../../../cluster/facts.ts';
 import { repairStep } from '../../../repairs/repair.ts';
 import type { Findings, Rule } from '../../finding.ts';
 
 export const nodeRenamedRule: Rule = (inspection) =>
-  reachableNodes(inspection).flatMap(({ name, chain }): Findings =>
-    chain?.renamedTo === undefined
+  reachableNodes(inspection).flatMap(({ name, controlPlane }): Findings =>
+    controlPlane?.renamedTo === undefined
       ? []
       : {
           severity: 'warning',
           rule: 'node-renamed',
-          what: `the host name of ${name} has changed: its kubelet now calls it ${chain.renamedTo}`,
+          what: `the host name of ${name} has changed: its kubelet now calls it ${controlPlane.renamedTo}`,
           where: [name],
           evidence: [
             `Kubernetes and the agent know the node as ${name}, so kubectl etcd cannot stop or start its pods under the new name`,
@@ -30,13 +30,13 @@ export const nodeRenamedRule: Rule = (inspection) =>
 
 /** Has no remedy, because someone may have meant to retire the node. */
 export const nodeResetRule: Rule = (inspection) => {
-  const { quorum, members } = deriveClusterFacts(inspection);
+  const { quorum, members } = inspection;
   const nodes = reachableNodes(inspection);
   const healthy = nodes.find(hasReadyApiServer) ?? nodes.find(({ details }) => details.member);
   // Without a quorum there is nothing to join, and the rules about quorum say what to do.
   if (quorum !== 'kept' || healthy === undefined) return [];
-  return nodes.flatMap(({ name, chain }): Findings => {
-    if (chain?.wasReset !== true) return [];
+  return nodes.flatMap(({ name, controlPlane }): Findings => {
+    if (controlPlane?.wasReset !== true) return [];
     const isMember = members.some(({ node }) => node === name);
     const remove: Advice[] = isMember
       ? [{ note: "remove the node's old etcd member", ...repairStep({ kind: 'remove', member: name }) }]

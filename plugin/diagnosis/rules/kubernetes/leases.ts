@@ -6,9 +6,8 @@ import type { Advice } from '../../../../core/advice.ts';
 import { isComponentHealthy, type ComponentRole } from '../../../../core/protocol/control-plane.ts';
 import { leaderRoles, type Leader, type SilentKubelet } from '../../../../core/protocol/kubernetes-health.ts';
 import { quotedCommand } from '../../../../core/shell.ts';
+import { reachableNodes, type ReachableNode, type Cluster } from '../../../cluster/cluster.ts';
 import { componentDisplayName, hasReadyApiServer } from '../../../cluster/control-plane.ts';
-import { reachableNodes, type ReachableNode } from '../../../cluster/facts.ts';
-import type { Inspection } from '../../../cluster/inspection.ts';
 import { formatAge } from '../../../report/units.ts';
 import type { Finding, Rule } from '../../finding.ts';
 import { formerControlPlaneRule } from '../former-control-plane.ts';
@@ -48,7 +47,7 @@ export const leasesRule: Rule = (inspection) => {
 };
 
 /** Whether an expired lease may be renewed in a moment: a standby is about to take over, or an outage has just ended. */
-export function mayLeasesRecover(inspection: Inspection): boolean {
+export function mayLeasesRecover(inspection: Cluster): boolean {
   const { leaders, kubelets } = findExpiredLeases(inspection);
   if (leaders.some(({ silentSeconds = Infinity }) => silentSeconds < takeoverSeconds)) return true;
   // A leader gives up after ten seconds without a renewal, so a long term proves that writes have been passing.
@@ -58,15 +57,15 @@ export function mayLeasesRecover(inspection: Inspection): boolean {
   return leaders.length + kubelets.length > 0 && !isSteady;
 }
 
-function leaseWrites(inspection: Inspection) {
+function leaseWrites(inspection: Cluster) {
   return healthReports(inspection).flatMap(({ writes }) => writes.filter(({ resource }) => resource === 'leases'));
 }
 
 /** Leaves out those for which another rule has the cause. */
-function findExpiredLeases(inspection: Inspection) {
+function findExpiredLeases(inspection: Cluster) {
   const isExplained =
     leaseWrites(inspection).some(({ result }) => result === 'failed' || result === 'slow') ||
-    reachableNodes(inspection).some(({ chain }) => chain?.endpoint?.why !== undefined);
+    reachableNodes(inspection).some(({ controlPlane }) => controlPlane?.endpoint?.why !== undefined);
   const leaders = isExplained ? [] : leaderRoles.flatMap((role) => expiredLeader(role, inspection));
   const kubelets = isExplained ? [] : silentKubelets(inspection);
   return {
@@ -79,7 +78,7 @@ function findExpiredLeases(inspection: Inspection) {
   };
 }
 
-function expiredLeader(role: Leader['role'], inspection: Inspection): ExpiredLeader[] {
+function expiredLeader(role: Leader['role'], inspection: Cluster): ExpiredLeader[] {
   const seen = healthReports(inspection).flatMap(({ node, leaders }) =>
     leaders.filter((each) => each.role === role).map((each) => ({ ...each, node })),
   );
@@ -95,7 +94,7 @@ function expiredLeader(role: Leader['role'], inspection: Inspection): ExpiredLea
   return [{ ...leader, nodes: nodes.map(({ name }) => name), isStarting }];
 }
 
-function silentKubelets(inspection: Inspection): (SilentKubelet & { readonly isStarting: boolean })[] {
+function silentKubelets(inspection: Cluster): (SilentKubelet & { readonly isStarting: boolean })[] {
   const lists = healthReports(inspection).flatMap(({ silentKubelets: list }) => (list === undefined ? [] : [list]));
   const names = lists.map((list) => new Set(list.map(({ node }) => node)));
   const causes = [formerControlPlaneRule(inspection), workersDisconnectedRule(inspection)].flat();
@@ -107,7 +106,7 @@ function silentKubelets(inspection: Inspection): (SilentKubelet & { readonly isS
       causes.some(({ where }) => where.length === 0 || where.includes(node)) ||
       (own === undefined
         ? isControlPlane
-        : !hasReadyApiServer(own) || isKnownBroken(own, 'kubelet') || own.chain?.renamedTo !== undefined);
+        : !hasReadyApiServer(own) || isKnownBroken(own, 'kubelet') || own.controlPlane?.renamedTo !== undefined);
     if (isExplained || !names.every((each) => each.has(node))) return [];
     const isStarting =
       reached.some((each) => hasJustStarted(each, 'kube-apiserver', silentSeconds)) ||
@@ -116,15 +115,19 @@ function silentKubelets(inspection: Inspection): (SilentKubelet & { readonly isS
   });
 }
 
-function isKnownBroken({ chain }: ReachableNode, role: ComponentRole): boolean {
-  return (chain?.components ?? []).some(
+function isKnownBroken({ controlPlane }: ReachableNode, role: ComponentRole): boolean {
+  return (controlPlane?.components ?? []).some(
     (each) => each.role === role && !isComponentHealthy(each) && each.state !== 'unknown' && each.state !== 'starting',
   );
 }
 
 /** A start is no excuse for a lease that has been renewed since. */
-function hasJustStarted({ chain, details }: ReachableNode, role: ComponentRole, silentSeconds = Infinity): boolean {
-  const { state, startedAt = '' } = chain?.components.find((each) => each.role === role) ?? {};
+function hasJustStarted(
+  { controlPlane, details }: ReachableNode,
+  role: ComponentRole,
+  silentSeconds = Infinity,
+): boolean {
+  const { state, startedAt = '' } = controlPlane?.components.find((each) => each.role === role) ?? {};
   const ageSeconds = (Date.parse(details.answeredAt) - Date.parse(startedAt)) / 1000;
   return state === 'starting' || ageSeconds < Math.min(startsWithinSeconds, silentSeconds);
 }

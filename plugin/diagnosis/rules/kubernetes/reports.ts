@@ -1,11 +1,10 @@
 import type { KubernetesHealth } from '../../../../core/protocol/kubernetes-health.ts';
-import { deriveClusterFacts, reachableNodes } from '../../../cluster/facts.ts';
-import type { Inspection } from '../../../cluster/inspection.ts';
+import { reachableNodes, type Cluster } from '../../../cluster/cluster.ts';
 
 /** Whether etcd accepts writes, and no operation is restarting things. Otherwise, other rules have the cause. */
-export function shouldKubernetesWork(inspection: Inspection): boolean {
+export function shouldKubernetesWork(inspection: Cluster): boolean {
   return (
-    deriveClusterFacts(inspection).quorum === 'kept' &&
+    inspection.quorum === 'kept' &&
     reachableNodes(inspection).every(
       ({ details, data }) =>
         details.openOperation === undefined &&
@@ -16,11 +15,11 @@ export function shouldKubernetesWork(inspection: Inspection): boolean {
 }
 
 /** What the cluster's API servers say. Leaves out any that serves another etcd cluster. */
-export function healthReports(inspection: Inspection): (KubernetesHealth & { readonly node: string })[] {
+export function healthReports(inspection: Cluster): (KubernetesHealth & { readonly node: string })[] {
   if (!shouldKubernetesWork(inspection)) return [];
-  const { main } = deriveClusterFacts(inspection);
-  return reachableNodes(inspection).flatMap(({ name: node, details }) => {
-    const report = inspection.kubernetes?.get(node);
+  const { main } = inspection;
+  return reachableNodes(inspection).flatMap(({ name: node, details, kubernetes, unread }) => {
+    const report = kubernetes ?? (unread.kubernetes && { writes: [], leaders: [], unchecked: unread.kubernetes.what });
     const isApart = details.member !== undefined && main?.nodes.includes(node) !== true;
     return report === undefined || isApart ? [] : { ...report, node };
   });

@@ -1,9 +1,8 @@
 /** Rules for the dry-run writes. A webhook may enforce security, so only a person decides to get past one. */
 import type { Advice } from '../../../../core/advice.ts';
-import { Failure } from '../../../../core/failure.ts';
 import { parseWebhookFailure, type TestWrite, type Webhook } from '../../../../core/protocol/kubernetes-health.ts';
 import { quotedCommand } from '../../../../core/shell.ts';
-import type { InspectedNode, Inspection } from '../../../cluster/inspection.ts';
+import { type InspectedNode, type Cluster } from '../../../cluster/cluster.ts';
 import type { Finding, Rule } from '../../finding.ts';
 import { healthReports } from './reports.ts';
 
@@ -46,12 +45,12 @@ export const webhookBlocksExecRule: Rule = (inspection) => {
 };
 
 /** Whether etcd's state is unknown only because of that webhook. The advice for machines that are off would mislead. */
-export function isCausedByBlockedExec({ rule }: Finding, { nodes }: Inspection): boolean {
+export function isCausedByBlockedExec({ rule }: Finding, { nodes }: Cluster): boolean {
   return rule === 'quorum-unknown' && nodes.length > 0 && nodes.every((node) => blockedExec(node) !== undefined);
 }
 
-function blockedExec({ details }: InspectedNode): ReturnType<typeof parseWebhookFailure> {
-  return details instanceof Failure ? parseWebhookFailure(details.message) : undefined;
+function blockedExec({ unread }: InspectedNode): ReturnType<typeof parseWebhookFailure> {
+  return unread.details && parseWebhookFailure(unread.details.message);
 }
 
 export const kubernetesUncheckedRule: Rule = (inspection) => {

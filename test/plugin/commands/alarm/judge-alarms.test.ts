@@ -1,4 +1,5 @@
 import { expect, test } from '@jest/globals';
+import { clusterOf } from '../../../../plugin/cluster/cluster.ts';
 import { assessAlarms } from '../../../../plugin/commands/alarm/judge-alarms.ts';
 import { member, inspected, type Change } from '../../diagnosis/inspections.ts';
 
@@ -47,5 +48,5 @@ test.each([
 ])('a CORRUPT alarm %s', (_, hashes, isOver) => {
   const inspection = inspected([raised(corrupt)]);
   const nodes = inspection.nodes.map((node, at) => ({ ...node, hash: hashes[at] }));
-  expect(assessAlarms({ ...inspection, nodes })).toEqual([expect.objectContaining({ isOver })]);
+  expect(assessAlarms(clusterOf({ ...inspection, nodes }))).toEqual([expect.objectContaining({ isOver })]);
 });

@@ -1,7 +1,7 @@
 /** Tests when `doctor --fix` renews certificates that are about to expire. The diagnosis is real, the commands are not. */
 import { expect, test } from '@jest/globals';
 import { exitCode } from '../../../../core/failure.ts';
-import type { Inspection } from '../../../../plugin/cluster/inspection.ts';
+import type { Cluster } from '../../../../plugin/cluster/cluster.ts';
 import { capturingTerminal } from '../../../../plugin/commands/doctor/check-remedies.ts';
 import { applyRemedies } from '../../../../plugin/commands/doctor/fix.ts';
 import type { CommandContext } from '../../../../plugin/connect/context.ts';
@@ -11,13 +11,13 @@ import { withRemedies } from '../../../../plugin/diagnosis/suggest-remedies.ts';
 import { agentSilent, certificate, certificates, inDays, inspected, type Change } from '../../diagnosis/inspections.ts';
 
 /** A cluster where cp1's certificate has 10 days left. */
-function expiring({ ageDays = 355, cp2 }: { readonly ageDays?: number; readonly cp2?: Change } = {}): Inspection {
+function expiring({ ageDays = 355, cp2 }: { readonly ageDays?: number; readonly cp2?: Change } = {}): Cluster {
   const ca = certificate('etcd-ca', { subject: 'CN=etcd-ca', key: 'matches' });
   const peer = certificate('etcd-peer', { notBefore: inDays(-ageDays), notAfter: inDays(10) });
   return inspected([{ certificates: certificates(ca, peer) }, cp2]);
 }
 
-function diagnosed(inspection: Inspection, ...more: readonly Partial<ReportedFinding>[]) {
+function diagnosed(inspection: Cluster, ...more: readonly Partial<ReportedFinding>[]) {
   const blank = { severity: 'warning', rule: '', what: '', where: [], evidence: [], commands: [], advice: [] } as const;
   const findings = diagnose(inspection).diagnosis.findings.map((each) => withRemedies(each, inspection));
   return { inspection, findings: [...findings, ...more.map((each) => ({ ...blank, ...each }))] };

@@ -47,7 +47,7 @@ test('doctor --fix always terminates, saves a snapshot first, never runs a refus
         },
       };
       const { stopped } = await applyRemedies({
-        flags: { yes: true, clusterName: inspection.cluster.name, allowDataLoss },
+        flags: { yes: true, clusterName: inspection.identity.name, allowDataLoss },
         context,
         open: () => Promise.reject(new Error('nothing connects')),
         terminal,
@@ -73,7 +73,7 @@ test.each([
   const coming = states.values();
   const outcome = await catchFailure(
     applyRemedies({
-      flags: { yes: true, clusterName: inspection.cluster.name },
+      flags: { yes: true, clusterName: inspection.identity.name },
       context: {
         terminal,
         environment: {},

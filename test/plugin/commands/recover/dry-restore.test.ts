@@ -1,12 +1,12 @@
 /** `recover --method restore --dry-run` describes the recovery and saves nothing. */
 import { expect, test } from '@jest/globals';
 import { exitCode } from '../../../../core/failure.ts';
-import { clusterOf } from '../../../../plugin/cluster/cluster.ts';
 import type { ClusterConnection } from '../../../../plugin/connect/agent/connection.ts';
 import { proposing } from '../../../../plugin/operation/propose.ts';
 import { runRepair } from '../../../../plugin/operation/run-repair.ts';
 import { draftRecoveryByRestore } from '../../../../plugin/repairs/recover/recover.ts';
 import { checkRecoverable } from '../../../../plugin/repairs/recover/refusals.ts';
+import { clusterWith } from '../../cluster/clusters.ts';
 import { known, leftOver, unread, wiped } from '../../repairs/recover/facts.ts';
 import { prod } from '../../repairs/restore/facts.ts';
 import { openScreen } from '../../report/screen.ts';
@@ -24,7 +24,7 @@ async function dry(format: 'table' | 'json'): Promise<string> {
   const nodeStates = [leftOver('cp1', '5000/7.5003'), wiped('cp2'), unread('cp3', 'wal-damaged')];
   const recovery = checkRecoverable(
     { from: undefined, dead: [] },
-    clusterOf({ known, nodeStates, unreached: new Map(), live: [], snapshots: [], now: new Date() }),
+    clusterWith({ known, nodeStates, unreached: new Map(), live: [], snapshots: [], now: new Date() }),
   );
   const context = {
     terminal,

@@ -1,9 +1,9 @@
-import { clusterOf } from '../../../../plugin/cluster/cluster.ts';
 import { expect, test } from '@jest/globals';
 import { catchFailure } from '../../../../core/failure.ts';
 import { operationStateOf } from '../../../../core/operation/state.ts';
 import { assertRollbackKeepsQuorum } from '../../../../plugin/operation/resume/revived.ts';
 import { planRestore } from '../../../../plugin/repairs/restore/plan-restore.ts';
+import { clusterWith } from '../../cluster/clusters.ts';
 import { leftOver, raftOf } from '../../repairs/recover/facts.ts';
 import { factsOf, nodeStateOf } from '../../repairs/restore/facts.ts';
 
@@ -34,7 +34,7 @@ test.each([
   const { beganWithoutQuorum, nodeStates, ...progress } = { ...revived, ...change };
   const plan = { ...planRestore(factsOf(up)), beganWithoutQuorum };
   const state = { ...operationStateOf(plan, new Map()), ...progress };
-  const inspect = () => Promise.resolve(clusterOf({ nodeStates, unreached: new Map() }));
+  const inspect = () => Promise.resolve(clusterWith({ nodeStates, unreached: new Map() }));
   const refusal = await catchFailure(assertRollbackKeepsQuorum({ plan, state }, inspect, signal).then(() => undefined));
   expect(refusal?.reason).toBe(reason);
 });
@@ -42,7 +42,7 @@ test.each([
 test('waits for the end of an election', async () => {
   const electing = up.map(({ node }) => leftOver(node, raftOf(node, '5000/7.5000', { source: 'live' })));
   const answers = [electing, electing];
-  const inspect = () => Promise.resolve(clusterOf({ nodeStates: answers.shift() ?? up, unreached: new Map() }));
+  const inspect = () => Promise.resolve(clusterWith({ nodeStates: answers.shift() ?? up, unreached: new Map() }));
   const plan = { ...planRestore(factsOf(up)), beganWithoutQuorum: true };
   const state = { ...operationStateOf(plan, new Map()), touched: true };
   await expect(assertRollbackKeepsQuorum({ plan, state }, inspect, signal)).rejects.toMatchObject({

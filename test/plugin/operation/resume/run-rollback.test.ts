@@ -1,6 +1,6 @@
 /** Resumes and rolls back on real agents with harmless steps. They have no etcd, so the test supplies the inspections. */
-import { clusterOf } from '../../../../plugin/cluster/cluster.ts';
 import { expect, jest, test } from '@jest/globals';
+import { clusterWith } from '../../cluster/clusters.ts';
 import { leftOver, raftOf } from '../../repairs/recover/facts.ts';
 import { nodeStateOf } from '../../repairs/restore/facts.ts';
 
@@ -8,9 +8,9 @@ const up = ['cp1', 'cp2', 'cp3'].map((node) =>
   nodeStateOf(node, { raft: raftOf(node, '5000/7.5000', { source: 'live' }) }),
 );
 let answers: (typeof up)[] = [];
-const inspect = () => Promise.resolve(clusterOf({ nodeStates: answers.shift() ?? up, unreached: new Map() }));
-jest.unstable_mockModule('../../../../plugin/cluster/inspect-for-operation.ts', () => ({
-  inspectForOperation: inspect,
+const inspect = () => Promise.resolve(clusterWith({ nodeStates: answers.shift() ?? up, unreached: new Map() }));
+jest.unstable_mockModule('../../../../plugin/cluster/inspect.ts', () => ({
+  inspect,
   inspectNodesAndEtcdData: inspect,
 }));
 const { runRollback } = await import('../../../../plugin/operation/resume/run-rollback.ts');

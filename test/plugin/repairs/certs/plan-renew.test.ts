@@ -1,11 +1,11 @@
 /** Tests which nodes a renewal covers, in what order, and when it is refused. */
-import { clusterOf } from '../../../../plugin/cluster/cluster.ts';
+import type { Cluster } from '../../../../plugin/cluster/cluster.ts';
 import { describe, expect, test } from '@jest/globals';
 import { Failure } from '../../../../core/failure.ts';
 import type { NodeState } from '../../../../core/operation/messages.ts';
 import { allSteps, plan as planSchema, type Plan } from '../../../../core/operation/plan.ts';
 import * as v from 'valibot';
-import type { Inspection } from '../../../../plugin/cluster/inspection.ts';
+import { clusterWith } from '../../cluster/clusters.ts';
 import { planRenew } from '../../../../plugin/repairs/certs/plan-renew.ts';
 import {
   agentSilent,
@@ -27,7 +27,7 @@ const withKey = () => {
 };
 const gone = undefined as never;
 
-function inspection(changes: readonly (Change | undefined)[] = []): Inspection {
+function inspection(changes: readonly (Change | undefined)[] = []): Cluster {
   const count = Math.max(3, changes.length);
   return inspected(
     Array.from({ length: count }, (_, at) => {
@@ -70,7 +70,7 @@ function plan(
     .map((at) => ({ ...nodeState(at), members }))
     .filter(({ node }) => !unreached.has(node));
   const made = planRenew(
-    clusterOf({
+    clusterWith({
       id: 'c-test1',
       now: new Date(0),
       by: 'anna',

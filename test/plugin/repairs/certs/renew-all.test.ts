@@ -2,7 +2,7 @@
  * Tests the whole renewal on a node's real files: inspection, doctor, the planner, and the steps that replace the
  * files.
  */
-import { clusterOf } from '../../../../plugin/cluster/cluster.ts';
+import type { Cluster } from '../../../../plugin/cluster/cluster.ts';
 import { X509Certificate } from 'node:crypto';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -24,7 +24,7 @@ import { buildCertificatesDocument } from '../../../../plugin/repairs/certs/cert
 import { issuedCertificates, renewalPlanLines } from '../../../../plugin/repairs/certs/show-plan.ts';
 import { diagnose } from '../../../../plugin/diagnosis/diagnose.ts';
 import { reportRemedy } from '../../../../plugin/diagnosis/remedy.ts';
-import type { Inspection } from '../../../../plugin/cluster/inspection.ts';
+import { clusterWith } from '../../cluster/clusters.ts';
 import { minimalRenewalScope } from '../../../../plugin/cluster/renew-command.ts';
 import { planCaValidityExtensions } from '../../../../plugin/repairs/certs/extended-authorities.ts';
 import { planRenew } from '../../../../plugin/repairs/certs/plan-renew.ts';
@@ -37,7 +37,7 @@ beforeEach(() => void (root = mkdtempSync('/tmp/renew-all-')));
 afterEach(() => rmSync(root, { recursive: true, force: true }));
 const read = (file: string) => readFileSync(join(root, file), 'utf8');
 
-async function inspect(more: Partial<NodeDetails> = {}): Promise<Inspection> {
+async function inspect(more: Partial<NodeDetails> = {}): Promise<Cluster> {
   const on = { root: new HostFilesystem(root), node: 'cp1' };
   const server = await findApiServer(await readManifests(on.root), on);
   const controlPlane = await controlPlaneCertificates(server, undefined, on);
@@ -45,7 +45,7 @@ async function inspect(more: Partial<NodeDetails> = {}): Promise<Inspection> {
   return { ...rest, nodes: nodes.slice(0, 1) };
 }
 
-function planOf(inspection: Inspection, all = true, state: Partial<NodeState> = {}): Plan {
+function planOf(inspection: Cluster, all = true, state: Partial<NodeState> = {}): Plan {
   const scope = { all, only: undefined };
   const extended = planCaValidityExtensions(inspection, scope).map((each) => {
     const { file } = each.source;
@@ -60,7 +60,7 @@ function planOf(inspection: Inspection, all = true, state: Partial<NodeState> = 
   const obstacles = [{ reason: 'kubelet-not-running', what: 'the kubelet is not running', exit: 1 } as const];
   const nodeStates = [{ node: 'cp1', workloads, obstacles, apiServer: { url: 'https://x' }, ...state }];
   return planRenew(
-    clusterOf({
+    clusterWith({
       id: 'c-test1',
       now: new Date(),
       by: 'anna',
@@ -81,7 +81,7 @@ async function runFileSteps(plan: Plan, way: 'apply' | 'undo'): Promise<void> {
     for (let round = 0; round < 2; round += 1) await toExecutableStep(does)[way](context as unknown as StepContext);
 }
 
-const adviceFor = (inspection: Inspection) => [
+const adviceFor = (inspection: Cluster) => [
   ...new Set(
     diagnose(inspection).diagnosis.findings.flatMap(({ rule, commands }) =>
       /^(certificate|authority)-/.test(rule) ? commands : [],

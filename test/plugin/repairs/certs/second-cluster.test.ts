@@ -1,10 +1,10 @@
 /** A renewal of a down cluster must not start a second cluster beside it, or wait for a quorum that cannot form. */
-import { clusterOf } from '../../../../plugin/cluster/cluster.ts';
 import { expect, test } from '@jest/globals';
 import type { NodeState } from '../../../../core/operation/messages.ts';
 import { allSteps, type Plan } from '../../../../core/operation/plan.ts';
 import type { MemberDataCopy } from '../../../../core/protocol/node-data.ts';
 import { planRenew } from '../../../../plugin/repairs/certs/plan-renew.ts';
+import { clusterWith } from '../../cluster/clusters.ts';
 import { certificate, certificates, exits, inspected } from '../../diagnosis/inspections.ts';
 import { leftOver, raftOf } from '../recover/facts.ts';
 import { nodeStateOf } from '../restore/facts.ts';
@@ -35,7 +35,7 @@ function plan(first: NodeState, only?: string, others = [stopped('cp2'), stopped
   const whole = inspected(names.map(() => exits('certificate has expired', { certificates: withKeys })));
   const inspection = { ...whole, nodes: whole.nodes.slice(0, nodeStates.length) };
   return planRenew(
-    clusterOf({ id: 'c-test1', now: new Date(0), by: 'anna', inspection, nodeStates, unreached: new Map(), only }),
+    clusterWith({ id: 'c-test1', now: new Date(0), by: 'anna', inspection, nodeStates, unreached: new Map(), only }),
   );
 }
 

@@ -1,4 +1,3 @@
-import { clusterOf } from '../../../../plugin/cluster/cluster.ts';
 import { describe, expect, test } from '@jest/globals';
 import { Failure } from '../../../../core/failure.ts';
 import type { NodeState } from '../../../../core/operation/messages.ts';
@@ -6,9 +5,10 @@ import { allSteps } from '../../../../core/operation/plan.ts';
 import type { Component, ComponentRole } from '../../../../core/protocol/control-plane.ts';
 import type { RepairPlanInput } from '../../../../plugin/repairs/config-repair/etcd-hazards.ts';
 import { planRepair } from '../../../../plugin/repairs/config-repair/plan-repair.ts';
+import { clusterWith } from '../../cluster/clusters.ts';
 import { raftOf } from '../recover/facts.ts';
 import { nodeStateOf } from '../restore/facts.ts';
-import { chainOf, componentOf, edited } from './chains.ts';
+import { controlPlaneOf, componentOf, edited } from './control-planes.ts';
 
 const stopped: NodeState = { ...nodeStateOf('cp1'), status: undefined, raft: raftOf('cp1', '100/7.100') };
 
@@ -22,12 +22,12 @@ function planOf(
   const own = { ...stopped, ...change };
   const made = { id: 'f-7kq2m', now: new Date(0), by: 'anna', cluster: { name: 'prod', uid: undefined } };
   return planRepair(
-    clusterOf({
+    clusterWith({
       unreached: new Map(),
       ...made,
       own,
       nodeStates: [own, ...others],
-      report: chainOf({ [role]: trouble }),
+      report: controlPlaneOf({ [role]: trouble }),
       component: componentOf(role, trouble),
       ...more,
     }),
@@ -61,13 +61,13 @@ test.each<[string, Partial<Component>, string[]]>([
   ['leaves a failing API server alone', { state: 'exiting' }, ['put-back', 'start']],
 ])('a repair of etcd %s', (_, server, phases) => {
   const etcd = { state: 'stopped', earlier: edited } as const;
-  const report = chainOf({ etcd, 'kube-apiserver': server });
+  const report = controlPlaneOf({ etcd, 'kube-apiserver': server });
   const plan = planOf('etcd', etcd, { etcdServers: { list: 'https://127.0.0.1:2379' } }, [], { report });
   expect(plan.phases.map(({ name }) => name)).toEqual(phases);
 });
 
 test("doesn't start a kubelet that would apply an edit to the running etcd", () => {
-  const report = chainOf({ kubelet: { state: 'stopped' }, etcd: { hasPendingEdit: true } });
+  const report = controlPlaneOf({ kubelet: { state: 'stopped' }, etcd: { hasPendingEdit: true } });
   expect(() => planOf('kubelet', { state: 'stopped' }, nodeStateOf('cp1'), [], { report })).toThrow(
     'would restart or stop the running etcd',
   );
@@ -124,7 +124,7 @@ describe.each([
   ['the log is gone', { raft: undefined, noRaft: { reason: 'wal-missing', what: 'the log is gone' } }],
 ])('if %s', (why, change) => {
   const down = { state: 'stopped' } as const;
-  const report = chainOf({ etcd: down });
+  const report = controlPlaneOf({ etcd: down });
   const hold = { does: { kind: 'stop', workloads: [{ component: 'etcd' }], startsAgain: false } };
 
   test('etcd is held back before the kubelet starts', () => {
@@ -191,7 +191,7 @@ test('runs during an open operation only if that has stalled on this node', () =
   const open = { openOperation: 'r-23456' };
   const during = (stalledOperation: string | undefined) =>
     planOf('kube-apiserver', { state: 'exiting' }, open, [{ ...nodeStateOf('cp2'), ...open }], {
-      report: chainOf({}, { stalledOperation }),
+      report: controlPlaneOf({}, { stalledOperation }),
     });
   expect(during('r-23456').nodes).toEqual(['cp1']);
   expect(() => during(undefined)).toThrow('r-23456 is not finished');

@@ -3,7 +3,6 @@ import { describe, expect, test } from '@jest/globals';
 import * as v from 'valibot';
 import { Failure } from '../../../../core/failure.ts';
 import { plan as planSchema } from '../../../../core/operation/plan.ts';
-import { clusterOfInspection } from '../../../../plugin/cluster/cluster.ts';
 import { planDefrag } from '../../../../plugin/repairs/defrag/plan-defrag.ts';
 import { review } from '../../../../plugin/safety/review.ts';
 import { agentSilent, exits, member, inspected, type Change } from '../../diagnosis/inspections.ts';
@@ -164,7 +163,7 @@ test('refuses to defragment a damaged member, but not the others', () => {
   const inspection = inspected([], { ofNodes: [{}, { backups }] });
   const plan = (...named: string[]) => {
     const made = planDefrag({ id: 'd-7kq2m', now: new Date(0), by: 'anna@laptop', inspection, named });
-    return made && review(made.plan, clusterOfInspection(inspection));
+    return made && review(made.plan, inspection);
   };
   expect(() => plan('cp2')).toThrow('the database on cp2 is damaged');
   expect(plan('cp3')?.plan.phases).toHaveLength(1);

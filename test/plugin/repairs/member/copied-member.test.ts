@@ -1,11 +1,11 @@
 /** Tests the rejoin of cp3, whose etcd has published its name from a copy of cp2's data. */
-import { clusterOf } from '../../../../plugin/cluster/cluster.ts';
 import { expect, test } from '@jest/globals';
 import type { NodeState } from '../../../../core/operation/messages.ts';
 import { allSteps } from '../../../../core/operation/plan.ts';
 import { checkRejoin } from '../../../../plugin/repairs/member/check-rejoin.ts';
 import type { MembersInspection } from '../../../../plugin/repairs/member/membership.ts';
 import { planJoin } from '../../../../plugin/repairs/member/plan-join.ts';
+import { clusterWith } from '../../cluster/clusters.ts';
 import { reviewJoin } from '../../safety/reviewed.ts';
 import { nodeStateOf, without } from '../restore/facts.ts';
 import { inspectionOf, memberOf, raftOf } from './inspections.ts';
@@ -36,7 +36,7 @@ function twins({ serving, nodes = 3, down = [] }: Twins): MembersInspection {
     return (isTwin ? serving.includes(node) : !down.includes(node)) ? state : without(state, 'status');
   };
   const view = { node: 'cp1', etcdClusterId: 'c0ffee', memberId: 'a001', members, alarms: [] };
-  return clusterOf({ ...inspection, nodeStates: names.map(stateOf), memberLists: new Map([['cp1', view]]) });
+  return clusterWith({ ...inspection, nodeStates: names.map(stateOf), memberLists: new Map([['cp1', view]]) });
 }
 
 function rejoined(inspection: MembersInspection) {
@@ -92,7 +92,7 @@ test('reports the writes that only the original has', () => {
     each.node === 'cp2' ? { ...each, raft: { ...raftOf('cp2'), revision: 99_000_000 } } : each,
   );
   expect(reviewJoin('cp3', inspection).warnings).toEqual([]);
-  expect(() => reviewJoin('cp3', clusterOf({ ...inspection, nodeStates }))).toThrow('the writes that only cp2 has');
+  expect(() => reviewJoin('cp3', clusterWith({ ...inspection, nodeStates }))).toThrow('the writes that only cp2 has');
 });
 
 test("member add doesn't advise stopping a copy that serves", () => {
@@ -104,7 +104,7 @@ test("member add doesn't advise stopping a copy that serves", () => {
 test('recognizes the copy by the peer URL if the original has lost its data', () => {
   const inspection = twins({ serving: ['cp3'] });
   const nodeStates = inspection.nodeStates.map((each) => (each.node === 'cp2' ? without(each, 'raft') : each));
-  expect(checkRejoin('cp3', clusterOf({ ...inspection, nodeStates })).facts.stale).toMatchObject([
+  expect(checkRejoin('cp3', clusterWith({ ...inspection, nodeStates })).facts.stale).toMatchObject([
     { id: 'a003' },
     { id: 'a002' },
   ]);

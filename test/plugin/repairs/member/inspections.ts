@@ -1,9 +1,9 @@
 /** Builds the inspection that precedes a membership change. Everything is healthy unless a test says otherwise. */
-import { clusterOf } from '../../../../plugin/cluster/cluster.ts';
 import { Failure } from '../../../../core/failure.ts';
 import type { NodeState } from '../../../../core/operation/messages.ts';
 import type { MemberWithStatus, MembersReply } from '../../../../core/protocol/messages.ts';
 import type { MembersInspection } from '../../../../plugin/repairs/member/membership.ts';
+import { clusterWith } from '../../cluster/clusters.ts';
 import { nodeStateOf, without } from '../restore/facts.ts';
 
 const names = (count: number) => Array.from({ length: count }, (_, at) => `cp${at + 1}`);
@@ -88,7 +88,7 @@ export function inspectionOf({
   const members = listed.map((member) => (hasQuorum ? member : withoutRead(member)));
   const answering = names(nodes).filter((name) => standingOf(name) !== 'off');
   const runs = (name: string) => ['well', 'learner'].includes(standingOf(name));
-  return clusterOf({
+  return clusterWith({
     nodes: names(nodes).map((name) => ({ name, addresses: [addressOf(name)] })),
     nodeStates: answering.map((name) => {
       const nodeState = nodeStateOf(name, rest.nodeStates?.[name]);

@@ -1,5 +1,4 @@
 /** Builds and prints plans for the tests of `member add` and `member replace`. */
-import { clusterOf } from '../../../../plugin/cluster/cluster.ts';
 import { expect } from '@jest/globals';
 import { Failure } from '../../../../core/failure.ts';
 import type { MemberHostState } from '../../../../core/operation/member-host.ts';
@@ -9,6 +8,7 @@ import type { MembersInspection } from '../../../../plugin/repairs/member/member
 import { planJoin } from '../../../../plugin/repairs/member/plan-join.ts';
 import { findLeavingMember } from '../../../../plugin/repairs/member/plan-replace.ts';
 import type { NodeSetup } from '../../../../plugin/repairs/member/plan-setup.ts';
+import { clusterWith } from '../../cluster/clusters.ts';
 import { inspectionOf, type Cluster } from './inspections.ts';
 
 export const complete: NodeSetup = { pairs: [], exchanged: [] };
@@ -38,7 +38,7 @@ export function truthful(cluster: Cluster, count: number, initial = { state: 'ex
           etcd: { ...nodeState.etcd, initial: { cluster: cluster_, forcesNewCluster: false, ...initial } },
         },
   );
-  return clusterOf({ ...inspection, nodeStates });
+  return clusterWith({ ...inspection, nodeStates });
 }
 
 export function added({ setup = complete, parked = [], ...cluster }: Case, target = 'cp3', members = 3): Plan {

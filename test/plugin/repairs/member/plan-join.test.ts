@@ -1,5 +1,4 @@
 /** Plans for adding a member on a new node, or replacing another node's member. */
-import { clusterOf } from '../../../../plugin/cluster/cluster.ts';
 import { describe, expect, test } from '@jest/globals';
 import * as v from 'valibot';
 import { Failure } from '../../../../core/failure.ts';
@@ -9,6 +8,7 @@ import { checkRejoin } from '../../../../plugin/repairs/member/check-rejoin.ts';
 import type { MembersInspection } from '../../../../plugin/repairs/member/membership.ts';
 import { planJoin } from '../../../../plugin/repairs/member/plan-join.ts';
 import { findLeavingMember } from '../../../../plugin/repairs/member/plan-replace.ts';
+import { clusterWith } from '../../cluster/clusters.ts';
 import { podOf, nodeStateOf } from '../restore/facts.ts';
 import { inspectionOf, memberOf, type Cluster } from './inspections.ts';
 import { complete, bare, type Case, truthful, added, replaced, common, shown, unlisted, on } from './join-plans.ts';
@@ -205,7 +205,7 @@ describe("the other nodes' manifests", () => {
       ...each,
       ...(etcd && { etcd: { ...etcd, initial: { ...etcd.initial, forcesNewCluster: each.node === 'cp1' } } }),
     }));
-    const { phases, aftermath = [] } = manifests(clusterOf({ ...inspection, nodeStates }));
+    const { phases, aftermath = [] } = manifests(clusterWith({ ...inspection, nodeStates }));
     expect(phases.map(({ name }) => name)).toEqual(['manifest-cp2']);
     expect(aftermath[0]?.what).toContain('--force-new-cluster');
   });
@@ -216,7 +216,7 @@ describe("the other nodes' manifests", () => {
     const nodeStates = inspection.nodeStates.map((nodeState) =>
       nodeState.node === 'cp1' ? { ...nodeState, etcdFlagsFixed } : nodeState,
     );
-    const { phases, aftermath = [] } = manifests(clusterOf({ ...inspection, nodeStates }));
+    const { phases, aftermath = [] } = manifests(clusterWith({ ...inspection, nodeStates }));
     expect(phases.map(({ name }) => name)).toEqual(['manifest-cp2']);
     expect(aftermath).toEqual([
       {

@@ -1,10 +1,10 @@
-import { clusterOf } from '../../../../plugin/cluster/cluster.ts';
 import { expect, test } from '@jest/globals';
 import type { NodeState } from '../../../../core/operation/messages.ts';
 import { allSteps } from '../../../../core/operation/plan.ts';
 import { isApiServer } from '../../../../core/operation/workload.ts';
 import { planStart } from '../../../../plugin/repairs/member/plan-start.ts';
 import { forceNewClusterRefusals } from '../../../../plugin/safety/refusals.ts';
+import { clusterWith } from '../../cluster/clusters.ts';
 import { reviewOn } from '../../safety/reviewed.ts';
 import { raftOf } from '../recover/facts.ts';
 import { nodeStateOf } from '../restore/facts.ts';
@@ -18,7 +18,7 @@ function stopped(forcesNewCluster: boolean): NodeState {
 function planOf(own: NodeState, ...others: readonly NodeState[]) {
   const cluster = { name: 'prod', uid: undefined };
   return planStart(
-    clusterOf({
+    clusterWith({
       unreached: new Map(),
       id: 's-7kq2m',
       now: new Date(0),

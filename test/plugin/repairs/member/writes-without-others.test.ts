@@ -1,4 +1,3 @@
-import { clusterOf } from '../../../../plugin/cluster/cluster.ts';
 import { describe, expect, test } from '@jest/globals';
 import { createPhase } from '../../../../plugin/operation/plan-parts.ts';
 import {
@@ -9,6 +8,7 @@ import {
 import { planRecover } from '../../../../plugin/repairs/recover/plan-recover.ts';
 import type { RaftState } from '../../../../plugin/cluster/survivors/rank.ts';
 import { checkRecoverable } from '../../../../plugin/repairs/recover/refusals.ts';
+import { clusterWith } from '../../cluster/clusters.ts';
 import { known, leftOver, raftOf } from '../recover/facts.ts';
 import { prod } from '../restore/facts.ts';
 
@@ -16,7 +16,7 @@ import { prod } from '../restore/facts.ts';
 const survivor = leftOver('cp1', raftOf('cp1', '5000/7.5003', { source: 'live' }));
 const checked = checkRecoverable(
   { from: undefined, dead: ['cp2', 'cp3'] },
-  clusterOf({ known, nodeStates: [survivor], unreached: new Map(), live: [], snapshots: [], now: new Date() }),
+  clusterWith({ known, nodeStates: [survivor], unreached: new Map(), live: [], snapshots: [], now: new Date() }),
 );
 const now = new Date('2026-11-21T08:00:00.000Z');
 const recovery = planRecover({ ...checked, id: 'v-7kq2m', now, by: 'anna@laptop', cluster: prod });

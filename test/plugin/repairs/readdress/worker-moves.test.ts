@@ -1,10 +1,10 @@
 import { expect, test } from '@jest/globals';
 import type { Plan } from '../../../../core/operation/plan.ts';
+import type { Cluster } from '../../../../plugin/cluster/cluster.ts';
 import { diagnose } from '../../../../plugin/diagnosis/diagnose.ts';
 import { workersDisconnectedRule } from '../../../../plugin/diagnosis/rules/workers.ts';
 import { assessRemedyDataLoss } from '../../../../plugin/diagnosis/weigh-remedy.ts';
 import { parseWorkerInspection, type InspectedWorker } from '../../../../plugin/cluster/inspect-workers.ts';
-import type { Inspection } from '../../../../plugin/cluster/inspection.ts';
 import { mapOldAddressesToNew, workerAddressChanges } from '../../../../plugin/repairs/readdress/worker-moves.ts';
 import { exits, inspected, now } from '../../diagnosis/inspections.ts';
 
@@ -95,7 +95,7 @@ test('warns that moving a worker can lose writes while most members have no read
     workers: [{ ...workerWith(''), expiresAtMs: now + 1 }],
     abandonedAddresses: moves('1>2'),
   };
-  const remedyOf = (inspection: Inspection) =>
+  const remedyOf = (inspection: Cluster) =>
     [workersDisconnectedRule(inspection)]
       .flat()[0]
       ?.remedies?.flatMap((remedy) => assessRemedyDataLoss(remedy, inspection))[0];

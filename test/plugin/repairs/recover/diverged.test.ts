@@ -1,5 +1,4 @@
 /** Recovers from data whose histories have parted, after disks were reset or --force-new-cluster was used. */
-import { clusterOf } from '../../../../plugin/cluster/cluster.ts';
 import { expect, test } from '@jest/globals';
 import type { NodeState } from '../../../../core/operation/messages.ts';
 import type { MemberDataCopy, WalSummary } from '../../../../core/protocol/node-data.ts';
@@ -8,6 +7,7 @@ import { needsRestoreMethod } from '../../../../plugin/repairs/recover/method.ts
 import { planRecover } from '../../../../plugin/repairs/recover/plan-recover.ts';
 import { checkRecoverable } from '../../../../plugin/repairs/recover/refusals.ts';
 import { review } from '../../../../plugin/safety/review.ts';
+import { clusterWith } from '../../cluster/clusters.ts';
 import { prod } from '../restore/facts.ts';
 import { known, leftOver } from './facts.ts';
 
@@ -39,7 +39,7 @@ function endingAt(
 function planned(...nodeStates: NodeState[]) {
   const inspection = { known, nodeStates, unreached: new Map(), live: [], snapshots: [], now: new Date() };
   const dead = known.slice(nodeStates.length).map(({ name }) => name);
-  const may = checkRecoverable({ from: undefined, dead }, clusterOf(inspection));
+  const may = checkRecoverable({ from: undefined, dead }, clusterWith(inspection));
   const plan = planRecover({ ...may, id: 'v-7kq2m', now: new Date(), by: 'root@laptop', cluster: prod });
   const warnings = review(plan, may.seen).warnings.map((warning) => `warning: ${warning}\n`);
   return { may, plan, shown: formatRecoveryPlan(plan, may) + warnings.join('') };

@@ -1,4 +1,3 @@
-import { clusterOf } from '../../../../plugin/cluster/cluster.ts';
 import { describe, expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import * as v from 'valibot';
@@ -7,6 +6,7 @@ import { allSteps, plan as planSchema, type Plan } from '../../../../core/operat
 import { formatRecoveryPlan } from '../../../../plugin/repairs/recover/show-plan.ts';
 import { planRecover } from '../../../../plugin/repairs/recover/plan-recover.ts';
 import { checkRecoverable } from '../../../../plugin/repairs/recover/refusals.ts';
+import { clusterWith } from '../../cluster/clusters.ts';
 import { prod } from '../restore/facts.ts';
 import { known, leftOver, raftOf, unread, wiped } from './facts.ts';
 
@@ -15,7 +15,7 @@ const live = (node: string) => leftOver(node, raftOf(node, '5000/7.5003', { sour
 function planned(dead: readonly string[], nodeStates: readonly NodeState[]) {
   const may = checkRecoverable(
     { from: undefined, dead },
-    clusterOf({ known, nodeStates, unreached: new Map(), live: [], snapshots: [], now: new Date() }),
+    clusterWith({ known, nodeStates, unreached: new Map(), live: [], snapshots: [], now: new Date() }),
   );
   const now = new Date('2026-11-21T08:00:00.000Z');
   return { may, plan: planRecover({ ...may, id: 'v-7kq2m', now, by: 'anna@laptop', cluster: prod }) };

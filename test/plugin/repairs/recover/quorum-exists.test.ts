@@ -1,8 +1,8 @@
 import { describe, expect, test } from '@jest/globals';
 import type { NodeState } from '../../../../core/operation/messages.ts';
 import type { MemberWithStatus } from '../../../../core/protocol/messages.ts';
-import { clusterOf } from '../../../../plugin/cluster/cluster.ts';
 import { quorumExistsRefusals } from '../../../../plugin/repairs/recover/refusals.ts';
+import { clusterWith } from '../../cluster/clusters.ts';
 import { without } from '../restore/facts.ts';
 import { answering, healthy, known, leftOver, raftOf, wiped } from './facts.ts';
 
@@ -17,7 +17,7 @@ describe("if the survivor's files could not be assigned to a cluster", () => {
   const reasons = (others: NodeState[], seen: MemberWithStatus[] = []) =>
     quorumExistsRefusals(
       { node: 'cp1', raft: raftOf('cp1', '5001/7.5001'), nodeState: survivor },
-      clusterOf({
+      clusterWith({
         known,
         nodeStates: [survivor, ...others],
         unreached: new Map(),

@@ -1,5 +1,4 @@
 /** Tests when a recovery is allowed, which survivor it uses, and how it is refused. */
-import { clusterOf } from '../../../../plugin/cluster/cluster.ts';
 import { describe, expect, test } from '@jest/globals';
 import { Failure } from '../../../../core/failure.ts';
 import type { NodeState } from '../../../../core/operation/messages.ts';
@@ -11,6 +10,7 @@ import {
   checkRecoverable,
   type RecoveryRequest,
 } from '../../../../plugin/repairs/recover/refusals.ts';
+import { clusterWith } from '../../cluster/clusters.ts';
 import { without } from '../restore/facts.ts';
 import { answering, healthy, known, learner, leftOver, raftOf, unread, wiped } from './facts.ts';
 
@@ -35,7 +35,7 @@ function inspection(
   try {
     const { survivor, others, leftOut, held } = checkRecoverable(
       asked,
-      clusterOf({
+      clusterWith({
         known,
         nodeStates,
         unreached: new Map(),
@@ -166,7 +166,7 @@ test('with --method restore, rejoins a node with a mounted WAL directory, but no
   const nodeStates = [live('cp1'), withMountedLog('cp2'), { ...withMountedLog('cp3'), obstacles }];
   const may = checkRecoverable(
     nobody,
-    clusterOf({ known, nodeStates, unreached: new Map(), live: [], snapshots: [], now: new Date() }),
+    clusterWith({ known, nodeStates, unreached: new Map(), live: [], snapshots: [], now: new Date() }),
   );
   expect([...may.held.keys()]).toEqual(['cp2', 'cp3']);
   expect(may.held.get('cp2')?.[0]?.what).toMatch(/as that is a mount point; --method restore provides one$/);
@@ -304,7 +304,7 @@ describe('obstacles on the survivor', () => {
     try {
       checkRecoverable(
         nobody,
-        clusterOf({ known, nodeStates: [bad], unreached: new Map(), live: [], snapshots: [], now: new Date() }),
+        clusterWith({ known, nodeStates: [bad], unreached: new Map(), live: [], snapshots: [], now: new Date() }),
       );
       throw new Error('it is not refused');
     } catch (thrown) {
@@ -322,7 +322,7 @@ describe('obstacles on the survivor', () => {
     expect(() =>
       checkRecoverable(
         nobody,
-        clusterOf({
+        clusterWith({
           known,
           nodeStates: [wiped('cp1'), healthy('cp2'), healthy('cp3')],
           unreached: new Map(),

@@ -4,13 +4,12 @@ import * as v from 'valibot';
 import { findUnreplicatedWrites } from '../../../../core/cluster-view/hazards.ts';
 import { allSteps, findRecoverySource, plan } from '../../../../core/operation/plan.ts';
 import type { MemberDataCopy } from '../../../../core/protocol/node-data.ts';
-import { clusterOfInspection } from '../../../../plugin/cluster/cluster.ts';
 import { planRecover } from '../../../../plugin/repairs/recover/plan-recover.ts';
 import { checkRecoverable } from '../../../../plugin/repairs/recover/refusals.ts';
 import { copy, facts, inspectionOf, node } from '../nodes-with-data.ts';
 import { known } from './facts.ts';
 
-const seen = clusterOfInspection(inspectionOf([0, 1, 2].map((at) => node(at, 'stopped', copy(at, { 2: 100 })))));
+const seen = inspectionOf([0, 1, 2].map((at) => node(at, 'stopped', copy(at, { 2: 100 }))));
 const input = checkRecoverable({ from: 'cp1', dead: [] }, { ...seen, known, live: [], snapshots: [], now: facts.now });
 const recovery = v.parse(plan, planRecover({ ...facts, ...input, raise: { by: 1000, why: '' } }));
 const [clusterId] = allSteps(recovery).flatMap(({ does }) => (does.kind === 'check' ? does.identity.clusterId : []));

@@ -1,4 +1,3 @@
-import { clusterOf } from '../../../../plugin/cluster/cluster.ts';
 import { describe, expect, test } from '@jest/globals';
 import { Failure } from '../../../../core/failure.ts';
 import type { NodeState } from '../../../../core/operation/messages.ts';
@@ -8,6 +7,7 @@ import { planRecover } from '../../../../plugin/repairs/recover/plan-recover.ts'
 import { checkRecoverable } from '../../../../plugin/repairs/recover/refusals.ts';
 import { excludedMachines, nodesByRole } from '../../../../plugin/repairs/restore/api-server-nodes.ts';
 import { planRestore } from '../../../../plugin/repairs/restore/plan-restore.ts';
+import { clusterWith } from '../../cluster/clusters.ts';
 import { leftOver, raftOf } from '../recover/facts.ts';
 import { factsOf, nodeStateOf, prod } from './facts.ts';
 
@@ -133,7 +133,7 @@ test('a recovery points every API server at the survivor, and fences only the lo
   const nodeStates = [survivor, onlyApiServer('api8'), onlyApiServer('api9')];
   const now = new Date('2026-11-21T08:00:00.000Z');
   const looked = { known: all, nodeStates, unreached: silent('cp2', 'cp3'), live: [], snapshots: [], now };
-  const may = checkRecoverable({ from: undefined, dead: ['cp2', 'cp3'] }, clusterOf(looked));
+  const may = checkRecoverable({ from: undefined, dead: ['cp2', 'cp3'] }, clusterWith(looked));
   const plan = planRecover({ ...may, id: 'v-7kq2m', now, by: 'anna@laptop', cluster: prod });
   expect(order(plan).slice(0, 2)).toEqual(['stop-control-plane: api8 api9', 'stop-etcd: cp1']);
   expect(newServers(plan)).toEqual(['api8 https://10.0.0.1:2379', 'api9 https://10.0.0.1:2379']);

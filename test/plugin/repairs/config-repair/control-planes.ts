@@ -17,7 +17,7 @@ export function componentOf(role: ComponentRole, trouble: Partial<Component> = {
 }
 
 /** A kubeadm node on which everything else works. */
-export function chainOf(troubles: Troubles = {}, more: Partial<ControlPlaneReport> = {}): ControlPlaneReport {
+export function controlPlaneOf(troubles: Troubles = {}, more: Partial<ControlPlaneReport> = {}): ControlPlaneReport {
   return { components: componentRoles.map((role) => componentOf(role, troubles[role])), fullDisks: [], ...more };
 }
 

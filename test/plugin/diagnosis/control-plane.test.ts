@@ -3,24 +3,28 @@ import { emptyManifest, type ControlPlaneReport } from '../../../core/protocol/c
 import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
 import { reportRemedy } from '../../../plugin/diagnosis/remedy.ts';
 import { copy, node } from '../repairs/nodes-with-data.ts';
-import { chainOf, edited } from '../repairs/config-repair/chains.ts';
+import { controlPlaneOf, edited } from '../repairs/config-repair/control-planes.ts';
 import { exits, found, inspected, rulesIn, type Change } from './inspections.ts';
 
 const apiDown: Change = { apiServer: { url: 'https://cp:6443', etcdServers: [], state: 'silent' } };
 const exiting = { state: 'exiting' } as const;
-const onFirst = (chain: ControlPlaneReport, change?: Change) =>
-  inspected([change], { ofNodes: [{ chain }, { chain: chainOf() }, { chain: chainOf() }] });
-const onAll = (chain: ControlPlaneReport, change?: Change) =>
-  inspected([change, change, change], { ofNodes: [{ chain }, { chain }, { chain }] });
+const onFirst = (controlPlane: ControlPlaneReport, change?: Change) =>
+  inspected([change], {
+    ofNodes: [{ controlPlane }, { controlPlane: controlPlaneOf() }, { controlPlane: controlPlaneOf() }],
+  });
+const onAll = (controlPlane: ControlPlaneReport, change?: Change) =>
+  inspected([change, change, change], { ofNodes: [{ controlPlane }, { controlPlane }, { controlPlane }] });
 
 test('says that the control plane works only if it has checked every node', () => {
-  expect(diagnose(onAll(chainOf())).diagnosis).toMatchObject({ controlPlaneWorks: true, findings: [] });
-  expect(diagnose(inspected([], { ofNodes: [{ chain: chainOf() }] })).diagnosis.controlPlaneWorks).toBeUndefined();
+  expect(diagnose(onAll(controlPlaneOf())).diagnosis).toMatchObject({ controlPlaneWorks: true, findings: [] });
+  expect(
+    diagnose(inspected([], { ofNodes: [{ controlPlane: controlPlaneOf() }] })).diagnosis.controlPlaneWorks,
+  ).toBeUndefined();
 });
 
 test('names only the first broken link', () => {
   const inspection = onFirst(
-    chainOf({ runtime: { state: 'stopped' }, kubelet: exiting, 'kube-apiserver': exiting }),
+    controlPlaneOf({ runtime: { state: 'stopped' }, kubelet: exiting, 'kube-apiserver': exiting }),
     apiDown,
   );
   expect(rulesIn(inspection)).toEqual(['warning component-down cp1']);
@@ -30,20 +34,20 @@ test('names only the first broken link', () => {
 });
 
 test('does not blame an edited API server whose etcd is down', () => {
-  const chain = chainOf({ etcd: exiting, 'kube-apiserver': { ...exiting, earlier: edited } });
-  expect(rulesIn(onFirst(chain, exits('killed')))).toEqual(['critical member-down cp1']);
+  const controlPlane = controlPlaneOf({ etcd: exiting, 'kube-apiserver': { ...exiting, earlier: edited } });
+  expect(rulesIn(onFirst(controlPlane, exits('killed')))).toEqual(['critical member-down cp1']);
 });
 
 test('having no API server is critical, also with older agents', () => {
   for (const inspection of [
-    onAll(chainOf({ 'kube-apiserver': exiting }), apiDown),
+    onAll(controlPlaneOf({ 'kube-apiserver': exiting }), apiDown),
     inspected([apiDown, apiDown, apiDown]),
   ])
     expect(found(inspection, 'api-server-not-ready').severity).toBe('critical');
 });
 
 test('compares the flags with a healthy node if no earlier version is known', () => {
-  const inspection = onFirst(chainOf({ 'kube-apiserver': { ...exiting, flags: ['v', 'mistake'] } }), apiDown);
+  const inspection = onFirst(controlPlaneOf({ 'kube-apiserver': { ...exiting, flags: ['v', 'mistake'] } }), apiDown);
   expect(found(inspection, 'api-server-not-ready')).toMatchObject({
     severity: 'warning',
     evidence: ['on cp2, it works without --mistake'],
@@ -52,31 +56,33 @@ test('compares the flags with a healthy node if no earlier version is known', ()
 
 test("blames a load balancer only if the cluster's address is silent", () => {
   const endpoint = { url: 'https://front:8443', why: 'refused' };
-  expect(rulesIn(onAll(chainOf({ 'load-balancer': exiting })))).toEqual([]);
-  expect(rulesIn(onAll(chainOf({ 'load-balancer': exiting }, { endpoint })))).toContain('critical component-down cp1');
-  expect(rulesIn(onAll(chainOf({}, { endpoint })))).toEqual(['critical endpoint-down']);
+  expect(rulesIn(onAll(controlPlaneOf({ 'load-balancer': exiting })))).toEqual([]);
+  expect(rulesIn(onAll(controlPlaneOf({ 'load-balancer': exiting }, { endpoint })))).toContain(
+    'critical component-down cp1',
+  );
+  expect(rulesIn(onAll(controlPlaneOf({}, { endpoint })))).toEqual(['critical endpoint-down']);
 });
 
 test('restarts nothing on a node whose host name has changed', () => {
-  const chain = chainOf({ 'kube-scheduler': { state: 'stopped' } }, { renamedTo: 'other' });
-  expect(rulesIn(onFirst(chain))).toEqual(['warning node-renamed cp1']);
+  const controlPlane = controlPlaneOf({ 'kube-scheduler': { state: 'stopped' } }, { renamedTo: 'other' });
+  expect(rulesIn(onFirst(controlPlane))).toEqual(['warning node-renamed cp1']);
 });
 
 test('names a disk that is too full for pods', () => {
   const fullDisks = [{ folder: '/var/lib/containerd', why: '0 B free' }];
-  expect(rulesIn(onFirst(chainOf({}, { fullDisks })))).toEqual(['warning pod-disk-full cp1']);
+  expect(rulesIn(onFirst(controlPlaneOf({}, { fullDisks })))).toEqual(['warning pod-disk-full cp1']);
 });
 
 test('does not advise putting back a certificate without its key', () => {
   const changes = edited.changes.map((change) => ({ ...change, path: '/etc/kubernetes/pki/etcd/ca.crt' }));
   const earlier = { changes, barriers: ['credentials' as const] };
-  const inspection = onAll(chainOf({ 'kube-apiserver': { ...exiting, earlier } }), apiDown);
+  const inspection = onAll(controlPlaneOf({ 'kube-apiserver': { ...exiting, earlier } }), apiDown);
   expect(found(inspection, 'api-server-not-ready').commands.join('\n')).not.toContain('cp /kept');
 });
 
 test('says how to write an emptied manifest again', () => {
   const faults = [{ kind: 'file-invalid' as const, file: '/m.yaml', why: emptyManifest }];
-  const inspection = onAll(chainOf({ 'kube-apiserver': { state: 'stopped', faults } }), apiDown);
+  const inspection = onAll(controlPlaneOf({ 'kube-apiserver': { state: 'stopped', faults } }), apiDown);
   expect(found(inspection, 'api-server-not-ready').commands.join('\n')).toContain('phase control-plane apiserver');
 });
 
@@ -86,7 +92,7 @@ test.each([
 ] as const)('says that etcd is starting only if its files are sound: %s', (_, how, expected) => {
   const { seen, state } = node(0, how, copy(0, { 2: 100 }));
   const inspection = inspected([{ ...seen, ...apiDown }, apiDown, apiDown], {
-    ofNodes: [{ state, chain: chainOf({ etcd: { state: 'starting' }, 'kube-apiserver': exiting }) }],
+    ofNodes: [{ state, controlPlane: controlPlaneOf({ etcd: { state: 'starting' }, 'kube-apiserver': exiting }) }],
   });
   expect(rulesIn(inspection).some((line) => line.includes('component-starting'))).toBe(expected);
 });
@@ -95,29 +101,31 @@ test.each([
   ['has no kube-system namespace', undefined, true],
   ['has the namespace', '91fe22b0', false],
 ])('takes a newer cache as a sign of an emptied etcd only without kube-system: the cluster %s', (_, uid, expected) => {
-  const chain = chainOf({ 'kube-apiserver': { faults: [{ kind: 'cache-ahead', cached: 466, revision: 16 }] } });
+  const controlPlane = controlPlaneOf({
+    'kube-apiserver': { faults: [{ kind: 'cache-ahead', cached: 466, revision: 16 }] },
+  });
   const nodes = [0, 1, 2].map((at) => node(at, 'serves', { ...copy(at, { 2: 25 }), uid }));
   const inspection = inspected(
     nodes.map(({ seen }) => seen),
-    { ofNodes: nodes.map(({ data }) => ({ chain, data })) },
+    { ofNodes: nodes.map(({ data }) => ({ controlPlane, data })) },
   );
   expect(rulesIn(inspection).some((line) => line.includes('cluster-started-empty'))).toBe(expected);
 });
 
 test('names a flag that the API server rejects even while etcd is down', () => {
-  const chain = chainOf({
+  const controlPlane = controlPlaneOf({
     etcd: exiting,
     'kube-apiserver': { ...exiting, error: 'unknown flag: --x', earlier: edited },
   });
-  expect(found(onFirst(chain, exits('killed')), 'api-server-not-ready').remedies).toMatchObject([
+  expect(found(onFirst(controlPlane, exits('killed')), 'api-server-not-ready').remedies).toMatchObject([
     { kind: 'config-repair' },
   ]);
 });
 
 test("puts the API server's lost certificate back even while etcd is down, because a restore needs it", () => {
   const faults = [{ kind: 'file-missing' as const, file: '/apiserver.crt', flag: 'tls-cert-file' }];
-  const chain = chainOf({ etcd: exiting, 'kube-apiserver': { ...exiting, faults, earlier: edited } });
-  expect(found(onFirst(chain, exits('killed')), 'api-server-not-ready').remedies).toHaveLength(1);
+  const controlPlane = controlPlaneOf({ etcd: exiting, 'kube-apiserver': { ...exiting, faults, earlier: edited } });
+  expect(found(onFirst(controlPlane, exits('killed')), 'api-server-not-ready').remedies).toHaveLength(1);
 });
 
 test.each([
@@ -126,6 +134,6 @@ test.each([
 ] as const)('offers the safe versions of a moved manifest whose %s changed', (barrier, advice) => {
   const earlier = { ...edited, workedAt: '2026-11-21T08:00:00Z', movedTo: '/root/etcd.yaml', barriers: [barrier] };
   const faults = [{ kind: 'manifest-missing', file: '/etcd.yaml' } as const];
-  const chain = chainOf({ etcd: { state: 'stopped', source: '/etcd.yaml', faults, earlier } });
-  expect(found(onFirst(chain, exits('x')), 'component-down').commands.join()).toMatch(advice);
+  const controlPlane = controlPlaneOf({ etcd: { state: 'stopped', source: '/etcd.yaml', faults, earlier } });
+  expect(found(onFirst(controlPlane, exits('x')), 'component-down').commands.join()).toMatch(advice);
 });

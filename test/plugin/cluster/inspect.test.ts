@@ -2,18 +2,18 @@ import { expect, test } from '@jest/globals';
 import { duplexPair } from 'node:stream';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { createAgentServer } from '../../../agent/serve/server.ts';
-import { Failure } from '../../../core/failure.ts';
 import { nodeDetailsPath } from '../../../core/protocol/inspection.ts';
+import { inspect, quickConnectMs } from '../../../plugin/cluster/inspect.ts';
 import type { ClusterConnection } from '../../../plugin/connect/agent/connection.ts';
-import { inspectNodes } from '../../../plugin/cluster/inspect-nodes.ts';
 import { details } from '../diagnosis/inspections.ts';
 
-const reachWithinMs = 100;
+const connectWithinMs = 100;
+const { signal } = new AbortController();
 const answer = details(0, { member: undefined });
 
 test('applies the connect timeout only to connecting, not to the response', async () => {
   const late = async () => {
-    await sleep(3 * reachWithinMs);
+    await sleep(3 * connectWithinMs);
     return { json: answer };
   };
   const connection: ClusterConnection = {
@@ -27,9 +27,9 @@ test('applies the connect timeout only to connecting, not to the response', asyn
       return near;
     },
   };
-  const { nodes } = await inspectNodes(connection, new AbortController().signal, { reachWithinMs });
-  expect(nodes.map((node) => node.details)).toEqual([answer, expect.any(Failure)]);
-  expect(nodes[1]?.details).toMatchObject({ reason: 'agent-silent' });
+  const { nodes } = await inspect(connection, ['details'], { signal, connectWithinMs });
+  expect(nodes.map((node) => node.details)).toEqual([answer, undefined]);
+  expect(nodes[1]?.unread.details).toMatchObject({ reason: 'agent-silent' });
 });
 
 test('waits longer than the usual 3 s if a hanging exec can switch to a direct connection', async () => {
@@ -46,7 +46,9 @@ test('waits longer than the usual 3 s if a hanging exec can switch to a direct c
     open,
   };
   const inspected = await Promise.all(
-    [connection, { ...connection, openDirect: open }].map((each) => inspectNodes(each, new AbortController().signal)),
+    [connection, { ...connection, openDirect: open }].map((each) =>
+      inspect(each, ['details'], { signal, connectWithinMs: quickConnectMs(each) }),
+    ),
   );
-  expect(inspected.map(({ nodes }) => nodes[0]?.details)).toEqual([expect.any(Failure), answer]);
+  expect(inspected.map(({ nodes }) => nodes[0]?.details)).toEqual([undefined, answer]);
 });

@@ -1,0 +1,295 @@
+/** Reads the facts that a command needs from all nodes, in parallel. */
+import { setTimeout as sleep } from 'node:timers/promises';
+import { isMemberDamaged } from '../../core/database/member-damaged.ts';
+import { type FactName, facts, isFactName } from '../../core/facts/facts.ts';
+import { advise, Failure } from '../../core/failure.ts';
+import { failureFromRecord } from '../../core/protocol/failure-record.ts';
+import { keySpaceHashPath, keySpaceHash, type KeySpaceHash } from '../../core/protocol/inspection.ts';
+import type { MembersReply, EtcdProcess } from '../../core/protocol/messages.ts';
+import { programBuild, programVersion } from '../../core/version.ts';
+import type { AgentSession } from '../connect/agent/agent-session.ts';
+import { isForbidden } from '../connect/agent/ask-agents.ts';
+import {
+  shouldAgentsBeEnrolled,
+  openShortRequestSession,
+  type ClusterNodeInfo,
+  type ClusterConnection,
+  getNodeByName,
+} from '../connect/agent/connection.ts';
+import { noAnswerFailure } from './ask-agent.ts';
+import { agentTooOld, type Answers, askFacts, type AskOptions } from './ask-facts.ts';
+import { type Cluster, clusterOf, type InspectedNode, reachableNodes, whyFailed } from './cluster.ts';
+import { laggingMembers } from './lag.ts';
+import { dataBeingWrittenRefusals } from './survivors/unread.ts';
+
+/**
+ * A fact, or a comparison that needs a second request: `hash` compares the members' data if that is quick, `fullHash`
+ * however long it takes, and `lag` checks whether a member that is far behind catches up.
+ */
+export type Wanted = FactName | 'hash' | 'fullHash' | 'lag';
+
+/** For judging whether the cluster is healthy. Every role may ask for these. */
+export const healthFacts: readonly Wanted[] = [
+  'details',
+  'memberList',
+  'access',
+  'backups',
+  'stores',
+  'report',
+  'hash',
+  'lag',
+];
+/** For a plan that depends on which node has which writes. */
+export const dataFacts: readonly Wanted[] = ['state', 'data', 'report'];
+
+export interface InspectOptions extends AskOptions {
+  /** For a report, which would rather name a silent agent than wait for it. */
+  readonly connectWithinMs?: number | undefined;
+  /** Keeps everything in this cluster that isn't asked for again. */
+  readonly addTo?: Cluster;
+  /** Takes the wanted facts from this cluster, and asks only for those that it lacks. */
+  readonly reuse?: Cluster | undefined;
+  /** Leaves `state` unread, instead of failing, if the caller's role may not ask for it. */
+  readonly isForAnyRole?: boolean;
+}
+
+/** Response timeout for a connected agent on a busy machine. */
+export const busyAgentTimeoutMs = 15_000;
+/** etcd hashes about 200 MB per second and can't be interrupted, so routine checks skip larger databases. */
+const hashSmall: Hashing = { upToBytes: 256 * 1024 * 1024, withinMs: busyAgentTimeoutMs };
+/** The delay before checking a lagging member again. One that is catching up will have made progress by then. */
+const askAgainAfterMs = 3_000;
+
+/** For a full comparison of the members' data, however long it takes. */
+const hashEverything: Hashing = { upToBytes: Infinity, withinMs: 10 * 60_000 };
+
+interface Hashing {
+  readonly upToBytes: number;
+  readonly withinMs: number;
+}
+
+/** The `connectWithinMs` of a report. An exec that hangs needs time to switch to the direct connection. */
+export function quickConnectMs(connection: ClusterConnection): number {
+  return connection.openDirect === undefined ? 3_000 : busyAgentTimeoutMs;
+}
+
+/**
+ * Changes nothing, and doesn't fail when nodes are silent: their facts are unread.
+ * @throws {Failure} `role-forbids`, which a planner would mistake for an outage; `unknown-etcd`.
+ */
+export async function inspect(
+  connection: ClusterConnection,
+  wanted: readonly Wanted[] | ((node: InspectedNode) => readonly FactName[]),
+  options: InspectOptions,
+): Promise<Cluster> {
+  const { signal, addTo, reuse, connectWithinMs = busyAgentTimeoutMs } = options;
+  const ofAll = typeof wanted === 'function' ? [] : wanted;
+  const namesFor = (node: InspectedNode) =>
+    (typeof wanted === 'function' ? wanted(node) : wanted.filter(isFactName)).filter(
+      (name) => connection.etcd === undefined || facts[name].isOfAnyEtcd === true,
+    );
+  using held = new DisposableStack();
+  const sessions = new Map<string, Promise<AgentSession>>();
+  const sessionWith: Sessions = (name) => {
+    const within = AbortSignal.any([signal, AbortSignal.timeout(connectWithinMs)]);
+    const session =
+      sessions.get(name) ??
+      openShortRequestSession(connection, getNodeByName(connection, name), within).then((opened) => held.use(opened));
+    sessions.set(name, session);
+    return session;
+  };
+  const ask = async (node: InspectedNode, names: readonly FactName[]): Promise<InspectedNode> => {
+    if (names.length === 0) return node;
+    const answers = await sessionWith(node.name)
+      .then((session) => askFacts(session, names, options))
+      .catch((thrown: unknown) => ({ unread: forEach(names, noAnswerFailure(thrown, node.name, connectWithinMs)) }));
+    const { unread, ...known } = checked(answers, node.name, names, connection);
+    const outdated = forEach(names, undefined);
+    return { ...node, ...outdated, ...known, unread: { ...node.unread, ...outdated, ...unread } };
+  };
+
+  const before =
+    addTo?.nodes ??
+    connection.nodes.map(({ name, addresses, sshToTry }) => ({ name, addresses, sshToTry, unread: {} }));
+  const answered = await Promise.all(
+    before.map((node) => {
+      const names = namesFor(node);
+      if (reuse === undefined) return ask(node, names);
+      const kept = reused(node, names, reuse);
+      return ask(
+        kept,
+        names.filter((name) => (kept[name] ?? kept.unread[name]) === undefined),
+      );
+    }),
+  );
+  signal.throwIfAborted();
+  const forbidden = answered.map(({ unread }) => unread.state).find(isForbidden);
+  if (forbidden !== undefined && options.isForAnyRole !== true) throw forbidden;
+
+  const nodes = await Promise.all(
+    thoseWith(connection.etcd, answered).map(async (node) => {
+      if (!namesFor(node).includes('data') || !wasReadTooEarly(node, answered)) return node;
+      const again = await ask(node, ['data']);
+      return { ...again, data: again.data ?? node.data };
+    }),
+  );
+  const hashing = ofAll.includes('fullHash')
+    ? hashEverything
+    : ofAll.includes('hash') && reuse === undefined
+      ? hashSmall
+      : undefined;
+  const [hashes, later] = await Promise.all([
+    hashing && hashesOf(nodes, sessionWith, signal, hashing),
+    ofAll.includes('lag') && reuse === undefined
+      ? askMembersAgain(nodes, sessionWith, signal)
+      : (addTo ?? reuse)?.later,
+  ]);
+  signal.throwIfAborted();
+  return clusterOf({
+    identity: connection.cluster,
+    etcd: connection.etcd,
+    apiServerView: connection.apiServerView,
+    accessFile: connection.access,
+    expectsEnrolment: connection.etcd === undefined && shouldAgentsBeEnrolled(connection),
+    nowMs: Date.now(),
+    pluginVersion: programBuild,
+    ...addTo,
+    nodes: nodes.map((node) => completed(withHash(node, hashes?.get(node.name)), connection)),
+    later,
+  });
+}
+
+type Sessions = (node: string) => Promise<AgentSession>;
+
+function forEach<Value>(names: readonly FactName[], value: Value): { [Name in FactName]?: Value } {
+  return Object.fromEntries(names.map((name) => [name, value]));
+}
+
+/** An older agent ignores --etcd, and answers for the API server's etcd. */
+function checked(answers: Answers, node: string, names: readonly FactName[], { etcd }: ClusterConnection): Answers {
+  const isOfWrongEtcd = etcd !== undefined && answers.details !== undefined && answers.details.otherEtcd !== etcd;
+  return isOfWrongEtcd ? { unread: forEach(names, agentTooOld(node, 'for --etcd')) } : answers;
+}
+
+/** Takes only the wanted facts, so that a planner decides as it would after an inspection of its own. */
+function reused(node: InspectedNode, names: readonly FactName[], { nodes }: Cluster): InspectedNode {
+  const earlier = nodes.find(({ name }) => name === node.name);
+  if (earlier === undefined) return node;
+  const { unread, state, clock, hash } = earlier;
+  if (unread.details !== undefined) return { ...node, unread: forEach(names, unread.details) };
+  // A planner waits for this to end.
+  if (state !== undefined && dataBeingWrittenRefusals(state).length > 0) return node;
+  return { ...node, clock, hash, ...Object.fromEntries(names.map((name) => [name, earlier[name]])) };
+}
+
+/** A follower that was too slow to answer still replicates, and looks ahead of members that were read before it. */
+function wasReadTooEarly(node: InspectedNode, all: readonly InspectedNode[]): boolean {
+  const endOf = ({ data }: InspectedNode) => data?.own?.lastEntry?.index ?? 0;
+  return (
+    node.data?.isServing === true && all.some((other) => other.data?.isServing !== true && endOf(other) > endOf(node))
+  );
+}
+
+/** Adds what follows from a node's facts. */
+function completed(node: InspectedNode, connection: ClusterConnection): InspectedNode {
+  const { name, state, data, report } = node;
+  const agentVersion = report?.build ?? report?.version ?? otherVersionOfPod(getNodeByName(connection, name));
+  if (state === undefined) return { ...node, agentVersion };
+  const isDown = state.etcd !== undefined && state.status === undefined && state.fencedBy === undefined;
+  const process = isDown ? etcdProcessOf(node) : undefined;
+  // Such a node is enrolled before any plan runs.
+  const enrolled = connection.toInstall?.nodes.includes(name) === true || state.enrolled;
+  const noData = state.etcd && whyFailed(node, 'data');
+  return { ...node, agentVersion, state: { ...state, data, noData, process, enrolled } };
+}
+
+/** Undefined if the agent keeps etcd stopped, because its last error may then be long corrected. */
+export function etcdProcessOf({ report }: Pick<InspectedNode, 'report'> = {}): EtcdProcess | undefined {
+  return report?.keptStopped === undefined ? report?.process : undefined;
+}
+
+/**
+ * Fails if no member answers, since nothing can then be said about alarms or data.
+ * @throws {Failure} `etcd-silent`, `etcd-wants-user`.
+ */
+export function assertAnyMemberAnswers(inspection: Cluster): void {
+  if (inspection.answering.some(({ details }) => details.member !== undefined)) return;
+  for (const { name, details } of reachableNodes(inspection))
+    if (details.silent?.reason === 'etcd-wants-user') throw failureFromRecord(details.silent, name);
+  throw new Failure({
+    reason: 'etcd-silent',
+    what: 'no member of the cluster answers',
+    next: advise`$ kubectl etcd doctor`,
+  });
+}
+
+/** A pod's label has no build, so it tells us something only if the version differs. */
+function otherVersionOfPod({ agent }: ClusterNodeInfo): string | undefined {
+  return agent?.version === programVersion ? undefined : agent?.version;
+}
+
+/**
+ * Drops nodes that don't run the requested etcd.
+ * @throws {Failure} `unknown-etcd`, listing the available ones, if no node runs it.
+ */
+function thoseWith(etcd: string | undefined, nodes: readonly InspectedNode[]): readonly InspectedNode[] {
+  if (etcd === undefined) return nodes;
+  const missing = nodes.flatMap(({ details }) => (details?.noEtcd?.reason === 'unknown-etcd' ? [details] : []));
+  const [first] = missing;
+  if (first?.noEtcd !== undefined && missing.length === nodes.length) throw failureFromRecord(first.noEtcd, first.node);
+  return nodes.filter(({ name }) => !missing.some(({ node }) => node === name));
+}
+
+/** Fetches the member list again from the first node that saw a member far behind; undefined if none did. */
+async function askMembersAgain(
+  nodes: readonly InspectedNode[],
+  sessionWith: Sessions,
+  signal: AbortSignal,
+): Promise<MembersReply | undefined> {
+  const from = nodes.find(({ memberList }) => memberList !== undefined && laggingMembers(memberList).length > 0);
+  if (from === undefined) return undefined;
+  await sleep(askAgainAfterMs, undefined, { signal });
+  return (await askFacts(await sessionWith(from.name), ['memberList'], { signal })).memberList;
+}
+
+/** An agent checks the database's pages before hashing, so this answer supersedes its earlier damage report. */
+function withHash(node: InspectedNode, answer: KeySpaceHash | Failure | undefined): InspectedNode {
+  const { backups } = node;
+  if (answer === undefined) return node;
+  if (!(answer instanceof Failure))
+    return { ...node, hash: answer, backups: backups && { ...backups, damage: undefined } };
+  const damage = { foundAt: backups?.damage?.foundAt ?? new Date().toISOString(), why: answer.why ?? answer.what };
+  return { ...node, backups: backups && { ...backups, damage } };
+}
+
+/** Hashes the members of each cluster at the lowest revision among them. */
+async function hashesOf(
+  nodes: readonly InspectedNode[],
+  sessionWith: Sessions,
+  signal: AbortSignal,
+  { upToBytes, withinMs }: Hashing,
+): Promise<ReadonlyMap<string, KeySpaceHash | Failure>> {
+  const answering = nodes.flatMap(({ name, details }) =>
+    details?.member === undefined ? [] : [{ name, ...details.member }],
+  );
+  // A wiped first node keeps the cluster's ID, and its low revision would hide every difference between the others.
+  const groupOf = ({ etcdClusterId, members }: (typeof answering)[number]) =>
+    `${etcdClusterId} ${members.length === 1}`;
+  const ofCluster = [...Map.groupBy(answering, groupOf).values()].filter(
+    (members) => members.length > 1 && members.every(({ status: { dbInUseBytes } }) => dbInUseBytes <= upToBytes),
+  );
+  const within = AbortSignal.any([signal, AbortSignal.timeout(withinMs)]);
+  const asked = ofCluster.flatMap((members) => {
+    const revision = Math.min(...members.map(({ status }) => status.revision));
+    return members.map(async ({ name }): Promise<[string, KeySpaceHash | Failure][]> => {
+      const target = `${keySpaceHashPath}?revision=${revision}`;
+      const hash = await sessionWith(name)
+        .then((session) => session.get(target, keySpaceHash, { timeoutMs: withinMs, signal: within }))
+        // The revision may have been compacted meanwhile, or etcd may be busy. That isn't a fault; there is just
+        // nothing to compare.
+        .catch((thrown: unknown) => (isMemberDamaged(thrown) ? thrown : undefined));
+      return hash === undefined ? [] : [[name, hash]];
+    });
+  });
+  return new Map((await Promise.all(asked)).flat());
+}

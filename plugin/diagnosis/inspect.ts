@@ -1,0 +1,202 @@
+/** Reads everything that the rules judge. */
+import { setTimeout as sleep } from 'node:timers/promises';
+import { type FactName, factNames } from '../../core/facts/facts.ts';
+import { Failure, catchFailure } from '../../core/failure.ts';
+import {
+  clusterQueryParam,
+  foundBackupsPath,
+  foundBackupsReply,
+  scopeQueryParam,
+} from '../../core/protocol/found-backups.ts';
+import { fetchClusterIdentifiers } from '../cluster/cluster-marks.ts';
+import {
+  clusterOf,
+  type InspectedNode,
+  reachableNodes,
+  type Cluster,
+  type UnsupportedCheck,
+} from '../cluster/cluster.ts';
+import { hasReadyApiServer } from '../cluster/control-plane.ts';
+import { inspectWorkers } from '../cluster/inspect-workers.ts';
+import { healthFacts, inspect, quickConnectMs } from '../cluster/inspect.ts';
+import { inspectUntilDataReadable } from '../cluster/survivors/unread.ts';
+import { askAgent } from '../connect/agent/ask-agents.ts';
+import { type ClusterConnection, getNodeByName } from '../connect/agent/connection.ts';
+import { shareConnections } from '../connect/agent/share-connections.ts';
+import { lostControlPlaneNodes } from '../repairs/certs/plan-publish.ts';
+import { completedReaddressPlans } from '../repairs/readdress/earlier-moves.ts';
+import { mapOldAddressesToNew } from '../repairs/readdress/worker-moves.ts';
+import type { Progress } from '../report/progress.ts';
+import { fetchPublicationReport } from '../workers/reconnect.ts';
+import { needsBackupSearch } from './diagnose.ts';
+import { mayLeasesRecover, takeoverSeconds } from './rules/kubernetes/leases.ts';
+import { shouldKubernetesWork } from './rules/kubernetes/reports.ts';
+
+interface Options {
+  readonly signal: AbortSignal;
+  readonly progress: Pick<Progress, 'wait'>;
+  /** The nodes and members that the user has declared dead. */
+  readonly dead?: readonly string[] | undefined;
+  /** A busy machine may miss one connection. A repair must not give up over that, or advise declaring the node dead. */
+  readonly retriesConnecting?: boolean;
+}
+
+/** If etcd has just started, its files are read only once they have been idle for three seconds. */
+const readWithinMs = 5_000;
+const askAgainAfterMs = 2_000;
+/** An agent searches for 5 s, and verifies for 20 s. */
+const answersWithinMs = 35_000;
+
+/** Asks for the health of all nodes first, because that decides what else is worth asking. Works with every role. */
+export async function inspectForDiagnosis(given: ClusterConnection, options: Options): Promise<Cluster> {
+  const { signal, progress, dead = [] } = options;
+  const unsupported: UnsupportedCheck[] = [];
+  const onUnknownRequest = (node: string, target: string) => {
+    const [path = ''] = target.split('?');
+    unsupported.push({ node, check: path === foundBackupsPath.search ? "the nodes' backups" : path });
+  };
+  const connection = { ...given, onUnknownRequest };
+  const inspectHealth = () => inspect(connection, healthFacts, { signal, connectWithinMs: quickConnectMs(connection) });
+  const mayBeBusy = ({ name, unread }: InspectedNode) =>
+    unread.details?.reason === 'agent-unreachable' && !dead.includes(name);
+  const first = await inspectHealth();
+  const health = options.retriesConnecting === true && first.nodes.some(mayBeBusy) ? await inspectHealth() : first;
+  const sshLogins = connection.ssh?.nodes.length ? connection.ssh.nodes : undefined;
+  const cluster = clusterOf({ ...(await inspectInDepth(health, connection, options)), dead, unsupported, sshLogins });
+  if (reachableNodes(cluster).length === 0 || connection.etcd !== undefined) return cluster;
+  const settled = await onceLeasesSettle(cluster, connection, options);
+  if (!needsBackupSearch(settled)) return settled;
+  progress.wait('looking for backups on the nodes');
+  return await withFoundBackups(settled, connection, signal);
+}
+
+/** The facts that aren't asked of every node that answers. */
+const isWorthAsking: { readonly [Name in FactName]?: (node: InspectedNode, cluster: Cluster) => boolean } = {
+  controlPlane: ({ details }) => details?.etcd?.host !== 'process',
+  kubernetes: servesKubernetes,
+  unreadableObjects: ({ name }, { quorum, answering }) => {
+    const sound = answering.filter(({ backups }) => backups?.damage === undefined);
+    // Only a node with an API server has the keys for decryption.
+    return (
+      quorum === 'kept' && name === (sound.find(({ details }) => details.apiServer !== undefined) ?? sound[0])?.name
+    );
+  },
+};
+
+/** Every such node is asked, because a webhook may be unreachable from only one of them. */
+function servesKubernetes(node: InspectedNode, cluster: Cluster): boolean {
+  return shouldKubernetesWork(cluster) && hasReadyApiServer(node) && node.details?.kubeadm === undefined;
+}
+
+async function inspectInDepth(health: Cluster, unshared: ClusterConnection, options: Options): Promise<Cluster> {
+  const { signal } = options;
+  using connection = shareConnections(unshared, signal);
+  const [cluster, early, workers] = await Promise.all([
+    withRemainingFacts(health, connection, options),
+    fetchPublication(health, connection, signal),
+    inspectSshWorkers(connection, signal),
+  ]);
+  // The second round may show an API server to work that was too slow for the first.
+  const publication = health.nodes.some(hasReadyApiServer)
+    ? early
+    : await fetchPublication(cluster, connection, signal);
+  if (publication === undefined) return { ...cluster, ...workers };
+  // Drop the Nodes of a former control plane, so that no rule advises switching them on.
+  const lost = lostControlPlaneNodes(publication, cluster.nodeStates);
+  const nodes = cluster.nodes.filter(({ name, details }) => details !== undefined || !lost.includes(name));
+  return clusterOf({ ...cluster, ...workers, publication, nodes });
+}
+
+async function withRemainingFacts(
+  health: Cluster,
+  connection: ClusterConnection,
+  { signal, progress }: Options,
+): Promise<Cluster> {
+  let cluster = health;
+  let names = factNames.filter((name) => !healthFacts.includes(name));
+  const wanted = (node: InspectedNode) =>
+    node.details === undefined ? [] : names.filter((name) => isWorthAsking[name]?.(node, health) ?? true);
+  const ask = async () => {
+    cluster = await inspect(connection, wanted, { signal, addTo: cluster, tryWrite: true, isForAnyRole: true });
+    // Only the states are worth a retry.
+    names = ['state'];
+    return cluster;
+  };
+  const waiting = (nodes: readonly string[]) => progress.wait(`reading the data on ${nodes.join(', ')}`);
+  return await inspectUntilDataReadable(ask, { withinMs: readWithinMs, signal, waiting });
+}
+
+/** Whether the objects fit this control plane. */
+async function fetchPublication(
+  { nodes }: Cluster,
+  connection: ClusterConnection,
+  signal: AbortSignal,
+): Promise<Cluster['publication']> {
+  const serving = nodes.find(hasReadyApiServer);
+  const asked = { ...connection, nodes: connection.nodes.filter(({ name }) => name === serving?.name) };
+  const report = await catchFailure(fetchPublicationReport(asked, signal));
+  signal.throwIfAborted();
+  return report instanceof Failure ? undefined : { ...report, logins: connection.ssh?.nodes ?? [] };
+}
+
+async function inspectSshWorkers(connection: ClusterConnection, signal: AbortSignal): Promise<Pick<Cluster, 'ssh'>> {
+  if (connection.ssh === undefined || connection.ssh.workers.length === 0) return {};
+  const [workers, plans] = await Promise.all([inspectWorkers(connection), completedReaddressPlans(connection, signal)]);
+  return { ssh: { nodes: connection.ssh.nodes, workers, abandonedAddresses: mapOldAddressesToNew(plans) } };
+}
+
+/** Asks again while an expired lease may be about to be renewed. Returns at once on a healthy cluster. */
+async function onceLeasesSettle(
+  first: Cluster,
+  connection: ClusterConnection,
+  { signal, progress }: Options,
+): Promise<Cluster> {
+  const endMs = performance.now() + takeoverSeconds * 1000;
+  let cluster = first;
+  // An API server may have become ready during the inspection.
+  const hasUnasked = () =>
+    cluster.nodes.some(
+      (node) => servesKubernetes(node, first) && (node.kubernetes ?? node.unread.kubernetes) === undefined,
+    );
+  while (hasUnasked() || (mayLeasesRecover(cluster) && performance.now() < endMs)) {
+    progress.wait('waiting for the controllers and kubelets to report');
+    if (!hasUnasked()) await sleep(askAgainAfterMs, undefined, { signal });
+    cluster = await inspect(connection, (node) => (servesKubernetes(node, first) ? ['kubernetes'] : []), {
+      signal,
+      addTo: first,
+    });
+  }
+  return cluster;
+}
+
+/** Adds the backups that the agents find on their nodes, and the searches that failed. */
+async function withFoundBackups(
+  inspection: Cluster,
+  connection: ClusterConnection,
+  signal: AbortSignal,
+): Promise<Cluster> {
+  const names = reachableNodes(inspection).map(({ name }) => name);
+  const { uid } = inspection.identity;
+  const query = new URLSearchParams({ [scopeQueryParam]: 'everywhere', [clusterQueryParam]: uid ?? '' });
+  const target = `${foundBackupsPath.search}?${query.toString()}`;
+  const request = { target, schema: foundBackupsReply, withinMs: answersWithinMs };
+  const answers = await Promise.all(
+    names.map(async (node) => {
+      const answer = await catchFailure(askAgent(connection, getNodeByName(connection, node), request, signal));
+      return { node, answer };
+    }),
+  );
+  signal.throwIfAborted();
+  const nodes = answers.flatMap(({ node, answer }) => (answer instanceof Failure ? [] : [{ node, ...answer }]));
+  // The finding about older agents already names this check.
+  const unsearched = answers.flatMap(({ node, answer }) =>
+    answer instanceof Failure && answer.reason !== 'unknown-request' ? [{ node, failure: answer }] : [],
+  );
+  const needsMarks = uid === undefined && nodes.some(({ backups }) => backups.length > 0);
+  const marks = needsMarks ? await fetchClusterIdentifiers(connection, names, signal) : [];
+  const clusterUids = uid === undefined ? marks.flatMap((each) => each.uid ?? []) : [uid];
+  return {
+    ...inspection,
+    foundBackups: { nodes, unsearched, clusterUids, authorities: marks.flatMap((each) => each.authorities) },
+  };
+}

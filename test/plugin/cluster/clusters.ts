@@ -1,0 +1,33 @@
+import type { Failure } from '../../../core/failure.ts';
+import type { NodeState } from '../../../core/operation/messages.ts';
+import { type Cluster, clusterOf } from '../../../plugin/cluster/cluster.ts';
+import type { NodeAddresses } from '../../../plugin/cluster/join-nodes.ts';
+
+interface Given {
+  readonly nodeStates: readonly NodeState[];
+  readonly unreached: ReadonlyMap<string, Failure>;
+  readonly nodes?: readonly NodeAddresses[];
+}
+
+/** The cluster that a planner gets from nodes with these states. Keeps the other fields. */
+export function clusterWith<Input extends Given>(given: Input): Omit<Input, 'nodes'> & Cluster {
+  const { nodeStates, unreached, nodes: listed = [] } = given;
+  const names = new Set([
+    ...listed.map(({ name }) => name),
+    ...nodeStates.map(({ node }) => node),
+    ...unreached.keys(),
+  ]);
+  const nodes = [...names].map((name) => ({
+    name,
+    addresses: listed.find((each) => each.name === name)?.addresses ?? [],
+    state: nodeStates.find(({ node }) => node === name),
+    unread: { state: unreached.get(name) },
+  }));
+  return clusterOf({
+    identity: { name: 'prod-eu1', uid: '91fe22b0' },
+    nowMs: 0,
+    pluginVersion: '0.1.0',
+    ...given,
+    nodes,
+  });
+}
