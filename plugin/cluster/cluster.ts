@@ -5,12 +5,18 @@ import type { MemberGroup } from '../../core/cluster-view/member-groups.ts';
 import { nodeOfMember } from '../../core/cluster-view/node-of-member.ts';
 import type { NodeObservation } from '../../core/cluster-view/observation.ts';
 import type { QuorumState, VoterState } from '../../core/cluster-view/quorum.ts';
-import { observationFromDetails, nodeDataFromState, withDiskData } from '../../core/cluster-view/read-observation.ts';
+import {
+  observationFromDetails,
+  nodeDataFromState,
+  withDiskData,
+  observationFromMembers,
+  observationFromReport,
+} from '../../core/cluster-view/read-observation.ts';
 import { clusterViewFromStates, buildClusterView, type ClusterView, quorumOf } from '../../core/cluster-view/view.ts';
 import { compareNames } from '../../core/compare-names.ts';
 import { omitUndefined } from '../../core/defined.ts';
 import type { FactName, Facts } from '../../core/facts/facts.ts';
-import type { Failure } from '../../core/failure.ts';
+import { Failure } from '../../core/failure.ts';
 import type { AddressMappings } from '../../core/operation/address-moves.ts';
 import type { NodeState, PartialNodeState } from '../../core/operation/messages.ts';
 import type { PublicationReport } from '../../core/protocol/certificates.ts';
@@ -18,7 +24,7 @@ import type { FoundBackupsReply } from '../../core/protocol/found-backups.ts';
 import type { KeySpaceHash, NodeDetails } from '../../core/protocol/inspection.ts';
 import { type MembersReply, type ListedMember, type MemberStatus } from '../../core/protocol/messages.ts';
 import { programBuild } from '../../core/version.ts';
-import type { ClusterConnection } from '../connect/agent/connection.ts';
+import { type ClusterConnection, type ClusterNodeInfo, shouldAgentsBeEnrolled } from '../connect/agent/connection.ts';
 import type { InspectedWorker } from './inspect-workers.ts';
 
 /** A fact is known if the node has it, unread if `unread` says why not, and otherwise wasn't asked for. */
@@ -28,6 +34,7 @@ export type InspectedNode = { readonly [Name in Exclude<FactName, 'state'>]?: Fa
   readonly sshToTry?: string | undefined;
   /** IP addresses and host names, as the cluster knows them. */
   readonly addresses: readonly string[];
+  readonly agent?: ClusterNodeInfo['agent'] | undefined;
   readonly unread: { readonly [Name in FactName]?: Failure | undefined };
   /** Includes the node's `data`, and the process from its `report`, if those were asked for. */
   readonly state?: NodeState | undefined;
@@ -179,6 +186,34 @@ export function clusterOf<Read extends Readings>(read: Read): Read & Cluster {
   };
 }
 
+/** The cluster before any agent has been asked. */
+export function unaskedCluster(connection: ClusterConnection): Cluster {
+  return clusterOf({
+    identity: connection.cluster,
+    etcd: connection.etcd,
+    apiServerView: connection.apiServerView,
+    accessFile: connection.access,
+    expectsEnrolment: connection.etcd === undefined && shouldAgentsBeEnrolled(connection),
+    nowMs: Date.now(),
+    pluginVersion: programBuild,
+    nodes: connection.nodes.map((node) => ({ ...node, unread: {} })),
+  });
+}
+
+/** A fact's value, or why it is unread. */
+export type FactAnswers = { readonly [Name in FactName]?: Facts[Name] | Failure | undefined };
+
+/** Adds answers that were collected without `inspect`. */
+export function withAnswers(cluster: Cluster, answersOf: (node: string) => FactAnswers | undefined): Cluster {
+  const nodes = cluster.nodes.map((node) => {
+    const answers = Object.entries(omitUndefined(answersOf(node.name) ?? {}));
+    const known = Object.fromEntries(answers.filter(([, answer]) => !(answer instanceof Failure)));
+    const unread = Object.fromEntries(answers.filter(([, answer]) => answer instanceof Failure));
+    return { ...node, ...known, unread: { ...node.unread, ...unread } };
+  });
+  return clusterOf({ ...cluster, nodes });
+}
+
 /** A cluster of which only these states are known, such as one that is yet to be built. */
 export function clusterOfStates(identity: Cluster['identity'], states: readonly NodeState[]): Cluster {
   const nodes = states.map((state) => ({ name: state.node, addresses: [], unread: {}, state }));
@@ -260,7 +295,7 @@ function membershipOf(
 function observationOf(node: InspectedNode, dead: readonly string[]): NodeObservation | undefined {
   const { name, addresses, memberList, data, state, unread } = node;
   const details = node.details ?? unread.details;
-  if (details === undefined) return undefined;
+  if (details === undefined) return (state ?? unread.state) === undefined ? quickObservationOf(node) : undefined;
   if (node.details === undefined && dead.includes(name))
     return { node: name, addresses, etcd: { state: 'stopped', holds: 'nothing' } };
   const observation = withDiskData(
@@ -273,11 +308,29 @@ function observationOf(node: InspectedNode, dead: readonly string[]): NodeObserv
     : observation;
 }
 
+/** Undefined for a node that wasn't asked, because it could not have changed the result. */
+function quickObservationOf({
+  name,
+  addresses,
+  memberList,
+  report,
+  data,
+  unread,
+}: InspectedNode): NodeObservation | undefined {
+  const reply = memberList ?? unread.memberList;
+  if (reply === undefined || unread.memberList?.reason === 'unknown-etcd') return undefined;
+  const observation =
+    reply instanceof Failure && report !== undefined
+      ? observationFromReport(name, report, reply)
+      : observationFromMembers(name, reply);
+  return withDiskData({ ...observation, addresses }, data);
+}
+
 /**
  * Marks the nodes that any agent knows to be fenced. The cluster can't be on such a node, so a lone survivor isn't in
  * doubt just because the machines that it left behind don't answer.
  */
-export function markFencedNodes(
+function markFencedNodes(
   observations: readonly NodeObservation[],
   states: readonly (AccessState | undefined)[],
 ): NodeObservation[] {

@@ -1,6 +1,5 @@
 /** Finds members that don't hold the same keys. Pure. */
 import { findRevisionMismatch } from '../../core/cluster-view/same-data.ts';
-import { Failure } from '../../core/failure.ts';
 import { memberDisplayName, type Cluster } from './cluster.ts';
 
 export interface DataDifference {
@@ -28,11 +27,9 @@ export function findHashDifferences(inspection: Cluster): DataDifference[] {
 
 /** Members at the same raft index but different revisions, as after restoring each from a different snapshot. */
 export function findRevisionDifferences(inspection: Cluster): DataDifference[] {
-  const seen = inspection.answering.flatMap(({ details: { member }, seen: all }) => [
+  const seen = inspection.answering.flatMap(({ details: { member }, memberList }) => [
     ...(member === undefined ? [] : [{ id: member.memberId, status: member.status }]),
-    ...(all === undefined || all instanceof Failure ? [] : all.members).flatMap(({ id, status }) =>
-      status === undefined ? [] : [{ id, status }],
-    ),
+    ...(memberList?.members ?? []).flatMap(({ id, status }) => (status === undefined ? [] : [{ id, status }])),
   ]);
   const found = findRevisionMismatch(seen);
   if (found === undefined) return [];

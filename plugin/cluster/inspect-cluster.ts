@@ -1,35 +1,13 @@
 /** Asks as many agents as needed to tell which members form the cluster. In a healthy cluster, one is enough. */
-import { markFencedNodes } from './cluster.ts';
-import type { NodeAddresses } from './join-nodes.ts';
-import type { NodeData } from '../../core/protocol/node-data.ts';
-import type { AccessState } from '../../core/access/messages.ts';
+import { type Cluster, type FactAnswers, unaskedCluster, withAnswers } from './cluster.ts';
 import { hasMajority } from '../../core/cluster-view/member-groups.ts';
-import type { NodeObservation } from '../../core/cluster-view/observation.ts';
-import {
-  observationFromMembers,
-  observationFromReport,
-  withDiskData,
-} from '../../core/cluster-view/read-observation.ts';
-import { buildClusterView, type ClusterView } from '../../core/cluster-view/view.ts';
+import { observationFromMembers } from '../../core/cluster-view/read-observation.ts';
+import { buildClusterView } from '../../core/cluster-view/view.ts';
 import { advise, Failure, refusalFailure } from '../../core/failure.ts';
 import type { AgentReport, MemberWithStatus, MembersReply } from '../../core/protocol/messages.ts';
 import { queryFirstRespondingAgent } from '../connect/agent/first-answer.ts';
 import { getNodeByName, type ClusterNodeInfo, type ClusterConnection } from '../connect/agent/connection.ts';
 import { fetchAccessState, queryNodeAgent, fetchMembers, noAnswerFailure, fetchAgentReport } from './ask-agent.ts';
-
-/** One agent's answers: the member list, the access state (which has the fences), and the report on its node. */
-export interface AgentResponses {
-  readonly reply: MembersReply | Failure;
-  readonly access?: AccessState | undefined;
-  readonly report?: AgentReport | Failure | undefined;
-  readonly data?: NodeData | undefined;
-}
-
-export interface ClusterResponses {
-  readonly view: ClusterView;
-  /** Answers by node, starting with the first to answer. */
-  readonly responses: ReadonlyMap<string, AgentResponses>;
-}
 
 /**
  * Asks the agents about the cluster.
@@ -40,11 +18,11 @@ export async function inspectCluster(
   connection: ClusterConnection,
   signal: AbortSignal,
   about?: ClusterNodeInfo,
-): Promise<ClusterResponses> {
+): Promise<Cluster> {
   const { node, ...first } = await queryFirstRespondingAgent(connection, signal, async (session, either) => {
     const reply = await fetchMembers(session, either);
     const access = isMemberListConclusive(reply, connection) ? undefined : await fetchAccessState(session, either);
-    return { node: session.node, reply, access };
+    return { node: session.node, memberList: reply, access };
   });
   return await queryOtherAgentsIfNeeded(connection, [node, first], signal, about);
 }
@@ -55,11 +33,11 @@ export async function inspectCluster(
  */
 export async function queryOtherAgentsIfNeeded(
   connection: ClusterConnection,
-  [first, responses]: readonly [node: string, AgentResponses & { readonly reply: MembersReply }],
+  [first, responses]: readonly [node: string, FactAnswers & { readonly memberList: MembersReply }],
   signal: AbortSignal,
   about?: ClusterNodeInfo,
-): Promise<ClusterResponses> {
-  const wanted = isMemberListConclusive(responses.reply, connection)
+): Promise<Cluster> {
+  const wanted = isMemberListConclusive(responses.memberList, connection)
     ? connection.nodes.filter((node) => node === about)
     : connection.nodes;
   const others = wanted.filter(({ name }) => name !== first);
@@ -67,27 +45,24 @@ export async function queryOtherAgentsIfNeeded(
     others.map(async (node) => [node.name, await askForEverything(connection, node, signal)] as const),
   );
   signal.throwIfAborted();
-  const all = new Map<string, AgentResponses>([[first, responses], ...answers]);
-  return { view: viewOfResponses(connection.nodes, all), responses: all };
+  const all = new Map<string, FactAnswers>([[first, responses], ...answers]);
+  return withAnswers(unaskedCluster(connection), (node) => all.get(node));
 }
 
 /**
  * The member list from a member of the cluster, preferably one that confirms reads. Undefined if the cluster is
  * unclear.
  */
-export function memberListOf({ view, responses }: ClusterResponses): MembersReply | undefined {
-  const ofCluster = [...responses].flatMap(([node, each]) =>
-    view.cluster?.nodes.includes(node) === true ? [each] : [],
+export function memberListOf({ main, nodes }: Cluster): MembersReply | undefined {
+  const lists = nodes.flatMap(({ name, memberList }) =>
+    main?.nodes.includes(name) === true ? (memberList ?? []) : [],
   );
-  const first = ofCluster.find((each) => localMemberOfAgent(each)?.status?.readMs !== undefined) ?? ofCluster[0];
-  return first?.reply instanceof Failure ? undefined : first?.reply;
+  return lists.find((each) => localMemberOfAgent(each)?.status?.readMs !== undefined) ?? lists[0];
 }
 
 /** The member of the agent's own node. */
-export function localMemberOfAgent(responses: AgentResponses | undefined): MemberWithStatus | undefined {
-  if (responses === undefined || responses.reply instanceof Failure) return undefined;
-  const { members, memberId } = responses.reply;
-  return members.find(({ id }) => id === memberId);
+export function localMemberOfAgent(list: MembersReply | undefined): MemberWithStatus | undefined {
+  return list?.members.find(({ id }) => id === list.memberId);
 }
 
 /** Whether this reply is conclusive, so that no answers from the remaining nodes could outweigh it. */
@@ -105,39 +80,21 @@ export function isUnknownEtcdFailure(answer: unknown): boolean {
   return answer instanceof Failure && answer.reason === 'unknown-etcd';
 }
 
-export function viewOfResponses(
-  nodes: readonly NodeAddresses[],
-  responses: ReadonlyMap<string, AgentResponses>,
-): ClusterView {
-  const observations = nodes.flatMap(({ name: node, addresses }): NodeObservation[] => {
-    const { reply, report, data } = responses.get(node) ?? {};
-    // Nodes that weren't asked could not have changed the result.
-    if (reply === undefined || isUnknownEtcdFailure(reply)) return [];
-    const observation =
-      reply instanceof Failure && isAgentReport(report)
-        ? observationFromReport(node, report, reply)
-        : observationFromMembers(node, reply);
-    return [withDiskData({ ...observation, addresses }, data)];
-  });
-  const states = [...responses.values()].map(({ access }) => access);
-  return buildClusterView(markFencedNodes(observations, states));
-}
-
 async function askForEverything(
   connection: ClusterConnection,
   node: ClusterNodeInfo,
   signal: AbortSignal,
-): Promise<AgentResponses> {
+): Promise<FactAnswers> {
   const silent = (thrown: unknown) => noAnswerFailure(thrown, node.name);
   const responses = await queryNodeAgent(connection, node, signal, async (session, either) => {
-    const [reply, access, report] = await Promise.all([
+    const [memberList, access, report] = await Promise.all([
       fetchMembers(session, either).catch(silent),
       fetchAccessState(session, either),
       fetchAgentReport(session, either).catch(silent),
     ]);
-    return { reply, access, report };
+    return { memberList, access, report };
   });
-  return responses instanceof Failure ? { reply: responses, report: responses } : responses;
+  return responses instanceof Failure ? { memberList: responses, report: responses } : responses;
 }
 
 export function isAgentReport(report: AgentReport | Failure | undefined): report is AgentReport {

@@ -6,19 +6,13 @@ import { advise, Failure } from '../../core/failure.ts';
 import { failureFromRecord } from '../../core/protocol/failure-record.ts';
 import { keySpaceHashPath, keySpaceHash, type KeySpaceHash } from '../../core/protocol/inspection.ts';
 import type { MembersReply, EtcdProcess } from '../../core/protocol/messages.ts';
-import { programBuild, programVersion } from '../../core/version.ts';
+import { programVersion } from '../../core/version.ts';
 import type { AgentSession } from '../connect/agent/agent-session.ts';
 import { isForbidden } from '../connect/agent/ask-agents.ts';
-import {
-  shouldAgentsBeEnrolled,
-  openShortRequestSession,
-  type ClusterNodeInfo,
-  type ClusterConnection,
-  getNodeByName,
-} from '../connect/agent/connection.ts';
+import { openShortRequestSession, type ClusterConnection, getNodeByName } from '../connect/agent/connection.ts';
 import { noAnswerFailure } from './ask-agent.ts';
 import { agentTooOld, type Answers, askFacts, type AskOptions } from './ask-facts.ts';
-import { type Cluster, clusterOf, type InspectedNode, reachableNodes, whyFailed } from './cluster.ts';
+import { type Cluster, clusterOf, type InspectedNode, reachableNodes, whyFailed, unaskedCluster } from './cluster.ts';
 import { laggingMembers } from './lag.ts';
 import { dataBeingWrittenRefusals } from './survivors/unread.ts';
 
@@ -108,11 +102,8 @@ export async function inspect(
     return { ...node, ...outdated, ...known, unread: { ...node.unread, ...outdated, ...unread } };
   };
 
-  const before =
-    addTo?.nodes ??
-    connection.nodes.map(({ name, addresses, sshToTry }) => ({ name, addresses, sshToTry, unread: {} }));
   const answered = await Promise.all(
-    before.map((node) => {
+    (addTo ?? unaskedCluster(connection)).nodes.map((node) => {
       const names = namesFor(node);
       if (reuse === undefined) return ask(node, names);
       const kept = reused(node, names, reuse);
@@ -146,14 +137,7 @@ export async function inspect(
   ]);
   signal.throwIfAborted();
   return clusterOf({
-    identity: connection.cluster,
-    etcd: connection.etcd,
-    apiServerView: connection.apiServerView,
-    accessFile: connection.access,
-    expectsEnrolment: connection.etcd === undefined && shouldAgentsBeEnrolled(connection),
-    nowMs: Date.now(),
-    pluginVersion: programBuild,
-    ...addTo,
+    ...(addTo ?? unaskedCluster(connection)),
     nodes: nodes.map((node) => completed(withHash(node, hashes?.get(node.name)), connection)),
     later,
   });
@@ -193,7 +177,7 @@ function wasReadTooEarly(node: InspectedNode, all: readonly InspectedNode[]): bo
 /** Adds what follows from a node's facts. */
 function completed(node: InspectedNode, connection: ClusterConnection): InspectedNode {
   const { name, state, data, report } = node;
-  const agentVersion = report?.build ?? report?.version ?? otherVersionOfPod(getNodeByName(connection, name));
+  const agentVersion = report?.build ?? report?.version ?? otherVersionOfPod(node);
   if (state === undefined) return { ...node, agentVersion };
   const isDown = state.etcd !== undefined && state.status === undefined && state.fencedBy === undefined;
   const process = isDown ? etcdProcessOf(node) : undefined;
@@ -224,7 +208,7 @@ export function assertAnyMemberAnswers(inspection: Cluster): void {
 }
 
 /** A pod's label has no build, so it tells us something only if the version differs. */
-function otherVersionOfPod({ agent }: ClusterNodeInfo): string | undefined {
+function otherVersionOfPod({ agent }: InspectedNode): string | undefined {
   return agent?.version === programVersion ? undefined : agent?.version;
 }
 

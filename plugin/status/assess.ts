@@ -3,6 +3,7 @@ import type { RevisionMismatch } from '../../core/cluster-view/same-data.ts';
 import { type ClusterView, quorumOf } from '../../core/cluster-view/view.ts';
 import { Failure, type ExitCode } from '../../core/failure.ts';
 import type { AgentReport, MembersReply } from '../../core/protocol/messages.ts';
+import type { Cluster, InspectedNode } from '../cluster/cluster.ts';
 import { mapMembersToNodes } from '../cluster/join-nodes.ts';
 import { mayHaveEtcdMachines } from '../../core/cluster-view/etcd-machines.ts';
 import { compareBuilds, programVersion } from '../../core/version.ts';
@@ -39,43 +40,18 @@ import {
 import type { DataLossReports } from './set-back.ts';
 import { ambiguousClusterProblems, ambiguousClusterRows } from './undecided.ts';
 
-export interface StatusNode {
-  readonly name: string;
-  readonly addresses: readonly string[];
-  /** Absent where no agent runs on the node. */
-  readonly agent?: InspectedAgent | undefined;
-}
-
-export interface InspectedAgent {
-  readonly pod: string;
-  readonly ready: boolean;
-  readonly version?: string | undefined;
-  /** Why the agent is not ready. */
-  readonly reason?: string | undefined;
-}
-
-/** The raw inspection results that `assess` interprets. */
-export interface InspectedCluster extends DataLossReports {
-  readonly cluster: { readonly name: string; readonly uid: string | null };
-  readonly nodes: readonly StatusNode[];
+/** What the first agent has gathered for the whole cluster, which saves `status` a connection to each node. */
+export interface Relayed extends DataLossReports {
   /** A Failure if no agent could get the member list from its etcd. */
   readonly reply: MembersReply | Failure;
-  readonly view: ClusterView;
   /** Set if members have applied the same log but hold different data. */
   readonly differing?: RevisionMismatch | undefined;
-  /** For each node that was asked: the agent's report, or why it didn't answer. */
-  readonly agentReports?: ReadonlyMap<string, AgentReport | Failure> | undefined;
-  /** The plugin's build. */
-  readonly pluginVersion: string;
   /** The builds of the agents that answered. */
   readonly agentBuilds?: ReadonlyMap<string, string> | undefined;
   /** Absent if access was not inspected. */
   readonly access?: AccessInspection | undefined;
   /** Each node's backup state. Absent if no node reported one. */
   readonly backups?: readonly BackupState[] | undefined;
-
-  /** The current time, for expiry checks. If absent, nothing counts as expiring. */
-  readonly nowMs?: number | undefined;
 }
 
 export interface StatusAssessment {
@@ -84,12 +60,12 @@ export interface StatusAssessment {
 }
 
 /** Turns the inspection into the status document and its exit code. Pure; never throws. */
-export function assessStatus(inspected: InspectedCluster): StatusAssessment {
-  const { cluster, nodes, reply, view, agentReports: asked, pluginVersion } = inspected;
+export function assessStatus(inspected: Cluster & Relayed): StatusAssessment {
+  const { identity, nodes, reply, view, pluginVersion } = inspected;
   const inspectedAccess = inspected.access ?? { state: undefined, file: undefined };
-  const agentOf = new Map(nodes.map((node) => [node.name, nodeAgent(node, asked?.get(node.name))]));
+  const agentOf = new Map(nodes.map((node) => [node.name, nodeAgent(node)]));
   const agentReports = new Map<string, AgentReport>();
-  for (const [node, report] of asked ?? []) if (!(report instanceof Failure)) agentReports.set(node, report);
+  for (const { name, report } of nodes) if (report !== undefined) agentReports.set(name, report);
   const undecided = reply instanceof Failure || view.verdict === 'found' ? undefined : view;
   const nodeOf = reply instanceof Failure ? new Map<string, string>() : mapMembersToNodes(reply, nodes, agentReports);
   const rows =
@@ -121,8 +97,8 @@ export function assessStatus(inspected: InspectedCluster): StatusAssessment {
     health:
       undecided?.verdict ?? healthOf(members, quorum, reply, inspected.differing !== undefined || damaged.length > 0),
     cluster: {
-      name: cluster.name,
-      uid: cluster.uid,
+      name: identity.name,
+      uid: identity.uid ?? null,
       etcdClusterId: reply instanceof Failure || undecided !== undefined ? null : reply.etcdClusterId,
     },
     quorum,
@@ -143,13 +119,13 @@ export function assessStatus(inspected: InspectedCluster): StatusAssessment {
       otherVersion: otherBuilds.map(({ node }) => node),
     },
     access: summarizeDirectAccess(inspectedAccess, controlPlane),
-    backups: summarizeBackups(inspected.backups, inspected.nowMs ?? 0),
+    backups: summarizeBackups(inspected.backups, inspected.nowMs),
   };
   const fenced = fencedNodeProblems(inspectedAccess.state, agentReports);
   const isFenced = (name: string) => fenced.some(({ node }) => node === name);
   const nodesWithoutMember = named.nodesWithoutMember.filter((name) => !isFenced(name));
   const problems = [
-    ...findNoAgentRunningProblems(controlPlane.map((name) => asked?.get(name))),
+    ...findNoAgentRunningProblems(nodes.map(({ unread }) => unread.report)),
     ...openOperationProblems(reply, agentReports),
     ...(undecided === undefined ? [] : ambiguousClusterProblems(undecided)),
     ...dataMismatchProblems(inspected.differing, members),
@@ -166,7 +142,7 @@ export function assessStatus(inspected: InspectedCluster): StatusAssessment {
     ...restarting,
     ...dataRegressionProblems(inspected.setBacks),
     ...findDirectAccessProblems(named.access, inspectedAccess, {
-      nowMs: inspected.nowMs ?? 0,
+      nowMs: inspected.nowMs,
       silent: named.agents.notReady,
     }),
     ...backupProblems(named.backups),
@@ -181,11 +157,11 @@ export function assessStatus(inspected: InspectedCluster): StatusAssessment {
  * The state of a node's agent. One that doesn't answer counts as not ready, whatever Kubernetes says: after a power
  * cut, the pod's status takes a minute to change.
  */
-function nodeAgent({ agent }: StatusNode, report: AgentReport | Failure | undefined): NodeAgent | null {
+function nodeAgent({ agent, report, unread }: InspectedNode): NodeAgent | null {
   if (agent === undefined) return null;
   const { pod, ready, version, reason } = agent;
-  if (report instanceof Failure)
-    return { pod, ready: false, version: version ?? null, reason: reason ?? whyNot(report) };
+  if (unread.report !== undefined)
+    return { pod, ready: false, version: version ?? null, reason: reason ?? whyNot(unread.report) };
   return { pod, ready, version: version ?? report?.version ?? null, reason: reason ?? null };
 }
 

@@ -1,5 +1,6 @@
-import { programBuild, versionWithoutBuild } from '../../core/version.ts';
-import type { InspectedCluster } from './assess.ts';
+import { versionWithoutBuild } from '../../core/version.ts';
+import { type Cluster, withAnswers } from '../cluster/cluster.ts';
+import type { Relayed } from './assess.ts';
 import * as v from 'valibot';
 import { accessState, fanOutReply, type AccessState } from '../../core/access/messages.ts';
 import { accessApiPaths, allNodesPathPrefix, forwardedPath } from '../../core/access/paths.ts';
@@ -9,7 +10,7 @@ import { findRevisionMismatch, mayDataDiffer, type RevisionMismatch } from '../.
 import { Failure, asFailure } from '../../core/failure.ts';
 import type { AgentReport, MembersReply } from '../../core/protocol/messages.ts';
 import { fetchAccessState, fetchMembers, fetchAgentReports, memberListTimeoutMs } from '../cluster/ask-agent.ts';
-import { queryOtherAgentsIfNeeded, memberListOf, viewOfResponses } from '../cluster/inspect-cluster.ts';
+import { queryOtherAgentsIfNeeded, memberListOf } from '../cluster/inspect-cluster.ts';
 import { mapMembersToNodes } from '../cluster/join-nodes.ts';
 import type { AgentSession } from '../connect/agent/agent-session.ts';
 import { queryFirstRespondingAgent, withAgentSession, waitAtMost } from '../connect/agent/first-answer.ts';
@@ -33,53 +34,49 @@ const checkStoresWithinMs = 300;
  * Inspects the cluster. Starts with one agent's member list, asks the others if that is inconclusive, and gets a report
  * from each node whose member doesn't answer.
  */
-export async function inspectStatus(connection: ClusterConnection, signal: AbortSignal): Promise<InspectedCluster> {
+export async function inspectStatus(connection: ClusterConnection, signal: AbortSignal): Promise<Cluster & Relayed> {
   const first = await askEnrolledIfAny(connection, signal).catch((thrown: unknown) => {
     signal.throwIfAborted();
     return asFailure(thrown, { reason: 'no-member-answers', what: 'no agent can list the members' });
   });
-  const common = {
-    cluster: { name: connection.cluster.name, uid: connection.cluster.uid ?? null },
-    nodes: connection.nodes,
-    pluginVersion: programBuild,
-    access: {
-      state: undefined,
-      peers: new Map(),
-      file: connection.access,
-      expected: shouldAgentsBeEnrolled(connection),
-    },
-    nowMs: Date.now(),
+  const direct = {
+    state: undefined,
+    peers: new Map(),
+    file: connection.access,
+    expected: shouldAgentsBeEnrolled(connection),
   };
   if (first instanceof Failure) {
     // Only now are the disks worth reading: they have the member list.
     const { inspect } = await import('../cluster/inspect.ts');
-    const [reports, { nodes }] = await Promise.all([
+    const [reports, onDisks] = await Promise.all([
       fetchAgentReports(connection, nodesWithAgent(connection), signal),
       inspect(connection, ['data'], { signal }),
     ]);
-    const responses = new Map(nodes.map(({ name, data }) => [name, { reply: first, report: reports.get(name), data }]));
-    return {
-      ...common,
-      reply: first,
-      view: viewOfResponses(connection.nodes, responses),
-      agentReports: reports,
-      agentBuilds: buildsOf([...reports]),
-    };
+    const cluster = withAnswers(onDisks, (name) => ({ memberList: first, report: reports.get(name) }));
+    return { ...cluster, access: direct, reply: first, agentBuilds: buildsOf([...reports]) };
   }
   const { node, memberList: reply, access, peers, backups, losses } = first;
-  const { view, responses } = await queryOtherAgentsIfNeeded(connection, [node, { reply, access }], signal);
-  const memberList = memberListOf({ view, responses }) ?? reply;
-  const known = new Map([...responses].flatMap(([name, { report }]) => (report === undefined ? [] : [[name, report]])));
+  const asked = await queryOtherAgentsIfNeeded(connection, [node, { memberList: reply, access }], signal);
+  const memberList = memberListOf(asked) ?? reply;
+  const known = new Map(asked.nodes.map(({ name, report, unread }) => [name, report ?? unread.report]));
   const unclear = nodesWithAgent(connection).filter(
-    ({ name }) => !known.has(name) && !memberAnswersOn(name, memberList, connection.nodes),
+    ({ name }) => known.get(name) === undefined && !memberAnswersOn(name, memberList, connection.nodes),
   );
   const [more, differing] = await Promise.all([
     fetchAgentReports(connection, unclear, signal),
     dataApart(connection, memberList, signal),
   ]);
-  const ofAgents = { agentReports: new Map([...known, ...more]), access: { ...common.access, state: access, peers } };
-  const agentBuilds = buildsOf([[node, access], ...peers, ...ofAgents.agentReports]);
-  return { ...common, ...ofAgents, ...losses, agentBuilds, reply: memberList, view, differing, backups };
+  const cluster = withAnswers(asked, (name) => ({ report: more.get(name) }));
+  const agentBuilds = buildsOf([[node, access], ...peers, ...known, ...more]);
+  return {
+    ...cluster,
+    ...losses,
+    access: { ...direct, state: access, peers },
+    agentBuilds,
+    reply: memberList,
+    differing,
+    backups,
+  };
 }
 
 function buildsOf(

@@ -81,7 +81,7 @@ async function askNodes({ context, open }: Pick<CommandInput, 'context' | 'open'
     const report = reports.get(name);
     // Prefer what the node reports about its own member, so that a member that has split off still shows its version.
     const member =
-      localMemberOfAgent(inspection?.responses.get(name)) ??
+      localMemberOfAgent(inspection?.nodes.find((each) => each.name === name)?.memberList) ??
       memberList?.members.find((each) => nodeOf.get(each.id) === name);
     const etcd = member?.status?.version ?? null;
     const unknown = { build: null, compared: null };

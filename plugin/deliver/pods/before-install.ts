@@ -107,7 +107,7 @@ async function connectThroughPods(listed: ClusterConnection, parts: PodOptions):
 async function hasHealthyMember(connection: ClusterConnection, node: string, signal: AbortSignal): Promise<boolean> {
   const reply = await queryNodeAgent(connection, getNodeByName(connection, node), signal, fetchMembers);
   if (reply instanceof Failure || !isMemberListConclusive(reply, connection)) return false;
-  return localMemberOfAgent({ reply })?.status?.readMs !== undefined;
+  return localMemberOfAgent(reply)?.status?.readMs !== undefined;
 }
 
 function connectionTo(

@@ -1,6 +1,5 @@
 /** Distinguishes a follower that is stuck behind from one that is catching up. */
 import { describe, expect, test } from '@jest/globals';
-import { Failure } from '../../../core/failure.ts';
 import type { NodeDetails } from '../../../core/protocol/inspection.ts';
 import type { Cluster } from '../../../plugin/cluster/cluster.ts';
 import { laggingMembers } from '../../../plugin/cluster/lag.ts';
@@ -31,7 +30,7 @@ function lookedAtTwice(
 }
 
 function seenBy({ nodes: [first] }: Cluster) {
-  return first?.memberList instanceof Failure ? undefined : first?.memberList;
+  return first?.memberList;
 }
 
 describe('a member that is far behind', () => {

@@ -4,7 +4,7 @@ import { buildClusterView } from '../../../core/cluster-view/view.ts';
 import { Failure } from '../../../core/failure.ts';
 import type { AgentReport } from '../../../core/protocol/messages.ts';
 import { upgradeAgentsAdvice } from '../../../core/upgrade-advice.ts';
-import { assessStatus, type InspectedCluster } from '../../../plugin/status/assess.ts';
+import { assessStatus } from '../../../plugin/status/assess.ts';
 import { renderStatus } from '../../../plugin/status/view.ts';
 import { observations } from '../../core/cluster-view/observations.ts';
 import { membersOf, nodesNamed, inspected, pluginVersion, reportOf } from './cluster.ts';
@@ -127,7 +127,7 @@ test.each(cases)('reports $is', ({ members, then }) => {
   expect(inShort(inspected(membersOf(members), nodesNamed(['cp1', 'cp2', 'cp3', 'cp4', 'cp5'])))).toBe(then);
 });
 
-function inShort(cluster: InspectedCluster): string {
+function inShort(cluster: ReturnType<typeof inspected>): string {
   const { document, exit } = assessStatus(cluster);
   const { health, quorum } = document;
   if (quorum === null) return `${health} ${exit}`;

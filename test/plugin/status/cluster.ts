@@ -1,8 +1,10 @@
 /** Builds clusters for table-driven tests from one short line per member. */
-import { viewOfResponses } from '../../../plugin/cluster/inspect-cluster.ts';
+import { type Cluster, clusterOf, type InspectedNode, withAnswers } from '../../../plugin/cluster/cluster.ts';
 import { Failure } from '../../../core/failure.ts';
 import type { AgentReport, MemberWithStatus, MembersReply } from '../../../core/protocol/messages.ts';
-import type { InspectedAgent, InspectedCluster, StatusNode } from '../../../plugin/status/assess.ts';
+import type { Relayed } from '../../../plugin/status/assess.ts';
+
+type StatusNode = Pick<InspectedNode, 'name' | 'addresses' | 'agent'>;
 
 const gib = 1024 ** 3;
 export const pluginVersion = '0.1.0';
@@ -60,7 +62,7 @@ export function membersOf(lines: readonly string[]): MembersReply {
 
 export function nodesNamed(
   names: readonly string[],
-  agents: Readonly<Record<string, InspectedAgent | undefined>> = {},
+  agents: Readonly<Record<string, StatusNode['agent']>> = {},
 ): StatusNode[] {
   return names.map((name, at) => ({
     name,
@@ -73,15 +75,20 @@ export function inspected(
   reply: MembersReply | Failure,
   nodes: readonly StatusNode[],
   reports: readonly (readonly [string, AgentReport | Failure])[] = [],
-): InspectedCluster {
-  const cluster = { name: 'prod-eu1', uid: '91fe22b0' };
-  const agentReports = new Map(reports);
-  const asked = reply instanceof Failure ? nodes : [{ name: reply.node, addresses: [] }];
-  const view = viewOfResponses(
-    asked,
-    new Map(asked.map(({ name }) => [name, { reply, report: agentReports.get(name) }])),
-  );
-  return { cluster, nodes, reply, view, agentReports, pluginVersion };
+): Cluster & Relayed {
+  const identity = { name: 'prod-eu1', uid: '91fe22b0' };
+  const answersOf = (name: string) => ({
+    memberList: reply instanceof Failure || reply.node === name ? reply : undefined,
+    report: new Map(reports).get(name),
+  });
+  const ask = (asked: readonly StatusNode[]) =>
+    withAnswers(
+      clusterOf({ identity, nowMs: 0, pluginVersion, nodes: asked.map((node) => ({ ...node, unread: {} })) }),
+      answersOf,
+    );
+  // Some tables give a list from a node that isn't among `nodes`.
+  const { view } = ask(reply instanceof Failure ? nodes : [{ name: reply.node, addresses: [] }]);
+  return { ...ask(nodes), reply, view };
 }
 
 /** An agent's report: etcd has exited with `lastError`, or is running if that is omitted. */

@@ -113,9 +113,9 @@ describe('asking any agent', () => {
   });
 
   test('includes failures in the inspection instead of throwing', async () => {
-    const { reply, agentReports = [] } = await inspectStatus(reachOf({ cp1: 0, cp2: 'none' }), never);
+    const { reply, nodes } = await inspectStatus(reachOf({ cp1: 0, cp2: 'none' }), never);
     expect(reply).toMatchObject({ reason: 'link-lost' });
-    expect([...agentReports]).toMatchObject([['cp1', { reason: 'link-lost', node: 'cp1' }]]);
+    expect(nodes.flatMap(({ unread }) => unread.report ?? [])).toMatchObject([{ reason: 'link-lost', node: 'cp1' }]);
   });
 
   test('stops on Ctrl-C', async () => {
