@@ -42,7 +42,7 @@ export interface InspectOptions extends AskOptions {
   /** Keeps everything in this cluster that isn't asked for again. */
   readonly addTo?: Cluster;
   /** Takes the wanted facts from this cluster, and asks only for those that it lacks. */
-  readonly reuse?: Cluster | undefined;
+  readonly alreadyRead?: Cluster | undefined;
   /** Leaves `state` unread, instead of failing, if the caller's role may not ask for it. */
   readonly isForAnyRole?: boolean;
 }
@@ -76,7 +76,7 @@ export async function inspect(
   wanted: readonly Wanted[] | ((node: InspectedNode) => readonly FactName[]),
   options: InspectOptions,
 ): Promise<Cluster> {
-  const { signal, addTo, reuse, connectWithinMs = busyAgentTimeoutMs } = options;
+  const { signal, addTo, alreadyRead, connectWithinMs = busyAgentTimeoutMs } = options;
   const ofAll = typeof wanted === 'function' ? [] : wanted;
   const namesFor = (node: InspectedNode) =>
     (typeof wanted === 'function' ? wanted(node) : wanted.filter(isFactName)).filter(
@@ -105,8 +105,8 @@ export async function inspect(
   const answered = await Promise.all(
     (addTo ?? unaskedCluster(connection)).nodes.map((node) => {
       const names = namesFor(node);
-      if (reuse === undefined) return ask(node, names);
-      const kept = reused(node, names, reuse);
+      if (alreadyRead === undefined) return ask(node, names);
+      const kept = reused(node, names, alreadyRead);
       return ask(
         kept,
         names.filter((name) => (kept[name] ?? kept.unread[name]) === undefined),
@@ -126,14 +126,14 @@ export async function inspect(
   );
   const hashing = ofAll.includes('fullHash')
     ? hashEverything
-    : ofAll.includes('hash') && reuse === undefined
+    : ofAll.includes('hash') && alreadyRead === undefined
       ? hashSmall
       : undefined;
   const [hashes, later] = await Promise.all([
     hashing && hashesOf(nodes, sessionWith, signal, hashing),
-    ofAll.includes('lag') && reuse === undefined
+    ofAll.includes('lag') && alreadyRead === undefined
       ? askMembersAgain(nodes, sessionWith, signal)
-      : (addTo ?? reuse)?.later,
+      : (addTo ?? alreadyRead)?.later,
   ]);
   signal.throwIfAborted();
   return clusterOf({
@@ -160,7 +160,7 @@ function reused(node: InspectedNode, names: readonly FactName[], { nodes }: Clus
   const earlier = nodes.find(({ name }) => name === node.name);
   if (earlier === undefined) return node;
   const { unread, state, clock, hash } = earlier;
-  if (unread.details !== undefined) return { ...node, unread: forEach(names, unread.details) };
+  if (unread.details !== undefined) return { ...node, unread: { ...node.unread, ...forEach(names, unread.details) } };
   // A planner waits for this to end.
   if (state !== undefined && dataBeingWrittenRefusals(state).length > 0) return node;
   return { ...node, clock, hash, ...Object.fromEntries(names.map((name) => [name, earlier[name]])) };

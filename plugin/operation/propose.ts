@@ -31,6 +31,11 @@ export interface Sources extends Pick<CommandContext, 'environment' | 'signal'> 
   /** For files that the proposal needs until it has run. */
   readonly held: AsyncDisposableStack;
   readonly consent: Consent;
+  /**
+   * Planners pass their sources to `inspect`, which then takes its facts from here. Only for a caller that checks
+   * whether a repair is possible: a plan that will run must come from a fresh inspection.
+   */
+  readonly alreadyRead?: Cluster | undefined;
   /** Finds the access file, which has the stores and the signing CA if no agent answers. */
   readonly access?: ClusterAccessFlags;
   /** For a passphrase, or a snapshot on standard input. Without it, a repair that needs either is refused. */

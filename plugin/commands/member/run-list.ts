@@ -2,7 +2,7 @@ import { exitCode, Failure, type ExitCode, isOneOf } from '../../../core/failure
 import { membersReply, type MembersReply } from '../../../core/protocol/messages.ts';
 import { agentApiPath } from '../../../core/protocol/paths.ts';
 import { authRequiredText } from '../../../core/protocol/wants-user.ts';
-import { inspect } from '../../cluster/inspect.ts';
+import { unaskedCluster } from '../../cluster/cluster.ts';
 import { askAnyAgent, isForbidden } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
@@ -83,14 +83,11 @@ async function listed(open: () => Promise<ClusterConnection>, { terminal, signal
   using progress = new Progress(terminal, 'connecting to the nodes');
   const connection = await open();
   progress.wait(`asking ${formatCount(connection.nodes.length, 'node')}`);
-  const inspection = await inspectMembers(connection, signal).catch(
+  const inspection = await inspectMembers(connection, { signal }).catch(
     async (thrown: unknown): Promise<MembersInspection> => {
       if (!isForbidden(thrown)) throw thrown;
       // Only admins may inspect the nodes, but every role may list the members.
-      return {
-        ...(await inspect(connection, [], { signal })),
-        memberLists: await memberListsByNode(connection, signal),
-      };
+      return { ...unaskedCluster(connection), memberLists: await memberListsByNode(connection, signal) };
     },
   );
   try {

@@ -8,11 +8,12 @@ import { planPublish } from './plan-publish.ts';
 /** `certs publish`: the last steps of a restore onto a new control plane, for a restore that lacked them. */
 export const proposePublish: Propose<object> = proposing(draftPublish);
 
-async function draftPublish(_: object, { open, signal }: Sources): Promise<Draft> {
+async function draftPublish(_: object, sources: Sources): Promise<Draft> {
+  const { open, signal } = sources;
   const connection = await open();
   const [report, cluster] = await Promise.all([
     fetchPublicationReport(connection, signal),
-    inspect(connection, ['state'], { signal }),
+    inspect(connection, ['state'], sources),
   ]);
   const afterwards = async ({ context }: RunContext) =>
     (await reconnectWorkers(connection, context)) === 'done' ? exitCode.done : exitCode.degraded;

@@ -49,17 +49,18 @@ async function draftRenew(request: RenewRequest, sources: Sources): Promise<Draf
   return instead ?? (await draftRenewalOf(inspected, request, sources.signal));
 }
 
-export async function inspectForRenewal(sources: Pick<Sources, 'open' | 'progress' | 'signal'>): Promise<Inspected> {
-  const { signal } = sources;
+export async function inspectForRenewal(
+  sources: Pick<Sources, 'open' | 'progress' | 'signal' | 'alreadyRead'>,
+): Promise<Inspected> {
   const connection = await connectToInspect(sources);
   const [inspection, inspected] = await Promise.all([
-    inspect(connection, healthFacts, { signal }),
-    inspect(connection, ['state'], { signal }),
+    inspect(connection, healthFacts, sources),
+    inspect(connection, ['state'], sources),
   ]);
   const doAllAnswer = inspected.nodeStates.every(({ etcd, status }) => etcd === undefined || status !== undefined);
   if (doAllAnswer && inspection.quorum === 'kept') return { ...inspected, connection, inspection };
   // Only the disks can show whether members that are down still belong to the cluster.
-  return { ...(await inspect(connection, ['data'], { signal, addTo: inspected })), connection, inspection };
+  return { ...(await inspect(connection, ['data'], { ...sources, addTo: inspected })), connection, inspection };
 }
 
 /** Plans the renewal without changing anything on the nodes. @throws {Failure} if the renewal is refused. */

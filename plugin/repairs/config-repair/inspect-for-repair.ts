@@ -3,7 +3,7 @@ import { Failure, catchFailure } from '../../../core/failure.ts';
 import { type NodeState, nodeStateReply } from '../../../core/operation/messages.ts';
 import { controlPlanePath } from '../../../core/protocol/control-plane.ts';
 import { nodeData } from '../../../core/protocol/node-data.ts';
-import { inspect } from '../../cluster/inspect.ts';
+import { inspect, type InspectOptions } from '../../cluster/inspect.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
 import { type ClusterConnection, getNodeByName } from '../../connect/agent/connection.ts';
 
@@ -17,8 +17,9 @@ const answersWithinMs = 60_000;
 export async function inspectForRepair(
   connection: ClusterConnection,
   node: string,
-  signal: AbortSignal,
+  options: InspectOptions,
 ): Promise<Cluster & { readonly own: NodeState }> {
+  const { signal } = options;
   const earlierState = (name: string) =>
     askAgent(
       connection,
@@ -36,10 +37,7 @@ export async function inspectForRepair(
     const [state, data] = await Promise.all([catchFailure(earlierState(now.node)), earlierData(now.node)]);
     return state instanceof Failure ? now : { ...state, data };
   };
-  const [ownState, cluster] = await Promise.all([
-    earlierState(node),
-    inspect(connection, ['state', 'data'], { signal }),
-  ]);
+  const [ownState, cluster] = await Promise.all([earlierState(node), inspect(connection, ['state', 'data'], options)]);
   const others = await Promise.all(cluster.nodeStates.filter((state) => state.node !== node).map(withManifest));
   const own = { ...ownState, data: cluster.nodes.find(({ name }) => name === node)?.data ?? (await earlierData(node)) };
   return { ...withStates(cluster, [own, ...others]), own };

@@ -35,14 +35,15 @@ export interface ConfigRepairRequest {
 /** `config repair`: puts one component's earlier files back, starts it, and waits until it works. */
 export const proposeConfigRepair: Propose<ConfigRepairRequest> = proposing(draftConfigRepair);
 
-async function draftConfigRepair(request: ConfigRepairRequest, { open, progress, signal }: Sources): Promise<Draft> {
+async function draftConfigRepair(request: ConfigRepairRequest, sources: Sources): Promise<Draft> {
+  const { open, progress, signal } = sources;
   const { node, component: wanted } = request;
   const connection = await open();
   getNodeByName(connection, node);
   progress.wait(`checking the control plane on ${node}`);
   const [report, inspection] = await Promise.all([
     fetchControlPlaneReport(connection, node, signal),
-    inspectForRepair(connection, node, signal),
+    inspectForRepair(connection, node, sources),
   ]);
   const { own } = inspection;
   const [blocked] = openOperationRefusals(own);

@@ -25,12 +25,11 @@ const notBack = new Set<Reason>(['settings-rejected', 'not-started']);
 export const proposeConfigSet: Propose<ConfigSetRequest> = proposing(draftConfigSet);
 
 async function draftConfigSet(request: ConfigSetRequest, sources: Sources): Promise<Draft> {
-  const { signal } = sources;
   const changes = parseChanges('settings' in request ? request.settings : [`${request.setting}=${request.value}`]);
   const connection = await connectToInspect(sources);
   const [inspection, inspected] = await Promise.all([
-    inspect(connection, healthFacts, { signal }),
-    inspect(connection, ['state'], { signal }),
+    inspect(connection, healthFacts, sources),
+    inspect(connection, ['state'], sources),
   ]);
   const planned = planConfigChange({ ...newPlanOrigin('config-set', connection), inspection, ...inspected, changes });
   const { plan } = planned;

@@ -24,7 +24,7 @@ export const proposeDefrag: Propose<DefragRequest> = proposing(draftDefrag);
 async function draftDefrag({ nodes: named = [] }: DefragRequest, sources: Sources): Promise<Draft> {
   const { signal } = sources;
   const connection = await connectToInspect(sources);
-  const inspection = await inspect(connection, healthFacts, { signal });
+  const inspection = await inspect(connection, healthFacts, sources);
   const planned = planDefrag({ ...newPlanOrigin('defrag', connection), inspection, named });
   if (planned === undefined) {
     const { answering } = inspection;

@@ -66,7 +66,7 @@ async function draftJoin(does: JoinKind, request: ReplaceRequest, sources: Sourc
   const { node: old, with: node = old, dead = [], dropCluster: dropped = [] } = request;
   const [peerUrls, clientUrls] = [urlFlag('--peer-url', request.peerUrl), urlFlag('--client-url', request.clientUrl)];
   const connection = await connectToInspect(sources);
-  const inspection = { ...(await inspectMembers(connection, signal, request.wiped)), dropped };
+  const inspection = { ...(await inspectMembers(connection, sources, request.wiped)), dropped };
   const { nodeStates } = inspection;
   const managed = installerRefusal({ does, node: old, by: node }, { connection, nodeStates });
   if (managed !== undefined) return managed;

@@ -15,7 +15,7 @@ import {
 } from '../../../core/failure.ts';
 import { membersReply, type MemberWithStatus, type MembersReply } from '../../../core/protocol/messages.ts';
 import { agentApiPath } from '../../../core/protocol/paths.ts';
-import { dataFacts, inspect } from '../../cluster/inspect.ts';
+import { dataFacts, inspect, type InspectOptions } from '../../cluster/inspect.ts';
 import { mapMembersToNodes } from '../../cluster/join-nodes.ts';
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
 import { getNodeByName, type ClusterConnection } from '../../connect/agent/connection.ts';
@@ -51,11 +51,12 @@ export interface MembersInspection extends Cluster {
  */
 export async function inspectMembers(
   connection: ClusterConnection,
-  signal: AbortSignal,
+  options: InspectOptions,
   wiped: readonly string[] = [],
 ): Promise<MembersInspection> {
+  const { signal } = options;
   for (const node of wiped) getNodeByName(connection, node);
-  const cluster = await inspect(connection, dataFacts, { signal });
+  const cluster = await inspect(connection, dataFacts, options);
   const answering = new Set(cluster.nodeStates.flatMap(({ node, status }) => (status === undefined ? [] : [node])));
   const asked = {
     ...connection,

@@ -21,7 +21,7 @@ export const proposeRemove: Propose<RemoveRequest> = proposing(draftRemove);
 async function draftRemove(request: RemoveRequest, sources: Sources): Promise<Draft> {
   const { member, wiped } = request;
   const connection = await connectToInspect(sources);
-  const inspection = await inspectMembers(connection, sources.signal, wiped);
+  const inspection = await inspectMembers(connection, sources, wiped);
   const { nodeStates } = inspection;
   const node = nodeOfMemberId(member, nodeStates) ?? member;
   const managed = installerRefusal({ does: 'remove', node }, { connection, nodeStates });

@@ -23,7 +23,7 @@ export const proposeStart: Propose<StartRequest> = proposing(draftStart);
 async function draftStart({ node, dead = [] }: StartRequest, sources: Sources): Promise<Draft> {
   const connection = await connectToInspect(sources);
   getNodeByName(connection, node);
-  const inspection = await inspect(connection, dataFacts, { signal: sources.signal });
+  const inspection = await inspect(connection, dataFacts, sources);
   const { nodeStates, unreached } = inspection;
   const own = nodeStates.find((each) => each.node === node);
   if (own === undefined) {

@@ -12,6 +12,7 @@ import { unrecordedMoves } from '../../../core/operation/plan.ts';
 import { nodeDetailsPath, nodeDetails, type NodeDetails } from '../../../core/protocol/inspection.ts';
 import { hostOf, isLoopback } from '../../../core/url.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
+import type { InspectOptions } from '../../cluster/inspect.ts';
 import type { KnownSnapshot } from '../../cluster/survivors/newer-snapshot.ts';
 import { inspectUntilDataReadable } from '../../cluster/survivors/unread.ts';
 import { askAgent, askEachAgent } from '../../connect/agent/ask-agents.ts';
@@ -54,9 +55,10 @@ const cannotStart = 'the nodes cannot be moved';
 export async function inspectAddressChanges(
   connection: ClusterConnection,
   { given, dead, ignoreSnapshots, backupsOf }: AskedMoves,
-  signal: AbortSignal,
+  options: InspectOptions,
 ): Promise<ReaddressInspection | undefined> {
-  const inspect = async () => inspectMembers(connection, signal);
+  const { signal } = options;
+  const inspect = async () => inspectMembers(connection, options);
   const seen = await inspectUntilDataReadable(inspect, { withinMs: readWithinMs, signal, waiting: () => undefined });
   const { nodeStates, unreached, view } = seen;
   const answering = { ...connection, nodes: connection.nodes.filter(({ name }) => !unreached.has(name)) };

@@ -73,7 +73,7 @@ async function draftReaddress(request: ReaddressRequest, sources: Planning): Pro
 
   const backupsOf = (answering: ClusterConnection) =>
     fetchNewestBackupPerStore({ flags, context: sources.context, open: () => Promise.resolve(answering) });
-  const moving = await inspectAddressChanges(connection, { given: ofNodes, dead, ignoreSnapshots, backupsOf }, signal);
+  const moving = await inspectAddressChanges(connection, { given: ofNodes, dead, ignoreSnapshots, backupsOf }, sources);
   const plan = moving && planReaddress({ ...moving, ...newPlanOrigin('readdress', connection) });
   const changes = await planWorkerAddressChanges(connection, { workers, given, plan }, signal);
   if (moving === undefined || plan === undefined) return draftWorkersOnly(changes, connection);

@@ -119,7 +119,7 @@ const readWithinMs = 12_000;
 async function inspectAllNodes(connection: ClusterConnection, sources: Planning, known?: readonly KnownSnapshot[]) {
   const { access: flags = {}, context, progress, signal } = sources;
   progress.wait(`checking ${formatCount(connection.nodes.length, 'node')}`);
-  const cluster = await inspectUntilDataReadable(async () => inspectMembers(connection, signal), {
+  const cluster = await inspectUntilDataReadable(async () => inspectMembers(connection, sources), {
     withinMs: readWithinMs,
     signal,
     waiting: (nodes) => progress.wait(`waiting until the data on ${nodes.join(', ')} can be read`),

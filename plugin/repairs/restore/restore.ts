@@ -122,7 +122,7 @@ async function inspectAndPlan(request: RestoreRequest, sources: WithSnapshot): P
   progress.wait('connecting to the nodes');
   const connection = await open();
   progress.wait(`checking ${formatCount(connection.nodes.length, 'node')}`);
-  const seen = await inspect(connection, dataFacts, { signal });
+  const seen = await inspect(connection, dataFacts, sources);
   const { nodeStates, unreached } = seen;
   const { cluster } = connection;
   const answering = nodeStates.map(({ node }) => node);

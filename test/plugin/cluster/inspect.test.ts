@@ -1,11 +1,20 @@
 import { expect, test } from '@jest/globals';
-import { duplexPair } from 'node:stream';
+import { type Duplex, duplexPair } from 'node:stream';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { createAgentServer } from '../../../agent/serve/server.ts';
+import type { ControlPlaneContext } from '../../../agent/control-plane/observe.ts';
+import { factRoutes } from '../../../agent/facts/routes.ts';
+import type { Caller } from '../../../agent/serve/asked.ts';
+import { createAgentServer, type Routes } from '../../../agent/serve/server.ts';
+import { factsPath } from '../../../core/facts/facts.ts';
+import { Failure } from '../../../core/failure.ts';
+import { operationPath } from '../../../core/operation/paths.ts';
 import { nodeDetailsPath } from '../../../core/protocol/inspection.ts';
+import { agentApiPath } from '../../../core/protocol/paths.ts';
+import { partialStates } from '../../../plugin/cluster/cluster.ts';
 import { inspect, quickConnectMs } from '../../../plugin/cluster/inspect.ts';
 import type { ClusterConnection } from '../../../plugin/connect/agent/connection.ts';
 import { details } from '../diagnosis/inspections.ts';
+import { nodeStateOf } from '../repairs/restore/facts.ts';
 
 const connectWithinMs = 100;
 const { signal } = new AbortController();
@@ -51,4 +60,86 @@ test('waits longer than the usual 3 s if a hanging exec can switch to a direct c
     ),
   );
   expect(inspected.map(({ nodes }) => nodes[0]?.details)).toEqual([undefined, answer]);
+});
+
+const state = nodeStateOf('cp1');
+const json = (value: unknown) => () => Promise.resolve({ json: value });
+const refusal = (reason: 'role-forbids' | 'etcd-silent') => () => Promise.reject(new Failure({ reason, what: 'no' }));
+const released: Routes = { [nodeDetailsPath]: json(answer), [operationPath.nodeState]: json(state) };
+
+/** An agent of this build, which serves the facts of `own` only as a set. */
+function current(own: Routes, caller: Caller = { by: 'socket' }): Routes {
+  const route = factRoutes({ node: 'cp1' } as ControlPlaneContext, () => own)[factsPath];
+  return route === undefined ? {} : { [factsPath]: (asked) => route({ ...asked, caller }) };
+}
+
+function connectTo(routes: Routes, onOpen?: (link: Duplex) => void): ClusterConnection {
+  return {
+    route: 'sockets',
+    cluster: { name: 'prod-eu1', uid: undefined },
+    nodes: [{ name: 'cp1', addresses: [], agent: { pod: 'cp1', ready: true } }],
+    open: () => {
+      const [near, far] = duplexPair();
+      createAgentServer(routes, 'cp1').emit('connection', far);
+      onOpen?.(near);
+      return Promise.resolve(near);
+    },
+  };
+}
+
+test.each<[string, (own: Routes) => Routes]>([
+  ['a current agent', (own) => current(own)],
+  ['an older agent', (own) => own],
+  ['an older agent that forbids unknown requests', (own) => ({ ...own, [factsPath]: refusal('role-forbids') })],
+])('tells known, unread and unasked facts apart with %s', async (_, agentOf) => {
+  const own = { ...released, [agentApiPath.members]: refusal('etcd-silent'), [agentApiPath.agent]: json('garbage') };
+  const cluster = await inspect(connectTo(agentOf(own)), ['details', 'memberList', 'report', 'data'], { signal });
+  expect(cluster.nodes).toMatchObject([
+    {
+      details: { node: 'cp1' },
+      unread: {
+        memberList: { reason: 'etcd-silent' },
+        report: { reason: 'protocol-mismatch' },
+        data: { reason: 'unknown-request' },
+      },
+    },
+  ]);
+  expect(cluster.nodes[0]?.unread).not.toHaveProperty('state');
+  expect(partialStates(cluster).map(({ obstacles }) => obstacles)).toEqual([undefined]);
+});
+
+test('keeps the facts that arrived before the connection broke', async () => {
+  let link: Duplex | undefined;
+  const hang = async (): Promise<never> => {
+    await sleep(200);
+    link?.destroy();
+    throw new Error('too late');
+  };
+  const connection = connectTo(current({ ...released, [agentApiPath.members]: hang }), (opened) => (link = opened));
+  const { nodes } = await inspect(connection, ['memberList', 'details'], { signal });
+  expect(nodes).toMatchObject([{ details: { node: 'cp1' }, unread: { memberList: { reason: 'link-lost' } } }]);
+});
+
+test.each(['read-only', 'backup'] as const)("gives the role %s none of an administrator's facts", async (role) => {
+  const connection = connectTo(
+    current(released, { by: 'network', role, name: 'anna', serial: '01', expiresAtMs: Infinity }),
+  );
+  const forbidden = { reason: 'role-forbids' };
+  await expect(inspect(connection, ['state'], { signal })).rejects.toMatchObject(forbidden);
+  const wanted = ['details', 'state', 'controlPlane', 'unreadableObjects'] as const;
+  expect(await inspect(connection, wanted, { signal, isForAnyRole: true })).toMatchObject({
+    nodes: [
+      { details: { node: 'cp1' }, unread: { state: forbidden, controlPlane: forbidden, unreadableObjects: forbidden } },
+    ],
+    nodeStates: [],
+    unreached: new Map(),
+  });
+});
+
+test('gives a planner the same view from facts that were already read, without asking again', async () => {
+  const alreadyRead = await inspect(connectTo(released), ['details', 'state'], { signal });
+  const { view, nodeStates } = await inspect(connectTo(released), ['state'], { signal });
+  const reused = await inspect(connectTo({}), ['state'], { signal, alreadyRead });
+  expect([reused.view, reused.nodeStates]).toEqual([view, nodeStates]);
+  expect(nodeStates).toHaveLength(1);
 });

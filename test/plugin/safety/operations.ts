@@ -124,7 +124,7 @@ export const operations: Readonly<Record<Exclude<Plan['kind'], 'certs-publish'> 
         ignoreSnapshots: true,
         backupsOf: () => Promise.resolve([]),
       };
-      const found = await inspectAddressChanges(connectTo(agents), asked, new AbortController().signal);
+      const found = await inspectAddressChanges(connectTo(agents), asked, { signal: new AbortController().signal });
       return found && planReaddress({ ...facts, ...found });
     },
   },

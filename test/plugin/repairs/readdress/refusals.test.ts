@@ -18,7 +18,7 @@ import { connectTo, peerUrl, serving, type Agent } from './agents.ts';
 async function plan(words: string, agents: readonly Agent[]) {
   const given = parseAddresses(words.split(' ').filter(Boolean));
   const asked = { given, dead: [], ignoreSnapshots: true, backupsOf: () => Promise.resolve([]) };
-  const found = await inspectAddressChanges(connectTo(agents), asked, new AbortController().signal);
+  const found = await inspectAddressChanges(connectTo(agents), asked, { signal: new AbortController().signal });
   const facts = { id: 'a-7kq2m', now: new Date(0), by: 'anna@laptop', cluster: prod };
   return found && review(planReaddress({ ...found, ...facts }), found.seen).plan;
 }
