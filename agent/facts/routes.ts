@@ -1,4 +1,5 @@
 /** Answers a request for a set of facts. */
+import { statfs } from 'node:fs/promises';
 import { setTimeout as sleep } from 'node:timers/promises';
 import {
   type FactLine,
@@ -23,7 +24,12 @@ import { withCachedEtcd } from '../setups/local-etcd.ts';
 type Collector<Value> = (host: ControlPlaneContext, asked: IncomingRequest) => Promise<Value>;
 
 /** A fact that has a route of its own is collected by that route's handler, so that the two can't differ. */
-const collectors: { readonly [Name in FactWithoutRoute]: Collector<Facts[Name]> } = {};
+const collectors: { readonly [Name in FactWithoutRoute]: Collector<Facts[Name]> } = {
+  inodes: async ({ etcd, root }) => {
+    const { files, ffree } = await statfs(await root.here((await etcd.find()).etcd.dataDir));
+    return { total: files, free: ffree };
+  },
+};
 
 /** @param routes all routes of this agent. */
 export function factRoutes(host: ControlPlaneContext, routes: () => Routes): Routes {

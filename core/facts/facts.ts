@@ -77,6 +77,8 @@ const declared = {
     withinMs: 10_000,
     route: unreadableObjectsPath,
   },
+  /** Of the file system with etcd's data. `total` is 0 if it has no limit. */
+  inodes: { schema: v.object({ total: v.number(), free: v.number() }), role: 'read-only', checks: 'the free inodes' },
 } as const satisfies Record<string, Fact>;
 
 export type FactName = keyof typeof declared;

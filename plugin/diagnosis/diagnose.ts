@@ -22,7 +22,13 @@ import {
 } from './rules/control-plane/links.ts';
 import { nodeRenamedRule, nodeResetRule } from './rules/control-plane/node.ts';
 import { corruptValuesRule } from './rules/corrupt-values.ts';
-import { alarmsRule, defragLeftoversRule, diskNearlyFullRule, quotaNearlyFullRule } from './rules/data.ts';
+import {
+  alarmsRule,
+  defragLeftoversRule,
+  diskNearlyFullRule,
+  quotaNearlyFullRule,
+  inodesLowRule,
+} from './rules/data.ts';
 import { diskUnwritableRule } from './rules/disk-unwritable.ts';
 import { formerControlPlaneRule } from './rules/former-control-plane.ts';
 import { backupsFoundRule, hasNoUsableData } from './rules/found-backups.ts';
@@ -154,6 +160,7 @@ const rules: readonly Rule[] = [
   memberCaMismatchRule,
   apiServerEtcdCaRule,
   diskNearlyFullRule,
+  inodesLowRule,
   quotaNearlyFullRule,
   defragLeftoversRule,
   fencedRule,

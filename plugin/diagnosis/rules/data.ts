@@ -175,6 +175,27 @@ export const diskNearlyFullRule: Rule = (inspection) =>
     };
   });
 
+/** The kubelet's default for `nodefs.inodesFree`, below which it evicts pods. */
+const inodeWarningShare = 0.05;
+
+/** `df` shows free space on such a disk, and etcd works until it needs a new log file. */
+export const inodesLowRule: Rule = (inspection) =>
+  reachableNodes(inspection).flatMap(({ name, inodes, details: { disk, diskFault } }): Findings => {
+    if (inodes === undefined || inodes.free >= inodeWarningShare * inodes.total) return [];
+    // Other rules report a disk that has failed or is full. XFS and ZFS make inodes out of free space.
+    if (disk === undefined || diskFault !== undefined || disk.freeBytes < diskWarningShare * disk.totalBytes) return [];
+    return {
+      severity: 'warning',
+      rule: 'inodes-low',
+      what: `the disk of etcd on ${name} is running out of inodes: ${inodes.free} of ${inodes.total} free`,
+      where: [name],
+      evidence: [`the file system of ${disk.dataDir}; etcd exits when it cannot create a file`],
+      commands: [
+        { on: name, run: quotedCommand`df -i ${disk.dataDir}; du -xs --inodes /var/lib/* /var/log | sort -n` },
+      ],
+    };
+  });
+
 export const defragLeftoversRule: Rule = (inspection) =>
   reachableNodes(inspection).flatMap(({ name, details: { disk } }: ReachableNode): Findings => {
     const leftovers = disk?.leftovers ?? [];
