@@ -1,10 +1,10 @@
 import { expect, test } from '@jest/globals';
-import { type Duplex, duplexPair } from 'node:stream';
+import { duplexPair } from 'node:stream';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { ControlPlaneContext } from '../../../agent/control-plane/observe.ts';
 import { factRoutes } from '../../../agent/facts/routes.ts';
 import type { Caller } from '../../../agent/serve/asked.ts';
-import { createAgentServer, type Routes } from '../../../agent/serve/server.ts';
+import { createAgentServer, type Routes, type Reply } from '../../../agent/serve/server.ts';
 import { factsPath } from '../../../core/facts/facts.ts';
 import { Failure } from '../../../core/failure.ts';
 import { operationPath } from '../../../core/operation/paths.ts';
@@ -73,7 +73,7 @@ function current(own: Routes, caller: Caller = { by: 'socket' }): Routes {
   return route === undefined ? {} : { [factsPath]: (asked) => route({ ...asked, caller }) };
 }
 
-function connectTo(routes: Routes, onOpen?: (link: Duplex) => void): ClusterConnection {
+function connectTo(routes: Routes): ClusterConnection {
   return {
     route: 'sockets',
     cluster: { name: 'prod-eu1', uid: undefined },
@@ -81,7 +81,6 @@ function connectTo(routes: Routes, onOpen?: (link: Duplex) => void): ClusterConn
     open: () => {
       const [near, far] = duplexPair();
       createAgentServer(routes, 'cp1').emit('connection', far);
-      onOpen?.(near);
       return Promise.resolve(near);
     },
   };
@@ -108,14 +107,14 @@ test.each<[string, (own: Routes) => Routes]>([
   expect(partialStates(cluster).map(({ obstacles }) => obstacles)).toEqual([undefined]);
 });
 
-test('keeps the facts that arrived before the connection broke', async () => {
-  let link: Duplex | undefined;
-  const hang = async (): Promise<never> => {
-    await sleep(200);
-    link?.destroy();
-    throw new Error('too late');
-  };
-  const connection = connectTo(current({ ...released, [agentApiPath.members]: hang }), (opened) => (link = opened));
+test('a fact that hangs until the reply breaks off loses no other', async () => {
+  const route = current({ ...released, [agentApiPath.members]: () => new Promise(() => undefined) })[factsPath];
+  async function* firstLine(reply: Reply | undefined) {
+    if (reply !== undefined && 'bytes' in reply) yield String((await reply.bytes[Symbol.asyncIterator]().next()).value);
+  }
+  const connection = connectTo({
+    [factsPath]: async (asked) => ({ headers: {}, bytes: firstLine(await route?.(asked)) }),
+  });
   const { nodes } = await inspect(connection, ['memberList', 'details'], { signal });
   expect(nodes).toMatchObject([{ details: { node: 'cp1' }, unread: { memberList: { reason: 'link-lost' } } }]);
 });

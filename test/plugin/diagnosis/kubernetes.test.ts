@@ -110,8 +110,9 @@ test.each([
   ['scheduler.conf', 'certificate-expired'],
   ['controller-manager.conf', undefined],
 ] as const)("with an expired %s, the cause of the scheduler's silence is %s", (role, cause) => {
-  const { nodes } = inspected([{ controlPlane: [certificate(role, { notAfter: inDays(-1) })] }]);
-  expect(found({ ...cluster([frozen]), nodes }, 'lease-expired').causedBy?.rule).toBe(cause);
+  const ofNodes = cluster([frozen]).nodes.map(({ kubernetes }) => ({ kubernetes }));
+  const expired = inspected([{ controlPlane: [certificate(role, { notAfter: inDays(-1) })] }], { ofNodes });
+  expect(found(expired, 'lease-expired').causedBy?.rule).toBe(cause);
 });
 
 test('a webhook that blocks exec is the only finding', () => {

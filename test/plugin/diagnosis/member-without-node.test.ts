@@ -1,5 +1,6 @@
 /** Tests the advice for a member whose machine was already off when the agents were installed. */
 import { expect, test } from '@jest/globals';
+import { clusterOf } from '../../../plugin/cluster/cluster.ts';
 import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
 import { nodeStateOf } from '../repairs/restore/facts.ts';
 import { inspected, listed, member } from './inspections.ts';
@@ -27,7 +28,7 @@ test.each([
   const four = [...names, 'cp4'];
   const { etcd } = nodeStateOf('cp1');
   const all = inspected(four.map((name, at) => ({ etcd: etcd && { ...etcd, name, host }, member: member(at, four) })));
-  const { findings } = diagnose({ ...all, nodes: all.nodes.slice(0, 3) }).diagnosis;
+  const { findings } = diagnose(clusterOf({ ...all, nodes: all.nodes.slice(0, 3) })).diagnosis;
   const found = findings.find(({ rule }) => rule === 'member-on-no-node');
   expect(found?.commands[0]).toContain(advice);
 });

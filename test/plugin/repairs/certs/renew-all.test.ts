@@ -2,7 +2,7 @@
  * Tests the whole renewal on a node's real files: inspection, doctor, the planner, and the steps that replace the
  * files.
  */
-import type { Cluster } from '../../../../plugin/cluster/cluster.ts';
+import { type Cluster, clusterOf } from '../../../../plugin/cluster/cluster.ts';
 import { X509Certificate } from 'node:crypto';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -42,7 +42,7 @@ async function inspect(more: Partial<NodeDetails> = {}): Promise<Cluster> {
   const server = await findApiServer(await readManifests(on.root), on);
   const controlPlane = await controlPlaneCertificates(server, undefined, on);
   const { nodes, ...rest } = inspected([{ ...more, certificates: [], controlPlane }], { nowMs: Date.now() });
-  return { ...rest, nodes: nodes.slice(0, 1) };
+  return clusterOf({ ...rest, nodes: nodes.slice(0, 1) });
 }
 
 function planOf(inspection: Cluster, all = true, state: Partial<NodeState> = {}): Plan {

@@ -3,6 +3,7 @@ import { expect, test } from '@jest/globals';
 import type { NodeState } from '../../../../core/operation/messages.ts';
 import { allSteps, type Plan } from '../../../../core/operation/plan.ts';
 import type { MemberDataCopy } from '../../../../core/protocol/node-data.ts';
+import { clusterOf } from '../../../../plugin/cluster/cluster.ts';
 import { planRenew } from '../../../../plugin/repairs/certs/plan-renew.ts';
 import { clusterWith } from '../../cluster/clusters.ts';
 import { certificate, certificates, exits, inspected } from '../../diagnosis/inspections.ts';
@@ -33,7 +34,7 @@ function plan(first: NodeState, only?: string, others = [stopped('cp2'), stopped
     keyFile: '/etc/kubernetes/pki/etcd/ca.key',
   }).map((each) => ({ ...each, hasKey: true }));
   const whole = inspected(names.map(() => exits('certificate has expired', { certificates: withKeys })));
-  const inspection = { ...whole, nodes: whole.nodes.slice(0, nodeStates.length) };
+  const inspection = clusterOf({ ...whole, nodes: whole.nodes.slice(0, nodeStates.length) });
   return planRenew(
     clusterWith({ id: 'c-test1', now: new Date(0), by: 'anna', inspection, nodeStates, unreached: new Map(), only }),
   );
