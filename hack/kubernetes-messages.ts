@@ -4,10 +4,15 @@
  * DIRECTORY is src/k8s.io from Debian's unpacked golang-k8s-api-dev and golang-k8s-apimachinery-dev. Numbers and types
  * come from the generated.proto files; JSON names and omitempty come from the Go struct tags. Messages and fields that
  * the release has removed stay in the table, because old snapshots still have them.
+ *
+ * Or: node hack/kubernetes-messages.ts PROGRAM...
+ * For releases that Debian doesn't have. Adds the messages and fields that the table lacks from Go programs, newest
+ * first. The table has those of conda-forge's kubectl 1.17, 1.20, 1.24, 1.29, 1.30, 1.31, 1.33 and 1.34.
  */
-import { globSync, readFileSync, writeFileSync } from 'node:fs';
+import { globSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import * as path from 'node:path';
-import { apiGroupPackageTable, protoMessageTable } from '../core/kubernetes/messages.generated.ts';
+import { apiGroupPackageTable, protoMessageTable, protoSchemaVersion } from '../core/kubernetes/messages.generated.ts';
+import { readGoStructs, type GoStructField, type GoType } from './go-structs.ts';
 
 interface GoField {
   readonly json: string;
@@ -16,9 +21,11 @@ interface GoField {
   readonly pointer: boolean;
 }
 
-const [, , directory, version] = process.argv;
-if (directory === undefined || version === undefined) {
-  process.stderr.write('usage: node hack/kubernetes-messages.ts DIRECTORY VERSION\n');
+const inputs = process.argv.slice(2);
+const isSource = inputs[0] !== undefined && statSync(inputs[0]).isDirectory();
+const version = isSource ? inputs[1] : protoSchemaVersion;
+if (inputs[0] === undefined || version === undefined) {
+  process.stderr.write('usage: node hack/kubernetes-messages.ts DIRECTORY VERSION | PROGRAM...\n');
   process.exit(2);
 }
 
@@ -30,23 +37,67 @@ const messages = new Map(
     return [head, lines];
   }),
 );
-for (const file of globSync('**/generated.proto', { cwd: directory }).sort()) {
-  if (file.includes('testapigroup')) continue;
-  const folder = path.dirname(path.join(directory, file));
-  const go = goSources(folder);
-  const text = readFileSync(path.join(directory, file), 'utf8');
-  const packageName = /^package ([\w.]+);/m.exec(text)?.[1] ?? '';
-  const group = /^const GroupName = "([^"]*)"/m.exec(go)?.[1];
-  if (group !== undefined && packageName.startsWith('k8s.io.api.'))
-    groups.set(group, packageName.replace(/\.v\w+$/, ''));
-  const fields = goFields(go);
-  const aliases = new Set([...go.matchAll(/^type (\w+) (?:\[\]|map\[)/gm)].map(([, name]) => name ?? ''));
-  for (const [, name = '', body = ''] of text.matchAll(/^message (\w+) \{\n([\s\S]*?)^\}/gm)) {
-    const head = `${aliases.has(name) ? '=' : ''}${shortName(`${packageName}.${name}`)}`;
-    const lines = protoFields(packageName, name, body, fields);
-    const isRemoved = (old: string) => !lines.some((line) => parseInt(line) === parseInt(old));
-    messages.set(head, [...lines, ...(messages.get(head) ?? []).filter(isRemoved)]);
+if (isSource) addFromSource(inputs[0]);
+else for (const program of inputs) addFromProgram(program);
+
+function addFromSource(directory: string): void {
+  for (const file of globSync('**/generated.proto', { cwd: directory }).sort()) {
+    if (file.includes('testapigroup')) continue;
+    const folder = path.dirname(path.join(directory, file));
+    const go = goSources(folder);
+    const text = readFileSync(path.join(directory, file), 'utf8');
+    const packageName = /^package ([\w.]+);/m.exec(text)?.[1] ?? '';
+    const group = /^const GroupName = "([^"]*)"/m.exec(go)?.[1];
+    if (group !== undefined && packageName.startsWith('k8s.io.api.'))
+      groups.set(group, packageName.replace(/\.v\w+$/, ''));
+    const fields = goFields(go);
+    const aliases = new Set([...go.matchAll(/^type (\w+) (?:\[\]|map\[)/gm)].map(([, name]) => name ?? ''));
+    for (const [, name = '', body = ''] of text.matchAll(/^message (\w+) \{\n([\s\S]*?)^\}/gm)) {
+      const head = `${aliases.has(name) ? '=' : ''}${shortName(`${packageName}.${name}`)}`;
+      const lines = protoFields(packageName, name, body, fields);
+      const isRemoved = (old: string) => !lines.some((line) => parseInt(line) === parseInt(old));
+      messages.set(head, [...lines, ...(messages.get(head) ?? []).filter(isRemoved)]);
+    }
   }
+}
+
+function addFromProgram(program: string): void {
+  for (const [name, fields] of readGoStructs(readFileSync(program))) {
+    const folder = /^k8s\.io\/api\/(\w+)\/v\w+\.[A-Z]/.exec(name)?.[1];
+    const head = shortName(name.replaceAll('/', '.'));
+    if (folder === undefined && !messages.has(head)) continue;
+    const known = messages.get(head) ?? [];
+    // A few tags have a wrong number, so a field is also known by its name.
+    const isKnown = (line: string) =>
+      known.some((old) => [0, 1].some((at) => old.split(' ')[at] === line.split(' ')[at]));
+    const lines = fields.flatMap(fieldFromTag);
+    if (lines.length === 0 && fields.length > 0) continue;
+    messages.set(head, [...known, ...lines.filter((line) => !isKnown(line))]);
+    // A program doesn't say which group a package belongs to. Nearly all groups are named after their package.
+    if (folder !== undefined && ![...groups.values()].includes(`k8s.io.api.${folder}`))
+      groups.set(`${folder}.k8s.io`, `k8s.io.api.${folder}`);
+  }
+}
+
+function fieldFromTag({ tag, type }: GoStructField): string[] {
+  const [, number, name] = /protobuf:"[^,"]*,(\d+)(?:[^"]*?name=(\w+))?/.exec(tag) ?? [];
+  const [json, ...options] = /json:"([^"]*)"/.exec(tag)?.[1]?.split(',') ?? [];
+  if (number === undefined || json === undefined) return [];
+  const marks = [
+    type.kind === 'slice' && type.element?.kind !== 'uint8' ? 'r' : '',
+    type.kind === 'map' ? 'm' : '',
+    options.includes('omitempty') ? 'o' : '',
+    type.kind === 'pointer' ? 'p' : '',
+    json === '' ? 'i' : '',
+  ].join('');
+  return [[number, json === '' ? name : json, protoTypeOf(type), marks].join(' ').trimEnd()];
+}
+
+function protoTypeOf({ kind, name = '', element }: GoType): string {
+  const message = shortName(name.replaceAll('/', '.'));
+  if (kind === 'struct' || messages.has(`=${message}`)) return message;
+  if (element === undefined) return kind === 'float64' ? 'double' : kind;
+  return element.kind === 'uint8' ? 'bytes' : protoTypeOf(element);
 }
 
 const out = path.join(import.meta.dirname, '../core/kubernetes/messages.generated.ts');

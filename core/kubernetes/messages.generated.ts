@@ -9,6 +9,7 @@ admission.k8s.io k8s.io.api.admission
 admissionregistration.k8s.io k8s.io.api.admissionregistration
 apidiscovery.k8s.io k8s.io.api.apidiscovery
 apps k8s.io.api.apps
+auditregistration.k8s.io k8s.io.api.auditregistration
 authentication.k8s.io k8s.io.api.authentication
 authorization.k8s.io k8s.io.api.authorization
 autoscaling k8s.io.api.autoscaling
@@ -27,6 +28,7 @@ policy k8s.io.api.policy
 rbac.authorization.k8s.io k8s.io.api.rbac
 resource.k8s.io k8s.io.api.resource
 scheduling.k8s.io k8s.io.api.scheduling
+settings.k8s.io k8s.io.api.settings
 storage.k8s.io k8s.io.api.storage
 storagemigration.k8s.io k8s.io.api.storagemigration`;
 
@@ -2430,6 +2432,7 @@ export const protoMessageTable = `.admission.v1.AdmissionRequest
 
 .core.v1.EphemeralVolumeSource
 1 volumeClaimTemplate .core.v1.PersistentVolumeClaimTemplate op
+2 readOnly bool o
 
 .core.v1.Event
 1 metadata ~apis.meta.v1.ObjectMeta
@@ -2455,6 +2458,7 @@ export const protoMessageTable = `.admission.v1.AdmissionRequest
 .core.v1.EventSeries
 1 count int32 o
 2 lastObservedTime ~apis.meta.v1.MicroTime o
+3 state string o
 
 .core.v1.EventSource
 1 component string o
@@ -2814,6 +2818,7 @@ export const protoMessageTable = `.admission.v1.AdmissionRequest
 7 allocatedResourceStatuses string mo
 8 currentVolumeAttributesClassName string op
 9 modifyVolumeStatus .core.v1.ModifyVolumeStatus op
+6 resizeStatus string op
 
 .core.v1.PersistentVolumeClaimTemplate
 1 metadata ~apis.meta.v1.ObjectMeta o
@@ -2962,6 +2967,7 @@ export const protoMessageTable = `.admission.v1.AdmissionRequest
 1 name string
 3 resourceClaimName string op
 4 resourceClaimTemplateName string op
+2 source .core.v1.ClaimSource o
 
 .core.v1.PodResourceClaimStatus
 1 name string
@@ -3367,6 +3373,8 @@ export const protoMessageTable = `.admission.v1.AdmissionRequest
 21 loadBalancerClass string op
 22 internalTrafficPolicy string op
 23 trafficDistribution string op
+16 topologyKeys string ro
+15 ipFamily string op
 
 .core.v1.ServiceStatus
 1 loadBalancer .core.v1.LoadBalancerStatus o
@@ -3652,6 +3660,7 @@ export const protoMessageTable = `.admission.v1.AdmissionRequest
 .events.v1beta1.EventSeries
 1 count int32
 2 lastObservedTime ~apis.meta.v1.MicroTime
+3 state string
 
 .extensions.v1beta1.DaemonSet
 1 metadata ~apis.meta.v1.ObjectMeta o
@@ -3803,6 +3812,7 @@ export const protoMessageTable = `.admission.v1.AdmissionRequest
 .extensions.v1beta1.NetworkPolicy
 1 metadata ~apis.meta.v1.ObjectMeta o
 2 spec .extensions.v1beta1.NetworkPolicySpec o
+3 status .extensions.v1beta1.NetworkPolicyStatus o
 
 .extensions.v1beta1.NetworkPolicyEgressRule
 1 ports .extensions.v1beta1.NetworkPolicyPort ro
@@ -4413,6 +4423,7 @@ export const protoMessageTable = `.admission.v1.AdmissionRequest
 .networking.v1.NetworkPolicy
 1 metadata ~apis.meta.v1.ObjectMeta o
 2 spec .networking.v1.NetworkPolicySpec o
+3 status .networking.v1.NetworkPolicyStatus o
 
 .networking.v1.NetworkPolicyEgressRule
 1 ports .networking.v1.NetworkPolicyPort ro
@@ -4873,10 +4884,16 @@ export const protoMessageTable = `.admission.v1.AdmissionRequest
 .resource.v1alpha3.AllocationResult
 1 devices .resource.v1alpha3.DeviceAllocationResult o
 3 nodeSelector .core.v1.NodeSelector op
+4 controller string o
 
 .resource.v1alpha3.BasicDevice
 1 attributes .resource.v1alpha3.DeviceAttribute mo
 2 capacity ~api.resource.Quantity mo
+3 consumesCounters .resource.v1alpha3.DeviceCounterConsumption ro
+4 nodeName string op
+5 nodeSelector .core.v1.NodeSelector op
+6 allNodes bool op
+7 taints .resource.v1alpha3.DeviceTaint ro
 
 .resource.v1alpha3.CELDeviceSelector
 1 expression string
@@ -4923,6 +4940,7 @@ export const protoMessageTable = `.admission.v1.AdmissionRequest
 .resource.v1alpha3.DeviceClassSpec
 1 selectors .resource.v1alpha3.DeviceSelector ro
 2 config .resource.v1alpha3.DeviceClassConfiguration ro
+3 suitableNodes .core.v1.NodeSelector op
 
 .resource.v1alpha3.DeviceConfiguration
 1 opaque .resource.v1alpha3.OpaqueDeviceConfiguration op
@@ -4938,6 +4956,8 @@ export const protoMessageTable = `.admission.v1.AdmissionRequest
 4 allocationMode string o
 5 count int64 o
 6 adminAccess bool op
+7 firstAvailable .resource.v1alpha3.DeviceSubRequest ro
+8 tolerations .resource.v1alpha3.DeviceToleration ro
 
 .resource.v1alpha3.DeviceRequestAllocationResult
 1 request string
@@ -4945,6 +4965,7 @@ export const protoMessageTable = `.admission.v1.AdmissionRequest
 3 pool string
 4 device string
 5 adminAccess bool p
+6 tolerations .resource.v1alpha3.DeviceToleration ro
 
 .resource.v1alpha3.DeviceSelector
 1 cel .resource.v1alpha3.CELDeviceSelector op
@@ -4975,11 +4996,13 @@ export const protoMessageTable = `.admission.v1.AdmissionRequest
 
 .resource.v1alpha3.ResourceClaimSpec
 1 devices .resource.v1alpha3.DeviceClaim
+2 controller string o
 
 .resource.v1alpha3.ResourceClaimStatus
 1 allocation .resource.v1alpha3.AllocationResult op
 2 reservedFor .resource.v1alpha3.ResourceClaimConsumerReference ro
 4 devices .resource.v1alpha3.AllocatedDeviceStatus ro
+3 deallocationRequested bool o
 
 .resource.v1alpha3.ResourceClaimTemplate
 1 metadata ~apis.meta.v1.ObjectMeta o
@@ -5013,6 +5036,8 @@ export const protoMessageTable = `.admission.v1.AdmissionRequest
 4 nodeSelector .core.v1.NodeSelector op
 5 allNodes bool o
 6 devices .resource.v1alpha3.Device r
+7 perDeviceNodeSelection bool op
+8 sharedCounters .resource.v1alpha3.CounterSet ro
 
 .resource.v1beta1.AllocatedDeviceStatus
 1 driver string
@@ -6272,6 +6297,8 @@ export const protoMessageTable = `.admission.v1.AdmissionRequest
 2 driver string op
 3 pool string op
 4 device string op
+1 deviceClassName string op
+5 selectors .resource.v1alpha3.DeviceSelector ro
 
 .resource.v1alpha3.PoolStatus
 1 driver string o
@@ -6714,4 +6741,681 @@ export const protoMessageTable = `.admission.v1.AdmissionRequest
 2 resourceVersion string o
 
 ~apis.meta.v1.ShardInfo
-1 selector string`;
+1 selector string
+
+.certificates.v1alpha1.PodCertificateRequestList
+1 metadata ~apis.meta.v1.ListMeta o
+2 items .certificates.v1alpha1.PodCertificateRequest r
+
+.certificates.v1alpha1.PodCertificateRequest
+1 metadata ~apis.meta.v1.ObjectMeta o
+2 spec .certificates.v1alpha1.PodCertificateRequestSpec
+3 status .certificates.v1alpha1.PodCertificateRequestStatus o
+
+.certificates.v1alpha1.PodCertificateRequestStatus
+1 conditions ~apis.meta.v1.Condition ro
+2 certificateChain string o
+4 notBefore ~apis.meta.v1.Time op
+5 beginRefreshAt ~apis.meta.v1.Time op
+6 notAfter ~apis.meta.v1.Time op
+
+.certificates.v1alpha1.PodCertificateRequestSpec
+1 signerName string
+2 podName string
+3 podUID string
+4 serviceAccountName string
+5 serviceAccountUID string
+6 nodeName string
+7 nodeUID string
+8 maxExpirationSeconds int32 op
+9 pkixPublicKey bytes
+10 proofOfPossession bytes
+
+.resource.v1alpha3.Counter
+1 value ~api.resource.Quantity
+
+.resource.v1alpha3.DeviceCounterConsumption
+1 counterSet string
+2 counters .resource.v1alpha3.Counter mo
+
+.resource.v1alpha3.CounterSet
+1 name string
+2 counters .resource.v1alpha3.Counter mo
+
+.resource.v1alpha3.DeviceToleration
+1 key string o
+2 operator string o
+3 value string o
+4 effect string o
+5 tolerationSeconds int64 op
+
+.resource.v1alpha3.DeviceSubRequest
+1 name string
+2 deviceClassName string
+3 selectors .resource.v1alpha3.DeviceSelector ro
+4 allocationMode string o
+5 count int64 o
+7 tolerations .resource.v1alpha3.DeviceToleration ro
+
+.resource.v1alpha3.PodSchedulingContextStatus
+1 resourceClaims .resource.v1alpha3.ResourceClaimSchedulingStatus ro
+
+.resource.v1alpha3.PodSchedulingContextSpec
+1 selectedNode string o
+2 potentialNodes string ro
+
+.resource.v1alpha3.ResourceClaimSchedulingStatus
+1 name string
+2 unsuitableNodes string ro
+
+.coordination.v1alpha1.LeaseCandidate
+1 metadata ~apis.meta.v1.ObjectMeta o
+2 spec .coordination.v1alpha1.LeaseCandidateSpec o
+
+.coordination.v1alpha1.LeaseCandidateList
+1 metadata ~apis.meta.v1.ListMeta o
+2 items .coordination.v1alpha1.LeaseCandidate r
+
+.resource.v1alpha3.PodSchedulingContextList
+1 metadata ~apis.meta.v1.ListMeta o
+2 items .resource.v1alpha3.PodSchedulingContext r
+
+.resource.v1alpha3.PodSchedulingContext
+1 metadata ~apis.meta.v1.ObjectMeta o
+2 spec .resource.v1alpha3.PodSchedulingContextSpec
+3 status .resource.v1alpha3.PodSchedulingContextStatus o
+
+.coordination.v1alpha1.LeaseCandidateSpec
+1 leaseName string
+2 pingTime ~apis.meta.v1.MicroTime op
+3 renewTime ~apis.meta.v1.MicroTime op
+4 binaryVersion string o
+5 emulationVersion string o
+6 preferredStrategies string ro
+
+.resource.v1alpha2.NamedResourcesAllocationResult
+1 name string
+
+.resource.v1alpha2.NamedResourcesRequest
+1 selector string
+
+.resource.v1alpha2.NamedResourcesIntSlice
+1 ints int64 r
+
+.resource.v1alpha2.NamedResourcesStringSlice
+1 strings string r
+
+.resource.v1alpha2.NamedResourcesFilter
+1 selector string
+
+.resource.v1alpha2.NamedResourcesResources
+1 instances .resource.v1alpha2.NamedResourcesInstance r
+
+.resource.v1alpha2.AllocationResultModel
+1 namedResources .resource.v1alpha2.NamedResourcesAllocationResult op
+
+.resource.v1alpha2.ResourceRequestModel
+1 namedResources .resource.v1alpha2.NamedResourcesRequest op
+
+.resource.v1alpha2.PodSchedulingContextStatus
+1 resourceClaims .resource.v1alpha2.ResourceClaimSchedulingStatus ro
+
+.resource.v1alpha2.ResourceFilterModel
+1 namedResources .resource.v1alpha2.NamedResourcesFilter op
+
+.resource.v1alpha2.ResourceModel
+1 namedResources .resource.v1alpha2.NamedResourcesResources op
+
+.resource.v1alpha2.NamedResourcesAttribute
+1 name string
+2 attributeValue .resource.v1alpha2.NamedResourcesAttributeValue i
+
+.resource.v1alpha2.NamedResourcesInstance
+1 name string
+2 attributes .resource.v1alpha2.NamedResourcesAttribute ro
+
+.core.v1.ClaimSource
+1 resourceClaimName string op
+2 resourceClaimTemplateName string op
+
+.resource.v1alpha2.DriverAllocationResult
+1 vendorRequestParameters ~runtime.RawExtension o
+2 allocationResultModel .resource.v1alpha2.AllocationResultModel i
+
+.resource.v1alpha2.ResourceRequest
+1 vendorParameters ~runtime.RawExtension o
+2 resourceRequestModel .resource.v1alpha2.ResourceRequestModel i
+
+.resource.v1alpha2.PodSchedulingContextSpec
+1 selectedNode string o
+2 potentialNodes string ro
+
+.resource.v1alpha2.ResourceClaimSchedulingStatus
+1 name string o
+2 unsuitableNodes string ro
+
+.resource.v1alpha2.ResourceClaimTemplateSpec
+1 metadata ~apis.meta.v1.ObjectMeta o
+2 spec .resource.v1alpha2.ResourceClaimSpec
+
+.resource.v1alpha2.VendorParameters
+1 driverName string o
+2 parameters ~runtime.RawExtension o
+
+.resource.v1alpha2.ResourceFilter
+1 driverName string o
+2 resourceFilterModel .resource.v1alpha2.ResourceFilterModel i
+
+.resource.v1alpha2.ResourceHandle
+1 driverName string o
+2 data string o
+5 structuredData .resource.v1alpha2.StructuredResourceHandle op
+
+.resource.v1alpha2.AllocationResult
+1 resourceHandles .resource.v1alpha2.ResourceHandle ro
+2 availableOnNodes .core.v1.NodeSelector op
+3 shareable bool o
+
+.resource.v1alpha2.DriverRequests
+1 driverName string o
+2 vendorParameters ~runtime.RawExtension o
+3 requests .resource.v1alpha2.ResourceRequest ro
+
+.resource.v1alpha2.PodSchedulingContextList
+1 metadata ~apis.meta.v1.ListMeta o
+2 items .resource.v1alpha2.PodSchedulingContext r
+
+.resource.v1alpha2.ResourceClaimParametersReference
+1 apiGroup string o
+2 kind string
+3 name string
+
+.resource.v1alpha2.ResourceClaimSpec
+1 resourceClassName string
+2 parametersRef .resource.v1alpha2.ResourceClaimParametersReference op
+3 allocationMode string o
+
+.resource.v1alpha2.ResourceClaimList
+1 metadata ~apis.meta.v1.ListMeta o
+2 items .resource.v1alpha2.ResourceClaim r
+
+.resource.v1alpha2.ResourceClaimParametersList
+1 metadata ~apis.meta.v1.ListMeta o
+2 items .resource.v1alpha2.ResourceClaimParameters r
+
+.resource.v1alpha2.ResourceClaimTemplate
+1 metadata ~apis.meta.v1.ObjectMeta o
+2 spec .resource.v1alpha2.ResourceClaimTemplateSpec
+
+.resource.v1alpha2.ResourceClaimTemplateList
+1 metadata ~apis.meta.v1.ListMeta o
+2 items .resource.v1alpha2.ResourceClaimTemplate r
+
+.resource.v1alpha2.ResourceClassList
+1 metadata ~apis.meta.v1.ListMeta o
+2 items .resource.v1alpha2.ResourceClass r
+
+.resource.v1alpha2.ResourceClassParametersList
+1 metadata ~apis.meta.v1.ListMeta o
+2 items .resource.v1alpha2.ResourceClassParameters r
+
+.resource.v1alpha2.ResourceSliceList
+1 metadata ~apis.meta.v1.ListMeta o
+2 items .resource.v1alpha2.ResourceSlice r
+
+.resource.v1alpha2.StructuredResourceHandle
+1 vendorClassParameters ~runtime.RawExtension o
+2 vendorClaimParameters ~runtime.RawExtension o
+4 nodeName string o
+5 results .resource.v1alpha2.DriverAllocationResult r
+
+.resource.v1alpha2.PodSchedulingContext
+1 metadata ~apis.meta.v1.ObjectMeta o
+2 spec .resource.v1alpha2.PodSchedulingContextSpec
+3 status .resource.v1alpha2.PodSchedulingContextStatus o
+
+.resource.v1alpha2.ResourceClaimConsumerReference
+1 apiGroup string o
+3 resource string
+4 name string
+5 uid string
+
+.resource.v1alpha2.ResourceClaimStatus
+1 driverName string o
+2 allocation .resource.v1alpha2.AllocationResult op
+3 reservedFor .resource.v1alpha2.ResourceClaimConsumerReference ro
+4 deallocationRequested bool o
+
+.resource.v1alpha2.ResourceClaim
+1 metadata ~apis.meta.v1.ObjectMeta o
+2 spec .resource.v1alpha2.ResourceClaimSpec
+3 status .resource.v1alpha2.ResourceClaimStatus o
+
+.resource.v1alpha2.ResourceClassParametersReference
+1 apiGroup string o
+2 kind string
+3 name string
+4 namespace string o
+
+.resource.v1alpha2.ResourceClaimParameters
+1 metadata ~apis.meta.v1.ObjectMeta o
+2 generatedFrom .resource.v1alpha2.ResourceClaimParametersReference op
+3 shareable bool o
+4 driverRequests .resource.v1alpha2.DriverRequests ro
+
+.resource.v1alpha2.ResourceClassParameters
+1 metadata ~apis.meta.v1.ObjectMeta o
+2 generatedFrom .resource.v1alpha2.ResourceClassParametersReference op
+3 vendorParameters .resource.v1alpha2.VendorParameters ro
+4 filters .resource.v1alpha2.ResourceFilter ro
+
+.resource.v1alpha2.ResourceSlice
+1 metadata ~apis.meta.v1.ObjectMeta o
+2 nodeName string o
+3 driverName string
+4 resourceModel .resource.v1alpha2.ResourceModel i
+
+.resource.v1alpha2.ResourceClass
+1 metadata ~apis.meta.v1.ObjectMeta o
+2 driverName string
+3 parametersRef .resource.v1alpha2.ResourceClassParametersReference op
+4 suitableNodes .core.v1.NodeSelector op
+5 structuredParameters bool op
+
+.resource.v1alpha2.NamedResourcesAttributeValue
+6 quantity ~api.resource.Quantity op
+2 bool bool op
+7 int int64 op
+8 intSlice .resource.v1alpha2.NamedResourcesIntSlice op
+5 string string op
+9 stringSlice .resource.v1alpha2.NamedResourcesStringSlice op
+10 version string op
+
+.extensions.v1beta1.AllowedCSIDriver
+1 name string
+
+.extensions.v1beta1.AllowedFlexVolume
+1 driver string
+
+.extensions.v1beta1.NetworkPolicyStatus
+1 conditions ~apis.meta.v1.Condition ro
+
+.flowcontrol.v1alpha1.FlowDistinguisherMethod
+1 type string
+
+.flowcontrol.v1alpha1.FlowSchemaStatus
+1 conditions .flowcontrol.v1alpha1.FlowSchemaCondition ro
+
+.flowcontrol.v1alpha1.GroupSubject
+1 name string
+
+.flowcontrol.v1alpha1.PriorityLevelConfigurationReference
+1 name string
+
+.flowcontrol.v1alpha1.PriorityLevelConfigurationStatus
+1 conditions .flowcontrol.v1alpha1.PriorityLevelConfigurationCondition ro
+
+.flowcontrol.v1alpha1.UserSubject
+1 name string
+
+.networking.v1.NetworkPolicyStatus
+1 conditions ~apis.meta.v1.Condition ro
+
+.policy.v1beta1.AllowedCSIDriver
+1 name string
+
+.policy.v1beta1.AllowedFlexVolume
+1 driver string
+
+.admissionregistration.v1beta1.RuleWithOperations
+1 operations string ro
+2 rule .admissionregistration.v1beta1.Rule i
+
+.extensions.v1beta1.AllowedHostPath
+1 pathPrefix string o
+2 readOnly bool o
+
+.extensions.v1beta1.FSGroupStrategyOptions
+1 rule string o
+2 ranges .extensions.v1beta1.IDRange ro
+
+.extensions.v1beta1.HostPortRange
+1 min int32
+2 max int32
+
+.extensions.v1beta1.IDRange
+1 min int64
+2 max int64
+
+.extensions.v1beta1.RunAsGroupStrategyOptions
+1 rule string
+2 ranges .extensions.v1beta1.IDRange ro
+
+.extensions.v1beta1.RunAsUserStrategyOptions
+1 rule string
+2 ranges .extensions.v1beta1.IDRange ro
+
+.extensions.v1beta1.RuntimeClassStrategyOptions
+1 allowedRuntimeClassNames string r
+2 defaultRuntimeClassName string op
+
+.extensions.v1beta1.SELinuxStrategyOptions
+1 rule string
+2 seLinuxOptions .core.v1.SELinuxOptions op
+
+.extensions.v1beta1.SupplementalGroupsStrategyOptions
+1 rule string o
+2 ranges .extensions.v1beta1.IDRange ro
+
+.flowcontrol.v1alpha1.LimitResponse
+1 type string
+2 queuing .flowcontrol.v1alpha1.QueuingConfiguration op
+
+.flowcontrol.v1alpha1.LimitedPriorityLevelConfiguration
+1 assuredConcurrencyShares int32
+2 limitResponse .flowcontrol.v1alpha1.LimitResponse o
+
+.flowcontrol.v1alpha1.NonResourcePolicyRule
+1 verbs string r
+6 nonResourceURLs string r
+
+.flowcontrol.v1alpha1.PriorityLevelConfigurationSpec
+1 type string
+2 limited .flowcontrol.v1alpha1.LimitedPriorityLevelConfiguration op
+
+.flowcontrol.v1alpha1.ServiceAccountSubject
+1 namespace string
+2 name string
+
+.policy.v1beta1.AllowedHostPath
+1 pathPrefix string o
+2 readOnly bool o
+
+.policy.v1beta1.FSGroupStrategyOptions
+1 rule string o
+2 ranges .policy.v1beta1.IDRange ro
+
+.policy.v1beta1.HostPortRange
+1 min int32
+2 max int32
+
+.policy.v1beta1.IDRange
+1 min int64
+2 max int64
+
+.policy.v1beta1.RunAsGroupStrategyOptions
+1 rule string
+2 ranges .policy.v1beta1.IDRange ro
+
+.policy.v1beta1.RunAsUserStrategyOptions
+1 rule string
+2 ranges .policy.v1beta1.IDRange ro
+
+.policy.v1beta1.RuntimeClassStrategyOptions
+1 allowedRuntimeClassNames string r
+2 defaultRuntimeClassName string op
+
+.policy.v1beta1.SELinuxStrategyOptions
+1 rule string
+2 seLinuxOptions .core.v1.SELinuxOptions op
+
+.policy.v1beta1.SupplementalGroupsStrategyOptions
+1 rule string o
+2 ranges .policy.v1beta1.IDRange ro
+
+.batch.v1beta1.JobTemplate
+1 metadata ~apis.meta.v1.ObjectMeta o
+2 template .batch.v1beta1.JobTemplateSpec o
+
+.extensions.v1beta1.PodSecurityPolicy
+1 metadata ~apis.meta.v1.ObjectMeta o
+2 spec .extensions.v1beta1.PodSecurityPolicySpec o
+
+.extensions.v1beta1.PodSecurityPolicyList
+1 metadata ~apis.meta.v1.ListMeta o
+2 items .extensions.v1beta1.PodSecurityPolicy r
+
+.flowcontrol.v1alpha1.FlowSchemaList
+1 metadata ~apis.meta.v1.ListMeta o
+2 items .flowcontrol.v1alpha1.FlowSchema r
+
+.flowcontrol.v1alpha1.PolicyRulesWithSubjects
+1 subjects .flowcontrol.v1alpha1.Subject r
+2 resourceRules .flowcontrol.v1alpha1.ResourcePolicyRule ro
+3 nonResourceRules .flowcontrol.v1alpha1.NonResourcePolicyRule ro
+
+.flowcontrol.v1alpha1.PriorityLevelConfigurationList
+1 metadata ~apis.meta.v1.ListMeta o
+2 items .flowcontrol.v1alpha1.PriorityLevelConfiguration r
+
+.flowcontrol.v1alpha1.QueuingConfiguration
+1 queues int32
+2 handSize int32
+3 queueLengthLimit int32
+
+.policy.v1beta1.PodSecurityPolicy
+1 metadata ~apis.meta.v1.ObjectMeta o
+2 spec .policy.v1beta1.PodSecurityPolicySpec o
+
+.policy.v1beta1.PodSecurityPolicyList
+1 metadata ~apis.meta.v1.ListMeta o
+2 items .policy.v1beta1.PodSecurityPolicy r
+
+.admissionregistration.v1beta1.Rule
+1 apiGroups string ro
+2 apiVersions string ro
+3 resources string ro
+4 scope string op
+
+.flowcontrol.v1alpha1.FlowSchema
+1 metadata ~apis.meta.v1.ObjectMeta o
+2 spec .flowcontrol.v1alpha1.FlowSchemaSpec o
+3 status .flowcontrol.v1alpha1.FlowSchemaStatus o
+
+.flowcontrol.v1alpha1.FlowSchemaSpec
+1 priorityLevelConfiguration .flowcontrol.v1alpha1.PriorityLevelConfigurationReference
+2 matchingPrecedence int32
+3 distinguisherMethod .flowcontrol.v1alpha1.FlowDistinguisherMethod op
+4 rules .flowcontrol.v1alpha1.PolicyRulesWithSubjects ro
+
+.flowcontrol.v1alpha1.PriorityLevelConfiguration
+1 metadata ~apis.meta.v1.ObjectMeta o
+2 spec .flowcontrol.v1alpha1.PriorityLevelConfigurationSpec o
+3 status .flowcontrol.v1alpha1.PriorityLevelConfigurationStatus o
+
+.flowcontrol.v1alpha1.Subject
+1 kind string
+2 user .flowcontrol.v1alpha1.UserSubject op
+3 group .flowcontrol.v1alpha1.GroupSubject op
+4 serviceAccount .flowcontrol.v1alpha1.ServiceAccountSubject op
+
+.flowcontrol.v1alpha1.FlowSchemaCondition
+1 type string o
+2 status string o
+3 lastTransitionTime ~apis.meta.v1.Time o
+4 reason string o
+5 message string o
+
+.flowcontrol.v1alpha1.PriorityLevelConfigurationCondition
+1 type string o
+2 status string o
+3 lastTransitionTime ~apis.meta.v1.Time o
+4 reason string o
+5 message string o
+
+.flowcontrol.v1alpha1.ResourcePolicyRule
+1 verbs string r
+2 apiGroups string r
+3 resources string r
+4 clusterScope bool o
+5 namespaces string r
+
+.extensions.v1beta1.PodSecurityPolicySpec
+1 privileged bool o
+2 defaultAddCapabilities string ro
+3 requiredDropCapabilities string ro
+4 allowedCapabilities string ro
+5 volumes string ro
+6 hostNetwork bool o
+7 hostPorts .extensions.v1beta1.HostPortRange ro
+8 hostPID bool o
+9 hostIPC bool o
+10 seLinux .extensions.v1beta1.SELinuxStrategyOptions
+11 runAsUser .extensions.v1beta1.RunAsUserStrategyOptions
+22 runAsGroup .extensions.v1beta1.RunAsGroupStrategyOptions op
+12 supplementalGroups .extensions.v1beta1.SupplementalGroupsStrategyOptions
+13 fsGroup .extensions.v1beta1.FSGroupStrategyOptions
+14 readOnlyRootFilesystem bool o
+15 defaultAllowPrivilegeEscalation bool op
+16 allowPrivilegeEscalation bool op
+17 allowedHostPaths .extensions.v1beta1.AllowedHostPath ro
+18 allowedFlexVolumes .extensions.v1beta1.AllowedFlexVolume ro
+23 allowedCSIDrivers .extensions.v1beta1.AllowedCSIDriver ro
+19 allowedUnsafeSysctls string ro
+20 forbiddenSysctls string ro
+21 allowedProcMountTypes string ro
+24 runtimeClass .extensions.v1beta1.RuntimeClassStrategyOptions op
+
+.policy.v1beta1.PodSecurityPolicySpec
+1 privileged bool o
+2 defaultAddCapabilities string ro
+3 requiredDropCapabilities string ro
+4 allowedCapabilities string ro
+5 volumes string ro
+6 hostNetwork bool o
+7 hostPorts .policy.v1beta1.HostPortRange ro
+8 hostPID bool o
+9 hostIPC bool o
+10 seLinux .policy.v1beta1.SELinuxStrategyOptions
+11 runAsUser .policy.v1beta1.RunAsUserStrategyOptions
+22 runAsGroup .policy.v1beta1.RunAsGroupStrategyOptions op
+12 supplementalGroups .policy.v1beta1.SupplementalGroupsStrategyOptions
+13 fsGroup .policy.v1beta1.FSGroupStrategyOptions
+14 readOnlyRootFilesystem bool o
+15 defaultAllowPrivilegeEscalation bool op
+16 allowPrivilegeEscalation bool op
+17 allowedHostPaths .policy.v1beta1.AllowedHostPath ro
+18 allowedFlexVolumes .policy.v1beta1.AllowedFlexVolume ro
+23 allowedCSIDrivers .policy.v1beta1.AllowedCSIDriver ro
+19 allowedUnsafeSysctls string ro
+20 forbiddenSysctls string ro
+21 allowedProcMountTypes string ro
+24 runtimeClass .policy.v1beta1.RuntimeClassStrategyOptions op
+
+.batch.v2alpha1.CronJobStatus
+1 active .core.v1.ObjectReference ro
+4 lastScheduleTime ~apis.meta.v1.Time op
+
+.batch.v2alpha1.JobTemplateSpec
+1 metadata ~apis.meta.v1.ObjectMeta o
+2 spec .batch.v1.JobSpec o
+
+.batch.v2alpha1.CronJobList
+1 metadata ~apis.meta.v1.ListMeta o
+2 items .batch.v2alpha1.CronJob r
+
+.batch.v2alpha1.JobTemplate
+1 metadata ~apis.meta.v1.ObjectMeta o
+2 template .batch.v2alpha1.JobTemplateSpec o
+
+.core.v1.EphemeralContainers
+1 metadata ~apis.meta.v1.ObjectMeta o
+2 ephemeralContainers .core.v1.EphemeralContainer r
+
+.core.v1.Handler
+1 exec .core.v1.ExecAction op
+2 httpGet .core.v1.HTTPGetAction op
+3 tcpSocket .core.v1.TCPSocketAction op
+
+.discovery.v1alpha1.EndpointConditions
+1 ready bool op
+2 serving bool op
+3 terminating bool op
+
+.discovery.v1alpha1.EndpointSliceList
+1 metadata ~apis.meta.v1.ListMeta o
+2 items .discovery.v1alpha1.EndpointSlice r
+
+.batch.v2alpha1.CronJob
+1 metadata ~apis.meta.v1.ObjectMeta o
+2 spec .batch.v2alpha1.CronJobSpec o
+3 status .batch.v2alpha1.CronJobStatus o
+
+.discovery.v1alpha1.EndpointPort
+1 name string op
+2 protocol string op
+3 port int32 op
+4 appProtocol string op
+
+.discovery.v1alpha1.EndpointSlice
+1 metadata ~apis.meta.v1.ObjectMeta o
+4 addressType string
+2 endpoints .discovery.v1alpha1.Endpoint r
+3 ports .discovery.v1alpha1.EndpointPort r
+
+.discovery.v1alpha1.Endpoint
+1 addresses string r
+2 conditions .discovery.v1alpha1.EndpointConditions o
+3 hostname string op
+4 targetRef .core.v1.ObjectReference op
+5 topology string mo
+6 nodeName string op
+
+.batch.v2alpha1.CronJobSpec
+1 schedule string
+2 startingDeadlineSeconds int64 op
+3 concurrencyPolicy string o
+4 suspend bool op
+5 jobTemplate .batch.v2alpha1.JobTemplateSpec
+6 successfulJobsHistoryLimit int32 op
+7 failedJobsHistoryLimit int32 op
+
+.auditregistration.v1alpha1.AuditSinkSpec
+1 policy .auditregistration.v1alpha1.Policy
+2 webhook .auditregistration.v1alpha1.Webhook
+
+.auditregistration.v1alpha1.Policy
+1 level string
+2 stages string r
+
+.auditregistration.v1alpha1.Webhook
+1 throttle .auditregistration.v1alpha1.WebhookThrottleConfig op
+2 clientConfig .auditregistration.v1alpha1.WebhookClientConfig
+
+.auditregistration.v1alpha1.WebhookThrottleConfig
+1 qps int64 op
+2 burst int64 op
+
+.auditregistration.v1alpha1.AuditSink
+1 metadata ~apis.meta.v1.ObjectMeta o
+2 spec .auditregistration.v1alpha1.AuditSinkSpec o
+
+.auditregistration.v1alpha1.AuditSinkList
+1 metadata ~apis.meta.v1.ListMeta o
+2 items .auditregistration.v1alpha1.AuditSink r
+
+.auditregistration.v1alpha1.WebhookClientConfig
+1 url string op
+2 service .auditregistration.v1alpha1.ServiceReference op
+3 caBundle bytes o
+
+.settings.v1alpha1.PodPreset
+1 metadata ~apis.meta.v1.ObjectMeta o
+2 spec .settings.v1alpha1.PodPresetSpec o
+
+.settings.v1alpha1.PodPresetList
+1 metadata ~apis.meta.v1.ListMeta o
+2 items .settings.v1alpha1.PodPreset r
+
+.auditregistration.v1alpha1.ServiceReference
+1 namespace string
+2 name string
+3 path string op
+4 port int32 op
+
+.settings.v1alpha1.PodPresetSpec
+1 selector ~apis.meta.v1.LabelSelector o
+2 env .core.v1.EnvVar ro
+3 envFrom .core.v1.EnvFromSource ro
+4 volumes .core.v1.Volume ro
+5 volumeMounts .core.v1.VolumeMount ro`;

@@ -112,6 +112,20 @@ describe('decoding a value with unknown content', () => {
     });
   });
 
+  test.each([
+    ['policy/v1beta1', 'PodSecurityPolicy', [0x08, 1], { privileged: true }],
+    ['batch/v2alpha1', 'CronJob', [0x0a, 1, 65], { schedule: 'A' }],
+    ['resource.k8s.io/v1alpha2', 'ResourceClaim', [0x0a, 1, 65], { resourceClassName: 'A' }],
+    ['settings.k8s.io/v1alpha1', 'PodPreset', [0x12, 3, 0x0a, 1, 65], { env: [{ name: 'A' }] }],
+  ])('decodes %s %s, which Kubernetes has removed', (apiVersion, kind, bytes, spec) => {
+    const type = new ProtobufWriter().text(1, apiVersion).text(2, kind).take();
+    const value = new ProtobufWriter()
+      .bytes(1, type)
+      .bytes(2, Buffer.from([0x12, bytes.length, ...bytes]))
+      .take();
+    expect(decodeObject(Buffer.concat([Buffer.from('k8s\0'), value]))).toMatchObject({ object: { spec }, unknown: [] });
+  });
+
   testAll('handles an object with more fields than JavaScript allows arguments in one call', () => {
     const kind = new ProtobufWriter().text(1, 'v1').text(2, 'Gadget').take();
     const gadget = new ProtobufWriter();
