@@ -14,6 +14,7 @@ import {
   isFileNotFoundError,
   fileTypeOf,
   maxConfigurationFiles,
+  pathsOfContainer,
   walkConfigurationFiles,
 } from '../control-plane/configuration-files.ts';
 import type { HostNode, HostFilesystem } from '../host/fs/root.ts';
@@ -61,10 +62,18 @@ export async function* collectRecoveryBundleFiles({
   const omitted: { path: string; why: string }[] = [];
   let totalBytes = 0;
   const describe = await createPathMetadataReader(root);
-  const pods = ((await readManifests(root))?.pods ?? []).map(({ file }) => posix.parse(file).name);
-  const units = await collectControlPlaneUnits({ root, node }, pods);
+  const pods = (await readManifests(root))?.pods ?? [];
+  const units = await collectControlPlaneUnits(
+    { root, node },
+    pods.map(({ file }) => posix.parse(file).name),
+  );
   const ofUnits = units.flatMap(({ unit, reads }) => [...unit.files, ...reads]);
-  for (const path of await pathsOf({ root, node }, ofUnits, (at, why) => omitted.push({ path: at, why }))) {
+  const ruleFolders = units.flatMap((each) => each.ruleFolders);
+  for (const container of pods.flatMap(({ pod }) => containersOf(pod, node)))
+    ruleFolders.push(...(await pathsOfContainer(container, root)).folders);
+  for (const path of await pathsOf({ root, node }, { ofUnits, ruleFolders }, (at, why) =>
+    omitted.push({ path: at, why }),
+  )) {
     signal.throwIfAborted();
     try {
       const entry = await describe(path);
@@ -86,6 +95,7 @@ export async function* collectRecoveryBundleFiles({
   const parents = withParentFolders([
     ...collected.map(({ path }) => posix.dirname(path)),
     ...units.flatMap((each) => each.folders),
+    ...ruleFolders,
   ]);
   const described = await Promise.all(parents.map((path) => describe(path).catch(() => [])));
   const contents = {
@@ -102,13 +112,13 @@ export async function* collectRecoveryBundleFiles({
 
 async function pathsOf(
   { root, node }: HostNode,
-  ofUnits: readonly string[],
+  { ofUnits, ruleFolders }: { readonly ofUnits: readonly string[]; readonly ruleFolders: readonly string[] },
   onOmitted: (path: string, why: string) => void,
 ): Promise<readonly string[]> {
   const found = new Set<string>();
   const manifests = await readManifests(root);
   const manifestFolder = manifests === undefined ? [] : [manifests.folder];
-  for (const folder of [...folders, ...manifestFolder])
+  for (const folder of [...folders, ...manifestFolder, ...ruleFolders])
     await walkConfigurationFiles(root, folder, { found, onOmitted, depth: 0 });
   for (const file of [
     ...files,

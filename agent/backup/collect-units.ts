@@ -1,7 +1,7 @@
 /** Finds the parts of the control plane that run as systemd units, and the files that they read. */
 import { posix } from 'node:path';
 import type { BundledSystemdUnit } from '../../core/bundle/contents.ts';
-import { listAdmissionConfigFiles, filePathsInFlagValue } from '../../core/bundle/other-files.ts';
+import { listAdmissionConfigPaths, filePathsInFlagValue } from '../../core/bundle/other-files.ts';
 import { systemdNoStartDropIn } from '../../core/operation/workload.ts';
 import { findFlags } from '../config-files/flags.ts';
 import type { HostNode, HostFilesystem } from '../host/fs/root.ts';
@@ -15,6 +15,8 @@ export interface CollectedSystemdUnit {
    * The files that the unit's options refer to, and the certificates and keys next to those files. Some may not exist.
    */
   readonly reads: readonly string[];
+  /** The folders of admission rules that the unit reads. */
+  readonly ruleFolders: readonly string[];
   /** The folders that must exist when the unit starts. */
   readonly folders: readonly string[];
 }
@@ -72,21 +74,28 @@ async function readUnit(component: string, name: string, host: HostNode): Promis
   const logs = paths((flag) => /log-(?:file|path)$/.test(flag)).map((path) => posix.dirname(path));
   const folders = [service.workingDirectory, ...paths((flag) => /^(?:data|wal|log|cert)-dir$/.test(flag)), ...logs];
   const named = Object.entries(flags).flatMap(([flag, value]) => filePathsInFlagValue(flag, value));
-  return [{ unit, reads: await withRelatives(named, root), folders }];
+  return [{ unit, ...(await withRelatives(named, root)), folders }];
 }
 
 /**
  * Adds the files that the `named` files refer to. Also adds the keys in the same folders, because no flag names the key
  * of etcd's CA.
  */
-async function withRelatives(named: readonly string[], root: HostFilesystem): Promise<readonly string[]> {
+async function withRelatives(
+  named: readonly string[],
+  root: HostFilesystem,
+): Promise<{ readonly reads: string[]; readonly ruleFolders: string[] }> {
   const textOf = (path: string) => root.readTextIfThere(path).catch(() => undefined);
-  const all = [...named, ...(await Promise.all(named.map((path) => listAdmissionConfigFiles(path, textOf)))).flat()];
+  const referenced = await Promise.all(named.map((path) => listAdmissionConfigPaths(path, textOf)));
+  const all = [...named, ...referenced.flatMap(({ files }) => files)];
   const isPem = (path: string) => /\.(?:pem|crt|key)$/.test(path);
   const isOwn = (folder: string) => !/^\/etc\/(?:ssl|pki\/tls)\/(?:certs|private)$|^\/var\/lib\/kubelet\//.test(folder);
   const folders = [...new Set(all.filter(isPem).map((path) => posix.dirname(path)))].filter(isOwn);
   const beside = folders.map(async (folder) =>
     ((await root.namesIn(folder).catch(() => undefined)) ?? []).filter(isPem).map((name) => posix.join(folder, name)),
   );
-  return [...all, ...(await Promise.all(beside)).flat()];
+  return {
+    reads: [...all, ...(await Promise.all(beside)).flat()],
+    ruleFolders: referenced.flatMap((each) => each.folders),
+  };
 }

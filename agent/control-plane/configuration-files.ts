@@ -1,7 +1,7 @@
 /** Finds the files that a static pod reads, for the recovery bundle and for the remembered working versions. */
 import { stat } from 'node:fs/promises';
 import { posix } from 'node:path';
-import { listAdmissionConfigFiles, filePathsInFlagValue, isConfigurationMount } from '../../core/bundle/other-files.ts';
+import { listAdmissionConfigPaths, filePathsInFlagValue, isConfigurationMount } from '../../core/bundle/other-files.ts';
 import { Failure, messageOf, systemErrorCode } from '../../core/failure.ts';
 import { parseFlagsToMap } from '../config-files/flags.ts';
 import type { PodContainer } from '../config-files/static-manifest.ts';
@@ -21,15 +21,18 @@ export async function listContainerConfigFiles(
 ): Promise<string[]> {
   const found = new Set<string>();
   const mounts = container.mounted.filter(isConfigurationMount);
-  for (const path of [...mounts, ...(await filesOfContainer(container, root))])
+  for (const path of [...mounts, ...(await pathsOfContainer(container, root)).files])
     if ((await fileTypeOf(root, path)) === 'file') found.add(path);
     else if (withFolders && mounts.includes(path))
       await walkConfigurationFiles(root, path, { found, onOmitted, depth: 0 });
   return [...found];
 }
 
-/** The host files referenced by a container's flags or by its admission configuration. */
-async function filesOfContainer({ argv, hostPath }: PodContainer, root: HostFilesystem): Promise<string[]> {
+/** The host files and folders referenced by a container's flags or by its admission configuration. */
+export async function pathsOfContainer(
+  { argv, hostPath }: PodContainer,
+  root: HostFilesystem,
+): Promise<{ readonly files: string[]; readonly folders: string[] }> {
   const flags = parseFlagsToMap(argv[0]?.startsWith('-') === true ? argv : argv.slice(1));
   const named = [...flags].flatMap(([flag, value]) => filePathsInFlagValue(flag, value));
   const admission = flags.get('admission-control-config-file');
@@ -38,8 +41,9 @@ async function filesOfContainer({ argv, hostPath }: PodContainer, root: HostFile
     // An unreadable file is reported when it is collected.
     return path === undefined ? undefined : await root.readTextIfThere(path).catch(() => undefined);
   };
-  const indirect = admission === undefined ? [] : await listAdmissionConfigFiles(admission, textOf);
-  return [...named, ...indirect].flatMap((inside) => hostPath(inside) ?? []);
+  const { files = [], folders = [] } = admission === undefined ? {} : await listAdmissionConfigPaths(admission, textOf);
+  const onHost = (inside: string) => hostPath(inside) ?? [];
+  return { files: [...named, ...files].flatMap(onHost), folders: folders.flatMap(onHost) };
 }
 
 export async function walkConfigurationFiles(

@@ -2,16 +2,22 @@
 import { posix } from 'node:path';
 
 /**
- * The files that an AdmissionConfiguration refers to, directly or indirectly.
+ * The files that an AdmissionConfiguration refers to, directly or indirectly, and its folders of admission rules. The
+ * API server doesn't start without such a folder, even an empty one.
  * @param textOf reads a file by its path in the API server's container.
  */
-export async function listAdmissionConfigFiles(
+export async function listAdmissionConfigPaths(
   configuration: string,
   textOf: (path: string) => Promise<string | undefined>,
-): Promise<string[]> {
+): Promise<{ readonly files: string[]; readonly folders: string[] }> {
   const found = new Set([configuration]);
-  for (const file of found) for (const path of filePathsInConfig((await textOf(file)) ?? '', file)) found.add(path);
-  return [...found].slice(1);
+  const folders: string[] = [];
+  for (const file of found) {
+    const text = (await textOf(file)) ?? '';
+    for (const path of filePathsInConfig(text, file)) found.add(path);
+    folders.push(...pathsInFields('staticManifestsDir', text, file));
+  }
+  return { files: [...found].slice(1), folders };
 }
 
 /**
@@ -33,7 +39,11 @@ const fileFields =
  * folder.
  */
 export function filePathsInConfig(text: string, file: string): string[] {
-  const field = new RegExp(`(?:^|[\\s{,"])(?:${fileFields})"?:[ \\t]*["']?([^\\s"',}]+)`, 'g');
+  return pathsInFields(fileFields, text, file);
+}
+
+function pathsInFields(names: string, text: string, file: string): string[] {
+  const field = new RegExp(`(?:^|[\\s{,"])(?:${names})"?:[ \\t]*["']?([^\\s"',}]+)`, 'g');
   return [...text.replace(/^\s*#.*$/gm, '').matchAll(field)].map(([, path = '']) =>
     posix.resolve(posix.dirname(file), path),
   );

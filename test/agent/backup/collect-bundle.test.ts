@@ -72,6 +72,23 @@ test("collects exactly the control plane's files, following flags and symlinks",
   expect(contents.files).toHaveLength(found.length - 1);
 });
 
+test('collects the folders of admission rules, even an empty one', async () => {
+  const found = await collect({
+    ...node,
+    '/etc/kubernetes/manifests/kube-apiserver.yaml': apiServer.replace(
+      'encryption-provider-config',
+      'admission-control-config-file',
+    ),
+    '/srv/enc/config.yaml': 'plugins:\n- configuration: {staticManifestsDir: /enc/policies/}\n- path: hooks.yaml',
+    '/srv/enc/hooks.yaml': 'staticManifestsDir: "/enc/hooks"',
+    '/srv/enc/policies/deny.yaml': 'kind: ValidatingAdmissionPolicy',
+    '/srv/enc/hooks/dangling': '-> /not/there',
+  });
+  expect(found.map(({ path }) => path)).toContain('/srv/enc/policies/deny.yaml');
+  const contents = JSON.parse(found.at(-1)?.bytes.toString() ?? '') as { folders: { path: string }[] };
+  expect(contents.folders.map(({ path }) => path)).toContain('/srv/enc/hooks');
+});
+
 test("finds the kubelet's configuration through its flags", async () => {
   const flags = 'KUBELET_EXTRA_ARGS=--config=/opt/kubelet.yaml --config-dir=/opt/kubelet.d';
   const parts = ['/opt/kubelet.d/10-a.conf', '/opt/kubelet.d/site/20-b.conf', '/opt/kubelet.yaml'];

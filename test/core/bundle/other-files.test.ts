@@ -1,7 +1,7 @@
 import { expect, test } from '@jest/globals';
 import { missingFromBundle } from '../../../core/bundle/lacks.ts';
 import {
-  listAdmissionConfigFiles,
+  listAdmissionConfigPaths,
   filePathsInFlagValue,
   isConfigurationMount,
 } from '../../../core/bundle/other-files.ts';
@@ -13,8 +13,8 @@ test('collects the files that an AdmissionConfiguration refers to', async () => 
     ['/etc/adm/images.yaml', '{"imagePolicy": {"kubeConfigFile": "/etc/hook.conf"}}'],
     ['/etc/hook.conf', 'client-key: hook.key\nclient-certificate-data: QUJD\npath: /etc/adm/all.yaml'],
   ]);
-  const found = await listAdmissionConfigFiles('/etc/adm/all.yaml', (path) => Promise.resolve(texts.get(path)));
-  expect(found).toEqual(['/etc/adm/images.yaml', '/etc/hook.conf', '/etc/hook.key']);
+  const found = await listAdmissionConfigPaths('/etc/adm/all.yaml', (path) => Promise.resolve(texts.get(path)));
+  expect(found.files).toEqual(['/etc/adm/images.yaml', '/etc/hook.conf', '/etc/hook.key']);
 });
 
 test('treats a mounted haproxy.cfg as configuration, but not mounts of data or system files', () => {
