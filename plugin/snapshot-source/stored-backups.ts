@@ -7,8 +7,8 @@ import type { StoreDefinition } from '../../core/store/definition.ts';
 import { fetchBackupStates } from '../cluster/backup-states.ts';
 import type { KnownSnapshot } from '../cluster/survivors/newer-snapshot.ts';
 import type { Catalog, ClusterSelector } from '../stores/catalog/catalog.ts';
-import { mayContinue } from '../stores/catalog/doubts.ts';
-import { createLatestFoundPredicate, isFromCopy, latestSnapshotOf } from '../stores/catalog/latest.ts';
+import { possibleSuccessors } from '../stores/catalog/doubts.ts';
+import { createLatestFoundPredicate, isFromCopy, whyNotCounted, latestSnapshotOf } from '../stores/catalog/latest.ts';
 import { readCatalog, withHistory } from '../stores/catalog/stored-snapshot.ts';
 import { createSignatureChecker, type SignatureChecker } from '../stores/catalog/trust.ts';
 import { loadKnownStores } from '../stores/known-stores.ts';
@@ -115,10 +115,11 @@ export function newestBackupsIn(
   } catch (thrown) {
     if (!(thrown instanceof Failure) || thrown.reason !== 'no-verified-snapshot') throw thrown;
   }
-  const unknown = catalog.entries
-    .flatMap(({ entry }) => (entry.kind === 'snapshot' ? entry : []))
-    .filter(({ manifest }) => isFromCopy(manifest, wanted.cluster, wanted.trust))
-    .filter(({ manifest }) => mayContinue(manifest, head?.manifest, wanted.cluster));
+  const { cluster, trust } = wanted;
+  const backups = catalog.entries.flatMap(({ entry }) => (entry.kind === 'snapshot' ? entry : []));
+  const own = backups.filter(({ manifest }) => whyNotCounted(manifest, cluster, trust) === undefined);
+  const copies = backups.filter(({ manifest }) => isFromCopy(manifest, cluster, trust));
+  const unknown = possibleSuccessors(copies, { head: head?.manifest, own, cluster });
   return [...(head === undefined ? [] : [head]), ...findHeads(unknown)];
 }
 

@@ -77,7 +77,7 @@ export function doubtAbout(
   const less = links[0]?.manifest.holdsLess;
   const larger = own.find(({ name }) => name === less?.than);
   if (larger !== undefined) return { why: `it holds far less than ${larger.name}: ${less?.why}`, other: larger };
-  const newer = copies.find(({ manifest }) => mayContinue(manifest, head, cluster));
+  const newer = possibleSuccessors(copies, { head, own, cluster })[0];
   if (newer !== undefined)
     return { why: `${newer.name} is newer, but the agents that answer did not write it`, other: newer };
   const { operation, revision = Infinity } = history?.timeline ?? {};
@@ -90,15 +90,33 @@ export function doubtAbout(
 }
 
 /**
+ * The backups outside the known history that may be later ones of this cluster. A head that was taken without a quorum
+ * may be far behind, but it doesn't reopen what the last confirmed backups have settled. The agents' verdict looks no
+ * further back either.
+ */
+export function possibleSuccessors<Entry extends Backup>(
+  copies: readonly Entry[],
+  known: {
+    readonly head: SnapshotManifest | undefined;
+    readonly own: readonly Backup[];
+    readonly cluster: ClusterSelector;
+  },
+): Entry[] {
+  const { head, own, cluster } = known;
+  const confirmed =
+    head === undefined || isQuorumConfirmed(head)
+      ? []
+      : findHeads(own.filter(({ manifest }) => isQuorumConfirmed(manifest)));
+  const ours = [head, ...confirmed.map(({ manifest }) => manifest)];
+  return copies.filter(({ manifest }) => ours.every((each) => mayContinue(manifest, each, cluster)));
+}
+
+/**
  * Whether a backup outside the known history may be a later one of this cluster after all. Its node may be down, while
  * the others have missed the backup. Or the machines were reverted to an earlier state. A clone looks the same.
  * @param head the last backup in the known history, if there is one.
  */
-export function mayContinue(
-  other: SnapshotManifest,
-  head: SnapshotManifest | undefined,
-  cluster: ClusterSelector,
-): boolean {
+function mayContinue(other: SnapshotManifest, head: SnapshotManifest | undefined, cluster: ClusterSelector): boolean {
   if (other.lineage === undefined || other.cluster.name !== (head?.cluster ?? cluster)?.name) return false;
   if (head?.lineage !== undefined && descendsFrom(other.lineage, head.lineage)) return true;
   if (cluster?.silent?.includes(other.node) !== true) return false;

@@ -245,7 +245,8 @@ export function isFromCopy(manifest: SnapshotManifest, cluster: ClusterSelector,
   );
 }
 
-function whyNotCounted(
+/** Why a backup with the cluster's identity can't be its `latest`. */
+export function whyNotCounted(
   manifest: SnapshotManifest,
   cluster: ClusterSelector,
   trust: SignatureChecker,

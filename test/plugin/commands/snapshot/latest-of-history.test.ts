@@ -164,6 +164,20 @@ test('a survivor that has missed the last backups does not pass its own off as t
   expect(forRecover([known, missed, stale], { silent: [] })).toEqual(['stale']);
 });
 
+test("losing the quorum doesn't make a rehearsal's old backup a candidate again", async () => {
+  const cluster = new WritingCluster();
+  const rehearsed = cluster.clone().backUp('rehearsed', 0, { revision: 1e9, node: 'cp2' });
+  const confirmed = cluster.backUp('confirmed', 24, { revision: 50 });
+  const missed = cluster.clone().backUp('missed', 25, { revision: 70, node: 'cp2', clockHours: -720 });
+  const alone = cluster.backUp('alone', 48, { revision: 55, confirmed: { unconfirmed: 'no leader' } });
+  const [backups, silent] = [[rehearsed, confirmed, alone], ['cp2']];
+  expect(await latest(backups, cluster.history, { silent })).toEqual(['alone']);
+  expect(await latest([...backups, missed], cluster.history, { silent })).toEqual([
+    'which-latest',
+    containing('missed is newer'),
+  ]);
+});
+
 test('a snapshot that the plugin has saved after a restore is not undone by it', async () => {
   const saved = new WritingCluster().backUp('saved', 5, { revision: 70, lineage: undefined, schedule: undefined });
   const restoredAt = (at: string) => ({ ...new WritingCluster().history, timeline: { number: 2, revision: 50, at } });
