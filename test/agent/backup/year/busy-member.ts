@@ -7,7 +7,7 @@ import { manifestPath, serializeManifest, type SnapshotManifest } from '../../..
 import { formatBackupFileName } from '../../../../core/snapshot/store-names.ts';
 import { manifestOf } from '../stored-backups.ts';
 import type { CountingBucket } from './counting-bucket.ts';
-import { minuteMs } from './simulated-time.ts';
+import { minuteMs, startMs } from './simulated-time.ts';
 
 /** Every backup contains this text. */
 export const secret = 'the password of the database';
@@ -115,10 +115,12 @@ export const firstData = new EtcdData({ id: 'prod', uid: 'uid-1', etcdClusterId:
 const file = fileOf(firstData.at(0));
 const sha256 = hash('sha256', file);
 const earlierWriter = '0123456789ab';
+/** Leaves two numbers for every five minutes of the simulation: a full backup's, and an increment's. */
+const numberAt = (timeMs: number) => 2 * Math.floor((timeMs - startMs) / 300_000);
 
 /** The writer of the backups that `putBackup` stores, with the number of its last backup until that time. */
 export function writersUntil(timeMs: number): Record<string, number> {
-  return { [earlierWriter]: revisionAt(timeMs) + 1 };
+  return { [earlierWriter]: numberAt(timeMs) + 1 };
 }
 
 /** Stores the backup that schedule `main` would have taken at that time, without running an agent. */
@@ -133,7 +135,7 @@ export function putBackup(
   const modifiedAt = new Date(timeMs);
   const manifest = (): SnapshotManifest => {
     const [time, revision] = [modifiedAt.toISOString(), revisionAt(timeMs)];
-    const number = revision + (previousMs === undefined ? 0 : 1);
+    const number = numberAt(timeMs) + (previousMs === undefined ? 0 : 1);
     return manifestOf(name, {
       lineage: { timeline: 1, writer: earlierWriter, number, position: number, ancestors: { [earlierWriter]: number } },
       sha256,

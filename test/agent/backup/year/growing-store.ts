@@ -5,13 +5,31 @@ import type { BackupService } from '../../../../agent/backup/backups.ts';
 import type { SnapshotOwner } from '../../../../core/retention/own.ts';
 import type { RetentionRules } from '../../../../core/retention/rules.ts';
 import { emptyHistory } from '../../../../core/snapshot/lineage.ts';
+import type { Store, StoredFile } from '../../../../core/store/store.ts';
 import { firstData, putBackup, writersUntil } from './busy-member.ts';
 import { CountingBucket } from './counting-bucket.ts';
 import { newCredentials, newDirectory, ScheduledAgents } from './scheduled-agents.ts';
 import { dayMs, hourMs, minuteMs, SimulatedTime } from './simulated-time.ts';
 
 const incrementMs = 5 * minuteMs;
-let processes = 0;
+let stores = 0;
+
+/**
+ * Real agents don't share their cache of manifests. Its keys include each file's time, so every process sees the times
+ * shifted by a few milliseconds. Different URLs would make the agents record the last backups of many stores.
+ */
+function withOwnCache(store: Store, shiftMs: number): Store {
+  const shifted = (file: StoredFile) => ({ ...file, modifiedAt: new Date(file.modifiedAt.getTime() + shiftMs) });
+  async function* allShifted(files: AsyncIterable<StoredFile> | undefined): AsyncGenerator<StoredFile> {
+    for await (const file of files ?? []) yield shifted(file);
+  }
+  return {
+    ...store,
+    list: (...args) => allShifted(store.list(...args)),
+    listRange: (...args) => allShifted(store.listRange?.(...args)),
+    stat: async (...args) => shifted(await store.stat(...args)),
+  };
+}
 
 export class GrowingStore implements AsyncDisposable {
   readonly #time = new SimulatedTime();
@@ -22,14 +40,15 @@ export class GrowingStore implements AsyncDisposable {
   readonly #cluster: ScheduledAgents;
   /** Has the backups of the skipped times. */
   #history = emptyHistory;
+  #starts = 0;
 
   constructor(keep: RetentionRules) {
     const made = { version: 1, by: 'test', at: new Date().toISOString() };
+    const url = `memory://${(stores += 1)}`;
     const around = {
       time: this.#time,
       directory: this.#directory,
-      // Real agents don't share their cache of manifests.
-      connect: () => this.bucket.open(`memory://${(processes += 1)}`),
+      connect: () => withOwnCache(this.bucket.open(url), (this.#starts += 1)),
       say: (line: string) => this.log.push(line),
     };
     this.#cluster = new ScheduledAgents(around, {
