@@ -23,6 +23,8 @@ export interface SalvageScanResult {
   readonly trees: readonly DatabaseAtCommit[];
   /** IDs in `ChangeTable`, one for each revision and sub-revision. */
   readonly changes: DiskBackedNumberList;
+  /** The changes of unproven copies that are newer than all of `changes`. A restore may have undone them. */
+  readonly ahead: DiskBackedNumberList;
   readonly donors: readonly FallbackCopyUsage[];
 }
 
@@ -50,6 +52,7 @@ export async function scanSalvageSources(options: {
   const trees = [...(own?.trees ?? [])];
   let changes = merged(records, addedSince(0, records));
   const donors: FallbackCopyUsage[] = [];
+  const ahead = records.newList();
   for (const [at, source] of options.donors.slice(0, maxFallbackCopies).entries()) {
     const first = records.count;
     const donor = await readDatabase(source, { records, bit: 4 ** (at + 1), onBytes });
@@ -63,9 +66,8 @@ export async function scanSalvageSources(options: {
     const isGuess = use === 'unproven';
     const last = isGuess && changes.last !== undefined ? records.mainOf(changes.last) : Infinity;
     for (const id of offered) {
-      if (records.mainOf(id) > last) break;
       if (isGuess) update(records, id, ({ flags }) => ({ flags: flags & doubts, trees: 0 }));
-      changes.push(id);
+      (records.mainOf(id) > last ? ahead : changes).push(id);
     }
     changes = merged(records, changes);
   }
@@ -79,7 +81,7 @@ export async function scanSalvageSources(options: {
     if (isContinued || records.get(id).sub < (cuts.get(main) ?? 0))
       update(records, id, ({ flags }) => ({ flags: flags & ~changeFlag.endsRevision }));
   }
-  return { own, trees, changes, donors };
+  return { own, trees, changes, ahead, donors };
 }
 
 function addedSince(first: number, records: ChangeTable): DiskBackedNumberList {
@@ -132,5 +134,12 @@ function useOf(
   if (different > 2 || different > same) return 'other-history';
   const newest = offered.findLast((id) => records.get(id).version > 0);
   if (newest !== undefined && log.timesPut(records.get(newest).hash) > 0) return 'proven';
-  return same > 0 || (changes.length === 0 && !log.isFromCreation) ? 'unproven' : 'other-history';
+  if (same > 0) return 'unproven';
+  // Having nothing in common shows another history only if there was something to compare.
+  const revision = newest === undefined ? 0 : records.mainOf(newest);
+  const isComparable = (id: number) => records.mainOf(id) <= revision && records.get(id).trees !== 0;
+  if (changes.findLast(isComparable) !== undefined) return 'other-history';
+  if (!log.isFromCreation) return 'unproven';
+  const isLogged = (id: number) => log.timesPut(records.get(id).hash) > 0;
+  return log.damagedPlaces > 0 && offered.findLast(isLogged) !== undefined ? 'unproven' : 'other-history';
 }

@@ -70,6 +70,7 @@ function verdictOn(key: number, replay: WalReplayer): KeyRecoveryStatus | undefi
   const change = state.live(key);
   if (change === undefined) return replay.isDoubted(key) ? 'lost' : undefined;
   if (change.flags & changeFlag.broken) return 'lost';
+  if (change.flags & changeFlag.revived) return 'possibly-deleted';
   if (!state.isCurrent(change)) return change.trees === 0 ? 'possibly-deleted' : 'possibly-stale';
   return replay.isDoubted(key) || change.flags & changeFlag.suspect ? 'possibly-stale' : 'exact';
 }

@@ -48,6 +48,13 @@ export class SalvagedKeyspace {
     this.#attached.set(lease, this.#attachments.length - 2);
   }
 
+  /** Adds a change whose own revision is unknown or taken. A new revision would claim data newer than etcd had. */
+  addToLastRevision(change: MvccChangeRecord): void {
+    const [main, last] = [this.revision, this.#lastChange()];
+    const sub = last?.main === main ? last.sub + 1 : 0;
+    this.push(this.records.add({ ...change, main, sub, create: Math.min(change.create, main), trees: 0 }));
+  }
+
   /** Undoes the changes after the first `length`. */
   truncate(length: number, revision: number): void {
     while (this.history.length > length)
@@ -88,7 +95,7 @@ export class SalvagedKeyspace {
     if (this.isCurrent(change)) return false;
     return this.#trees.some(
       ({ bit, compacted, gaps }) =>
-        (trees & bit) === 0 && main <= compacted && compacted <= this.revision && !isInGap(main, gaps),
+        (trees & bit) === 0 && main <= compacted && compacted <= this.revision && !hasGapBetween(main, main, gaps),
     );
   }
 
@@ -141,12 +148,12 @@ export class SalvagedKeyspace {
 }
 
 /** Uses binary search, because the gaps are sorted and a large database may have a great many. */
-function isInGap(main: number, gaps: readonly UnreadableKeyRange[]): boolean {
+export function hasGapBetween(first: number, last: number, gaps: readonly UnreadableKeyRange[]): boolean {
   let [low, high] = [0, gaps.length];
   while (low < high) {
     const middle = (low + high) >>> 1;
-    if ((gaps[middle]?.below?.main ?? Infinity) < main) low = middle + 1;
+    if ((gaps[middle]?.below?.main ?? Infinity) < first) low = middle + 1;
     else high = middle;
   }
-  return low < gaps.length && (gaps[low]?.from?.main ?? 0) <= main;
+  return low < gaps.length && (gaps[low]?.from?.main ?? 0) <= last;
 }

@@ -33,6 +33,8 @@ export const changeFlag = {
   suspect: 2,
   /** The value was certainly altered. */
   broken: 4,
+  /** No tree shows that the key still exists. */
+  revived: 8,
 } as const;
 
 /** Identifies a put by its key and value, or a deletion by its key. */

@@ -1,7 +1,7 @@
 /** Replays the log and checks it against the changes found in the databases. See DESIGN.md. */
 import { readFields, tryDecodeProtobuf } from '../protobuf.ts';
 import type { LogEntry } from '../wal/entries.ts';
-import { listPossibleWrites, type RaftRequest } from '../wal/request.ts';
+import { listPossibleWrites, type DeleteRangeRequest, type PutRequest, type RaftRequest } from '../wal/request.ts';
 import { RequestApplier, type ValueLocator } from './apply.ts';
 import type { SalvageScanResult } from './evidence.ts';
 import { SalvagedKeyspace } from './keyspace.ts';
@@ -12,6 +12,8 @@ import { decodeLogEntryRequest, type WalInspection } from './inspect-log.ts';
 /** Damage affects isolated records, so this many mismatches in a row mean that the replay itself has gone wrong. */
 const mostDisputes = 8;
 const mostUnexplained = 1000;
+
+type StoredChanges = Pick<SalvageScanResult, 'trees' | 'changes'>;
 
 export class WalReplayer {
   readonly state: SalvagedKeyspace;
@@ -31,7 +33,7 @@ export class WalReplayer {
   changesPermissions = false;
   readonly #applier: RequestApplier;
   readonly #records: ChangeTable;
-  readonly #evidence: SalvageScanResult;
+  readonly #evidence: StoredChanges;
   readonly #log: WalInspection;
   /** The trees whose consistent index the replay hasn't reached yet, nearest first. */
   readonly #ahead: DatabaseAtCommit[];
@@ -49,7 +51,7 @@ export class WalReplayer {
   /** The most recent requests, collected while `#isInStep` is false. */
   #unexplained: RaftRequest[] = [];
 
-  constructor(records: ChangeTable, evidence: SalvageScanResult, log: WalInspection) {
+  constructor(records: ChangeTable, evidence: StoredChanges, log: WalInspection) {
     this.state = new SalvagedKeyspace(records, evidence.trees);
     this.#applier = new RequestApplier(this.state);
     [this.#records, this.#evidence, this.#log] = [records, evidence, log];
@@ -57,8 +59,11 @@ export class WalReplayer {
     this.#isInStep = this.#applier.knowsLeases = log.isFromCreation;
   }
 
-  /** @param isCertain false if the cluster may not have committed the entry. */
-  async take(entry: LogEntry, locate: ValueLocator, isCertain: boolean): Promise<void> {
+  /**
+   * @param isCertain false if the cluster may not have committed the entry.
+   * @returns the puts and deletes that ran.
+   */
+  async take(entry: LogEntry, locate: ValueLocator, isCertain: boolean): Promise<(PutRequest | DeleteRangeRequest)[]> {
     await this.#pass(entry.index - 1);
     const request = decodeLogEntryRequest(entry);
     this.#index = entry.index;
@@ -68,8 +73,15 @@ export class WalReplayer {
       this.changesPermissions ||= request.kind === 'permissions' || request.kind === 'authentication';
       this.#isShaky ||= !isCertain;
     }
-    if (this.#isInStep) await this.#apply(request, locate);
-    else this.#search(request);
+    if (!this.#isInStep) {
+      this.#search(request);
+      return [];
+    }
+    const { length } = this.state.history;
+    const wasAtStake = request.kind === 'revoke' ? this.#applier.keysAtStake(request) : [];
+    const writes = await this.#applier.apply(request, locate);
+    if (!this.hasLostEntries) this.#check(request, this.state.history.slice(length), wasAtStake);
+    return writes;
   }
 
   /** Whether the key's state depends on a guess. */
@@ -94,7 +106,11 @@ export class WalReplayer {
       this.#ahead.shift();
       await this.#meet(tree);
     }
-    if (index > this.#index && !this.hasLostEntries) this.#fallOutOfStep();
+    if (index <= this.#index) return;
+    if (this.hasLostEntries) this.#applier.forgetLeases();
+    else this.#fallOutOfStep();
+    // The missing entries may have disarmed an alarm, which would otherwise refuse every later write.
+    if (this.#ahead.length === 0) this.state.alarms.clear();
   }
 
   /** Synchronizes the replay with a tree. The tree shows which revision belongs to its consistent index. */
@@ -127,15 +143,11 @@ export class WalReplayer {
       }
   }
 
-  async #apply(request: RaftRequest, locate: ValueLocator): Promise<void> {
+  /** Checks the changes that a request has made against the databases. */
+  #check(request: RaftRequest, made: readonly number[], wasAtStake: readonly number[]): void {
     const { state } = this;
     const applier = this.#applier;
-    const { length } = state.history;
-    const wasAtStake = request.kind === 'revoke' ? applier.keysAtStake(request) : [];
-    await applier.apply(request, locate);
-    if (this.hasLostEntries) return;
     const { guessed } = applier;
-    const made = state.history.slice(length);
     const keysAtStake = () => [
       ...wasAtStake,
       ...made.map((id) => this.#records.get(id).key),

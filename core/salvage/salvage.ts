@@ -11,6 +11,7 @@ import { BlockCache } from './block-cache.ts';
 import { salvageWarningsOf } from './consequences.ts';
 import { correctAlteredValues } from './correct-values.ts';
 import { scanSalvageSources } from './evidence.ts';
+import { fillGaps, type ReplayInput } from './fill-gaps.ts';
 import { inspectWal, createValueLocator } from './inspect-log.ts';
 import { assessSalvage, type SalvageAssessment } from './judge.ts';
 import { ChangeTable } from './records.ts';
@@ -96,17 +97,26 @@ async function attempt(remains: SalvageFiles, options: SalvageOptions, ignoresRo
   replay.repaired = corrected?.correctedCount ?? 0;
   const members = evidence.trees[0]?.buckets.get('members')?.size ?? 0;
   const isAlone = log.isFromCreation ? log.membershipChanges === 1 : members === 1;
-  const onEntry = phase('replaying the log');
-  for await (const entry of readEntries(folder)) {
-    const segment = entry.kind === 'entry' ? segments.get(entry.file) : undefined;
-    if (entry.kind !== 'entry' || segment === undefined) continue;
-    onEntry(entry.data.length);
-    const locate = createValueLocator(entry, records.fileOf(segment));
-    await replay.take(entry, locate, entry.isCommitted || isAlone || remains.hasNewestLog === true);
+  async function* entries(onEntry: (bytes: number) => void): AsyncGenerator<ReplayInput> {
+    for await (const entry of readEntries(folder)) {
+      const segment = entry.kind === 'entry' ? segments.get(entry.file) : undefined;
+      if (entry.kind !== 'entry' || segment === undefined) continue;
+      onEntry(entry.data.length);
+      const locate = createValueLocator(entry, records.fileOf(segment));
+      yield [entry, locate, entry.isCommitted || isAlone || remains.hasNewestLog === true];
+    }
   }
+  for await (const input of entries(phase('replaying the log'))) await replay.take(...input);
   await replay.finish();
   if (replay.isContradicted && !ignoresRoot && evidence.own?.trees[0]?.mayBeFragment === true)
     return await againWithoutRoot();
+  const isAltered = database !== undefined && (await failsChecksum(database, phase('checking the checksum')));
+  const outcome = { remains, evidence, log, replay, isAltered };
+  let assessment = assessSalvage(outcome);
+  if (!assessment.report.isExact && evidence.trees.length + evidence.changes.length > 0) {
+    await fillGaps(replay, { evidence, log, entries: entries(phase('searching the log for missing keys')) });
+    assessment = assessSalvage(outcome);
+  }
   const { state } = replay;
   if (state.history.length === 0 && (replay.hasLostEntries || !state.isWhole))
     throw new Failure({
@@ -116,8 +126,7 @@ async function attempt(remains: SalvageFiles, options: SalvageOptions, ignoresRo
       next: 'restore a backup: kubectl etcd restore --help',
     });
 
-  const isAltered = database !== undefined && (await failsChecksum(database, phase('checking the checksum')));
-  const { report, inexactKeys } = assessSalvage({ remains, evidence, log, replay, isAltered });
+  const { report, inexactKeys } = assessment;
   if (!report.isExact) report.warnings.push(...(await salvageWarningsOf(state, phase('checking owners and volumes'))));
   const trees = evidence.trees.toSorted((one, other) => other.index - one.index);
   const pageBytes = evidence.own?.pageBytes ?? 4096;

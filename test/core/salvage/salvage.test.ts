@@ -8,13 +8,16 @@ import { Page } from '../../../core/bbolt/page.ts';
 import { parseRevision } from '../../../core/database/revision.ts';
 import { readSummary } from '../../../core/database/summary.ts';
 import { inMemorySource } from '../../../core/files/source.ts';
+import { decodeLogEntryRequest } from '../../../core/salvage/inspect-log.ts';
 import { salvage } from '../../../core/salvage/salvage.ts';
 import { createIncrementalBackupStream } from '../../../core/snapshot/increment/increment.ts';
 import { mergeSnapshotAndIncrementals } from '../../../core/snapshot/increment/join.ts';
+import { readEntries } from '../../../core/wal/entries.ts';
 import { describeEach, everything, testAll } from '../../local/tier.ts';
 import { logInjuries, purged } from './injuries.ts';
+import { compareWithLessInput, readLiveObjects } from './more-input.ts';
 import { Shares } from './shares.ts';
-import { filesOf, kinds, salvaged, tryInjury } from './try-injury.ts';
+import { checkedSalvage, filesOf, kinds, salvaged, tryInjury } from './try-injury.ts';
 import { restoredContent, restoredKeyCount, seeded, work, type Worked } from './workload.ts';
 
 const scratch = mkdtempSync('/tmp/salvage-');
@@ -156,6 +159,40 @@ describeEach(['3.4', '3.5'], ['3.5'])('salvaging etcd %s', (version) => {
     const { report, snapshot } = await salvaged(worked, { database, log });
     expect(report.isExact).toBe(true);
     expect(await restoredContent(version, snapshot, scratch)).toEqual(worked.truth);
+  });
+
+  test('never recovers fewer objects from more input', async () => {
+    const live = await readLiveObjects(worked);
+    for (const injury of everything ? Array(30).keys() : [3, 4, 21])
+      expect({ injury, problems: await compareWithLessInput(worked, live, injury) }).toEqual({ injury, problems: [] });
+  }, 300_000);
+
+  test("takes a lost page's keys from the log, although they are older than the last compaction", async () => {
+    const { database = Buffer.alloc(0), log } = filesOf(worked);
+    const { kvs, revision } = worked.truth;
+    const lost = kvs.find(
+      ({ key, mod_revision: at }) => atob(key).startsWith('/registry') && Math.abs(Number(at) - revision / 2) < 10,
+    );
+    const value = Buffer.from(lost?.value ?? 'none', 'base64');
+    for (let at = database.indexOf(value); at >= 0; at = database.indexOf(value, at + 1))
+      database.fill(0, at - (at % 4096), at - (at % 4096) + 4096);
+    const files = { database, log: purged(log, log.length / 3) };
+    const { values, problems, snapshot } = await checkedSalvage(worked, files, worked.older.slice(0, 1));
+    expect([problems, values.get(atob(lost?.key ?? ''))]).toEqual([[], value.toString('base64')]);
+    expect(await restoredKeyCount(version, snapshot, scratch)).toBe(values.size);
+  });
+
+  test('goes on replaying if the entry that disarmed an alarm is lost', async () => {
+    const { log } = filesOf(worked);
+    const open = () => Promise.resolve(inMemorySource('segment', log));
+    for (const entry of await Array.fromAsync(readEntries({ name: 'wal', files: [...worked.segments.keys()], open }))) {
+      if (entry.kind !== 'entry') continue;
+      const request = decodeLogEntryRequest(entry);
+      if (request.kind === 'alarm' && !request.isRaised) log.fill(0xff, entry.offset, entry.offset + 4);
+    }
+    const { right, report } = await checkedSalvage(worked, { database: undefined, log });
+    expect(report.counts.exact).toBe(0);
+    expect(right).toBeGreaterThan(0.8 * worked.truth.kvs.length);
   });
 
   // Without --all, test every third kind of damage.

@@ -41,22 +41,31 @@ export async function salvaged(
  * the keys that have their original value.
  */
 export async function tryInjury(worked: Worked, [ofDatabase, ofLog]: Kind, injury: number) {
-  const truth = new Map(worked.truth.kvs.map(({ key, value = '', mod_revision: at }) => [atob(key), { at, value }]));
   const random = seeded(injury * 1000 + ofDatabase.length * 31 + ofLog.length);
   const files = filesOf(worked);
   databaseInjuries[ofDatabase]?.(files, random, worked);
   logInjuries[ofLog]?.(files, random, worked);
-  const { report, snapshot } = await salvaged(worked, files, [], 1024 ** 3);
+  const result = await checkedSalvage(worked, files);
+  if (ofLog === 'whole log' && !result.report.isExact) result.problems.push('a whole log should give an exact result');
+  return result;
+}
+
+/** Salvages the files, and lists the report's false claims. `values` has each key's value in base64. */
+export async function checkedSalvage(worked: Worked, files: Files, donors: readonly Buffer[] = []) {
+  const truth = new Map(worked.truth.kvs.map(({ key, value = '', mod_revision: at }) => [atob(key), { at, value }]));
+  const { report, snapshot } = await salvaged(worked, files, donors, 1024 ** 3);
   const source = inMemorySource('salvaged', snapshot);
   const pages = await checkPages(source, new AbortController().signal);
   const problems = 'damage' in pages ? [pages.damage] : [];
   const database = await Database.open(source);
   const doubted = new Set(report.keys.map(({ key }) => key));
   const exact = new Set<string>();
+  const values = new Map<string, string>();
   let right = 0;
   for await (const record of readKeys({ database, prefixes: [''] })) {
     const { key, modRevision } = record;
-    const isRight = truth.get(key)?.value === (await readValue(database, record)).toString('base64');
+    values.set(key, (await readValue(database, record)).toString('base64'));
+    const isRight = truth.get(key)?.value === values.get(key);
     if (isRight) right += 1;
     if (doubted.has(key)) continue;
     exact.add(key);
@@ -66,6 +75,5 @@ export async function tryInjury(worked: Worked, [ofDatabase, ofLog]: Kind, injur
   if (report.counts.exact !== exact.size) problems.push('the report miscounts the exact keys');
   for (const key of report.mayLackOthers ? [] : truth.keys())
     if (!exact.has(key) && !doubted.has(key)) problems.push(`${key} is missing, and the report doesn't say so`);
-  if (ofLog === 'whole log' && !report.isExact) problems.push('a whole log should give an exact result');
-  return { report, snapshot, problems, right };
+  return { report, snapshot, problems, right, values };
 }
