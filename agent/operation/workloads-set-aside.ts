@@ -1,9 +1,10 @@
 import { posix } from 'node:path';
+import { advise } from '../../core/failure.ts';
 import { isOperationIdOfKind } from '../../core/operation/kinds.ts';
 import type { NodeState, StoredOperation } from '../../core/operation/messages.ts';
 import { allSteps } from '../../core/operation/plan.ts';
 import type { Workload } from '../../core/operation/workload.ts';
-import { quotedCommand } from '../../core/shell.ts';
+import { adviceToRecord } from '../../core/protocol/failure-record.ts';
 import { pathExists } from '../host/fs/durable.ts';
 import type { HostNode } from '../host/fs/root.ts';
 import { outcomeOf } from './kept-places.ts';
@@ -25,8 +26,8 @@ export async function explainMissingEtcd(nodeState: NodeState, { store, ...parts
   const etcd = pods.find(({ component }) => component === 'etcd');
   if (etcd === undefined) return nodeState;
   const files = pods.map(({ aside }) => aside);
-  const next = `an abandoned operation moved etcd's manifest away; to put it back, on the node: ${quotedCommand`mv ${files} ${posix.dirname(etcd.file)}/`}`;
-  return { ...nodeState, noEtcd: { ...noEtcd, next } };
+  const next = advise`an abandoned operation moved etcd's manifest away; to put it back, on the node: $ mv ${files} ${posix.dirname(etcd.file)}/`;
+  return { ...nodeState, noEtcd: { ...noEtcd, ...adviceToRecord(next) } };
 }
 
 /**

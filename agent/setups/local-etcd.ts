@@ -1,7 +1,7 @@
 import { posix } from 'node:path';
 import { memberDamagedFailure } from '../../core/database/member-damaged.ts';
 import { omitUndefined } from '../../core/defined.ts';
-import { Failure, messageOf } from '../../core/failure.ts';
+import { advise, Failure, messageOf } from '../../core/failure.ts';
 import { once } from '../../core/once.ts';
 import type { EtcdProcess, MembersReply } from '../../core/protocol/messages.ts';
 import { etcdAddressQueryParam, type LogsQuery } from '../../core/protocol/paths.ts';
@@ -193,7 +193,7 @@ async function findRemoteMemberEndpoint({ root, node }: HostNode): Promise<Membe
       what: 'the external etcd does not answer',
       node,
       why: servers.map((url, index) => `${url}: ${messageOf(errors[index])}`).join('; '),
-      next: 'kubectl etcd doctor',
+      next: advise`$ kubectl etcd doctor`,
     });
   });
   const own = listed.members.flatMap(({ clientUrls }) => sortLoopbackLast(clientUrls).slice(0, 1));

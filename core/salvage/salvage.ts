@@ -1,6 +1,6 @@
 /** Builds the best possible snapshot from a damaged database, its log and older copies. Never modifies those files. */
 import { hasChecksumTrailer, SnapshotHasher } from '../database/checksum.ts';
-import { Failure } from '../failure.ts';
+import { advise, Failure } from '../failure.ts';
 import type { RandomAccessSource } from '../files/source.ts';
 import type { DatabaseStream } from '../snapshot/increment/increment.ts';
 import type { SalvagedWalSummary } from '../snapshot/manifest.ts';
@@ -123,7 +123,7 @@ async function attempt(remains: SalvageFiles, options: SalvageOptions, ignoresRo
       reason: 'nothing-to-salvage',
       what: `there is nothing to salvage in ${remains.name}`,
       why: 'no key can be read from its database or its write-ahead log',
-      next: 'restore a backup: kubectl etcd restore --help',
+      next: advise`restore a backup: $ kubectl etcd restore --help`,
     });
 
   const { report, inexactKeys } = assessment;

@@ -1,23 +1,24 @@
 /** Warnings about backups that a store's key won't open. Pure. */
+import type { Message } from '../../core/advice.ts';
 import {
   chooseEncoding,
   hasSameRecipients,
   isEncrypted,
   type EncodingDefinitions,
 } from '../../core/backup/encoding.ts';
-import { quotedCommand } from '../../core/shell.ts';
+import { advise } from '../../core/failure.ts';
 import { storesAt } from '../../core/store/same-place.ts';
 
 type Store = EncodingDefinitions['stores'][number];
 
 /** One warning for each schedule, and each other store at the same place, that doesn't use the key of `store`. */
-export function otherKeyWarnings(store: Store, { stores, schedules }: EncodingDefinitions): string[] {
+export function otherKeyWarnings(store: Store, { stores, schedules }: EncodingDefinitions): Message[] {
   const recipients = store.encryptTo ?? [];
-  const warning = (title: string, own: readonly string[], command: string) =>
+  const warning = (title: string, own: readonly string[], command: Message) =>
     hasSameRecipients(own, recipients)
       ? []
       : [
-          `warning: ${title} ${own.length === 0 ? 'does not encrypt' : `keeps its own key, ${own.join(', ')}`}, unlike store ${store.name}. To change that: ${command} ${flagsFor(recipients)}`,
+          advise`warning: ${title} ${own.length === 0 ? 'does not encrypt' : `keeps its own key, ${own.join(', ')}`}, unlike store ${store.name}. To change that: ${command} ${flagsFor(recipients)}`,
         ];
   const aliases = storesAt(store, stores).filter(({ name }) => name !== store.name);
   const usersOf = ({ name }: Store) => schedules.filter((schedule) => schedule.store === name);
@@ -25,7 +26,7 @@ export function otherKeyWarnings(store: Store, { stores, schedules }: EncodingDe
     ...aliases.flatMap((alias) => {
       const users = usersOf(alias).map(({ name }) => `schedule ${name}`);
       const title = `store ${alias.name} (the same place${users.length === 0 ? '' : `, used by ${users.join(', ')}`})`;
-      const command = quotedCommand`kubectl etcd store add ${alias.name} ${alias.url} --overwrite`;
+      const command = advise`$ kubectl etcd store add ${alias.name} ${alias.url} --overwrite`;
       return warning(title, alias.encryptTo ?? [], command);
     }),
     ...[store, ...aliases]
@@ -34,7 +35,7 @@ export function otherKeyWarnings(store: Store, { stores, schedules }: EncodingDe
         warning(
           `schedule ${schedule.name}`,
           chooseEncoding(schedule, store).encryptTo,
-          quotedCommand`kubectl etcd schedule set ${schedule.name}`,
+          advise`$ kubectl etcd schedule set ${schedule.name}`,
         ),
       ),
   ];
@@ -48,13 +49,13 @@ export function differentKeyNotes(
   schedule: EncodingDefinitions['schedules'][number],
   store: Store,
   isChosenNow: boolean,
-): string[] {
+): Message[] {
   if (!isEncrypted({}, store)) return [];
   const warnings = otherKeyWarnings(store, { stores: [], schedules: [schedule] });
   if (!isChosenNow || warnings.length === 0) return warnings;
-  const command = quotedCommand`kubectl etcd store add ${store.name} ${store.url} --overwrite`;
+  const command = advise`$ kubectl etcd store add ${store.name} ${store.url} --overwrite`;
   return [
-    `Other snapshots in store ${store.name} are still encrypted to the store's key. To change that too: ${command} ${flagsFor(schedule.encryptTo ?? [])}`,
+    advise`Other snapshots in store ${store.name} are still encrypted to the store's key. To change that too: ${command} ${flagsFor(schedule.encryptTo ?? [])}`,
   ];
 }
 

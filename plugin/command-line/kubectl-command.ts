@@ -1,5 +1,6 @@
 import { Command, type ErrorOptions, type Help } from 'commander';
-import { wrongUsageFailure } from '../../core/failure.ts';
+import type { Message } from '../../core/advice.ts';
+import { advise, wrongUsageFailure } from '../../core/failure.ts';
 import type { ExitCodeDescriptions } from './exits.ts';
 import { KubectlHelp, fullCommandName, type Examples } from './help.ts';
 
@@ -53,24 +54,24 @@ function plainly(what: string): string {
  * Commands that people type from habit (etcdctl, etcdutl, Velero), and what to run instead. These are hints rather than
  * aliases, because the arguments differ.
  */
-const habits: Readonly<Record<string, string>> = {
-  backup: 'for one backup now: kubectl etcd snapshot save; for regular ones: kubectl etcd schedule set --help',
-  save: 'kubectl etcd snapshot save',
-  'snapshot create': 'kubectl etcd snapshot save',
-  'snapshot restore': 'kubectl etcd restore SNAPSHOT',
-  endpoint: 'kubectl etcd status',
-  'endpoint status': 'kubectl etcd status -o wide',
-  'endpoint health': 'kubectl etcd status',
-  'endpoint hashkv': 'kubectl etcd check --no-writes',
-  health: 'kubectl etcd status',
-  compaction: 'kubectl etcd compact',
-  'move-leader': 'kubectl etcd member move-leader NODE',
-  'schedule create': 'kubectl etcd schedule set NAME --every 2h',
-  'schedule add': 'kubectl etcd schedule set NAME --every 2h',
+const habits: Readonly<Record<string, Message>> = {
+  backup: advise`for one backup now: $ kubectl etcd snapshot save; for regular ones: $ kubectl etcd schedule set --help`,
+  save: advise`$ kubectl etcd snapshot save`,
+  'snapshot create': advise`$ kubectl etcd snapshot save`,
+  'snapshot restore': advise`$ kubectl etcd restore SNAPSHOT`,
+  endpoint: advise`$ kubectl etcd status`,
+  'endpoint status': advise`$ kubectl etcd status -o wide`,
+  'endpoint health': advise`$ kubectl etcd status`,
+  'endpoint hashkv': advise`$ kubectl etcd check --no-writes`,
+  health: advise`$ kubectl etcd status`,
+  compaction: advise`$ kubectl etcd compact`,
+  'move-leader': advise`$ kubectl etcd member move-leader NODE`,
+  'schedule create': advise`$ kubectl etcd schedule set NAME --every 2h`,
+  'schedule add': advise`$ kubectl etcd schedule set NAME --every 2h`,
 };
 
 /** @param words the arguments after `kubectl etcd`. */
-function mistypedCommandHint(words: readonly string[]): string | undefined {
+function mistypedCommandHint(words: readonly string[]): Message | undefined {
   const typed = [words.slice(0, 2).join(' '), words[0] ?? ''].find((each) => Object.hasOwn(habits, each));
   return typed === undefined ? undefined : habits[typed];
 }

@@ -1,6 +1,7 @@
 /** Works out from a node's report why its etcd stopped, and what to do. etcd's last error is only quoted. Pure. */
 import type { Advice } from '../../core/advice.ts';
 import { formatFailureSummary } from '../../core/failure.ts';
+import { recordedAdvice } from '../../core/protocol/failure-record.ts';
 import type { NodeDetails } from '../../core/protocol/inspection.ts';
 import { etcdAuthHint } from '../../core/protocol/wants-user.ts';
 import { quotedCommand } from '../../core/shell.ts';
@@ -136,7 +137,7 @@ export function stoppedMemberRepairAdvice(node: string, cause: StopCause, detail
       // Which of two manifests is the wrong one depends on which etcd is running.
       return noEtcd?.next === undefined || noEtcd.reason === 'two-etcd-manifests'
         ? [{ on: node, note: 'see whether etcd is running, and how', run: 'ps -ef | grep [e]tcd' }]
-        : [noEtcd.next];
+        : [recordedAdvice(noEtcd) ?? ''];
     case 'locked':
       return [{ on: node, note: 'see what etcd is waiting for', run: `ps -fp ${lockedBy?.pid ?? ''}` }];
     // `mountMissingRule` has the steps.

@@ -144,7 +144,7 @@ function joining(
         : 'Let it join without its old data, one controller at a time',
       on: serverNamesOf(group),
       run: commandsOf(group[0] ?? through),
-      expect: 'wait until it is a voter before the next one: kubectl etcd member list',
+      expect: advise`wait until it is a voter before the next one: $ kubectl etcd member list`,
       otherwise: `k0s stop, then check the log: journalctl -u k0scontroller -n 50. ${isNew ? 'It needs the k0s.yaml of the others, with its own addresses' : 'k0s install needs all flags that its unit had'}`,
     })),
   ];

@@ -59,7 +59,7 @@ interface Shown {
   /** The repair as text. */
   readonly lines: Message;
   /** What `--dry-run -o json` prints, besides the plan. */
-  readonly document?: { readonly warnings?: readonly string[]; readonly [field: string]: unknown } | undefined;
+  readonly document?: { readonly warnings?: readonly Message[]; readonly [field: string]: unknown } | undefined;
   /** Remarks for standard error, before the text. */
   readonly notes?: readonly Message[] | undefined;
 }
@@ -119,7 +119,7 @@ export type Proposal = ((OperationDraft & { readonly reviewed: ReviewedPlan }) |
   readonly effects: readonly Effect[];
   /** The objections that the caller's consent covers. */
   readonly objections: readonly Objection[];
-  readonly warnings: readonly string[];
+  readonly warnings: readonly Message[];
 };
 
 export type Propose<Request> = (request: Request, sources: Sources) => Promise<Proposal | Refusal>;

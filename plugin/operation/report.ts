@@ -70,7 +70,7 @@ export function printReport(parts: {
   );
   for (const { name, beforeBytes, afterBytes } of sizes)
     terminal.print(`  ${name}: ${formatSize(afterBytes)}, was ${formatSize(beforeBytes)}\n`);
-  for (const warning of warnings) terminal.note(`warning: ${warning}`);
+  for (const warning of warnings) terminal.note(advise`warning: ${warning}`);
   for (const { what, next } of plan.aftermath ?? [])
     terminal.note(advise`Still to do: ${what}${next === undefined ? '' : advise`: ${next}`}`);
 }
@@ -89,12 +89,11 @@ function keptText(plan: Plan): Message {
 /** Warn once the database reaches this share of the quota, because etcd will soon refuse writes. */
 const fullShare = 0.8;
 
-function quotaWarning({ name, afterBytes, quotaBytes }: DefragResult['members'][number]): string[] {
+function quotaWarning({ name, afterBytes, quotaBytes }: DefragResult['members'][number]): Message[] {
   if (quotaBytes === undefined || afterBytes < fullShare * quotaBytes) return [];
   const share = formatPercent(afterBytes, quotaBytes);
   return [
-    `${name} still uses ${share} of its quota, all of it live data; to see what uses it: kubectl etcd snapshot save FILE; kubectl etcd snapshot usage FILE; ` +
-      'delete some of it, or raise --quota-backend-bytes, to at most 8 GiB',
+    advise`${name} still uses ${share} of its quota, all of it live data; to see what uses it: $ kubectl etcd snapshot save FILE; $ kubectl etcd snapshot usage FILE; delete some of it, or raise --quota-backend-bytes, to at most 8 GiB`,
   ];
 }
 

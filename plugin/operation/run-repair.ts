@@ -1,5 +1,5 @@
 /** What every repair goes through: propose, show, confirm, run. */
-import type { Message } from '../../core/advice.ts';
+import { type Message, joinAdvice } from '../../core/advice.ts';
 import { omitUndefined } from '../../core/defined.ts';
 import { exitCode, Failure, formatFailureSummary, type ExitCode, advise } from '../../core/failure.ts';
 import { once } from '../../core/once.ts';
@@ -63,7 +63,8 @@ export async function runRepair<Request>(
   for (let proposal = await ask(propose, request); ; proposal = await ask(proposing(proposal.prepare), run)) {
     for (const note of proposal.notes ?? []) terminal.note(note);
     if (proposal.is === 'refusal') throw (await proposal.instead?.({ ...run, isDryRun })) ?? proposal.failure;
-    if (proposal.is !== 'operation') for (const warning of proposal.warnings) terminal.note(`warning: ${warning}`);
+    if (proposal.is !== 'operation')
+      for (const warning of proposal.warnings) terminal.note(advise`warning: ${warning}`);
     if (isDryRun) return printDryRun(proposal, run);
     if (proposal.is === 'action') return await proposal.run(run);
     if (proposal.is === 'preparation') continue;
@@ -121,8 +122,11 @@ function textOf(proposal: Proposal): Message {
   return advise`${lines}${warningLines(proposal)}${installationLines(connection)}${connection.hasOnlyApiServer === true ? onlyApiServer : ''}`;
 }
 
-function warningLines({ warnings }: Proposal): string {
-  return warnings.map((warning) => `  warning: ${warning}\n`).join('');
+function warningLines({ warnings }: Proposal): Message {
+  return joinAdvice(
+    warnings.map((warning) => advise`  warning: ${warning}\n`),
+    '',
+  );
 }
 
 const onlyApiServer = `

@@ -1,4 +1,5 @@
 /** The parts that the drafts of all repairs share. */
+import type { Message } from '../../core/advice.ts';
 import { exitCode, type ExitCode } from '../../core/failure.ts';
 import type { Plan } from '../../core/operation/plan.ts';
 import { defaultAccessFileOwner } from '../connect/agent/access-directory.ts';
@@ -27,13 +28,13 @@ export async function connectToInspect({
 }
 
 /** A repair that isn't needed. It prints the same with and without `--dry-run`. */
-export function nothingToDo(lines: string, fields: object = {}): ActionDraft {
+export function nothingToDo(lines: Message, fields: object = {}): ActionDraft {
   const document = { outcome: 'nothing-to-do', ...fields };
   return { is: 'action', lines, document, run: (run) => Promise.resolve(printOutcome(lines, document, run)) };
 }
 
 /** Prints the result of an action in the requested format. */
-export function printOutcome(lines: string, document: object, { context, format }: RunContext): ExitCode {
-  context.terminal.print(format === 'json' || format === 'yaml' ? formatValue(document, format) : lines);
+export function printOutcome(lines: Message, document: object, { context, format }: RunContext): ExitCode {
+  context.terminal.printAdvice(format === 'json' || format === 'yaml' ? formatValue(document, format) : lines);
   return exitCode.done;
 }

@@ -1,6 +1,6 @@
 import type { BackupState } from '../../core/backup/node-state.ts';
 import { judgeBackups } from '../../core/backup/verdict.ts';
-import { quotedCommand } from '../../core/shell.ts';
+import { advise } from '../../core/failure.ts';
 import type { Problem } from '../diagnosis/access.ts';
 import { reportedProblem } from '../diagnosis/restorable-text.ts';
 import type { BackupsSummary } from './document.ts';
@@ -38,6 +38,6 @@ export function backupProblems(backups: BackupsSummary | null): Problem[] {
     .map(({ kind, schedule, what, evidence: [why] }) => ({
       node: null,
       what: why === undefined || kind === 'backup-overdue' ? what : `${what}: ${why}`,
-      next: quotedCommand`kubectl etcd schedule status ${schedule === null ? [] : [schedule]}`.trim(),
+      next: advise`$ kubectl etcd schedule ${['status', ...(schedule === null ? [] : [schedule])]}`,
     }));
 }

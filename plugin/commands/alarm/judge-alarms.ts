@@ -1,7 +1,7 @@
 /** Lists the raised alarms and whether their cause is gone. Pure. */
 import type { Message } from '../../../core/advice.ts';
+import { advise } from '../../../core/failure.ts';
 import { parseAlarms, type RaisedAlarm } from '../../../core/protocol/alarm-text.ts';
-import { quotedCommand } from '../../../core/shell.ts';
 import { isDatabaseNearQuota, memberDisplayName, type MemberObservation, type Cluster } from '../../cluster/cluster.ts';
 import { dataHashMismatchRule } from '../../diagnosis/rules/same-data.ts';
 import { formatSize } from '../../report/units.ts';
@@ -37,7 +37,7 @@ function judge({ alarm }: RaisedAlarm, member: MemberObservation | undefined, se
     case 'CORRUPT':
       return corrupt(member, seen);
     default:
-      return { why: 'this version does not know this alarm', isOver: false, next: 'etcdctl alarm list' };
+      return { why: 'this version does not know this alarm', isOver: false, next: advise`$ etcdctl alarm list` };
   }
 }
 
@@ -47,7 +47,7 @@ function judge({ alarm }: RaisedAlarm, member: MemberObservation | undefined, se
  */
 function noSpace(member: MemberObservation, { answering }: Cluster): Judgement {
   const on = answering.find(({ details }) => details.member?.memberId === member.id);
-  const next = 'kubectl etcd defrag';
+  const next = advise`$ kubectl etcd defrag`;
   if (on?.details.etcd === undefined)
     return { why: 'its database has reached its quota; its current size is unknown', isOver: false, next };
   const sizes = `${formatSize(on.details.member?.status.dbSizeBytes ?? 0)} of ${formatSize(on.details.etcd.quotaBytes)}`;
@@ -69,7 +69,8 @@ function corrupt(member: MemberObservation | undefined, inspection: Cluster): Ju
   return {
     why: different ? "the members' data differs" : 'cannot tell whether the members have the same data',
     isOver: false,
-    next: different && node !== undefined ? quotedCommand`kubectl etcd member rejoin ${node}` : 'kubectl etcd doctor',
+    next:
+      different && node !== undefined ? advise`$ kubectl etcd member rejoin ${node}` : advise`$ kubectl etcd doctor`,
   };
 }
 

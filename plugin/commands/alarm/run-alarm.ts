@@ -1,5 +1,5 @@
-import { distinctMessages } from '../../../core/advice.ts';
-import { exitCode, refusalFailure, type ExitCode } from '../../../core/failure.ts';
+import { distinctMessages, joinAdvice } from '../../../core/advice.ts';
+import { advise, exitCode, refusalFailure, type ExitCode } from '../../../core/failure.ts';
 import { alarmsReply, maintenancePath } from '../../../core/protocol/maintenance.ts';
 import { findWritableMemberNode } from '../../cluster/inspect-cluster.ts';
 import { assertAnyMemberAnswers, healthFacts, inspect } from '../../cluster/inspect.ts';
@@ -94,14 +94,19 @@ function show(
     { header: 'alarm', cell: ({ alarm }: AlarmAssessment) => alarm },
     { header: 'why', cell: ({ why }: AlarmAssessment) => why, givesWay: true },
   ];
-  const nexts = alarms.map(({ next, isOver }) => (isOver ? 'kubectl etcd alarm disarm' : next));
+  const nexts = alarms.map(({ next, isOver }) => (isOver ? advise`$ kubectl etcd alarm disarm` : next));
   const table = alarms.length === 0 ? [] : ['', ...renderTable(columns, alarms, terminal), ''];
   const lines = [
     `${name}: ${headline}`,
     ...table,
-    ...[...distinctMessages(nexts)].map((next) => `Next: ${next ?? ''}`),
+    ...[...distinctMessages(nexts)].map((next) => advise`Next: ${next ?? ''}`),
   ];
-  terminal.printAdvice(lines.map((line) => `${line}\n`).join(''));
+  terminal.printAdvice(
+    joinAdvice(
+      lines.map((line) => advise`${line}\n`),
+      '',
+    ),
+  );
 }
 
 function count({ length }: readonly unknown[]): string {

@@ -1,6 +1,6 @@
 import { storePath } from '../../../core/backup/paths.ts';
 import { storeTestReply } from '../../../core/backup/store-messages.ts';
-import { asFailure, exitCode, Failure, formatFailureSummary, type ExitCode } from '../../../core/failure.ts';
+import { advise, asFailure, exitCode, Failure, formatFailureSummary, type ExitCode } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
 import { openStore } from '../../../core/store/open-store.ts';
 import { parseStoreUrl } from '../../../core/store/parse-store-url.ts';
@@ -44,7 +44,8 @@ export async function runStoreTest(
   if (format === 'json' || format === 'yaml') terminal.print(formatValue(documentOf(found, rows), format));
   else terminal.print(table(rows, context));
   for (const [next, same] of Map.groupBy(rows, ({ failure }) => failure?.next))
-    if (next !== undefined) terminal.note(`${same.map(({ from }) => from).join(', ')}: ${next}`);
+    if (next !== undefined)
+      terminal.note(advise`${same.map(({ from }) => from).join(', ')}: ${same[0]?.failure?.advice ?? next}`);
   for (const note of leftBehindNotes(rows)) terminal.note(note);
   return exitOf(rows);
 }

@@ -3,10 +3,9 @@ import { dirname, resolve } from 'node:path';
 import * as v from 'valibot';
 import { readCertificate } from '../../../core/access/read-certificate.ts';
 import type { Message } from '../../../core/advice.ts';
-import { Failure, messageOf, systemErrorCode, wrongUsageFailure } from '../../../core/failure.ts';
+import { advise, Failure, messageOf, systemErrorCode, wrongUsageFailure } from '../../../core/failure.ts';
 import { readTextFile } from '../../../core/files/text-file.ts';
 import type { Reason } from '../../../core/reasons.ts';
-import { quotedCommand } from '../../../core/shell.ts';
 import {
   accessFileVersion,
   accessFileHeader,
@@ -24,7 +23,7 @@ export type { NetworkAccessFile, SocketAccessFile };
 /** The size limit for an access file: more than enough for 200 stores, each with long keys and its own certificates. */
 const largestBytes = 64 * 1024 ** 2;
 
-const howToRenew = 'get a new access file through the API server or on a control-plane node: kubectl etcd access save';
+const howToRenew = advise`get a new access file through the API server or on a control-plane node: $ kubectl etcd access save`;
 const nameAnother = 'choose another with --access FILE; without it and KUBECTL_ETCD_ACCESS, the API server is used';
 
 /**
@@ -52,7 +51,7 @@ export async function readAccessFile(
   if (any.success && any.output.formatVersion !== accessFileVersion)
     throw refused('access-file-version', {
       what: `access file ${path} has format version ${any.output.formatVersion}, but this program supports ${accessFileVersion}`,
-      next: `use the version of kubectl etcd that wrote it; or ${howToRenew}`,
+      next: advise`use the version of kubectl etcd that wrote it; or ${howToRenew}`,
     });
   const isNetwork = any.success && any.output.key !== undefined;
   const access = v.safeParse(isNetwork ? networkAccessFileSchema : socketAccessFileSchema, value, { abortEarly: true });
@@ -71,7 +70,7 @@ async function textOf(path: string): Promise<string> {
       throw refused('access-file-exposed', {
         what: `other users can read the access file ${path} (mode 0${(mode & 0o777).toString(8)})`,
         why: 'anyone who has it is root on the control plane',
-        next: `${quotedCommand`chmod 600 ${path}`}; if someone may have read it: kubectl etcd access revoke NAME; then ${howToRenew}`,
+        next: advise`$ chmod 600 ${path}; if someone may have read it: $ kubectl etcd access revoke NAME; then ${howToRenew}`,
       });
     return text;
   } catch (cause) {
@@ -100,7 +99,7 @@ function refuseExpired(access: NetworkAccessFile, path: string): void {
   throw refused('access-file-expired', {
     what: `the access file ${path} has expired`,
     why: `it was valid until ${notAfter.toISOString()}, and this machine's clock says ${new Date().toISOString()}`,
-    next: `${howToRenew}; if the API server is down: kubectl etcd access save --overwrite --ssh root@NODE`,
+    next: advise`${howToRenew}; if the API server is down: $ kubectl etcd access save --overwrite --ssh root@NODE`,
   });
 }
 
@@ -117,7 +116,7 @@ function connectToSockets(
   };
 }
 
-function unreadable(path: string, why: string, next = `${nameAnother}; ${howToRenew}`): Failure {
+function unreadable(path: string, why: string, next: Message = advise`${nameAnother}; ${howToRenew}`): Failure {
   return refused('access-file-unreadable', { what: `cannot use the access file ${path}`, why, next });
 }
 

@@ -1,5 +1,5 @@
 /** Connects read-only commands to a cluster whose API server works, but that has no agents. */
-import { Failure, catchFailure, asFailure } from '../../../core/failure.ts';
+import { advise, Failure, catchFailure, asFailure } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
 import { fetchMembers, queryNodeAgent } from '../../cluster/ask-agent.ts';
 import { isMemberListConclusive, localMemberOfAgent } from '../../cluster/inspect-cluster.ts';
@@ -152,5 +152,9 @@ function noAgentOn(node: string, thrown: unknown): Failure {
 }
 
 function notInstalled(): Failure {
-  return new Failure({ reason: 'no-agent', what: 'this needs an installed agent', next: 'kubectl etcd install' });
+  return new Failure({
+    reason: 'no-agent',
+    what: 'this needs an installed agent',
+    next: advise`$ kubectl etcd install`,
+  });
 }

@@ -1,6 +1,7 @@
 /** Rules for what recovery depends on: agents, enrolment, fences and operations. */
 import { activeNodeRecords } from '../../../core/access/register.ts';
 import { Failure, formatFailureSummary } from '../../../core/failure.ts';
+import { recordedAdvice } from '../../../core/protocol/failure-record.ts';
 import { isWarningOf } from '../../../core/protocol/node-warnings.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import { reachableNodes } from '../../cluster/cluster.ts';
@@ -47,7 +48,7 @@ export const agentUnavailableRule: Rule = (inspection) => {
       commands: old
         ? upgradeAgentsSteps(inspection)
         : isMissing
-          ? [why.next ?? { args: ['install'] }]
+          ? [why.advice ?? { args: ['install'] }]
           : [{ on: name, run: 'systemctl status kubectl-etcd-agent' }],
     };
   });
@@ -126,7 +127,9 @@ export const unfinishedOperationRule: Rule = (inspection) => {
         ),
       ],
       commands: [
-        ...on.flatMap(({ stalledBy }) => (stalledBy?.reason === 'settings-rejected' ? (stalledBy.next ?? []) : [])),
+        ...on.flatMap(({ stalledBy }) =>
+          stalledBy?.reason === 'settings-rejected' ? (recordedAdvice(stalledBy) ?? []) : [],
+        ),
         ...resumeOrRollbackAdvice({ ...first, undoing: on.some(({ undoing }) => undoing) }),
       ],
     };

@@ -1,7 +1,8 @@
 import { accessState } from '../../../core/access/messages.ts';
 import { accessApiPaths } from '../../../core/access/paths.ts';
 import { activeFences, type FenceRecord } from '../../../core/access/register.ts';
-import { Failure } from '../../../core/failure.ts';
+import { type Message, joinAdvice } from '../../../core/advice.ts';
+import { advise, Failure } from '../../../core/failure.ts';
 import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
 
@@ -18,9 +19,12 @@ export async function listFences(connection: ClusterConnection, signal: AbortSig
 }
 
 /** Describes a fenced node and how to bring it back. */
-export function describeFencedNode({ node, operation, at }: FenceRecord): string {
-  return (
-    `${operation}   ${node} has been fenced since ${at}: its agent keeps etcd and the API server stopped, and the old data untouched. ` +
-    `Reinstalling the agent does not lift a fence. To bring it back: kubectl etcd member rejoin ${node}`
+export function describeFencedNode({ node, operation, at }: FenceRecord): Message {
+  return joinAdvice(
+    [
+      `${operation}   ${node} has been fenced since ${at}: its agent keeps etcd and the API server stopped, and the old data untouched. `,
+      advise`Reinstalling the agent does not lift a fence. To bring it back: $ kubectl etcd member rejoin ${node}`,
+    ],
+    '',
   );
 }

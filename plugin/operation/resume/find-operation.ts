@@ -69,7 +69,7 @@ export interface RequiredNodes {
   /** The silent nodes that the operation needs; see needed-nodes.ts. */
   readonly needed: ReadonlySet<string>;
   /** Returns the advice to show if these nodes are permanently lost. */
-  readonly nextWithout: (nodes: readonly string[]) => string;
+  readonly nextWithout: (nodes: readonly string[]) => Message;
 }
 
 /**
@@ -106,7 +106,7 @@ export function assertNodesReachable(
     node,
     why: formatFailureSummary({ what, why }),
     next: inLines(
-      [next, `if the node is gone for good and powered off: ${goneForGood([...dead, ...names].sort())}`].filter(
+      [next, advise`if the node is gone for good and powered off: ${goneForGood([...dead, ...names].sort())}`].filter(
         Boolean,
       ),
     ),

@@ -158,9 +158,9 @@ function abandonedOn({ id }: Plan, nodes: readonly string[]): Failure {
 }
 
 /** The hint for what to do without these nodes. Only a restore can resume without a node. */
-function resumeWithout({ id, kind }: Plan, nodes: readonly string[]): string {
+function resumeWithout({ id, kind }: Plan, nodes: readonly string[]): Message {
   if (kind === 'restore') return `the same command with --dead ${nodes.join(',')}`;
-  return deadNodeAdvice(id, nodes).join('\n');
+  return inLines(deadNodeAdvice(id, nodes));
 }
 
 /** Nodes with an older version of the plan, including any that missed an earlier update. */

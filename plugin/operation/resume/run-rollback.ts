@@ -1,4 +1,5 @@
-import { exitCode, refusalFailure, type ExitCode, type Failure } from '../../../core/failure.ts';
+import { inLines, type Message } from '../../../core/advice.ts';
+import { advise, exitCode, refusalFailure, type ExitCode, type Failure } from '../../../core/failure.ts';
 import { allSteps, type Plan } from '../../../core/operation/plan.ts';
 import { inspect } from '../../cluster/inspect.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
@@ -118,18 +119,18 @@ async function rollBack(
   for (const node of stopped) terminal.note(leftStoppedNote(part, node));
   for (const node of dead)
     terminal.note(
-      `${node} may have the new data, and still has ${id} open. When it is back: kubectl etcd operation rollback ${id}`,
+      advise`${node} may have the new data, and still has ${id} open. When it is back: $ kubectl etcd operation rollback ${id}`,
     );
   for (const node of silent)
     terminal.note(
-      `${node} was not reached; nothing was done there, and it still has ${id} open. When it is back: kubectl etcd operation rollback ${id}`,
+      advise`${node} was not reached; nothing was done there, and it still has ${id} open. When it is back: $ kubectl etcd operation rollback ${id}`,
     );
   for (const [node, outcome] of closed)
     terminal.note(`${node} was left as it was: ${id} is closed there as ${outcome}`);
   const lifted = allSteps(part).some(({ does }) => does.kind === 'fence');
   for (const { node } of lifted ? (plan.leftOut ?? []) : [])
     terminal.note(
-      `${node} is no longer fenced. What its agent stopped stays stopped. To see what runs: kubectl etcd status`,
+      advise`${node} is no longer fenced. What its agent stopped stays stopped. To see what runs: $ kubectl etcd status`,
     );
   return exitCode.done;
 }
@@ -178,10 +179,10 @@ function memberGone({ id }: Plan): Failure {
   return refusalFailure({
     reason: 'already-served',
     what: `cannot roll back ${id}: the old member has left the cluster and cannot return`,
-    next: [
-      `resume it: kubectl etcd operation resume ${id}`,
-      `or leave it as it is: kubectl etcd operation abandon ${id}; then kubectl etcd member rejoin NODE`,
-    ].join('\n'),
+    next: inLines([
+      advise`resume it: $ kubectl etcd operation resume ${id}`,
+      advise`or leave it as it is: $ kubectl etcd operation abandon ${id}; then $ kubectl etcd member rejoin NODE`,
+    ]),
   });
 }
 
@@ -191,17 +192,18 @@ function alreadyServed({ id, kind }: Plan, dead: readonly string[]): Failure {
     reason: 'already-served',
     what: `${id}: ${noWayBack}`,
     why: lostByForce,
-    next: [
+    next: inLines([
       howToFinish({ id, kind }, dead),
-      `roll it back anyway: kubectl etcd operation rollback ${id} --force${deadFlag(dead)}`,
-    ].join('\n'),
+      advise`roll it back anyway: $ ${`kubectl etcd operation rollback ${id} --force${deadFlag(dead)}`}`,
+    ]),
   });
 }
 
 /** The hint for finishing the operation. Only a restore can resume without one of its nodes. */
-function howToFinish({ id, kind }: Pick<Plan, 'id' | 'kind'>, dead: readonly string[]): string {
-  if (dead.length === 0 || kind === 'restore') return `resume it: kubectl etcd operation resume ${id}${deadFlag(dead)}`;
-  return `close it as it is: kubectl etcd operation abandon ${id}; then kubectl etcd status`;
+function howToFinish({ id, kind }: Pick<Plan, 'id' | 'kind'>, dead: readonly string[]): Message {
+  if (dead.length === 0 || kind === 'restore')
+    return advise`resume it: $ ${`kubectl etcd operation resume ${id}${deadFlag(dead)}`}`;
+  return advise`close it as it is: $ kubectl etcd operation abandon ${id}; then $ kubectl etcd status`;
 }
 
 function deadFlag(dead: readonly string[]): string {
@@ -219,6 +221,6 @@ function nothingToRollBackTo({ id }: Plan): Failure {
     reason: 'nothing-before',
     what: `nothing to roll back to: no node had data when ${id} started`,
     why: 'etcd would start a new, empty cluster, and running workloads would be treated as deleted',
-    next: `resume it: kubectl etcd operation resume ${id}`,
+    next: advise`resume it: $ kubectl etcd operation resume ${id}`,
   });
 }

@@ -2,7 +2,7 @@
  * Rewrites a plan to resume or roll back after a node is lost for good mid-operation. Pure: uses only the plan and the
  * surviving journals.
  */
-import { inLines } from '../../../core/advice.ts';
+import { inLines, type Message } from '../../../core/advice.ts';
 import { advise, refusalFailure } from '../../../core/failure.ts';
 import type { ClusterIdentity } from '../../../core/operation/identity.ts';
 import {
@@ -128,15 +128,15 @@ function assertRestore({ id, kind }: Plan, dead: readonly string[]): void {
   throw refusalFailure({
     reason: 'all-nodes-needed',
     what: `operation ${id} cannot continue without ${dead.join(', ')}: only a restore can continue without some of its nodes`,
-    next: deadNodeAdvice(id, dead).join('\n'),
+    next: inLines(deadNodeAdvice(id, dead)),
   });
 }
 
 /** Advice for an operation that cannot continue without its dead nodes. The last option always works. */
-export function deadNodeAdvice(id: string, dead: readonly string[]): string[] {
+export function deadNodeAdvice(id: string, dead: readonly string[]): Message[] {
   return [
-    `kubectl etcd operation rollback ${id} --dead ${dead.join(',')}`,
-    `if it cannot be rolled back, close it as it is: kubectl etcd operation abandon ${id}; then kubectl etcd status`,
+    advise`$ kubectl etcd operation rollback ${id} --dead ${dead.join(',')}`,
+    advise`if it cannot be rolled back, close it as it is: $ kubectl etcd operation abandon ${id}; then $ kubectl etcd status`,
   ];
 }
 

@@ -4,7 +4,6 @@ import { hasMajority, votersOf, type MemberGroup } from '../../../core/cluster-v
 import { advise, refusalFailure, nothingTouched } from '../../../core/failure.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import { quorumSize } from '../../../core/quorum.ts';
-import { quotedCommand } from '../../../core/shell.ts';
 import {
   type StartHazard,
   findStartHazards,
@@ -77,13 +76,13 @@ function assertKubeletMayStart({ nodeState: { node, obstacles } }: NodeRenewal, 
 function rejoinNote(node: string): LeftStopped['note'] {
   return {
     what: `etcd and the API server on ${node} stay stopped, because ${separate.why}`,
-    next: quotedCommand`kubectl etcd member rejoin ${node}`,
+    next: advise`$ kubectl etcd member rejoin ${node}`,
   };
 }
 
 function hazardNote(node: string, { kind, why }: StartHazard): LeftStopped['note'] {
   const what = `etcd on ${node} stays stopped, because ${kind === 'no-data' ? 'it has no data' : why}`;
-  return { what, next: 'kubectl etcd doctor' };
+  return { what, next: advise`$ kubectl etcd doctor` };
 }
 
 // Keeps a renewal from starting a second cluster.

@@ -1,5 +1,5 @@
 import * as v from 'valibot';
-import { inLines } from '../../../core/advice.ts';
+import { inLines, distinctMessages } from '../../../core/advice.ts';
 import { advise, exitCode, Failure, catchFailure, wrongUsageFailure, type ExitCode } from '../../../core/failure.ts';
 import { nodeName } from '../../../core/protocol/names.ts';
 import type { ClusterConnection, WorkerSshLogin } from '../../connect/agent/connection.ts';
@@ -103,8 +103,8 @@ async function renewOverSsh(
     what: `${failed.length} of ${outcomes.length} workers were not renewed`,
     why: failed.map(({ outcome }) => outcome.message).join('\n'),
     next: inLines([
-      ...new Set(
-        failed.flatMap(({ outcome }) => (outcome.reason === 'machine-not-set-up' ? [] : (outcome.next ?? []))),
+      ...distinctMessages(
+        failed.flatMap(({ outcome }) => (outcome.reason === 'machine-not-set-up' ? [] : (outcome.advice ?? []))),
       ),
       advise`to try again: $ kubectl etcd certs workers --ssh ${[...(connection.ssh?.nodes.slice(0, 1) ?? []), ...failed.map(({ machine }) => machine)].join()}`,
     ]),

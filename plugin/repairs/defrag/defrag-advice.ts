@@ -1,16 +1,15 @@
 /** Advice about free space, shared by `compact` and `defrag` to keep them consistent. Pure. */
-import type { Message } from '../../../core/advice.ts';
+import { type Message, inLines } from '../../../core/advice.ts';
 import { advise } from '../../../core/failure.ts';
 import { isWorthDefragmenting, minDefragSavingBytes } from '../../../core/operation/defrag.ts';
 import type { RevisionHistory } from '../../../core/protocol/maintenance.ts';
-import { quotedCommand } from '../../../core/shell.ts';
 import { formatSize } from '../../report/units.ts';
 import { minDefragSavingRatio } from './plan-defrag.ts';
 
 const threshold = `at least ${formatSize(minDefragSavingBytes)} and ${minDefragSavingRatio * 100}% of its size`;
 
-function anyway(nodes: readonly string[]): string {
-  return `To defragment anyway: ${quotedCommand`kubectl etcd defrag ${nodes}`}`;
+function anyway(nodes: readonly string[]): Message {
+  return advise`To defragment anyway: $ kubectl etcd defrag ${nodes}`;
 }
 
 export function adviceAfterCompaction(
@@ -20,20 +19,20 @@ export function adviceAfterCompaction(
   const free = `${formatSize(dbSizeBytes - dbInUseBytes)} of ${formatSize(dbSizeBytes)} is free for new data`;
   return isWorthDefragmenting(dbSizeBytes, dbInUseBytes, minDefragSavingRatio)
     ? advise`${free}. To return it to the disk: $ kubectl etcd defrag`
-    : `${free}.\nThat is too little for defrag, which skips a file unless it frees ${threshold}.\n${anyway(nodes)}`;
+    : advise`${free}.\nThat is too little for defrag, which skips a file unless it frees ${threshold}.\n${anyway(nodes)}`;
 }
 
 /** @param history undefined if it could not be read. */
-export function nothingToDefragmentText(history: RevisionHistory | undefined, nodes: readonly string[]): string {
+export function nothingToDefragmentText(history: RevisionHistory | undefined, nodes: readonly string[]): Message {
   const isCompacted = history !== undefined && history.oldestRevision >= history.revision;
-  return [
+  return inLines([
     `Nothing to do: no file has enough free space, which is ${threshold}.`,
     ...(isCompacted
       ? []
       : [
           'Deleted objects keep their space until the history is compacted, which API servers do within ten minutes.',
-          'To free it now: kubectl etcd compact --revision latest',
+          advise`To free it now: $ kubectl etcd compact --revision latest`,
         ]),
     anyway(nodes),
-  ].join('\n');
+  ]);
 }

@@ -33,7 +33,7 @@ async function draftDefrag({ nodes: named = [] }: DefragRequest, sources: Source
       await historyIfKnown(connection, signal),
       voters.map(({ name }) => name),
     );
-    return nothingToDo(`${nothing}\n`, { defragmented: [] });
+    return nothingToDo(advise`${nothing}\n`, { defragmented: [] });
   }
   const { plan } = planned;
   const cluster = inspection;

@@ -1,9 +1,10 @@
 /** Plans how a member joins on a node, from the checked facts. Pure. */
+import type { Message } from '../../../core/advice.ts';
+import { advise } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Phase, Plan } from '../../../core/operation/plan.ts';
 import { isEtcd, isControlPlane } from '../../../core/operation/workload.ts';
 import { formatNodeFileUrl } from '../../../core/protocol/found-backups.ts';
-import { quotedCommand } from '../../../core/shell.ts';
 import {
   membershipAssumptions,
   nodeUnchangedAssumptions,
@@ -173,20 +174,20 @@ function aftermathOf({ node, nodeState }: LeavingMember, isExternal: boolean): N
     return [
       {
         what: `${node} was not stopped, so make sure that it stays off. Its member has left the cluster and cannot return`,
-        next: `kubectl delete node ${node}`,
+        next: advise`$ kubectl delete node ${node}`,
       },
     ];
   return [
     {
       what: `the control plane on ${node} is stopped for good, because its API server used only the removed member`,
-      next: `to retire the node, run there: kubeadm reset; or: kubectl delete node ${node}`,
+      next: advise`to retire the node, run there: $ kubeadm reset; or: $ kubectl delete node ${node}`,
     },
   ];
 }
 
-function compareOldDataAdvice(id: string, { name, places }: RejoinCheckResult['facts']['node']): string {
+function compareOldDataAdvice(id: string, { name, places }: RejoinCheckResult['facts']['node']): Message {
   const old = formatNodeFileUrl(name, `${operationDirectories(id, places).besideData}/old`);
-  return quotedCommand`see which objects differ: kubectl etcd snapshot diff ${old}; get one back: kubectl etcd snapshot put-back --snapshot ${old} KIND/NAME -n NAMESPACE`;
+  return advise`see which objects differ: $ kubectl etcd snapshot diff ${old}; get one back: $ kubectl etcd snapshot put-back --snapshot ${old} KIND/NAME -n NAMESPACE`;
 }
 
 /** Whether the joining node's control plane can be left alone, because its API server also uses a healthy member. Pure. */

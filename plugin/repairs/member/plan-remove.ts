@@ -1,5 +1,5 @@
 /** Plans the permanent removal of a member. Pure. */
-import { refusalFailure, wrongUsageFailure, type Failure } from '../../../core/failure.ts';
+import { advise, refusalFailure, wrongUsageFailure, type Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Phase, Plan } from '../../../core/operation/plan.ts';
 import type { Step } from '../../../core/operation/steps.ts';
@@ -70,7 +70,7 @@ export function planRemove(target: string, { checked, inspection, now, id, by, c
               ? retiredMachineAdvice(own)
               : {
                   what: `the control plane on ${own} is stopped for good, because its API server used only the removed member`,
-                  next: `to add a member again: kubectl etcd member add ${own}; to retire the node, run there: kubeadm reset; or: kubectl delete node ${own}`,
+                  next: advise`to add a member again: $ ${`kubectl etcd member add ${own}`}; to retire the node, run there: $ kubeadm reset; or: $ ${`kubectl delete node ${own}`}`,
                 },
           ]),
       ...told.aftermath,
@@ -83,7 +83,7 @@ export function planRemove(target: string, { checked, inspection, now, id, by, c
 export function retiredMachineAdvice(node: string): NonNullable<Plan['aftermath']>[number] {
   return {
     what: `${node} has no member any more, but is still registered with the other agents`,
-    next: 'power the node off; then install again, which unregisters the node: kubectl etcd install',
+    next: advise`power the node off; then install again, which unregisters the node: $ kubectl etcd install`,
   };
 }
 

@@ -1,3 +1,5 @@
+import { joinAdvice, type Message } from '../../../core/advice.ts';
+import { advise } from '../../../core/failure.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import { installerRefusal } from '../../distributions/hand-over.ts';
 import { nodeOfMemberId } from '../../distributions/servers.ts';
@@ -28,24 +30,27 @@ async function draftRemove(request: RemoveRequest, sources: Sources): Promise<Dr
   if (managed !== undefined) return managed;
   const checked = checkRemove(member, inspection);
   const plan = planRemove(member, { checked, inspection, ...newPlanOrigin('member-remove', connection) });
-  const lines = planLines(plan, checked) + (await clusterApiPauseAdvice(connection, sources.signal));
+  const lines = joinAdvice([planLines(plan, checked), await clusterApiPauseAdvice(connection, sources.signal)], '');
   const planAgain = () => draftRemove(request, sources);
   return { is: 'operation', connection, plan, cluster: inspection, lines, planAgain };
 }
 
-function planLines(plan: Plan, { members, membership, warnings }: RemoveCheckResult): string {
+function planLines(plan: Plan, { members, membership, warnings }: RemoveCheckResult): Message {
   const leaving = members.map(({ name, id }) => `${name || 'never started'} (${id})`).join(', ');
   const left = membership.members.length - members.length;
-  return [
-    `Remove ${leaving} from ${plan.cluster.name}: ${left} ${left === 1 ? 'member remains' : 'members remain'}`,
+  return joinAdvice(
+    [
+      `Remove ${leaving} from ${plan.cluster.name}: ${left} ${left === 1 ? 'member remains' : 'members remain'}`,
+      '',
+      ...renderPhaseTable(plan).map((line) => `  ${line}`),
+      '',
+      '  Once removed, the member cannot return; its data stays on its node until you delete it.',
+      ...warnings.map((warning) => `  warning: ${warning}`),
+      ...(plan.aftermath ?? []).map(
+        ({ what, next }) => advise`  Afterwards: ${what}${next === undefined ? '' : advise`: ${next}`}`,
+      ),
+      '',
+    ].map((line) => advise`${line}\n`),
     '',
-    ...renderPhaseTable(plan).map((line) => `  ${line}`),
-    '',
-    '  Once removed, the member cannot return; its data stays on its node until you delete it.',
-    ...warnings.map((warning) => `  warning: ${warning}`),
-    ...(plan.aftermath ?? []).map(({ what, next }) => `  Afterwards: ${what}${next === undefined ? '' : `: ${next}`}`),
-    '',
-  ]
-    .map((line) => `${line}\n`)
-    .join('');
+  );
 }

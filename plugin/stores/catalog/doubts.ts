@@ -1,5 +1,5 @@
 /** Finds the cases in which only a person can say which backup `latest` should be. Pure. */
-import { refusalFailure, type Failure } from '../../../core/failure.ts';
+import { advise, refusalFailure, type Failure, nothingTouched } from '../../../core/failure.ts';
 import { isQuorumConfirmed } from '../../../core/snapshot/confirmed.ts';
 import { descendsFrom, findHeads, isOfEarlierTimeline } from '../../../core/snapshot/lineage.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
@@ -10,7 +10,7 @@ interface Backup {
   readonly manifest: SnapshotManifest;
 }
 
-const byName = 'instead of latest, use a snapshot name from this list: kubectl etcd snapshot list STORE --all-clusters';
+const byName = advise`instead of latest, use a snapshot name from this list: $ kubectl etcd snapshot list STORE --all-clusters`;
 const mostListed = 10;
 
 /** @throws {Failure} `whose-latest` if the backups are from several clusters. */
@@ -128,7 +128,7 @@ export function whichLatestRefusal(head: Backup, { why, other }: Doubt): Failure
     reason: 'which-latest',
     what: `the latest backup may not be the one that you want: ${why}`,
     why: [head, ...(other === undefined ? [] : [other])].map(describe).join('\n'),
-    next: 'nothing was touched; instead of latest, give the name of the backup that you mean; to see all: kubectl etcd snapshot list STORE',
+    next: advise`${nothingTouched}; instead of latest, give the name of the backup that you mean; to see all: $ kubectl etcd snapshot list STORE`,
   });
 }
 

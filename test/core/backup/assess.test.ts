@@ -5,6 +5,7 @@ import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
 import { judgeBackups } from '../../../core/backup/verdict.ts';
 import { formatScheduleStatus } from '../../../plugin/commands/schedule/status-lines.ts';
 import { backupProblems, summarizeBackups } from '../../../plugin/status/backups.ts';
+import { asText } from '../../local/as-text.ts';
 
 /** Returns the timestamp for a time of day on 2026-11-20. */
 const at = (time: string) => `2026-11-20T${time}:00.000Z`;
@@ -204,7 +205,7 @@ test('summarizes the newest backup of any node and the overdue schedules for the
     broken: [],
     failing: [],
   });
-  expect(backupProblems(view)).toEqual([
+  expect(asText(backupProblems(view))).toEqual([
     { node: null, what: 'the backup for schedule main is overdue', next: 'kubectl etcd schedule status main' },
   ]);
   expect([summarizeBackups(undefined, 0), backupProblems(null)]).toEqual([null, []]);

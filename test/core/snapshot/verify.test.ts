@@ -7,6 +7,7 @@ import { openFile, type RandomAccessSource } from '../../../core/files/source.ts
 import type { Reason } from '../../../core/reasons.ts';
 import { manifestFormat, readManifest, writeManifest, type SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import { adviceForSoundPages, verifySnapshot } from '../../../core/snapshot/verify.ts';
+import { asText } from '../../local/as-text.ts';
 import { fixtures, flipped, inMemory, readFixture, resealed, temporaryFile } from './fixtures/fixtures.ts';
 
 async function verify(bytes: Uint8Array, manifest?: SnapshotManifest) {
@@ -332,6 +333,6 @@ test('recognizes a snapshot to which an old etcdctl has added a freelist, and na
 
   const whole = await readFixture('etcd35');
   const advice = adviceForSoundPages(await verify(flipped(whole, whole.length - 1)), 'a.db');
-  expect(advice).toContain('salvage a.db');
-  expect(advice).not.toContain('head -c');
+  expect(asText(advice)).toContain('salvage a.db');
+  expect(asText(advice)).not.toContain('head -c');
 });

@@ -1,5 +1,6 @@
 import { expect, test } from '@jest/globals';
 import { withEtcdFlag } from '../../../plugin/cluster/other-etcd.ts';
+import { asText } from '../../local/as-text.ts';
 
 const etcdctl = "use etcdctl: kubectl etcd repairs only the API server's etcd";
 
@@ -16,6 +17,6 @@ test.each([
   ['make sure cp2 is off, then: kubectl etcd recover --from cp1', etcdctl],
   ['kubectl etcd certs renew cp3', etcdctl],
 ])('adapts the advice "%s" where needed when --etcd selects another etcd', (command, expected) => {
-  expect(withEtcdFlag(command, 'events.yaml')).toBe(expected);
-  expect(withEtcdFlag(command, undefined)).toBe(command);
+  expect(asText(withEtcdFlag(command, 'events.yaml'))).toBe(expected);
+  expect(asText(withEtcdFlag(command, undefined))).toBe(command);
 });

@@ -6,6 +6,7 @@ import { HostFilesystem } from '../../../agent/host/fs/root.ts';
 import { findSecurityExposure, unauthenticatedListeners } from '../../../agent/inspect/exposure.ts';
 import { objectsUnreadableRule } from '../../../plugin/diagnosis/rules/objects.ts';
 import { insecureListenersRule, looseFilePermissionsRule } from '../../../plugin/diagnosis/rules/security.ts';
+import { asText } from '../../local/as-text.ts';
 import { inspected } from './inspections.ts';
 
 test.each([
@@ -41,7 +42,7 @@ test('says who can read which files, and how to stop them', () => {
     { path: '/wal', holds: 'data' as const },
     { path: '/a.key', holds: 'key' as const, group: 'staff' },
   ];
-  expect(looseFilePermissionsRule(inspected([{ exposure: { listeners: [], readable } }]))).toMatchObject([
+  expect(asText(looseFilePermissionsRule(inspected([{ exposure: { listeners: [], readable } }])))).toMatchObject([
     { what: "every user on cp1 can read etcd's data", commands: [{ run: 'chmod o-rwx /wal' }] },
     { what: "the group staff on cp1 can read etcd's private keys", commands: [{ run: 'chmod go-rwx /a.key' }] },
   ]);
@@ -50,7 +51,11 @@ test('says who can read which files, and how to stop them', () => {
 test('suggests looking for a lost encryption key before deleting objects', () => {
   const objects = [{ key: '/registry/secrets/a/b', resource: 'secrets', why: 'it is encrypted by aescbc' }];
   expect(
-    objectsUnreadableRule(inspected([], { ofNodes: [{ unreadableObjects: { objects, count: 1, isComplete: true } }] })),
+    asText(
+      objectsUnreadableRule(
+        inspected([], { ofNodes: [{ unreadableObjects: { objects, count: 1, isComplete: true } }] }),
+      ),
+    ),
   ).toMatchObject({
     commands: [
       expect.stringContaining('old key'),

@@ -9,6 +9,7 @@ import { checkRecoverable } from '../../../plugin/repairs/recover/refusals.ts';
 import { planRestore } from '../../../plugin/repairs/restore/plan-restore.ts';
 import { requireRestorableNodes } from '../../../plugin/repairs/restore/refusals.ts';
 import { selectNodes } from '../../../plugin/repairs/restore/left-out.ts';
+import { asText } from '../../local/as-text.ts';
 import { clusterWith } from '../cluster/clusters.ts';
 import { reviewOn } from '../safety/reviewed.ts';
 import { known, leftOver, wiped } from '../repairs/recover/facts.ts';
@@ -64,8 +65,8 @@ describe.each([
   ])('leaves etcd stopped in a rollback, which puts the flag back (%#)', (workload, advice) => {
     const made = plan(withFlagOnFirst(workload));
     expect(nodesLeftStopped(made, new Map(allSteps(made).map(({ id }) => [id, 'done'])))).toContain('cp1');
-    expect(leftStoppedNote(made, 'cp1')).toMatch(advice);
-    expect(leftStoppedNote(made, 'cp2')).toMatch(/had no data/);
+    expect(asText(leftStoppedNote(made, 'cp1'))).toMatch(advice);
+    expect(asText(leftStoppedNote(made, 'cp2'))).toMatch(/had no data/);
   });
 
   test('leaves etcd stopped in a rollback if it has expelled the others and was then stopped', () => {
@@ -85,7 +86,7 @@ describe.each([
     const data = { own, peers: [], setAside: [], listenPeerUrls: [] };
     const made = plan([{ ...forced, status: undefined, members, data }, other, wiped('cp3')]);
     expect(nodesLeftStopped(made, new Map(allSteps(made).map(({ id }) => [id, 'done'])))).toEqual(['cp1', 'cp3']);
-    expect(leftStoppedNote(made, 'cp1')).toContain('could split the cluster');
+    expect(asText(leftStoppedNote(made, 'cp1'))).toContain('could split the cluster');
   });
 
   test('restarts the only member of a cluster in a rollback', () => {

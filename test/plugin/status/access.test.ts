@@ -6,6 +6,7 @@ import {
   summarizeDirectAccess,
   type AccessInspection,
 } from '../../../plugin/diagnosis/access.ts';
+import { asText } from '../../local/as-text.ts';
 
 const nowMs = Date.parse('2026-11-21T12:00:00Z');
 const inDays = (days: number) => new Date(nowMs + days * 86_400_000).toISOString();
@@ -94,12 +95,12 @@ test('uses null, not an empty list, for unknown values', () => {
 test('warns that backups will stop when enrolled nodes leave and new ones are not enrolled', () => {
   const problemsWith = (controlPlane: readonly string[], inspected: AccessInspection = { state, file }) =>
     findDirectAccessProblems(summarizeDirectAccess(inspected, controlPlane), inspected, { nowMs });
-  expect(problemsWith(['cp1', 'cp2', 'cp3'])).toMatchObject([{ node: 'cp3', next: 'kubectl etcd install' }]);
-  expect(problemsWith(['cp1', 'cp3'])).toEqual([
+  expect(asText(problemsWith(['cp1', 'cp2', 'cp3']))).toMatchObject([{ node: 'cp3', next: 'kubectl etcd install' }]);
+  expect(asText(problemsWith(['cp1', 'cp3']))).toEqual([
     { node: 'cp3', what: expect.stringContaining('backups stop when'), next: 'kubectl etcd install --auto-enroll' },
   ]);
   const refused = { ...bare, node: 'cp3', problem: { reason: 'etcd-open-to-all' as const, what: 'it was refused' } };
-  expect(problemsWith(['cp1', 'cp3'], { state, file, peers: new Map([['cp3', refused]]) })).toContainEqual({
+  expect(asText(problemsWith(['cp1', 'cp3'], { state, file, peers: new Map([['cp3', refused]]) }))).toContainEqual({
     node: 'cp3',
     what: 'it was refused',
     next: null,

@@ -1,6 +1,7 @@
 import { expect, test } from '@jest/globals';
 import { upgradeAgentsAdvice, upgradePluginAdvice } from '../../../core/upgrade-advice.ts';
 import { assessStatus } from '../../../plugin/status/assess.ts';
+import { asText } from '../../local/as-text.ts';
 import { inspected, membersOf, nodesNamed } from './cluster.ts';
 
 const three = nodesNamed(['cp1', 'cp2', 'cp3']);
@@ -15,7 +16,7 @@ test.each([
     pluginVersion: '0.1.0+2.aaaa',
     agentBuilds: new Map([['cp2', build]]),
   });
-  expect(document.problems).toEqual([
+  expect(asText(document.problems)).toEqual([
     { node: 'cp2', what: `the agent (${build}) is ${order} than this plugin (0.1.0+2.aaaa)`, next },
   ]);
 });

@@ -7,6 +7,7 @@ import { upgradeAgentsAdvice } from '../../../core/upgrade-advice.ts';
 import { assessStatus } from '../../../plugin/status/assess.ts';
 import { renderStatus } from '../../../plugin/status/view.ts';
 import { observations } from '../../core/cluster-view/observations.ts';
+import { asText } from '../../local/as-text.ts';
 import { membersOf, nodesNamed, inspected, pluginVersion, reportOf } from './cluster.ts';
 
 interface Case {
@@ -222,7 +223,7 @@ test('reports missing, unready, silent and outdated agents without changing the 
   const { document, exit } = assessStatus(inspected(reply, nodes, [['cp4', silent]]));
   expect(exit).toBe(0);
   expect(document.agents).toEqual({ missing: ['cp1'], notReady: ['cp2', 'cp4'], otherVersion: ['cp3'] });
-  expect(document.problems).toEqual([
+  expect(asText(document.problems)).toEqual([
     { node: 'cp1', what: 'no agent on this node', next: 'kubectl etcd install' },
     { node: 'cp2', what: 'the agent is not ready: ImagePullBackOff', next: null },
     { node: 'cp4', what: 'the agent is not ready: the agent does not answer within 3 s', next: null },
@@ -244,7 +245,7 @@ test('reports a node fenced by a restore, whether known from the register or fro
   });
   expect(exit).toBe(0);
   expect(document.nodesWithoutMember).toEqual(['cp3', 'cp4']);
-  expect(document.problems.filter(({ what }) => !what.startsWith('no agent'))).toEqual([
+  expect(asText(document.problems.filter(({ what }) => !what.startsWith('no agent')))).toEqual([
     {
       node: 'cp3',
       what: expect.stringMatching(/^fenced by operation r-2345, which left it out/),
@@ -299,7 +300,7 @@ test('without quorum, suggests saving from the survivor with the highest applied
       : member,
   );
   const { document } = assessStatus(inspected({ ...reply, members }, nodesNamed(['cp1', 'cp2', 'cp3', 'cp4', 'cp5'])));
-  expect(document.problems[0]?.next).toBe('kubectl etcd snapshot save --node cp2');
+  expect(asText(document.problems[0]?.next)).toBe('kubectl etcd snapshot save --node cp2');
 });
 
 test('reports a member that restarted with data missing, even if the cluster is healthy', () => {
@@ -308,7 +309,7 @@ test('reports a member that restarted with data missing, even if the cluster is 
   const seen = inspected(membersOf(['cp1 leader', 'cp2 follower', 'cp3 follower']), nodesNamed(['cp1', 'cp2', 'cp3']));
   const { document, exit } = assessStatus({ ...seen, setBacks });
   expect(exit).toBe(0);
-  expect(document.problems).toEqual([
+  expect(asText(document.problems)).toEqual([
     {
       node: 'cp2',
       what: 'its etcd restarted with data missing, but is still a voting member: acknowledged writes are lost',
@@ -367,7 +368,7 @@ test('when the leader has just gone silent, first reports that no member can con
   );
   const { document, exit } = assessStatus(inspected({ ...reply, node: 'cp2', memberId: 'a002', members }, three));
   expect(exit).toBe(3);
-  expect(document.problems[0]).toEqual({
+  expect(asText(document.problems[0])).toEqual({
     node: null,
     what: 'no member serves consistent reads: an election may be in progress, which takes seconds',
     next: 'kubectl etcd status --watch',
@@ -393,7 +394,7 @@ describe('when it is unclear which members form the cluster', () => {
     expect(document.members.map(({ node, healthy, status }) => [node, healthy, status])).toEqual(
       ['cp1', 'cp2', 'cp3'].map((node) => [node, false, 'lists itself alone']),
     );
-    expect(document.problems).toEqual([
+    expect(asText(document.problems)).toEqual([
       {
         node: null,
         what: 'there are 3 clusters, and it is unclear which one is right: cp2 (revision 7); cp3 (revision 6); cp1 (revision 5)',

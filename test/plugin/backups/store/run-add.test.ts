@@ -3,6 +3,7 @@ import { expect, test } from '@jest/globals';
 import type { BackupEncodingSpec } from '../../../../core/backup/flags/seal-flags.ts';
 import type { StoreDefinition } from '../../../../core/store/definition.ts';
 import { inheritStoreAccess, inheritEncodingSettings } from '../../../../plugin/backups/store/run-add.ts';
+import { asText } from '../../../local/as-text.ts';
 
 const before: StoreDefinition = {
   name: 'offsite',
@@ -59,12 +60,12 @@ test.each<
   const found = inheritEncodingSettings(asked, { before: known, others: [] });
   expect(found.seal).toEqual(expected);
   expect(found.notes).toHaveLength(notes.length);
-  found.notes.forEach((note, index) => expect(note).toMatch(notes[index] ?? ''));
+  found.notes.forEach((note, index) => expect(asText(note)).toMatch(notes[index] ?? ''));
 });
 
 test('a second name for an encrypting store gets its key', () => {
   const others = [{ title: 'store main', encryptTo: ['age1old'] }];
-  expect(inheritEncodingSettings({}, { before: undefined, others })).toEqual({
+  expect(asText(inheritEncodingSettings({}, { before: undefined, others }))).toEqual({
     seal: { encryptTo: ['age1old'] },
     notes: [expect.stringContaining('key of store main')],
   });

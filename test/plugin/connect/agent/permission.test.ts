@@ -4,6 +4,7 @@ import { expect, test } from '@jest/globals';
 import * as v from 'valibot';
 import { parseAllDocuments } from 'yaml';
 import { rbacAdvice } from '../../../../plugin/connect/agent/permission.ts';
+import { asText } from '../../../local/as-text.ts';
 
 const denied = (verb: string, resource: string, user = 'anna') =>
   `${resource} is forbidden: User "${user}" cannot ${verb} resource "${resource}" in API group ""`;
@@ -28,15 +29,15 @@ const rights = parseAllDocuments(manifest).flatMap((document) => {
 
 test.each(rights)('suggests binding the %s when "%s %s" is denied', (kind, verb, resource) => {
   const commands = kind === 'Role' ? [bindRole] : [bindClusterRole, bindRole, beforeInstall];
-  expect(rbacAdvice(denied(verb, resource))).toBe(`an administrator can allow it: ${commands.join('\n')}`);
+  expect(asText(rbacAdvice(denied(verb, resource)))).toBe(`an administrator can allow it: ${commands.join('\n')}`);
 });
 
 test('says that cluster-admin is needed for anything neither role allows', () => {
-  expect(rbacAdvice(denied('delete', 'namespaces'))).toMatch(/^this needs cluster-admin/);
+  expect(asText(rbacAdvice(denied('delete', 'namespaces')))).toMatch(/^this needs cluster-admin/);
 });
 
 test('builds a valid command from a user name with special characters', () => {
-  expect(rbacAdvice(denied('list', 'pods', 'https://sso.example/#a b'))).toBe(
+  expect(asText(rbacAdvice(denied('list', 'pods', 'https://sso.example/#a b')))).toBe(
     "an administrator can allow it: kubectl -n kubectl-etcd create rolebinding 'https:--sso.example-#a b' --role=kubectl-etcd-operator --user='https://sso.example/#a b'",
   );
 });
@@ -46,5 +47,5 @@ test('suggests nothing for a refusal unrelated to RBAC', () => {
 });
 
 test("suspects lost data if kubeadm's administrator is denied", () => {
-  expect(rbacAdvice(denied('list', 'nodes', 'kubernetes-admin'))).toContain('kubectl etcd doctor --ssh');
+  expect(asText(rbacAdvice(denied('list', 'nodes', 'kubernetes-admin')))).toContain('kubectl etcd doctor --ssh');
 });

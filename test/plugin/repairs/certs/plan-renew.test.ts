@@ -5,6 +5,7 @@ import { Failure } from '../../../../core/failure.ts';
 import type { NodeState } from '../../../../core/operation/messages.ts';
 import { allSteps, plan as planSchema, type Plan } from '../../../../core/operation/plan.ts';
 import * as v from 'valibot';
+import { asText } from '../../../local/as-text.ts';
 import { clusterWith } from '../../cluster/clusters.ts';
 import { planRenew } from '../../../../plugin/repairs/certs/plan-renew.ts';
 import {
@@ -153,7 +154,7 @@ describe('without a quorum', () => {
       'settle: cp1 settle',
       'start-api-server: cp1 start, cp2 start',
     ]);
-    expect(made.aftermath).toEqual([
+    expect(asText(made.aftermath)).toEqual([
       expect.objectContaining({ next: 'when it is back: kubectl etcd certs renew cp3' }),
     ]);
   });

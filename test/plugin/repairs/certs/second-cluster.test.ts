@@ -5,6 +5,7 @@ import { allSteps, type Plan } from '../../../../core/operation/plan.ts';
 import type { MemberDataCopy } from '../../../../core/protocol/node-data.ts';
 import { clusterOf } from '../../../../plugin/cluster/cluster.ts';
 import { planRenew } from '../../../../plugin/repairs/certs/plan-renew.ts';
+import { asText } from '../../../local/as-text.ts';
 import { clusterWith } from '../../cluster/clusters.ts';
 import { certificate, certificates, exits, inspected } from '../../diagnosis/inspections.ts';
 import { leftOver, raftOf } from '../recover/facts.ts';
@@ -57,7 +58,7 @@ test('renews a node that has founded its own cluster, but leaves it stopped and 
     node: 'cp2',
     does: { endpoints: [{ name: 'cp2' }, { name: 'cp3' }], quorum: { size: 2 } },
   });
-  expect(made.aftermath?.[0]).toMatchObject({ next: 'kubectl etcd member rejoin cp1' });
+  expect(asText(made.aftermath?.[0])).toMatchObject({ next: 'kubectl etcd member rejoin cp1' });
 });
 
 test('refuses while the separate cluster serves', () => {

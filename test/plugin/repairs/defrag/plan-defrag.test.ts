@@ -5,6 +5,7 @@ import { Failure } from '../../../../core/failure.ts';
 import { plan as planSchema } from '../../../../core/operation/plan.ts';
 import { planDefrag } from '../../../../plugin/repairs/defrag/plan-defrag.ts';
 import { review } from '../../../../plugin/safety/review.ts';
+import { asText } from '../../../local/as-text.ts';
 import { agentSilent, exits, member, inspected, type Change } from '../../diagnosis/inspections.ts';
 
 const mib = 1024 ** 2;
@@ -85,7 +86,7 @@ describe('defragment', () => {
   test('skips a learner, with a warning', () => {
     const { plan, warnings } = planned([sized(0, 900, 90, full), learner(900), sized(2, 900, 90)]) ?? {};
     expect(plan?.phases.map(({ steps: [first] }) => first?.node)).toEqual(['cp3', 'cp3', 'cp1', 'cp3']);
-    expect(warnings).toEqual([expect.stringMatching(/^cp2 is left out.*kubectl etcd member promote cp2$/)]);
+    expect(asText(warnings)).toEqual([expect.stringMatching(/^cp2 is left out.*kubectl etcd member promote cp2$/)]);
   });
 
   test.each([
@@ -97,7 +98,8 @@ describe('defragment', () => {
   ])('%s that etcd %s can apply entries twice', (_, version, count) => {
     const { warnings = [] } = planned([{ member: member(0, names, { version }) }], 'cp1') ?? {};
     expect(warnings).toHaveLength(count);
-    for (const warning of warnings) expect(warning).toMatch(/^etcd 3\.5\.\d on cp1: .*upgrade.*kubectl etcd doctor/);
+    for (const warning of warnings)
+      expect(asText(warning)).toMatch(/^etcd 3\.5\.\d on cp1: .*upgrade.*kubectl etcd doctor/);
   });
 
   test('waits for all members to serve before each defragmentation', () => {

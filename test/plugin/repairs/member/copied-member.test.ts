@@ -5,6 +5,7 @@ import { allSteps } from '../../../../core/operation/plan.ts';
 import { checkRejoin } from '../../../../plugin/repairs/member/check-rejoin.ts';
 import type { MembersInspection } from '../../../../plugin/repairs/member/membership.ts';
 import { planJoin } from '../../../../plugin/repairs/member/plan-join.ts';
+import { asText } from '../../../local/as-text.ts';
 import { clusterWith } from '../../cluster/clusters.ts';
 import { reviewJoin } from '../../safety/reviewed.ts';
 import { nodeStateOf, without } from '../restore/facts.ts';
@@ -70,7 +71,7 @@ test('removes the dead member before the one that was taken over, and says how t
     { id: 'a003', name: 'cp3' },
     { id: 'a002', name: 'cp2' },
   ]);
-  expect(plan.aftermath).toMatchObject([{ next: 'kubectl etcd member add cp2' }]);
+  expect(asText(plan.aftermath)).toMatchObject([{ next: 'kubectl etcd member add cp2' }]);
 });
 
 test('advises a restart of the original instead of another name', () => {

@@ -8,6 +8,7 @@ import { checkRejoin } from '../../../../plugin/repairs/member/check-rejoin.ts';
 import type { MembersInspection } from '../../../../plugin/repairs/member/membership.ts';
 import { planJoin } from '../../../../plugin/repairs/member/plan-join.ts';
 import { findLeavingMember } from '../../../../plugin/repairs/member/plan-replace.ts';
+import { asText } from '../../../local/as-text.ts';
 import { clusterWith } from '../../cluster/clusters.ts';
 import { podOf, nodeStateOf } from '../restore/facts.ts';
 import { inspectionOf, memberOf, type Cluster } from './inspections.ts';
@@ -218,7 +219,7 @@ describe("the other nodes' manifests", () => {
     );
     const { phases, aftermath = [] } = manifests(clusterWith({ ...inspection, nodeStates }));
     expect(phases.map(({ name }) => name)).toEqual(['manifest-cp2']);
-    expect(aftermath).toEqual([
+    expect(asText(aftermath)).toEqual([
       {
         what: expect.stringMatching(/on cp1 lists the wrong members.*; etcd reads the configuration file/) as unknown,
         next: expect.stringMatching(

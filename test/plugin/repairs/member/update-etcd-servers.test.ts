@@ -8,6 +8,7 @@ import { planJoin } from '../../../../plugin/repairs/member/plan-join.ts';
 import { checkRemove, planRemove } from '../../../../plugin/repairs/member/plan-remove.ts';
 import { findLeavingMember } from '../../../../plugin/repairs/member/plan-replace.ts';
 import { updatedEtcdServers } from '../../../../plugin/repairs/member/update-etcd-servers.ts';
+import { asText } from '../../../local/as-text.ts';
 import { podOf, nodeStateOf } from '../restore/facts.ts';
 import { inspectionOf, memberOf, raftOf, type Cluster } from './inspections.ts';
 
@@ -116,7 +117,7 @@ describe("updating the API servers' --etcd-servers", () => {
   test("reports a list that can't be edited, and refuses if that list would be left with no member", () => {
     const plan = remove({ cp1: told('cp1', list(1, 2, 3), 'a package has it') });
     expect(order(plan)).toEqual(['stop', 'remove']);
-    expect(plan.aftermath).toContainEqual({
+    expect(asText(plan.aftermath)).toContainEqual({
       what: 'the API server on cp1 is configured with the wrong members: a package has it',
       next: `on cp1, set the API server's flag --etcd-servers=${list(1, 2)}`,
     });

@@ -6,6 +6,7 @@ import { allSteps, plan as planSchema, type Plan } from '../../../../core/operat
 import { formatRecoveryPlan } from '../../../../plugin/repairs/recover/show-plan.ts';
 import { planRecover } from '../../../../plugin/repairs/recover/plan-recover.ts';
 import { checkRecoverable } from '../../../../plugin/repairs/recover/refusals.ts';
+import { asText } from '../../../local/as-text.ts';
 import { clusterWith } from '../../cluster/clusters.ts';
 import { prod } from '../restore/facts.ts';
 import { known, leftOver, raftOf, unread, wiped } from './facts.ts';
@@ -56,7 +57,7 @@ describe('phases', () => {
     expect(lines(plan)).toEqual(alone);
     expect(plan).toMatchObject({ kind: 'recover', title: 'recover from cp1', nodes: ['cp1'] });
     expect(plan.leftOut).toEqual(['cp2', 'cp3'].map((node) => ({ node, declaredDead: true })));
-    expect(plan.aftermath?.map(({ next }) => next)).toEqual([
+    expect(asText(plan.aftermath?.map(({ next }) => next))).toEqual([
       'once it is back: kubectl etcd member rejoin cp2',
       'once it is back: kubectl etcd member rejoin cp3',
       'to move cluster DNS now: kubectl -n kube-system rollout restart deployment coredns',

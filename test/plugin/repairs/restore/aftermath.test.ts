@@ -2,6 +2,7 @@ import { expect, test } from '@jest/globals';
 import type { LiveComparison, DataLossDocument } from '../../../../core/compare/compare-snapshot.ts';
 import type { KeyDiffSummary } from '../../../../core/compare/difference.ts';
 import { restoreFollowUps } from '../../../../plugin/repairs/restore/aftermath.ts';
+import { asText } from '../../../local/as-text.ts';
 import { manifestOf, prod, snapshotWith } from './facts.ts';
 
 /**
@@ -28,21 +29,21 @@ function joinedSince(...nodes: string[]) {
 
 test('advises a kubelet restart for workers that joined later', () => {
   expect(joinedSince()).toEqual([]);
-  expect(joinedSince('worker-8')).toMatchObject([{ next: 'on each of them: systemctl restart kubelet' }]);
+  expect(asText(joinedSince('worker-8'))).toMatchObject([{ next: 'on each of them: systemctl restart kubelet' }]);
 });
 
 test('advises restoring the label and taint of a control-plane node', () => {
   const [, marking, ...others] = joinedSince('cp4', 'worker-8');
   expect(others).toEqual([]);
   expect(marking?.what).toMatch(/^cp4 registers without/);
-  expect(marking?.next).toBe(
+  expect(asText(marking?.next)).toBe(
     'once the node has registered, add them: kubectl label node cp4 node-role.kubernetes.io/control-plane= node.kubernetes.io/exclude-from-external-load-balancers=; ' +
       'kubectl taint node cp4 node-role.kubernetes.io/control-plane=:NoSchedule',
   );
 });
 
 test("gives the same advice for nodes that aren't listed by name", () => {
-  expect(joinedSince('a', 'b', 'c', 'cp4')[1]?.next).toContain('kubectl label node NODE ');
+  expect(asText(joinedSince('a', 'b', 'c', 'cp4')[1]?.next)).toContain('kubectl label node NODE ');
 });
 
 test.each([

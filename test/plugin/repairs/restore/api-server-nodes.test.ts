@@ -7,6 +7,7 @@ import { planRecover } from '../../../../plugin/repairs/recover/plan-recover.ts'
 import { checkRecoverable } from '../../../../plugin/repairs/recover/refusals.ts';
 import { excludedMachines, nodesByRole } from '../../../../plugin/repairs/restore/api-server-nodes.ts';
 import { planRestore } from '../../../../plugin/repairs/restore/plan-restore.ts';
+import { asText } from '../../../local/as-text.ts';
 import { clusterWith } from '../../cluster/clusters.ts';
 import { leftOver, raftOf } from '../recover/facts.ts';
 import { factsOf, nodeStateOf, prod } from './facts.ts';
@@ -154,5 +155,5 @@ test.each([
   const change = { before: served(1, 2, 3), after: served(1, 2, 4) };
   const { phases, aftermath } = planEtcdServersUpdate(change, { id: 'j-1', nodeStates: [onlyApiServer('api8', list)] });
   expect(phases).toHaveLength(restarts);
-  expect(aftermath.map((each) => each.next)).toEqual([expect.stringContaining(next)]);
+  expect(asText(aftermath.map((each) => each.next))).toEqual([expect.stringContaining(next)]);
 });
