@@ -4,7 +4,7 @@
  */
 import { Argument } from 'commander';
 import type { ExitCode } from '../../core/failure.ts';
-import type { CommandContext, CommandInput, ClusterAccessFlags } from '../connect/context.ts';
+import type { CommandContext, CommandInput } from '../connect/context.ts';
 import type { PodUse } from '../deliver/pods/before-install.ts';
 import { addFlag } from './add-flag.ts';
 import { withForbiddenExitCode, type ExitCodeDescriptions } from './exits.ts';
@@ -15,6 +15,9 @@ import {
   clusterAccessFlags,
   type FlagSpec,
   type FlagDefinitions,
+  type FlagValues,
+  type ArgumentValues,
+  type CommandFlags,
 } from './flags.ts';
 import { connectionHeading, type Examples } from './help.ts';
 import type { KubectlCommand } from './kubectl-command.ts';
@@ -30,26 +33,32 @@ interface CommonText {
   readonly examples: Examples;
 }
 
-interface CommandText<Flags extends object, Arguments extends readonly unknown[]> extends CommonText {
+interface CommandText<Flags, Arguments> extends CommonText {
   /** In order, as `<required>`, `[optional]` or `[several...]`. */
-  readonly arguments?: FlagDefinitions;
+  readonly arguments?: Arguments & FlagDefinitions;
   /** In addition to the connection flags. */
-  readonly flags?: FlagDefinitions;
+  readonly flags?: Flags & FlagDefinitions;
   /** Works with every access file, even a read-only one. */
   readonly anyRole?: true;
   readonly exits: ExitCodeDescriptions;
   /** How the command reaches the cluster, which also selects its connection flags. */
   readonly connect?: ConnectMode | 'api-server' | 'none';
   /** Where the command needs temporary pods if no agent is installed. Goes with `temporaryPodsFlag`. */
-  readonly pods?: (flags: NoInfer<Flags>) => PodUse;
+  readonly pods?: (flags: NoInfer<FlagValues<Flags>>) => PodUse;
   /** Imports the code that does the work: `--help` must not wait for it. */
-  readonly run: (given: CommandHandlerInput<Flags>, ...operands: Arguments) => Promise<ExitCode>;
+  readonly run: (
+    given: NoInfer<CommandHandlerInput<Flags>>,
+    operands: NoInfer<ArgumentValues<Arguments>>,
+  ) => Promise<ExitCode>;
 }
 
+/** A command without an --ssh of its own gets the usual one. */
+type HandlerFlags<Flags> = CommandFlags<Flags> & Omit<FlagValues<typeof sshNodesFlag>, keyof FlagValues<Flags>>;
+
 /** What `run` receives, in addition to the command's arguments. */
-export type CommandHandlerInput<Flags extends object = object> = CommandInput<ClusterAccessFlags & Flags> & {
+type CommandHandlerInput<Flags> = CommandInput<HandlerFlags<Flags>> & {
   /** Whether a flag's value comes from its default rather than from the user. */
-  readonly isDefault: (field: keyof Flags & string) => boolean;
+  readonly isDefault: (field: keyof FlagValues<Flags> & string) => boolean;
 };
 
 /** A command, or a group of commands, ready to be added to the program. */
@@ -82,9 +91,8 @@ export function legacyCommandAlias(name: string, definition: CommandDefinition):
   return { ...definition, name, hidden: true };
 }
 
-export function defineCommand<Flags extends object, Arguments extends readonly unknown[]>(
-  text: CommandText<Flags, Arguments>,
-): CommandDefinition {
+/** The types of the flags and arguments that `run` receives follow from their definitions. */
+export function defineCommand<const Flags, const Arguments>(text: CommandText<Flags, Arguments>): CommandDefinition {
   const { name, summary, connect, run, exits } = text;
   return {
     name,
@@ -94,23 +102,24 @@ export function defineCommand<Flags extends object, Arguments extends readonly u
       const connectsToAgents = connect !== 'none' && connect !== 'api-server';
       const needsRole = connectsToAgents && text.anyRole !== true;
       command.exits = needsRole ? withForbiddenExitCode(exits) : exits;
-      for (const [term, about] of Object.entries(text.arguments ?? {})) command.addArgument(argument(term, about));
+      for (const [term, about] of Object.entries<FlagSpec>(text.arguments ?? {}))
+        command.addArgument(argument(term, about));
       if (connect !== 'none')
         for (const [term, about] of Object.entries(connect === 'api-server' ? connectionFlags : clusterAccessFlags))
           addFlag(command, term, about, connectionHeading);
-      for (const [term, about] of Object.entries(text.flags ?? {})) addFlag(command, term, about);
+      for (const [term, about] of Object.entries<FlagSpec>(text.flags ?? {})) addFlag(command, term, about);
       // A few commands have an --ssh of their own, for a machine that they add or remove.
       const connectsBySsh = connectsToAgents && !command.options.some(({ long }) => long === '--ssh');
       if (connectsBySsh)
         for (const [term, about] of Object.entries(sshNodesFlag)) addFlag(command, term, about, connectionHeading);
-      // commander passes two more values after the arguments, which `run` ignores.
-      command.action(async (...operands: Arguments) => {
-        const flags = command.opts<ClusterAccessFlags & Flags>();
+      command.action(async () => {
+        const flags = command.opts<HandlerFlags<Flags>>();
+        const operands = argumentValues(command, text.arguments ?? {}) as ArgumentValues<Arguments>;
         const machines = connectsBySsh ? (command.opts<{ ssh?: string[] }>().ssh ?? []) : [];
         const isDefault = (field: string) => command.getOptionValueSource(field) === 'default';
         const pods = text.pods?.(flags);
         const opening = { connect: connectsToAgents ? connect : undefined, machines, pods, flags, context };
-        await context.run(() => withCluster(opening, (open) => run({ flags, context, open, isDefault }, ...operands)));
+        await context.run(() => withCluster(opening, (open) => run({ flags, context, open, isDefault }, operands)));
       });
     },
   };
@@ -132,6 +141,13 @@ export function defineGroup(text: CommonText & { readonly commands: readonly Com
 function describe(command: KubectlCommand, { summary, details, examples }: CommonText): void {
   command.description([`${summary}.`, details].filter(Boolean).join('\n\n'));
   command.examples = examples;
+}
+
+function argumentValues(command: KubectlCommand, definitions: FlagDefinitions): Record<string, unknown> {
+  const specs = Object.values(definitions).map(flagDetailsOf);
+  return Object.fromEntries(
+    command.registeredArguments.map((each, at) => [specs[at]?.field ?? each.name(), command.processedArgs[at]]),
+  );
 }
 
 function argument(term: string, about: FlagSpec): Argument {

@@ -1,4 +1,5 @@
 /** Flags that several commands share. Each is defined once here; a command may supply its own text. */
+import type { ClusterAccessFlags } from '../connect/context.ts';
 import { splitFiles, splitNames, type ListSplitter } from './lists.ts';
 
 /** Describes a flag or an argument. */
@@ -23,12 +24,80 @@ export interface FlagDetails {
   readonly lastWins?: boolean;
 }
 
+/** What the parser makes of these flags. A field is optional unless its flag has a default. */
+export type FlagValues<Flags> = {
+  readonly [
+    Term in keyof Flags as IsAlwaysSet<Flags, Term> extends true ? FieldOf<Term, Flags[Term]> : never
+  ]: FlagValue<Flags, Term>;
+} & {
+  readonly [
+    Term in keyof Flags as IsAlwaysSet<Flags, Term> extends true ? never : FieldOf<Term, Flags[Term]>
+  ]?: FlagValue<Flags, Term>;
+};
+
+/** A command's own flags, and the connection flags. */
+export type CommandFlags<Flags> = ClusterAccessFlags & FlagValues<Flags>;
+
+/** The values of these arguments, by name: `<node>` is `node`. */
+export type ArgumentValues<Arguments> = {
+  readonly [Term in keyof Arguments as ArgumentName<Term, Arguments[Term]>]: Term extends `${string}...${string}`
+    ? readonly string[]
+    : | TextValue<Arguments[Term]>
+      | (Term extends `<${string}` ? never : Arguments[Term] extends HasDefault ? never : undefined);
+};
+
+type HasDefault = Required<Pick<FlagDetails, 'default'>>;
+type ListFlag = Required<Pick<FlagDetails, 'text' | 'split'>>;
+type Renamed<Field> = FlagDetails & { readonly field: Field };
+
+type FieldOf<Term, Spec> =
+  Spec extends Renamed<infer Field extends string>
+    ? Field
+    : Term extends `${infer Names} <${string}`
+      ? FieldOf<Names, Spec>
+      : Term extends `${string}--${infer Name}`
+        ? CamelCase<Name extends `no-${infer Negated}` ? Negated : Name>
+        : never;
+
+type ArgumentName<Term, Spec> =
+  Spec extends Renamed<infer Field extends string>
+    ? Field
+    : Term extends `<${infer Name}>` | `[${infer Name}]`
+      ? Name extends `${infer One}...`
+        ? One
+        : Name
+      : never;
+
+type CamelCase<Name extends string> = Name extends `${infer First}-${infer Rest}`
+  ? `${First}${Capitalize<CamelCase<Rest>>}`
+  : Name;
+
+/** `--no-notify` only adds `false` to the values of `--notify <url>`. */
+type FlagValue<Flags, Term extends keyof Flags> = Term extends `${string}>`
+  ? Flags[Term] extends ListFlag
+    ? readonly string[]
+    : TextValue<Flags[Term]>
+  : Term extends `--no-${string}`
+    ? false | IsAlwaysSet<Flags, Term>
+    : boolean;
+
+/** `--no-index` makes `index` true by default, unless there is an `--index` too. */
+type IsAlwaysSet<Flags, Term extends keyof Flags> = Term extends `--no-${infer Name}`
+  ? Extract<keyof Flags, `--${Name}` | `--${Name} <${string}`> extends never
+    ? true
+    : false
+  : Flags[Term] extends HasDefault
+    ? true
+    : false;
+
+type TextValue<Spec> = Spec extends { readonly choices: readonly (infer Choice)[] } ? Choice : string;
+
 export function flagDetailsOf(about: FlagSpec): FlagDetails {
   return typeof about === 'string' ? { text: about } : about;
 }
 
 /** A flag that takes several values: separated by commas, given one at a time, or both. */
-export function multiValueFlag(text: string, split: ListSplitter = splitNames): FlagDetails {
+export function multiValueFlag(text: string, split: ListSplitter = splitNames): ListFlag {
   return { text, split };
 }
 
@@ -65,108 +134,106 @@ export const clusterAccessFlags: FlagDefinitions = {
 };
 
 /** Only for commands that don't change members or files. All other commands always use the API server's etcd. */
-export const etcdSelectorFlag: FlagDefinitions = {
+export const etcdSelectorFlag = {
   '--etcd <which>': 'Use another etcd on the nodes, such as one for events: its address, unit or manifest',
-};
+} as const;
 
-export const temporaryPodsFlag: FlagDefinitions = {
+export const temporaryPodsFlag = {
   '--temporary-pods': 'If no agent is installed, use short-lived privileged pods without asking',
-};
+} as const;
 
 /** Chooses the member whose data a command uses. */
-export function sourceNodeFlag(text: string): FlagDefinitions {
+export function sourceNodeFlag(text: string): Record<'--node <node>', Renamed<'from'>> {
   return { '--node <node>': { text, aliases: ['--from'], field: 'from' } };
 }
 
 /** For commands that read keys. */
-export const readFromNodeFlag: FlagDefinitions = sourceNodeFlag(
-  'Read from the member on this node; default: any healthy one',
-);
+export const readFromNodeFlag = sourceNodeFlag('Read from the member on this node; default: any healthy one');
 
-export function deadNodesFlag(text: string): FlagDefinitions {
+export function deadNodesFlag(text: string): Record<'--dead <nodes>', ListFlag & HasDefault> {
   return { '--dead <nodes>': { ...multiValueFlag(text), default: [] } };
 }
 
-export function sshFlag(text: string): FlagDefinitions {
+export function sshFlag(text: string): Record<'--ssh <machines>', ListFlag> {
   return { '--ssh <machines>': multiValueFlag(text) };
 }
 
-export const sshNodesFlag: FlagDefinitions = sshFlag(
+export const sshNodesFlag = sshFlag(
   'Reach these nodes over SSH, as [USER@]HOST[:PORT]; nothing has to be installed on them',
 );
 
-export function skipConfirmationFlags(text: string): FlagDefinitions {
+export function skipConfirmationFlags(text: string): Record<'-y, --yes' | '--cluster-name <name>', string> {
   return {
     '-y, --yes': `${text}; needs --cluster-name`,
     '--cluster-name <name>': "The cluster's name, to confirm without a prompt",
   };
 }
 
-export const consentFlags: FlagDefinitions = skipConfirmationFlags('Skip the confirmation');
+export const consentFlags = skipConfirmationFlags('Skip the confirmation');
 
 /** For commands that give a node new data. */
-export const lostDiskFlag: FlagDefinitions = {
+export const lostDiskFlag = {
   '--lost-disk <nodes>': multiValueFlag("With --yes: etcd's disk on these nodes is lost, and not just unmounted"),
-};
+} as const;
 
 /** For commands that may restore a snapshot. */
-export const trustPeerUrlFlag: FlagDefinitions = {
+export const trustPeerUrlFlag = {
   '--trust-peer-url <nodes>': multiValueFlag(
     'With --yes: the peer URL of these nodes is right, although etcd listens elsewhere',
   ),
-};
+} as const;
 
 /** For commands that write a file. */
-export const overwriteFlag: FlagDefinitions = {
+export const overwriteFlag = {
   '--overwrite': { text: 'Overwrite an existing file', aliases: ['--force'], field: 'force' },
-};
+} as const;
 
-export const dryRunFlag: FlagDefinitions = { '--dry-run': 'Show the plan and exit' };
+export const dryRunFlag = { '--dry-run': 'Show the plan and exit' } as const;
 
 /** @param formats as shown in the help, such as `json or yaml`. */
-export function outputFlag(formats: string): FlagDefinitions {
+export function outputFlag(formats: string): Record<'-o, --output <format>', string> {
   return { '-o, --output <format>': `Output format: ${formats}` };
 }
 
-const compressFlag: FlagDefinitions = {
+const compressFlag = {
   '--compress <method>': "Compression: zstd, gzip or none; default: the store's, or zstd",
-};
+} as const;
 
-export function encryptToFlag(text: string): FlagDefinitions {
+export function encryptToFlag(text: string): Record<'--encrypt-to <recipient>', ListFlag> {
   return { '--encrypt-to <recipient>': multiValueFlag(text) };
 }
 
-export function noEncryptionFlag(text: string): FlagDefinitions {
+export function noEncryptionFlag(text: string): Record<'--no-encryption', FlagDetails> {
   return { '--no-encryption': { text, aliases: ['--no-encrypt'] } };
 }
 
-export const encryptAndCompressFlags: FlagDefinitions = {
+export const encryptAndCompressFlags = {
   ...encryptToFlag("Encrypt to this age recipient (age1...); default: the store's"),
   ...noEncryptionFlag('Do not encrypt, even if the store does'),
   ...compressFlag,
-};
+} as const;
 
-export const ageIdentityFlag: FlagDefinitions = {
+export const ageIdentityFlag = {
   '--identity <file>': multiValueFlag(
     'age key for decryption; stays on this machine; default: the key that install saved',
     splitFiles,
   ),
-};
+} as const;
 
-export const sourceStoreFlag: FlagDefinitions = {
+export const sourceStoreFlag = {
   '--store <store>': 'Store that holds the snapshot: its name or URL; default: the only one',
-};
+} as const;
 
-export const allowUnsignedFlag: FlagDefinitions = {
+export const allowUnsignedFlag = {
   '--allow-unsigned': 'Use the snapshot even if this installation did not sign it',
-};
+} as const;
 
-export const withPkiFlag: FlagDefinitions = {
+export const withPkiFlag = {
   '--with-pki': "Also save the control plane's PKI and configuration; only with encryption",
-};
+} as const;
 
 /** Rules that say which snapshots to keep. */
-export const retentionFlags: FlagDefinitions = {
+export const retentionFlags = {
   '--keep-last <n>': 'Keep the last N snapshots',
   '--keep-hourly <n>': 'Keep the last N hourly snapshots',
   '--keep-daily <n>': 'Keep the last N daily snapshots',
@@ -174,21 +241,28 @@ export const retentionFlags: FlagDefinitions = {
   '--keep-monthly <n>': 'Keep the last N monthly snapshots',
   '--max-age <time>': 'Keep snapshots younger than this: 15d, 12h',
   '--max-size <size>': 'Keep the newest snapshots up to this total size: 50GiB',
-};
+} as const;
 
-export const revisionFlag: FlagDefinitions = { '--revision <number>': 'Show the state at this older revision' };
+export const revisionFlag = { '--revision <number>': 'Show the state at this older revision' } as const;
 
-export const etcdPrefixFlag: FlagDefinitions = {
+export const etcdPrefixFlag = {
   '--etcd-prefix <prefix>': { text: "The API server's prefix in etcd", default: '/registry' },
-};
+} as const;
 
-export const toNamespaceFlag: FlagDefinitions = {
+export const toNamespaceFlag = {
   '--to-namespace <name>': 'Put a copy into this namespace, without the volumes and addresses of the original',
-};
+} as const;
 
 /** The old control plane's files, for a rebuild. */
-export const savedFileFlags: FlagDefinitions = {
+export const savedFileFlags = {
   '--pki <path>': 'Folder or archive with the old /etc/kubernetes/pki; default: look beside the snapshot',
   '--supply <path=file>': multiValueFlag('Files that the backup lacks: /etc/kubernetes/audit.yaml=./audit.yaml'),
   '--skip-pods <names>': multiValueFlag('Static pods to leave out: haproxy,keepalived'),
-};
+} as const;
+
+export const targetNodeFlag = {
+  '--node <name>': 'Node to save on, if TO is a directory on the nodes; default: the first',
+} as const;
+export const snapshotFlags = { ...ageIdentityFlag, ...sourceStoreFlag, ...allowUnsignedFlag } as const;
+
+export const noIndexFlag = { '--no-index': 'Neither read nor write an index in the cache directory' } as const;

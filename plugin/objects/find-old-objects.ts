@@ -14,7 +14,7 @@ import {
   parseObjectKey,
   type ParsedObjectKey,
 } from '../../core/kubernetes/key-name.ts';
-import type { CommandInput, ClusterAccessFlags } from '../connect/context.ts';
+import type { CommandInput } from '../connect/context.ts';
 import { loadKubeConfig } from '../connect/kubeconfig/connection.ts';
 import { KubernetesApi } from '../connect/kubeconfig/kubernetes-api.ts';
 import { convertValuesToServedVersion } from '../keys/as-served.ts';
@@ -23,8 +23,8 @@ import { LiveKeyReader } from '../keys/live-keys.ts';
 import { decodeKeyAsUtf8, type KeyReader, type KeyWithValue, type ListedKey } from '../keys/reader.ts';
 import { parseRevisionFlag } from '../keys/revision-flag.ts';
 import { SnapshotKeyReader } from '../keys/snapshot-keys.ts';
-import type { SnapshotFlags } from '../snapshot-source/flags.ts';
 import { findDependents } from './find-dependents.ts';
+import type { PutBackCommandFlags } from './flags.ts';
 import { decodeObjectToRestore, objectDisplayName, type DecodeContext, type ObjectToRestore } from './old-object.ts';
 import { readLiveObject } from './put-back-owners.ts';
 import {
@@ -34,19 +34,6 @@ import {
   resourceRestoreOrder,
   withSkipReasons,
 } from './put-back-selection.ts';
-
-export type PutBackCommandFlags = ClusterAccessFlags &
-  SnapshotFlags & {
-    readonly namespace?: string;
-    readonly from?: string;
-    readonly revision?: string;
-    readonly index: boolean;
-    readonly dryRun?: boolean;
-    readonly overwrite?: boolean;
-    readonly toNamespace?: string;
-    readonly etcdPrefix: string;
-    readonly output?: string;
-  };
 
 export type PutBackCommandInput = CommandInput<PutBackCommandFlags> & {
   readonly resource: string;

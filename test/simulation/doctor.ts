@@ -109,7 +109,7 @@ async function fix(world: World, allowDataLoss: boolean) {
   const outcome = await type(world, title, async ({ context, open }) => {
     const runCommand: NonNullable<CommandContext['runCommand']> = (words, replaced) =>
       remedy(words, { context: { ...context, ...replaced }, open });
-    const flags = { fix: true, yes: true, clusterName, allowDataLoss };
+    const flags = { fix: true, dead: [], yes: true, clusterName, allowDataLoss };
     return await runDoctor({ flags, context: { ...context, runCommand }, open });
   }).ended;
   if (refused[0] !== undefined) throw new Harm('advice-refused', refused[0]);

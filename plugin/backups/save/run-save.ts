@@ -11,7 +11,7 @@ import { glyphs } from '../../report/glyphs.ts';
 import { formatNames, formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { formatDuration, formatSize, formatFileTimestamp } from '../../report/units.ts';
-import type { SaveFlags } from '../../snapshot-source/flags.ts';
+import type { SaveFlags } from './flags.ts';
 import { saveSnapshotFromDataDir } from './from-disk.ts';
 import { saveFromUndamagedMember } from './from-sound-member.ts';
 import { warnAboutSnapshotSource } from './outside.ts';

@@ -11,10 +11,10 @@ import { isUrl, storeNamePattern } from '../../../core/store/store-name.ts';
 import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
 import type { CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
 import { Progress } from '../../report/progress.ts';
-import type { SaveFlags } from '../../snapshot-source/flags.ts';
 import { parseStoreLocation, type StoreLocation } from '../../stores/place.ts';
 import { findStore, type ResolvedStore } from '../../stores/reach-store.ts';
 import { chooseEncodingFor } from '../destination.ts';
+import type { SaveFlags } from './flags.ts';
 import { requireUnusedPath } from './save.ts';
 
 export type SaveTarget =

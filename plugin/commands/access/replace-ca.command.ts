@@ -1,6 +1,5 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
+import { defineCommand } from '../../command-line/command.ts';
 import { consentFlags, sshFlag } from '../../command-line/flags.ts';
-import type { ConfirmationFlags } from '../../report/ask.ts';
 
 export const replaceCa = defineCommand({
   name: 'replace-ca',
@@ -14,6 +13,5 @@ export const replaceCa = defineCommand({
     degraded: 'replaced, but a node still has the old CA; the output names it',
     refused: 'refused, because it was not confirmed or the API server does not answer; nothing was changed',
   },
-  run: async (given: CommandHandlerInput<ConfirmationFlags & { readonly ssh?: readonly string[] }>) =>
-    (await import('./run-replace-ca.ts')).runReplaceCa(given),
+  run: async (given) => (await import('./run-replace-ca.ts')).runReplaceCa(given),
 });

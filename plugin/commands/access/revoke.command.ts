@@ -1,4 +1,4 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
+import { defineCommand } from '../../command-line/command.ts';
 import { outputFlag } from '../../command-line/flags.ts';
 
 export const revoke = defineCommand({
@@ -10,6 +10,5 @@ export const revoke = defineCommand({
   flags: outputFlag('json or yaml'),
   examples: { 'Revoke the access of a stolen laptop': 'kubectl etcd access revoke anna@laptop' },
   exits: { done: 'revoked on all nodes', degraded: 'revoked, but an agent is not updated yet; the output names it' },
-  run: async (given: CommandHandlerInput<{ readonly output?: string }>, name: string) =>
-    (await import('./run-revoke.ts')).runAccessRevoke({ ...given, name }),
+  run: async (given, { name }) => (await import('./run-revoke.ts')).runAccessRevoke({ ...given, name }),
 });

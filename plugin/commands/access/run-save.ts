@@ -12,17 +12,10 @@ import { formatCount } from '../../report/counted.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { warnOfUnreachableNodes } from '../../report/unreached.ts';
+import type { SaveFlags } from './flags.ts';
 
 /** Tolerance for clock skew and request time. */
 const sameEndSeconds = 86_400;
-
-export interface SaveFlags {
-  readonly name?: string;
-  readonly life: string;
-  readonly role: AccessRole;
-  readonly force?: boolean;
-  readonly output?: string;
-}
 
 export async function runAccessSave(
   options: CommandInput<SaveFlags> & { readonly file: string | undefined },

@@ -1,6 +1,5 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
-import { outputFlag, overwriteFlag } from '../../command-line/flags.ts';
-import type { SaveFlags } from './run-save.ts';
+import { defineCommand } from '../../command-line/command.ts';
+import { saveFlags } from './flags.ts';
 
 export const save = defineCommand({
   name: 'save',
@@ -8,17 +7,7 @@ export const save = defineCommand({
   details:
     'The file has mode 0600. The plugin uses it automatically when the API server of its cluster does not answer. If you save it elsewhere, name it with --access.',
   arguments: { '[file]': 'File to write; default: ~/.kube/kubectl-etcd/CLUSTER.json' },
-  flags: {
-    '--name <name>': 'Owner of the file, as shown by "access list"; default: USER@HOST',
-    '--life <time>': { text: 'Validity period: 12h, 90d, 1y', default: '365d' },
-    '--role <role>': {
-      text: 'What the owner may do: read-only, backup (also save snapshots and run schedules) or admin (everything)',
-      default: 'admin',
-      choices: ['read-only', 'backup', 'admin'],
-    },
-    ...overwriteFlag,
-    ...outputFlag('json or yaml, without the key'),
-  },
+  flags: saveFlags,
   examples: {
     'Save an access file for yourself': 'kubectl etcd access save',
     'Save one for the people on call': 'kubectl etcd access save on-call.json --name on-call --life 90d',
@@ -26,6 +15,5 @@ export const save = defineCommand({
     'Renew a file that is still valid': 'kubectl etcd access save --overwrite',
   },
   exits: { done: 'saved', refused: 'refused, because the file exists; nothing was changed' },
-  run: async (given: CommandHandlerInput<SaveFlags>, file?: string) =>
-    (await import('./run-save.ts')).runAccessSave({ ...given, file }),
+  run: async (given, { file }) => (await import('./run-save.ts')).runAccessSave({ ...given, file }),
 });

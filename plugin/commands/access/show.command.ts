@@ -1,4 +1,4 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
+import { defineCommand } from '../../command-line/command.ts';
 import { outputFlag } from '../../command-line/flags.ts';
 
 export const show = defineCommand({
@@ -10,7 +10,7 @@ export const show = defineCommand({
   examples: { 'Check that you can connect without the API server': 'kubectl etcd access show' },
   anyRole: true,
   exits: { done: 'valid, and every agent answers', degraded: 'valid, but an agent does not answer' },
-  run: async ({ flags, context }: CommandHandlerInput<{ readonly output?: string }>, file?: string) => {
+  run: async ({ flags, context }, { file }) => {
     const { runAccessShow } = await import('./run-show.ts');
     const { resolveAccessFile } = await import('../../connect/find-access.ts');
     const find = () => resolveAccessFile(file ?? flags.access, flags, context.environment);

@@ -1,4 +1,4 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
+import { defineCommand } from '../../command-line/command.ts';
 import { etcdSelectorFlag, outputFlag } from '../../command-line/flags.ts';
 
 export const disarm = defineCommand({
@@ -13,6 +13,5 @@ export const disarm = defineCommand({
     degraded: 'some were cleared; others still have a cause',
     refused: 'refused, because the cause is not gone; nothing was changed',
   },
-  run: async (given: CommandHandlerInput<{ readonly output?: string }>) =>
-    (await import('./run-alarm.ts')).runAlarmDisarm(given),
+  run: async (given) => (await import('./run-alarm.ts')).runAlarmDisarm(given),
 });

@@ -1,4 +1,4 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
+import { defineCommand } from '../../command-line/command.ts';
 import { etcdSelectorFlag, outputFlag } from '../../command-line/flags.ts';
 
 export const list = defineCommand({
@@ -8,6 +8,5 @@ export const list = defineCommand({
   examples: { 'Find out why etcd refuses writes': 'kubectl etcd alarm list' },
   anyRole: true,
   exits: { done: 'no alarms', degraded: 'an alarm is raised' },
-  run: async (given: CommandHandlerInput<{ readonly output?: string }>) =>
-    (await import('./run-alarm.ts')).runAlarmList(given),
+  run: async (given) => (await import('./run-alarm.ts')).runAlarmList(given),
 });

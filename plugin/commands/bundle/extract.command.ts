@@ -1,6 +1,5 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
+import { defineCommand } from '../../command-line/command.ts';
 import { outputFlag } from '../../command-line/flags.ts';
-import type { BundleFlags } from './run-bundle.ts';
 import { bundleArgument, bundleFlags } from './shared-flags.ts';
 
 export const extract = defineCommand({
@@ -17,6 +16,6 @@ export const extract = defineCommand({
     done: 'extracted',
     refused: 'refused, because the directory is not empty, or the bundle is not from this installation',
   },
-  run: async (given: CommandHandlerInput<BundleFlags>, bundle: string, directory: string) =>
+  run: async (given, { bundle, directory }) =>
     (await import('./run-bundle.ts')).runBundleExtract({ ...given, given: bundle, directory }),
 });

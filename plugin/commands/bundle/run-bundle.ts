@@ -2,16 +2,16 @@ import { readBundle, type BundleFile } from '../../../core/bundle/bundle.ts';
 import { advise, asFailure, exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
 import { streamRecoveryBundle } from '../../backups/find-bundle.ts';
-import type { ClusterAccessFlags, CommandInput } from '../../connect/context.ts';
+import type { CommandFlags, outputFlag } from '../../command-line/flags.ts';
+import type { CommandInput } from '../../connect/context.ts';
 import { formatNames, formatValue, parseOutputFormat } from '../../report/output.ts';
 import { renderTable, type Column } from '../../report/table.ts';
 import { formatSize } from '../../report/units.ts';
-import type { DecryptionKeyFlags } from '../../snapshot-source/flags.ts';
 import { loadDecryptionKeys } from '../../snapshot-source/identities.ts';
 import { extractBundle } from './extract.ts';
+import type { bundleFlags } from './shared-flags.ts';
 
-export type BundleFlags = ClusterAccessFlags &
-  DecryptionKeyFlags & { readonly store?: string; readonly output?: string };
+export type BundleFlags = CommandFlags<typeof bundleFlags & ReturnType<typeof outputFlag>>;
 
 interface Parts extends CommandInput<BundleFlags> {
   /** A file or a name in a store: see `streamRecoveryBundle`. */

@@ -1,10 +1,10 @@
-import { ageIdentityFlag, type FlagDefinitions } from '../../command-line/flags.ts';
+import { ageIdentityFlag } from '../../command-line/flags.ts';
 
-export const bundleArgument: FlagDefinitions = {
+export const bundleArgument = {
   '<bundle>': 'File or URL (...pki.tar.zst.age), name of its snapshot in --store, or latest',
-};
+} as const;
 
-export const bundleFlags: FlagDefinitions = {
+export const bundleFlags = {
   ...ageIdentityFlag,
   '--store <store>': 'Store that holds the bundle: its name or URL; default: the only one',
-};
+} as const;

@@ -1,6 +1,5 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
+import { defineCommand } from '../../command-line/command.ts';
 import { outputFlag } from '../../command-line/flags.ts';
-import type { BundleFlags } from './run-bundle.ts';
 import { bundleArgument, bundleFlags } from './shared-flags.ts';
 
 export const show = defineCommand({
@@ -12,6 +11,5 @@ export const show = defineCommand({
     'List the newest bundle in a store': 'kubectl etcd bundle show latest --store offsite --identity key.txt',
   },
   exits: { done: 'listed' },
-  run: async (given: CommandHandlerInput<BundleFlags>, bundle: string) =>
-    (await import('./run-bundle.ts')).runBundleShow({ ...given, given: bundle }),
+  run: async (given, { bundle }) => (await import('./run-bundle.ts')).runBundleShow({ ...given, given: bundle }),
 });

@@ -1,4 +1,4 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
+import { defineCommand } from '../../command-line/command.ts';
 import { outputFlag } from '../../command-line/flags.ts';
 
 export const auto = defineCommand({
@@ -14,6 +14,5 @@ export const auto = defineCommand({
     degraded: 'a node could not be reached, or does not have the setting',
     refused: 'refused, because a renewal would not be possible; nothing was changed',
   },
-  run: async (given: CommandHandlerInput<{ readonly output?: string }>, state?: string) =>
-    (await import('./run-auto.ts')).runCertsAuto(state, given),
+  run: async (given, { state }) => (await import('./run-auto.ts')).runCertsAuto(state, given),
 });

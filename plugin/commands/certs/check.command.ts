@@ -1,4 +1,4 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
+import { defineCommand } from '../../command-line/command.ts';
 import { etcdSelectorFlag, outputFlag } from '../../command-line/flags.ts';
 
 export const check = defineCommand({
@@ -17,6 +17,5 @@ export const check = defineCommand({
     failed: 'one has expired, is missing, or does not match its key or authority',
     degraded: 'one expires within 30 days (an authority: 180), or a node could not be reached',
   },
-  run: async (given: CommandHandlerInput<{ readonly output?: string }>) =>
-    (await import('./run-check.ts')).runCheck(given),
+  run: async (given) => (await import('./run-check.ts')).runCheck(given),
 });

@@ -1,6 +1,5 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
+import { defineCommand } from '../../command-line/command.ts';
 import { outputFlag, overwriteFlag } from '../../command-line/flags.ts';
-import type { RepairFlags } from '../../operation/run-repair.ts';
 
 export const kubeconfig = defineCommand({
   name: 'kubeconfig',
@@ -16,7 +15,7 @@ export const kubeconfig = defineCommand({
       'kubectl etcd certs kubeconfig ~/.kube/config --overwrite',
   },
   exits: { done: 'saved', refused: 'refused, because the file exists or no node can sign; nothing was changed' },
-  run: async (given: CommandHandlerInput<RepairFlags & { readonly force?: boolean }>, file?: string) => {
+  run: async (given, { file }) => {
     const { runRepair } = await import('../../operation/run-repair.ts');
     const { proposeKubeconfig } = await import('../../repairs/certs/kubeconfig.ts');
     return await runRepair(proposeKubeconfig, { file, overwrite: given.flags.force }, given);

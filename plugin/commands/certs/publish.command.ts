@@ -1,7 +1,6 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
+import { defineCommand } from '../../command-line/command.ts';
 import { operationExitCodes } from '../../command-line/exits.ts';
 import { consentFlags, dryRunFlag, outputFlag } from '../../command-line/flags.ts';
-import type { RepairFlags } from '../../operation/run-repair.ts';
 
 export const publish = defineCommand({
   name: 'publish',
@@ -19,7 +18,7 @@ export const publish = defineCommand({
     degraded: 'an object or a worker is left; the output names it',
     ...operationExitCodes,
   },
-  run: async (given: CommandHandlerInput<RepairFlags>) => {
+  run: async (given) => {
     const { runRepair } = await import('../../operation/run-repair.ts');
     const { proposePublish } = await import('../../repairs/certs/publish.ts');
     (await import('../../report/ask.ts')).validateConfirmationFlags(given.flags);

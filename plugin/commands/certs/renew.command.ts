@@ -1,9 +1,7 @@
 import { wrongUsageFailure } from '../../../core/failure.ts';
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
+import { defineCommand } from '../../command-line/command.ts';
 import { operationExitCodes } from '../../command-line/exits.ts';
 import { consentFlags, dryRunFlag, outputFlag } from '../../command-line/flags.ts';
-import type { RepairFlags } from '../../operation/run-repair.ts';
-import type { RenewRequest } from '../../repairs/certs/renew.ts';
 
 export const renew = defineCommand({
   name: 'renew',
@@ -27,7 +25,7 @@ export const renew = defineCommand({
     'Run it in a script': 'kubectl etcd certs renew cp3 --yes --cluster-name prod-eu1',
   },
   exits: { done: 'renewed', ...operationExitCodes },
-  run: async (given: CommandHandlerInput<RepairFlags & Omit<RenewRequest, 'only'>>, node?: string) => {
+  run: async (given, { node }) => {
     const { runRepair } = await import('../../operation/run-repair.ts');
     const { proposeRenew } = await import('../../repairs/certs/renew.ts');
     const { all, extendCa, automatic, dryRun } = given.flags;

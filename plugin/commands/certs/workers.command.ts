@@ -1,7 +1,5 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
+import { defineCommand } from '../../command-line/command.ts';
 import { outputFlag } from '../../command-line/flags.ts';
-import type { RepairFlags } from '../../operation/run-repair.ts';
-import type { WorkersRequest } from '../../repairs/certs/workers.ts';
 
 export const workers = defineCommand({
   name: 'workers',
@@ -19,7 +17,7 @@ export const workers = defineCommand({
     'Renew one with your own ssh': 'kubectl etcd certs workers --script worker-1 | ssh root@worker-1 sh',
   },
   exits: { done: 'all workers report', degraded: 'a worker does not report' },
-  run: async (given: CommandHandlerInput<RepairFlags & WorkersRequest & { readonly script?: string }>) => {
+  run: async (given) => {
     const { runRepair } = await import('../../operation/run-repair.ts');
     const { proposeRenewWorkers, printRenewalScript } = await import('../../repairs/certs/workers.ts');
     if (given.flags.script !== undefined) return await printRenewalScript(given.flags.script, given);

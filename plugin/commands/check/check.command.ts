@@ -1,17 +1,12 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
-import { etcdSelectorFlag, outputFlag } from '../../command-line/flags.ts';
-import type { CheckFlags } from './run-check.ts';
+import { defineCommand } from '../../command-line/command.ts';
+import { checkFlags } from './flags.ts';
 
 export const check = defineCommand({
   name: 'check',
   summary: 'Check that members hold the same data and machines are fast enough',
   details:
     'Compares a hash of all keys on every member at one revision. Then writes 150 small keys a second for ten seconds, removes them, and compares disks, network and writes with what etcd recommends.',
-  flags: {
-    '--no-writes': 'Write nothing; use what etcd has measured since it started',
-    ...etcdSelectorFlag,
-    ...outputFlag('json or yaml'),
-  },
+  flags: checkFlags,
   examples: {
     'Test new machines before you use them': 'kubectl etcd check',
     'Compare the data without writing anything': 'kubectl etcd check --no-writes',
@@ -22,5 +17,5 @@ export const check = defineCommand({
     failed: 'members hold different data',
     degraded: 'something is slower than etcd recommends, or could not be measured',
   },
-  run: async (given: CommandHandlerInput<CheckFlags>) => (await import('./run-check.ts')).runCheck(given),
+  run: async (given) => (await import('./run-check.ts')).runCheck(given),
 });

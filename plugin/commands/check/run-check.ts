@@ -1,8 +1,8 @@
 import { Failure, catchFailure, type ExitCode } from '../../../core/failure.ts';
 import { maintenancePath, memberLoad, writeBenchmarkResult } from '../../../core/protocol/maintenance.ts';
 import { isDatabaseNearQuota, type Cluster } from '../../cluster/cluster.ts';
-import { assertAnyMemberAnswers, healthFacts, inspect } from '../../cluster/inspect.ts';
 import { isUnknownEtcdFailure, findWritableMemberNode } from '../../cluster/inspect-cluster.ts';
+import { assertAnyMemberAnswers, healthFacts, inspect } from '../../cluster/inspect.ts';
 import { withEtcdFlag } from '../../cluster/other-etcd.ts';
 import { askAgent, askEachAgent } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
@@ -10,13 +10,8 @@ import type { CommandInput } from '../../connect/context.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { renderTable } from '../../report/table.ts';
+import type { CheckFlags } from './flags.ts';
 import { exitCodeOfChecks, evaluateChecks, type ClusterCheckResult } from './judge.ts';
-
-export interface CheckFlags {
-  /** False after --no-writes. */
-  readonly writes?: boolean;
-  readonly output?: string;
-}
 
 /** The test takes ten seconds; the rest allows for a slow cluster. */
 const writtenWithinMs = 60_000;

@@ -1,6 +1,6 @@
 import { exitCode } from '../../../core/failure.ts';
 import { defineCommand } from '../../command-line/command.ts';
-import { completionScripts, shells, type Shell } from './scripts.ts';
+import { completionScripts, shells } from './scripts.ts';
 
 export const completion = defineCommand({
   name: 'completion',
@@ -14,7 +14,7 @@ export const completion = defineCommand({
     'Load it in ~/.zshrc, after compinit': 'source <(kubectl etcd completion zsh)',
   },
   exits: { done: 'printed' },
-  run: ({ context }, shell: Shell) => {
+  run: ({ context }, { shell }) => {
     context.terminal.print(completionScripts[shell]);
     return Promise.resolve(exitCode.done);
   },

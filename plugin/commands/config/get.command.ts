@@ -1,4 +1,4 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
+import { defineCommand } from '../../command-line/command.ts';
 import { outputFlag } from '../../command-line/flags.ts';
 
 export const get = defineCommand({
@@ -13,6 +13,5 @@ export const get = defineCommand({
     'Read the quota in a script': 'kubectl etcd config get quota-backend-bytes -o json',
   },
   exits: { done: 'shown', degraded: 'the settings of some nodes are unknown' },
-  run: async (given: CommandHandlerInput<{ readonly output?: string }>, names: readonly string[]) =>
-    (await import('./run-get.ts')).runGet({ ...given, names }),
+  run: async (given, { names }) => (await import('./run-get.ts')).runGet({ ...given, names }),
 });

@@ -1,7 +1,6 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
+import { defineCommand } from '../../command-line/command.ts';
 import { operationExitCodes } from '../../command-line/exits.ts';
 import { consentFlags, dryRunFlag, outputFlag } from '../../command-line/flags.ts';
-import type { RepairFlags } from '../../operation/run-repair.ts';
 
 export const repair = defineCommand({
   name: 'repair',
@@ -23,7 +22,7 @@ export const repair = defineCommand({
     degraded: 'its files are repaired, but it waits for another repair',
     ...operationExitCodes,
   },
-  run: async (given: CommandHandlerInput<RepairFlags>, node: string, component?: string) => {
+  run: async (given, { node, component }) => {
     const { runRepair } = await import('../../operation/run-repair.ts');
     const { proposeConfigRepair } = await import('../../repairs/config-repair/repair.ts');
     (await import('../../report/ask.ts')).validateConfirmationFlags(given.flags);

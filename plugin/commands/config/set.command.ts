@@ -1,7 +1,6 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
+import { defineCommand } from '../../command-line/command.ts';
 import { operationExitCodes } from '../../command-line/exits.ts';
 import { consentFlags, dryRunFlag, outputFlag } from '../../command-line/flags.ts';
-import type { RepairFlags } from '../../operation/run-repair.ts';
 
 export const set = defineCommand({
   name: 'set',
@@ -17,7 +16,7 @@ export const set = defineCommand({
     "Go back to etcd's default": 'kubectl etcd config set log-level=default',
   },
   exits: { done: 'all members have the settings', ...operationExitCodes },
-  run: async (given: CommandHandlerInput<RepairFlags>, settings: readonly string[]) => {
+  run: async (given, { settings }) => {
     const { runRepair } = await import('../../operation/run-repair.ts');
     const { proposeConfigSet } = await import('../../repairs/config/set.ts');
     (await import('../../report/ask.ts')).validateConfirmationFlags(given.flags);

@@ -1,6 +1,5 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
+import { defineCommand } from '../../command-line/command.ts';
 import { consentFlags, dryRunFlag, etcdSelectorFlag, outputFlag } from '../../command-line/flags.ts';
-import type { RepairFlags } from '../../operation/run-repair.ts';
 
 export const defrag = defineCommand({
   name: 'defrag',
@@ -20,7 +19,7 @@ export const defrag = defineCommand({
     refused: 'refused, because quorum is or would be lost, or a disk is too full; nothing was changed',
     resumable: 'interrupted half-way; resume it',
   },
-  run: async (given: CommandHandlerInput<RepairFlags>, nodes: string[]) => {
+  run: async (given, { node: nodes }) => {
     const { runRepair } = await import('../../operation/run-repair.ts');
     const { proposeDefrag } = await import('../../repairs/defrag/defrag.ts');
     return await runRepair(proposeDefrag, { nodes }, given);

@@ -1,30 +1,23 @@
 import type { Message } from '../../../core/advice.ts';
-import { type Cluster, clusterOf } from '../../cluster/cluster.ts';
-import { inspectForDiagnosis } from '../../diagnosis/inspect.ts';
 import { advise, Failure, wrongUsageFailure, type ExitCode } from '../../../core/failure.ts';
+import { type Cluster, clusterOf } from '../../cluster/cluster.ts';
 import { getNodeByName } from '../../connect/agent/connection.ts';
 import type { CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
 import { diagnose } from '../../diagnosis/diagnose.ts';
+import { inspectForDiagnosis } from '../../diagnosis/inspect.ts';
 import { withRemedies } from '../../diagnosis/suggest-remedies.ts';
-import { validateConfirmationFlags, type ConfirmationFlags } from '../../report/ask.ts';
+import { validateConfirmationFlags } from '../../report/ask.ts';
 import { parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { filterRemediesByDryRun, capturingTerminal } from './check-remedies.ts';
 import type { DiagnosisResult } from './diagnosis-result.ts';
 import { findExpiredLogin } from './expired-login.ts';
 import { type FixContext, type FixResult, applyRemedies } from './fix.ts';
+import type { DoctorFlags } from './flags.ts';
 import { findKubeconfigProblem } from './own-kubeconfig.ts';
 import { withEarlierCorruption } from './remember-corruption.ts';
 import { findChangedNodes, steadyReport } from './steady-report.ts';
 import { renderDiagnosis } from './view.ts';
-
-export interface DoctorFlags extends ConfirmationFlags {
-  readonly output?: string;
-  readonly fix?: boolean;
-  readonly temporaryPods?: boolean;
-  readonly allowDataLoss?: boolean;
-  readonly dead?: readonly string[];
-}
 
 type Input = CommandInput<ClusterAccessFlags & DoctorFlags>;
 

@@ -1,7 +1,5 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
-import { ageIdentityFlag, outputFlag, savedFileFlags, sourceStoreFlag } from '../../command-line/flags.ts';
-import type { SavedFileFlags } from '../../repairs/rebuild/without-bundle.ts';
-import type { DrillFlags } from './flags.ts';
+import { defineCommand } from '../../command-line/command.ts';
+import { drillFlags } from './flags.ts';
 
 export const drill = defineCommand({
   name: 'drill',
@@ -14,15 +12,7 @@ export const drill = defineCommand({
       default: 'latest',
     },
   },
-  flags: {
-    '--rebuild': 'Only check that the backup has everything to rebuild the cluster on new machines',
-    ...savedFileFlags,
-    '--api-server': "Also check that the node's kube-apiserver lists every resource and decrypts every Secret",
-    ...ageIdentityFlag,
-    ...sourceStoreFlag,
-    '--node <name>': 'Node to restore on; default: a node with a healthy member',
-    ...outputFlag('json or yaml'),
-  },
+  flags: drillFlags,
   examples: {
     'Test the newest snapshot in a store': 'kubectl etcd drill --store offsite',
     'Check that the cluster could be rebuilt from a bucket':
@@ -30,10 +20,7 @@ export const drill = defineCommand({
     'Test an encrypted snapshot': 'kubectl etcd drill latest --store offsite --identity key.txt',
   },
   exits: { done: 'the snapshot restores and is complete', failed: 'it does not; the output says why' },
-  run: async (
-    given: CommandHandlerInput<DrillFlags & SavedFileFlags & { readonly rebuild?: boolean }>,
-    snapshot: string,
-  ) =>
+  run: async (given, { snapshot }) =>
     // These flags mean nothing to other drills.
     (given.flags.rebuild ?? given.flags.pki ?? given.flags.supply ?? given.flags.skipPods) !== undefined
       ? (await import('./check-rebuild.ts')).runRebuildCheck({ ...given, snapshot })

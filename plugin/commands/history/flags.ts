@@ -4,11 +4,13 @@ import {
   readFromNodeFlag,
   ageIdentityFlag,
   outputFlag,
-  type FlagDefinitions,
+  type CommandFlags,
+  dryRunFlag,
+  toNamespaceFlag,
 } from '../../command-line/flags.ts';
 
 /** The flags that choose where `history` and `undelete` search. */
-export const searchFlags: FlagDefinitions = {
+export const searchFlags = {
   '--since <time>': { text: 'How far back to search', default: '24h' },
   '--store <store>': 'Store whose backups are searched; default: all',
   '--no-log': "Do not search the members' write-ahead logs",
@@ -18,4 +20,24 @@ export const searchFlags: FlagDefinitions = {
   ...allowUnsignedFlag,
   ...etcdPrefixFlag,
   ...outputFlag('json or yaml'),
-};
+} as const;
+
+export const historyFlags = {
+  '--deleted': 'List what was deleted, by namespace and owner',
+  '--status': 'Also show changes of the status',
+  '-n, --namespace <name>': 'Namespace of the object; default: default, or all with --deleted',
+  ...searchFlags,
+  ...outputFlag('json, yaml, or wide to include deleted objects that Kubernetes manages itself'),
+} as const;
+export type HistoryFlags = CommandFlags<typeof historyFlags>;
+
+export const undeleteFlags = {
+  '-n, --namespace <name>': 'Namespace of the object; default: default',
+  '--revision <number>': 'Use the state at this revision, which "history" shows',
+  '--overwrite': 'Also overwrite existing objects',
+  ...toNamespaceFlag,
+  ...dryRunFlag,
+  '-y, --yes': 'Has no effect, because this command asks for no confirmation',
+  ...searchFlags,
+} as const;
+export type UndeleteFlags = CommandFlags<typeof undeleteFlags>;

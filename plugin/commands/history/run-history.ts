@@ -7,15 +7,15 @@ import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { joinWithNewlines } from '../../report/text.ts';
 import { parseObjectArguments } from '../../snapshot-source/read-flags.ts';
 import { formatDeletionTable } from './deletion-table.ts';
+import type { HistoryFlags } from './flags.ts';
 import { findObjectKeyInTimeline, keyPatternsForObject } from './named-object.ts';
 import { decryptedValue } from './past-keys.ts';
-import { HistorySearch, type SearchFlags } from './search.ts';
+import { HistorySearch } from './search.ts';
 import { searchedSources, formatSearchedSources } from './sources.ts';
 import type { KeyHistoryTimeline, KeyVersion } from './timeline.ts';
 import { formatVersionTable } from './version-table.ts';
 import { deletionsSince, describeDeletions, describeVersions } from './versions.ts';
 
-export type HistoryFlags = SearchFlags & { readonly deleted?: boolean; readonly status?: boolean };
 type Options = CommandInput<HistoryFlags> & {
   readonly sinceMs: number;
   readonly format: 'table' | 'wide' | 'json' | 'yaml';

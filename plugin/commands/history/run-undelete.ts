@@ -8,10 +8,11 @@ import { parseDurationFlag } from '../../../core/time-flag.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { encodeKeyAsByteString, decodeKeyAsUtf8 } from '../../keys/reader.ts';
 import { parseRevisionFlag } from '../../keys/revision-flag.ts';
-import { readObjectsToRestore, type PutBackCommandFlags } from '../../objects/find-old-objects.ts';
+import { readObjectsToRestore } from '../../objects/find-old-objects.ts';
 import { crdResource, mayHoldUserData } from '../../objects/put-back-selection.ts';
 import { restoreAllObjects } from '../../objects/run-put-back.ts';
 import { parseOutputFormat } from '../../report/output.ts';
+import type { UndeleteFlags } from './flags.ts';
 import {
   crdKeyPrefix,
   isBuiltInResource,
@@ -21,12 +22,10 @@ import {
 } from './named-object.ts';
 import { HistoricalKeyReader, decryptedValue } from './past-keys.ts';
 import { revisionBeforeDeletion, hasAllKeysAtRevision, inferKeyStatesAtRevision } from './plan-undelete.ts';
-import { HistorySearch, type SearchFlags } from './search.ts';
+import { HistorySearch } from './search.ts';
 import { formatSearchedSources, keyVersionSourceTitle, changeTimeText } from './sources.ts';
 import type { KeyStateAtRevision, KeyHistoryTimeline } from './timeline.ts';
 
-export type UndeleteFlags = SearchFlags &
-  Pick<PutBackCommandFlags, 'dryRun' | 'overwrite' | 'toNamespace' | 'revision'>;
 type Options = CommandInput<UndeleteFlags> & { readonly resource: string; readonly name: string };
 
 /** Objects deleted up to this long before their namespace were probably deleted by the same command. */

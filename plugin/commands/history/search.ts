@@ -13,27 +13,20 @@ import {
   decodeHistoryItem,
 } from '../../../core/snapshot/history/changes.ts';
 import { openMemberSession } from '../../cluster/choose-member.ts';
+import type { CommandFlags } from '../../command-line/flags.ts';
 import type { AgentSession } from '../../connect/agent/agent-session.ts';
 import { isForbidden } from '../../connect/agent/ask-agents.ts';
 import { nodesWithAgent, connectDirectlyIfAuthorized, openSession } from '../../connect/agent/connection.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { Progress } from '../../report/progress.ts';
 import { PrivateTempDirectory } from '../../snapshot-files/private-folder.ts';
-import type { SnapshotFlags } from '../../snapshot-source/flags.ts';
+import type { searchFlags, HistoryFlags } from './flags.ts';
 import { isHistorySufficient, gaplessHistoryStartRevision, type MissingHistory } from './need.ts';
 import { RemoteBackupSearch } from './node-search.ts';
 import { createBackupSearch } from './search-backups.ts';
 import { KeyHistoryTimeline, type HistorySource, type KeyVersion } from './timeline.ts';
 
-export type SearchFlags = SnapshotFlags & {
-  readonly namespace?: string;
-  readonly from?: string;
-  readonly since: string;
-  readonly log: boolean;
-  readonly backups: boolean;
-  readonly etcdPrefix: string;
-  readonly output?: string;
-};
+export type SearchFlags = CommandFlags<typeof searchFlags> & Pick<HistoryFlags, 'namespace'>;
 
 export interface HistoryQuery {
   readonly patterns: readonly KeyPattern[];

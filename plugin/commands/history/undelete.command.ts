@@ -1,8 +1,6 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
-import { dryRunFlag, toNamespaceFlag } from '../../command-line/flags.ts';
+import { defineCommand } from '../../command-line/command.ts';
 import { parseObjectArguments } from '../../snapshot-source/read-flags.ts';
-import { searchFlags } from './flags.ts';
-import type { UndeleteFlags } from './run-undelete.ts';
+import { undeleteFlags } from './flags.ts';
 
 export const undelete = defineCommand({
   name: 'undelete',
@@ -13,15 +11,7 @@ export const undelete = defineCommand({
     '<resource>': 'As for kubectl get: deployment, deployment/cart, namespace/shop',
     '[name]': 'Name of the object',
   },
-  flags: {
-    '-n, --namespace <name>': 'Namespace of the object; default: default',
-    '--revision <number>': 'Use the state at this revision, which "history" shows',
-    '--overwrite': 'Also overwrite existing objects',
-    ...toNamespaceFlag,
-    ...dryRunFlag,
-    '-y, --yes': 'Has no effect, because this command asks for no confirmation',
-    ...searchFlags,
-  },
+  flags: undeleteFlags,
   examples: {
     'Bring back a namespace with everything in it': 'kubectl etcd undelete namespace/shop',
     'Show what would come back': 'kubectl etcd undelete deploy/cart -n shop --dry-run',
@@ -30,7 +20,7 @@ export const undelete = defineCommand({
     done: 'all of it is back',
     refused: 'something exists and differs, is being deleted, or would do harm; it was left as it is',
   },
-  run: async (given: CommandHandlerInput<UndeleteFlags>, resource: string, name?: string) => {
+  run: async (given, { resource, name }) => {
     const { runUndelete } = await import('./run-undelete.ts');
     return await runUndelete({ ...given, ...parseObjectArguments(resource, name) });
   },

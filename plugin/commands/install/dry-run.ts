@@ -4,16 +4,12 @@ import type { KubernetesObject } from '../../connect/kubeconfig/connection.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { renderTable } from '../../report/table.ts';
 import type { Terminal } from '../../report/terminal.ts';
-
-export interface DryRunFlags {
-  readonly dryRun?: boolean;
-  readonly output?: string;
-}
+import type { InstallFlags } from './flags.ts';
 
 type Format = 'table' | 'json' | 'yaml';
 
 /** @returns the format of the dry run, or undefined for a real install. @throws {Failure} exit code 2 */
-export function dryRunFormat({ dryRun, output }: DryRunFlags): Format | undefined {
+export function dryRunFormat({ dryRun, output }: InstallFlags): Format | undefined {
   const format = parseOutputFormat(output, ['json', 'yaml']);
   if (dryRun === true) return format;
   if (output === undefined) return undefined;

@@ -11,27 +11,19 @@ import type { CommandContext } from '../../connect/context.ts';
 import { fetchEnrolledName } from '../../connect/enrolled-name.ts';
 import type { KubernetesClusterClient } from '../../connect/kubeconfig/cluster.ts';
 import { connectThroughApi } from '../../connect/through-api-server.ts';
-import type { AgentFlags } from '../../deliver/agent-flags.ts';
 import { probeClosedAgentPorts } from '../../deliver/closed-ports.ts';
 import { enrollNodesAndSaveAccessFile } from '../../deliver/enroll/enroll-and-save.ts';
-import type { ConfirmationFlags } from '../../report/ask.ts';
 import type { Progress } from '../../report/progress.ts';
 import { confirmNewNodes } from './confirm-new-nodes.ts';
-import type { DryRunFlags } from './dry-run.ts';
+import type { InstallFlags } from './flags.ts';
 import { printInstallResult } from './outcome.ts';
-import type { BackupFlags } from './set-up-backups.ts';
-
-type Flags = AgentFlags &
-  BackupFlags &
-  ConfirmationFlags &
-  DryRunFlags & { readonly image?: string; readonly autoEnroll?: boolean };
 
 /** Agents that can enroll themselves have done so by then. Creating a CA while they do would make two. */
 const enrolledWithinMs = 45_000;
 
 /** @throws {Failure} `declared` for a flag that would change the DaemonSet or the backups. */
 export async function joinDeclaredAgents(options: {
-  readonly flags: Flags;
+  readonly flags: InstallFlags;
   readonly context: CommandContext;
   readonly cluster: KubernetesClusterClient;
   readonly apiServer: ApiServerRecord;
@@ -85,7 +77,7 @@ export async function joinDeclaredAgents(options: {
   return isComplete ? exitCode.done : exitCode.degraded;
 }
 
-function refuseDeclaredFlags(flags: Flags, declaredName: string | undefined): void {
+function refuseDeclaredFlags(flags: InstallFlags, declaredName: string | undefined): void {
   const rows = [
     ['--name', flags.name === declaredName ? undefined : flags.name, 'clusterName'],
     ['--image', flags.image, 'image'],

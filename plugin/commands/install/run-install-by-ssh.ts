@@ -17,9 +17,9 @@ import {
   findLocalFallbackDestination,
 } from '../../deliver/machines/without-agents.ts';
 import { Progress } from '../../report/progress.ts';
+import type { InstallFlags } from './flags.ts';
 import { validateClusterName } from './objects.ts';
 import { printInstallResult } from './outcome.ts';
-import type { InstallFlags } from './run-install.ts';
 import { checkBackupFlags } from './set-up-backups.ts';
 
 interface Parts {

@@ -16,7 +16,7 @@ import { withExternalEtcdNodes } from '../../connect/etcd-machines.ts';
 import { KubernetesClusterClient } from '../../connect/kubeconfig/cluster.ts';
 import { apiServerOf, loadKubeConfig } from '../../connect/kubeconfig/connection.ts';
 import { connectThroughApi } from '../../connect/through-api-server.ts';
-import { defaultClusterName, parseMetricsFlag, parsePortFlag, type AgentFlags } from '../../deliver/agent-flags.ts';
+import { defaultClusterName, parseMetricsFlag, parsePortFlag } from '../../deliver/agent-flags.ts';
 import { probeClosedAgentPorts } from '../../deliver/closed-ports.ts';
 import { confirmDowngrade, type InstalledBuild } from '../../deliver/downgrade.ts';
 import { enrollNodesAndSaveAccessFile } from '../../deliver/enroll/enroll-and-save.ts';
@@ -25,28 +25,18 @@ import { chooseImageCommonToNodes } from '../../deliver/pods/shared-image.ts';
 import { PodProgramUploader } from '../../deliver/program/pod-uploader.ts';
 import { ProgramCache } from '../../deliver/program/program-cache.ts';
 import { waitForAgents, type AgentRolloutStatus } from '../../deliver/wait-for-agents.ts';
-import { validateConfirmationFlags, type ConfirmationFlags } from '../../report/ask.ts';
+import { validateConfirmationFlags } from '../../report/ask.ts';
 import { Progress } from '../../report/progress.ts';
 import { showStatus } from '../../status/show.ts';
 import { confirmNewNodes } from './confirm-new-nodes.ts';
-import { dryRunFormat, showDryRun, type DryRunFlags } from './dry-run.ts';
+import { dryRunFormat, showDryRun } from './dry-run.ts';
+import type { InstallFlags } from './flags.ts';
 import { nextInstallTime, resolveInstallTimestamp } from './installed-at.ts';
 import { validateClusterName, installationObjects, podTemplateLabelValue } from './objects.ts';
 import { printInstallResult } from './outcome.ts';
-import { checkBackupFlags, setUpBackups, type BackupFlags } from './set-up-backups.ts';
+import { checkBackupFlags, setUpBackups } from './set-up-backups.ts';
 import { parseTimeoutFlag } from './timeout-flag.ts';
 import { isForeignDeclaration } from './whose-declaration.ts';
-
-export interface InstallFlags extends AgentFlags, BackupFlags, ConfirmationFlags, DryRunFlags {
-  readonly image?: string;
-  /** The machines to log in to, for a cluster without an API server. */
-  readonly ssh?: readonly string[];
-  /** Undefined keeps the installation's setting. */
-  readonly autoEnroll?: boolean;
-  readonly allowDowngrade?: boolean;
-  readonly life: string;
-  readonly timeout: string;
-}
 
 /**
  * Applies manifests/, copies the program to the nodes, waits for the agents, gives them the installation's CA, writes an access file, and reports

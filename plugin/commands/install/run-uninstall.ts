@@ -1,26 +1,22 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { exitCode, Failure, refusalFailure, type ExitCode } from '../../../core/failure.ts';
 import { quotedCommand } from '../../../core/shell.ts';
+import { withSshFallback } from '../../connect/connect.ts';
 import type { ConnectionFlags, CommandContext } from '../../connect/context.ts';
 import { withExternalEtcdNodes } from '../../connect/etcd-machines.ts';
 import { KubernetesClusterClient } from '../../connect/kubeconfig/cluster.ts';
 import { apiServerOf, loadKubeConfig } from '../../connect/kubeconfig/connection.ts';
-import { connectThroughApi } from '../../connect/through-api-server.ts';
-import { withSshFallback } from '../../connect/connect.ts';
 import { guessSshDestinations } from '../../connect/ssh/guess-destinations.ts';
+import { connectThroughApi } from '../../connect/through-api-server.ts';
 import { withSshConnections } from '../../deliver/ssh-machines.ts';
-import { validateConfirmationFlags, type ConfirmationFlags } from '../../report/ask.ts';
+import { validateConfirmationFlags } from '../../report/ask.ts';
 import { Progress } from '../../report/progress.ts';
 import { confirmUninstall, describeUninstall } from './confirm-uninstall.ts';
+import type { UninstallFlags } from './flags.ts';
 import { installationObjects } from './objects.ts';
 import { manualRemovalCommands, removeInstalledAgents } from './remove-residents.ts';
 import { parseTimeoutFlag } from './timeout-flag.ts';
 import { isForeignDeclaration } from './whose-declaration.ts';
-
-export interface UninstallFlags extends ConfirmationFlags {
-  readonly timeout: string;
-  readonly ssh?: readonly string[];
-}
 
 const pollEveryMs = 500;
 

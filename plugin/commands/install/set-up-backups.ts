@@ -23,6 +23,7 @@ import type { CommandContext, CommandInput } from '../../connect/context.ts';
 import { readIdentityFile } from '../../snapshot-source/identity-file.ts';
 import { loadKnownStores } from '../../stores/known-stores.ts';
 import { checkAndReportKey } from './check-key.ts';
+import type { InstallFlags } from './flags.ts';
 
 /** The name of both the store and the schedule that `install` creates. */
 const name = 'main';
@@ -30,15 +31,9 @@ const usualTime = '2h';
 /** Hourly backups for a day, daily for a week, weekly for a month. */
 const keep = { keepLast: '3', keepHourly: '24', keepDaily: '7', keepWeekly: '4' };
 
-export interface BackupFlags {
-  readonly backupTo?: string;
-  readonly every?: string;
-  readonly credentialsFile?: string;
-  readonly credentialsSecret?: string;
-  readonly encryptTo?: readonly string[];
-  /** False with --no-encryption. */
-  readonly encryption?: boolean;
-}
+export type BackupFlags = Partial<
+  Pick<InstallFlags, 'backupTo' | 'every' | 'credentialsFile' | 'credentialsSecret' | 'encryptTo' | 'encryption'>
+>;
 
 /** Call before installing anything. @throws {Failure} exit code 2 */
 export function checkBackupFlags({ backupTo, every, ...others }: BackupFlags): void {

@@ -1,6 +1,5 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
+import { defineCommand } from '../../command-line/command.ts';
 import { consentFlags } from '../../command-line/flags.ts';
-import type { ConfirmationFlags } from '../../report/ask.ts';
 
 export const deleteRetainedDataCommand = defineCommand({
   name: 'delete',
@@ -15,6 +14,5 @@ export const deleteRetainedDataCommand = defineCommand({
     degraded: 'deleted, except for data that a node may still need; the output names it',
     refused: 'refused, because it was not confirmed or the operation is not finished',
   },
-  run: async (given: CommandHandlerInput<ConfirmationFlags & { readonly all?: boolean }>, ids: string[]) =>
-    (await import('./run-kept.ts')).runRetainedDataDelete({ ...given, ids }),
+  run: async (given, { id: ids }) => (await import('./run-kept.ts')).runRetainedDataDelete({ ...given, ids }),
 });

@@ -1,4 +1,4 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
+import { defineCommand } from '../../command-line/command.ts';
 import { outputFlag } from '../../command-line/flags.ts';
 
 export const list = defineCommand({
@@ -8,6 +8,5 @@ export const list = defineCommand({
   flags: outputFlag('json or yaml'),
   examples: { 'See how much space old data takes': 'kubectl etcd kept list' },
   exits: { done: 'listed', degraded: 'listed, except for nodes that do not answer' },
-  run: async (given: CommandHandlerInput<{ readonly output?: string }>) =>
-    (await import('./run-kept.ts')).runRetainedDataList(given),
+  run: async (given) => (await import('./run-kept.ts')).runRetainedDataList(given),
 });

@@ -1,6 +1,5 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
-import { etcdSelectorFlag, etcdPrefixFlag, readFromNodeFlag, revisionFlag } from '../../command-line/flags.ts';
-import type { LiveGetFlags } from './run-get.ts';
+import { defineCommand } from '../../command-line/command.ts';
+import { liveGetFlags } from './flags.ts';
 
 export const get = defineCommand({
   name: 'get',
@@ -11,22 +10,7 @@ export const get = defineCommand({
     '<key>': 'Resource as for kubectl get (deployment, deployment/cart), or a key: /registry/...',
     '[name]': 'Name of the object; without it, the resource is listed',
   },
-  flags: {
-    '-n, --namespace <name>': 'Namespace of the object; default: default',
-    '-A, --all-namespaces': 'List the resource in all namespaces',
-    '--prefix': 'Print all keys that start with KEY',
-    '--keys-only': 'Print names without values',
-    '--show-managed-fields': 'Include managedFields',
-    '--via-server': 'Let the API server decode unknown fields, using a dry run that stores nothing',
-    ...revisionFlag,
-    ...readFromNodeFlag,
-    ...etcdSelectorFlag,
-    ...etcdPrefixFlag,
-    '-o, --output <format>': {
-      text: 'Output format: yaml, json, or raw for the bytes. A list is a table unless you give yaml, json, wide or name',
-      default: 'yaml',
-    },
-  },
+  flags: liveGetFlags,
   examples: {
     'Print a deployment': 'kubectl etcd get deploy/cart -n shop',
     'Print it as it was at an older revision': 'kubectl etcd get deploy/cart -n shop --revision 48120994',
@@ -34,6 +18,6 @@ export const get = defineCommand({
   },
   exits: { done: 'printed' },
   connect: 'quickly',
-  run: async (given: CommandHandlerInput<LiveGetFlags>, what: string, name?: string) =>
+  run: async (given, { key: what, name }) =>
     (await import('./run-get.ts')).runGet({ ...given, what, name, hasFormat: !given.isDefault('output') }),
 });

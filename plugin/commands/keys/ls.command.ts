@@ -1,12 +1,5 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
-import {
-  etcdSelectorFlag,
-  etcdPrefixFlag,
-  readFromNodeFlag,
-  outputFlag,
-  revisionFlag,
-} from '../../command-line/flags.ts';
-import type { LiveLsFlags } from './run-ls.ts';
+import { defineCommand } from '../../command-line/command.ts';
+import { liveLsFlags } from './flags.ts';
 
 export const ls = defineCommand({
   name: 'ls',
@@ -15,21 +8,12 @@ export const ls = defineCommand({
   arguments: {
     '[prefix]': 'Resource as for kubectl get (pods, deploy, widgets.example.com), or a prefix of keys: /registry/pods/',
   },
-  flags: {
-    '-n, --namespace <name>': 'List only this namespace; default: all',
-    '-A, --all-namespaces': 'List all namespaces',
-    ...revisionFlag,
-    ...readFromNodeFlag,
-    ...etcdSelectorFlag,
-    ...etcdPrefixFlag,
-    ...outputFlag('wide (with the time of creation), json, yaml or name'),
-  },
+  flags: liveLsFlags,
   examples: {
     'List the deployments of a namespace': 'kubectl etcd ls deployments -n shop',
     'List the keys below a prefix': 'kubectl etcd ls /registry/leases/',
   },
   exits: { done: 'listed' },
   connect: 'quickly',
-  run: async (given: CommandHandlerInput<LiveLsFlags>, what?: string) =>
-    (await import('./run-ls.ts')).runLs({ ...given, what }),
+  run: async (given, { prefix: what }) => (await import('./run-ls.ts')).runLs({ ...given, what }),
 });

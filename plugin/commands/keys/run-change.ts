@@ -16,23 +16,14 @@ import type { CommandInput } from '../../connect/context.ts';
 import { resolveResourceName } from '../../keys/custom-resources.ts';
 import { LiveKeyReader } from '../../keys/live-keys.ts';
 import { encodeKeyAsByteString, decodeKeyAsUtf8, type KeyWithValue } from '../../keys/reader.ts';
-import { validateConfirmationFlags, confirmDestructiveAction, type ConfirmationFlags } from '../../report/ask.ts';
+import { validateConfirmationFlags, confirmDestructiveAction } from '../../report/ask.ts';
 import { Progress } from '../../report/progress.ts';
 import { toSingleLine } from '../../report/text.ts';
 import { formatSize } from '../../report/units.ts';
+import type { ChangeFlags } from './flags.ts';
 import { inspectChange } from './inspect-change.ts';
 import { readValueFile, saveOldValue } from './old-value-file.ts';
 import { resolveKey, objectFromArguments, type KeyArguments } from './resolve-key.ts';
-
-export type ChangeFlags = ConfirmationFlags &
-  KeyArguments['flags'] & {
-    readonly file?: string;
-    readonly hex?: boolean;
-    readonly lease?: string;
-    readonly encrypt?: boolean;
-    readonly dryRun?: boolean;
-    readonly allowDangerous?: boolean;
-  };
 
 type Options = CommandInput<ChangeFlags> & Pick<KeyArguments, 'what' | 'name'>;
 

@@ -27,17 +27,9 @@ import { formatCount } from '../../report/counted.ts';
 import { Progress } from '../../report/progress.ts';
 import { joinWithNewlines, toSingleLine } from '../../report/text.ts';
 import { formatFileTimestamp } from '../../report/units.ts';
+import type { DeleteFlags } from './flags.ts';
 import { batchSelectedKeyRanges, measureSelection, type SelectionTotals } from './many-keys.ts';
-import type { ChangeFlags } from './run-change.ts';
 import { SelectedKeys } from './selected-keys.ts';
-
-export type DeleteFlags = ChangeFlags & {
-  readonly prefix?: boolean;
-  readonly all?: boolean;
-  readonly allNamespaces?: boolean;
-  readonly olderThan?: string;
-  readonly reclaim?: boolean;
-};
 
 type Options = CommandInput<ClusterAccessFlags & DeleteFlags> & {
   readonly what: string;

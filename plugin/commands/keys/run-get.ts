@@ -1,25 +1,15 @@
 import { advise, asFailure, exitCode, Failure, wrongUsageFailure, type ExitCode } from '../../../core/failure.ts';
-import type { CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
+import type { CommandInput } from '../../connect/context.ts';
 import { resolveResourceName } from '../../keys/custom-resources.ts';
 import { assertNotAllNamespaces, getObjects, listFormatOf } from '../../keys/get-objects.ts';
 import { assertNoNamespace, keyToJsonOutput, listKeys, formatKeyValue } from '../../keys/list-keys.ts';
 import { LiveKeyReader } from '../../keys/live-keys.ts';
-import { formatStoredObject, type ObjectFlags } from '../../keys/print-object.ts';
+import { formatStoredObject } from '../../keys/print-object.ts';
 import { encodeKeyAsByteString, decodeKeyAsUtf8, type KeyWithValue } from '../../keys/reader.ts';
 import { parseRevisionFlag } from '../../keys/revision-flag.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import type { LiveGetFlags } from './flags.ts';
 import { resolveKey, candidateKeys } from './resolve-key.ts';
-
-export type LiveGetFlags = ClusterAccessFlags &
-  ObjectFlags & {
-    readonly namespace?: string;
-    readonly allNamespaces?: boolean;
-    readonly prefix?: boolean;
-    readonly keysOnly?: boolean;
-    readonly revision?: string;
-    readonly from?: string;
-    readonly output?: string;
-  };
 
 type Options = CommandInput<LiveGetFlags> & {
   readonly what: string;

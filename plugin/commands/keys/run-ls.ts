@@ -1,20 +1,12 @@
 import type { ExitCode } from '../../../core/failure.ts';
-import type { CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
+import type { CommandInput } from '../../connect/context.ts';
 import { assertNoNamespace, listKeys } from '../../keys/list-keys.ts';
 import { listObjects, namespaceOf, keyPrefixesToScan } from '../../keys/list-objects.ts';
 import { LiveKeyReader } from '../../keys/live-keys.ts';
 import { encodeKeyAsByteString } from '../../keys/reader.ts';
 import { parseRevisionFlag } from '../../keys/revision-flag.ts';
 import { parseOutputFormat } from '../../report/output.ts';
-
-export type LiveLsFlags = ClusterAccessFlags & {
-  readonly namespace?: string;
-  readonly allNamespaces?: boolean;
-  readonly revision?: string;
-  readonly from?: string;
-  readonly output?: string;
-  readonly etcdPrefix: string;
-};
+import type { LiveLsFlags } from './flags.ts';
 
 /**
  * `ls`: lists a resource's objects, the keys under a prefix that starts with a slash, or the count of each resource.

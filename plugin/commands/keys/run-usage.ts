@@ -5,11 +5,10 @@ import { etcdPrefixQueryParam, usageLine, usagePath } from '../../../core/protoc
 import { openMemberSession } from '../../cluster/choose-member.ts';
 import type { AgentSession } from '../../connect/agent/agent-session.ts';
 import type { CommandInput } from '../../connect/context.ts';
-import { printStorageUsage, type UsageFlags } from '../../keys/show-usage.ts';
+import { printStorageUsage } from '../../keys/show-usage.ts';
 import { parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
-
-export type LiveUsageFlags = UsageFlags & { readonly from?: string; readonly etcdPrefix: string };
+import type { LiveUsageFlags } from './flags.ts';
 
 /** `usage`: what fills the database of the running etcd. */
 export async function runUsage({ flags, context, open }: CommandInput<LiveUsageFlags>): Promise<ExitCode> {

@@ -6,7 +6,7 @@ import { parseDurationFlag } from '../../../core/time-flag.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { WriteRateCounter, type WriterStats } from '../../keys/busy-writers.ts';
 import { resolveResourceName } from '../../keys/custom-resources.ts';
-import { namespaceOf, keyPrefixesToScan, type NamespaceScope } from '../../keys/list-objects.ts';
+import { namespaceOf, keyPrefixesToScan } from '../../keys/list-objects.ts';
 import { LiveKeyReader } from '../../keys/live-keys.ts';
 import { encodeKeyAsByteString, decodeKeyAsUtf8 } from '../../keys/reader.ts';
 import { formatValue, jsonText, parseOutputFormat } from '../../report/output.ts';
@@ -14,14 +14,7 @@ import { Progress } from '../../report/progress.ts';
 import { renderTable, type Column } from '../../report/table.ts';
 import { toSingleLine } from '../../report/text.ts';
 import { formatRate, formatSize } from '../../report/units.ts';
-
-export interface WatchFlags extends NamespaceScope {
-  readonly from?: string;
-  readonly for?: string;
-  readonly events?: boolean;
-  readonly output?: string;
-  readonly etcdPrefix: string;
-}
+import type { WatchFlags } from './flags.ts';
 
 /** More rows would be unreadable. */
 const mostRows = 20;

@@ -1,6 +1,5 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
-import { etcdSelectorFlag, etcdPrefixFlag, readFromNodeFlag } from '../../command-line/flags.ts';
-import type { WatchFlags } from './run-watch.ts';
+import { defineCommand } from '../../command-line/command.ts';
+import { watchFlags } from './flags.ts';
 
 export const watch = defineCommand({
   name: 'watch',
@@ -8,21 +7,11 @@ export const watch = defineCommand({
   details:
     'Counts writes by resource and writer, until Ctrl-C. The writer is the field manager that changed the object last.',
   arguments: { '[prefix]': 'Resource, such as leases, or a prefix of keys: /registry/leases/; default: everything' },
-  flags: {
-    '-n, --namespace <name>': 'Count only this namespace; default: all',
-    '-A, --all-namespaces': 'Count all namespaces',
-    '--for <time>': 'Stop after this time: 30s; default: Ctrl-C, or 10s without a terminal',
-    '--events': 'Print each write, as "etcdctl watch" does',
-    ...readFromNodeFlag,
-    ...etcdSelectorFlag,
-    ...etcdPrefixFlag,
-    '-o, --output <format>': 'Output format: json or yaml; with --events json, one object per line',
-  },
+  flags: watchFlags,
   examples: {
     'Find the busiest writers': 'kubectl etcd watch',
     'Follow the changes in a namespace': 'kubectl etcd watch pods -n shop --events',
   },
   exits: { done: 'shown' },
-  run: async (given: CommandHandlerInput<WatchFlags>, what?: string) =>
-    (await import('./run-watch.ts')).runWatch({ ...given, what }),
+  run: async (given, { prefix: what }) => (await import('./run-watch.ts')).runWatch({ ...given, what }),
 });

@@ -1,4 +1,4 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
+import { defineCommand } from '../../command-line/command.ts';
 import { etcdSelectorFlag } from '../../command-line/flags.ts';
 
 export const logs = defineCommand({
@@ -23,9 +23,5 @@ export const logs = defineCommand({
   },
   anyRole: true,
   exits: { done: 'printed' },
-  run: async (
-    given: CommandHandlerInput<{ readonly previous?: boolean; readonly follow?: boolean; readonly tail?: string }>,
-    node: string,
-    component?: string,
-  ) => (await import('./print-logs.ts')).printLogs({ ...given, node, component }),
+  run: async (given, { node, component }) => (await import('./print-logs.ts')).printLogs({ ...given, node, component }),
 });

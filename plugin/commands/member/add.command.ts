@@ -1,8 +1,6 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
+import { defineCommand } from '../../command-line/command.ts';
 import { operationExitCodes } from '../../command-line/exits.ts';
 import { lostDiskFlag } from '../../command-line/flags.ts';
-import type { RepairFlags } from '../../operation/run-repair.ts';
-import type { JoinRequest } from '../../repairs/member/join.ts';
 import { memberFlags, memberUrlFlags } from './shared-flags.ts';
 
 export const add = defineCommand({
@@ -26,7 +24,7 @@ export const add = defineCommand({
     'Use a separate network between members': 'kubectl etcd member add cp3 --peer-url https://192.168.7.13:2380',
   },
   exits: { done: 'the new member votes', ...operationExitCodes },
-  run: async (given: CommandHandlerInput<RepairFlags & Omit<JoinRequest, 'node'>>, node: string) => {
+  run: async (given, { node }) => {
     const { runRepair } = await import('../../operation/run-repair.ts');
     const { proposeAdd } = await import('../../repairs/member/join.ts');
     return await runRepair(proposeAdd, { ...given.flags, node }, given);

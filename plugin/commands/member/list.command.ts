@@ -1,4 +1,4 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
+import { defineCommand } from '../../command-line/command.ts';
 import { outputFlag } from '../../command-line/flags.ts';
 
 export const list = defineCommand({
@@ -9,6 +9,5 @@ export const list = defineCommand({
   examples: { 'List all members': 'kubectl etcd member list', 'Add their URLs': 'kubectl etcd member list -o wide' },
   anyRole: true,
   exits: { done: 'listed' },
-  run: async (given: CommandHandlerInput<{ readonly output?: string }>) =>
-    (await import('./run-list.ts')).runMemberList(given),
+  run: async (given) => (await import('./run-list.ts')).runMemberList(given),
 });

@@ -1,4 +1,4 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
+import { defineCommand } from '../../command-line/command.ts';
 
 export const moveLeader = defineCommand({
   name: 'move-leader',
@@ -8,7 +8,7 @@ export const moveLeader = defineCommand({
   connect: 'prefer-direct',
   examples: { 'Move the leader away before maintenance on cp1': 'kubectl etcd member move-leader cp2' },
   exits: { done: 'the member leads', refused: 'refused; nothing was changed' },
-  run: async (given: CommandHandlerInput, node: string) => {
+  run: async (given, { node }) => {
     const { runRepair } = await import('../../operation/run-repair.ts');
     const { proposeMoveLeader } = await import('../../repairs/member/change-role.ts');
     return await runRepair(proposeMoveLeader, { node }, given);

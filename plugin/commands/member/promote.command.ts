@@ -1,4 +1,4 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
+import { defineCommand } from '../../command-line/command.ts';
 
 export const promote = defineCommand({
   name: 'promote',
@@ -8,7 +8,7 @@ export const promote = defineCommand({
   connect: 'prefer-direct',
   examples: { 'Promote the learner on cp3': 'kubectl etcd member promote cp3' },
   exits: { done: 'the member votes', refused: 'refused; nothing was changed' },
-  run: async (given: CommandHandlerInput, node: string) => {
+  run: async (given, { node }) => {
     const { runRepair } = await import('../../operation/run-repair.ts');
     const { proposePromote } = await import('../../repairs/member/change-role.ts');
     return await runRepair(proposePromote, { node }, given);

@@ -1,8 +1,6 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
+import { defineCommand } from '../../command-line/command.ts';
 import { operationExitCodes } from '../../command-line/exits.ts';
 import { lostDiskFlag } from '../../command-line/flags.ts';
-import type { RepairFlags } from '../../operation/run-repair.ts';
-import type { JoinRequest } from '../../repairs/member/join.ts';
 import { memberFlags } from './shared-flags.ts';
 
 export const rejoin = defineCommand({
@@ -20,9 +18,11 @@ Only this node stops. Refuses if the others would have no quorum.`,
     'Run it in a script': 'kubectl etcd member rejoin cp3 --yes --cluster-name prod-eu1',
   },
   exits: { done: 'the new member votes', ...operationExitCodes },
-  run: async (given: CommandHandlerInput<RepairFlags & Omit<JoinRequest, 'node'>>, node: string) => {
+  run: async (given, { node }) => {
     const { runRepair } = await import('../../operation/run-repair.ts');
     const { proposeRejoin } = await import('../../repairs/member/join.ts');
-    return await runRepair(proposeRejoin, { ...given.flags, node }, given);
+    // Here --ssh only says how to connect. It doesn't name a new machine, as it does for `add` and `replace`.
+    const { ssh: _ssh, ...flags } = given.flags;
+    return await runRepair(proposeRejoin, { ...flags, node }, given);
   },
 });

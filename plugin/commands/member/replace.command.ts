@@ -1,8 +1,6 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
+import { defineCommand } from '../../command-line/command.ts';
 import { operationExitCodes } from '../../command-line/exits.ts';
 import { deadNodesFlag, lostDiskFlag } from '../../command-line/flags.ts';
-import type { RepairFlags } from '../../operation/run-repair.ts';
-import type { ReplaceRequest } from '../../repairs/member/join.ts';
 import { memberFlags, memberUrlFlags } from './shared-flags.ts';
 
 export const replace = defineCommand({
@@ -29,7 +27,7 @@ A healthy member stays until the new one votes. Refuses if the others would have
     'Use another machine; cp3 is gone for good': 'kubectl etcd member replace cp3 --with cp4 --dead cp3',
   },
   exits: { done: 'the new member votes', ...operationExitCodes },
-  run: async (given: CommandHandlerInput<RepairFlags & Omit<ReplaceRequest, 'node'>>, node: string) => {
+  run: async (given, { node }) => {
     const { runRepair } = await import('../../operation/run-repair.ts');
     const { proposeReplace } = await import('../../repairs/member/join.ts');
     return await runRepair(proposeReplace, { ...given.flags, node }, given);

@@ -1,13 +1,7 @@
-import {
-  consentFlags,
-  dryRunFlag,
-  multiValueFlag,
-  outputFlag,
-  type FlagDefinitions,
-} from '../../command-line/flags.ts';
+import { consentFlags, dryRunFlag, multiValueFlag, outputFlag } from '../../command-line/flags.ts';
 
 /** For commands that add, repair or remove members. */
-export const memberFlags: FlagDefinitions = {
+export const memberFlags = {
   ...consentFlags,
   '--wiped <node>': multiValueFlag('Ignore this other node, which lost its data and started a cluster of its own'),
   '--drop-cluster <id>': multiValueFlag(
@@ -16,10 +10,10 @@ export const memberFlags: FlagDefinitions = {
   '--allow-data-loss': "Set the node's data aside even if it has writes that the cluster has lost",
   ...dryRunFlag,
   ...outputFlag('json or yaml'),
-};
+} as const;
 
 /** For a new member whose node has no etcd manifest. */
-export const memberUrlFlags: FlagDefinitions = {
+export const memberUrlFlags = {
   '--peer-url <url>': "URL for the other members; default: like theirs, with the node's address",
   '--client-url <url>': "URL for clients; default: like those of the others, with the node's address",
-};
+} as const;

@@ -1,7 +1,6 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
+import { defineCommand } from '../../command-line/command.ts';
 import { operationExitCodes } from '../../command-line/exits.ts';
 import { consentFlags, dryRunFlag, outputFlag } from '../../command-line/flags.ts';
-import type { RepairFlags } from '../../operation/run-repair.ts';
 
 export const start = defineCommand({
   name: 'start',
@@ -13,7 +12,7 @@ export const start = defineCommand({
   flags: { ...consentFlags, ...dryRunFlag, ...outputFlag('json or yaml') },
   examples: { 'Start the member on cp3': 'kubectl etcd member start cp3' },
   exits: { done: 'etcd runs', ...operationExitCodes },
-  run: async (given: CommandHandlerInput<RepairFlags>, node: string) => {
+  run: async (given, { node }) => {
     const { runRepair } = await import('../../operation/run-repair.ts');
     const { proposeStart } = await import('../../repairs/member/start.ts');
     return await runRepair(proposeStart, { node }, given);

@@ -1,6 +1,5 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
+import { defineCommand } from '../../command-line/command.ts';
 import { consentFlags } from '../../command-line/flags.ts';
-import type { ConfirmationFlags } from '../../report/ask.ts';
 import { operationArgument } from './shared-flags.ts';
 
 export const abandon = defineCommand({
@@ -13,6 +12,5 @@ export const abandon = defineCommand({
   flags: consentFlags,
   examples: { 'Close an operation that you finished by hand': 'kubectl etcd operation abandon r-7kq2m' },
   exits: { done: 'closed', refused: 'refused, because it is closed already or was not confirmed' },
-  run: async (given: CommandHandlerInput<ConfirmationFlags>, id: string) =>
-    (await import('./run-abandon.ts')).runAbandon({ ...given, id }),
+  run: async (given, { id }) => (await import('./run-abandon.ts')).runAbandon({ ...given, id }),
 });

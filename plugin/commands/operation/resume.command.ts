@@ -1,6 +1,5 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
+import { defineCommand } from '../../command-line/command.ts';
 import { consentFlags, deadNodesFlag, outputFlag } from '../../command-line/flags.ts';
-import type { RepairFlags } from '../../operation/run-repair.ts';
 import { operationArgument } from './shared-flags.ts';
 
 export const resume = defineCommand({
@@ -25,8 +24,5 @@ export const resume = defineCommand({
     refused: 'refused, because the operation was rolled back or abandoned, or a node does not answer',
     resumable: 'interrupted half-way again',
   },
-  run: async (
-    given: CommandHandlerInput<RepairFlags & { readonly dead?: readonly string[]; readonly output?: string }>,
-    id: string,
-  ) => (await import('../../operation/resume/run-resume.ts')).runResume({ ...given, id }),
+  run: async (given, { id }) => (await import('../../operation/resume/run-resume.ts')).runResume({ ...given, id }),
 });

@@ -1,6 +1,5 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
+import { defineCommand } from '../../command-line/command.ts';
 import { consentFlags, deadNodesFlag } from '../../command-line/flags.ts';
-import type { RepairFlags } from '../../operation/run-repair.ts';
 import { operationArgument } from './shared-flags.ts';
 
 export const rollback = defineCommand({
@@ -23,8 +22,5 @@ export const rollback = defineCommand({
       'refused, because it is done or abandoned, a node does not answer, the new data was served, or quorum would be lost',
     resumable: 'interrupted half-way; run it again to continue',
   },
-  run: async (
-    given: CommandHandlerInput<RepairFlags & { readonly dead?: readonly string[]; readonly force?: boolean }>,
-    id: string,
-  ) => (await import('../../operation/resume/run-rollback.ts')).runRollback({ ...given, id }),
+  run: async (given, { id }) => (await import('../../operation/resume/run-rollback.ts')).runRollback({ ...given, id }),
 });

@@ -1,3 +1,1 @@
-import type { FlagDefinitions } from '../../command-line/flags.ts';
-
-export const operationArgument: FlagDefinitions = { '<id>': 'Operation, as shown by "operation list"' };
+export const operationArgument = { '<id>': 'Operation, as shown by "operation list"' } as const;

@@ -1,4 +1,4 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
+import { defineCommand } from '../../command-line/command.ts';
 import { outputFlag } from '../../command-line/flags.ts';
 import { operationArgument } from './shared-flags.ts';
 
@@ -10,6 +10,5 @@ export const show = defineCommand({
   flags: outputFlag('json or yaml, with the whole plan and the journals'),
   examples: { 'See where a restore stopped': 'kubectl etcd operation show r-7kq2m' },
   exits: { done: 'shown' },
-  run: async (given: CommandHandlerInput<{ readonly output?: string }>, id: string) =>
-    (await import('./run-show.ts')).runShow({ ...given, id }),
+  run: async (given, { id }) => (await import('./run-show.ts')).runShow({ ...given, id }),
 });

@@ -1,8 +1,6 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
+import { defineCommand } from '../../command-line/command.ts';
 import { operationExitCodes } from '../../command-line/exits.ts';
 import { consentFlags, deadNodesFlag, dryRunFlag, outputFlag, lostDiskFlag } from '../../command-line/flags.ts';
-import type { RepairFlags } from '../../operation/run-repair.ts';
-import type { ReaddressRequest } from '../../repairs/readdress/readdress.ts';
 
 export const readdress = defineCommand({
   name: 'readdress',
@@ -11,7 +9,9 @@ export const readdress = defineCommand({
 
 The machines must already have their new addresses. Without arguments, each node proposes its own. Workers are updated too, if --ssh names them. If it is interrupted, run it again.`,
   connect: 'direct',
-  arguments: { '[node=address...]': 'New address of a node; default: the only unused one that it has' },
+  arguments: {
+    '[node=address...]': { text: 'New address of a node; default: the only unused one that it has', field: 'words' },
+  },
   flags: {
     ...consentFlags,
     ...lostDiskFlag,
@@ -31,7 +31,7 @@ The machines must already have their new addresses. Without arguments, each node
     degraded: 'moved, but etcd stays stopped until its data is repaired',
     ...operationExitCodes,
   },
-  run: async (given: CommandHandlerInput<RepairFlags & ReaddressRequest>, words: readonly string[]) => {
+  run: async (given, { words }) => {
     const { runRepair } = await import('../../operation/run-repair.ts');
     const { proposeReaddress } = await import('../../repairs/readdress/readdress.ts');
     const { parseAddresses } = await import('../../repairs/readdress/moves.ts');

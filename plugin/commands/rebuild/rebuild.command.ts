@@ -1,44 +1,13 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
+import { defineCommand } from '../../command-line/command.ts';
 import { operationExitCodes } from '../../command-line/exits.ts';
-import {
-  allowUnsignedFlag,
-  consentFlags,
-  dryRunFlag,
-  encryptToFlag,
-  ageIdentityFlag,
-  outputFlag,
-  savedFileFlags,
-  sshFlag,
-  lostDiskFlag,
-} from '../../command-line/flags.ts';
-import type { RebuildFlags } from './run-rebuild.ts';
+import { rebuildFlags } from './flags.ts';
 
 export const rebuild = defineCommand({
   name: 'rebuild',
   summary: 'Set up a lost control plane on new machines from a backup',
   details:
     'Use this when no control-plane machine is left. Needs any snapshot of a kubeadm cluster, and machines with kubeadm, a kubelet and a container runtime. Their names and addresses may be new.\n\nWith the old keys, from a recovery bundle or --pki, the workers keep running. Without them, the cluster gets new keys, and so do the workers in --ssh.\n\nChecks the machines first and lists what they lack. If it is interrupted, run it again.',
-  flags: {
-    '--snapshot <store-or-file>': {
-      text: 'URL or file of the snapshot; or a store, to use its newest one',
-      aliases: ['--from'],
-      field: 'from',
-    },
-    ...sshFlag('Machines of the new control plane, and any workers: root@cp1,root@worker1'),
-    ...savedFileFlags,
-    '--new-keys': 'With --yes: allow a new CA even if there are signs that the old keys were saved',
-    '--endpoint <host:port>': 'New address of the API servers; default: the old one',
-    '--rehearse':
-      'Build a separate copy while the cluster still runs, without its stores, schedules, address or workers',
-    ...encryptToFlag('Encrypt future backups to these age recipients, instead of those in the backup'),
-    '--port <number>': 'Port on which the agents listen; default: 2378',
-    ...ageIdentityFlag,
-    ...allowUnsignedFlag,
-    ...consentFlags,
-    ...lostDiskFlag,
-    ...dryRunFlag,
-    ...outputFlag('json or yaml'),
-  },
+  flags: rebuildFlags,
   examples: {
     'Check the machines and show the plan':
       'kubectl etcd rebuild --snapshot s3://etcd-backups/prod-eu1 --ssh root@cp1,root@cp2,root@cp3 --identity key.txt --dry-run',
@@ -57,6 +26,5 @@ export const rebuild = defineCommand({
     degraded: 'the cluster is up, but has no new backup yet, or a worker is cut off',
     ...operationExitCodes,
   },
-  run: async ({ flags, context }: CommandHandlerInput<RebuildFlags>) =>
-    (await import('./run-rebuild.ts')).runRebuild({ flags, context }),
+  run: async ({ flags, context }) => (await import('./run-rebuild.ts')).runRebuild({ flags, context }),
 });

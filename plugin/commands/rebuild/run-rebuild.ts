@@ -29,27 +29,13 @@ import { findOldNodesThatAnswer, oldNodesWarning } from '../../repairs/rebuild/r
 import { newCaWarning, renderRebuildPlan } from '../../repairs/rebuild/show-plan.ts';
 import { describeAgentSettings } from '../../repairs/rebuild/show-settings.ts';
 import { surveyMachines } from '../../repairs/rebuild/survey.ts';
-import type { SavedFileFlags } from '../../repairs/rebuild/without-bundle.ts';
-import { validateConfirmationFlags, confirmDestructiveAction, type ConfirmationFlags } from '../../report/ask.ts';
+import { validateConfirmationFlags, confirmDestructiveAction } from '../../report/ask.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { assertDisksMounted } from '../../safety/new-data-guards.ts';
 import { combineRefusals } from '../../safety/refusals.ts';
-import type { SnapshotSourceFlags } from '../../snapshot-source/local-snapshot.ts';
+import type { RebuildFlags } from './flags.ts';
 import { parseEndpointFlag, parseFromFlag } from './from.ts';
-
-export interface RebuildFlags extends SnapshotSourceFlags, SavedFileFlags, ConfirmationFlags {
-  readonly lostDisk?: readonly string[];
-  readonly from?: string;
-  readonly ssh?: readonly string[];
-  readonly endpoint?: string;
-  readonly port?: string;
-  readonly newKeys?: boolean;
-  readonly rehearse?: boolean;
-  readonly encryptTo?: readonly string[];
-  readonly dryRun?: boolean;
-  readonly output?: string;
-}
 
 export async function runRebuild({
   flags,

@@ -1,16 +1,6 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
+import { defineCommand } from '../../command-line/command.ts';
 import { operationExitCodes } from '../../command-line/exits.ts';
-import {
-  consentFlags,
-  deadNodesFlag,
-  dryRunFlag,
-  ageIdentityFlag,
-  outputFlag,
-  sourceNodeFlag,
-  lostDiskFlag,
-  trustPeerUrlFlag,
-} from '../../command-line/flags.ts';
-import type { RecoverFlags } from './run-recover.ts';
+import { recoverFlags } from './flags.ts';
 
 export const recover = defineCommand({
   name: 'recover',
@@ -21,18 +11,7 @@ If a backup is newer than every member that can start, and a damaged member's lo
 
 Refuses while there is a quorum, or while the members that do not answer could have one. Declare those that are gone for good with --dead.`,
   connect: 'direct',
-  flags: {
-    ...consentFlags,
-    ...lostDiskFlag,
-    ...trustPeerUrlFlag,
-    ...sourceNodeFlag('Use the member on this node; default: the most up-to-date one'),
-    ...deadNodesFlag('Nodes that are powered off for good'),
-    '--method <method>': 'force-new-cluster, or restore, which gives new member IDs; default: force-new-cluster',
-    '--ignore-snapshots': "Use the members' data even if a backup or a snapshot on a node is newer",
-    ...ageIdentityFlag,
-    ...dryRunFlag,
-    ...outputFlag('json or yaml'),
-  },
+  flags: recoverFlags,
   examples: {
     'Show the plan without changing anything': 'kubectl etcd recover --dry-run',
     'Recover after two of three machines are gone for good': 'kubectl etcd recover --dead cp2 --dead cp3',
@@ -40,5 +19,5 @@ Refuses while there is a quorum, or while the members that do not answer could h
     'Run it in a script': 'kubectl etcd recover --dead cp2 --dead cp3 --yes --cluster-name prod-eu1',
   },
   exits: { done: 'recovered', degraded: 'recovered, but a peer URL is in doubt', ...operationExitCodes },
-  run: async (given: CommandHandlerInput<RecoverFlags>) => (await import('./run-recover.ts')).runRecover(given),
+  run: async (given) => (await import('./run-recover.ts')).runRecover(given),
 });

@@ -1,13 +1,9 @@
 import type { ExitCode } from '../../../core/failure.ts';
 import type { CommandInput } from '../../connect/context.ts';
-import { type RepairFlags, runRepair } from '../../operation/run-repair.ts';
+import { runRepair } from '../../operation/run-repair.ts';
 import { parseMethod } from '../../repairs/recover/method.ts';
-import { proposeRecover, type RecoverRequest } from '../../repairs/recover/recover.ts';
-
-export interface RecoverFlags extends RepairFlags, Omit<RecoverRequest, 'node' | 'method'> {
-  readonly from?: string;
-  readonly method?: string;
-}
+import { proposeRecover } from '../../repairs/recover/recover.ts';
+import type { RecoverFlags } from './flags.ts';
 
 export async function runRecover(input: CommandInput<RecoverFlags>): Promise<ExitCode> {
   const { flags } = input;

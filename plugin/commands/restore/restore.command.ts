@@ -1,18 +1,6 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
+import { defineCommand } from '../../command-line/command.ts';
 import { operationExitCodes } from '../../command-line/exits.ts';
-import {
-  allowUnsignedFlag,
-  consentFlags,
-  deadNodesFlag,
-  dryRunFlag,
-  ageIdentityFlag,
-  multiValueFlag,
-  outputFlag,
-  sourceStoreFlag,
-  lostDiskFlag,
-  trustPeerUrlFlag,
-} from '../../command-line/flags.ts';
-import type { RestoreFlags } from './run-restore.ts';
+import { restoreFlags } from './flags.ts';
 
 export const restore = defineCommand({
   name: 'restore',
@@ -25,25 +13,7 @@ Works without an API server.`,
       'File, data directory, backup folder, - for standard input, URL (s3://BUCKET/PREFIX/NAME), name in --store, or latest',
   },
   connect: 'coordinated',
-  flags: {
-    ...consentFlags,
-    ...lostDiskFlag,
-    ...trustPeerUrlFlag,
-    ...ageIdentityFlag,
-    ...sourceStoreFlag,
-    ...dryRunFlag,
-    '--bump-revision <n>': {
-      text: 'Raise the revision by this number, so that no client keeps a stale cache: auto, a number, or 0',
-      default: 'auto',
-    },
-    '--different-cluster <name>': 'Allow a snapshot from this other cluster',
-    '--allow-non-kubernetes': 'Allow a snapshot that is empty, or has no kube-system namespace',
-    ...allowUnsignedFlag,
-    '--nodes <nodes>': multiValueFlag('Restore only to these nodes and fence the others: cp1,cp2; default: all'),
-    ...deadNodesFlag('Nodes that are powered off for good, to restore without them'),
-    '--restart-kubelets': 'Restart the kubelets of the control-plane nodes at the end',
-    ...outputFlag('json or yaml'),
-  },
+  flags: restoreFlags,
   examples: {
     'Show the plan without changing anything': 'kubectl etcd restore prod-eu1-20261121T081500Z.db --dry-run',
     'Restore the newest verified snapshot from a store':
@@ -59,6 +29,5 @@ Works without an API server.`,
     degraded: 'restored, but a peer URL is in doubt, or an object or a worker in --ssh could not be updated',
     ...operationExitCodes,
   },
-  run: async (given: CommandHandlerInput<RestoreFlags>, snapshot: string) =>
-    (await import('./run-restore.ts')).runRestore({ ...given, given: snapshot }),
+  run: async (given, { snapshot }) => (await import('./run-restore.ts')).runRestore({ ...given, given: snapshot }),
 });

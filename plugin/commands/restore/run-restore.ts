@@ -1,12 +1,11 @@
 import type { ExitCode } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
 import type { CommandInput } from '../../connect/context.ts';
-import { type RepairFlags, runRepair } from '../../operation/run-repair.ts';
-import { proposeRestore, type RestoreRequest } from '../../repairs/restore/restore.ts';
+import { runRepair } from '../../operation/run-repair.ts';
+import { proposeRestore } from '../../repairs/restore/restore.ts';
 import { assertCanConfirm } from '../../report/ask.ts';
 import { stdinArgument } from '../../snapshot-files/find-input.ts';
-
-export type RestoreFlags = RepairFlags & Omit<RestoreRequest, 'snapshot' | 'salvagedNode' | 'isJustSaved'>;
+import type { RestoreFlags } from './flags.ts';
 
 export async function runRestore(input: CommandInput<RestoreFlags> & { readonly given: string }): Promise<ExitCode> {
   const { given: snapshot, flags, context } = input;

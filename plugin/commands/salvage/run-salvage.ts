@@ -1,12 +1,11 @@
 import { type ExitCode, wrongUsageFailure } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
 import type { CommandInput } from '../../connect/context.ts';
-import { type RepairFlags, runRepair } from '../../operation/run-repair.ts';
-import { proposeSalvage, type SalvageRequest } from '../../repairs/salvage/salvage.ts';
+import { runRepair } from '../../operation/run-repair.ts';
+import { proposeSalvage } from '../../repairs/salvage/salvage.ts';
 import { assertCanConfirm, validateConfirmationFlags } from '../../report/ask.ts';
 import { formatFileTimestamp } from '../../report/units.ts';
-
-export type SalvageFlags = RepairFlags & Omit<SalvageRequest, 'source'>;
+import type { SalvageFlags } from './flags.ts';
 
 export async function runSalvage(
   input: CommandInput<SalvageFlags> & { readonly source: string | undefined },

@@ -1,4 +1,4 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
+import { defineCommand } from '../../command-line/command.ts';
 import { outputFlag } from '../../command-line/flags.ts';
 
 export const list = defineCommand({
@@ -8,6 +8,5 @@ export const list = defineCommand({
   examples: { 'List all schedules': 'kubectl etcd schedule list' },
   anyRole: true,
   exits: { done: 'listed' },
-  run: async (given: CommandHandlerInput<{ readonly output?: string }>) =>
-    (await import('./run-list.ts')).runScheduleList(given),
+  run: async (given) => (await import('./run-list.ts')).runScheduleList(given),
 });

@@ -1,4 +1,4 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
+import { defineCommand } from '../../command-line/command.ts';
 import { outputFlag } from '../../command-line/flags.ts';
 import { scheduleArgument } from './shared-flags.ts';
 
@@ -9,6 +9,5 @@ export const remove = defineCommand({
   flags: outputFlag('json or yaml'),
   examples: { 'Stop the nightly backups': 'kubectl etcd schedule remove nightly' },
   exits: { done: 'removed on all nodes', degraded: 'removed, but an agent is not updated yet; the output names it' },
-  run: async (given: CommandHandlerInput<{ readonly output?: string }>, name: string) =>
-    (await import('./run-remove.ts')).runScheduleRemove({ ...given, name }),
+  run: async (given, { name }) => (await import('./run-remove.ts')).runScheduleRemove({ ...given, name }),
 });

@@ -1,14 +1,9 @@
-import { type SetFlags } from '../../../core/backup/flags/schedule-flags.ts';
 import { advise, exitCode, type ExitCode } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
 import { runScheduleSet } from '../../backups/schedule/run-set.ts';
 import { testNotifications } from '../../backups/schedule/test-notify.ts';
 import type { ClusterAccessFlags, CommandInput } from '../../connect/context.ts';
-
-export interface SetCommandFlags extends SetFlags {
-  readonly testNotify?: boolean;
-  readonly output?: string;
-}
+import type { SetCommandFlags } from './shared-flags.ts';
 
 /** Sets the schedule, and tests its notifications on request. A test may page someone, so it is never automatic. */
 export async function runSetAndTest(

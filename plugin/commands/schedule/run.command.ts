@@ -1,4 +1,4 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
+import { defineCommand } from '../../command-line/command.ts';
 import { outputFlag } from '../../command-line/flags.ts';
 import { scheduleArgument } from './shared-flags.ts';
 
@@ -9,6 +9,6 @@ export const run = defineCommand({
   flags: outputFlag('json, yaml or name'),
   examples: { 'Test a new schedule': 'kubectl etcd schedule run main' },
   exits: { done: 'saved and verified' },
-  run: async (given: CommandHandlerInput<{ readonly output?: string }>, name: string) =>
+  run: async (given, { name }) =>
     (await import('../../backups/schedule/run-run.ts')).runScheduledBackupNow({ ...given, name }),
 });

@@ -1,4 +1,4 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
+import { defineCommand } from '../../command-line/command.ts';
 import { outputFlag } from '../../command-line/flags.ts';
 
 export const status = defineCommand({
@@ -16,6 +16,5 @@ export const status = defineCommand({
     done: 'a recent backup can be restored, or the first one is not due yet',
     degraded: 'the backups have a problem, no schedule takes any, or an agent does not answer',
   },
-  run: async (given: CommandHandlerInput<{ readonly output?: string }>, name?: string) =>
-    (await import('./run-status.ts')).runScheduleStatus({ ...given, name }),
+  run: async (given, { name }) => (await import('./run-status.ts')).runScheduleStatus({ ...given, name }),
 });

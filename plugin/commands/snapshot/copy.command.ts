@@ -1,7 +1,5 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
-import { encryptToFlag, noEncryptionFlag, outputFlag, sourceStoreFlag } from '../../command-line/flags.ts';
-import type { CopyFlags } from './run-copy.ts';
-import { targetArgument, targetNodeFlag } from './shared-flags.ts';
+import { defineCommand } from '../../command-line/command.ts';
+import { targetArgument, copyFlags } from './shared-flags.ts';
 
 export const copy = defineCommand({
   name: 'copy',
@@ -9,13 +7,7 @@ export const copy = defineCommand({
   details:
     'Copies the snapshot as it is, with its manifest. An encrypted one stays encrypted and needs no key. An unencrypted one is encrypted if the store encrypts.',
   arguments: { '<snapshot>': 'File, URL (s3://BUCKET/PREFIX/NAME), name in --store, or latest', ...targetArgument },
-  flags: {
-    ...sourceStoreFlag,
-    ...targetNodeFlag,
-    ...encryptToFlag("Encrypt an unencrypted snapshot to this age recipient; default: the store's"),
-    ...noEncryptionFlag('Leave an unencrypted snapshot as it is, even if the store encrypts'),
-    ...outputFlag('json, yaml or name'),
-  },
+  flags: copyFlags,
   examples: {
     'Copy the newest snapshot to a second store': 'kubectl etcd snapshot copy latest --store nas offsite',
     'Copy it to the current directory': 'kubectl etcd snapshot copy latest --store offsite ./',
@@ -25,6 +17,6 @@ export const copy = defineCommand({
     done: 'copied and verified',
     refused: 'refused, because it exists there or the disk is full; nothing was changed',
   },
-  run: async (given: CommandHandlerInput<CopyFlags>, snapshot: string, to?: string) =>
+  run: async (given, { snapshot, to }) =>
     (await import('./run-copy.ts')).runSnapshotCopy({ ...given, given: snapshot, to }),
 });

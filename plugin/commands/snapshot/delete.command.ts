@@ -1,6 +1,5 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
+import { defineCommand } from '../../command-line/command.ts';
 import { consentFlags, outputFlag } from '../../command-line/flags.ts';
-import type { DeleteFlags } from '../../snapshot-source/flags.ts';
 
 export const deleteSnapshot = defineCommand({
   name: 'delete',
@@ -17,6 +16,6 @@ export const deleteSnapshot = defineCommand({
   },
   examples: { 'Delete a snapshot': 'kubectl etcd snapshot delete offsite prod-eu1-20261121T101502Z.db.zst' },
   exits: { done: 'deleted', refused: 'refused, because it was not confirmed or is the newest verified one' },
-  run: async (given: CommandHandlerInput<DeleteFlags & { readonly output?: string }>, store: string, names: string[]) =>
+  run: async (given, { store, name: names }) =>
     (await import('./run-delete.ts')).runSnapshotDelete({ ...given, operands: [store, ...names] }),
 });

@@ -1,7 +1,5 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
-import { etcdPrefixFlag, outputFlag, sourceNodeFlag } from '../../command-line/flags.ts';
-import type { DiffFlags } from '../../snapshot-source/flags.ts';
-import { noIndexFlag, snapshotArgument, snapshotFlags } from './shared-flags.ts';
+import { defineCommand } from '../../command-line/command.ts';
+import { snapshotArgument, diffFlags } from './shared-flags.ts';
 
 export const diff = defineCommand({
   name: 'diff',
@@ -9,13 +7,7 @@ export const diff = defineCommand({
   details:
     'Compares the snapshot with the running etcd: what a restore would delete, bring back, and reset to an older state. Changes nothing. Works without quorum.',
   arguments: snapshotArgument,
-  flags: {
-    ...snapshotFlags,
-    ...sourceNodeFlag('Compare with the member on this node; default: a healthy follower'),
-    ...noIndexFlag,
-    ...etcdPrefixFlag,
-    ...outputFlag('json or yaml'),
-  },
+  flags: diffFlags,
   examples: {
     'Show what a restore would change': 'kubectl etcd snapshot diff backup.db',
     'Compare with the newest snapshot in a store': 'kubectl etcd snapshot diff latest --store offsite',
@@ -23,6 +15,5 @@ export const diff = defineCommand({
       "kubectl etcd snapshot diff backup.db -o json | jq -r '.broughtBack.namespaces[]'",
   },
   exits: { done: 'compared, with or without differences' },
-  run: async (given: CommandHandlerInput<DiffFlags>, snapshot: string) =>
-    (await import('./run-diff.ts')).runDiff({ ...given, given: snapshot }),
+  run: async (given, { snapshot }) => (await import('./run-diff.ts')).runDiff({ ...given, given: snapshot }),
 });

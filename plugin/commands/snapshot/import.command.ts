@@ -1,7 +1,6 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
-import { ageIdentityFlag, outputFlag, encryptAndCompressFlags } from '../../command-line/flags.ts';
-import type { DecryptionKeyFlags, EncryptAndCompressFlags } from '../../snapshot-source/flags.ts';
-import { targetArgument, targetNodeFlag } from './shared-flags.ts';
+import { defineCommand } from '../../command-line/command.ts';
+import { ageIdentityFlag, outputFlag, encryptAndCompressFlags, targetNodeFlag } from '../../command-line/flags.ts';
+import { targetArgument } from './shared-flags.ts';
 
 export const importSnapshot = defineCommand({
   name: 'import',
@@ -17,11 +16,6 @@ export const importSnapshot = defineCommand({
       'kubectl etcd snapshot import prod-backup-etcd-3.5.16-20261101.db.tar.gz offsite',
   },
   exits: { done: 'verified and saved', refused: 'refused, because it is damaged or exists there; nothing was changed' },
-  run: async (
-    given: CommandHandlerInput<
-      EncryptAndCompressFlags & DecryptionKeyFlags & { readonly node?: string; readonly output?: string }
-    >,
-    file: string,
-    to?: string,
-  ) => (await import('../../backups/save/run-import.ts')).runSnapshotImport({ ...given, file, to }),
+  run: async (given, { file, to }) =>
+    (await import('../../backups/save/run-import.ts')).runSnapshotImport({ ...given, file, to }),
 });

@@ -1,4 +1,4 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
+import { defineCommand } from '../../command-line/command.ts';
 import { outputFlag } from '../../command-line/flags.ts';
 import { storeArgument } from './shared-flags.ts';
 
@@ -15,8 +15,5 @@ export const list = defineCommand({
     'List them on a new laptop, without a cluster': 'kubectl etcd snapshot list s3://etcd-backups/prod-eu1',
   },
   exits: { done: 'listed', degraded: 'listed, except for nodes that do not answer' },
-  run: async (
-    given: CommandHandlerInput<{ readonly allClusters?: boolean; readonly output?: string }>,
-    store?: string,
-  ) => (await import('./run-list.ts')).runSnapshotList({ ...given, store }),
+  run: async (given, { store }) => (await import('./run-list.ts')).runSnapshotList({ ...given, store }),
 });

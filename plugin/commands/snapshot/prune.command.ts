@@ -1,7 +1,5 @@
-import type { RetentionFlags } from '../../../core/backup/flags/retention-flags.ts';
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
+import { defineCommand } from '../../command-line/command.ts';
 import { consentFlags, outputFlag, retentionFlags } from '../../command-line/flags.ts';
-import type { DeleteFlags } from '../../snapshot-source/flags.ts';
 import { storeArgument } from './shared-flags.ts';
 
 export const prune = defineCommand({
@@ -24,8 +22,5 @@ export const prune = defineCommand({
     done: 'deleted, or there was nothing to delete',
     refused: 'refused, because it was not confirmed; nothing was deleted',
   },
-  run: async (
-    given: CommandHandlerInput<DeleteFlags & RetentionFlags & { readonly output?: string }>,
-    store?: string,
-  ) => (await import('./run-prune.ts')).runSnapshotPrune({ ...given, store }),
+  run: async (given, { store }) => (await import('./run-prune.ts')).runSnapshotPrune({ ...given, store }),
 });

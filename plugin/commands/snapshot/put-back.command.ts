@@ -1,8 +1,6 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
-import { dryRunFlag, etcdPrefixFlag, outputFlag, toNamespaceFlag } from '../../command-line/flags.ts';
-import type { PutBackCommandFlags } from '../../objects/find-old-objects.ts';
+import { defineCommand } from '../../command-line/command.ts';
+import { putBackCommandFlags } from '../../objects/flags.ts';
 import { parseObjectArguments } from '../../snapshot-source/read-flags.ts';
-import { noIndexFlag, snapshotFlags } from './shared-flags.ts';
 
 export const putBackObjectCommand = defineCommand({
   name: 'put-back',
@@ -13,22 +11,7 @@ export const putBackObjectCommand = defineCommand({
     '<resource>': 'As for kubectl get: deployment, deployment/cart, namespace/shop',
     '[name]': 'Name of the object',
   },
-  flags: {
-    '--snapshot <snapshot>': {
-      text: 'Snapshot to take it from: file, data directory, - for standard input, URL, name in --store, or latest',
-      aliases: ['--from'],
-      field: 'from',
-    },
-    '--revision <number>': 'Older revision to take it from: of the snapshot, or without --snapshot of the running etcd',
-    '-n, --namespace <name>': 'Namespace of the object; default: default',
-    '--overwrite': 'Also overwrite existing objects',
-    ...toNamespaceFlag,
-    ...dryRunFlag,
-    ...snapshotFlags,
-    ...noIndexFlag,
-    ...etcdPrefixFlag,
-    ...outputFlag('json or yaml'),
-  },
+  flags: putBackCommandFlags,
   examples: {
     'Show what would change': 'kubectl etcd snapshot put-back deploy/cart -n shop --snapshot backup.db --dry-run',
     'Bring back a deleted namespace': 'kubectl etcd snapshot put-back namespace/shop --snapshot latest --store offsite',
@@ -38,7 +21,7 @@ export const putBackObjectCommand = defineCommand({
     done: 'put back, or already as it was',
     refused: 'something exists and differs, is being deleted, or would do harm; it was left as it is',
   },
-  run: async (given: CommandHandlerInput<PutBackCommandFlags>, resource: string, name?: string) => {
+  run: async (given, { resource, name }) => {
     const { runPutBackCommand } = await import('../../objects/run-put-back.ts');
     return await runPutBackCommand({ ...given, ...parseObjectArguments(resource, name) });
   },

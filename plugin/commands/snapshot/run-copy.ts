@@ -1,11 +1,11 @@
 import { stat } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
-import { parseBackupEncodingFlags, type BackupEncodingFlagValues } from '../../../core/backup/flags/seal-flags.ts';
-import type { StoreReference } from '../../../core/backup/store-messages.ts';
 import { hasSameRecipients } from '../../../core/backup/encoding.ts';
+import { parseBackupEncodingFlags } from '../../../core/backup/flags/seal-flags.ts';
 import { putManifest, deleteFailedUpload } from '../../../core/backup/publish.ts';
 import { verifyByReadingBack } from '../../../core/backup/read-back.ts';
 import { ensureReadme } from '../../../core/backup/readme.ts';
+import type { StoreReference } from '../../../core/backup/store-messages.ts';
 import { snapshotModifiedFailure } from '../../../core/database/altered.ts';
 import { advise, exitCode, Failure, refusalFailure, wrongUsageFailure, type ExitCode } from '../../../core/failure.ts';
 import { streamFileChunks } from '../../../core/files/file-bytes.ts';
@@ -29,12 +29,7 @@ import type { StoreFiles } from '../../stores/reached-store.ts';
 import { reportDamageToAgents } from '../../stores/report-damage.ts';
 import { checkBeforeCopy } from './check-before-copy.ts';
 import { copyEncrypted, encryptedName } from './encrypt-copy.ts';
-
-export interface CopyFlags extends Omit<BackupEncodingFlagValues, 'compress'> {
-  readonly store?: string;
-  readonly node?: string;
-  readonly output?: string;
-}
+import type { CopyFlags } from './shared-flags.ts';
 
 /** A snapshot to copy, in its stored form. */
 interface Source {

@@ -15,9 +15,9 @@ import { glyphs } from '../../report/glyphs.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { renderTable, type Column } from '../../report/table.ts';
-import type { DiffFlags } from '../../snapshot-source/flags.ts';
 import { resolveLocalSnapshot } from '../../snapshot-source/local-snapshot.ts';
 import { resolveKeyIndexOptions } from '../../snapshot-source/read-flags.ts';
+import type { DiffFlags } from './shared-flags.ts';
 
 /** Keeps the table readable. JSON output has all rows. */
 const mostRows = 40;

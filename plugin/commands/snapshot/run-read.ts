@@ -8,8 +8,8 @@ import { listObjects } from '../../keys/list-objects.ts';
 import { formatStoredObject } from '../../keys/print-object.ts';
 import { SnapshotKeyReader } from '../../keys/snapshot-keys.ts';
 import { parseOutputFormat } from '../../report/output.ts';
-import type { GetFlags, KeysFlags, ReadFlags } from '../../snapshot-source/flags.ts';
 import type { SnapshotReadInput } from '../../snapshot-source/open-snapshot.ts';
+import type { ReadFlags, KeysFlags, GetFlags } from './shared-flags.ts';
 
 export async function runLs(
   options: SnapshotReadInput & { readonly resource: string | undefined; readonly flags: ReadFlags },

@@ -4,8 +4,8 @@ import { readManifest } from '../../../core/snapshot/manifest.ts';
 import { printStorageUsage } from '../../keys/show-usage.ts';
 import { parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
-import type { UsageFlags } from '../../snapshot-source/flags.ts';
 import { openSnapshot, type SnapshotReadInput } from '../../snapshot-source/open-snapshot.ts';
+import type { UsageFlags } from './shared-flags.ts';
 
 /** `snapshot usage`. */
 export async function runUsage(options: SnapshotReadInput & { readonly flags: UsageFlags }): Promise<ExitCode> {

@@ -1,14 +1,5 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
-import {
-  etcdSelectorFlag,
-  outputFlag,
-  temporaryPodsFlag,
-  overwriteFlag,
-  encryptAndCompressFlags,
-  sourceNodeFlag,
-  withPkiFlag,
-} from '../../command-line/flags.ts';
-import type { SaveFlags } from '../../snapshot-source/flags.ts';
+import { saveFlags, type SaveFlags } from '../../backups/save/flags.ts';
+import { defineCommand } from '../../command-line/command.ts';
 
 export const save = defineCommand({
   name: 'save',
@@ -22,18 +13,7 @@ A snapshot contains every Secret of the cluster. Files have mode 0600; use --enc
     '[to]':
       'File, directory, name of a store, s3://BUCKET/PREFIX, azure://ACCOUNT/CONTAINER/PREFIX, gs://BUCKET/PREFIX, sftp://USER@HOST/PATH or node:///DIR; default: CLUSTER-YYYYMMDDTHHMMSSZ.db',
   },
-  flags: {
-    ...etcdSelectorFlag,
-    ...encryptAndCompressFlags,
-    '--store <name>': 'Save to this store',
-    ...sourceNodeFlag('Save from the member on this node; default: a healthy follower'),
-    '--allow-damaged': 'Keep the file even if the database is damaged; needs --node',
-    '--stopped': "Read a stopped member's database and replay its write-ahead log",
-    ...withPkiFlag,
-    ...overwriteFlag,
-    ...temporaryPodsFlag,
-    ...outputFlag('json, yaml or name'),
-  },
+  flags: saveFlags,
   examples: {
     'Save a snapshot to the current directory': 'kubectl etcd snapshot save',
     'Save to a store': 'kubectl etcd snapshot save offsite',
@@ -47,6 +27,5 @@ A snapshot contains every Secret of the cluster. Files have mode 0600; use --enc
     degraded: 'saved with --allow-damaged, and damaged: it cannot be restored',
     refused: 'refused, because the file exists or the disk is full; nothing was changed',
   },
-  run: async (given: CommandHandlerInput<SaveFlags>, to?: string) =>
-    (await import('../../backups/save/run-save.ts')).runSave({ ...given, to }),
+  run: async (given, { to }) => (await import('../../backups/save/run-save.ts')).runSave({ ...given, to }),
 });

@@ -1,7 +1,6 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
-import { outputFlag } from '../../command-line/flags.ts';
-import type { SnapshotFlags } from '../../snapshot-source/flags.ts';
-import { snapshotArgument, snapshotFlags } from './shared-flags.ts';
+import { defineCommand } from '../../command-line/command.ts';
+import { outputFlag, snapshotFlags } from '../../command-line/flags.ts';
+import { snapshotArgument } from './shared-flags.ts';
 
 export const status = defineCommand({
   name: 'status',
@@ -14,6 +13,5 @@ export const status = defineCommand({
     'Read an encrypted file': 'kubectl etcd snapshot status backup.db.zst.age --identity key.txt',
   },
   exits: { done: 'shown' },
-  run: async (given: CommandHandlerInput<SnapshotFlags & { readonly output?: string }>, file: string) =>
-    (await import('./run-file-status.ts')).runFileStatus({ ...given, file }),
+  run: async (given, { snapshot: file }) => (await import('./run-file-status.ts')).runFileStatus({ ...given, file }),
 });

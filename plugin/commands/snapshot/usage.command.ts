@@ -1,7 +1,5 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
-import { etcdPrefixFlag, outputFlag } from '../../command-line/flags.ts';
-import type { UsageFlags } from '../../snapshot-source/flags.ts';
-import { snapshotArgument, snapshotFlags } from './shared-flags.ts';
+import { defineCommand } from '../../command-line/command.ts';
+import { snapshotArgument, usageFlags } from './shared-flags.ts';
 
 export const usage = defineCommand({
   name: 'usage',
@@ -9,14 +7,8 @@ export const usage = defineCommand({
   details:
     'Shows live data, history that a compaction frees, and free space that "defrag" returns, by resource and namespace.',
   arguments: snapshotArgument,
-  flags: {
-    ...snapshotFlags,
-    '--html <file>': 'Also write an HTML page that maps the space usage',
-    ...etcdPrefixFlag,
-    ...outputFlag('json or yaml'),
-  },
+  flags: usageFlags,
   examples: { 'Find out why the database grows': 'kubectl etcd snapshot usage backup.db' },
   exits: { done: 'shown' },
-  run: async (given: CommandHandlerInput<UsageFlags>, file: string) =>
-    (await import('./run-usage.ts')).runUsage({ ...given, file }),
+  run: async (given, { snapshot: file }) => (await import('./run-usage.ts')).runUsage({ ...given, file }),
 });

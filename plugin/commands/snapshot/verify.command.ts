@@ -1,7 +1,6 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
-import { outputFlag } from '../../command-line/flags.ts';
-import type { SnapshotFlags } from '../../snapshot-source/flags.ts';
-import { snapshotArgument, snapshotFlags } from './shared-flags.ts';
+import { defineCommand } from '../../command-line/command.ts';
+import { outputFlag, snapshotFlags } from '../../command-line/flags.ts';
+import { snapshotArgument } from './shared-flags.ts';
 
 export const verify = defineCommand({
   name: 'verify',
@@ -19,6 +18,5 @@ export const verify = defineCommand({
     failed: 'verification failed; the output says why',
     refused: 'not fetched, because its manifest is forged or not signed, or the disk is full',
   },
-  run: async (given: CommandHandlerInput<SnapshotFlags & { readonly output?: string }>, snapshot: string) =>
-    (await import('./run-verify.ts')).runVerify({ ...given, given: snapshot }),
+  run: async (given, { snapshot }) => (await import('./run-verify.ts')).runVerify({ ...given, given: snapshot }),
 });

@@ -1,4 +1,4 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
+import { defineCommand } from '../../command-line/command.ts';
 import { etcdSelectorFlag, outputFlag, temporaryPodsFlag } from '../../command-line/flags.ts';
 
 export const status = defineCommand({
@@ -24,7 +24,7 @@ export const status = defineCommand({
     degraded: 'degraded; a member or an alarm needs attention',
     quorumLost: 'quorum lost',
   },
-  run: async (given: CommandHandlerInput<{ readonly output?: string; readonly watch?: boolean }>) => {
+  run: async (given) => {
     const { showStatus, watchStatus } = await import('../../status/show.ts');
     return given.flags.watch === true ? await watchStatus(given) : await showStatus(given);
   },

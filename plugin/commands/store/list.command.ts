@@ -1,5 +1,4 @@
-import type { StoreFlags } from '../../backups/store/run-add.ts';
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
+import { defineCommand } from '../../command-line/command.ts';
 import { outputFlag } from '../../command-line/flags.ts';
 
 export const list = defineCommand({
@@ -9,5 +8,5 @@ export const list = defineCommand({
   flags: outputFlag('wide, json, yaml or name'),
   examples: { 'List all stores': 'kubectl etcd store list' },
   exits: { done: 'listed' },
-  run: async (given: CommandHandlerInput<StoreFlags>) => (await import('./run-list.ts')).runStoreList(given),
+  run: async (given) => (await import('./run-list.ts')).runStoreList(given),
 });

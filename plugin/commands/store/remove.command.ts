@@ -1,7 +1,5 @@
-import type { StoreFlags } from '../../backups/store/run-add.ts';
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
+import { defineCommand } from '../../command-line/command.ts';
 import { consentFlags, outputFlag } from '../../command-line/flags.ts';
-import type { ConfirmationFlags } from '../../report/ask.ts';
 
 export const remove = defineCommand({
   name: 'remove',
@@ -15,6 +13,5 @@ export const remove = defineCommand({
     degraded: 'removed, but an agent is not updated yet; the output names it',
     refused: 'refused, because a schedule uses it or it was not confirmed',
   },
-  run: async (given: CommandHandlerInput<StoreFlags<ConfirmationFlags>>, name: string) =>
-    (await import('./run-remove.ts')).runStoreRemove({ ...given, name }),
+  run: async (given, { name }) => (await import('./run-remove.ts')).runStoreRemove({ ...given, name }),
 });

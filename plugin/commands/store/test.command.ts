@@ -1,5 +1,4 @@
-import type { StoreFlags } from '../../backups/store/run-add.ts';
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
+import { defineCommand } from '../../command-line/command.ts';
 import { outputFlag } from '../../command-line/flags.ts';
 
 export const test = defineCommand({
@@ -10,6 +9,5 @@ export const test = defineCommand({
   flags: outputFlag('json or yaml'),
   examples: { "Check that tonight's backup will arrive": 'kubectl etcd store test offsite' },
   exits: { done: 'works from every node', failed: 'works from no node', degraded: 'works from some nodes only' },
-  run: async (given: CommandHandlerInput<StoreFlags>, store?: string) =>
-    (await import('./run-test.ts')).runStoreTest({ ...given, store }),
+  run: async (given, { store }) => (await import('./run-test.ts')).runStoreTest({ ...given, store }),
 });

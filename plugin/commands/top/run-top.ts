@@ -4,14 +4,10 @@ import { exitCode, type ExitCode } from '../../../core/failure.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
+import type { TopFlags } from './flags.ts';
 import { LoadPoller } from './follow.ts';
 import { memberRates } from './measure.ts';
 import { formatTopScreen, type TopDocument } from './view.ts';
-
-export interface TopFlags {
-  readonly etcdPrefix: string;
-  readonly output?: string;
-}
 
 const refreshMs = 2_000;
 /** Length of the single sample taken when there is no terminal. */

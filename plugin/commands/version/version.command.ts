@@ -1,4 +1,4 @@
-import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
+import { defineCommand } from '../../command-line/command.ts';
 import { outputFlag } from '../../command-line/flags.ts';
 
 export const version = defineCommand({
@@ -14,6 +14,5 @@ export const version = defineCommand({
     done: 'all have the same version',
     degraded: 'an agent is missing, does not answer, or has a different version',
   },
-  run: async (given: CommandHandlerInput<{ readonly client?: boolean; readonly output?: string }>) =>
-    (await import('./show-version.ts')).showVersion(given),
+  run: async (given) => (await import('./show-version.ts')).showVersion(given),
 });

@@ -7,17 +7,12 @@ import { findWritableMemberNode } from '../../cluster/inspect-cluster.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { runPreflightAndWarn } from '../../operation/needs.ts';
-import { validateConfirmationFlags, confirmDestructiveAction, type ConfirmationFlags } from '../../report/ask.ts';
+import { validateConfirmationFlags, confirmDestructiveAction } from '../../report/ask.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { adviceAfterCompaction } from './defrag-advice.ts';
+import type { CompactFlags } from './flags.ts';
 import { planCompact, type CompactPlan } from './plan-compact.ts';
-
-export interface CompactFlags extends ConfirmationFlags {
-  readonly revision?: string;
-  readonly dryRun?: boolean;
-  readonly output?: string;
-}
 
 /** Generous, because etcd compacts gigabytes of history in small batches. */
 const compactedWithinMs = 30 * 60_000;

@@ -7,16 +7,13 @@ import { advise, messageOf, refusalFailure, wrongUsageFailure, nothingTouched } 
 import { decodeYaml } from '../../../core/files/yaml-encoding.ts';
 import { AtRestEncryptionKeys } from '../../../core/keyspace/decrypt.ts';
 import type { DecryptionKeys } from '../../../core/seal/unseal.ts';
+import type { FlagValues, savedFileFlags } from '../../command-line/flags.ts';
 import { findClusterKeys, type ClusterKeys } from './cluster-keys.ts';
 import { chooseModelPods, deriveFiles, requiredPods, type DerivedFiles } from './derive-files.ts';
 import { readClusterFromSnapshot, type ClusterInSnapshot } from './recorded-cluster.ts';
 import { mostFileBytes, readFilesBeside, readSavedFiles, type SavedFiles } from './saved-files.ts';
 
-export interface SavedFileFlags {
-  readonly pki?: string;
-  readonly supply?: readonly string[];
-  readonly skipPods?: readonly string[];
-}
+export type SavedFileFlags = FlagValues<typeof savedFileFlags>;
 
 export interface DerivedBackup extends DerivedFiles {
   readonly cluster: ClusterInSnapshot;

@@ -1,7 +1,10 @@
-import { expect, test } from '@jest/globals';
+import { describe, expect, test } from '@jest/globals';
 import { catchFailure } from '../../../core/failure.ts';
 import { programBuild, programVersion } from '../../../core/version.ts';
+import { deployAgents } from '../../../plugin/deliver/bring-agents.ts';
 import { confirmDowngrade } from '../../../plugin/deliver/downgrade.ts';
+import type { ProgramCache } from '../../../plugin/deliver/program/program-cache.ts';
+import { Progress } from '../../../plugin/report/progress.ts';
 import { openScreen } from '../report/screen.ts';
 
 const { signal } = new AbortController();
@@ -39,4 +42,42 @@ test.each([
   const outcome = catchFailure(confirmDowngrade(newer, {}, { terminal, signal }));
   terminal.input.unshift(`${answer}\n`);
   expect((await outcome) === undefined).toBe(isAllowed);
+});
+
+describe('delivering to a machine with a newer program', () => {
+  /** Returns the commands that follow the version check. They all fail, which ends the installation. */
+  async function deliver({ asks }: { readonly asks: boolean }): Promise<string[]> {
+    const commands: string[] = [];
+    const record = (argv: readonly string[]) => {
+      commands.push(argv.join(' '));
+      return Promise.reject(new Error('the machine is gone'));
+    };
+    const version = { code: 0, stdout: JSON.stringify({ plugin: '99.0.0' }), stderr: '' };
+    const root = {
+      open: record,
+      run: (argv: readonly string[]) => (argv.includes('version') ? Promise.resolve(version) : record(argv)),
+    };
+    const context = { terminal: openScreen().terminal, environment: {}, signal, run: () => Promise.resolve() };
+    using progress = new Progress(context.terminal, 'installing');
+    const deployed = deployAgents({
+      destinations: ['cp1'],
+      logIn: (host) => Promise.resolve({ host, root }),
+      stock: { program: { name: 'older' } } as ProgramCache,
+      flags: {},
+      lifeSeconds: 60,
+      progress,
+      context,
+      ...(asks ? { confirmDowngrade: (installed) => confirmDowngrade(installed, {}, context) } : {}),
+    });
+    await expect(deployed).rejects.toMatchObject({ reason: asks ? 'not-confirmed' : 'agent-not-started' });
+    return commands;
+  }
+
+  test('install changes nothing without consent', async () => {
+    expect(await deliver({ asks: true })).toEqual([]);
+  });
+
+  test('other commands send nothing, and start the newer program', async () => {
+    expect(await deliver({ asks: false })).toEqual([expect.stringContaining('/current/kubectl-etcd-agent reside')]);
+  });
 });

@@ -1,8 +1,10 @@
-import type { SnapshotFlags } from '../../../snapshot-source/flags.ts';
+import { outputFlag, snapshotFlags, type CommandFlags } from '../../../command-line/flags.ts';
 
-export type OpenFlags = SnapshotFlags & {
-  readonly node?: string;
-  readonly idle: string;
-  readonly shell?: boolean;
-  readonly output?: string;
-};
+export const openFlags = {
+  ...snapshotFlags,
+  '--shell': 'Start a shell that uses the snapshot; leaving it closes the snapshot',
+  '--node <name>': 'Node to run it on; default: a node with a healthy member',
+  '--idle <duration>': { text: 'Close it when no client has been connected for this long', default: '30m' },
+  ...outputFlag('json or yaml'),
+} as const;
+export type OpenFlags = CommandFlags<typeof openFlags>;

@@ -1,7 +1,6 @@
-import { defineCommand, type CommandHandlerInput } from '../../../command-line/command.ts';
-import { outputFlag } from '../../../command-line/flags.ts';
-import { snapshotArgument, snapshotFlags } from '../shared-flags.ts';
-import type { OpenFlags } from './flags.ts';
+import { defineCommand } from '../../../command-line/command.ts';
+import { snapshotArgument } from '../shared-flags.ts';
+import { openFlags } from './flags.ts';
 
 export const open = defineCommand({
   name: 'open',
@@ -9,18 +8,11 @@ export const open = defineCommand({
   details:
     "Starts a scratch etcd and the node's own kube-apiserver on the snapshot, and prints the path of a kubeconfig for it. The server is read-only and has no route to the real cluster. It is removed on Ctrl-C.",
   arguments: snapshotArgument,
-  flags: {
-    ...snapshotFlags,
-    '--shell': 'Start a shell that uses the snapshot; leaving it closes the snapshot',
-    '--node <name>': 'Node to run it on; default: a node with a healthy member',
-    '--idle <duration>': { text: 'Close it when no client has been connected for this long', default: '30m' },
-    ...outputFlag('json or yaml'),
-  },
+  flags: openFlags,
   examples: {
     'Look at the cluster as it was two hours ago': 'kubectl etcd snapshot open latest@2h --store offsite --shell',
     'Get a kubeconfig for other terminals and tools': 'kubectl etcd snapshot open backup.db',
   },
   exits: { done: 'it was closed by Ctrl-C, by leaving the shell, or after the idle time' },
-  run: async (given: CommandHandlerInput<OpenFlags>, snapshot: string) =>
-    await (await import('./run-open.ts')).runOpen({ ...given, snapshot }),
+  run: async (given, { snapshot }) => await (await import('./run-open.ts')).runOpen({ ...given, snapshot }),
 });

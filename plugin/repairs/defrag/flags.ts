@@ -1,0 +1,10 @@
+import { consentFlags, dryRunFlag, etcdSelectorFlag, outputFlag, type CommandFlags } from '../../command-line/flags.ts';
+
+export const compactFlags = {
+  '--revision <revision>': 'Remove everything before this revision, or before the latest one',
+  ...etcdSelectorFlag,
+  ...consentFlags,
+  ...dryRunFlag,
+  ...outputFlag('json or yaml'),
+} as const;
+export type CompactFlags = CommandFlags<typeof compactFlags>;
