@@ -32,12 +32,11 @@ import { assertFaultTolerance, planNodeRenewals, type NodeRenewal, type RenewPla
  */
 export function planRenew(facts: RenewPlanInput): Plan {
   const { id, now, by, inspection, all } = facts;
-  const seen = inspection;
   const takesPart = participatingNodes(inspection);
-  const chosen = planNodeRenewals(facts, seen);
+  const chosen = planNodeRenewals(facts);
   const names = chosen.map(({ node }) => node.name);
-  const rolling = seen.quorum === 'kept';
-  if (rolling) assertFaultTolerance(chosen, seen);
+  const rolling = inspection.quorum === 'kept';
+  if (rolling) assertFaultTolerance(chosen, inspection);
   const second = rolling ? undefined : findSecondCluster(facts);
   const leftStopped = rolling ? [] : findLeftStopped(chosen, facts, second);
   const leftOf = ({ node }: NodeRenewal) => leftStopped.find((each) => each.node === node.name);
@@ -45,7 +44,7 @@ export function planRenew(facts: RenewPlanInput): Plan {
   const nodes = chosen.map((each) => (leftOf(each) === undefined ? each : { ...each, alsoNeeds: undefined }));
   const started = nodes.filter((each) => leftOf(each) === undefined);
   const keptDown = nodes.filter((each) => leftOf(each)?.isForGood);
-  const needed = second?.needed ?? votersNeeded(started, facts, seen);
+  const needed = second?.needed ?? votersNeeded(started, facts);
   const restart = { started, keptDown, awaited: reachableQuorum(started, needed) };
   const { name, uid } = inspection.identity;
   const plan: Plan = {
@@ -60,7 +59,7 @@ export function planRenew(facts: RenewPlanInput): Plan {
     ...(rolling ? {} : { beganWithoutQuorum: true }),
     phases: [
       ...preparePhases(nodes),
-      ...(rolling ? stillSpare(nodes, seen) : []),
+      ...(rolling ? stillSpare(nodes, inspection) : []),
       createPhase(
         'keep-stopped',
         'etcd, where it is not safe to start',
@@ -73,7 +72,7 @@ export function planRenew(facts: RenewPlanInput): Plan {
         onEach(nodes, kubeletRenewalSteps),
         mutatingPhaseOptions,
       ),
-      ...(rolling ? oneByOne(facts, nodes, seen) : allAtOnce(facts, nodes, seen, restart)),
+      ...(rolling ? oneByOne(facts, nodes) : allAtOnce(facts, nodes, restart)),
       ...(rolling || restart.awaited !== undefined ? publish(started.filter(mayServe), rolling) : []),
     ].filter(({ steps }) => steps.length > 0),
     aftermath: [
@@ -172,8 +171,8 @@ function reachableQuorum(started: readonly NodeRenewal[], needed: number | undef
  * The size of a quorum, from a member that answers or else from the disks. Undefined if no member list is readable:
  * the number of nodes says nothing, because a member's machine may have no agent, and a node may have no member.
  */
-function votersNeeded(started: readonly NodeRenewal[], { view }: RenewPlanInput, seen: Cluster): number | undefined {
-  if (seen.main !== undefined) return seen.needed;
+function votersNeeded(started: readonly NodeRenewal[], { view, inspection }: RenewPlanInput): number | undefined {
+  if (inspection.main !== undefined) return inspection.needed;
   const groups = started.map(
     ({ nodeState: { node, members = [] } }) => view.cluster ?? memberGroupOfNode(node, view) ?? { members },
   );
@@ -215,15 +214,15 @@ function othersKeepServing(own: string, { members, answering }: Cluster) {
   );
 }
 
-function oneByOne({ id, all, inspection }: RenewPlanInput, nodes: readonly NodeRenewal[], seen: Cluster): Phase[] {
+function oneByOne({ id, all, inspection }: RenewPlanInput, nodes: readonly NodeRenewal[]): Phase[] {
   const others = all === true ? 'the control plane' : 'the API server';
   const phases = nodes.map((renewed, at) => {
     const { node } = renewed;
     // Check the previously renewed nodes first; this also covers a rollback or a resume days later. Skip it if this
     // node's member is down: it can't query the others, and stopping it costs nothing.
-    const asks = at > 0 && hasEtcd(renewed) && seen.answering.some(({ name }) => name === node.name);
+    const asks = at > 0 && hasEtcd(renewed) && inspection.answering.some(({ name }) => name === node.name);
     const before: Step[] = asks
-      ? [{ kind: 'settle', endpoints: endpointsOf(nodes.slice(0, at), seen), whenUndone: true }]
+      ? [{ kind: 'settle', endpoints: endpointsOf(nodes.slice(0, at), inspection), whenUndone: true }]
       : [];
     return createPhase(
       `renew-${at + 1}`,
@@ -237,7 +236,7 @@ function oneByOne({ id, all, inspection }: RenewPlanInput, nodes: readonly NodeR
         ...stopAndReplaceCertsSteps(id, renewed),
         ...workloadStartSteps(id, renewed, isEtcd),
         ...(hasEtcd(renewed) && mayServe(renewed)
-          ? [{ kind: 'settle' as const, endpoints: endpointsOf(nodes.slice(0, at + 1), seen) }]
+          ? [{ kind: 'settle' as const, endpoints: endpointsOf(nodes.slice(0, at + 1), inspection) }]
           : []),
         ...workloadStartSteps(id, renewed, isApiServer, 'wait'),
         ...workloadStartSteps(id, renewed, isController),
@@ -245,19 +244,19 @@ function oneByOne({ id, all, inspection }: RenewPlanInput, nodes: readonly NodeR
       mutatingPhaseOptions,
     );
   });
-  return withPreconditions(phases, (_, at) => othersKeepServing(nodes[at]?.node.name ?? '', seen));
+  return withPreconditions(phases, (_, at) => othersKeepServing(nodes[at]?.node.name ?? '', inspection));
 }
 
-function allAtOnce(facts: RenewPlanInput, nodes: readonly NodeRenewal[], seen: Cluster, restart: Restart): Phase[] {
+function allAtOnce(facts: RenewPlanInput, nodes: readonly NodeRenewal[], restart: Restart): Phase[] {
   const { id, all } = facts;
   const { started, keptDown, awaited } = restart;
   const each = (stepsOf: (renewed: NodeRenewal) => readonly Step[]) => onEach(started, stepsOf);
   const serves = awaited !== undefined;
   // A member may be down for another reason too. That must not fail a renewal that brings the cluster back.
-  const including = seen.members.filter(({ standing }) => standing === 'voting').map(({ name }) => name);
+  const including = facts.inspection.members.filter(({ standing }) => standing === 'voting').map(({ name }) => name);
   const settle = (size: number): Step => ({
     kind: 'settle',
-    endpoints: endpointsOf(started, seen),
+    endpoints: endpointsOf(started, facts.inspection),
     quorum: { size, including },
   });
   return [

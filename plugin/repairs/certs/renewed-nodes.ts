@@ -18,6 +18,7 @@ export interface RenewPlanInput extends Cluster, RenewScope {
   readonly id: string;
   readonly now: Date;
   readonly by: string;
+  /** The same nodes by their health. It differs for an etcd that runs but rejects the agent, which the states show as stopped. */
   readonly inspection: Cluster;
   /** The result of `planCaValidityExtensions`, with each new certificate. */
   readonly extended?: readonly ExtendedCaCertificate[];
@@ -38,7 +39,7 @@ export interface NodeRenewal extends KeyPairsToRenew {
 }
 
 /** Returns the nodes in renewal order. @throws {Failure} */
-export function planNodeRenewals(facts: RenewPlanInput, seen: Cluster): NodeRenewal[] {
+export function planNodeRenewals(facts: RenewPlanInput): NodeRenewal[] {
   const { inspection, nodeStates, only } = facts;
   const wanted = inspection.nodes.filter(({ name }) => only === undefined || name === only);
   if (wanted.length === 0)
@@ -52,13 +53,13 @@ export function planNodeRenewals(facts: RenewPlanInput, seen: Cluster): NodeRene
     const nodeState = nodeStates.find((each) => each.node === name);
     if (node === undefined || nodeState === undefined) {
       // Without a quorum, renew the reachable nodes now and the others when they come back.
-      if (only === undefined && seen.quorum !== 'kept') return [];
+      if (only === undefined && facts.inspection.quorum !== 'kept') return [];
       throw notReached(name, facts);
     }
     return [renewedNode(node, nodeState, facts)];
   });
   if (found.length === 0) throw notReached(wanted[0]?.name ?? '', facts);
-  return found.sort((one, other) => rank(one, seen) - rank(other, seen));
+  return found.sort((one, other) => rank(one, facts.inspection) - rank(other, facts.inspection));
 }
 
 /**

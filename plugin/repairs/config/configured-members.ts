@@ -31,21 +31,21 @@ const ownPlace: Readonly<Record<Installer, string>> = {
 };
 
 /** All members, the leader last. @throws {Failure} exit code 5. */
-export function listMembersToConfigure(changes: SettingChanges, seen: Cluster, found: Cluster): MemberToConfigure[] {
-  const installer = found.nodeStates.find(({ etcd }) => etcd?.managedBy !== undefined)?.etcd?.managedBy;
+export function listMembersToConfigure(changes: SettingChanges, cluster: Cluster): MemberToConfigure[] {
+  const installer = cluster.nodeStates.find(({ etcd }) => etcd?.managedBy !== undefined)?.etcd?.managedBy;
   if (installer !== undefined)
     throw refusalFailure({
       reason: 'managed-elsewhere',
       what: `${installer} writes etcd's configuration at every start, so a change would not last`,
       next: ownPlace[installer],
     });
-  if (seen.quorum !== 'kept')
+  if (cluster.quorum !== 'kept')
     throw refusalFailure({
       reason: 'quorum-lost',
-      what: `${seen.quorum === 'unknown' ? 'cannot tell whether there is a quorum' : 'there is no quorum'}, and a change needs quorum to check each member after its restart`,
+      what: `${cluster.quorum === 'unknown' ? 'cannot tell whether there is a quorum' : 'there is no quorum'}, and a change needs quorum to check each member after its restart`,
       next: advise`$ kubectl etcd doctor`,
     });
-  const members = seen.members.map((member) => configuredMember(member, changes, seen, found));
+  const members = cluster.members.map((member) => configuredMember(member, changes, cluster));
   const leads = ({ member, status }: MemberToConfigure) => Number(status.leader === member.id);
   return members.sort((one, other) => leads(one) - leads(other));
 }
@@ -53,8 +53,7 @@ export function listMembersToConfigure(changes: SettingChanges, seen: Cluster, f
 function configuredMember(
   member: MemberObservation,
   changes: SettingChanges,
-  { answering }: Cluster,
-  { nodeStates, unreached }: Cluster,
+  { answering, nodeStates, unreached }: Cluster,
 ): MemberToConfigure {
   const { status, learner } = member;
   const node = memberDisplayName(member);

@@ -19,7 +19,6 @@ export interface ConfigPlanInput extends Cluster {
   readonly id: string;
   readonly now: Date;
   readonly by: string;
-  readonly inspection: Cluster;
   readonly changes: SettingChanges;
 }
 
@@ -40,13 +39,13 @@ export const largestQuotaBytes = 8 * 1024 ** 3;
  * @throws {Failure} exit code 5; nothing was touched.
  */
 export function planConfigChange(facts: ConfigPlanInput): ConfigPlan {
-  const { id, now, by, inspection, changes } = facts;
-  const nodes = participatingNodes(inspection);
-  const members = listMembersToConfigure(changes, inspection, facts);
+  const { id, now, by, changes } = facts;
+  const nodes = participatingNodes(facts);
+  const members = listMembersToConfigure(changes, facts);
   const changed = members.filter(({ differing }) => differing.length > 0);
   const isFull = members.some(({ status }) => status.errors.some((error) => error.includes('NOSPACE')));
   const disarming = isFull && 'quota-backend-bytes' in changes ? members.slice(0, 1) : [];
-  const { name, uid } = inspection.identity;
+  const { name, uid } = facts.identity;
   const phases = [
     createPhase('prepare', "save a snapshot, and try the edit of etcd's configuration", [
       ...changed.flatMap((each) => rehearsal(facts, each)),

@@ -27,11 +27,8 @@ export const proposeConfigSet: Propose<ConfigSetRequest> = proposing(draftConfig
 async function draftConfigSet(request: ConfigSetRequest, sources: Sources): Promise<Draft> {
   const changes = parseChanges('settings' in request ? request.settings : [`${request.setting}=${request.value}`]);
   const connection = await connectToInspect(sources);
-  const [inspection, inspected] = await Promise.all([
-    inspect(connection, healthFacts, sources),
-    inspect(connection, ['state'], sources),
-  ]);
-  const planned = planConfigChange({ ...newPlanOrigin('config-set', connection), inspection, ...inspected, changes });
+  const cluster = await inspect(connection, [...healthFacts, 'state'], sources);
+  const planned = planConfigChange({ ...newPlanOrigin('config-set', connection), ...cluster, changes });
   const { plan } = planned;
   if (plan.phases.length === 0) return nothingToDo('Nothing to do: all members have these settings.\n');
   const afterFailure = async (failure: Failure, run: RunContext) => {
@@ -39,7 +36,7 @@ async function draftConfigSet(request: ConfigSetRequest, sources: Sources): Prom
     const isNotBack = exit === exitCode.resumable && cause instanceof Failure && notBack.has(cause.reason);
     return isNotBack ? await rollBack({ ...run, connection, plan }, cause) : failure;
   };
-  return { is: 'operation', connection, plan, cluster: inspected, lines: planLines(planned, changes), afterFailure };
+  return { is: 'operation', connection, plan, cluster, lines: planLines(planned, changes), afterFailure };
 }
 
 /** Rolls back without asking. That is safe because, unlike other operations, this one changes no data. */

@@ -49,15 +49,16 @@ export interface DefragPlan {
  */
 export function planDefrag(facts: DefragPlanInput): DefragPlan | undefined {
   const { id, now, by, inspection } = facts;
-  const seen = inspection;
   const takesPart = participatingNodes(inspection);
-  assertMayPause(seen);
-  const alarmed = seen.members.some(({ status }) => status?.errors.some((error) => error.includes('NOSPACE')) === true);
-  const members = membersOf(facts, seen, alarmed);
+  assertMayPause(inspection);
+  const alarmed = inspection.members.some(
+    ({ status }) => status?.errors.some((error) => error.includes('NOSPACE')) === true,
+  );
+  const members = membersOf(facts, alarmed);
   const [first] = members;
   if (first === undefined) return undefined;
   // Wait only for members that answer: with one of five down, the cluster can still spare another.
-  const voters = seen.members.filter(({ learner, status }) => !learner && status !== undefined);
+  const voters = inspection.members.filter(({ learner, status }) => !learner && status !== undefined);
   const turns = members.map(({ node, endpoint }) => ({
     node,
     member: endpoint,
@@ -93,7 +94,7 @@ export function planDefrag(facts: DefragPlanInput): DefragPlan | undefined {
         : []),
     ],
   };
-  return { plan, members, alarmed, warnings: warningsOf(members, seen) };
+  return { plan, members, alarmed, warnings: warningsOf(members, inspection) };
 }
 
 /**
@@ -116,7 +117,7 @@ function assertMayPause({ quorum, voters, alive, needed, members }: Cluster): vo
   );
 }
 
-function membersOf({ inspection, named }: DefragPlanInput, seen: Cluster, alarmed: boolean): DefragMember[] {
+function membersOf({ inspection, named }: DefragPlanInput, alarmed: boolean): DefragMember[] {
   const known = inspection.nodes.map(({ name }) => name);
   const unknown = named.find((name) => !known.includes(name));
   if (unknown !== undefined)
@@ -125,15 +126,15 @@ function membersOf({ inspection, named }: DefragPlanInput, seen: Cluster, alarme
       what: `there is no control-plane node "${unknown}"`,
       next: `use one of: ${known.join(', ')}`,
     });
-  const silent = named.find((name) => !seen.answering.some((node) => node.name === name));
+  const silent = named.find((name) => !inspection.answering.some((node) => node.name === name));
   if (silent !== undefined)
     throw refused('node-not-reached', `the member on ${silent} does not answer`, advise`$ kubectl etcd logs ${silent}`);
-  const learners = learnersOf(seen);
+  const learners = learnersOf(inspection);
   // At the quota, every member must be defragmented: any that stays full, even a learner, raises the alarm again at the
   // next write.
   const inTheWay = learners.find((node) => named.includes(node.name) || (alarmed && isDatabaseNearQuota(node)));
   if (inTheWay !== undefined) throw refusedForLearner(inTheWay.name, alarmed && isDatabaseNearQuota(inTheWay));
-  const members = seen.answering
+  const members = inspection.answering
     .filter((node) => !learners.includes(node))
     .filter(({ name }) => named.length === 0 || alarmed || named.includes(name))
     .flatMap(memberOn)
@@ -160,9 +161,9 @@ function refusedForLearner(node: string, raisesAlarm: boolean): Failure {
   );
 }
 
-function warningsOf(members: readonly DefragMember[], seen: Cluster): Message[] {
+function warningsOf(members: readonly DefragMember[], inspection: Cluster): Message[] {
   return [
-    ...learnersOf(seen).map(
+    ...learnersOf(inspection).map(
       ({ name }) =>
         advise`${name} is left out: a learner cannot be defragmented until it votes. To promote it: $ kubectl etcd member promote ${name}`,
     ),

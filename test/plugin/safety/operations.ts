@@ -97,7 +97,7 @@ export const operations: Readonly<Record<Exclude<Plan['kind'], 'certs-publish'> 
   'certs-renew': { stopped: 0, plan: (nodes) => planRenew({ ...inputOf(nodes), only: undefined }) },
   'config-set': {
     stopped: 0,
-    plan: (nodes) => planConfigChange({ ...inputOf(nodes), changes: { 'snapshot-count': '5000' } }).plan,
+    plan: (nodes) => planConfigChange({ ...facts, ...inspectionOf(nodes), changes: { 'snapshot-count': '5000' } }).plan,
   },
   readdress: {
     stopped: 0,
