@@ -1,14 +1,21 @@
 /** Reports the data on this node's disk, and tries the members' peer URLs. */
 import { stat } from 'node:fs/promises';
 import { join, posix } from 'node:path';
+import { openDatabase } from '../../core/database/open-database.ts';
+import { type SnapshotSummary, readSummary } from '../../core/database/summary.ts';
 import { omitUndefined } from '../../core/defined.ts';
 import { findUnmountedFstabEntry } from '../../core/files/mount-table.ts';
+import { openFile } from '../../core/files/source.ts';
 import { clusterCreationTime, findClusterUidInChunk, kubeSystemKey } from '../../core/keyspace/cluster-uid.ts';
 import { findRecoverySource } from '../../core/operation/plan.ts';
 import type { EtcdSetup } from '../../core/protocol/messages.ts';
 import type { MemberDataCopy, NodeData } from '../../core/protocol/node-data.ts';
+import { findAlteredValues } from '../../core/salvage/altered-values.ts';
+import { summarizeWal } from '../../core/wal/outline.ts';
 import { resolveMemberPaths } from '../data-dir/copy-member.ts';
-import { readMembersFromDisk } from '../data-dir/stored-members.ts';
+import { readMemberWalFolder, type MemberDataPaths } from '../data-dir/member-files.ts';
+import { readIfUnchanged } from '../data-dir/read-unchanged.ts';
+import { readMembersFromDisk, membersFromSummary } from '../data-dir/stored-members.ts';
 import { peerCredentials, probePeer } from '../etcd/ask-peer.ts';
 import { askMember } from '../etcd/inspect-member.ts';
 import { MemberClient } from '../etcd/member-client.ts';
@@ -19,13 +26,12 @@ import { findLockHolderPid } from '../host/fs/lock-holder.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 import type { StaticPodManifests } from '../runtime/manifest-directory.ts';
 import type { LocalEtcdAccessor } from '../setups/local-etcd.ts';
-import { countAlteredValues } from './altered-values.ts';
+import { readClusterUidFromFiles } from './cluster-marks.ts';
 import { backupLocations } from './found-backups/places.ts';
 import { searchLocationsForBackups } from './found-backups/search.ts';
 import { findEtcdIncludingStopped } from './inspect-for-operation.ts';
 import type { InspectionDependencies } from './inspect-node.ts';
 import { mountPoints } from './mounts.ts';
-import { inspectDataCopy, readDatabaseSummary } from './read-copy.ts';
 
 const answerWithinMs = 1_500;
 /** As long as for the node's state, which shares the answer. */
@@ -181,4 +187,93 @@ async function findMissingMount(
     (await memory.lostMount()) ??
     findUnmountedFstabEntry(await root.canonical(dataDir), fstab ?? '', await mountPoints(root))
   );
+}
+
+// Compares the database of a member that has no quorum with its log, since no other member can confirm its data.
+
+const checkedWithinMs = 8_000;
+/** A repair inspects each node several times in a row. The result expires, because a failing disk changes no ctime. */
+const validForMs = 120_000;
+
+let cached: { readonly key: string; readonly untilMs: number; readonly count: Promise<number | undefined> } | undefined;
+/** A database that is being written gets a new key with every request, and must not start a scan each time. */
+let isScanning = false;
+
+/** @returns undefined if there are none, or if the check was not possible. */
+async function countAlteredValues(files: MemberDataPaths): Promise<number | undefined> {
+  const found = await stat(join(files.member, 'snap/db'), { bigint: true }).catch(() => undefined);
+  if (found === undefined) return undefined;
+  const key = `${files.member} ${found.ino} ${found.ctimeNs}`;
+  if (cached?.key !== key || performance.now() > cached.untilMs) {
+    if (isScanning) return undefined;
+    isScanning = true;
+    const count = compareWithLog(files)
+      .catch(() => undefined)
+      .finally(() => (isScanning = false));
+    cached = { key, untilMs: performance.now() + validForMs, count };
+  }
+  return await cached.count;
+}
+
+function compareWithLog(files: MemberDataPaths): Promise<number | undefined> {
+  return readIfUnchanged(join(files.member, 'snap'), { isOpen: false }, async () => {
+    await using source = await openFile(join(files.member, 'snap/db'));
+    const [database, log] = [await openDatabase(source), await readMemberWalFolder(files)];
+    const { length } = await findAlteredValues(database, log, AbortSignal.timeout(checkedWithinMs));
+    return length === 0 ? undefined : length;
+  });
+}
+
+// Describes the data in a `member` folder, however damaged it is.
+
+const uidWithinMs = 2_000;
+
+/**
+ * @param folder the host's path of `files.member`.
+ * @param isLive whether etcd answers. The UID is then left out, because asking etcd is faster than searching.
+ */
+async function inspectDataCopy(folder: string, files: MemberDataPaths, isLive: boolean): Promise<MemberDataCopy> {
+  const database = join(files.member, 'snap/db');
+  const summary = await readDatabaseSummary(database).catch(() => undefined);
+  const revision = summary && Math.max(1, summary.revision, summary.compactedRevision ?? 0);
+  const appliedIndex = summary?.consistentIndex;
+  const [log, uid, written] = await Promise.all([
+    readMemberWalFolder(files)
+      .then((wal) => summarizeWal(wal, { appliedIndex: appliedIndex ?? 0, isLive }))
+      .catch(() => undefined),
+    isLive ? undefined : readClusterUidFromFiles(files, uidWithinMs),
+    stat(database).catch(() => undefined),
+  ]);
+  // Nearly every entry is a write, so count those that are in neither the database nor the part of the log that was read.
+  const unreadCount = Math.max(0, (log?.outline.from ?? 0) - 1 - (appliedIndex ?? 0));
+  return {
+    folder,
+    ...log?.ids,
+    removed: [...new Set([...(summary?.removedMembers ?? []), ...(log?.forcedOut ?? [])])],
+    ...(summary !== undefined && hasGhostMembers(summary, log?.forcedOut ?? []) ? { hasGhostMembers: true } : {}),
+    newestRevision: (revision ?? 1) + unreadCount + (log?.unappliedCount ?? 0),
+    ...omitUndefined({
+      members: membersFromSummary(summary),
+      uid,
+      revision,
+      appliedIndex,
+      appliedTerm: summary?.term,
+      lastEntry: log?.lastEntry,
+      log: log?.outline,
+    }),
+    ...omitUndefined({ writtenAt: written?.mtime.toISOString() }),
+  };
+}
+
+function hasGhostMembers({ members, confState }: SnapshotSummary, forcedOut: readonly string[]): boolean {
+  // A restore leaves the old cluster's voters in the database until the membership changes. Forcing a lone member
+  // doesn't change it.
+  const hasOldVoters = members.length === 1 && confState?.voters.some((id) => id !== members[0]?.id) === true;
+  return hasOldVoters || members.some(({ id }) => forcedOut.includes(id));
+}
+
+/** Safe while etcd is writing: it takes milliseconds, and bbolt never overwrites the pages of its last commit. */
+async function readDatabaseSummary(file: string): Promise<SnapshotSummary> {
+  await using source = await openFile(file);
+  return await readSummary(source);
 }

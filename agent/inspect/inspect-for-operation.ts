@@ -1,13 +1,15 @@
-import { posix } from 'node:path';
+import { posix, join } from 'node:path';
 import { omitUndefined } from '../../core/defined.ts';
-import { Failure, catchFailure } from '../../core/failure.ts';
+import { Failure, catchFailure, messageOf } from '../../core/failure.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
+import type { EtcdFlags } from '../../core/operation/plan.ts';
 import type { Workload } from '../../core/operation/workload.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import type { EtcdSetup } from '../../core/protocol/messages.ts';
 import { findApiServer } from '../api-server/api-server.ts';
 import { readEncryptionConfiguration } from '../api-server/encryption-config.ts';
 import type { TlsFiles } from '../config-files/options.ts';
+import { createEtcdFlagEditor, dryRunFlagEdit } from '../control/etcd-configuration.ts';
 import { findWorkloadStopBlockers } from '../control/stop-obstacles.ts';
 import { resolveStoredMembers, membersFromSummary, readDatabaseSummary } from '../data-dir/stored-members.ts';
 import { findEtcdProgram } from '../etcd-tools/find-etcd.ts';
@@ -16,23 +18,25 @@ import { toMemberStatus, askMember } from '../etcd/inspect-member.ts';
 import type { MemberEndpoint } from '../etcd/member-client.ts';
 import type { StatusReply } from '../etcd/messages.ts';
 import { memberNotRespondingFailure } from '../etcd/silent-member.ts';
+import { readFilesystemStats } from '../host/fs/disk.ts';
+import { hasMemberFolder, pathSizeBytes } from '../host/fs/durable.ts';
 import { findFullDisks } from '../host/fs/full-disks.ts';
-import { fileHash, type HostNode } from '../host/fs/root.ts';
+import { fileHash, type HostNode, type HostFilesystem } from '../host/fs/root.ts';
 import type { HostCommandRunner } from '../host/host-commands.ts';
+import { ContainerRuntime } from '../runtime/cri.ts';
 import { readManifests, withStoppedManifests, type StaticPodManifests } from '../runtime/manifest-directory.ts';
+import { findRuntimeSocket } from '../runtime/socket.ts';
 import type { DetectedEtcdConfig } from '../setups/host.ts';
 import { openEtcdInstanceCache } from '../setups/other-etcds.ts';
 import { filterEtcdManifests, readEtcdManifest } from '../setups/static-pod.ts';
 import { listAddOns } from './add-ons.ts';
 import { findInvalidCertificates } from './check-certificates.ts';
-import { inspectDataDirectories } from './data-places.ts';
-import { inspectImageFilesystem } from './disks.ts';
-import { whyFlagsNotEditable } from './etcd-flags.ts';
 import { etcdServersOf } from './etcd-servers.ts';
 import { etcdVersionOf, type VersionSources } from './etcd-version.ts';
 import { readRaftState } from './inspect-raft.ts';
+import { mountPoints, validateSeparateWalDir } from './mounts.ts';
 import { findRunningKubeadm } from './running-kubeadm.ts';
-import { listControlPlaneWorkloads, isSamePod, listEtcdAndControlPlane } from './workloads.ts';
+import { listControlPlaneWorkloads, isSamePod, listEtcdAndControlPlane, retainedFilesFolderName } from './workloads.ts';
 
 const answerWithinMs = 2_000;
 
@@ -236,4 +240,98 @@ async function toolsFor(
       ? { noEtcdProgram: failureToRecord(etcd, node) }
       : { etcdProgram: { version: etcd.version, path: etcd.path } }),
   };
+}
+
+/** Where this node's data is, where an operation can put old and new data, and how much space there is. */
+async function inspectDataDirectories(
+  { dataDir, walDir }: EtcdSetup,
+  manifests: StaticPodManifests | undefined,
+  { root, node, stateDirectory }: HostNode & { readonly stateDirectory: string },
+) {
+  const mounts = await mountPoints(root);
+  const besideData = await folderBeside(dataDir, mounts, root);
+  const wal = await validateSeparateWalDir({ dataDir, walDir }, mounts, root);
+  const besideWal = wal === undefined ? undefined : await folderBeside(wal, mounts, root);
+  const pods = manifests === undefined ? [] : filterEtcdManifests(manifests, node);
+  const walIsMounted =
+    wal !== undefined &&
+    (mounts.has(await root.canonical(wal)) || pods.some(({ container }) => container.mounted.includes(wal)));
+  const here = await root.here(dataDir);
+  const [data, state, usedBytes, isMember] = await Promise.all([
+    readFilesystemStats(here),
+    readFilesystemStats(stateDirectory),
+    pathSizeBytes(join(here, 'member')),
+    hasMemberFolder(here),
+  ]);
+  return {
+    dataDir,
+    ...omitUndefined({ walDir: wal }),
+    ...(walIsMounted ? { walIsMounted } : {}),
+    besideData,
+    ...omitUndefined({ besideWal }),
+    usedBytes,
+    freeBytes: data.freeBytes,
+    stateFreeBytes: state.freeBytes,
+    oneFileSystem: data.device === state.device,
+    hasMember: isMember,
+  };
+}
+
+/**
+ * Picks a directory on the same file system, so that a rename works: a sibling or, for a mount point, a subdirectory.
+ * etcd only warns about unknown entries in its data directory.
+ */
+async function folderBeside(directory: string, mounts: ReadonlySet<string>, root: HostFilesystem): Promise<string> {
+  const real = await root.canonical(directory);
+  return mounts.has(real) ? posix.join(real, `.${retainedFilesFolderName}`) : `${real}-${retainedFilesFolderName}`;
+}
+
+/**
+ * The file system of the container images, and whether the data and state directories share it. Undefined on any error,
+ * since only a warning depends on it.
+ */
+export async function inspectImageFilesystem(
+  { dataDir }: Pick<EtcdSetup, 'dataDir'>,
+  { root, stateDirectory }: { readonly root: HostFilesystem; readonly stateDirectory: string },
+): Promise<NodeState['imageDisk']> {
+  try {
+    using runtime = new ContainerRuntime(await findRuntimeSocket(root));
+    const folder = await runtime.imageFolder();
+    if (folder === undefined) return undefined;
+    const [images, data, state] = await Promise.all([
+      root.here(folder).then(readFilesystemStats),
+      root.here(dataDir).then(readFilesystemStats),
+      readFilesystemStats(stateDirectory),
+    ]);
+    const { totalBytes, freeBytes, device } = images;
+    return { totalBytes, freeBytes, hasData: data.device === device, hasState: state.device === device };
+  } catch {
+    return undefined;
+  }
+}
+
+/** A sample member list for testing whether the flags can be edited. */
+const anyMembers: EtcdFlags = {
+  'initial-cluster': 'cp1=https://10.0.0.1:2380,cp2=https://10.0.0.2:2380',
+  'initial-cluster-state': 'existing',
+};
+
+/**
+ * Why an operation couldn't set this etcd's member list, or undefined if it could. Tries the edit before anything is
+ * stopped.
+ */
+async function whyFlagsNotEditable(workloads: readonly Workload[], root: HostFilesystem): Promise<string | undefined> {
+  for (const workload of workloads.filter(({ component }) => component === 'etcd')) {
+    if (createEtcdFlagEditor(workload) === undefined) return `${unitOf(workload)} has its flags on its command line`;
+    try {
+      await dryRunFlagEdit(workload, anyMembers, root);
+    } catch (thrown) {
+      return messageOf(thrown);
+    }
+  }
+  return undefined;
+}
+
+function unitOf(workload: Workload): string {
+  return workload.by === 'systemd' ? workload.unit : workload.component;
 }

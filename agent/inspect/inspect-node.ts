@@ -1,3 +1,5 @@
+import { access, constants, open } from 'node:fs/promises';
+import { posix } from 'node:path';
 import { omitUndefined } from '../../core/defined.ts';
 import { Failure } from '../../core/failure.ts';
 import { getFreeDiskSpace } from '../../core/files/room.ts';
@@ -7,7 +9,9 @@ import { operationStateOf, stallOf } from '../../core/operation/state.ts';
 import type { Workload } from '../../core/operation/workload.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import type { NodeDetails, LocalMemberInfo } from '../../core/protocol/inspection.ts';
-import type { EtcdSetup } from '../../core/protocol/messages.ts';
+import type { EtcdSetup, EtcdProcess } from '../../core/protocol/messages.ts';
+import { settingNames, type MemberSettings } from '../../core/protocol/settings.ts';
+import { type DiskCause, diskCauseOf } from '../../core/system-errors.ts';
 import { findApiServer, type DetectedApiServerConfig } from '../api-server/api-server.ts';
 import { controlPlaneCertificates } from '../api-server/control-plane-certificates.ts';
 import {
@@ -25,17 +29,15 @@ import { parseHistogram, readMetrics, sumMetric } from '../etcd/metrics.ts';
 import { memberNotRespondingFailure } from '../etcd/silent-member.ts';
 import { findDefragLeftovers } from '../host/defrag-leftovers.ts';
 import { hasMemberFolder } from '../host/fs/durable.ts';
+import { findLockHolderPid } from '../host/fs/lock-holder.ts';
 import type { HostNode, HostFilesystem } from '../host/fs/root.ts';
 import { readManifests, type StaticPodManifests } from '../runtime/manifest-directory.ts';
 import type { DetectedEtcdConfig } from '../setups/host.ts';
 import type { LocalEtcdAccessor } from '../setups/local-etcd.ts';
 import { findStaleAdvertisedAddresses } from './addresses.ts';
 import { inspectApiServer } from './api-server.ts';
-import { findDiskFault } from './disk-fault.ts';
 import { findSecurityExposure } from './exposure.ts';
-import { findConflictingLockHolder } from './other-lock-holder.ts';
 import { findRunningKubeadm } from './running-kubeadm.ts';
-import { extractMemberSettings } from './settings.ts';
 import { inspectSharedKeys } from './shared-keys.ts';
 
 /** Timeout for each part. The parts run in parallel, so the reply takes under two seconds even if some hang. */
@@ -287,4 +289,73 @@ function operationOf({ plan, journal, coordinates }: StoredOperation, node: stri
     stopsEtcd,
     ...omitUndefined({ coordinates, stalledBy: stallOf({ plan, journal }) }),
   };
+}
+
+// Finds out why etcd can't use its disks, without writing to them.
+
+/** etcd creates a few files at every start, and removes them again if it fails. */
+const fewestInodes = 4;
+
+async function findDiskFault(
+  { dataDir, walDir }: Pick<EtcdSetup, 'dataDir' | 'walDir'>,
+  root: HostFilesystem,
+): Promise<NodeDetails['diskFault']> {
+  const checks = [
+    [dataDir, checkFolder],
+    [walDir ?? posix.join(dataDir, 'member/wal'), checkFolder],
+    [posix.join(dataDir, 'member/snap/db'), checkFile],
+  ] as const;
+  for (const [path, check] of checks) {
+    const cause = await root.here(path).then(check).catch(diskCauseOf);
+    // The agent's permissions say nothing about etcd's.
+    if (cause === undefined || cause === 'denied') continue;
+    // Only the immutable flag is a matter of one file.
+    return { path: cause === 'not-permitted' || path === walDir ? path : dataDir, cause };
+  }
+  return undefined;
+}
+
+async function checkFolder(folder: string): Promise<DiskCause | undefined> {
+  await access(folder, constants.W_OK);
+  const { freeBytes, freeInodes = Infinity } = await getFreeDiskSpace(folder);
+  // XFS makes inodes out of free space, so it runs out of both.
+  return freeInodes < fewestInodes && freeBytes > 1024 ** 2 ? 'no-inodes' : undefined;
+}
+
+async function checkFile(path: string): Promise<DiskCause | undefined> {
+  await access(path, constants.W_OK);
+  await using file = await open(path, constants.O_RDONLY | constants.O_NONBLOCK);
+  await file.read();
+  return undefined;
+}
+
+/**
+ * Finds another process that has locked this etcd's database. etcd would wait for it forever, and report that only in
+ * its log.
+ */
+async function findConflictingLockHolder(
+  { dataDir }: Pick<EtcdSetup, 'dataDir'>,
+  { pid: own }: Pick<EtcdProcess, 'pid'>,
+  root: HostFilesystem,
+): Promise<NodeDetails['lockedBy']> {
+  const file = posix.join(dataDir, 'member/snap/db');
+  try {
+    const pid = await findLockHolderPid(await root.here(file), root);
+    if (pid === undefined || pid <= 0 || own === undefined || pid === own) return undefined;
+    return { pid, command: (await root.readText(`/proc/${pid}/comm`)).trim(), file };
+  } catch {
+    return undefined;
+  }
+}
+
+/** Picks the settings from etcd's options. Undefined if the options are unknown. */
+function extractMemberSettings({ inEffect, overridden }: DetectedEtcdConfig): MemberSettings | undefined {
+  const pick = (from: ReadonlyMap<string, string> | undefined) =>
+    Object.fromEntries(
+      settingNames.flatMap((name) => {
+        const text = from?.get(name) ?? '';
+        return text === '' ? [] : [[name, text]];
+      }),
+    );
+  return inEffect && { values: pick(inEffect), fixed: pick(overridden) };
 }

@@ -1,3 +1,5 @@
+import { readdir, stat } from 'node:fs/promises';
+import { join } from 'node:path';
 import { memberDamagedFailure } from '../../core/database/member-damaged.ts';
 import { omitUndefined } from '../../core/defined.ts';
 import { Failure } from '../../core/failure.ts';
@@ -5,16 +7,24 @@ import { clusterIdentifiersPath } from '../../core/protocol/cluster-marks.ts';
 import { nodeDetailsPath, keySpaceHashPath, type KeySpaceHash } from '../../core/protocol/inspection.ts';
 import { nodeDataPath, testWriteQueryParam } from '../../core/protocol/node-data.ts';
 import { etcdAddressQueryParam, agentApiPath } from '../../core/protocol/paths.ts';
+import {
+  isSalvageFileName,
+  salvageFileQueryParam,
+  salvageFilesPath,
+  type SalvageFilesReply,
+} from '../../core/protocol/remains.ts';
+import { resolveMemberPaths } from '../data-dir/copy-member.ts';
 import { checkMemberDatabase } from '../etcd/check-member.ts';
 import { MemberClient } from '../etcd/member-client.ts';
 import { memberNotRespondingFailure } from '../etcd/silent-member.ts';
+import type { HostNode } from '../host/fs/root.ts';
 import type { Routes } from '../serve/server.ts';
-import { selectEtcdFromQuery, withCachedEtcd } from '../setups/local-etcd.ts';
+import { selectEtcdFromQuery, withCachedEtcd, type LocalEtcdAccessor } from '../setups/local-etcd.ts';
 import { readClusterIdentifiers } from './cluster-marks.ts';
+import { encodeAsBlockStream, readFileInChunks } from './file-blocks.ts';
 import { withHeldEtcd, etcdEvenIfHeld } from './held-etcd.ts';
 import { inspectMemberData, dropsWrites } from './inspect-data.ts';
 import { inspectNode, inspectSecondaryEtcd, type InspectionDependencies } from './inspect-node.ts';
-import { salvageFileRoutes } from './remains.ts';
 
 /** etcd hashes about 200 MB per second. The caller decides whether that is worth the wait. */
 const hashWithinMs = 10 * 60_000;
@@ -73,4 +83,52 @@ export function inspectionRoutes(parts: InspectionDependencies, keepsRestarting?
       return { json };
     },
   };
+}
+
+// Serves a member's files, however damaged. Salvaging happens in the plugin, so it needs no disk space or memory on the
+// node.
+
+const kubeadmFolder = '/etc/kubernetes/tmp';
+
+function salvageFileRoutes(etcd: LocalEtcdAccessor, host: HostNode): Routes {
+  const { node } = host;
+  return {
+    [salvageFilesPath]: async ({ query }) => {
+      const paths = await pathsOf(etcd, host);
+      const wanted = query.get(salvageFileQueryParam);
+      if (wanted === null) {
+        const files: SalvageFilesReply['files'] = [];
+        for (const [name, path] of paths) {
+          const found = await stat(path).catch(() => undefined);
+          if (found?.isFile() === true) files.push({ name, sizeBytes: found.size });
+        }
+        return { json: { files } };
+      }
+      const path = paths.get(wanted);
+      if (path === undefined)
+        throw new Failure({
+          reason: 'snapshot-changed',
+          what: `the member no longer has the file ${wanted}`,
+          node,
+          next: 'run the command again',
+        });
+      return { headers: {}, bytes: encodeAsBlockStream(readFileInChunks(path), node) };
+    },
+  };
+}
+
+async function pathsOf(etcd: LocalEtcdAccessor, { root }: HostNode): Promise<Map<string, string>> {
+  const { member, wal } = await resolveMemberPaths((await etcd.find()).etcd, root);
+  const paths = new Map<string, string>();
+  for (const folder of [join(member, 'snap'), wal])
+    for (const name of await readdir(folder).catch(() => []))
+      if (isSalvageFileName(name)) paths.set(name, join(folder, name));
+  const copies = await readdir(await root.here(kubeadmFolder)).catch(() => []);
+  const newest = copies
+    .filter((name) => name.startsWith('kubeadm-backup-etcd-'))
+    .sort()
+    .at(-1);
+  if (newest !== undefined)
+    paths.set('kubeadm.db', await root.here(join(kubeadmFolder, newest, 'etcd/member/snap/db')));
+  return paths;
 }

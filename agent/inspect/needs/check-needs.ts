@@ -1,20 +1,31 @@
-import { Failure, messageOf } from '../../../core/failure.ts';
+import { stat } from 'node:fs/promises';
+import { posix } from 'node:path';
+import { readSummary } from '../../../core/database/summary.ts';
+import { Failure, messageOf, advise, refusalFailure } from '../../../core/failure.ts';
+import { formatSize } from '../../../core/files/format-size.ts';
+import { openFile } from '../../../core/files/source.ts';
 import type {
   NodeRequirement,
   PreflightReply,
   PreflightRequest,
   PlannedEtcdConfig,
+  RequirementOfKind,
 } from '../../../core/operation/needs.ts';
 import { insufficientSpaceFailures, type DiskSpaceRequirement } from '../../../core/operation/unmet-space.ts';
 import { failureToRecord } from '../../../core/protocol/failure-record.ts';
+import { createPeerMemberClient } from '../../etcd/other-member.ts';
+import { isFolder } from '../../host/fs/durable.ts';
 import { findFullDisks } from '../../host/fs/full-disks.ts';
 import { checkListeners } from './listeners.ts';
 import { checkMemory } from './memory.ts';
 import { readPlannedEtcdStartConfig, type PlannedEtcdStartConfig } from './next-start.ts';
 import type { NodePreflightContext } from './node.ts';
-import { checkOwnership } from './ownership.ts';
-import { checkQuota } from './quota.ts';
-import { compactionSpaceRequirements, defragSpaceRequirements, folderSpaceRequirement } from './space.ts';
+import {
+  compactionSpaceRequirements,
+  defragSpaceRequirements,
+  folderSpaceRequirement,
+  localMemberStatus,
+} from './space.ts';
 import { checkFileReplaceable, checkWritable } from './writable.ts';
 
 /** An unmet need, a warning, or space that has yet to be added up. */
@@ -84,4 +95,91 @@ async function check(
     case 'quota':
       return await checkQuota(need.database, await startOf(need.etcd), on);
   }
+}
+
+type On = Pick<NodePreflightContext, 'root' | 'node'>;
+
+/**
+ * Checks that a non-root etcd could write to its new data. New data gets the old data's owner (copy-ownership.ts), and
+ * a missing directory gets its parent's owner.
+ */
+async function checkOwnership(
+  data: RequirementOfKind<'ownership'>['data'],
+  { etcd: { dataDir, walDir }, uid }: Pick<PlannedEtcdStartConfig, 'etcd' | 'uid'>,
+  on: On,
+): Promise<Failure[]> {
+  if (uid === undefined || uid === 0) return [];
+  const checked = [
+    { directory: dataDir, from: data === 'empty' ? dataDir : posix.join(dataDir, 'member') },
+    ...(walDir === undefined ? [] : [{ directory: walDir, from: walDir }]),
+  ];
+  const found: Failure[] = [];
+  for (const { directory, from } of checked) {
+    const folder = await nearestFolder(from, on);
+    const { uid: owner, mode } = await stat(await on.root.here(folder));
+    // We don't know etcd's groups, so accept any group write permission. An ACL also shows up in the group bits.
+    if (owner === uid || (mode & 0o022) !== 0) continue;
+    found.push(
+      refusalFailure({
+        reason: 'wrong-owner',
+        what: `etcd would be unable to write to ${directory}`,
+        node: on.node,
+        why: `it runs as user ${uid}, but ${folder} belongs to user ${owner}`,
+        next: advise`on ${on.node}: $ mkdir -p -m 700 ${directory} && chown -R ${String(uid)} ${directory}`,
+      }),
+    );
+  }
+  return found;
+}
+
+async function nearestFolder(path: string, on: On): Promise<string> {
+  return path === '/' || (await isFolder(await on.root.here(path))) ? path : nearestFolder(posix.dirname(path), on);
+}
+
+const answerWithinMs = 2_000;
+
+type Database = RequirementOfKind<'quota'>['database'];
+
+/**
+ * Checks that the database fits in etcd's quota. A member that exceeds it raises NOSPACE at the first write, which
+ * blocks writes in the whole cluster.
+ */
+async function checkQuota(
+  database: Database,
+  { etcd }: PlannedEtcdStartConfig,
+  on: NodePreflightContext,
+): Promise<Failure[]> {
+  const { quotaBytes, dataDir, configFile, environmentFile, source } = etcd;
+  const sizeBytes = await sizeOfDatabase(database, dataDir, on).catch(() => undefined);
+  if (sizeBytes === undefined || sizeBytes < quotaBytes) return [];
+  const enoughBytes = 2 ** Math.ceil(Math.log2(1.25 * sizeBytes));
+  return [
+    refusalFailure({
+      reason: 'quota-too-small',
+      what: "the database is larger than this member's quota, so the cluster would refuse all writes",
+      node: on.node,
+      why: `the database is ${formatSize(sizeBytes)}, and the quota is ${formatSize(quotaBytes)}`,
+      next: `on ${on.node}: set quota-backend-bytes to ${enoughBytes} in ${configFile ?? environmentFile ?? source}`,
+    }),
+  ];
+}
+
+async function sizeOfDatabase(
+  database: Database,
+  dataDir: string,
+  on: NodePreflightContext,
+): Promise<number | undefined> {
+  if (database === 'own')
+    return (await localMemberStatus(on).catch(() => undefined))?.dbSize ?? (await onDisk(dataDir, on));
+  if ('bytes' in database) return database.bytes;
+  using client = createPeerMemberClient(database.url, await on.etcd.endpoint());
+  const { dbSize, errors } = await client.status(answerWithinMs);
+  // If NOSPACE is already raised, this makes nothing worse, and the member may have to rejoin before `defrag` can run.
+  return errors.some((error) => error.includes('NOSPACE')) ? undefined : dbSize;
+}
+
+/** The database's size, which is smaller than its file because etcd preallocates space. */
+async function onDisk(dataDir: string, { root }: NodePreflightContext): Promise<number> {
+  await using source = await openFile(await root.here(`${dataDir}/member/snap/db`));
+  return (await readSummary(source)).databaseBytes;
 }

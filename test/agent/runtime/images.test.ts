@@ -5,7 +5,7 @@
 import { join } from 'node:path';
 import { expect, test } from '@jest/globals';
 import { findMissingImage } from '../../../agent/control/static-pod-control.ts';
-import { inspectImageFilesystem } from '../../../agent/inspect/disks.ts';
+import { inspectImageFilesystem } from '../../../agent/inspect/inspect-for-operation.ts';
 import { scratchRoot } from '../host/fs/scratch-root.ts';
 import { fakeRuntime, type Replies } from './fake-runtime.ts';
 
