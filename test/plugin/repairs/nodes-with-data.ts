@@ -99,7 +99,7 @@ export function inspectionOf(nodes: readonly Node[]) {
       ofNodes: nodes.map(({ state, data }) => ({
         state,
         data,
-        noData: state.noData && new Failure({ reason: 'agent-silent', ...state.noData }),
+        unread: { data: state.noData && new Failure({ reason: 'agent-silent', ...state.noData }) },
       })),
     },
   );
