@@ -2,11 +2,13 @@
  * Derives another node's etcd configuration from this node's, by replacing the name, addresses and initial cluster.
  * Pure.
  */
+import { isIP } from 'node:net';
 import { posix } from 'node:path';
-import { copyForMachine, type HostMove } from '../../core/operation/address-moves.ts';
+import { copyForMachine, isOfOneMachine, type HostMove } from '../../core/operation/address-moves.ts';
 import { formatInitialClusterFlag } from '../../core/operation/identity.ts';
 import type { MemberTemplateRequest } from '../../core/operation/member-host.ts';
 import { decodeJson } from '../../core/protocol/decode.ts';
+import { hostOf } from '../../core/url.ts';
 import { setEtcdFlags } from '../config-files/edit-manifest.ts';
 import { parseFlagsToMap, type EtcdOptions } from '../config-files/flags.ts';
 import { readManifestCommand } from '../config-files/manifest-command.ts';
@@ -86,7 +88,7 @@ function exchange(own: readonly string[], given: readonly string[] | undefined, 
   const from = own.map((url) => new URL(url));
   const to = (given ?? own.map((url) => withHost(url, address))).map((url) => new URL(url));
   return {
-    all: to.map(withPort),
+    all: [...new Set(to.map(withPort))],
     exchanged: (url) => {
       const listened = new URL(url);
       const at = Math.max(
@@ -96,6 +98,9 @@ function exchange(own: readonly string[], given: readonly string[] | undefined, 
       const [before, after] = [from[at], to[at] ?? to[0]];
       if (before === undefined || after === undefined) return url;
       if (listened.hostname === before.hostname) listened.hostname = after.hostname;
+      // This node's address on another network, or behind the name that it advertises. etcd listens only on addresses.
+      else if (isOfOneMachine(hostOf(url)))
+        listened.hostname = isIP(hostOf(after.href)) === 0 ? new URL(withHost(url, address)).hostname : after.hostname;
       if (portOf(listened) === portOf(before)) listened.port = portOf(after);
       return withPort(listened);
     },
@@ -134,11 +139,7 @@ export function hostReplacements(options: EtcdOptions, flags: ReadonlyMap<string
       (urls) => new URL((urls ?? '').split(',')[0] ?? ''),
     );
     if (before !== undefined && after !== undefined && before.hostname !== after.hostname)
-      hosts.set(withoutBrackets(before.hostname), withoutBrackets(after.hostname));
+      hosts.set(hostOf(before.href), hostOf(after.href));
   }
   return [...hosts].map(([from, to]) => ({ from, to }));
-}
-
-function withoutBrackets(hostname: string): string {
-  return hostname.replace(/^\[|\]$/g, '');
 }

@@ -95,11 +95,14 @@ export function editSettings(text: string, edit: (setting: Setting) => string | 
 /** The setting's line if it has that to itself, or else a flag among others, or else only the value. */
 function rangeToRemove(text: string, { form, nameAt, valueAt, value }: PlacedSetting): { start: number; end: number } {
   const end = valueAt + value.length;
-  const line = { start: text.lastIndexOf('\n', valueAt) + 1, end: text.indexOf('\n', end) + 1 || text.length };
-  const before = text.slice(line.start, nameAt < line.start ? valueAt : nameAt);
+  // An item of a list goes alone, but a flag goes with its value, even from the line before.
+  const isItem = form !== 'flag' && text.slice(nameAt, valueAt).includes('\n');
+  const from = isItem ? valueAt : nameAt;
+  const line = { start: text.lastIndexOf('\n', from) + 1, end: text.indexOf('\n', end) + 1 || text.length };
+  const before = text.slice(line.start, from);
   const after = text.slice(end, line.end);
   if (form === 'directive') return /[{}]/.test(text.slice(line.start, line.end)) ? { start: valueAt, end } : line;
-  const lead = form === 'flag' || nameAt < line.start ? /^\s*- +["']?$/ : /^\s*$/;
+  const lead = form === 'flag' || isItem ? /^\s*- +["']?$/ : /^\s*$/;
   if (form !== 'variable' && lead.test(before) && /^["']?\s*$/.test(after)) return line;
   const isBareFlag = form === 'flag' && !/["']/.test(text.slice(nameAt, valueAt));
   return { start: isBareFlag ? nameAt : valueAt, end };

@@ -32,6 +32,11 @@ export interface HostMove {
   readonly to: string;
 }
 
+/** False for loopback, a wildcard and a variable, which mean the same on every machine. */
+export function isOfOneMachine(host: string): boolean {
+  return !/^(?:localhost|127\.[\d.]+|0\.0\.0\.0|::1?|)$|\$/.test(host);
+}
+
 /** Matches any of the hosts, except as part of a longer address, of a name or of a path. */
 function pattern(hosts: readonly string[]): RegExp {
   const each = hosts.map((host) => {

@@ -4,7 +4,7 @@ import { dirname, join } from 'node:path';
 import { expect, test } from '@jest/globals';
 import { AtRestEncryptionKeys } from '../../core/keyspace/decrypt.ts';
 import { readClusterFromSnapshot } from '../../plugin/repairs/rebuild/recorded-cluster.ts';
-import { findWrongKeys } from '../../plugin/repairs/rebuild/try-keys.ts';
+import { findWrongKeys } from '../../plugin/repairs/rebuild/read-backup.ts';
 import { etcdBinaries } from '../lab/etcd-packages.ts';
 import { done } from '../local/expect-code.ts';
 import { startLocalCluster } from '../local/local-cluster.ts';

@@ -1,6 +1,13 @@
 /** The files that turn a bare machine into a node of the old control plane, except newly issued certificates. Pure. */
 import { createHash } from 'node:crypto';
 import { posix } from 'node:path';
+import { defaultAgentPort } from '../../../core/access/names.ts';
+import {
+  mergeRegistries,
+  activeNodeRecords,
+  upsertNodeRecord,
+  type AgentRegistry,
+} from '../../../core/access/register.ts';
 import type { BundleFile } from '../../../core/bundle/bundle.ts';
 import { parseBundledPod } from '../../../core/bundle/bundled-pod.ts';
 import { readBundleIndex, bundleIndexPath, type BundleEntry } from '../../../core/bundle/contents.ts';
@@ -8,9 +15,9 @@ import { accessStateFolder, kubeadmIssuedFiles, type BundleFiles } from '../../.
 import type { ConfigurationDraft } from '../../../core/operation/member-host.ts';
 import { stagedManifestsFolder } from '../../../core/operation/paths.ts';
 import { systemdNoStartDropIn } from '../../../core/operation/workload.ts';
+import { readBundledRegister, registerPath } from './agent-settings.ts';
 import { kubeadmConfiguration } from './kubeadm-configuration.ts';
 import { MachineSettings } from './machine-settings.ts';
-import { buildAgentRegistryFiles } from './register-for.ts';
 import type { MachineAddress, RebuildTarget } from './target.ts';
 
 const manifestFolder = '/etc/kubernetes/manifests';
@@ -142,4 +149,29 @@ function mountedFolders(files: BundleFiles): BundleEntry[] {
       return isShared || type === 'Directory' ? [{ path, mode: isShared ? '755' : '700' }] : [];
     }),
   );
+}
+
+/**
+ * The agents' register for the new machines. Stores, schedules and access files stay valid, and old machines are marked
+ * as removed.
+ */
+function buildAgentRegistryFiles({ files, machines, register }: RebuildTarget): BundleFile[] {
+  const known = register ?? readBundledRegister(files);
+  if (known === undefined) return [];
+  const bytes = Buffer.from(`${JSON.stringify(rebuildAgentRegistry(known, machines), null, 2)}\n`);
+  return [{ path: registerPath, mode: 0o600, bytes }];
+}
+
+export function rebuildAgentRegistry(known: AgentRegistry, machines: RebuildTarget['machines']): AgentRegistry {
+  const names = new Set(machines.map(({ name }) => name));
+  const lifted = { at: new Date().toISOString(), by: 'kubectl etcd rebuild' };
+  const fences = (known.fences ?? []).map((fence) => ({ ...fence, lifted: fence.lifted ?? lifted }));
+  const whole = mergeRegistries(known, { nodes: [], certificates: [], revocations: [], fences });
+  const before = activeNodeRecords(known);
+  const left = before
+    .filter(({ name }) => !names.has(name))
+    .reduce((all, { name, addresses, port }) => upsertNodeRecord(all, { name, addresses, port, removed: true }), whole);
+  // Record every address. Without a default route, an agent needs the other nodes' addresses to work out its own.
+  const port = before[0]?.port ?? defaultAgentPort;
+  return machines.reduce((all, { name, address }) => upsertNodeRecord(all, { name, addresses: [address], port }), left);
 }

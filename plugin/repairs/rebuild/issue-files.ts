@@ -5,13 +5,17 @@
 import { X509Certificate } from 'node:crypto';
 import { isIP, SocketAddress } from 'node:net';
 import { posix } from 'node:path';
+import * as v from 'valibot';
 import type { BundleFile } from '../../../core/bundle/bundle.ts';
 import { kubeadmIssuedFiles, type BundleFiles } from '../../../core/bundle/lacks.ts';
 import { issueKeyPair } from '../../../core/certificates/issue-pair.ts';
 import { kubeconfigText } from '../../../core/certificates/kubeconfig.ts';
 import { minorOf } from '../../../core/etcd-versions.ts';
+import { parseBoundedYaml } from '../../../core/files/bounded-yaml.ts';
+import { getValueAtPath } from '../../../core/kubernetes/fields.ts';
 import type { CertificateProfile } from '../../../core/operation/certificate-profile.ts';
-import { kubeletFlags, kubeletFlagsPath } from './kubeadm-configuration.ts';
+import { hostOf } from '../../../core/url.ts';
+import { kubeletFlags, kubeletFlagsPath, storedClusterConfiguration } from './kubeadm-configuration.ts';
 import { MachineSettings } from './machine-settings.ts';
 import type { Machine } from './machine.ts';
 import type { BackedUpNode } from './old-node.ts';
@@ -51,11 +55,15 @@ export function issuePkiFiles(machine: MachineAddress, target: RebuildTarget): B
     return issueKeyPair({ authority: { certificate: textOf(`${path}.crt`), key: textOf(`${path}.key`) }, profile });
   };
 
+  const configured = v.parse(
+    v.fallback(v.array(v.string()), []),
+    getValueAtPath(parseBoundedYaml(storedClusterConfiguration(target).text), ['apiServer', 'certSANs']),
+  );
   const pairs = kubeadmIssuedFiles(old.pki)
     .filter((path) => path.endsWith('.crt'))
     .flatMap((path) => {
       const isServer = posix.basename(path) === 'apiserver.crt';
-      const names = isServer ? [endpoint.replace(/:\d+$/, '').replace(/^\[|\]$/g, '')] : [];
+      const names = isServer ? [hostOf(`https://${endpoint}`), ...configured] : [];
       const { certificate, key } = issue(authorityOf(path), profileOf(textOf(path), { renamed, names }));
       return [file(path, certificate, 0o644), file(path.replace(/crt$/, 'key'), key)];
     });

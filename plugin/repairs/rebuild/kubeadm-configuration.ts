@@ -64,6 +64,8 @@ export function storedClusterConfiguration(target: Omit<RebuildTarget, 'files'>)
     const node = lost.find((each) => each.hosts.includes(name));
     if (node === undefined || name === hostOf(`https://${endpoint}`)) return [name];
     const names = machines.map((machine) => counterpartOf(name, machine, target, node));
+    // If a machine has taken the node's address, the node's public address and DNS names probably lead there too.
+    if (machines.some(({ address }) => node.hosts.includes(address))) names.unshift(name);
     if (!names.includes(name)) for (const to of names) record({ action: 'moved', what: name, to });
     return names;
   };

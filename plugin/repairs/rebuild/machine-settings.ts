@@ -21,6 +21,9 @@ export interface SettingChange {
 
 export const systemdResolvConf = '/run/systemd/resolve/resolv.conf';
 
+/** Only the owner knows whether these fit the new hardware and system. */
+const dependsOnMachine = /^reserved(?:system)?cpus$|reservedcgroup$/;
+
 /** Adapts the backed-up node's files to one machine, and records each decision for the plan. */
 export class MachineSettings {
   readonly changes: SettingChange[] = [];
@@ -41,6 +44,7 @@ export class MachineSettings {
   adapt(where: string, text: string, component?: string): string {
     return editSettings(text, (setting) => {
       const { name, value } = setting;
+      if (dependsOnMachine.test(setting.key)) this.changes.push({ action: 'kept', what: `${name} ${value}`, where });
       // A value that comes from a variable is adapted where the variable is set.
       const own = /[$%]/.test(value) ? undefined : this.#valueOf(setting, component);
       if (own === undefined) return this.#withNewHosts(setting, where, component);

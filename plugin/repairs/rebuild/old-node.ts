@@ -5,6 +5,7 @@ import { readBundleIndex, findBundledSystemdUnit, type BundledSystemdUnit } from
 import { filesInComponentFlags, findStaticPodManifest, type BundleFiles } from '../../../core/bundle/lacks.ts';
 import { advise, refusalFailure } from '../../../core/failure.ts';
 import { findFlags, findSettings } from '../../../core/files/settings.ts';
+import { isOfOneMachine } from '../../../core/operation/address-moves.ts';
 import { hostOf } from '../../../core/url.ts';
 import type { ClusterInSnapshot } from './recorded-cluster.ts';
 
@@ -115,8 +116,4 @@ function ownHosts(settings: readonly (readonly [name: string, value: string])[])
     .flatMap(([, value]) => value.split(','))
     .flatMap((each) => (each.startsWith('http') && URL.canParse(each) ? hostOf(each) : isIP(each) === 0 ? [] : each));
   return [...new Set(hosts)].filter(isOfOneMachine);
-}
-
-function isOfOneMachine(host: string): boolean {
-  return !/^(?:localhost|127\.[\d.]+|0\.0\.0\.0|::1?|)$|\$/.test(host);
 }

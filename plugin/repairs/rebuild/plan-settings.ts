@@ -5,7 +5,7 @@ import { parseBundledPod } from '../../../core/bundle/bundled-pod.ts';
 import { findBundledSystemdUnit } from '../../../core/bundle/contents.ts';
 import { findStaticPodManifest } from '../../../core/bundle/lacks.ts';
 import { refusalFailure, type Failure } from '../../../core/failure.ts';
-import { findFlags } from '../../../core/files/settings.ts';
+import { findFlags, findSettings } from '../../../core/files/settings.ts';
 import { filesForMachine, listBundledStaticPods } from './files-for.ts';
 import { findHandEdits } from './hand-edits.ts';
 import { storedClusterConfiguration, storedKubeletConfiguration } from './kubeadm-configuration.ts';
@@ -31,11 +31,17 @@ export function planSettings(target: RebuildTarget): SettingsPlan {
   const pods = listBundledStaticPods(files);
   // A manifest from a bundle or from --supply never went through admission.
   const mirrored = (cluster.staticPods ?? []).filter(({ manifest }) => pods.some(({ text }) => text === manifest));
+  const podNames = pods
+    .flatMap(({ text }) => findSettings(text))
+    .flatMap(({ key, value }) => (key === 'name' ? value : []));
   const all: SettingChange[] = [
     ...machines.flatMap((machine) => filesForMachine(machine, target).changes),
     ...stored.changes,
     ...storedKubeletConfiguration(target).changes,
     ...nodeChanges(target),
+    ...(cluster.staticPods ?? [])
+      .filter(({ name }) => !name.startsWith('kubectl-etcd') && !podNames.includes(name))
+      .map(({ name, node }) => ({ action: 'dropped', what: `static pod ${name}`, where: `Node ${node}` }) as const),
     ...mirrored.flatMap(({ name, admitted = [] }) =>
       admitted.map(
         (each) => ({ action: 'dropped', what: `${each}, added by admission`, where: `${name}.yaml` }) as const,

@@ -10,11 +10,16 @@ import {
   missingItemBlocksRebuild,
   type BundleFiles,
 } from '../../../core/bundle/lacks.ts';
+import { openDatabase } from '../../../core/database/open-database.ts';
 import { Failure, messageOf, systemErrorCode } from '../../../core/failure.ts';
+import { openFile } from '../../../core/files/source.ts';
 import { decodeYaml } from '../../../core/files/yaml-encoding.ts';
 import { AtRestEncryptionKeys } from '../../../core/keyspace/decrypt.ts';
 import { findMissingEncryptionKeys } from '../../../core/keyspace/decryptable.ts';
 import { parseEncryptionConfiguration } from '../../../core/keyspace/encryption-configuration.ts';
+import { readKeys, readValue } from '../../../core/keyspace/keyspace.ts';
+import { parseEncryptedValueHeader } from '../../../core/kubernetes/encryption.ts';
+import { decodeObject } from '../../../core/kubernetes/object.ts';
 import type { DecryptionKeys } from '../../../core/seal/unseal.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import { readManifest } from '../../../core/snapshot/manifest.ts';
@@ -34,7 +39,6 @@ import { parseSnapshotLocation, type SnapshotLocation } from '../../stores/place
 import type { StoreContext } from '../../stores/reach-store.ts';
 import { listBundledStaticPods } from './files-for.ts';
 import { readClusterFromSnapshot, type ClusterInSnapshot } from './recorded-cluster.ts';
-import { findWrongKeys } from './try-keys.ts';
 import { missingReferencedFiles } from './unwritten-files.ts';
 import {
   deriveBackup,
@@ -216,4 +220,25 @@ function recordLacks(snapshot: SnapshotFacts, files: BundleFiles, cluster: Clust
     lacks.push(`${path ?? ''} is unusable: ${messageOf(thrown)}`);
   }
   return lacks;
+}
+
+/** An API server doesn't become ready if it can't list these. */
+const prefixes = ['/registry/secrets/', '/registry/configmaps/'];
+
+/**
+ * The names of the snapshot's encryption keys for which `keys` decrypts no object. A matching name proves little: most
+ * guides call their key `key1`. A KMS can't be tried from here.
+ */
+export async function findWrongKeys(file: string, keys: AtRestEncryptionKeys, signal: AbortSignal): Promise<string[]> {
+  await using source = await openFile(file);
+  const database = await openDatabase(source);
+  const works = new Map<string, boolean>();
+  for await (const record of readKeys({ database, prefixes, signal })) {
+    const value = await readValue(database, record);
+    const header = parseEncryptedValueHeader(value);
+    const name = `${header?.provider} ${header?.keyName}`;
+    if (header === undefined || header.provider.startsWith('kms') || works.get(name) === true) continue;
+    works.set(name, 'object' in decodeObject(keys.decrypt(Buffer.from(record.key), value) ?? value));
+  }
+  return [...works].flatMap(([name, isRight]) => (isRight ? [] : [name]));
 }

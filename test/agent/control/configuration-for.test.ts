@@ -36,6 +36,15 @@ describe("adapting etcd's manifest for another node", () => {
     expect(made).toContain('value: "10.0.0.112 x10.0.0.11"');
   });
 
+  test("moves the node's address on a second network, but keeps the registry that runs on the node", () => {
+    const text = kubeadm120
+      .replace('--listen-client-urls=', '--listen-client-urls=https://192.168.0.11:2379,')
+      .replace(/image: .*/, 'image: 10.0.0.11:5000/etcd:3.5');
+    const made = adaptManifestForMember(text, wanted, file);
+    expect(made).toContain('--listen-client-urls=https://10.0.0.13:2379,https://127.0.0.1:2379\n');
+    expect(made).toContain('image: 10.0.0.11:5000/etcd:3.5');
+  });
+
   test('supports a separate peer network and port', () => {
     const made = adaptManifestForMember(
       kubeadm120,

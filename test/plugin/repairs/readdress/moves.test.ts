@@ -18,6 +18,7 @@ test.each([
   ['a=https://10.0.0.1:2380,b=https://10.0.0.2:2380', 'a=https://10.0.0.2:2380,b=https://10.0.0.1:2380'],
   ['10.0.0.11 110.0.0.1 10.0.0.1.nip.io 10x0x0x1', '10.0.0.11 110.0.0.1 10.0.0.1.nip.io 10x0x0x1'],
   ['https://[fd00::1]:6443 fd00::11 fd00::1:1', 'https://[fd01::1]:6443 fd00::11 fd00::1:1'],
+  ['--service-account-issuer=https://10.0.0.1 --x=10.0.0.1', '--service-account-issuer=https://10.0.0.1 --x=10.0.0.2'],
 ])('replacing addresses turns %s into %s', (text, wanted) => {
   expect(applyAddressMappings(text, moves)).toBe(wanted);
 });

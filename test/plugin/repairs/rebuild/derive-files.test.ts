@@ -2,7 +2,7 @@ import { expect, test } from '@jest/globals';
 import { parse } from 'yaml';
 import { chooseModelPods, deriveFiles } from '../../../../plugin/repairs/rebuild/derive-files.ts';
 import { listBundledStaticPods } from '../../../../plugin/repairs/rebuild/files-for.ts';
-import { staticPodOf } from '../../../../plugin/repairs/rebuild/mirror-pods.ts';
+import { staticPodOf, staticPodsOf } from '../../../../plugin/repairs/rebuild/mirror-pods.ts';
 import { bundleFiles } from '../../../core/bundle/bundle-files.ts';
 
 const annotations = { 'kubernetes.io/config.source': 'file', 'kubernetes.io/config.mirror': 'abc', own: 'yes' };
@@ -18,6 +18,46 @@ test('removes from a mirror pod what the cluster has added', () => {
     metadata: { name: 'etcd', namespace: 'kube-system', labels: {}, annotations: { own: 'yes' } },
     spec: { containers: [{ name: 'etcd' }] },
   });
+});
+
+test("removes what admission has added, but keeps the owner's limit", () => {
+  const set = 'LimitRanger plugin set: cpu, memory request for container etcd; memory limit for container etcd';
+  const resources = { requests: { cpu: '1', memory: '1Mi' }, limits: { cpu: '2', memory: '256Mi' } };
+  const etcd = { name: 'etcd', image: 'harbor.example/etcd:3', imagePullPolicy: 'Always', resources };
+  const admitted = {
+    ...mirror({ annotations: { ...annotations, 'kubernetes.io/limit-ranger': set } }),
+    spec: {
+      nodeName: 'cp-1',
+      nodeSelector: { a: 'b' },
+      priorityClassName: 'low',
+      containers: [etcd, { name: 'sidecar' }],
+    },
+    status: { containerStatuses: [{ name: 'etcd', image: 'registry.example/etcd:3' }] },
+  };
+  const [pod] = staticPodsOf([admitted], 'registry.example');
+  expect(parse(pod?.manifest ?? '')).toHaveProperty('spec', {
+    containers: [
+      {
+        name: 'etcd',
+        image: 'registry.example/etcd:3',
+        imagePullPolicy: 'IfNotPresent',
+        resources: { limits: { cpu: '2' } },
+      },
+    ],
+  });
+  expect(pod?.admitted).toContain("the LimitRange's memory limit");
+});
+
+test.each([
+  ['NodeRestriction', 'Always'],
+  ['NodeRestriction,AlwaysPullImages', 'IfNotPresent'],
+])("with the admission plugins %s, another pod's pull policy is %s", (plugins, policy) => {
+  const pod = (name: string, command: string[]) => ({
+    ...mirror({ name: `${name}-cp-1` }),
+    spec: { nodeName: 'cp-1', containers: [{ name, command, imagePullPolicy: 'Always' }] },
+  });
+  const [other] = staticPodsOf([pod('kube-vip', []), pod('kube-apiserver', [`--enable-admission-plugins=${plugins}`])]);
+  expect(other?.manifest).toContain(`imagePullPolicy: ${policy}`);
 });
 
 test.each([

@@ -1,10 +1,13 @@
 import { expect, test } from '@jest/globals';
 import { emptyRegistry, activeNodeRecords, activeFences, upsertNodeRecord } from '../../../../core/access/register.ts';
 import { stagedManifestsFolder } from '../../../../core/operation/paths.ts';
-import { draftEtcdManifest, filesForMachine } from '../../../../plugin/repairs/rebuild/files-for.ts';
+import {
+  draftEtcdManifest,
+  filesForMachine,
+  rebuildAgentRegistry,
+} from '../../../../plugin/repairs/rebuild/files-for.ts';
 import { MachineSettings } from '../../../../plugin/repairs/rebuild/machine-settings.ts';
 import { readBackedUpNode } from '../../../../plugin/repairs/rebuild/old-node.ts';
-import { rebuildAgentRegistry } from '../../../../plugin/repairs/rebuild/register-for.ts';
 import { bundleFiles } from '../../../core/bundle/bundle-files.ts';
 
 const files = bundleFiles();

@@ -109,3 +109,18 @@ test.each([
   expect(step).toMatchObject({ gone: ['cp9'], joined: ['new2'], labels: { [role]: '' } });
   expect(step?.kind === 'update-records' ? step.endpoint : 'no step').toEqual(moved);
 });
+
+test("recreates a Node that has a lost machine's provider ID before the controllers start, with its own labels", () => {
+  const nodes = [{ ...oldNode('cp1'), providerId: 'aws:///a/i-1', labels: { ingress: 'true' } }, oldNode('cp9')];
+  const { phases } = planRebuild({ ...facts, recorded: { kubelet: undefined, nodes } });
+  expect(phases.slice(-4)).toMatchObject([
+    { steps: [{ does: { gone: ['cp1'], joined: [] } }] },
+    { steps: [{ node: 'cp1', does: { kind: 'restart-kubelet' } }] },
+    { name: 'start-control-plane' },
+    {
+      steps: [
+        { does: { gone: ['cp9'], joined: ['cp1', 'new2'], nodes: [{ marks: { labels: { ingress: 'true' } } }, {}] } },
+      ],
+    },
+  ]);
+});

@@ -2,7 +2,7 @@ import { expect, test } from '@jest/globals';
 import { parse } from 'yaml';
 import { readConfiguration } from '../../../../agent/configuration.ts';
 import daemonSetText from '../../../../manifests/daemonset.yaml';
-import { extractAgentEnvVars } from '../../../../plugin/repairs/rebuild/recorded-cluster.ts';
+import { extractAgentEnvVars, installedNameOf } from '../../../../plugin/repairs/rebuild/recorded-cluster.ts';
 
 const daemonSet = (variables: Readonly<Record<string, string>>) => {
   const env = Object.entries(variables).map(([name, value]) => ({ name, value }));
@@ -32,4 +32,12 @@ test("the rebuilt agents get no variables if the DaemonSet can't be read", () =>
 test('the rebuilt agents of a cluster that is deployed from Git follow its declaration', () => {
   const variables = { KUBECTL_ETCD_DECLARED: 'true' };
   expect(extractAgentEnvVars(daemonSet(variables))).toEqual(variables);
+});
+
+test.each([
+  [{ 'kubectl-etcd.io/cluster-name': 'demo' }, 'demo'],
+  [{ 'kubectl-etcd.io/declaration': 'clusterName: declared' }, 'declared'],
+  [{ 'kubectl-etcd.io/cluster-name': '../demo' }, undefined],
+])("reads the cluster's name from the annotations %j", (annotations, name) => {
+  expect(installedNameOf({ spec: { template: { metadata: { annotations } } } })).toBe(name);
 });
