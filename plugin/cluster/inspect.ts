@@ -34,7 +34,7 @@ export const healthFacts: readonly Wanted[] = [
   'lag',
 ];
 /** For a plan that depends on which node has which writes. */
-export const dataFacts: readonly Wanted[] = ['state', 'data', 'report'];
+export const dataFacts: readonly Wanted[] = ['state', 'data', 'report', 'hash'];
 
 export interface InspectOptions extends AskOptions {
   /** For a report, which would rather name a silent agent than wait for it. */
@@ -253,9 +253,11 @@ async function hashesOf(
   signal: AbortSignal,
   { upToBytes, withinMs }: Hashing,
 ): Promise<ReadonlyMap<string, KeySpaceHash | Failure>> {
-  const answering = nodes.flatMap(({ name, details }) =>
-    details?.member === undefined ? [] : [{ name, ...details.member }],
-  );
+  const answering = nodes.flatMap(({ name, details, state }) => {
+    const { status, members = [] } = details?.member ?? state ?? {};
+    const etcdClusterId = details?.member?.etcdClusterId ?? state?.raft?.clusterId;
+    return status === undefined ? [] : { name, status, members, etcdClusterId };
+  });
   // A wiped first node keeps the cluster's ID, and its low revision would hide every difference between the others.
   const groupOf = ({ etcdClusterId, members }: (typeof answering)[number]) =>
     `${etcdClusterId} ${members.length === 1}`;

@@ -1,14 +1,19 @@
 /** Finds signs that the running cluster was founded on empty disks, in place of an older one. Pure. */
 import { newestVerifiedRestorePoint } from '../../core/backup/assess.ts';
-import { logStartsFromEmptyCluster, isEmptyCopy, isFromNewerCluster } from '../../core/cluster-view/compare-data.ts';
+import {
+  logStartsFromEmptyCluster,
+  isEmptyCopy,
+  isFromNewerCluster,
+  describeRevision,
+} from '../../core/cluster-view/compare-data.ts';
 import { listMemberDataCopies, dataOfServingMembers } from '../../core/cluster-view/hazards.ts';
 import type { NodeDataCopy } from '../../core/cluster-view/member-groups.ts';
 import { formatNodeFileUrl } from '../../core/protocol/found-backups.ts';
 import { choosePerCluster } from '../../core/survey/choose.ts';
 import { reachableNodes, type Cluster } from '../cluster/cluster.ts';
+import type { Repair } from '../repairs/repair.ts';
 import { backupsOnNodes } from './found-backups.ts';
 import { findMovedMemberDirectories, differentClusterUid, repairsFromDataCopy } from './keep-copy.ts';
-import type { Repair } from '../repairs/repair.ts';
 
 export interface PreviousClusterEvidence {
   readonly text: string;
@@ -16,6 +21,8 @@ export interface PreviousClusterEvidence {
   readonly wayBack?: {
     readonly revision: number;
     readonly repairs: readonly Repair[];
+    /** Set if `revision` was estimated from a log. */
+    readonly isEstimate?: boolean;
     /** False if the data may be another cluster's, or may have been planted. Only a person may then use it. */
     readonly isTrusted: boolean;
   };
@@ -48,8 +55,13 @@ function inCopies(young: NodeDataCopy, inspection: Cluster): PreviousClusterEvid
         );
       const isTrusted = isPrivate && differentClusterUid(copy.uid, inspection) === undefined;
       return {
-        text: `${copy.folder} on ${copy.node} has the data of an older cluster, at revision ${copy.newestRevision}`,
-        wayBack: { revision: copy.newestRevision, repairs: repairsFromDataCopy(copy, inspection), isTrusted },
+        text: `${copy.folder} on ${copy.node} has the data of an older cluster, at ${describeRevision(copy)}`,
+        wayBack: {
+          revision: copy.newestRevision,
+          isEstimate: copy.newestRevision !== copy.revision,
+          repairs: repairsFromDataCopy(copy, inspection),
+          isTrusted,
+        },
       };
     });
 }

@@ -1,6 +1,6 @@
 /** Describes the members for the findings about quorum. Pure. */
 import { type Advice, splitLines } from '../../core/advice.ts';
-import { mayShareRaftHistory, wouldOverwrite } from '../../core/cluster-view/compare-data.ts';
+import { mayShareRaftHistory, wouldOverwrite, describeRevision } from '../../core/cluster-view/compare-data.ts';
 import { findUnreplicatedWrites } from '../../core/cluster-view/hazards.ts';
 import { hasMajority, type NodeDataCopy } from '../../core/cluster-view/member-groups.ts';
 import { Failure, formatFailureSummary } from '../../core/failure.ts';
@@ -59,8 +59,8 @@ export function findUnresponsiveVoters(inspection: Cluster): UnresponsiveVoter[]
       cause: 'not-a-member' as const,
       text: `its etcd is in a cluster of its own, ${details.member?.etcdClusterId ?? ''}`,
     };
-    const revision = found.data?.own?.newestRevision;
-    const text = revision === undefined ? stopped.text : `${stopped.text} (its data is at revision ${revision})`;
+    const own = found.data?.own;
+    const text = own === undefined ? stopped.text : `${stopped.text} (its data is at ${describeRevision(own)})`;
     return { node, stopped, mayBeOff: false, text, repairs: stopped.repairs };
   });
 }

@@ -52,3 +52,8 @@ export type Guard = (nodeState: PartialNodeState, context: GuardContext) => Obje
 export function refuse(details: FailureDetails): Objection {
   return { level: 'refuse', failure: refusalFailure(details) };
 }
+
+/** Whether the nodes' new data comes from a snapshot, and not from a member. */
+export function isRestore({ nodesThat }: GuardContext): boolean {
+  return nodesThat('copy-from').length + nodesThat('recover-from').length === 0;
+}

@@ -9,7 +9,7 @@ import {
 } from '../../core/cluster-view/hazards.ts';
 import { memberGroupOfNode } from '../../core/cluster-view/view.ts';
 import { quotedCommand } from '../../core/shell.ts';
-import type { Guard } from './guard.ts';
+import { type Guard, type GuardContext, isRestore } from './guard.ts';
 
 function loss(loses: string) {
   return { level: 'warn', warning: `this loses ${loses}`, loses } as const;
@@ -62,5 +62,48 @@ export const sourceUndamaged: Guard = ({ node, data, damage }, { nodesThat }) =>
   }
   if (damage === undefined) return [];
   const warning = `the database on ${node} is damaged (${damage.why}); consider kubectl etcd restore latest instead`;
+  return { level: 'warn', warning };
+};
+
+/** Equal logs and revisions don't show equal values: a disk may have changed one. Undefined unless hashes differ. */
+function findDifferentValues(node: string, { nodes, view }: GuardContext) {
+  const own = nodes.find(({ name }) => name === node)?.hash;
+  if (own === undefined) return undefined;
+  const comparable = nodes.filter(
+    ({ name, hash }) =>
+      hash?.revision === own.revision &&
+      hash.compactRevision === own.compactRevision &&
+      memberGroupOfNode(name, view) === memberGroupOfNode(node, view),
+  );
+  const versions = [...Map.groupBy(comparable, ({ hash }) => hash?.hash).values()].map((same) =>
+    same.map(({ name }) => name),
+  );
+  if (versions.length < 2) return undefined;
+  return {
+    what: `the members' values differ (${versions.map((names) => names.join(', ')).join(' against ')}, by their hashes)`,
+    isOnlyCopy: versions.some((names) => names.length === 1 && names.includes(node)),
+    majority: versions.find((names) => names.length * 2 > comparable.length),
+  };
+}
+
+/** Discarding data that a majority contradicts is the cure, and no loss. */
+export const valuesKeptByCluster: Guard = ({ node }, context) => {
+  const found = findDifferentValues(node, context);
+  if (found === undefined || found.majority?.includes(node) === false) return [];
+  const warning = `${found.what}, and this sets aside those on ${node}, which may be the correct ones`;
+  return { level: 'warn', warning, ...(found.isOnlyCopy && { loses: `the values that only ${node} has` }) };
+};
+
+export const valuesKeptBySource: Guard = ({ node }, context) => {
+  const found = findDifferentValues(node, context);
+  if (found === undefined || found.majority?.includes(node) === true) return [];
+  const warning = `${found.what}, and this keeps only those on ${node}, which may be corrupt`;
+  return { level: 'warn', warning, loses: `the values that differ from those on ${node}` };
+};
+
+export const valuesKeptBySnapshot: Guard = ({ node }, context) => {
+  const found = isRestore(context) ? findDifferentValues(node, context) : undefined;
+  if (found === undefined) return [];
+  const warning = `${found.what}, and were not compared with the snapshot's, so this may replace the only correct copy of a value`;
   return { level: 'warn', warning };
 };

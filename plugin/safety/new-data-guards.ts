@@ -1,9 +1,9 @@
 /** Guards for a node that gets new data. These faults would show only after its old data is set aside. */
 import { mayHaveUnmountedData } from '../../core/cluster-view/hazards.ts';
-import { advise, nothingTouched, refusalFailure, type Failure } from '../../core/failure.ts';
+import { advise, nothingTouched, refusalFailure, type Failure, offeredFlags } from '../../core/failure.ts';
 import { correctSettingAdvice, rejectedSettingError } from '../../core/protocol/rejected-settings.ts';
 import { quotedCommand } from '../../core/shell.ts';
-import { type Guard, refuse } from './guard.ts';
+import { type Guard, refuse, isRestore } from './guard.ts';
 import { deadPeerUrlRefusal } from './peer-urls.ts';
 import { combineRefusals } from './refusals.ts';
 
@@ -33,7 +33,7 @@ function unmountedDiskRefusal(node: string, mountPoint: string): Failure {
     node,
     what: `nothing is mounted at ${mountPoint}`,
     why: 'that disk may have newer data, and would hide the new data once it is mounted',
-    next: advise`${nothingTouched}; mount the disk, and try again\n${overrule.when}, add ${quotedCommand`${overrule.flags}`}`,
+    next: advise`${nothingTouched}; mount the disk, and try again\n${overrule.when}, add ${offeredFlags(overrule.flags)}`,
     overrule,
   });
 }
@@ -68,18 +68,18 @@ export const forceFlagRemovable: Guard = ({ node, etcd, etcdFlagsFixed: why }) =
   });
 };
 
-export const listensAtPeerUrl: Guard = (state, { view, nodesThat }) => {
+export const listensAtPeerUrl: Guard = (state, context) => {
+  const { view, nodesThat } = context;
   const { node, etcd, data } = state;
   const failure = deadPeerUrlRefusal(state, view);
   if (failure === undefined || nodesThat('correct-addresses').includes(node)) return [];
   // A restore is the last resort, so it is refused only if it is sure to fail. A single member never connects to its own
   // peer URL, and an address that isn't the node's may reach it through NAT.
-  const isRestore = nodesThat('copy-from').length + nodesThat('recover-from').length === 0;
   const listening = data?.listenPeerUrls.map((url) => URL.parse(url)?.hostname) ?? [];
   const isSure =
     nodesThat('replace-data').length > 1 &&
     etcd?.peerUrls.every((url) => listening.includes(URL.parse(url)?.hostname)) === true;
-  if (!isRestore || isSure) return { level: 'refuse', failure };
+  if (!isRestore(context) || isSure) return { level: 'refuse', failure };
   const otherwise = {
     warning: advise`other members may not reach ${node} at its peer URL; to check: $ kubectl etcd doctor\nif the URL is right, as behind NAT, add ${quotedCommand`--trust-peer-url ${node}`} next time`,
   };

@@ -6,7 +6,15 @@ import { clusterReachable, leaderUndamaged, peersNotForced, writesApplied } from
 import { type Effect, type EffectKind, effectsOf } from './effects.ts';
 import type { Guard, Objection, Doubt, DoubtFlags } from './guard.ts';
 import { kubeadmFinished } from './kubeadm-guard.ts';
-import { dataWasRead, sourceUndamaged, writesKeptByCluster, writesKeptBySource } from './loss-guards.ts';
+import {
+  dataWasRead,
+  sourceUndamaged,
+  writesKeptByCluster,
+  writesKeptBySource,
+  valuesKeptByCluster,
+  valuesKeptBySnapshot,
+  valuesKeptBySource,
+} from './loss-guards.ts';
 import { diskMounted, forceFlagRemovable, listensAtPeerUrl, settingsAccepted } from './new-data-guards.ts';
 import { dataFitsCluster, notForced, survivesRestart, survivesRewrite } from './own-data-guards.ts';
 import { combineRefusals } from './refusals.ts';
@@ -14,10 +22,17 @@ import { combineRefusals } from './refusals.ts';
 const guards: Readonly<Record<EffectKind, readonly Guard[]>> = {
   'start-on-own-data': [dataFitsCluster, notForced, survivesRestart],
   defragment: [survivesRewrite],
-  'replace-data': [diskMounted, settingsAccepted, forceFlagRemovable, listensAtPeerUrl, dataWasRead],
-  'discard-data': [writesKeptByCluster, dataWasRead],
+  'replace-data': [
+    diskMounted,
+    settingsAccepted,
+    forceFlagRemovable,
+    listensAtPeerUrl,
+    dataWasRead,
+    valuesKeptBySnapshot,
+  ],
+  'discard-data': [writesKeptByCluster, valuesKeptByCluster, dataWasRead],
   'copy-from': [clusterReachable, writesApplied, leaderUndamaged, peersNotForced],
-  'recover-from': [sourceUndamaged, writesKeptBySource],
+  'recover-from': [sourceUndamaged, writesKeptBySource, valuesKeptBySource],
   'salvage-from': [writesKeptBySource],
   // These only inform the guards above.
   stop: [],

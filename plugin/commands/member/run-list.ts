@@ -83,7 +83,7 @@ async function listed(open: () => Promise<ClusterConnection>, { terminal, signal
   using progress = new Progress(terminal, 'connecting to the nodes');
   const connection = await open();
   progress.wait(`asking ${formatCount(connection.nodes.length, 'node')}`);
-  const inspection = await inspectMembers(connection, { signal }).catch(
+  const inspection = await inspectMembers(connection, { signal, keepsAllData: true }).catch(
     async (thrown: unknown): Promise<MembersInspection> => {
       if (!isForbidden(thrown)) throw thrown;
       // Only admins may inspect the nodes, but every role may list the members.

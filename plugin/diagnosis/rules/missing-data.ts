@@ -1,5 +1,6 @@
 /** Rules for a cluster that may look healthy, but lacks data that exists elsewhere. */
 import type { Advice } from '../../../core/advice.ts';
+import { describeRevision } from '../../../core/cluster-view/compare-data.ts';
 import {
   findUnreplicatedWrites,
   listMemberDataCopies,
@@ -10,12 +11,12 @@ import {
 import { formatNodeFileUrl } from '../../../core/protocol/found-backups.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import { type ReachableNode, snapshotSourceNodes, reachableNodes, whyFailed } from '../../cluster/cluster.ts';
+import { repairStep } from '../../repairs/repair.ts';
 import type { Rule, Findings } from '../finding.ts';
 import { safetySnapshotAdvice, deadNodeArguments } from '../first-steps.ts';
 import { keepCopyAdvice, findMovedMemberDirectories } from '../keep-copy.ts';
 import { backupAheadOf } from '../new-cluster.ts';
 import { findPreviousClusterEvidence, findDataOfNewCluster } from '../older-cluster.ts';
-import { repairStep } from '../../repairs/repair.ts';
 import { checkUnknownPeersAdvice } from '../unknown-peers.ts';
 
 /** After this long, a folder that was moved aside is only a leftover. */
@@ -79,7 +80,7 @@ export const clusterStartedEmptyRule: Rule = (inspection) => {
   const ways = signs.flatMap(({ wayBack }) => wayBack ?? []);
   const [best] = ways;
   const [repair, second] = best?.repairs ?? [];
-  const loses = `what was written to the new cluster on ${where.join(', ')}, and any writes of the old one after revision ${best?.revision ?? 0}`;
+  const loses = `what was written to the new cluster on ${where.join(', ')}, and any writes of the old one after ${best?.isEstimate === true ? 'about ' : ''}revision ${best?.revision ?? 0}`;
   const isMounted = inspection.nodes.every(({ data }) => data?.missingMount === undefined);
   const outside = reachableNodes(inspection).filter(
     ({ name, data }) => data !== undefined && members.every(({ node }) => node !== name),
@@ -89,16 +90,16 @@ export const clusterStartedEmptyRule: Rule = (inspection) => {
     rule: 'cluster-started-empty',
     what: `etcd on ${where.join(', ')} was started without its data, and serves a new cluster`,
     where,
-    evidence: [`the new cluster is at revision ${young.newestRevision}`, ...signs.map(({ text }) => text)],
+    evidence: [`the new cluster is at revision ${young.revision}`, ...signs.map(({ text }) => text)],
     commands: !isMounted
       ? ['mount the disks first, as shown above']
       : [
           ...checkUnknownPeersAdvice(inspection),
           ...ways
             .slice(0, 3)
-            .flatMap(({ revision, repairs }, at) =>
+            .flatMap(({ revision, isEstimate, repairs }, at) =>
               repairs.map((each) => ({
-                note: `${at === 0 ? 'to' : 'or to'} bring back the old cluster's data at revision ${revision}`,
+                note: `${at === 0 ? 'to' : 'or to'} bring back the old cluster's data at ${isEstimate === true ? 'about ' : ''}revision ${revision}`,
                 ...repairStep(each),
               })),
             ),
@@ -169,10 +170,10 @@ export const movedMemberDirectoryRule: Rule = (inspection) => {
     what: `${best.folder} on ${best.node} may have writes that the running cluster lacks`,
     where: [...new Set(copies.map(({ node }) => node))],
     evidence: [
-      `the cluster is at revision ${served[0]?.newestRevision ?? 0}`,
+      `the cluster is at revision ${served[0]?.revision ?? 0}`,
       ...copies.map(
-        ({ node, folder, newestRevision, writtenAt = '' }) =>
-          `${node}: ${folder} is at revision ${newestRevision}, last written ${writtenAt.slice(0, 19)}Z`,
+        ({ node, folder, writtenAt = '', ...copy }) =>
+          `${node}: ${folder} is at ${describeRevision(copy)}, last written ${writtenAt.slice(0, 19)}Z`,
       ),
     ],
     commands: [
@@ -196,9 +197,7 @@ export const clusterOlderThanBackupRule: Rule = (inspection) => {
     rule: 'behind-backup',
     what: 'the running cluster has older data than its newest backup',
     where: [],
-    evidence: [
-      `the cluster is at revision ${served.newestRevision}, and the backup of ${backup.time} at ${backup.revision}`,
-    ],
+    evidence: [`the cluster is at revision ${served.revision}, and the backup of ${backup.time} at ${backup.revision}`],
     commands: [
       { when: 'unless you restored older data on purpose', args: ['restore', backup.name, '--store', backup.store] },
     ],

@@ -4,7 +4,7 @@ import { hasRemovedMember } from '../../../core/cluster-view/compare-data.ts';
 import { listMemberDataCopies } from '../../../core/cluster-view/hazards.ts';
 import type { MemberGroup } from '../../../core/cluster-view/member-groups.ts';
 import type { KnownMember } from '../../../core/cluster-view/observation.ts';
-import { whyOutsideCluster } from '../../../core/cluster-view/outside.ts';
+import { whyOutsideCluster, describeGroupRevision } from '../../../core/cluster-view/outside.ts';
 import { isClusterAmbiguous, type ClusterView } from '../../../core/cluster-view/view.ts';
 import {
   faultToleranceText,
@@ -81,13 +81,14 @@ export const ambiguousClusterRule: Rule = (inspection) => {
   };
 };
 
-function describeGroup({ clusterId, holders, members, revision, copies }: MemberGroup, view: ClusterView): string {
+function describeGroup(group: MemberGroup, view: ClusterView): string {
+  const { clusterId, holders, members, copies } = group;
   const shutOut = listMemberDataCopies(view)
     .filter((other) => copies.some((copy) => hasRemovedMember(copy, other)))
     .map(({ node }) => node)
     .sort();
   return [
-    `${holders.join(', ')}: cluster ${clusterId} with members ${members.map(nameOfListed).join(', ')}, revision ${revision}`,
+    `${holders.join(', ')}: cluster ${clusterId} with members ${members.map(nameOfListed).join(', ')}, ${describeGroupRevision(group)}`,
     ...(copies.some(({ log }) => log?.origin === 'restored') ? ['it began with a restore or a recovery'] : []),
     ...(shutOut.length === 0 ? [] : [`it has removed ${shutOut.join(', ')}, which exit as long as it runs`]),
   ].join('; ');

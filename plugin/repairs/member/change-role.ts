@@ -31,7 +31,7 @@ export const proposePromote: Propose<RoleRequest> = proposing(async ({ node }, s
 async function findMember(node: string, sources: Sources) {
   const connection = await connectToInspect(sources);
   getNodeByName(connection, node);
-  const { members, through } = readMembership(await inspectMembers(connection, sources));
+  const { members, through } = readMembership(await inspectMembers(connection, { ...sources, keepsAllData: true }));
   const [member] = filterMembersByNode(members, node);
   if (member === undefined) throw refused('no-member-here', node, 'no member is listed for this node');
   const name = member.name || node;

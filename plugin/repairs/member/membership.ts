@@ -51,12 +51,14 @@ export interface MembersInspection extends Cluster {
  */
 export async function inspectMembers(
   connection: ClusterConnection,
-  options: InspectOptions,
+  options: InspectOptions & { readonly keepsAllData?: boolean },
   wiped: readonly string[] = [],
 ): Promise<MembersInspection> {
   const { signal } = options;
   for (const node of wiped) getNodeByName(connection, node);
-  const cluster = await inspect(connection, dataFacts, options);
+  // Hashing reads every database, which is worth it only before data is given up.
+  const wanted = dataFacts.filter((each) => each !== 'hash' || options.keepsAllData !== true);
+  const cluster = await inspect(connection, wanted, options);
   const answering = new Set(cluster.nodeStates.flatMap(({ node, status }) => (status === undefined ? [] : [node])));
   const asked = {
     ...connection,

@@ -46,7 +46,7 @@ export async function draftMachineSetup(
   const { prompts, held, signal } = sources;
   if (prompts === undefined) throw new Error('only a command can set up a machine');
   const connection = await sources.open();
-  const inspection = await inspectMembers(connection, sources);
+  const inspection = await inspectMembers(connection, { ...sources, keepsAllData: true });
   const [unfinished] = inspection.nodeStates.flatMap(openOperationRefusals);
   if (unfinished !== undefined) throw unfinished;
   const { members, through } = readMembership(inspection, node);

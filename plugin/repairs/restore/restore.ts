@@ -30,7 +30,7 @@ import { kubernetesVersionGap, separateBuiltInRoles } from './other-kubernetes.t
 import { planRestore } from './plan-restore.ts';
 import type { RestorableNode } from './ready-node.ts';
 import { assertSameCluster, requireRestorableNodes } from './refusals.ts';
-import { restoreWarnings, uncomparedDataWarnings } from './risks.ts';
+import { restoreWarnings, uncomparedDataWarnings, uncomparedValueWarnings } from './risks.ts';
 import { renderRestorePlan } from './show-plan.ts';
 import { computeDataLoss, chooseDownloadNode, stageDownloadedBackup } from './snapshot-place.ts';
 import {
@@ -187,6 +187,7 @@ async function inspectAndPlan(request: RestoreRequest, sources: WithSnapshot): P
     ...missing.map(({ what, next }) => `${what}; ${next}`),
     ...restoreWarnings(nodes, snapshot),
     ...(losesNothing || lost.live === null ? [] : uncomparedDataWarnings(seen.view, replaced, lost.live.node)),
+    ...(!losesNothing && lost.live !== null && lost.setBack?.keys === 0 ? uncomparedValueWarnings(seen, replaced) : []),
   ];
   const installedAt = nodes.flatMap(({ nodeState }) => nodeState.installedAt ?? []);
   const first = firstNode(onNode?.node.name ?? connection.fromNode, nodes);

@@ -1,6 +1,6 @@
 import { realpath } from 'node:fs/promises';
 import { sep } from 'node:path';
-import { exitCode, type ExitCode, Failure, catchFailure } from '../../../core/failure.ts';
+import { exitCode, type ExitCode, Failure, catchFailure, advise } from '../../../core/failure.ts';
 import type { RandomAccessSource } from '../../../core/files/source.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import { requireUnusedPath } from '../../backups/save/save.ts';
@@ -70,12 +70,12 @@ export async function draftSalvage(request: SalvageRequest, sources: Planning): 
   if (request.exact === true)
     requireExactSalvage(
       salvaged,
-      `to see which: ${command} --dry-run; to accept that: ${restore ? toRestore : command}`,
+      advise`to see which: $ ${command} --dry-run; to accept that: $ ${restore ? toRestore : command}`,
     );
 
   const report = formatSalvageReport(salvaged);
   const document = salvageReportToJsonOutput(salvaged);
-  const shown = { lines: `${report}\nNothing was changed. To restore this: ${toRestore}\n`, document };
+  const shown = { lines: advise`${report}\nNothing was changed. To restore this: $ ${toRestore}\n`, document };
   const exit = salvaged.report.isExact ? exitCode.done : exitCode.degraded;
   const write = async (progress: Progress): Promise<string> => {
     const file = to ?? held.use(await PrivateTempDirectory.create(0)).file('salvaged.db');
@@ -87,7 +87,7 @@ export async function draftSalvage(request: SalvageRequest, sources: Planning): 
   const run: ActionDraft['run'] = async ({ context: { terminal }, format }) => {
     using progress = new Progress(terminal, 'writing the snapshot');
     const file = await write(progress);
-    const text = `${report}\nSaved ${file}. To use it: ${quotedCommand`kubectl etcd restore ${file}`}\n`;
+    const text = advise`${report}\nSaved ${file}. To use it: $ kubectl etcd restore ${file}\n`;
     terminal.printAdvice(
       format === 'json' || format === 'yaml' ? formatValue({ file, ...document }, format) : text,
       format,

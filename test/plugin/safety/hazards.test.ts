@@ -7,7 +7,7 @@ import type { NodeData } from '../../../core/protocol/node-data.ts';
 import { effectsOfRepair } from '../../../plugin/diagnosis/weigh-remedy.ts';
 import { effectsOf } from '../../../plugin/safety/effects.ts';
 import { assertDisksMounted } from '../../../plugin/safety/new-data-guards.ts';
-import { type Consent, objectionsTo, reviewEffects, unsettledDoubts } from '../../../plugin/safety/review.ts';
+import { type Consent, objectionsTo, reviewEffects, unsettledDoubts, review } from '../../../plugin/safety/review.ts';
 import { clusterWith } from '../cluster/clusters.ts';
 import { truthful } from '../repairs/member/join-plans.ts';
 import { copy, inspectionOf, members, node, statesOf, withCaKey, type Node } from '../repairs/nodes-with-data.ts';
@@ -222,4 +222,22 @@ describe('with --yes', () => {
     expect(unsettled({ isUnattended, trustPeerUrl: ['cp3'] })).toEqual([]);
     expect(unsettled({})).toEqual([]);
   });
+});
+
+test.each([
+  ['restore', [1, 1, 1], /^$/],
+  ['restore', [1, 1, 2], /^the members' values differ \(cp1, cp2 against cp3.*only correct copy of a value$/],
+  ['recover', [1, 1, 2], /^$/],
+  ['recover', [2, 1, 1], /keeps only those on cp1/],
+  ['rejoin', [1, 1, 2], /^$/],
+  ['rejoin', [2, 1, 1], /sets aside those on cp3/],
+  ['member-remove', [1, 2, 3], /sets aside those on cp3/],
+] as const)('%s with the hashes %j warns: %s', async (kind, hashes, says) => {
+  const sound = nodesWith('nothing', operations[kind]);
+  const [plan, cluster] = [await operations[kind].plan(sound), inspectionOf(sound)];
+  const nodes = cluster.nodes.map((each, at) => ({
+    ...each,
+    hash: { revision: 91, compactRevision: -1, hash: hashes[at] ?? 0 },
+  }));
+  expect(plan && review(plan, { ...cluster, nodes }).warnings.join('\n')).toMatch(says);
 });

@@ -1,8 +1,12 @@
 /** Warnings about risks that don't block a restore. */
-import { clusterViewFromStates } from '../../../../core/cluster-view/view.ts';
 import { expect, test } from '@jest/globals';
-import { restoreWarnings, uncomparedDataWarnings } from '../../../../plugin/repairs/restore/risks.ts';
-import { copy, node, statesOf } from '../nodes-with-data.ts';
+import { clusterViewFromStates } from '../../../../core/cluster-view/view.ts';
+import {
+  restoreWarnings,
+  uncomparedDataWarnings,
+  uncomparedValueWarnings,
+} from '../../../../plugin/repairs/restore/risks.ts';
+import { copy, node, statesOf, inspectionOf } from '../nodes-with-data.ts';
 import { readyOf, snapshotWith, nodeStateOf } from './facts.ts';
 
 const gib = 1024 ** 3;
@@ -49,4 +53,12 @@ test.each([
   expect(warnings).toEqual(
     Array.from({ length: count }, () => expect.stringContaining('the writes that only cp3 has')),
   );
+});
+
+test('says that values were not compared, unless every member was hashed', () => {
+  const cluster = inspectionOf([0, 1, 2].map((at) => node(at, 'serves', copy(at, { 2: 100 }))));
+  const hash = { revision: 91, compactRevision: -1, hash: 7 };
+  const nodes = cluster.nodes.map((each) => ({ ...each, hash: each.name === 'cp3' ? undefined : hash }));
+  expect(uncomparedValueWarnings({ ...cluster, nodes }, ['cp1', 'cp2'])).toEqual([]);
+  expect(uncomparedValueWarnings({ ...cluster, nodes }, ['cp1', 'cp3'])).toHaveLength(1);
 });
