@@ -4,8 +4,7 @@ import type { Plan } from '../../core/operation/plan.ts';
 import { type Cluster, partialStates } from '../cluster/cluster.ts';
 import { clusterReachable, leaderUndamaged, peersNotForced, writesApplied } from './copy-guards.ts';
 import { type Effect, type EffectKind, effectsOf } from './effects.ts';
-import type { Guard, Objection, Doubt, DoubtFlags } from './guard.ts';
-import { kubeadmFinished } from './kubeadm-guard.ts';
+import { type Guard, type Objection, type Doubt, type DoubtFlags, refuse, type GuardContext } from './guard.ts';
 import {
   dataWasRead,
   sourceUndamaged,
@@ -120,4 +119,22 @@ export function review(plan: Plan, cluster: Cluster, consent?: Consent): { plan:
 /** For the plan of an open operation. Its steps have changed the cluster, so the agents check its assumptions instead. */
 export function reviewedEarlier(plan: Plan): ReviewedPlan {
   return plan as ReviewedPlan;
+}
+
+/**
+ * Applies to every plan, on any node. kubeadm overwrites manifests, rolls back if a component goes away, and stops its
+ * own member without asking whether we have stopped another.
+ */
+function kubeadmFinished({ nodeStates }: GuardContext): Objection[] {
+  return nodeStates.flatMap(({ node, kubeadm }) =>
+    kubeadm === undefined
+      ? []
+      : refuse({
+          reason: 'kubeadm-running',
+          node,
+          what: `kubeadm ${kubeadm.command} is running`,
+          why: 'it may stop etcd or replace its files at any moment',
+          next: advise`${nothingTouched}; try again when it has finished\nif it is stuck, end it on ${node}: kill ${kubeadm.pid}`,
+        }),
+  );
 }

@@ -1,14 +1,20 @@
+import { advise, Failure, refusalFailure } from '../../../core/failure.ts';
+import type { NodeState } from '../../../core/operation/messages.ts';
+import type { Plan } from '../../../core/operation/plan.ts';
+import { nodeDetailsPath, nodeDetails } from '../../../core/protocol/inspection.ts';
+import { hostOf } from '../../../core/url.ts';
 import { saveSnapshot } from '../../backups/save/save.ts';
 import { chooseSurvivor } from '../../cluster/survivors/choose-survivor.ts';
 import { type KnownSnapshot, newerSnapshotRefusals } from '../../cluster/survivors/newer-snapshot.ts';
 import { findLogNewerThanBackup } from '../../cluster/survivors/surviving-log.ts';
 import { inspectUntilDataReadable, dataBeingWrittenRefusals } from '../../cluster/survivors/unread.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
+import { askEachAgent } from '../../connect/agent/ask-agents.ts';
 import { getNodeByName, type ClusterConnection } from '../../connect/agent/connection.ts';
 import { installerRefusal } from '../../distributions/hand-over.ts';
 import { detectEtcdInstaller } from '../../distributions/servers.ts';
 import { newOperationId } from '../../operation/kinds.ts';
-import { buildPreflightRequests, assertPreflightPasses } from '../../operation/needs.ts';
+import { buildPreflightRequests, assertPreflightPasses, runPreflightChecks } from '../../operation/needs.ts';
 import {
   type Draft,
   type Planning,
@@ -25,13 +31,13 @@ import { combineRefusals } from '../../safety/refusals.ts';
 import type { DecryptionKeyFlags } from '../../snapshot-source/flags.ts';
 import { fetchNewestBackupPerStore } from '../../snapshot-source/stored-backups.ts';
 import { inspectMembers } from '../member/membership.ts';
+import { isSameUrls, wantedPeerUrls } from '../readdress/moves.ts';
 import { selectNodes } from '../restore/left-out.ts';
+import { planRestore } from '../restore/plan-restore.ts';
 import { draftRestore, newClusterConsent } from '../restore/restore.ts';
 import { draftSalvage } from '../salvage/salvage.ts';
 import { recoveryLossWarnings } from './losses.ts';
 import { dropsWrites, needsRestoreMethod, type RecoveryMethod } from './method.ts';
-import { assertNoPartialReaddress } from './moved-members.ts';
-import { estimateRestorePlan, excludeUnreadyNodes } from './needs.ts';
 import { noQuorumAssumptions, planRecover } from './plan-recover.ts';
 import {
   adjustForRestoreMethod,
@@ -192,4 +198,103 @@ function recoveryByInstaller(
   ];
   if (reasons.length > 0) throw combineRefusals('the recovery cannot start', reasons);
   return survivor && installerRefusal({ does: 'recover', from: survivor.node }, { connection, nodeStates });
+}
+
+/**
+ * Refuses if etcd's flags have a new address that its peer certificate lacks. The members would reject each other, but
+ * only after the point of no return.
+ * @throws {Failure} `address-not-certified`, or `address-missing` or `peer-url-dead` for a stale flag; exit code 5.
+ */
+async function assertNoPartialReaddress(
+  connection: ClusterConnection,
+  nodeStates: readonly NodeState[],
+  signal: AbortSignal,
+): Promise<void> {
+  const moved = nodeStates.filter(({ etcd, members, raft }) => {
+    const listed = members?.find(({ id }) => id === raft?.memberId)?.peerUrls;
+    return etcd !== undefined && listed !== undefined && !isSameUrls(wantedPeerUrls(etcd, listed), listed);
+  });
+  const nodes = connection.nodes.filter(({ name }) => moved.some(({ node }) => node === name));
+  for (const [node, details] of await askEachAgent(
+    { ...connection, nodes },
+    { target: nodeDetailsPath, schema: nodeDetails },
+    signal,
+  )) {
+    if (details instanceof Failure) throw details;
+    const absent = details.etcd?.peerUrls.find((url) => details.lostAddresses?.missing.includes(hostOf(url)));
+    // If etcd also listens on the missing address, the machine has moved. The check of etcd's listeners reports that
+    // case and recommends `readdress`.
+    if (absent !== undefined && details.lostAddresses?.isListenedOn !== true)
+      throw refusalFailure({
+        reason: 'address-missing',
+        node,
+        what: `etcd is configured for ${absent}, which is neither in its member list nor an address of this node`,
+        next: `on ${node}, correct --initial-advertise-peer-urls in ${details.etcd?.source ?? ''}`,
+      });
+    const peer = details.certificates.find(({ role }) => role === 'etcd-peer');
+    const lacking = peer?.facts?.notCovered ?? [];
+    if (lacking.length > 0)
+      throw refusalFailure({
+        reason: 'address-not-certified',
+        node,
+        what: `etcd has moved to ${lacking.join(', ')}, which the certificate ${peer?.file ?? ''} does not cover`,
+        next: advise`to issue new certificates and bring the cluster back: $ kubectl etcd readdress`,
+      });
+  }
+}
+
+/** Leaves out the nodes that could not rejoin, so that they don't block the recovery. */
+async function excludeUnreadyNodes(
+  recovery: RecoveryInput,
+  {
+    connection,
+    plan,
+    signal,
+  }: { readonly connection: ClusterConnection; readonly plan: Plan; readonly signal: AbortSignal },
+): Promise<RecoveryInput> {
+  const ofOthers = [...buildPreflightRequests(plan)].filter(([node]) => node !== recovery.survivor.name);
+  const { unmet } = await runPreflightChecks(connection, new Map(ofOthers), signal);
+  const held = new Map<string, readonly Failure[]>(recovery.held);
+  for (const [node, failures] of Map.groupBy(unmet, (failure) => failure.node ?? ''))
+    held.set(node, [...(held.get(node) ?? []), ...failures]);
+  return { ...recovery, held };
+}
+
+/**
+ * Approximates the restore that follows once the survivor's data is saved. Used only to compute needs; it must never
+ * run.
+ */
+function estimateRestorePlan({ survivor, others, held }: RecoveryInput, cluster: ClusterConnection['cluster']): Plan {
+  // A stopped member's database has no known size yet; the restore itself checks again.
+  const { dbSizeBytes = 0, errors = [] } = survivor.nodeState.status ?? {};
+  const isOverQuota = errors.some((error) => error.includes('NOSPACE'));
+  return planRestore({
+    id: 'r-check',
+    now: new Date(),
+    by: '',
+    cluster,
+    nodes: [survivor, ...others.filter(({ name }) => !held.has(name))],
+    leftOut: [],
+    first: survivor.name,
+    bump: undefined,
+    restartKubelets: false,
+    aftermath: [],
+    snapshot: {
+      file: '',
+      sizeBytes: dbSizeBytes,
+      sha256: '',
+      withoutChecksum: false,
+      revision: survivor.raft.revision,
+      liveKeys: 0,
+      alarms: isOverQuota ? [{ memberId: survivor.raft.memberId, alarm: 'NOSPACE' }] : [],
+      clusterUid: undefined,
+      etcdVersion: undefined,
+      manifest: undefined,
+      authEnabled: false,
+      hasAgents: false,
+      encryption: [],
+      webhooks: [],
+      tokenHashes: [],
+    },
+  });
 }

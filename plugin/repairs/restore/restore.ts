@@ -1,13 +1,28 @@
-import { exitCode } from '../../../core/failure.ts';
+import { fetchPath, dataLossDocumentSchema } from '../../../core/backup/fetch-messages.ts';
+import { type DataLossDocument, compareSnapshot } from '../../../core/compare/compare-snapshot.ts';
+import { exitCode, Failure, messageOf, catchFailure } from '../../../core/failure.ts';
 import { SortedKeys } from '../../../core/keyspace/sorted-keys.ts';
-import { type NodeStep, allSteps } from '../../../core/operation/plan.ts';
+import { type NodeStep, allSteps, type Plan } from '../../../core/operation/plan.ts';
+import { type LiveKey, readKeyStream } from '../../../core/protocol/key-records.ts';
+import { agentReport } from '../../../core/protocol/messages.ts';
+import { agentApiPath } from '../../../core/protocol/paths.ts';
 import { fetchClusterIdentifiers } from '../../cluster/cluster-marks.ts';
 import { dataFacts, inspect } from '../../cluster/inspect.ts';
 import { collectUnverifiedMemberLists } from '../../cluster/survivors/member-hints.ts';
 import { hasAllAcknowledgedWrites } from '../../cluster/survivors/surviving-log.ts';
+import { fetchLiveKeyListing } from '../../compare/lost.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
+import { askAgent } from '../../connect/agent/ask-agents.ts';
+import {
+  type ClusterNodeInfo,
+  type ClusterConnection,
+  nodesWithAgent,
+  getNodeByName,
+  openSession,
+} from '../../connect/agent/connection.ts';
 import type { ReadContext } from '../../connect/context.ts';
 import { installerRefusal } from '../../distributions/hand-over.ts';
+import { detectEtcdInstaller } from '../../distributions/servers.ts';
 import { newOperationId } from '../../operation/kinds.ts';
 import { buildPreflightRequests, assertPreflightPasses } from '../../operation/needs.ts';
 import { type Planning, type Propose, type Refusal, proposing, type OperationDraft } from '../../operation/propose.ts';
@@ -17,23 +32,20 @@ import type { Consent } from '../../safety/review.ts';
 import type { SnapshotSourceFlags } from '../../snapshot-source/local-snapshot.ts';
 import type { SignatureVerdictsToReject } from '../../stores/catalog/trust.ts';
 import { type CheckedSnapshot, checkSnapshot } from '../../transfer/checked-snapshot.ts';
+import type { BackupOnNode } from '../../transfer/on-node.ts';
 import { sendSnapshot } from '../../transfer/send-snapshot.ts';
 import { reconnectWorkers } from '../../workers/reconnect.ts';
-import { restoreFollowUps } from './aftermath.ts';
+import { restoreFollowUps, missingApiServerWarnings, kubernetesVersionGap, separateBuiltInRoles } from './aftermath.ts';
 import { excludedMachines, nodesByRole } from './api-server-nodes.ts';
 import { chooseRestoreRevisionBump } from './bump.ts';
 import { selectNodes, parseNodeSelection } from './left-out.ts';
-import { fetchNamingHistory } from './naming-history.ts';
 import { newCaFollowUp, publicationAfterRestore, publicationWarnings } from './new-control-plane.ts';
-import { missingApiServerWarnings } from './no-api-server.ts';
-import { kubernetesVersionGap, separateBuiltInRoles } from './other-kubernetes.ts';
-import { planRestore } from './plan-restore.ts';
+import { safetySnapshotNodes, planRestore } from './plan-restore.ts';
 import type { RestorableNode } from './ready-node.ts';
 import { assertSameCluster, requireRestorableNodes } from './refusals.ts';
-import { restoreWarnings, uncomparedDataWarnings, uncomparedValueWarnings } from './risks.ts';
-import { renderRestorePlan } from './show-plan.ts';
-import { computeDataLoss, chooseDownloadNode, stageDownloadedBackup } from './snapshot-place.ts';
+import { restoreWarnings, uncomparedDataWarnings, uncomparedValueWarnings, renderRestorePlan } from './show-plan.ts';
 import {
+  fetchNamingHistory,
   snapshotOriginWarning,
   needsClusterIdentifiers,
   needsNamingHistory,
@@ -246,4 +258,100 @@ async function inspectAndPlan(request: RestoreRequest, sources: WithSnapshot): P
 function firstNode(holder: string | undefined, nodes: readonly RestorableNode[]): string {
   const own = nodes.find(({ name }) => name === holder);
   return (own ?? nodes.toSorted((one, other) => (one.name < other.name ? -1 : 1))[0])?.name ?? '';
+}
+
+import * as v from 'valibot';
+
+const answerWithinMs = 5_000;
+/** Listing millions of keys takes minutes. The session notices a dead agent by itself. */
+const compareWithinMs = 3_600_000;
+const stageWithinMs = 60_000;
+
+/** The first node that answers and will take part in the restore as a member. */
+async function chooseDownloadNode(
+  connection: ClusterConnection,
+  spec: {
+    readonly nodes?: readonly string[] | undefined;
+    readonly dead: readonly string[];
+    readonly via: string | undefined;
+    readonly signal: AbortSignal;
+  },
+): Promise<ClusterNodeInfo | undefined> {
+  const { nodes, dead, via = connection.fromNode, signal } = spec;
+  const candidates = nodesWithAgent(connection)
+    .filter(({ name }) => (nodes?.includes(name) ?? true) && !dead.includes(name))
+    .sort((one, other) => Number(other.name === via) - Number(one.name === via));
+  for (const node of candidates) {
+    const request = { target: agentApiPath.agent, schema: agentReport, withinMs: answerWithinMs };
+    const report = await catchFailure(askAgent(connection, node, request, signal));
+    signal.throwIfAborted();
+    if (report instanceof Failure || report.etcd === undefined) continue;
+    // For an installer's own restore, the file is delivered from this machine.
+    return detectEtcdInstaller([report.etcd]) === undefined ? node : undefined;
+  }
+  return undefined;
+}
+
+/**
+ * Compares the snapshot with a responding member. If none responds, the restore still proceeds.
+ * @param parts.keys the snapshot's keys, unless a node has it.
+ */
+async function computeDataLoss(
+  { facts, onNode }: CheckedSnapshot,
+  parts: {
+    readonly connection: ClusterConnection;
+    readonly nodes: readonly RestorableNode[];
+    readonly keys: SortedKeys;
+    readonly signal: AbortSignal;
+  },
+): Promise<DataLossDocument> {
+  const { connection, signal } = parts;
+  // The member that is worth saving is also the one to compare with: one that lags would hide part of the loss.
+  const [node = parts.nodes[0]?.name] = safetySnapshotNodes(parts.nodes, onNode?.node.name ?? '');
+  if (node === undefined) throw new Error('a restore needs at least one node');
+  const clusterUid = connection.cluster.uid;
+  if (node === onNode?.node.name) {
+    const options = { send: { method: 'POST', json: { clusterUid } }, timeoutMs: compareWithinMs, signal } as const;
+    return await onNode.session.get(`${fetchPath.compare}?${onNode.query}`, dataLossDocumentSchema, options);
+  }
+  using session = await openSession(connection, getNodeByName(connection, node), signal);
+  return await compareSnapshot({
+    ...facts,
+    revision: facts.lastRevision,
+    keys: () => (onNode === undefined ? parts.keys.ascending() : keysOn(onNode, signal)),
+    openLive: () => fetchLiveKeyListing(session, signal),
+    node,
+    clusterUid,
+    signal,
+  });
+}
+
+async function* keysOn(
+  { session, query }: BackupOnNode,
+  signal: AbortSignal,
+): AsyncGenerator<LiveKey, void, undefined> {
+  const { bytes } = await session.stream(`${fetchPath.keys}?${query}`, signal);
+  yield* readKeyStream(bytes, { what: "the backup's keys", node: session.node });
+}
+
+/**
+ * Hands the fetched backup to the operation.
+ * @returns false if it has to be uploaded after all, as when the connection broke while the user read the plan.
+ */
+async function stageDownloadedBackup(
+  { session, query }: BackupOnNode,
+  { id }: Plan,
+  { terminal, signal }: ReadContext,
+): Promise<boolean> {
+  try {
+    const options = { send: { method: 'POST', json: { operation: id } }, timeoutMs: stageWithinMs, signal } as const;
+    await session.get(`${fetchPath.stage}?${query}`, v.object({}), options);
+    return true;
+  } catch (thrown) {
+    signal.throwIfAborted();
+    terminal.note(
+      `The backup goes through this machine, because ${session.node} no longer has it: ${messageOf(thrown)}`,
+    );
+    return false;
+  }
 }

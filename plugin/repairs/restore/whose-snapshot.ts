@@ -1,13 +1,17 @@
-/** Decides whether a snapshot is from this cluster. Pure. */
+/** Decides whether a snapshot is from this cluster. */
+import { readAuthorityOrigin } from '../../../core/access/certificates.ts';
+import { accessState } from '../../../core/access/messages.ts';
+import { accessApiPaths } from '../../../core/access/paths.ts';
 import { unchosenClusterName } from '../../../core/access/register.ts';
 import { inLines } from '../../../core/advice.ts';
 import type { SnapshotFacts } from '../../../core/backup/examine.ts';
-import { advise, refusalFailure, type Failure, nothingTouched, offeredFlags } from '../../../core/failure.ts';
+import { advise, refusalFailure, nothingTouched, offeredFlags, Failure } from '../../../core/failure.ts';
 import type { ClusterIdentifiers } from '../../../core/protocol/cluster-marks.ts';
 import { unknownEtcdClusterId } from '../../../core/snapshot/confirmed.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import { contentsText } from '../../../core/survey/contents.ts';
-import type { NamingHistory } from './naming-history.ts';
+import { askEachAgent } from '../../connect/agent/ask-agents.ts';
+import type { ClusterConnection } from '../../connect/agent/connection.ts';
 
 export interface SnapshotOriginEvidence {
   readonly cluster: { readonly name: string; readonly uid: string | undefined };
@@ -249,4 +253,30 @@ function comparison({ cluster, snapshot, marks = [] }: SnapshotOriginEvidence): 
     `snapshot  ${manifest?.cluster.name ?? clusterUid ?? 'unknown'} (kube-system ${short(uidOf(snapshot))}${taken})`,
     `cluster   ${cluster.name} (kube-system ${short(cluster.uid ?? marks.find(({ uid }) => uid !== undefined)?.uid)})`,
   ];
+}
+
+interface NamingHistory {
+  /** The names that this installation has had. */
+  readonly names: readonly string[];
+  /** When the agents' CA was created. Nothing is known about earlier names. Undefined if the agents have no CA. */
+  readonly sinceMs: number | undefined;
+}
+
+export async function fetchNamingHistory(
+  connection: ClusterConnection,
+  nodes: readonly string[],
+  signal: AbortSignal,
+): Promise<NamingHistory> {
+  const asked = { ...connection, nodes: connection.nodes.filter(({ name }) => nodes.includes(name)) };
+  const answers = await askEachAgent(asked, { target: accessApiPaths.state, schema: accessState }, signal);
+  const states = [...answers.values()].flatMap((state) => (state instanceof Failure ? [] : state));
+  const [failure] = answers.values();
+  // Without an answer, an enrolled cluster would pass for a cluster that has never been named.
+  if (states.length === 0 && failure instanceof Failure) throw failure;
+  // Older versions recorded no former names, but the CA has the first name.
+  const [origin] = states.flatMap(({ authority }) => (authority ? readAuthorityOrigin(authority.certificate) : []));
+  const recorded = states.flatMap(({ register: { cluster } }) =>
+    cluster === undefined ? [] : [cluster.name, ...(cluster.formerNames ?? [])],
+  );
+  return { names: [...recorded, ...(origin === undefined ? [] : [origin.clusterName])], sinceMs: origin?.createdMs };
 }

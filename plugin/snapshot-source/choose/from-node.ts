@@ -15,13 +15,12 @@ import { backupName } from '../../../core/survey/describe.ts';
 import { splitEntry } from '../../../core/unpack/entry-name.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
 import { getNodeByName } from '../../connect/agent/connection.ts';
-import { checkFileSignature } from '../../stores/catalog/trust.ts';
-import type { NodeLocation } from '../../stores/place.ts';
 import { openNodeSnapshotStream } from '../../snapshot-files/node-input.ts';
 import { unpackSnapshotStream } from '../../snapshot-files/unpack.ts';
+import { checkFileSignature } from '../../stores/catalog/trust.ts';
+import type { NodeLocation } from '../../stores/place.ts';
 import type { ConnectedOpening, LocalSnapshot } from '../opening.ts';
-import { acceptChoice, findWantedCluster } from './accept-choice.ts';
-import { openOrChooseInArchive, streamedFile } from './choose-snapshot.ts';
+import { acceptChoice, findWantedCluster, openOrChooseInArchive, streamedFile } from './choose-snapshot.ts';
 import { refuseDelta } from './from-path.ts';
 
 /** The agent stops after ten minutes. */

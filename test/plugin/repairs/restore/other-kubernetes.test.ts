@@ -2,8 +2,11 @@ import { expect, test } from '@jest/globals';
 import type { LiveComparison } from '../../../../core/compare/compare-snapshot.ts';
 import { KeyDiffCounter } from '../../../../core/compare/difference.ts';
 import { dataLossLines } from '../../../../plugin/compare/lost-lines.ts';
-import { restoreFollowUps } from '../../../../plugin/repairs/restore/aftermath.ts';
-import { kubernetesVersionGap, separateBuiltInRoles } from '../../../../plugin/repairs/restore/other-kubernetes.ts';
+import {
+  restoreFollowUps,
+  kubernetesVersionGap,
+  separateBuiltInRoles,
+} from '../../../../plugin/repairs/restore/aftermath.ts';
 import { snapshotWith } from './facts.ts';
 
 function gapOf(saved: string | undefined, running: readonly (string | undefined)[], hasKubeadmConfig = true) {

@@ -5,7 +5,7 @@ import {
   restoreWarnings,
   uncomparedDataWarnings,
   uncomparedValueWarnings,
-} from '../../../../plugin/repairs/restore/risks.ts';
+} from '../../../../plugin/repairs/restore/show-plan.ts';
 import { copy, node, statesOf, inspectionOf } from '../nodes-with-data.ts';
 import { readyOf, snapshotWith, nodeStateOf } from './facts.ts';
 
