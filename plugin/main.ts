@@ -1,6 +1,6 @@
 /** The composition root of `kubectl etcd`: wires the terminal, the signals and the commands, and is the only place that sets the exit code. */
 import { CommanderError } from 'commander';
-import { exitCode, Failure, type ExitCode } from '../core/failure.ts';
+import { exitCode, Failure } from '../core/failure.ts';
 import { reorderArguments } from './command-line/word-order.ts';
 import { kubectlEtcd } from './commands/program.ts';
 import type { CommandContext } from './connect/context.ts';
@@ -33,14 +33,6 @@ const context: CommandContext = {
   held,
   run: async (action) => {
     exit = await action();
-  },
-  runCommand: async (words, replaced) => {
-    let code: ExitCode = exitCode.done;
-    const run: CommandContext['run'] = async (action) => {
-      code = await action();
-    };
-    await kubectlEtcd({ ...context, ...replaced, run, isNested: true }, words).parseAsync(words, { from: 'user' });
-    return code;
   },
 };
 

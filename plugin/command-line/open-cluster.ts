@@ -27,7 +27,7 @@ interface Opening {
 
 /** Set once this machine had to stand in, so that later connections don't wait for the API server again. */
 const startedFrom = new WeakMap<object, readonly string[]>();
-/** Later connections use the same pods, also those of the dry runs with which `doctor` checks its advice. */
+/** Later connections use the same pods, also those with which `doctor` checks its advice. */
 const throughPods = new WeakMap<object, ClusterConnection>();
 
 /**
@@ -80,8 +80,7 @@ export async function withCluster(
   opening: Opening,
   work: (open: () => Promise<ClusterConnection>) => Promise<ExitCode>,
 ): Promise<ExitCode> {
-  const { open: given, isNested = false, terminal } = opening.context;
-  if (given !== undefined || isNested) return await work(given ?? (() => openCluster(opening)));
+  const { terminal } = opening.context;
   let last: ClusterConnection | undefined;
   const outcome = await catchFailure(work(async () => (last = await openCluster(opening))));
   const hint = last?.toInstall?.hint();

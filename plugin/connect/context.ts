@@ -1,5 +1,4 @@
 import type { ExitCode } from '../../core/failure.ts';
-import type { NodeAssumption } from '../../core/operation/plan.ts';
 import type { Dialog, Terminal } from '../report/terminal.ts';
 import type { ClusterConnection } from './agent/connection.ts';
 
@@ -31,22 +30,6 @@ export interface CommandContext {
   readonly held?: AsyncDisposableStack;
   /** Runs a command's action and records its exit code. */
   readonly run: (action: () => Promise<ExitCode>) => Promise<void>;
-  /** Runs another command of this program. @throws {Failure} if that command fails. */
-  readonly runCommand?: (
-    words: readonly string[],
-    replaced: Pick<CommandContext, 'terminal' | 'open' | 'grounds'>,
-  ) => Promise<ExitCode>;
-  /** Set if another command runs this one. */
-  readonly isNested?: boolean;
-  /** Set if `doctor --fix` or `recover` runs this command: the facts that justified it. */
-  readonly grounds?: {
-    /** Become assumptions of the plan's first phase that touches a node. */
-    readonly assumes: readonly NodeAssumption[];
-    /** Runs after the confirmation. @throws {Failure} `cluster-changed` if the command is no longer the remedy. */
-    readonly recheck: () => Promise<void>;
-  };
-  /** A connection to the agents, supplied by a command that runs this one. It overrides the connection flags. */
-  readonly open?: () => Promise<ClusterConnection>;
 }
 
 /** The context for reading a store or a snapshot, which planners do too. */

@@ -16,7 +16,7 @@ import { repairStep, type RepairStep } from '../repairs/repair.ts';
 import { objectionsTo } from '../safety/review.ts';
 import { brokenDisksInTheWay } from './disk-trouble.ts';
 import { type ReportedFinding, withAdvice, type Finding } from './finding.ts';
-import { effectsOfRepair, joinFlags, needsChoiceOfData } from './weigh-remedy.ts';
+import { joinFlags, needsChoiceOfData, joinEffects } from './weigh-remedy.ts';
 
 export function adaptAdviceToCluster(findings: readonly Finding[], inspection: Cluster): ReportedFinding[] {
   const installer = detectEtcdInstaller(reachableNodes(inspection).map(({ details }) => details.etcd));
@@ -56,10 +56,10 @@ function joinStep(step: RepairStep, inspection: Cluster): RepairStep[] {
   const { repair } = step;
   if (repair?.kind !== 'rejoin' && repair?.kind !== 'add') return [step];
   const { node } = repair;
-  const objections = objectionsTo(effectsOfRepair(repair, inspection), inspection);
+  const objections = objectionsTo(joinEffects(node, inspection), inspection);
   const isAccepted = repair.allowDataLoss === true;
   const loses = !isAccepted && objections.some((each) => 'loses' in each);
-  const command = repairStep({ ...repair, ...joinFlags(node, loses, inspection) });
+  const command = repairStep({ ...repair, ...joinFlags(node, inspection) });
   if (!isAccepted && (objections.some(({ level }) => level === 'consent') || needsChoiceOfData(repair, inspection)))
     return [];
   return [{ ...step, ...command, ...(loses && { note: `give up the writes that only ${node} has` }) }];

@@ -3,10 +3,7 @@ import { omitUndefined } from '../../core/defined.ts';
 import { quotedCommand } from '../../core/shell.ts';
 import { type Repair, needsNoConfirmation, repairArguments } from '../repairs/repair.ts';
 
-/**
- * Rules only propose remedies. Before one is shown or run, its command is tried with `--dry-run`, so the command's own
- * planner decides whether it applies (check-remedies.ts).
- */
+/** Rules only suggest remedies. The repair's own planner decides whether one applies (check-remedies.ts). */
 export type Remedy = Repair & {
   /** The acknowledged writes that it loses or may lose, as a phrase. Absent if it loses none. */
   readonly loses?: string;
@@ -25,6 +22,19 @@ export function reportRemedy(remedy: Remedy) {
   const { loses, keepsRevision, prevents } = remedy;
   const unconfirmed = needsNoConfirmation(remedy) || undefined;
   return { args: repairArguments(remedy), ...omitUndefined({ loses, keepsRevision, prevents, unconfirmed }) };
+}
+
+/**
+ * The order in which `--fix` repairs faults of equal severity. Each stage needs those before it: no certificate can be
+ * tried on a component that doesn't start, and no data can be copied to a wrong address. All other repairs come last.
+ */
+const repairOrder: readonly Repair['kind'][] = ['config-repair', 'renew', 'readdress'];
+
+export function sortByRepairOrder(remedies: readonly Remedy[]): Remedy[] {
+  return [
+    ...repairOrder.flatMap((stage) => remedies.filter(({ kind }) => kind === stage)),
+    ...remedies.filter(({ kind }) => !repairOrder.includes(kind)),
+  ];
 }
 
 /** Sorts lossless remedies first, in their given order, then lossy ones by how much data they keep. */

@@ -9,6 +9,7 @@ import {
   type Cluster,
 } from '../cluster/cluster.ts';
 import { detectEtcdInstaller } from '../distributions/servers.ts';
+import { objectionsTo } from '../safety/review.ts';
 import { brokenDisksInTheWay } from './disk-trouble.ts';
 import type { Finding, ReportedFinding } from './finding.ts';
 import { clusterRecreationRemedies } from './new-cluster.ts';
@@ -17,7 +18,7 @@ import type { Remedy } from './remedy.ts';
 import { repairStep } from '../repairs/repair.ts';
 import { remediesFromBackups } from './rules/found-backups.ts';
 import { dataHashMismatchRule } from './rules/same-data.ts';
-import { assessRemedyDataLoss } from './weigh-remedy.ts';
+import { joinFlags, needsChoiceOfData } from './weigh-remedy.ts';
 import { diagnoseDownMember } from './why-down.ts';
 
 /** @param dead the nodes that the user has declared dead. */
@@ -111,8 +112,12 @@ export function withRemedies(finding: ReportedFinding, inspection: Cluster): Rep
   const installer = detectEtcdInstaller(reachableNodes(inspection).map(({ details }) => details.etcd));
   if (installer !== undefined || inspection.etcd !== undefined) return { ...finding, remedies: [] };
   const remedies = finding.remedies ?? proposers[finding.rule]?.(finding, inspection, inspection.dead ?? []) ?? [];
-  const possible = remedies.filter((remedy) => brokenDisksInTheWay(repairStep(remedy), inspection).length === 0);
-  return { ...finding, remedies: possible.flatMap((remedy) => assessRemedyDataLoss(remedy, inspection)) };
+  const possible = remedies
+    .filter((remedy) => brokenDisksInTheWay(repairStep(remedy), inspection).length === 0)
+    .filter((remedy) => !needsChoiceOfData(remedy, inspection))
+    .map((remedy) => (remedy.kind === 'rejoin' ? { ...remedy, ...joinFlags(remedy.node, inspection) } : remedy));
+  // Some objections hold for every plan, such as a kubeadm that is still running.
+  return { ...finding, remedies: objectionsTo([], inspection).length === 0 ? possible : [] };
 }
 
 function nodesAt(where: readonly string[], inspection: Cluster): ReachableNode[] {

@@ -1,13 +1,11 @@
 /** Asks the guards what a remedy loses, and whether `doctor --fix` may run it. Pure. */
 import { isClusterAmbiguous } from '../../core/cluster-view/view.ts';
 import type { NodeAssumption } from '../../core/operation/plan.ts';
-import { reachableNodes, snapshotSourceNodes, type Cluster, partialStates } from '../cluster/cluster.ts';
-import { chooseSurvivor } from '../cluster/survivors/choose-survivor.ts';
-import { bestNodeToSalvage } from '../cluster/survivors/surviving-log.ts';
+import { snapshotSourceNodes, type Cluster, partialStates } from '../cluster/cluster.ts';
 import { stillDownAssumptions } from '../operation/assumptions.ts';
 import { type Effect, expectedEffects } from '../safety/effects.ts';
 import { objectionsTo } from '../safety/review.ts';
-import { describeRecoveryLoss, unfencedNodeStates } from './new-cluster.ts';
+import { describeRecoveryLoss } from './new-cluster.ts';
 import { findPreviousClusterEvidence } from './older-cluster.ts';
 import type { Remedy } from './remedy.ts';
 import type { Repair } from '../repairs/repair.ts';
@@ -22,40 +20,29 @@ export function recreatesCluster(remedy: Repair, inspection: Cluster): boolean {
   );
 }
 
-/** The remedy with all that it loses. Empty if a person must decide or act first. */
-export function assessRemedyDataLoss(remedy: Remedy, inspection: Cluster): Remedy[] {
-  const objections = objectionsTo(effectsOfRepair(remedy, inspection), inspection);
-  if (objections.some(({ level }) => level !== 'warn') || needsChoiceOfData(remedy, inspection)) return [];
-  const found = objections.flatMap((each) => (each.level === 'warn' ? (each.loses ?? []) : []));
-  const isRecovery = remedy.kind === 'readdress' && recreatesCluster(remedy, inspection);
-  const losses = [remedy.loses, isRecovery && describeRecoveryLoss(inspection), ...found].filter(Boolean);
-  const flags = remedy.kind === 'rejoin' && joinFlags(remedy.node, found.length > 0, inspection);
-  return [{ ...remedy, ...flags, ...(losses.length > 0 && { loses: losses.join(', and ') }) }];
-}
-
-/** What the repair's plan will do to the data. The dry run of its command reviews the rest. */
-export function effectsOfRepair(repair: Repair, inspection: Cluster): Effect[] {
-  if (repair.kind === 'rejoin' || repair.kind === 'add') {
-    const own = [repair.node];
-    const others = snapshotSourceNodes(inspection).filter((node) => node !== repair.node);
-    const through = others.slice(0, 1);
-    return expectedEffects({
-      'discard-data': own,
-      'replace-data': own,
-      'change-members': through,
-      'copy-from': through,
-    });
-  }
-  if (!recreatesCluster(repair, inspection)) return [];
-  const nodes = reachableNodes(inspection).filter(({ details }) => details.fencedBy === undefined);
-  const replaced = expectedEffects({ 'replace-data': nodes.map(({ name }) => name) });
-  // These already announce the loss of everything that their file lacks.
-  if (repair.kind === 'restore' || 'source' in repair) return replaced;
-  const states = unfencedNodeStates(inspection);
-  const best = repair.kind === 'salvage' ? bestNodeToSalvage(states) : chooseSurvivor(states, undefined).survivor;
-  const node = 'node' in repair ? repair.node : best?.node;
-  if (node === undefined) return replaced;
-  return [...replaced, { does: repair.kind === 'salvage' ? 'salvage-from' : 'recover-from', node }];
+/**
+ * The remedy with all that it loses. Undefined if a person must decide or act first.
+ * @param effects those of the remedy's plan. Undefined if the user isn't allowed to plan it.
+ */
+export function weighRemedy(
+  remedy: Remedy,
+  effects: readonly Effect[] | undefined,
+  cluster: Cluster,
+): Remedy | undefined {
+  const planned = effects ?? (remedy.kind === 'rejoin' ? joinEffects(remedy.node, cluster) : []);
+  // These leave the data as it is. If a guard objects to them, the planner's refusal tells the user why.
+  const onData = planned.filter(({ does }) => does !== 'start-on-own-data' && does !== 'defragment');
+  const objections = objectionsTo(onData, cluster);
+  if (objections.some(({ level }) => level !== 'warn')) return undefined;
+  const isNewCluster = recreatesCluster(remedy, cluster);
+  const losses = [
+    remedy.loses,
+    remedy.kind === 'readdress' && isNewCluster && describeRecoveryLoss(cluster),
+    ...objections.map((each) => each.level === 'warn' && each.loses),
+  ].filter(Boolean);
+  if (losses.length > 0) return { ...remedy, loses: losses.join(', and ') };
+  const isUncompared = 'allowDataLoss' in remedy || (isNewCluster && planned.length === 0);
+  return isUncompared ? { ...remedy, loses: 'any writes that are only in the data that it sets aside' } : remedy;
 }
 
 /** Whether the user must first say which data is right. Typing the command is how they say it. */
@@ -65,11 +52,25 @@ export function needsChoiceOfData(repair: Repair, inspection: Cluster): boolean 
   return recreatesCluster(repair, inspection) && isClusterAmbiguous(inspection.view);
 }
 
+/** What a join does. Advice needs this before there can be a plan, as in "once quorum is back, rejoin cp3". */
+export function joinEffects(node: string, cluster: Cluster): Effect[] {
+  const through = snapshotSourceNodes(cluster)
+    .filter((each) => each !== node)
+    .slice(0, 1);
+  return expectedEffects({
+    'discard-data': [node],
+    'replace-data': [node],
+    'change-members': through,
+    'copy-from': through,
+  });
+}
+
 /** The flags that `member rejoin` or `member add` needs in this cluster. */
-export function joinFlags(node: string, losesData: boolean, inspection: Cluster) {
-  const { verdict, others } = inspection.view;
+export function joinFlags(node: string, cluster: Cluster): { wiped?: string[]; allowDataLoss?: true } {
+  const { verdict, others } = cluster.view;
   const wiped = verdict === 'found' ? others.flatMap(({ nodes }) => nodes).filter((each) => each !== node) : [];
-  return { ...(wiped.length > 0 && { wiped }), ...(losesData && { allowDataLoss: true as const }) };
+  const losesData = objectionsTo(joinEffects(node, cluster), cluster).some((each) => 'loses' in each);
+  return { ...(wiped.length > 0 && { wiped }), ...(losesData && { allowDataLoss: true }) };
 }
 
 /** The members that a remedy stops were down when it was chosen, and must still be down when it begins. */

@@ -84,10 +84,7 @@ export function installerRefusal(wanted: HandoverRequest, seen: Pick<HandoverCon
  * If an installer manages etcd, prints the installer's own procedure and delivers the snapshot to where the installer expects it.
  * @returns the refusal that the command must end with (`managed-by-installer`, exit code 5), or undefined if no installer manages etcd.
  */
-export async function handOverToInstaller(
-  wanted: HandoverRequest,
-  parts: HandoverContext,
-): Promise<Failure | undefined> {
+async function handOverToInstaller(wanted: HandoverRequest, parts: HandoverContext): Promise<Failure | undefined> {
   const { connection, nodeStates, flags, context } = parts;
   const { terminal, signal } = context;
   const installer = detectEtcdInstaller(nodeStates.map(({ etcd }) => etcd));

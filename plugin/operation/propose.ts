@@ -107,6 +107,8 @@ export interface ActionDraft extends Shown {
 export interface Refusal extends Pick<Shown, 'notes'> {
   readonly is: 'refusal';
   readonly failure: Failure;
+  /** What the plan would have done. Undefined if there was none. */
+  readonly effects?: readonly Effect[] | undefined;
   /** What a command does instead, such as printing an installer's own steps. @returns the failure to end with. */
   readonly instead?: (run: RunContext & { readonly isDryRun: boolean }) => Promise<Failure>;
 }
@@ -133,14 +135,24 @@ export function proposing<Request>(draft: (request: Request, sources: Planning) 
     // A snapshot may have to be fetched again while the repair runs, long after the notes were returned.
     const note = (message: Message) => (isPlanning ? notes.push(message) : prompts?.note(message));
     const context = { environment, signal, terminal: { note, prompts } };
-    const outcome = await catchFailure(
-      draft(request, { ...sources, context }).then((made) => reviewDraft(made, sources)),
-    );
+    const made = await catchFailure(draft(request, { ...sources, context }));
+    const outcome = made instanceof Failure ? made : await catchFailure(reviewDraft(made, sources));
     isPlanning = false;
     sources.signal.throwIfAborted();
-    if (outcome instanceof Failure) return { is: 'refusal', failure: outcome, notes };
+    if (outcome instanceof Failure)
+      return {
+        is: 'refusal',
+        failure: outcome,
+        notes,
+        effects: made instanceof Failure ? undefined : effectsOfDraft(made),
+      };
     return { ...outcome, notes: [...notes, ...(outcome.notes ?? [])] };
   };
+}
+
+function effectsOfDraft(draft: Draft): readonly Effect[] | undefined {
+  if (draft.is === 'operation') return effectsOf(draft.plan, draft.cluster);
+  return draft.is === 'preparation' ? draft.expects?.effects : undefined;
 }
 
 async function reviewDraft(draft: Draft, sources: Sources): Promise<Proposal | Refusal> {

@@ -10,6 +10,7 @@ import { confirmDestructiveAction, type ConfirmationFlags } from '../report/ask.
 import { formatValue, parseOutputFormat } from '../report/output.ts';
 import { Progress } from '../report/progress.ts';
 import type { Terminal } from '../report/terminal.ts';
+import type { Effect } from '../safety/effects.ts';
 import type { DoubtFlags } from '../safety/guard.ts';
 import { type Consent, reviewedEarlier, unsettledDoubts } from '../safety/review.ts';
 import { withInitialAssumptions } from './assumptions.ts';
@@ -29,7 +30,7 @@ export interface Conditions {
   /** Become assumptions of the plan's first phase that touches a node. */
   readonly assumes?: readonly NodeAssumption[];
   /** Runs after the confirmation. @throws {Failure} `cluster-changed` if the repair is no longer the right one. */
-  readonly recheck?: () => Promise<void>;
+  readonly recheck?: (effects: readonly Effect[]) => Promise<void>;
 }
 
 /** @throws {Failure} if the repair is refused, isn't confirmed, or fails. */
@@ -43,9 +44,8 @@ export async function runRepair<Request>(
   const run = { context, flags, format: parseOutputFormat(flags.output, ['json', 'yaml']) };
   const isDryRun = flags.dryRun === true;
   await using held = new AsyncDisposableStack();
-  const ofDoctor = { isStrict: context.isNested, isAutomatic: context.grounds !== undefined };
   const { allowDataLoss, lostDisk, trustPeerUrl, yes: isUnattended } = flags;
-  const consent = { allowDataLoss, lostDisk, trustPeerUrl, isUnattended, ...ofDoctor, ...input.consent };
+  const consent = { allowDataLoss, lostDisk, trustPeerUrl, isUnattended, ...input.consent };
   const open = once(input.open);
   const ask = async <Asked>(proposer: Propose<Asked>, asked: Asked) => {
     using progress = new Progress(terminal, 'connecting to the nodes');
@@ -60,7 +60,10 @@ export async function runRepair<Request>(
       prompts: terminal,
     });
   };
-  for (let proposal = await ask(propose, request); ; proposal = await ask(proposing(proposal.prepare), run)) {
+  const first = await ask(propose, request);
+  // After a preparation, only the first proposal knows where the data came from.
+  const recheck = async () => input.recheck?.(first.effects ?? []);
+  for (let proposal = first; ; proposal = await ask(proposing(proposal.prepare), run)) {
     for (const note of proposal.notes ?? []) terminal.note(note);
     if (proposal.is === 'refusal') throw (await proposal.instead?.({ ...run, isDryRun })) ?? proposal.failure;
     if (proposal.is !== 'operation')
@@ -69,7 +72,7 @@ export async function runRepair<Request>(
     if (proposal.is === 'action') return await proposal.run(run);
     if (proposal.is === 'preparation') continue;
     try {
-      const exit = await confirmAndRun(proposal, run, { ...context.grounds, ...input });
+      const exit = await confirmAndRun(proposal, run, { ...input, recheck });
       const doubts = unsettledDoubts(proposal.objections, consent);
       for (const { otherwise } of doubts)
         if ('warning' in otherwise) terminal.note(advise`warning: ${otherwise.warning}`);
@@ -94,13 +97,13 @@ function printDryRun(proposal: Proposal, { context: { terminal }, format }: RunC
 async function confirmAndRun(
   proposal: Proposal & { readonly is: 'operation' },
   run: RunContext,
-  { assumes = [], recheck }: Conditions,
+  { assumes = [], recheck }: Pick<Conditions, 'assumes'> & { readonly recheck: () => Promise<void> },
 ): Promise<ExitCode> {
   const { connection, warning } = proposal;
   const { terminal, signal } = run.context;
   terminal.note(textOf(proposal));
   await confirmDestructiveAction(run.flags, { terminal, cluster: connection.cluster.name, warning, signal });
-  await recheck?.();
+  await recheck();
   await connection.toInstall?.install();
   await proposal.inspectAgain?.();
   // Assumptions can only make a plan stricter, so it needs no second review.

@@ -3,11 +3,11 @@ import type * as certificates from '../../agent/api-server/control-plane-certifi
 import type * as addresses from '../../agent/inspect/addresses.ts';
 import type * as data from '../../agent/inspect/inspect-data.ts';
 import { exitCode, Failure, refusalFailure, type ExitCode } from '../../core/failure.ts';
-import type { CommandContext } from '../../plugin/connect/context.ts';
+import type { Repairer } from '../../plugin/commands/doctor/repairer.ts';
 import { commandOf } from './commands.ts';
 import { bringBack } from './fate.ts';
 import { Harm } from './ledger.ts';
-import { type, type Typed } from './people.ts';
+import { type } from './people.ts';
 import { current } from './programs.ts';
 import { clusterName } from './stage.ts';
 import { standIn } from './stand-in.ts';
@@ -31,6 +31,15 @@ standIn<typeof data>('../../agent/inspect/inspect-data.ts', {
   inspectMemberData: () => Promise.reject(refusalFailure({ reason: 'unknown-request', what: 'not simulated' })),
 });
 const { inspectionRoutes } = await import('../../agent/inspect/routes.ts');
+const repairing = await import('../../plugin/commands/doctor/repairer.ts');
+const watchers = new WeakMap<object, (real: Repairer) => Repairer>();
+standIn<typeof repairing>('../../plugin/commands/doctor/repairer.ts', {
+  ...repairing,
+  // With --ssh, the repairs use doctor's own connection, which is the simulated one.
+  createRepairer: (input: Parameters<typeof repairing.createRepairer>[0]) =>
+    watchers.get(input.flags)?.(repairing.createRepairer({ ...input, flags: { ...input.flags, ssh: ['simulated'] } })),
+});
+const { repairArguments } = await import('../../plugin/repairs/repair.ts');
 const { runDoctor } = await import('../../plugin/commands/doctor/run-doctor.ts');
 
 /** The first two words of every remedy that has succeeded. Used to check that the stories exercise the remedies. */
@@ -83,17 +92,20 @@ async function fix(world: World, allowDataLoss: boolean) {
     );
   const cured: string[] = [];
   const refused: string[] = [];
-  const remedy = async (words: readonly string[], typed: Typed): Promise<ExitCode> => {
+  const notSimulated = (words: readonly string[]) =>
+    words[0] === 'restore' || commandOf(words.join(' ')) === undefined
+      ? refusalFailure({ reason: 'wrong-usage', what: words.join(' ') })
+      : undefined;
+  const remedy = async (words: readonly string[], run: () => Promise<ExitCode>): Promise<ExitCode> => {
     const line = words.join(' ');
     if (words[0] === 'snapshot') return exitCode.done;
-    const command = words[0] === 'restore' ? undefined : commandOf(line);
-    if (command === undefined) throw refusalFailure({ reason: 'wrong-usage', what: line });
-    if (words.includes('--dry-run')) return (await command(typed)) as ExitCode;
+    const refusal = notSimulated(words);
+    if (refusal !== undefined) throw refusal;
     const program = current();
     if (allowDataLoss && line.startsWith('operation resume') && program !== undefined)
       world.ledger.agree(words[2] ?? '', 'restore', program);
     try {
-      const exit = (await command(typed)) as ExitCode;
+      const exit = await run();
       world.tell(`  ${line}: exit ${exit}`);
       cured.push(line);
       remediesSeen.add(words.slice(0, 2).join(' '));
@@ -107,10 +119,15 @@ async function fix(world: World, allowDataLoss: boolean) {
   const title = `doctor --fix${allowDataLoss ? ' --allow-data-loss' : ''}`;
   world.tell(`$ kubectl etcd ${title}`);
   const outcome = await type(world, title, async ({ context, open }) => {
-    const runCommand: NonNullable<CommandContext['runCommand']> = (words, replaced) =>
-      remedy(words, { context: { ...context, ...replaced }, open });
     const flags = { fix: true, dead: [], yes: true, clusterName, allowDataLoss };
-    return await runDoctor({ flags, context: { ...context, runCommand }, open });
+    watchers.set(flags, (real) => ({
+      ask: async (repair, cluster) => {
+        const failure = notSimulated(repairArguments(repair));
+        return failure === undefined ? await real.ask(repair, cluster) : { failure };
+      },
+      run: (repair, ...more) => remedy(repairArguments(repair), () => real.run(repair, ...more)),
+    }));
+    return await runDoctor({ flags, context, open });
   }).ended;
   if (refused[0] !== undefined) throw new Harm('advice-refused', refused[0]);
   return { ...outcome, cured };

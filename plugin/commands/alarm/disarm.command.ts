@@ -13,5 +13,9 @@ export const disarm = defineCommand({
     degraded: 'some were cleared; others still have a cause',
     refused: 'refused, because the cause is not gone; nothing was changed',
   },
-  run: async (given) => (await import('./run-alarm.ts')).runAlarmDisarm(given),
+  run: async (given) => {
+    const { runRepair } = await import('../../operation/run-repair.ts');
+    const { proposeDisarm } = await import('../../repairs/alarms.ts');
+    return await runRepair(proposeDisarm, {}, given);
+  },
 });

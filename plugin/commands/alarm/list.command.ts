@@ -8,5 +8,5 @@ export const list = defineCommand({
   examples: { 'Find out why etcd refuses writes': 'kubectl etcd alarm list' },
   anyRole: true,
   exits: { done: 'no alarms', degraded: 'an alarm is raised' },
-  run: async (given) => (await import('./run-alarm.ts')).runAlarmList(given),
+  run: async (given) => (await import('../../repairs/alarms.ts')).runAlarmList(given),
 });

@@ -1,80 +1,12 @@
-/** Runs remedies as commands of this program, after checking them with `--dry-run`. */
-import { PassThrough, Writable } from 'node:stream';
-import { stepRunsAnyCommand, type AdviceStep, type Advice, adviceText } from '../../../core/advice.ts';
-import { Failure, catchFailure, type ExitCode } from '../../../core/failure.ts';
-import type { Reason } from '../../../core/reasons.ts';
-import { SerialQueue } from '../../../core/serial-queue.ts';
-import { quotedCommand } from '../../../core/shell.ts';
-import type { CommandContext, CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
+/** Asks the planners about doctor's remedies and advice, so that it offers nothing that would be refused. */
+import { type AdviceStep, stepCommand, splitLines, stepsOf } from '../../../core/advice.ts';
+import { type Failure, isOneOf } from '../../../core/failure.ts';
+import type { Cluster } from '../../cluster/cluster.ts';
 import { withAdvice, type ReportedFinding, type Finding } from '../../diagnosis/finding.ts';
-import { continuesOperation, needsNoConfirmation, repairStep, toFlags } from '../../repairs/repair.ts';
-import { Terminal } from '../../report/terminal.ts';
 import { sortByDataLoss, formatRemedyCommand, type Remedy } from '../../diagnosis/remedy.ts';
-
-export type RemedyCommandContext = CommandInput<ClusterAccessFlags & { readonly ssh?: readonly string[] }>;
-
-/** Whether the command has a plan to show and confirm. An open operation has already been planned. */
-export function supportsDryRun(remedy: Remedy): boolean {
-  return !needsNoConfirmation(remedy) && !continuesOperation(remedy);
-}
-
-/** Runs another command over doctor's own connection to the agents. @throws {Failure} if that command fails. */
-export async function runCommand(
-  args: readonly string[],
-  { flags, context, open }: RemedyCommandContext,
-  replaced: Pick<CommandContext, 'terminal' | 'grounds'>,
-): Promise<ExitCode> {
-  const run: CommandContext['runCommand'] = context.runCommand;
-  if (run === undefined) throw new Error('this program cannot run other commands');
-  const passed = toFlags(flags, ...connectionFields);
-  // Pass the connection instead of `--ssh`, because most commands lack that flag and some use it for other machines.
-  return await run([...args, ...passed], isOverSsh(flags) ? { ...replaced, open } : replaced);
-}
-
-function isOverSsh({ ssh = [] }: RemedyCommandContext['flags']): boolean {
-  return ssh.length > 0;
-}
-
-const connectionFields: readonly (keyof ClusterAccessFlags)[] = [
-  'access',
-  'as',
-  'asGroup',
-  'asUid',
-  'certificateAuthority',
-  'clientCertificate',
-  'clientKey',
-  'cluster',
-  'context',
-  'insecureSkipTlsVerify',
-  'kubeconfig',
-  'server',
-  'tlsServerName',
-  'token',
-  'user',
-];
-
-/** A non-interactive terminal that passes all output to `take`. */
-export function capturingTerminal(take: (text: string) => void): Terminal {
-  const sink = new Writable({
-    write: (chunk: Buffer, _, done) => {
-      take(chunk.toString());
-      done();
-    },
-  });
-  return new Terminal({ stdin: new PassThrough(), stdout: sink, stderr: sink, env: {} });
-}
-
-/** Tries the remedy with `--dry-run`. @returns why its planner refuses, if it does. */
-export async function dryRunRemedy(remedy: Remedy, caller: RemedyCommandContext): Promise<Failure | undefined> {
-  return needsNoConfirmation(remedy) ? undefined : await dryRun(repairStep(remedy), caller);
-}
-
-async function dryRun({ args = [] }: AdviceStep, caller: RemedyCommandContext): Promise<Failure | undefined> {
-  const quiet = capturingTerminal(() => undefined);
-  const outcome = await catchFailure(runCommand([...args, '--dry-run'], caller, { terminal: quiet }));
-  caller.context.signal.throwIfAborted();
-  return outcome instanceof Failure ? outcome : undefined;
-}
+import { weighRemedy } from '../../diagnosis/weigh-remedy.ts';
+import { needsNoConfirmation, type Repair, repairArguments, type RepairStep } from '../../repairs/repair.ts';
+import type { Answer, Repairer } from './repairer.ts';
 
 /** The remedies that repair what is broken. Of the preventive ones, `--fix` runs only those of early-renewal.ts. */
 export function runnableRemedies(findings: readonly Finding[]): Remedy[] {
@@ -83,96 +15,94 @@ export function runnableRemedies(findings: readonly Finding[]): Remedy[] {
   );
 }
 
-const haveDryRun = [
-  'member add',
-  'member rejoin',
-  'member remove',
-  'member start',
-  'operation resume',
-  'operation rollback',
-  'recover',
-  'defrag',
-  'restore latest',
-  'certs renew',
-  'config repair',
-  'readdress',
-];
-
-/** The step's command, if `--dry-run` can check it: it has neither a condition nor a placeholder. */
-function checkableCommand(step: AdviceStep): AdviceStep[] {
-  const { when, args = [] } = step;
-  const isComplete = when === undefined && !args.some((word) => /[A-Z]{4}/.test(word));
-  return isComplete && stepRunsAnyCommand(step, ...haveDryRun) ? [{ args }] : [];
+/** A repair that destroys nothing is simply tried. */
+export async function askPlanner(repair: Repair, cluster: Cluster, repairer: Repairer): Promise<Answer> {
+  return needsNoConfirmation(repair) ? { effects: [] } : await repairer.ask(repair, cluster);
 }
 
 /**
- * These failures are about the caller, not the cluster: someone with more permissions or an access file could run the
- * remedy.
- */
-const ofCaller = new Set<Reason>(['role-forbids', 'forbidden', 'no-way-past-api-server']);
-
-/**
- * Tries each remedy and suggested command with `--dry-run`, and keeps those that pass, best first. A refused command is
- * replaced by the reason for the refusal and the advice that came with it.
+ * Keeps the remedies and steps that their planners accept, and says what each remedy loses. A refused one is replaced by
+ * the reason, and by the advice that came with it.
  * @param isForCaller also counts the refusals that someone else would not get, to explain why `--fix` didn't act.
  */
-export async function filterRemediesByDryRun(
+export async function checkRemedies(
   findings: readonly ReportedFinding[],
-  caller: RemedyCommandContext,
-  { isForCaller = false } = {},
+  cluster: Cluster,
+  { repairer, isForCaller = false }: { readonly repairer: Repairer; readonly isForCaller?: boolean },
 ): Promise<ReportedFinding[]> {
   const advised = findings.flatMap(({ severity, advice }) =>
-    severity === 'info' ? [] : advice.flatMap(checkableCommand),
+    severity === 'info' ? [] : advice.flatMap(repairToCheck),
   );
-  const proposed = runnableRemedies(findings).filter((remedy) => !needsNoConfirmation(remedy));
-  const distinct = new Map([...advised, ...proposed.map(repairStep)].map((step) => [adviceText(step), step]));
-  const refusals = new Map<string, Failure>();
-  // sshd allows only ten sessions on a connection.
-  const queue = isOverSsh(caller.flags) ? new SerialQueue() : undefined;
-  await Promise.all(
-    [...distinct].map(async ([line, step]) => {
-      const ask = () => dryRun(step, caller);
-      const refusal = await (queue?.run(ask) ?? ask());
-      if (refusal !== undefined && (isForCaller || !ofCaller.has(refusal.reason))) refusals.set(line, refusal);
-    }),
-  );
-  return findings.map((finding) => {
-    const { remedies = [], evidence, advice } = finding;
-    const own = new Set([...remedies.map(repairStep), ...advice.flatMap(checkableCommand)].map(adviceText));
-    const refused = [...refusals].filter(([line]) => own.has(line));
-    const reported = refused.map(([line, { reason, message }]) => ({
-      args: distinct.get(line)?.args ?? [],
-      reason,
-      evidence: `not possible now: ${line}: ${message.replaceAll('\n', '; ')}`,
-    }));
-    const instead = (step: AdviceStep): Advice[] => {
-      const refusal = step.when === undefined ? refusals.get(adviceText({ args: step.args ?? [] })) : undefined;
-      return refusal === undefined ? [step] : adviceOf(refusal, step);
-    };
-    return {
-      ...withAdvice(finding, [
-        ...advice.flatMap(instead),
-        ...refused.flatMap(([line, refusal]) => adviceOf(refusal, distinct.get(line))),
-      ]),
-      evidence: [...evidence, ...reported.map((each) => each.evidence)],
-      ...(reported.length > 0 && { refusals: reported }),
-      remedies: sortByDataLoss(remedies.filter((remedy) => !refusals.has(formatRemedyCommand(remedy)))),
-    };
+  const asked = [...byCommand([...advised, ...runnableRemedies(findings)])].map(async ([command, repair]) => {
+    const { failure, effects } = await askPlanner(repair, cluster, repairer);
+    // Someone with more permissions, or with an access file, could run the remedy.
+    const isOfCaller = isOneOf(failure?.reason, 'role-forbids', 'forbidden', 'no-way-past-api-server');
+    return [command, { effects, failure: isOfCaller && !isForCaller ? undefined : failure }] as const;
   });
+  const answers = new Map(await Promise.all(asked));
+  return findings.map((finding) =>
+    withAnswers(finding, cluster, (repair) => answers.get(formatRemedyCommand(repair)) ?? {}),
+  );
+}
+
+function withAnswers(
+  finding: ReportedFinding,
+  cluster: Cluster,
+  answerTo: (repair: Repair) => Answer,
+): ReportedFinding {
+  const { remedies = [], evidence, advice } = finding;
+  const weighed = remedies.flatMap((remedy) => weighRemedy(remedy, answerTo(remedy).effects, cluster) ?? []);
+  const refused = [...byCommand([...advice.flatMap(repairToCheck), ...weighed])].flatMap(([command, repair]) => {
+    const { failure } = answerTo(repair);
+    return failure === undefined ? [] : { command, repair, failure };
+  });
+  const refusals = refused.map(({ command, repair, failure: { reason, message } }) => ({
+    args: repairArguments(repair),
+    reason,
+    evidence: `not possible now: ${command}: ${message.replaceAll('\n', '; ')}`,
+  }));
+  const instead = (repair: Repair | undefined) => {
+    const failure = repair && answerTo(repair).failure;
+    return repair && failure && adviceOf(failure, repair);
+  };
+  return {
+    ...withAdvice(finding, [
+      ...advice.flatMap((step) => (step.when === undefined ? (instead(step.repair) ?? step) : step)),
+      ...refused.flatMap(({ failure, repair }) => adviceOf(failure, repair)),
+    ]),
+    evidence: [...evidence, ...refusals.map((each) => each.evidence)],
+    ...(refusals.length > 0 && { refusals }),
+    remedies: sortByDataLoss(weighed.filter((remedy) => answerTo(remedy).failure === undefined)),
+  };
+}
+
+function byCommand(repairs: readonly Repair[]): Map<string, Repair> {
+  return new Map(repairs.map((repair) => [formatRemedyCommand(repair), repair]));
+}
+
+/** The step's repair, unless it has a condition or a placeholder, or planning it takes too long for mere advice. */
+function repairToCheck({ when, args = [], repair }: RepairStep): Repair[] {
+  if (repair === undefined || when !== undefined || args.some((word) => /[A-Z]{4}/.test(word))) return [];
+  const isSlow =
+    repair.kind === 'restore'
+      ? repair.snapshot !== 'latest'
+      : ['salvage', 'publish', 'config-set'].includes(repair.kind);
+  return isSlow ? [] : [repair];
 }
 
 /**
- * A refused command's advice, without "run doctor", which would send the user in a circle. An offered flag becomes a
- * whole command, because the user has typed none to add it to.
+ * A refusal's advice, without "run doctor", which would send the user in a circle. An offered flag becomes a whole
+ * command, because the user has typed none to add it to.
  */
-function adviceOf({ next = '', overrule }: Failure, { args = [] }: AdviceStep = {}): Advice[] {
-  return next
-    .replaceAll('nothing was touched; ', '')
-    .split('\n')
-    .filter((line) => line !== '' && !/kubectl etcd doctor(?! --)/.test(line))
-    .map((line) =>
-      overrule !== undefined && line.endsWith(quotedCommand`${overrule.flags}`)
-        ? { when: overrule.when, args: [...args, ...overrule.flags] }
-        : line,
+function adviceOf({ advice = '', overrule }: Failure, repair: Repair): AdviceStep[] {
+  return splitLines(advice)
+    .map(stepsOf)
+    .filter((line) => line.every((step) => stepCommand(step) !== 'kubectl etcd doctor'))
+    .flat()
+    .filter(({ role }) => role !== 'untouched')
+    .map(({ role, ...step }) =>
+      overrule !== undefined && role === 'flags'
+        ? { when: overrule.when, args: [...repairArguments(repair), ...overrule.flags] }
+        : step,
     );
 }

@@ -7,27 +7,25 @@ import { listMemberDataCopies } from '../../../core/cluster-view/hazards.ts';
 import { exitCode, Failure, catchFailure, refusalFailure } from '../../../core/failure.ts';
 import { scaledDelayMs } from '../../../core/time-scale.ts';
 import { snapshotSourceNodes, type Cluster } from '../../cluster/cluster.ts';
+import type { CommandContext } from '../../connect/context.ts';
 import type { Finding } from '../../diagnosis/finding.ts';
-import { sortByDataLoss, formatRemedyCommand, type Remedy } from '../../diagnosis/remedy.ts';
-import { continuesOperation, needsNoConfirmation, repairArguments } from '../../repairs/repair.ts';
-import { remedyAssumptions, recreatesCluster } from '../../diagnosis/weigh-remedy.ts';
+import { sortByDataLoss, formatRemedyCommand, type Remedy, sortByRepairOrder } from '../../diagnosis/remedy.ts';
+import { continuesOperation, needsNoConfirmation } from '../../repairs/repair.ts';
+import { remedyAssumptions, recreatesCluster, weighRemedy } from '../../diagnosis/weigh-remedy.ts';
 import { assertCanConfirm, confirmDestructiveAction, type ConfirmationFlags } from '../../report/ask.ts';
 import type { Terminal } from '../../report/terminal.ts';
 import { formatFileTimestamp } from '../../report/units.ts';
-import {
-  supportsDryRun,
-  dryRunRemedy,
-  filterRemediesByDryRun,
-  runCommand,
-  runnableRemedies,
-  type RemedyCommandContext,
-} from './check-remedies.ts';
+import type { Effect } from '../../safety/effects.ts';
+import { runnableRemedies, askPlanner, checkRemedies } from './check-remedies.ts';
 import type { DiagnosisResult } from './diagnosis-result.ts';
 import { earlyRenewals, assertRenewalStillAllowed, postponedRenewalNote } from './early-renewal.ts';
 import { onceSettled } from './once-settled.ts';
+import type { Repairer } from './repairer.ts';
 
-export interface FixContext extends RemedyCommandContext {
-  readonly flags: RemedyCommandContext['flags'] & ConfirmationFlags & { readonly allowDataLoss?: boolean };
+export interface FixContext {
+  readonly flags: ConfirmationFlags & { readonly allowDataLoss?: boolean };
+  readonly context: Pick<CommandContext, 'terminal' | 'signal'>;
+  readonly repairer: Repairer;
   readonly inspectAndDiagnose: () => Promise<DiagnosisResult>;
   /** For the output of the remedies. */
   readonly terminal: Terminal;
@@ -80,7 +78,8 @@ export async function applyRemedies(fixing: FixContext): Promise<FixResult> {
     }
     const cluster = last.inspection.identity.name;
     if (flags.yes === true) await confirmDestructiveAction(flags, { terminal, cluster, signal: fixing.context.signal });
-    const { what = '' } = last.findings.find(({ remedies }) => remedies?.includes(remedy)) ?? {};
+    const { what = '' } =
+      last.findings.find(({ remedies }) => remedies?.some((each) => isSameRepair(each, remedy))) ?? {};
     terminal.note(
       [
         what,
@@ -118,7 +117,7 @@ async function whatIsLeft(
     ...finding,
     remedies: remedies.filter((remedy) => !tried.has(formatRemedyCommand(remedy))),
   }));
-  return { inspection, findings: await filterRemediesByDryRun(untried, fixing, { isForCaller: true }) };
+  return { inspection, findings: await checkRemedies(untried, inspection, { ...fixing, isForCaller: true }) };
 }
 
 /**
@@ -141,6 +140,10 @@ function withUnfinishedRepairs({ inspection, findings }: DiagnosisResult, repair
   return { inspection, findings: updated };
 }
 
+function isSameRepair(one: Remedy, other: Remedy): boolean {
+  return formatRemedyCommand(one) === formatRemedyCommand(other);
+}
+
 /** Identifies a remedy. `config repair` counts as two: it may restart a component, or put its files back. */
 function attemptOf(remedy: Remedy, { nodes }: Cluster): string {
   const command = formatRemedyCommand(remedy);
@@ -158,7 +161,7 @@ async function nextRemedy(
     attempts,
     timedOut,
   }: { readonly attempts: ReadonlyMap<AttemptedRemedy, string>; readonly timedOut: ReadonlySet<AttemptedRemedy> },
-  caller: RemedyCommandContext,
+  { repairer }: FixContext,
 ): Promise<{ readonly remedy?: Remedy; readonly refused: ReadonlyMap<string, string> }> {
   const ran = [...attempts.keys()];
   // A remedy that failed gets another chance once a different one has changed something.
@@ -170,7 +173,7 @@ async function nextRemedy(
   );
   // A run that has repaired something doesn't go on to restart members, and its exit code tells of the repair.
   const proposed = [
-    ...runnableRemedies(findings),
+    ...[...Map.groupBy(findings, ({ severity }) => severity).values()].map(runnableRemedies).flatMap(sortByRepairOrder),
     ...(ran.length === 0 ? earlyRenewals({ findings, inspection }) : []),
   ];
   // While an operation is open, only a component that it waits for can be repaired.
@@ -178,14 +181,25 @@ async function nextRemedy(
   const ofOperation = proposed.filter(continuesOperation);
   const hasJustTimedOut = ran.slice(-1).some((each) => timedOut.has(each));
   const refused = new Map<string, string>();
-  for (const remedy of sortByDataLoss(ofOperation.length > 0 ? [...ofComponents, ...ofOperation] : proposed)) {
-    if (tried.has(attemptOf(remedy, inspection)) || (hasJustTimedOut && remedy.kind === 'resume')) continue;
-    const why = await dryRunRemedy(remedy, caller);
-    if (why === undefined) return { remedy, refused };
-    refused.set(formatRemedyCommand(remedy), why.message);
-    tried.add(attemptOf(remedy, inspection));
+  let candidates = (ofOperation.length > 0 ? [...ofComponents, ...ofOperation] : proposed).filter(
+    ({ kind }) => !(hasJustTimedOut && kind === 'resume'),
+  );
+  // Planning may fetch a whole backup, so ask only about the best candidate. Its plan may show that it loses more
+  // than the next one.
+  for (const accepted = new Set<Remedy>(); ;) {
+    const [best] = sortByDataLoss(
+      candidates.filter((each) => accepted.has(each) || !tried.has(attemptOf(each, inspection))),
+    );
+    if (best === undefined) return { refused };
+    if (accepted.has(best)) return { remedy: best, refused };
+    tried.add(attemptOf(best, inspection));
+    const { failure, effects } = await askPlanner(best, inspection, repairer);
+    const weighed = weighRemedy(best, effects, inspection);
+    if (weighed === undefined) continue;
+    if (failure === undefined) accepted.add(weighed);
+    else refused.set(formatRemedyCommand(best), failure.message);
+    candidates = candidates.with(candidates.indexOf(best), weighed);
   }
-  return { refused };
 }
 
 /**
@@ -195,9 +209,7 @@ async function nextRemedy(
 async function saveWhatAnswers(inspection: Cluster, fixing: FixContext): Promise<void> {
   const file = `${inspection.identity.name.replaceAll('/', '-')}-before-fix-${formatFileTimestamp(new Date())}.db`;
   for (const node of snapshotSourceNodes(inspection)) {
-    const saved = await catchFailure(
-      runCommand(['snapshot', 'save', '--node', node, file], fixing, { terminal: fixing.terminal }),
-    );
+    const saved = await catchFailure(fixing.repairer.run({ kind: 'save', node, file }, inspection, {}));
     fixing.context.signal.throwIfAborted();
     if (!(saved instanceof Failure)) return;
     fixing.terminal.note(`warning: no snapshot was saved from ${node}: ${saved.message}`);
@@ -212,21 +224,20 @@ async function runRemedy(
 ): Promise<AttemptedRemedy | undefined> {
   const cluster = inspection.identity.name;
   const { flags, context, terminal } = fixing;
-  // A command with a plan shows that plan and asks for confirmation itself.
-  if (!supportsDryRun(remedy))
-    await confirmDestructiveAction(flags, { terminal: context.terminal, cluster, signal: context.signal });
-  const isConfirmed = !needsNoConfirmation(remedy) && (flags.yes === true || !supportsDryRun(remedy));
-  const args = [...repairArguments(remedy), ...(isConfirmed ? ['--yes', '--cluster-name', cluster] : [])];
-  const recheck = async () => {
-    if (recreatesCluster(remedy, inspection)) await assertStillBest(remedy, inspection, fixing);
+  // A repair with a new plan shows that plan, and asks for confirmation itself.
+  const hasPlan = !needsNoConfirmation(remedy) && !continuesOperation(remedy);
+  if (!hasPlan) await confirmDestructiveAction(flags, { terminal: context.terminal, cluster, signal: context.signal });
+  const confirmed = (flags.yes === true || !hasPlan) && { yes: true, clusterName: cluster };
+  const recheck = async (effects: readonly Effect[]) => {
+    if (recreatesCluster(remedy, inspection)) await assertStillBest(remedy, effects, inspection, fixing);
     if (remedy.prevents === true) assertRenewalStillAllowed(await fixing.inspectAndDiagnose());
   };
-  const grounds = { assumes: remedyAssumptions(remedy, inspection), recheck };
-  const outcome = await catchFailure(runCommand(args, fixing, { terminal, grounds }));
+  const conditions = { ...confirmed, assumes: remedyAssumptions(remedy, inspection), recheck };
+  const outcome = await catchFailure(fixing.repairer.run(remedy, inspection, conditions));
   if (!(outcome instanceof Failure)) return { ...remedy };
   if (context.signal.aborted || outcome.reason === 'not-confirmed' || outcome.exit === exitCode.interrupted)
     throw outcome;
-  if (outcome.reason === 'cluster-changed' && outcome.exit === exitCode.refused && supportsDryRun(remedy)) {
+  if (outcome.reason === 'cluster-changed' && outcome.exit === exitCode.refused && hasPlan) {
     terminal.note(`${formatRemedyCommand(remedy)} was not run: ${outcome.message}`);
     return undefined;
   }
@@ -235,13 +246,16 @@ async function runRemedy(
 }
 
 /** While we fetch a backup or wait for confirmation, a member may come back or lose its data. */
-async function assertStillBest(remedy: Remedy, before: Cluster, { inspectAndDiagnose }: FixContext): Promise<void> {
+async function assertStillBest(
+  remedy: Remedy,
+  effects: readonly Effect[],
+  before: Cluster,
+  { inspectAndDiagnose }: FixContext,
+): Promise<void> {
   const { findings, inspection } = await inspectAndDiagnose();
-  const isProposed = runnableRemedies(findings).some(
-    (each) =>
-      formatRemedyCommand(each) === formatRemedyCommand(remedy) &&
-      (each.loses === undefined || remedy.loses !== undefined),
-  );
+  const isProposed = runnableRemedies(findings)
+    .flatMap((each) => (isSameRepair(each, remedy) ? (weighRemedy(each, effects, inspection) ?? []) : []))
+    .some(({ loses }) => loses === undefined || remedy.loses !== undefined);
   const withData = (seen: Cluster) =>
     listMemberDataCopies(seen.view).flatMap((copy) => (isEmptyCopy(copy) ? [] : copy.node));
   const gained = withData(inspection).filter((node) => !withData(before).includes(node));
@@ -258,7 +272,7 @@ function failedWithoutLoss({ findings }: DiagnosisResult, ran: readonly Attempte
   const lossless = runnableRemedies(findings).filter(({ loses }) => loses === undefined);
   return [...new Set(lossless.map(formatRemedyCommand))]
     .flatMap((command) => ran.findLast((each) => formatRemedyCommand(each) === command) ?? [])
-    .filter(({ failure }) => failure !== undefined);
+    .filter(({ failure, loses }) => failure !== undefined && loses === undefined);
 }
 
 /** @param failed remedies that may have failed for a passing reason, so that the loss could still be avoided. */

@@ -9,13 +9,14 @@ import { withRemedies } from '../../diagnosis/suggest-remedies.ts';
 import { validateConfirmationFlags } from '../../report/ask.ts';
 import { parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
-import { filterRemediesByDryRun, capturingTerminal } from './check-remedies.ts';
+import { checkRemedies } from './check-remedies.ts';
 import type { DiagnosisResult } from './diagnosis-result.ts';
 import { findExpiredLogin } from './expired-login.ts';
 import { type FixContext, type FixResult, applyRemedies } from './fix.ts';
 import type { DoctorFlags } from './flags.ts';
 import { findKubeconfigProblem } from './own-kubeconfig.ts';
 import { withEarlierCorruption } from './remember-corruption.ts';
+import { capturingTerminal, createRepairer } from './repairer.ts';
 import { findChangedNodes, steadyReport } from './steady-report.ts';
 import { renderDiagnosis } from './view.ts';
 
@@ -31,6 +32,7 @@ export async function runDoctor(input: Input): Promise<ExitCode> {
     format === 'table' || format === 'wide'
       ? context.terminal
       : capturingTerminal((text) => context.terminal.note(text));
+  const repairer = createRepairer({ ...input, context: { ...context, terminal } });
   let earlier: Cluster | undefined;
   const look = async () => {
     const result = await inspectAndDiagnose(input, earlier);
@@ -38,11 +40,13 @@ export async function runDoctor(input: Input): Promise<ExitCode> {
     return result;
   };
   const fixed =
-    flags.fix === true ? await fixUntilInterrupted({ ...input, terminal, inspectAndDiagnose: look }) : undefined;
+    flags.fix === true
+      ? await fixUntilInterrupted({ ...input, terminal, repairer, inspectAndDiagnose: look })
+      : undefined;
   const lookAndCheck = async () => {
     const seen = await look();
     const isForCaller = fixed !== undefined;
-    return { ...seen, findings: await filterRemediesByDryRun(seen.findings, input, { isForCaller }) };
+    return { ...seen, findings: await checkRemedies(seen.findings, seen.inspection, { repairer, isForCaller }) };
   };
   const { inspection, findings } = await steadyReport(fixed?.last ?? (await lookAndCheck()), {
     look: lookAndCheck,

@@ -8,9 +8,9 @@ import { detectEtcdInstaller } from '../../distributions/servers.ts';
 import { nodesByRole } from '../../repairs/restore/api-server-nodes.ts';
 import { selectNodes } from '../../repairs/restore/left-out.ts';
 import { nodeRefusals } from '../../repairs/restore/refusals.ts';
+import { expectedEffects } from '../../safety/effects.ts';
 import { objectionsTo } from '../../safety/review.ts';
 import type { Rule } from '../finding.ts';
-import { effectsOfRepair } from '../weigh-remedy.ts';
 
 /** Other rules report these. */
 const reportedElsewhere = (reason: Reason) =>
@@ -23,7 +23,9 @@ export const restoreWouldBeRefusedRule: Rule = (inspection) => {
   if (!isHealthy || nodeStates.length < inspection.nodes.length) return [];
   // For these, `restore` prints the installer's own commands.
   if (detectEtcdInstaller(reachableNodes(inspection).map(({ details }) => details.etcd)) !== undefined) return [];
-  const effects = effectsOfRepair({ kind: 'restore', snapshot: 'latest' }, inspection);
+  const effects = expectedEffects({
+    'replace-data': nodeStates.flatMap(({ node, fencedBy }) => (fencedBy === undefined ? node : [])),
+  });
   const objections = objectionsTo(effects, inspection);
   return [
     ...refusalsOf(inspection, nodeStates),

@@ -1,8 +1,8 @@
 import { expect, test } from '@jest/globals';
 import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
-import { withRemedies } from '../../../plugin/diagnosis/suggest-remedies.ts';
 import { newOperationId } from '../../../plugin/operation/kinds.ts';
 import { exits, inspected, member } from './inspections.ts';
+import { withWeighedRemedies } from './weighed.ts';
 
 test('suggests only commands that are still accepted once a rejoin has removed the old member', () => {
   const openOperation = { id: 'j-7kq2m', title: 'rejoin cp3', by: 'anna', undoing: false };
@@ -28,6 +28,6 @@ test.each([
   const inspection = inspected([{ openOperation }, {}, {}]);
   const remedies = diagnose(inspection)
     .diagnosis.findings.filter(({ rule }) => rule === 'operation-open')
-    .flatMap((finding) => withRemedies(finding, inspection).remedies ?? []);
+    .flatMap((finding) => withWeighedRemedies(finding, inspection).remedies ?? []);
   expect(remedies.map(({ kind }) => kind)).toEqual(verbs);
 });

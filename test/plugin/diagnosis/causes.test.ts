@@ -5,9 +5,9 @@ import { renderDiagnosis } from '../../../plugin/commands/doctor/view.ts';
 import { groupByCause } from '../../../plugin/diagnosis/causes.ts';
 import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
 import { explanations } from '../../../plugin/diagnosis/explanations.ts';
-import { withRemedies } from '../../../plugin/diagnosis/suggest-remedies.ts';
 import { controlPlaneOf, edited } from '../repairs/config-repair/control-planes.ts';
 import { certificate, certificates, type Change, exits, inDays, inspected, withDamagedLog } from './inspections.ts';
+import { withWeighedRemedies } from './weighed.ts';
 
 const dataDir = '/var/lib/etcd';
 const readOnly = { diskFault: { path: dataDir, cause: 'read-only' } } as const;
@@ -39,7 +39,7 @@ function report(inspection: Cluster, format: 'table' | 'wide' | 'json'): string 
   const { diagnosis } = diagnose(inspection);
   return String(
     renderDiagnosis(
-      { ...diagnosis, findings: diagnosis.findings.map((each) => withRemedies(each, inspection)) },
+      { ...diagnosis, findings: diagnosis.findings.map((each) => withWeighedRemedies(each, inspection)) },
       { format },
     ),
   );

@@ -2,10 +2,10 @@ import { describe, expect, test } from '@jest/globals';
 import { Failure } from '../../../core/failure.ts';
 import type { KubernetesHealth, Leader, TestWrite, Webhook } from '../../../core/protocol/kubernetes-health.ts';
 import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
-import { withRemedies } from '../../../plugin/diagnosis/suggest-remedies.ts';
 import { mayLeasesRecover } from '../../../plugin/diagnosis/rules/kubernetes/leases.ts';
 import { controlPlaneOf, type Troubles } from '../repairs/config-repair/control-planes.ts';
 import { certificate, exits, found, inDays, inspected, member, now, rulesIn, type Change } from './inspections.ts';
+import { withWeighedRemedies } from './weighed.ts';
 
 type Seen = Partial<KubernetesHealth>;
 
@@ -97,7 +97,7 @@ test.each<[string, Seen[], Troubles, string[]]>([
 
 test('prints how to bypass a webhook and how to undo that, but offers no automatic fix', () => {
   const inspection = cluster([write('failed', webhook)]);
-  const { advice, remedies } = withRemedies(found(inspection, 'webhook-down'), inspection);
+  const { advice, remedies } = withWeighedRemedies(found(inspection, 'webhook-down'), inspection);
   const patch = `kubectl patch mutatingwebhookconfiguration/policy -p '{"webhooks":[{"name":"a.example.com",`;
   expect(advice.flatMap(({ run }) => run ?? [])).toEqual([
     `${patch}"failurePolicy":"Ignore","timeoutSeconds":1}]}'`,
@@ -156,8 +156,8 @@ describe('while kubeadm runs on cp3', () => {
   ])('%s, and there is no remedy', (_, changes, rules) => {
     const inspection = inspected(changes);
     expect(rulesIn(inspection)).toEqual(rules);
-    expect(diagnose(inspection).diagnosis.findings.flatMap((each) => withRemedies(each, inspection).remedies)).toEqual(
-      [],
-    );
+    expect(
+      diagnose(inspection).diagnosis.findings.flatMap((each) => withWeighedRemedies(each, inspection).remedies),
+    ).toEqual([]);
   });
 });

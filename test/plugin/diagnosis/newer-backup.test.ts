@@ -1,9 +1,9 @@
 /** What doctor advises without a quorum, if a backup may be newer than the surviving member. */
 import { expect, test } from '@jest/globals';
 import { clusterOf } from '../../../plugin/cluster/cluster.ts';
-import { withRemedies } from '../../../plugin/diagnosis/suggest-remedies.ts';
 import { copy, inspectionOf, node } from '../repairs/nodes-with-data.ts';
 import { found, inDays } from './inspections.ts';
+import { withWeighedRemedies } from './weighed.ts';
 
 test.each([
   ['restores a backup that is ahead of the survivor', 92, 'c0ffee', true],
@@ -28,7 +28,7 @@ test.each([
     ...seen,
     nodes: seen.nodes.map((each) => ({ ...each, backups: { ...backups, node: each.name } })),
   });
-  const { evidence, commands, remedies = [] } = withRemedies(found(inspection, 'quorum-lost'), inspection);
+  const { evidence, commands, remedies = [] } = withWeighedRemedies(found(inspection, 'quorum-lost'), inspection);
   expect(evidence.at(-1)).toContain(isRestore ? 'why restore, not recover' : 'why recover, not restore');
   expect(commands[1]).toBe(isRestore ? 'kubectl etcd restore latest --store nas' : 'kubectl etcd recover');
   expect(remedies.map(({ kind }) => kind)).toEqual(isRestore ? ['restore'] : ['recover', 'restore']);

@@ -7,7 +7,6 @@ import type { NodeDetails } from '../../../core/protocol/inspection.ts';
 import { reachableNodes } from '../../../plugin/cluster/cluster.ts';
 import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
 import { isConfigRejectedByEtcd } from '../../../plugin/diagnosis/log-hints.ts';
-import { withRemedies } from '../../../plugin/diagnosis/suggest-remedies.ts';
 import { sortByDataLoss, reportRemedy } from '../../../plugin/diagnosis/remedy.ts';
 import {
   agentSilent,
@@ -22,6 +21,7 @@ import {
   type Change,
 } from './inspections.ts';
 import { lastWords } from './last-words.ts';
+import { withWeighedRemedies } from './weighed.ts';
 
 type Node = readonly [Change | undefined, (NodeState | undefined)?];
 
@@ -53,7 +53,7 @@ function findingsOf(nodes: readonly Node[], dead: readonly string[] = []) {
   const inspection = inspected(changes, { ofNodes, dead });
   return diagnose(inspection).diagnosis.findings.map((finding) => ({
     ...finding,
-    remedies: withRemedies(finding, inspection).remedies?.map(reportRemedy),
+    remedies: withWeighedRemedies(finding, inspection).remedies?.map(reportRemedy),
   }));
 }
 

@@ -1,9 +1,9 @@
 import { expect, test } from '@jest/globals';
 import type { Component } from '../../../core/protocol/control-plane.ts';
 import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
-import { withRemedies } from '../../../plugin/diagnosis/suggest-remedies.ts';
 import { controlPlaneOf, edited, type Troubles } from '../repairs/config-repair/control-planes.ts';
 import { exits, found, inspected, rulesIn, type Change } from './inspections.ts';
+import { withWeighedRemedies } from './weighed.ts';
 
 const loop = { restarts: 9, livedMs: 120_000, endedAt: '2026-11-21T09:59:00.000Z' };
 const probe = { kind: 'startup', target: 'http://127.0.0.1:2382/readyz', allowsMs: 250_000 } as const;
@@ -28,7 +28,7 @@ test.each<[RegExp, Partial<Component>]>([
     expect(findings[0]?.severity).toBe('critical');
     expect(JSON.stringify(findings[0])).toMatch(cause);
     expect(findings.flatMap(({ commands }) => commands).join()).not.toMatch(/etcd (?:recover|restore)/);
-    expect(findings.flatMap((each) => withRemedies(each, inspection).remedies)).toEqual([]);
+    expect(findings.flatMap((each) => withWeighedRemedies(each, inspection).remedies)).toEqual([]);
   }
 });
 
@@ -74,5 +74,5 @@ test('reports an unresponsive etcd in a restart loop once, and does not offer to
   );
   const { findings } = diagnose(inspection).diagnosis;
   expect(findings.filter(({ causedBy, rule }) => causedBy === undefined && rule !== 'component-unstable')).toEqual([]);
-  expect(findings.flatMap((each) => withRemedies(each, inspection).remedies)).toEqual([]);
+  expect(findings.flatMap((each) => withWeighedRemedies(each, inspection).remedies)).toEqual([]);
 });

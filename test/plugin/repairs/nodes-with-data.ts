@@ -4,7 +4,6 @@ import type { NodeState } from '../../../core/operation/messages.ts';
 import type { NodeDetails } from '../../../core/protocol/inspection.ts';
 import type { MemberDataCopy, NodeData } from '../../../core/protocol/node-data.ts';
 import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
-import { withRemedies } from '../../../plugin/diagnosis/suggest-remedies.ts';
 import { reportRemedy } from '../../../plugin/diagnosis/remedy.ts';
 import {
   certificate,
@@ -16,6 +15,7 @@ import {
   listed,
   member,
 } from '../diagnosis/inspections.ts';
+import { withWeighedRemedies } from '../diagnosis/weighed.ts';
 import { nodeStateOf, prod, without } from './restore/facts.ts';
 
 export const members = listed(['cp1', 'cp2', 'cp3']);
@@ -108,7 +108,7 @@ export function inspectionOf(nodes: readonly Node[]) {
 export function remediesFor(nodes: readonly Node[]) {
   const inspection = inspectionOf(nodes);
   return diagnose(inspection).diagnosis.findings.flatMap(
-    (each) => withRemedies(each, inspection).remedies?.map(reportRemedy) ?? [],
+    (each) => withWeighedRemedies(each, inspection).remedies?.map(reportRemedy) ?? [],
   );
 }
 

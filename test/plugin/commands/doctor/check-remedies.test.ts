@@ -1,14 +1,17 @@
-/** Tests the advice that replaces a command whose dry run is refused. */
+/** Tests the advice that replaces a command whose planner refuses. */
 import { expect, test } from '@jest/globals';
-import { refusalFailure } from '../../../../core/failure.ts';
-import { capturingTerminal, filterRemediesByDryRun } from '../../../../plugin/commands/doctor/check-remedies.ts';
+import { refusalFailure, advise, nothingTouched, offeredFlags } from '../../../../core/failure.ts';
+import { checkRemedies } from '../../../../plugin/commands/doctor/check-remedies.ts';
 import { withAdvice } from '../../../../plugin/diagnosis/finding.ts';
+import { repairStep } from '../../../../plugin/repairs/repair.ts';
 import { combineRefusals } from '../../../../plugin/safety/refusals.ts';
+import { inspected } from '../../diagnosis/inspections.ts';
+import { fixing } from './fixing.ts';
 
 const offer = refusalFailure({
   reason: 'larger-cluster',
   what: 'its data is from another cluster',
-  next: 'nothing was touched; kubectl etcd doctor\nif you are sure, try again with --drop-cluster c1',
+  next: advise`${nothingTouched}; $ kubectl etcd doctor\nif you are sure, try again with ${offeredFlags(['--drop-cluster', 'c1'])}`,
   overrule: { when: 'if you are sure', flags: ['--drop-cluster', 'c1'] },
 });
 const chore = refusalFailure({ reason: 'disk-full', what: 'the disk is full', next: 'free some space' });
@@ -29,18 +32,27 @@ test.each([
       commands: [],
       remedies: [{ kind: 'rejoin', node: 'cp3' }],
     },
-    [{ args: ['member', 'rejoin', 'cp3'] }],
+    [repairStep({ kind: 'rejoin', node: 'cp3' })],
   );
-  const checked = await filterRemediesByDryRun([finding], {
-    flags: {},
-    open: () => Promise.reject(new Error('nothing connects')),
-    context: {
-      terminal: capturingTerminal(() => undefined),
-      environment: {},
-      signal: new AbortController().signal,
-      run: () => Promise.resolve(),
-      runCommand: () => Promise.reject(combineRefusals('refused', reasons)),
-    },
-  });
+  const failure = combineRefusals('refused', reasons);
+  const checked = await checkRemedies([finding], inspected(), fixing({ ask: () => Promise.resolve({ failure }) }));
   expect(checked).toMatchObject([{ commands, remedies: [] }]);
+});
+
+test("doctor doesn't call a recovery lossless if the user may not plan it", async () => {
+  const finding = withAdvice(
+    {
+      severity: 'critical',
+      rule: 'r',
+      what: '',
+      where: [],
+      evidence: [],
+      commands: [],
+      remedies: [{ kind: 'recover' }],
+    },
+    [],
+  );
+  const failure = refusalFailure({ reason: 'role-forbids', what: 'this access file is read-only' });
+  const [checked] = await checkRemedies([finding], inspected(), fixing({ ask: () => Promise.resolve({ failure }) }));
+  expect(checked).toMatchObject({ evidence: [], remedies: [{ loses: expect.stringContaining('sets aside') }] });
 });

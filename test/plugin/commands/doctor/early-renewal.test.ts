@@ -2,13 +2,13 @@
 import { expect, test } from '@jest/globals';
 import { exitCode } from '../../../../core/failure.ts';
 import type { Cluster } from '../../../../plugin/cluster/cluster.ts';
-import { capturingTerminal } from '../../../../plugin/commands/doctor/check-remedies.ts';
 import { applyRemedies } from '../../../../plugin/commands/doctor/fix.ts';
-import type { CommandContext } from '../../../../plugin/connect/context.ts';
 import { diagnose } from '../../../../plugin/diagnosis/diagnose.ts';
 import type { ReportedFinding } from '../../../../plugin/diagnosis/finding.ts';
 import { withRemedies } from '../../../../plugin/diagnosis/suggest-remedies.ts';
+import { repairArguments } from '../../../../plugin/repairs/repair.ts';
 import { agentSilent, certificate, certificates, inDays, inspected, type Change } from '../../diagnosis/inspections.ts';
+import { fixing } from './fixing.ts';
 
 /** A cluster where cp1's certificate has 10 days left. */
 function expiring({ ageDays = 355, cp2 }: { readonly ageDays?: number; readonly cp2?: Change } = {}): Cluster {
@@ -25,23 +25,19 @@ function diagnosed(inspection: Cluster, ...more: readonly Partial<ReportedFindin
 
 /** @param looks the result of each inspection. The last one repeats. */
 async function fix(...looks: ReturnType<typeof diagnosed>[]) {
-  let said = '';
   const commands: string[] = [];
-  const terminal = capturingTerminal((text) => (said += text));
-  const runCommand: CommandContext['runCommand'] = async (args, { grounds }) => {
-    await grounds?.recheck();
-    if (args.includes('--yes')) commands.push(args.slice(0, args.indexOf('--yes')).join(' '));
-    return exitCode.done;
-  };
-  const { signal } = new AbortController();
+  const given = fixing({
+    run: async (repair, _, { recheck, yes }) => {
+      await recheck?.([]);
+      if (yes === true) commands.push(repairArguments(repair).join(' '));
+      return exitCode.done;
+    },
+  });
   await applyRemedies({
-    flags: { yes: true, clusterName: 'prod-eu1' },
-    context: { terminal, environment: {}, signal, run: () => Promise.resolve(), runCommand },
-    open: () => Promise.reject(new Error('nothing connects')),
-    terminal,
+    ...given,
     inspectAndDiagnose: () => Promise.resolve((looks.length > 1 ? looks.shift() : looks[0]) ?? diagnosed(inspected())),
   });
-  return { commands, said };
+  return { commands, said: given.said() };
 }
 
 const healthy = diagnosed(expiring());

@@ -3,11 +3,11 @@ import { expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import { exitCode, Failure, catchFailure } from '../../../../core/failure.ts';
 import type { Reason } from '../../../../core/reasons.ts';
-import { capturingTerminal } from '../../../../plugin/commands/doctor/check-remedies.ts';
 import { applyRemedies } from '../../../../plugin/commands/doctor/fix.ts';
-import type { CommandContext } from '../../../../plugin/connect/context.ts';
+import type { Repairer } from '../../../../plugin/commands/doctor/repairer.ts';
 import type { Remedy } from '../../../../plugin/diagnosis/remedy.ts';
 import { inspected, exits } from '../../diagnosis/inspections.ts';
+import { accepts, fixing } from './fixing.ts';
 
 const finding = {
   severity: 'critical',
@@ -22,7 +22,6 @@ const anyRemedy = fc.record({ isLossy: fc.boolean(), outcome: fc.constantFrom('r
 
 test('doctor --fix always terminates, saves a snapshot first, never runs a refused remedy, and never loses data without permission', async () => {
   const inspection = inspected();
-  const terminal = capturingTerminal(() => undefined);
   await fc.assert(
     fc.asyncProperty(fc.array(anyRemedy, { maxLength: 5 }), fc.boolean(), async (kinds, allowDataLoss) => {
       const remedies = kinds.map(({ isLossy }, at) => ({
@@ -31,32 +30,24 @@ test('doctor --fix always terminates, saves a snapshot first, never runs a refus
         ...(isLossy ? { loses: 'some' } : {}),
       }));
       const calls: string[] = [];
-      const context: CommandContext = {
-        terminal,
-        environment: {},
-        signal: new AbortController().signal,
-        run: () => Promise.resolve(),
-        runCommand: ([command = '', , node = '', ...more]) => {
-          const name = command === 'member' ? node : command;
-          const isDry = more.includes('--dry-run');
-          if (!isDry && calls.push(name) > 20) throw new Error('it goes in a circle');
-          const isFailing = kinds[Number(name)]?.outcome === (isDry ? 'refused' : 'fails');
-          return isFailing
-            ? Promise.reject(new Failure({ reason: 'etcd-silent', what: 'no' }))
-            : Promise.resolve(exitCode.done);
+      const failure = new Failure({ reason: 'etcd-silent', what: 'no' });
+      const nameOf = (repair: Remedy) => (repair.kind === 'start' ? repair.node : repair.kind);
+      const outcomeOf = (repair: Remedy) => kinds[Number(nameOf(repair))]?.outcome;
+      const repairer: Repairer = {
+        ask: (repair) => Promise.resolve(outcomeOf(repair) === 'refused' ? { failure } : {}),
+        run: (repair) => {
+          if (calls.push(nameOf(repair)) > 20) throw new Error('it goes in a circle');
+          return outcomeOf(repair) === 'fails' ? Promise.reject(failure) : Promise.resolve(exitCode.done);
         },
       };
       const { stopped } = await applyRemedies({
-        flags: { yes: true, clusterName: inspection.identity.name, allowDataLoss },
-        context,
-        open: () => Promise.reject(new Error('nothing connects')),
-        terminal,
+        ...fixing(repairer, { allowDataLoss }),
         inspectAndDiagnose: () => Promise.resolve({ inspection, findings: [{ ...finding, remedies }] }),
       });
       const accepted = kinds.flatMap((kind, at) => (kind.outcome === 'refused' ? [] : [{ ...kind, name: String(at) }]));
       const allowed = accepted.filter(({ isLossy }) => allowDataLoss || !isLossy).map(({ name }) => name);
       expect(new Set(calls.slice(1))).toEqual(new Set(allowed));
-      expect(calls[0]).toBe(allowed.length === 0 ? undefined : 'snapshot');
+      expect(calls[0]).toBe(allowed.length === 0 ? undefined : 'save');
       expect(stopped !== undefined).toBe(allowed.length < accepted.length);
     }),
   );
@@ -69,20 +60,10 @@ test.each([
   ['reports any other failure after a remedy', ['broken', 'unauthorized', 'healthy'], 'unauthorized'],
 ])('doctor --fix %s', async (_what, states, expected) => {
   const inspection = inspected();
-  const terminal = capturingTerminal(() => undefined);
   const coming = states.values();
   const outcome = await catchFailure(
     applyRemedies({
-      flags: { yes: true, clusterName: inspection.identity.name },
-      context: {
-        terminal,
-        environment: {},
-        signal: new AbortController().signal,
-        run: () => Promise.resolve(),
-        runCommand: () => Promise.resolve(exitCode.done),
-      },
-      open: () => Promise.reject(new Error('nothing connects')),
-      terminal,
+      ...fixing(),
       inspectAndDiagnose: () => {
         const state = coming.next().value ?? 'healthy';
         if (state !== 'broken' && state !== 'healthy')
@@ -97,32 +78,25 @@ test.each([
 });
 
 test('doctor --fix says why it cannot avoid a loss, and drops a restore once the cluster has healed', async () => {
-  let said = '';
-  const terminal = capturingTerminal((text) => (said += text));
   const remedies: Remedy[] = [{ kind: 'recover' }, { kind: 'restore', snapshot: 'latest', loses: 'a day' }];
   const looks = [{ inspection: inspected([exits('x'), exits('x'), exits('x')]), findings: [{ ...finding, remedies }] }];
   const assumed: unknown[] = [];
-  const runCommand: CommandContext['runCommand'] = async ([name], { grounds }) => {
-    if (name === 'recover') throw new Failure({ reason: 'no-survivor', what: 'no member has usable data' });
-    assumed.push(...(grounds?.assumes ?? []));
-    await grounds?.recheck();
-    return exitCode.done;
-  };
-  const { ran } = await applyRemedies({
-    flags: { yes: true, clusterName: 'prod-eu1', allowDataLoss: true },
-    context: {
-      terminal,
-      environment: {},
-      signal: new AbortController().signal,
-      run: () => Promise.resolve(),
-      runCommand,
+  const failure = new Failure({ reason: 'no-survivor', what: 'no member has usable data' });
+  const repairer: Repairer = {
+    ask: ({ kind }) => Promise.resolve(kind === 'recover' ? { failure } : {}),
+    run: async (_repair, _cluster, { assumes = [], recheck }) => {
+      assumed.push(...assumes);
+      await recheck?.([]);
+      return exitCode.done;
     },
-    open: () => Promise.reject(new Error('nothing connects')),
-    terminal,
+  };
+  const given = fixing(repairer, { allowDataLoss: true });
+  const { ran } = await applyRemedies({
+    ...given,
     inspectAndDiagnose: () => Promise.resolve(looks.pop() ?? { inspection: inspected(), findings: [] }),
   });
   expect(ran).toEqual([]);
-  expect(said).toMatch(/no member has usable data\nRemedy: [^]*was not run: the cluster has changed/);
+  expect(given.said()).toMatch(/no member has usable data\nRemedy: [^]*was not run: the cluster has changed/);
   expect(assumed).toMatchObject(['cp1', 'cp2', 'cp3'].map((node) => ({ node, assumes: { that: 'no-quorum' } })));
 });
 
@@ -140,18 +114,13 @@ test.each([
     /^first remove the cause/,
   ],
 ])('doctor --fix says how to go on after the remedy that loses nothing %s', async (_what, isRefused, why, next) => {
-  const terminal = capturingTerminal(() => undefined);
   const remedies: Remedy[] = [{ kind: 'recover' }, { kind: 'restore', snapshot: 'latest', loses: 'a day' }];
-  const runCommand: CommandContext['runCommand'] = (args) =>
-    args[0] === 'recover' && (isRefused || !args.includes('--dry-run'))
-      ? Promise.reject(new Failure({ reason: 'disk-full', what: 'the disk is full' }))
-      : Promise.resolve(exitCode.done);
-  const { signal } = new AbortController();
+  const failure = new Failure({ reason: 'disk-full', what: 'the disk is full' });
   const { stopped } = await applyRemedies({
-    flags: { yes: true, clusterName: 'prod-eu1' },
-    context: { terminal, environment: {}, signal, run: () => Promise.resolve(), runCommand },
-    open: () => Promise.reject(new Error('nothing connects')),
-    terminal,
+    ...fixing({
+      ask: async (repair, cluster) => (isRefused && repair.kind === 'recover' ? { failure } : accepts(repair, cluster)),
+      run: ({ kind }) => (kind === 'recover' ? Promise.reject(failure) : Promise.resolve(exitCode.done)),
+    }),
     inspectAndDiagnose: () => Promise.resolve({ inspection: inspected(), findings: [{ ...finding, remedies }] }),
   });
   expect(stopped).toMatchObject({ reason: 'would-lose-writes', exit: 5 });
@@ -176,28 +145,37 @@ test.each([
   ],
   ['says that the caller may not run the remedy', () => true, 'role-forbids', false, /not possible now: .*: no/],
 ])('doctor --fix %s', async (_what, isRefused, reason, hasRun, message) => {
-  let said = '';
   let tries = 0;
-  const terminal = capturingTerminal((text) => (said += text));
   const remedies: Remedy[] = [{ kind: 'config-repair', node: 'cp1', component: 'etcd' }];
   const findings = [{ ...finding, remedies }];
-  const runCommand: CommandContext['runCommand'] = (args) =>
-    args.includes('--dry-run') && isRefused((tries += 1))
-      ? Promise.reject(new Failure({ reason: reason as Reason, what: 'no' }))
-      : Promise.resolve(exitCode.done);
+  const failure = new Failure({ reason: reason as Reason, what: 'no' });
+  const given = fixing({ ask: () => Promise.resolve(isRefused((tries += 1)) ? { failure } : {}) });
   const { ran, last } = await applyRemedies({
-    flags: { yes: true, clusterName: 'prod-eu1' },
-    context: {
-      terminal,
-      environment: {},
-      signal: new AbortController().signal,
-      run: () => Promise.resolve(),
-      runCommand,
-    },
-    open: () => Promise.reject(new Error('nothing connects')),
-    terminal,
+    ...given,
     inspectAndDiagnose: () => Promise.resolve({ inspection: inspected(), findings }),
   });
   expect(ran).toEqual(hasRun ? remedies : []);
-  expect(`${said}${last.findings[0]?.evidence.join()}`).toMatch(message);
+  expect(`${given.said()}${last.findings[0]?.evidence.join()}`).toMatch(message);
+});
+
+async function fixWith(remedies: readonly Remedy[], repairer?: Partial<Repairer>) {
+  const diagnosed = { inspection: inspected(), findings: [{ ...finding, remedies }] };
+  return await applyRemedies({ ...fixing(repairer), inspectAndDiagnose: () => Promise.resolve(diagnosed) });
+}
+
+test('doctor --fix repairs files, then certificates, then addresses, then data, even if no planner refuses', async () => {
+  const ordered: Remedy[] = [
+    { kind: 'config-repair', node: 'cp1', component: 'etcd' },
+    { kind: 'renew', only: 'cp1' },
+    { kind: 'readdress' },
+    { kind: 'rejoin', node: 'cp1' },
+  ];
+  expect((await fixWith(ordered.toReversed())).ran).toEqual(ordered);
+});
+
+test('doctor --fix puts a remedy last, and stops before it, if only its plan shows that it may lose data', async () => {
+  const start = { kind: 'start', node: 'cp1' } as const;
+  const { ran, stopped } = await fixWith([{ kind: 'recover' }, start], { ask: () => Promise.resolve({ effects: [] }) });
+  expect(ran).toEqual([start]);
+  expect(stopped?.what).toMatch(/^stopped before kubectl etcd recover, which loses/);
 });

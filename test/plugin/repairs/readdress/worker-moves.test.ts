@@ -3,7 +3,7 @@ import type { Plan } from '../../../../core/operation/plan.ts';
 import type { Cluster } from '../../../../plugin/cluster/cluster.ts';
 import { diagnose } from '../../../../plugin/diagnosis/diagnose.ts';
 import { workersDisconnectedRule } from '../../../../plugin/diagnosis/rules/workers.ts';
-import { assessRemedyDataLoss } from '../../../../plugin/diagnosis/weigh-remedy.ts';
+import { weighRemedy } from '../../../../plugin/diagnosis/weigh-remedy.ts';
 import { parseWorkerInspection, type InspectedWorker } from '../../../../plugin/cluster/inspect-workers.ts';
 import { mapOldAddressesToNew, workerAddressChanges } from '../../../../plugin/repairs/readdress/worker-moves.ts';
 import { exits, inspected, now } from '../../diagnosis/inspections.ts';
@@ -98,7 +98,7 @@ test('warns that moving a worker can lose writes while most members have no read
   const remedyOf = (inspection: Cluster) =>
     [workersDisconnectedRule(inspection)]
       .flat()[0]
-      ?.remedies?.flatMap((remedy) => assessRemedyDataLoss(remedy, inspection))[0];
+      ?.remedies?.flatMap((remedy) => weighRemedy(remedy, [], inspection) ?? [])[0];
   const down = [exits('crash'), exits('crash'), exits('crash')];
   expect(remedyOf(inspected([], { ssh }))).not.toHaveProperty('loses');
   expect(remedyOf(inspected(down, { ssh }))).toHaveProperty('loses');

@@ -1,7 +1,7 @@
 import { expect, test } from '@jest/globals';
-import { clusterOf } from '../../../../plugin/cluster/cluster.ts';
-import { assessAlarms } from '../../../../plugin/commands/alarm/judge-alarms.ts';
-import { member, inspected, type Change } from '../../diagnosis/inspections.ts';
+import { clusterOf } from '../../../plugin/cluster/cluster.ts';
+import { assessAlarms } from '../../../plugin/repairs/alarms.ts';
+import { member, inspected, type Change } from '../diagnosis/inspections.ts';
 
 const names = ['cp1', 'cp2', 'cp3'];
 const gib = 1024 ** 3;

@@ -1,0 +1,141 @@
+/** Calls the repairs for `doctor`: the same functions that their commands call. */
+import { PassThrough, Writable } from 'node:stream';
+import type { ExitCode, Failure } from '../../../core/failure.ts';
+import { once } from '../../../core/once.ts';
+import { SerialQueue } from '../../../core/serial-queue.ts';
+import type { Cluster } from '../../cluster/cluster.ts';
+import { type ConnectMode, openCluster } from '../../command-line/open-cluster.ts';
+import type { ClusterAccessFlags, CommandContext, CommandInput } from '../../connect/context.ts';
+import type { Proposal, Refusal, RunContext, Sources } from '../../operation/propose.ts';
+import type { Conditions } from '../../operation/run-repair.ts';
+import type { Repair } from '../../repairs/repair.ts';
+import type { ConfirmationFlags } from '../../report/ask.ts';
+import { Progress } from '../../report/progress.ts';
+import { Terminal } from '../../report/terminal.ts';
+
+/** A planner's answer: why it refuses, if it does, and what its plan would do, if it got that far. */
+export interface Answer {
+  readonly failure?: Failure | undefined;
+  readonly effects?: Refusal['effects'];
+}
+
+export interface Repairer {
+  /** Changes nothing, and prints nothing. */
+  readonly ask: (repair: Repair, cluster: Cluster) => Promise<Answer>;
+  /** Plans again, shows the plan, and runs it once confirmed. @throws {Failure} if it is refused or fails. */
+  readonly run: (repair: Repair, cluster: Cluster, options: Conditions & ConfirmationFlags) => Promise<ExitCode>;
+}
+
+export function createRepairer({
+  flags,
+  context,
+  open,
+}: CommandInput<ClusterAccessFlags & { readonly fix?: boolean; readonly ssh?: readonly string[] }>): Repairer {
+  const isOverSsh = (flags.ssh ?? []).length > 0;
+  const opener = (repair: Repair, opening: CommandContext) => {
+    const machines = ('ssh' in repair ? repair.ssh : undefined) ?? [];
+    return isOverSsh ? open : () => openCluster({ connect: connectModeOf(repair), machines, flags, context: opening });
+  };
+  const ask = async (repair: Repair, cluster: Cluster) => {
+    // The user has already been told how we connect, and isn't asked to log in just to check some advice.
+    const terminal = capturingTerminal(() => undefined);
+    await using held = new AsyncDisposableStack();
+    using progress = new Progress(terminal, '');
+    const { environment, signal } = context;
+    const sources = { environment, signal, held, progress, access: flags, consent: { isStrict: true } };
+    // Before we act on an answer, it is worth reading the nodes again.
+    const alreadyRead = flags.fix === true ? undefined : cluster;
+    return await propose(repair, cluster, {
+      ...sources,
+      alreadyRead,
+      open: once(opener(repair, { ...context, terminal })),
+    });
+  };
+  // sshd allows only ten sessions on a connection.
+  const queue = isOverSsh ? new SerialQueue() : undefined;
+  return {
+    ask: (repair, cluster) => queue?.run(() => ask(repair, cluster)) ?? ask(repair, cluster),
+    run: async (repair, cluster, options) => {
+      const { runRepair } = await import('../../operation/run-repair.ts');
+      // doctor's own --allow-data-loss only lets it choose a remedy. The remedy says what it may lose.
+      return await runRepair((asked, sources) => propose(asked, cluster, { ...sources, access: flags }), repair, {
+        ...options,
+        flags: options,
+        context,
+        open: opener(repair, context),
+        consent: { isStrict: true, isAutomatic: true },
+      });
+    },
+  };
+}
+
+/** A repair that may stop the API server can't use doctor's own connection, which may go through it. */
+function connectModeOf({ kind }: Repair): ConnectMode | undefined {
+  if (kind === 'save' || kind === 'disarm') return undefined;
+  if (['restore', 'resume', 'rollback'].includes(kind)) return 'coordinated';
+  return ['move-leader', 'publish', 'renew-workers', 'renew-kubeconfig'].includes(kind) ? 'prefer-direct' : 'direct';
+}
+
+/** Loads each planner when it is needed: a healthy cluster needs none. */
+async function propose(repair: Repair, { dead }: Cluster, sources: Sources): Promise<Proposal | Refusal> {
+  switch (repair.kind) {
+    case 'start':
+      return (await import('../../repairs/member/start.ts')).proposeStart({ ...repair, dead }, sources);
+    case 'move-leader':
+      return (await import('../../repairs/member/change-role.ts')).proposeMoveLeader(repair, sources);
+    case 'rejoin':
+      return (await import('../../repairs/member/join.ts')).proposeRejoin(repair, sources);
+    case 'add':
+      return (await import('../../repairs/member/join.ts')).proposeAdd(repair, sources);
+    case 'remove':
+      return (await import('../../repairs/member/remove.ts')).proposeRemove(repair, sources);
+    case 'recover':
+      return (await import('../../repairs/recover/recover.ts')).proposeRecover(repair, sources);
+    case 'restore':
+      return (await import('../../repairs/restore/restore.ts')).proposeRestore(repair, sources);
+    case 'salvage':
+      return (await import('../../repairs/salvage/salvage.ts')).proposeSalvage(repair, sources);
+    case 'readdress':
+      return (await import('../../repairs/readdress/readdress.ts')).proposeReaddress(repair, sources);
+    case 'renew':
+      return (await import('../../repairs/certs/renew.ts')).proposeRenew(repair, sources);
+    case 'renew-workers':
+      return (await import('../../repairs/certs/workers.ts')).proposeRenewWorkers(repair, sources);
+    case 'publish':
+      return (await import('../../repairs/certs/publish.ts')).proposePublish(repair, sources);
+    case 'renew-kubeconfig':
+      return (await import('../../repairs/certs/kubeconfig.ts')).proposeKubeconfig(
+        { ...repair, overwrite: repair.file !== undefined },
+        sources,
+      );
+    case 'config-repair':
+      return (await import('../../repairs/config-repair/repair.ts')).proposeConfigRepair(repair, sources);
+    case 'config-set':
+      return (await import('../../repairs/config/set.ts')).proposeConfigSet(repair, sources);
+    case 'defrag':
+      return (await import('../../repairs/defrag/defrag.ts')).proposeDefrag({}, sources);
+    case 'disarm':
+      return (await import('../../repairs/alarms.ts')).proposeDisarm({}, sources);
+    case 'resume':
+      return (await import('../../operation/resume/run-resume.ts')).proposeResume(repair, sources);
+    case 'rollback':
+      return (await import('../../operation/resume/run-rollback.ts')).proposeRollback(repair, sources);
+    case 'save': {
+      const { runSave } = await import('../../backups/save/run-save.ts');
+      const run = ({ context }: RunContext) =>
+        runSave({ to: repair.file, flags: { ...sources.access, from: repair.node }, context, open: sources.open });
+      return { is: 'action', lines: '', effects: [], objections: [], warnings: [], run };
+    }
+  }
+}
+
+/** A non-interactive terminal that passes all output to `take`. */
+export function capturingTerminal(take: (text: string) => void): Terminal {
+  const sink = new Writable({
+    write: (chunk: Buffer, _, done) => {
+      take(chunk.toString());
+      done();
+    },
+  });
+  return new Terminal({ stdin: new PassThrough(), stdout: sink, stderr: sink, env: {} });
+}
