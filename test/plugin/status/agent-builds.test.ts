@@ -7,7 +7,7 @@ import { inspected, membersOf, nodesNamed } from './cluster.ts';
 const three = nodesNamed(['cp1', 'cp2', 'cp3']);
 
 test.each([
-  ['0.1.0', 'older', upgradeAgentsAdvice],
+  ['0.1.0', 'older', String(upgradeAgentsAdvice)],
   ['0.1.0+3.bbbb', 'newer', upgradePluginAdvice],
 ])("reports an agent of build %s, although its pod has the plugin's version", (build, order, next) => {
   const cluster = inspected(membersOf(['cp1 leader', 'cp2 follower', 'cp3 follower']), three);

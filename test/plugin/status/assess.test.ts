@@ -227,7 +227,7 @@ test('reports missing, unready, silent and outdated agents without changing the 
     { node: 'cp1', what: 'no agent on this node', next: 'kubectl etcd install' },
     { node: 'cp2', what: 'the agent is not ready: ImagePullBackOff', next: null },
     { node: 'cp4', what: 'the agent is not ready: the agent does not answer within 3 s', next: null },
-    { node: 'cp3', what: 'the agent (0.0.9) is older than this plugin (0.1.0)', next: upgradeAgentsAdvice },
+    { node: 'cp3', what: 'the agent (0.0.9) is older than this plugin (0.1.0)', next: String(upgradeAgentsAdvice) },
   ]);
 });
 
@@ -271,7 +271,7 @@ test('reports an unfinished operation first and only once, whether or not etcd a
       ['cp2', report('cp2')],
     ]),
   ).document;
-  expect(stopped.problems[0]).toEqual(named);
+  expect(asText(stopped.problems[0])).toEqual(named);
   expect(stopped.problems.filter(({ what }) => what.includes('r-2345'))).toHaveLength(1);
   const running = { ...membersOf(['cp1 leader', 'cp2 follower', 'cp3 follower']), openOperation };
   expect(assessStatus(inspected(running, nodes)).document.problems[0]).toEqual(named);

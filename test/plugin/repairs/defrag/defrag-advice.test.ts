@@ -16,7 +16,9 @@ test('compact advises a plain defrag only if the defrag would have an effect', (
 });
 
 test('defrag advises compact only if there may be history to remove', () => {
-  expect(nothingToDefragmentText(compacted, nodes)).toMatch(/^Nothing to do.*16.* MiB.*\n.*kubectl etcd defrag n1 n2$/);
+  expect(String(nothingToDefragmentText(compacted, nodes))).toMatch(
+    /^Nothing to do.*16.* MiB.*\n.*kubectl etcd defrag n1 n2$/,
+  );
   for (const history of [{ ...compacted, oldestRevision: 8 }, undefined])
-    expect(nothingToDefragmentText(history, nodes)).toContain('kubectl etcd compact --revision latest');
+    expect(String(nothingToDefragmentText(history, nodes))).toContain('kubectl etcd compact --revision latest');
 });
