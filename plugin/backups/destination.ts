@@ -25,7 +25,7 @@ import {
   type ResolvedStore,
   type StoreConnections,
   type StoreContext,
-} from '../stores/reach-store.ts';
+} from '../stores/store-connections.ts';
 import type { StoreConnection } from '../stores/reached-store.ts';
 
 /**

@@ -12,7 +12,7 @@ import { latestSnapshotOf } from '../stores/catalog/latest.ts';
 import { tryGetClusterHistory, readCatalog } from '../stores/catalog/stored-snapshot.ts';
 import { enforceSignatureVerdict, createSignatureChecker } from '../stores/catalog/trust.ts';
 import { parseSnapshotLocation, type SnapshotLocation } from '../stores/place.ts';
-import { findStore, connectToStore, type StoreConnections, type StoreContext } from '../stores/reach-store.ts';
+import { findStore, connectToStore, type StoreConnections, type StoreContext } from '../stores/store-connections.ts';
 
 /** Larger than any bundle that an agent creates. */
 const mostBytes = 256 * 1024 ** 2;

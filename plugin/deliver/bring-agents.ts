@@ -77,7 +77,7 @@ export async function deployAgents(options: {
   /** Called before any machine is changed, and throws to refuse. Without it, a machine keeps a newer program. */
   readonly confirmDowngrade?: (installed: readonly InstalledBuild[]) => Promise<void>;
   /** The program, if the caller has begun to pack it. */
-  readonly stock?: ProgramCache;
+  readonly stock?: Pick<ProgramCache, 'program' | 'for'>;
   /** An existing installation to join, if none of the machines is enrolled yet. */
   readonly others?: () => Promise<ClusterConnection>;
   /**

@@ -47,8 +47,10 @@ export async function confirmDowngrade(
   if (newer.size === 0) return;
   const what = 'installing would downgrade the agents';
   const why = `this plugin is ${programBuild}, but ${[...newer].join(', ')}`;
-  if (flags.dryRun === true) return context.terminal.note(`warning: ${what}: ${why}`);
-  if (flags.allowDowngrade === true) return context.terminal.note(`warning: downgrading the agents: ${why}`);
+  if (flags.dryRun === true || flags.allowDowngrade === true) {
+    context.terminal.note(`warning: ${flags.dryRun === true ? what : 'downgrading the agents'}: ${why}`);
+    return;
+  }
   if (/^y(es)?$/i.test((await askLine(`warning: ${what}: ${why}\nDowngrade them? [y/N] `, context)) ?? '')) return;
   throw refusalFailure({
     reason: 'not-confirmed',

@@ -17,7 +17,7 @@ import { needsUnpacking } from '../snapshot-files/open-input.ts';
 import { salvageProgressReporter } from '../snapshot-files/salvaged.ts';
 import { unpackSalvageFiles } from '../snapshot-files/unpack-remains.ts';
 import { parseNodeLocation } from '../stores/place.ts';
-import type { StoreContext } from '../stores/reach-store.ts';
+import type { StoreContext } from '../stores/store-connections.ts';
 
 export interface SalvageContext extends StoreContext {
   readonly flags: StoreContext['flags'] & DecryptionKeyFlags;

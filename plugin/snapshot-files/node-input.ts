@@ -13,7 +13,7 @@ import type { AgentSession } from '../connect/agent/agent-session.ts';
 import { askAgent } from '../connect/agent/ask-agents.ts';
 import { getNodeByName, openBulkTransferSession } from '../connect/agent/connection.ts';
 import type { NodeLocation } from '../stores/place.ts';
-import type { StoreContext } from '../stores/reach-store.ts';
+import type { StoreContext } from '../stores/store-connections.ts';
 
 export interface NodeSnapshotStream {
   readonly title: string;

@@ -22,7 +22,7 @@ import {
   type SignatureVerdictsToReject,
 } from '../stores/catalog/trust.ts';
 import { parseLatestSelector, parseSnapshotLocation, parseStoreLocation, type StoreLocation } from '../stores/place.ts';
-import { findStore, connectToStore, type StoreContext } from '../stores/reach-store.ts';
+import { findStore, connectToStore, type StoreContext } from '../stores/store-connections.ts';
 import { reportDamageToAgents } from '../stores/report-damage.ts';
 import { openOnNode } from './choose/from-node.ts';
 import { isOwnStore, openPath } from './choose/from-path.ts';

@@ -4,7 +4,7 @@ import type { SnapshotVerificationResult } from '../../core/snapshot/verify.ts';
 import type { Progress } from '../report/progress.ts';
 import type { Dialog } from '../report/terminal.ts';
 import type { SignatureVerdict, SignatureVerdictsToReject } from '../stores/catalog/trust.ts';
-import type { StoreContext } from '../stores/reach-store.ts';
+import type { StoreContext } from '../stores/store-connections.ts';
 import type { PlainSnapshot } from '../snapshot-files/plain-snapshot.ts';
 
 export interface LocalSnapshot extends PlainSnapshot {

@@ -12,7 +12,7 @@ import { createLatestFoundPredicate, isFromCopy, whyNotCounted, latestSnapshotOf
 import { readCatalog, withHistory } from '../stores/catalog/stored-snapshot.ts';
 import { createSignatureChecker, type SignatureChecker } from '../stores/catalog/trust.ts';
 import { loadKnownStores } from '../stores/known-stores.ts';
-import { toResolvedStore, connectToStore, type StoreContext } from '../stores/reach-store.ts';
+import { toResolvedStore, connectToStore, type StoreContext } from '../stores/store-connections.ts';
 
 /** A store that is down must not hold up the recovery for long. */
 const listsWithinMs = 15_000;

@@ -6,7 +6,7 @@ import { storesAt } from '../../core/store/same-place.ts';
 import { UnreadableChainFileFailure } from '../../core/unpack/unreadable-link.ts';
 import { askEachAgent } from '../connect/agent/ask-agents.ts';
 import { loadKnownStores } from './known-stores.ts';
-import type { StoreContext } from './reach-store.ts';
+import type { StoreContext } from './store-connections.ts';
 
 /** A wrong key or a missing file is no reason to make the user wait while the agents read. */
 const damageReasons = new Set<Reason>(['seal-damaged', 'snapshot-altered']);

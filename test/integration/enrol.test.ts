@@ -14,7 +14,7 @@ import { readCertificate } from '../../core/access/read-certificate.ts';
 import { emptyRegistry } from '../../core/access/register.ts';
 import { confirmNewNodes } from '../../plugin/commands/install/confirm-new-nodes.ts';
 import { fetchEnrolledName } from '../../plugin/connect/enrolled-name.ts';
-import { reachAgentsCa } from '../../plugin/repairs/member/reach-agents-ca.ts';
+import { connectToAgentsCa } from '../../plugin/repairs/member/agents-ca.ts';
 import { AgentSession, type RequestBody } from '../../plugin/connect/agent/agent-session.ts';
 import { askAgent, askAnyAgent } from '../../plugin/connect/agent/ask-agents.ts';
 import { getNodeByName, type ClusterConnection } from '../../plugin/connect/agent/connection.ts';
@@ -42,7 +42,7 @@ test("fetches the CA through a login only if that leads to this installation's a
       open: () => connection.open(node, signal()),
       run: () => Promise.reject(new Error('nothing is run')),
     };
-    return reachAgentsCa({
+    return connectToAgentsCa({
       connect: () =>
         Promise.resolve({
           route: 'access-file',

@@ -18,7 +18,7 @@ import { readSnapshotFacts } from '../../snapshot-source/snapshot-facts.ts';
 import { tryGetClusterIdentity } from '../../stores/catalog/stored-snapshot.ts';
 import type { SignatureVerdict } from '../../stores/catalog/trust.ts';
 import { parseStoreLocation } from '../../stores/place.ts';
-import { findStore, connectToStore, chooseStoreForWriting } from '../../stores/reach-store.ts';
+import { findStore, connectToStore, chooseStoreForWriting } from '../../stores/store-connections.ts';
 import { chooseEncodingFor } from '../destination.ts';
 import { uploadSnapshotToStore } from './put-into-store.ts';
 import { loadSigningCredentials } from './signer.ts';

@@ -13,7 +13,7 @@ import { formatNames, formatValue } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { formatDuration, formatSize } from '../../report/units.ts';
 import { PrivateTempDirectory } from '../../snapshot-files/private-folder.ts';
-import { openStoreDirectly, type ResolvedStore } from '../../stores/reach-store.ts';
+import { openStoreDirectly, type ResolvedStore } from '../../stores/store-connections.ts';
 import { requestBackup } from './ask-for-backup.ts';
 import type { SaveFlags } from './flags.ts';
 import { saveFromUndamagedMember } from './from-sound-member.ts';

@@ -12,7 +12,7 @@ import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
 import type { CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
 import { Progress } from '../../report/progress.ts';
 import { parseStoreLocation, type StoreLocation } from '../../stores/place.ts';
-import { findStore, type ResolvedStore } from '../../stores/reach-store.ts';
+import { findStore, type ResolvedStore } from '../../stores/store-connections.ts';
 import { chooseEncodingFor } from '../destination.ts';
 import type { SaveFlags } from './flags.ts';
 import { requireUnusedPath } from './save.ts';

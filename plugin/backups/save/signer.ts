@@ -5,7 +5,7 @@ import { readCertificate } from '../../../core/access/read-certificate.ts';
 import { accessRoleOf } from '../../../core/access/roles.ts';
 import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
 import { resolveAccessFile } from '../../connect/find-access.ts';
-import type { StoreContext } from '../../stores/reach-store.ts';
+import type { StoreContext } from '../../stores/store-connections.ts';
 import type { SigningCredentials } from './put-into-store.ts';
 
 /**

@@ -28,7 +28,7 @@ import { formatTime } from '../../report/units.ts';
 import { warnOfUnreachableNodes } from '../../report/unreached.ts';
 import { loadKnownStores } from '../../stores/known-stores.ts';
 import { parseStoreLocation } from '../../stores/place.ts';
-import { findStore } from '../../stores/reach-store.ts';
+import { findStore } from '../../stores/store-connections.ts';
 import { refusePlainAmongEncrypted } from '../destination.ts';
 import { differentKeyNotes } from '../other-keys.ts';
 import { formatRetentionRules } from '../rule-flags.ts';

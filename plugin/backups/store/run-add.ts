@@ -25,7 +25,7 @@ import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { warnOfUnreachableNodes } from '../../report/unreached.ts';
 import { loadKnownStores } from '../../stores/known-stores.ts';
-import { toResolvedStore } from '../../stores/reach-store.ts';
+import { toResolvedStore } from '../../stores/store-connections.ts';
 import { describeKeyOf, findEncryptedBackups } from '../destination.ts';
 import { otherKeyWarnings } from '../other-keys.ts';
 import { storeAccessFromFlags, type StoreAccess } from './access-of.ts';

@@ -30,11 +30,10 @@ export async function runCheck({ flags, context, open }: CommandInput<CheckFlags
     return new Map([...answers].filter(([, answer]) => !isUnknownEtcdFailure(answer)));
   };
   const before = await loads();
-  if (flags.writes !== false) progress.wait('writing 150 small keys a second, for 10 s');
-  const writes =
-    flags.writes === false
-      ? undefined
-      : (whyNotWrite(inspection) ?? (await catchFailure(testWrites(connection, signal))));
+  if (flags.writes) progress.wait('writing 150 small keys a second, for 10 s');
+  const writes = !flags.writes
+    ? undefined
+    : (whyNotWrite(inspection) ?? (await catchFailure(testWrites(connection, signal))));
   signal.throwIfAborted();
   const after = await loads();
   progress.end();

@@ -77,7 +77,7 @@ function checkFlags(flags: Input['flags']): void {
 
 /** @param earlier the previous inspection of this run. */
 async function inspectAndDiagnose(input: Input, earlier: Cluster | undefined): Promise<DiagnosisResult> {
-  const declared = input.flags.dead ?? [];
+  const declared = input.flags.dead;
   const ofCluster = withEarlierCorruption(await inspect(input), earlier);
   const unknown = declared.filter((name) => !isKnown(name, ofCluster));
   // Later, a remedy may have removed a member that `--dead` names.

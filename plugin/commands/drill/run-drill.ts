@@ -26,7 +26,7 @@ import { Progress } from '../../report/progress.ts';
 import { renderTable } from '../../report/table.ts';
 import { formatDuration } from '../../report/units.ts';
 import { parseSnapshotLocation } from '../../stores/place.ts';
-import { findStore, type ResolvedStore, type StoreContext } from '../../stores/reach-store.ts';
+import { findStore, type ResolvedStore, type StoreContext } from '../../stores/store-connections.ts';
 import { checkSnapshot } from '../../transfer/checked-snapshot.ts';
 import { streamSnapshotUploadBody } from '../../transfer/send-snapshot.ts';
 import type { DrillFlags } from './flags.ts';

@@ -8,7 +8,7 @@ import { decodeHistoryItem, type HistoryItem } from '../../../core/snapshot/hist
 import { chainReadFailure } from '../../../core/unpack/unreadable-link.ts';
 import { getNodeByName, openSession } from '../../connect/agent/connection.ts';
 import type { StoredBackupChainFile } from '../../stores/catalog/catalog.ts';
-import type { StoreConnections, StoreContext } from '../../stores/reach-store.ts';
+import type { StoreConnections, StoreContext } from '../../stores/store-connections.ts';
 import type { StoreConnection } from '../../stores/reached-store.ts';
 import { relayedTransferNote } from '../../transfer/checked-snapshot.ts';
 import { isUnusableBackupFailure, decryptBackupFileKeys } from '../../transfer/on-node.ts';

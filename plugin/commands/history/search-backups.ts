@@ -12,7 +12,7 @@ import { belongsToCluster, isFromCopy } from '../../stores/catalog/latest.ts';
 import { tryGetClusterHistory, readCatalog } from '../../stores/catalog/stored-snapshot.ts';
 import { loadKnownStores } from '../../stores/known-stores.ts';
 import { parseStoreLocation } from '../../stores/place.ts';
-import { findStore, toResolvedStore, connectToStore } from '../../stores/reach-store.ts';
+import { findStore, toResolvedStore, connectToStore } from '../../stores/store-connections.ts';
 import { nextBackupsToSearch, gaplessHistoryStartRevision, type MissingHistory } from './need.ts';
 import type { RemoteBackupSearch } from './node-search.ts';
 import { createBackupOpener, openBackupsInOrder, type BackupHandle } from './open-backups.ts';

@@ -9,7 +9,7 @@ import type { StoreDefinition } from '../../../core/store/definition.ts';
 import { listRecentBackups, recipientsIn, type RecentBackup } from '../../backups/destination.ts';
 import { keyFileExtension } from '../../connect/agent/access-directory.ts';
 import { readIdentityFile } from '../../snapshot-source/identity-file.ts';
-import { connectToStore, toResolvedStore, type StoreContext } from '../../stores/reach-store.ts';
+import { connectToStore, toResolvedStore, type StoreContext } from '../../stores/store-connections.ts';
 
 interface KeyCheck {
   readonly store: StoreDefinition;

@@ -24,6 +24,6 @@ function checkFlags(source: string | undefined, flags: SalvageFlags): void {
   const wrong = (what: string) =>
     wrongUsageFailure({ reason: 'wrong-usage', what, next: 'kubectl etcd salvage --help' });
   if (source !== undefined && flags.node !== undefined) throw wrong('give either SOURCE or --node');
-  if (flags.restore !== true && (flags.dead ?? []).length > 0) throw wrong('--dead needs --restore');
+  if (flags.restore !== true && flags.dead.length > 0) throw wrong('--dead needs --restore');
   validateConfirmationFlags(flags);
 }

@@ -5,7 +5,7 @@ import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import type { Progress } from '../../report/progress.ts';
 import { unpackSnapshotStream } from '../../snapshot-files/unpack.ts';
 import { toPlainSnapshotFile } from '../../snapshot-source/local-snapshot.ts';
-import type { StoreContext } from '../../stores/reach-store.ts';
+import type { StoreContext } from '../../stores/store-connections.ts';
 
 interface ToCheck {
   readonly name: string;

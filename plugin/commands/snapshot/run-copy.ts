@@ -24,7 +24,7 @@ import type { StoredBackupChainFile } from '../../stores/catalog/catalog.ts';
 import { tryGetClusterHistory, findStoredSnapshot } from '../../stores/catalog/stored-snapshot.ts';
 import { enforceSnapshotSignature, checkFileSignature, createSignatureChecker } from '../../stores/catalog/trust.ts';
 import { parseStoreLocation, parseSnapshotLocation } from '../../stores/place.ts';
-import { findStore, connectToStore, chooseStoreForWriting, type StoreContext } from '../../stores/reach-store.ts';
+import { findStore, connectToStore, chooseStoreForWriting, type StoreContext } from '../../stores/store-connections.ts';
 import type { StoreFiles } from '../../stores/reached-store.ts';
 import { reportDamageToAgents } from '../../stores/report-damage.ts';
 import { checkBeforeCopy } from './check-before-copy.ts';

@@ -17,7 +17,7 @@ import { renderSnapshotList } from '../../stores/catalog/listed.ts';
 import { readCatalog, tryGetClusterHistory } from '../../stores/catalog/stored-snapshot.ts';
 import { createSignatureChecker } from '../../stores/catalog/trust.ts';
 import { hasPathSeparator, parseStoreLocation, type StoreLocation } from '../../stores/place.ts';
-import { findStore, connectToStore } from '../../stores/reach-store.ts';
+import { findStore, connectToStore } from '../../stores/store-connections.ts';
 import { buildSnapshotListRows } from './run-list.ts';
 
 type Entry = Catalog['entries'][number];

@@ -18,7 +18,7 @@ import { renderSnapshotList, type ListedSnapshot } from '../../stores/catalog/li
 import { tryGetClusterHistory, readCatalog } from '../../stores/catalog/stored-snapshot.ts';
 import { createSignatureChecker, type SignatureChecker } from '../../stores/catalog/trust.ts';
 import { parseNodeLocation, parseStoreLocation } from '../../stores/place.ts';
-import { findStore, connectToStore } from '../../stores/reach-store.ts';
+import { findStore, connectToStore } from '../../stores/store-connections.ts';
 
 /** `snapshot list`: lists a store, newest first, including unfinished and broken entries. */
 export async function runSnapshotList(

@@ -17,7 +17,7 @@ import type { Catalog } from '../../stores/catalog/catalog.ts';
 import { readCatalog } from '../../stores/catalog/stored-snapshot.ts';
 import { loadTrustAnchors } from '../../stores/catalog/trust.ts';
 import { parseStoreLocation } from '../../stores/place.ts';
-import { findStore, connectToStore } from '../../stores/reach-store.ts';
+import { findStore, connectToStore } from '../../stores/store-connections.ts';
 import { deleteCatalogEntries, formatTotalSize } from './run-delete.ts';
 
 /** A snapshot and its retention verdict. */

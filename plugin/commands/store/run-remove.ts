@@ -13,7 +13,7 @@ import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { warnOfUnreachableNodes } from '../../report/unreached.ts';
 import { loadKnownStores } from '../../stores/known-stores.ts';
-import { findStore } from '../../stores/reach-store.ts';
+import { findStore } from '../../stores/store-connections.ts';
 
 /** `store remove`: removes the definition and its credentials, but not the snapshots. */
 export async function runStoreRemove(

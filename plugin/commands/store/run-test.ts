@@ -14,7 +14,7 @@ import { Progress } from '../../report/progress.ts';
 import { renderTable, type Cell } from '../../report/table.ts';
 import { formatDuration } from '../../report/units.ts';
 import { parseStoreLocation } from '../../stores/place.ts';
-import { findStore, type ResolvedStore } from '../../stores/reach-store.ts';
+import { findStore, type ResolvedStore } from '../../stores/store-connections.ts';
 
 /** Allows for four round trips to a distant store. */
 const triesWithinMs = 60_000;

@@ -26,7 +26,7 @@ import { assertCanConfirm } from '../../report/ask.ts';
 import { openOperationRefusals } from '../../safety/refusals.ts';
 import { templateWithKey } from './inspect-joining-node.ts';
 import { inspectMembers, filterMembersByNode, readMembership } from './membership.ts';
-import { reachAgentsCa } from './reach-agents-ca.ts';
+import { connectToAgentsCa } from './agents-ca.ts';
 import script from './set-up-service.sh';
 
 interface MachineSetup {
@@ -96,7 +96,7 @@ export async function draftMachineSetup(
       logIn: logins.to,
       flags: { name: connection.cluster.name },
       lifeSeconds: parseLifetime('365d'),
-      others: () => reachAgentsCa({ connect, logIn: automatic.to, ssh, enrolled, onWait, signal }),
+      others: () => connectToAgentsCa({ connect, logIn: automatic.to, ssh, enrolled, onWait, signal }),
       progress,
       context,
     });

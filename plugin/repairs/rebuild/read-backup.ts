@@ -36,7 +36,7 @@ import {
 } from '../../snapshot-source/local-snapshot.ts';
 import { readSnapshotFacts } from '../../snapshot-source/snapshot-facts.ts';
 import { parseSnapshotLocation, type SnapshotLocation } from '../../stores/place.ts';
-import type { StoreContext } from '../../stores/reach-store.ts';
+import type { StoreContext } from '../../stores/store-connections.ts';
 import { listBundledStaticPods } from './files-for.ts';
 import { readClusterFromSnapshot, type ClusterInSnapshot } from './recorded-cluster.ts';
 import { missingReferencedFiles } from './unwritten-files.ts';

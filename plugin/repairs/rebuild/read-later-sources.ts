@@ -6,7 +6,7 @@ import { loadAccessFiles } from '../../connect/agent/access-directory.ts';
 import { resolveAccessFile } from '../../connect/find-access.ts';
 import { readCatalog } from '../../stores/catalog/stored-snapshot.ts';
 import { parseStoreLocation, type SnapshotLocation, type StoreLocation } from '../../stores/place.ts';
-import { connectToStore, findStore, type StoreContext } from '../../stores/reach-store.ts';
+import { connectToStore, findStore, type StoreContext } from '../../stores/store-connections.ts';
 import { readBundledRegister, updateAgentSettings, type AgentSettings } from './agent-settings.ts';
 import type { RebuildBackup } from './read-backup.ts';
 

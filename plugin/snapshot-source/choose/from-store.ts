@@ -5,7 +5,7 @@ import { describeDeltasAfter, isNamedLikeSnapshot } from '../../../core/survey/n
 import { unpackSnapshotStream } from '../../snapshot-files/unpack.ts';
 import type { StoredSnapshot } from '../../stores/catalog/catalog.ts';
 import { readCatalog } from '../../stores/catalog/stored-snapshot.ts';
-import type { StoreConnections } from '../../stores/reach-store.ts';
+import type { StoreConnections } from '../../stores/store-connections.ts';
 import type { LocalSnapshot, Opening } from '../opening.ts';
 import { chooseSnapshot, openOrChooseInArchive, streamedFile, surveyFiles } from './choose-snapshot.ts';
 import { listFolder } from './folder-files.ts';

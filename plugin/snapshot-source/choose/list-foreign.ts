@@ -3,7 +3,7 @@ import { stat } from 'node:fs/promises';
 import { dirname, relative } from 'node:path';
 import type { SurveyedBackup } from '../../../core/protocol/found-backups.ts';
 import type { Catalog } from '../../stores/catalog/catalog.ts';
-import type { StoreConnections } from '../../stores/reach-store.ts';
+import type { StoreConnections } from '../../stores/store-connections.ts';
 import type { Opening } from '../opening.ts';
 import { surveyFiles } from './choose-snapshot.ts';
 import { listFolder, localFile } from './folder-files.ts';

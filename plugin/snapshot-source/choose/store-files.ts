@@ -5,7 +5,7 @@ import { formatNodeFileUrl } from '../../../core/protocol/found-backups.ts';
 import type { BackupFile } from '../../../core/survey/examine-file.ts';
 import { isCompanionFile } from '../../../core/survey/names.ts';
 import type { Catalog } from '../../stores/catalog/catalog.ts';
-import type { StoreConnections } from '../../stores/reach-store.ts';
+import type { StoreConnections } from '../../stores/store-connections.ts';
 import type { StoreConnection } from '../../stores/reached-store.ts';
 
 export interface StoredBackupFile extends BackupFile {

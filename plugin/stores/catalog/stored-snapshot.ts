@@ -7,7 +7,7 @@ import { manifestPath, parseManifest, type SnapshotManifest } from '../../../cor
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
 import type { Terminal } from '../../report/terminal.ts';
 import { parseLatestSelector } from '../place.ts';
-import type { StoreConnections, StoreContext } from '../reach-store.ts';
+import type { StoreConnections, StoreContext } from '../store-connections.ts';
 import type { StoreConnection } from '../reached-store.ts';
 import type { Catalog, StoredSnapshot, ClusterSelector } from './catalog.ts';
 import { createLatestFoundPredicate, latestSnapshotOf, type LatestOptions } from './latest.ts';

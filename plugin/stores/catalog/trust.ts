@@ -7,7 +7,7 @@ import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
 import { resolveAccessFile } from '../../connect/find-access.ts';
 import type { Terminal } from '../../report/terminal.ts';
-import type { StoreContext } from '../reach-store.ts';
+import type { StoreContext } from '../store-connections.ts';
 import type { ListedSnapshot } from './listed.ts';
 
 export type SignatureVerdict = ListedSnapshot['signature'];

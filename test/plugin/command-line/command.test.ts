@@ -32,7 +32,9 @@ test('a command receives its flags and arguments with the names and types of the
     terminal: openScreen().terminal,
     environment: {},
     signal,
-    run: async (action) => void (await action()),
+    run: async (action) => {
+      await action();
+    },
   });
   await command.parseAsync(['cp1', 'a', 'b', '--dry-run', '--node', 'cp2'], { from: 'user' });
 });

@@ -62,7 +62,7 @@ describe('delivering to a machine with a newer program', () => {
     const deployed = deployAgents({
       destinations: ['cp1'],
       logIn: (host) => Promise.resolve({ host, root }),
-      stock: { program: { name: 'older' } } as ProgramCache,
+      stock: { program: { name: 'older' } } as Pick<ProgramCache, 'program' | 'for'>,
       flags: {},
       lifeSeconds: 60,
       progress,

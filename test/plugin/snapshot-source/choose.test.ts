@@ -12,7 +12,7 @@ import { openFolder, openPath } from '../../../plugin/snapshot-source/choose/fro
 import { findLatestForeign } from '../../../plugin/snapshot-source/choose/from-store.ts';
 import type { LocalSnapshot, Opening } from '../../../plugin/snapshot-source/opening.ts';
 import { DirectStore } from '../../../plugin/stores/from-here.ts';
-import { StoreConnections } from '../../../plugin/stores/reach-store.ts';
+import { StoreConnections } from '../../../plugin/stores/store-connections.ts';
 import { zipOf } from '../../core/files/archive/zip-of.ts';
 import { flipped } from '../../core/snapshot/fixtures/fixtures.ts';
 import { History, hoursAgo, uids } from '../../core/survey/histories.ts';

@@ -9,7 +9,7 @@ import type { ClusterSelector } from '../../../../plugin/stores/catalog/catalog.
 import { findStoredSnapshot } from '../../../../plugin/stores/catalog/stored-snapshot.ts';
 import { signatureVerdictOf, type SignatureVerdict } from '../../../../plugin/stores/catalog/trust.ts';
 import { DirectStore } from '../../../../plugin/stores/from-here.ts';
-import type { StoreConnections } from '../../../../plugin/stores/reach-store.ts';
+import type { StoreConnections } from '../../../../plugin/stores/store-connections.ts';
 import { fileOf, secret } from './busy-member.ts';
 import type { StoredObject } from './counting-bucket.ts';
 import { continues, type Backup } from './ledger.ts';

@@ -30,7 +30,7 @@ import {
   type SignatureVerdictsToReject,
   type SignatureVerdict,
 } from '../../../../plugin/stores/catalog/trust.ts';
-import { StoreConnections } from '../../../../plugin/stores/reach-store.ts';
+import { StoreConnections } from '../../../../plugin/stores/store-connections.ts';
 import type { CatalogEntry, StoreConnection } from '../../../../plugin/stores/reached-store.ts';
 import { testAll } from '../../../local/tier.ts';
 import { manifestOf, prod, test7 } from '../../repairs/restore/facts.ts';

@@ -29,7 +29,7 @@ interface Ways {
  * Connects to an enrolled agent's socket: through its pod, or else over SSH. Waits for the API server only if it is down.
  * @throws {Failure} `api-unreachable`, `other-agents`.
  */
-export async function reachAgentsCa(ways: Ways): Promise<ClusterConnection> {
+export async function connectToAgentsCa(ways: Ways): Promise<ClusterConnection> {
   const { connect, ssh, enrolled, onWait, signal } = ways;
   let hasTriedSsh = false;
   return await pollUntil({ timeoutMs: answersWithinMs, intervalMs: pollEveryMs, signal }, async (hasTimedOut) => {

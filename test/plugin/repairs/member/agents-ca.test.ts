@@ -1,6 +1,6 @@
 import { afterEach, expect, jest, test } from '@jest/globals';
 import { Failure } from '../../../../core/failure.ts';
-import { reachAgentsCa } from '../../../../plugin/repairs/member/reach-agents-ca.ts';
+import { connectToAgentsCa } from '../../../../plugin/repairs/member/agents-ca.ts';
 import type { ClusterConnection } from '../../../../plugin/connect/agent/connection.ts';
 
 const demo = {
@@ -33,16 +33,16 @@ test('keeps reconnecting until the API server answers', async () => {
     .fn<() => Promise<ClusterConnection>>()
     .mockResolvedValueOnce(direct)
     .mockResolvedValue(throughApi);
-  expect(await reachAgentsCa({ ...ways, connect })).toBe(throughApi);
+  expect(await connectToAgentsCa({ ...ways, connect })).toBe(throughApi);
 });
 
 test('gives up after a while, and says how to enrol the machine without the API server', async () => {
   jest.spyOn(performance, 'now').mockReturnValueOnce(0).mockReturnValue(91_000);
-  const reached = reachAgentsCa({ ...ways, connect: () => Promise.resolve(direct) });
+  const reached = connectToAgentsCa({ ...ways, connect: () => Promise.resolve(direct) });
   await expect(reached).rejects.toMatchObject({ reason: 'api-unreachable', next });
 });
 
 test("doesn't wait for or blame the API server if the agents have no pods", async () => {
-  const reached = reachAgentsCa({ ...ways, connect: () => Promise.resolve({ ...direct, hasNoPods: true }) });
+  const reached = connectToAgentsCa({ ...ways, connect: () => Promise.resolve({ ...direct, hasNoPods: true }) });
   await expect(reached).rejects.toMatchObject({ reason: 'other-agents', next });
 });
