@@ -1,4 +1,5 @@
-import { exitCode, Failure, refusalFailure, advise } from '../../../core/failure.ts';
+import { exitCode, Failure, refusalFailure, advise, catchFailure } from '../../../core/failure.ts';
+import { type NodeState, nodeStateReply } from '../../../core/operation/messages.ts';
 import { allSteps } from '../../../core/operation/plan.ts';
 import { keepPolling, pollUntil } from '../../../core/poll.ts';
 import {
@@ -7,13 +8,18 @@ import {
   isUnstable,
   type Component,
   type ControlPlaneReport,
+  controlPlanePath,
 } from '../../../core/protocol/control-plane.ts';
+import { nodeData } from '../../../core/protocol/node-data.ts';
+import { type Cluster, withStates } from '../../cluster/cluster.ts';
 import {
   fetchControlPlaneReport,
   rootCauseComponents,
   componentDisplayName,
   firstBrokenLinks,
 } from '../../cluster/control-plane.ts';
+import { inspect, type InspectOptions } from '../../cluster/inspect.ts';
+import { askAgent } from '../../connect/agent/ask-agents.ts';
 import { getNodeByName, type ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandContext } from '../../connect/context.ts';
 import { renderPhaseTable } from '../../operation/phase-table.ts';
@@ -23,7 +29,6 @@ import { joinWithNewlines, toSingleLine } from '../../report/text.ts';
 import { openOperationRefusals } from '../../safety/refusals.ts';
 import { nothingToDo, newPlanOrigin } from '../drafts.ts';
 import { describeFailureCauses, describeConfigChanges } from './explain.ts';
-import { inspectForRepair } from './inspect-for-repair.ts';
 import { planRepair } from './plan-repair.ts';
 
 export interface ConfigRepairRequest {
@@ -156,4 +161,40 @@ async function untilWorking(
       next: advise`$ kubectl etcd logs ${node} ${now.name} --tail 30`,
     });
   });
+}
+
+const answersWithinMs = 60_000;
+
+/**
+ * Inspects all nodes for `config repair`. A node whose etcd manifest was moved away still has its data, so it is
+ * inspected with the manifest that a repair would put back.
+ * @throws {Failure} if the node to repair doesn't answer.
+ */
+async function inspectForRepair(
+  connection: ClusterConnection,
+  node: string,
+  options: InspectOptions,
+): Promise<Cluster & { readonly own: NodeState }> {
+  const { signal } = options;
+  const earlierState = (name: string) =>
+    askAgent(
+      connection,
+      getNodeByName(connection, name),
+      { target: controlPlanePath.earlierState, schema: nodeStateReply, withinMs: answersWithinMs },
+      signal,
+    );
+  const earlierData = async (name: string) => {
+    const request = { target: controlPlanePath.earlierData, schema: nodeData, withinMs: answersWithinMs };
+    const data = await catchFailure(askAgent(connection, getNodeByName(connection, name), request, signal));
+    return data instanceof Failure ? undefined : data;
+  };
+  const withManifest = async (now: NodeState): Promise<NodeState> => {
+    if (now.noEtcd?.reason !== 'etcd-not-found') return now;
+    const [state, data] = await Promise.all([catchFailure(earlierState(now.node)), earlierData(now.node)]);
+    return state instanceof Failure ? now : { ...state, data };
+  };
+  const [ownState, cluster] = await Promise.all([earlierState(node), inspect(connection, ['state', 'data'], options)]);
+  const others = await Promise.all(cluster.nodeStates.filter((state) => state.node !== node).map(withManifest));
+  const own = { ...ownState, data: cluster.nodes.find(({ name }) => name === node)?.data ?? (await earlierData(node)) };
+  return { ...withStates(cluster, [own, ...others]), own };
 }

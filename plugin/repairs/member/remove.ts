@@ -1,4 +1,4 @@
-import { joinAdvice, type Message } from '../../../core/advice.ts';
+import { joinAdvice, type Message, inLines } from '../../../core/advice.ts';
 import { advise } from '../../../core/failure.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import { installerRefusal } from '../../distributions/hand-over.ts';
@@ -38,19 +38,17 @@ async function draftRemove(request: RemoveRequest, sources: Sources): Promise<Dr
 function planLines(plan: Plan, { members, membership, warnings }: RemoveCheckResult): Message {
   const leaving = members.map(({ name, id }) => `${name || 'never started'} (${id})`).join(', ');
   const left = membership.members.length - members.length;
-  return joinAdvice(
-    [
-      `Remove ${leaving} from ${plan.cluster.name}: ${left} ${left === 1 ? 'member remains' : 'members remain'}`,
-      '',
-      ...renderPhaseTable(plan).map((line) => `  ${line}`),
-      '',
-      '  Once removed, the member cannot return; its data stays on its node until you delete it.',
-      ...warnings.map((warning) => `  warning: ${warning}`),
-      ...(plan.aftermath ?? []).map(
-        ({ what, next }) => advise`  Afterwards: ${what}${next === undefined ? '' : advise`: ${next}`}`,
-      ),
-      '',
-    ].map((line) => advise`${line}\n`),
+  return inLines([
+    `Remove ${leaving} from ${plan.cluster.name}: ${left} ${left === 1 ? 'member remains' : 'members remain'}`,
     '',
-  );
+    ...renderPhaseTable(plan).map((line) => `  ${line}`),
+    '',
+    '  Once removed, the member cannot return; its data stays on its node until you delete it.',
+    ...warnings.map((warning) => `  warning: ${warning}`),
+    ...(plan.aftermath ?? []).map(
+      ({ what, next }) => advise`  Afterwards: ${what}${next === undefined ? '' : advise`: ${next}`}`,
+    ),
+    '',
+    '',
+  ]);
 }

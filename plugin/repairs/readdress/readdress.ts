@@ -1,15 +1,19 @@
+import { Readable } from 'node:stream';
 import * as v from 'valibot';
 import { accessApiPaths } from '../../../core/access/paths.ts';
-import { exitCode, Failure } from '../../../core/failure.ts';
+import { exitCode, Failure, advise, catchFailure, refusalFailure } from '../../../core/failure.ts';
 import { applyAddressMappings } from '../../../core/operation/address-moves.ts';
 import { isOperationIdOfKind } from '../../../core/operation/kinds.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
+import { nodeDetailsPath, nodeDetails } from '../../../core/protocol/inspection.ts';
+import { inspectWorkers, type InspectedWorker } from '../../cluster/inspect-workers.ts';
 import { inspect } from '../../cluster/inspect.ts';
-import { inspectWorkers } from '../../cluster/inspect-workers.ts';
 import { loadAccessFiles } from '../../connect/agent/access-directory.ts';
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
 import { getNodeByName, type ClusterConnection } from '../../connect/agent/connection.ts';
 import { replaceAccessFile } from '../../connect/agent/replace-access-file.ts';
+import type { CommandContext } from '../../connect/context.ts';
+import { runRemoteScript } from '../../connect/ssh/send-script.ts';
 import { renderPhaseTable } from '../../operation/phase-table.ts';
 import {
   type Propose,
@@ -25,16 +29,17 @@ import { fetchNewestBackupPerStore } from '../../snapshot-source/stored-backups.
 import { newPlanOrigin, nothingToDo, printOutcome } from '../drafts.ts';
 import { recoveryLossWarnings } from '../recover/losses.ts';
 import { hasUnusableData } from '../unusable-data.ts';
+import { completedReaddressPlans } from './earlier-moves.ts';
 import { inspectAddressChanges, type ReaddressInspection } from './inspect-moves.ts';
-import {
-  readdressWorkers,
-  workerDisplayName,
-  planWorkerAddressChanges,
-  formatWorkerChanges,
-  type WorkerChange,
-} from './move-workers.ts';
 import type { NodeAddressChange } from './moves.ts';
 import { planReaddress } from './plan-readdress.ts';
+import {
+  mapOldAddressesToNew,
+  describeWorkerAddressChanges,
+  workerAddressChanges,
+  workerReaddressScript,
+  type WorkerAddressChanges,
+} from './worker-moves.ts';
 
 export interface ReaddressRequest {
   /** Default: each node proposes its own. */
@@ -182,4 +187,101 @@ function planLines(
     ...(edits.length === 0 ? [] : ['', 'Files that name an old address (originals are kept):', ...edits]),
     '',
   ].join('\n');
+}
+
+// The part of `readdress` that updates the workers named in --ssh. Workers have no agent, so it runs a script on them.
+
+interface WorkerChange {
+  readonly worker: InspectedWorker;
+  readonly moves: WorkerAddressChanges;
+}
+
+/**
+ * The workers that need updating, given the address changes in `plan` and any earlier ones.
+ * @throws {Failure} `two-clusters`, `address-unclear`; exit code 5.
+ */
+async function planWorkerAddressChanges(
+  connection: ClusterConnection,
+  {
+    workers,
+    given,
+    plan,
+  }: {
+    readonly workers: readonly InspectedWorker[];
+    readonly given: ReadonlyMap<string, string>;
+    readonly plan?: Plan | undefined;
+  },
+  signal: AbortSignal,
+): Promise<WorkerChange[]> {
+  if (workers.length === 0) return [];
+  const abandoned = mapOldAddressesToNew([
+    ...(await completedReaddressPlans(connection, signal)),
+    ...(plan === undefined ? [] : [plan]),
+  ]);
+  const ours = [...(await askEachAgent(connection, { target: nodeDetailsPath, schema: nodeDetails }, signal)).values()]
+    .flatMap((details) => (details instanceof Failure ? [] : (details.controlPlane ?? [])))
+    .flatMap(({ role, facts }) => (role === 'kubernetes-ca' ? (facts?.identity ?? []) : []));
+  return workers.flatMap((worker) => {
+    const { machine, node = machine, authorities, addresses } = worker;
+    if (!authorities.some((each) => ours.includes(each)))
+      throw refusalFailure({
+        reason: 'two-clusters',
+        node: machine,
+        what: "its kubelet does not trust this cluster's CA",
+        next: "name only this cluster's machines in --ssh",
+      });
+    const moves = workerAddressChanges(worker, abandoned, given.get(node));
+    if (moves.unclear.length > 0)
+      throw refusalFailure({
+        reason: 'address-unclear',
+        node,
+        what: `the machine does not have the address ${moves.unclear.join(', ')}, and its new address is unclear`,
+        why: `it has ${addresses.map(({ address }) => address).join(', ')}`,
+        next: `add one of these addresses to the command: ${node}=ADDRESS`,
+      });
+    return moves.own.length + moves.ofServers.length === 0 ? [] : [{ worker, moves }];
+  });
+}
+
+function formatWorkerChanges(changes: readonly WorkerChange[]): string[] {
+  if (changes.length === 0) return [];
+  return [
+    'Workers to update (the originals are kept, and the kubelet restarts):',
+    ...changes.map(
+      ({ worker, moves }) =>
+        `  ${workerDisplayName(worker)}: ${describeWorkerAddressChanges(worker, moves).join('; ')}`,
+    ),
+    '',
+  ];
+}
+
+function workerDisplayName({ node, machine }: InspectedWorker): string {
+  return node ?? machine;
+}
+
+/** @throws {Failure} `workers-not-moved`, but only after trying every worker. */
+async function readdressWorkers(
+  changes: readonly WorkerChange[],
+  connection: ClusterConnection,
+  { terminal, signal }: CommandContext,
+): Promise<void> {
+  const failures: Failure[] = [];
+  for (const login of connection.ssh?.workers ?? []) {
+    const change = changes.find(({ worker }) => worker.machine === login.machine);
+    if (change === undefined) continue;
+    signal.throwIfAborted();
+    const script = { script: workerReaddressScript(change.moves), argv: [], input: Readable.from([]) };
+    const outcome = await catchFailure(
+      runRemoteScript(login, { ...script, what: "cannot update the kubelet's addresses" }),
+    );
+    if (outcome instanceof Failure) failures.push(outcome);
+    else terminal.note(`${workerDisplayName(change.worker)}: updated the kubelet's addresses, and restarted it`);
+  }
+  if (failures.length === 0) return;
+  throw new Failure({
+    reason: 'workers-not-moved',
+    what: `${failures.length} of ${changes.length} workers were not updated`,
+    why: failures.map(({ message }) => message).join('\n'),
+    next: advise`the control plane is not affected; to try again, run the same command`,
+  });
 }

@@ -21,7 +21,7 @@ import type { NodeState } from '../../../../core/operation/messages.ts';
 import { allSteps, type Plan } from '../../../../core/operation/plan.ts';
 import type { NodeDetails } from '../../../../core/protocol/inspection.ts';
 import { buildCertificatesDocument } from '../../../../plugin/repairs/certs/certificate-rows.ts';
-import { issuedCertificates, renewalPlanLines } from '../../../../plugin/repairs/certs/show-plan.ts';
+import { issuedCertificates, renewalPlanLines } from '../../../../plugin/repairs/certs/renew.ts';
 import { diagnose } from '../../../../plugin/diagnosis/diagnose.ts';
 import { reportRemedy } from '../../../../plugin/diagnosis/remedy.ts';
 import { clusterWith } from '../../cluster/clusters.ts';
@@ -114,7 +114,7 @@ test.each([
 ] as const)('the plan counts the certificates instead of listing them (expired: %s)', async (expired, line) => {
   writeKubeadmPki(root, 'cp1', expired);
   const inspection = await inspect();
-  const text = renewalPlanLines(planOf(inspection), inspection, true);
+  const text = String(renewalPlanLines(planOf(inspection), inspection, true));
   expect(text).toMatch(line);
   expect(text.match(/^ {2}cp1 /gm)).toHaveLength(1);
 });
@@ -139,7 +139,7 @@ test.each([
   change();
   const inspection = await inspect();
   const plan = planOf(inspection);
-  const text = renewalPlanLines(plan, inspection, true);
+  const text = String(renewalPlanLines(plan, inspection, true));
   await runFileSteps(plan, 'apply');
   expect(text).toMatch(said);
   const commonDay = /valid until ([\d-]{10})/.exec(text)?.[1] ?? '';
