@@ -1,6 +1,6 @@
 /** Rules for what recovery depends on: agents, enrolment, fences and operations. */
 import { activeNodeRecords } from '../../../core/access/register.ts';
-import { Failure, formatFailureSummary } from '../../../core/failure.ts';
+import { type Failure, formatFailureSummary } from '../../../core/failure.ts';
 import { recordedAdvice } from '../../../core/protocol/failure-record.ts';
 import { isWarningOf } from '../../../core/protocol/node-warnings.ts';
 import { quotedCommand } from '../../../core/shell.ts';
