@@ -1,9 +1,11 @@
 /** Asks this node's API server which kubelets report, and which were left behind by a former control plane. */
+import * as v from 'valibot';
 import { omitUndefined } from '../../core/defined.ts';
 import { advise, Failure, catchFailure } from '../../core/failure.ts';
 import { nodeRecord } from '../../core/kubernetes/node.ts';
 import type { FormerControlPlane, PublicationReport } from '../../core/protocol/certificates.ts';
 import type { SilentKubelet } from '../../core/protocol/kubernetes-health.ts';
+import { nodeWithCondition, type NodeReadiness } from '../../core/protocol/new-machine.ts';
 import { hostOf } from '../../core/url.ts';
 import type { HostNode } from '../host/fs/root.ts';
 import { readManifests } from '../runtime/manifest-directory.ts';
@@ -24,6 +26,32 @@ export async function listKubelets(
     node,
     silentSeconds: Math.max(0, Math.round((Date.now() - atMs) / 1000)),
   }));
+}
+
+const servingRequests =
+  '/apis/certificates.k8s.io/v1/certificatesigningrequests?fieldSelector=spec.signerName=kubernetes.io/kubelet-serving';
+const signingRequest = v.object({
+  metadata: v.object({ name: v.string(), creationTimestamp: v.string() }),
+  spec: v.object({ username: v.nullish(v.string()) }),
+  status: v.object({ conditions: v.nullish(v.array(v.unknown()), []) }),
+});
+
+/** @throws {Failure} `api-server-not-ready`. */
+export async function listNodeReadiness(host: HostNode, signal: AbortSignal): Promise<NodeReadiness[]> {
+  const api = await connect(host, signal);
+  const [nodes, leases, requests] = await Promise.all([
+    api.list('/api/v1/nodes', nodeWithCondition),
+    listLeases(api, 'kube-node-lease'),
+    api.list(servingRequests, signingRequest),
+  ]);
+  requests.sort((one, other) => one.metadata.creationTimestamp.localeCompare(other.metadata.creationTimestamp));
+  const newestRequests = new Map(requests.map((each) => [each.spec.username, each]));
+  const renewTimes = new Map(leases.map(({ metadata, spec }) => [metadata.name, spec.renewTime]));
+  return nodes.map((node) => {
+    const request = newestRequests.get(`system:node:${node.name}`);
+    const pendingRequest = request?.status.conditions.length === 0 ? request.metadata.name : undefined;
+    return { ...node, renewTime: renewTimes.get(node.name), pendingRequest };
+  });
 }
 
 /** The kubelets whose leases have run out. A Node that is merely NotReady still renews its lease. */

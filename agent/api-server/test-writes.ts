@@ -4,10 +4,11 @@ import { omitUndefined } from '../../core/defined.ts';
 import { catchFailure, messageOf } from '../../core/failure.ts';
 import type { ApiServerEndpoint } from '../../core/operation/plan.ts';
 import { parseWebhookFailure, type TestWrite, type Webhook } from '../../core/protocol/kubernetes-health.ts';
+import { webhooksFor } from '../../core/protocol/webhooks.ts';
 import type { HostNode } from '../host/fs/root.ts';
 import { sendApiServerRequest, type ApiResponse } from './ask-api-server.ts';
 import { statusMessageOf, type KubernetesClient } from './kubernetes-client.ts';
-import { webhooksFor, type ConfiguredWebhook } from './webhooks.ts';
+import type { ConfiguredWebhook } from './webhooks.ts';
 
 interface Probe extends Pick<TestWrite, 'verb' | 'resource'> {
   readonly group: string;

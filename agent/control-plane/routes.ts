@@ -14,6 +14,7 @@ import { readContainerLog } from '../setups/static-pod.ts';
 import { findComponents } from './components.ts';
 import { inspectControlPlane } from './inspect-control-plane.ts';
 import { inspectKubernetes } from './kubernetes-health.ts';
+import { newMachineRoutes } from './new-machine.ts';
 import { probeLocalApiServer, observeComponents, type ControlPlaneContext } from './observe.ts';
 import { readPreviousFileVersion } from './working-versions.ts';
 
@@ -28,6 +29,8 @@ export function controlPlaneRoutes(
   const { root, node } = host;
   const cached = () => ({ ...host, root: root.cached() });
   return {
+    ...newMachineRoutes(host),
+
     [controlPlanePath.report]: async () => ({ json: await inspectControlPlane(withCachedEtcd(cached())) }),
 
     [controlPlanePath.earlierState]: async () => ({ json: await stateWith(await earlierEtcdManifest(host)) }),

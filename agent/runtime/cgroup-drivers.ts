@@ -28,7 +28,7 @@ export async function findCgroupMismatch(
   const kubelet = setting === 'systemd' ? setting : 'cgroupfs';
   const running = announced ?? driverOfContainerd(configuration);
   if (running === kubelet) return undefined;
-  const isV2 = await pathExists(await root.here('/sys/fs/cgroup/cgroup.controllers'));
+  const isV2 = await hasCgroupV2(root);
   const isCertain = setting !== undefined && announced === undefined && (isV2 || running === 'systemd');
   if (!losesSandboxes && !isCertain) return undefined;
   if (announced !== undefined) {
@@ -39,6 +39,10 @@ export async function findCgroupMismatch(
   const { runtimeName } = await client.version();
   const runtime = running ?? (runtimeName === 'containerd' && losesSandboxes ? await driverInFile(root) : undefined);
   return runtime === undefined || runtime === kubelet ? undefined : { kubelet, runtime, runtimeName };
+}
+
+export async function hasCgroupV2(root: HostFilesystem): Promise<boolean> {
+  return await pathExists(await root.here('/sys/fs/cgroup/cgroup.controllers'));
 }
 
 const containerdSettings = v.pipe(
@@ -53,7 +57,7 @@ const containerdSettings = v.pipe(
   }),
 );
 
-function driverOfContainerd(configuration: string | undefined): Driver | undefined {
+export function driverOfContainerd(configuration: string | undefined): Driver | undefined {
   const { success, output } = v.safeParse(containerdSettings, configuration);
   if (!success) return undefined;
   const { options } = output.containerd.runtimes[output.containerd.defaultRuntimeName] ?? {};

@@ -72,11 +72,12 @@ const definitions = {
   ImageStatusRequest: { fields: { image: messageField('ImageSpec', 1) } },
   Image: { fields: { id: stringField(1) } },
   ImageStatusResponse: { fields: { image: messageField('Image', 1) } },
+  PullImageRequest: { fields: { image: messageField('ImageSpec', 1) } },
   ImageFsInfoRequest: { fields: {} },
   FilesystemIdentifier: { fields: { mountpoint: stringField(1) } },
   FilesystemUsage: { fields: { fsId: messageField('FilesystemIdentifier', 2) } },
   ImageFsInfoResponse: { fields: { imageFilesystems: repeatedField('FilesystemUsage', 1) } },
-  ImageService: defineService(['ImageStatus', 'ImageFsInfo']),
+  ImageService: defineService(['ImageStatus', 'ImageFsInfo'], ['PullImage']),
   RuntimeService: defineService(
     ['Version', 'ListContainers', 'ContainerStatus', 'ListPodSandbox', 'Status', 'RuntimeConfig'],
     ['StopContainer', 'RemoveContainer', 'StopPodSandbox'],

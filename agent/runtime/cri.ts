@@ -103,6 +103,11 @@ export class ContainerRuntime implements Disposable {
     return found?.id || undefined;
   }
 
+  /** Uses the runtime's own mirrors and credentials, as kubeadm does. */
+  async pullImage(image: string, timeoutMs: number): Promise<void> {
+    await this.#call(emptyReply, 'PullImage', { image: { image } }, timeoutMs);
+  }
+
   /** The host directory that holds the images; undefined if the runtime doesn't report it. */
   async imageFolder(): Promise<string | undefined> {
     const { imageFilesystems } = await this.#call(imageFsInfoReply, 'ImageFsInfo', {});
@@ -135,7 +140,7 @@ export class ContainerRuntime implements Disposable {
     let reply: unknown;
     try {
       const version = await (this.#spoken ??= this.#findVersion());
-      const service = criServiceName(method.startsWith('Image') ? 'ImageService' : 'RuntimeService', version);
+      const service = criServiceName(method.includes('Image') ? 'ImageService' : 'RuntimeService', version);
       reply = await this.#endpoint.call(service, method, request, timeoutMs);
     } catch (cause) {
       // Detect the version again next time: the runtime may have been upgraded.

@@ -7,6 +7,7 @@ import { preflightPath } from '../../core/operation/needs.ts';
 import { certificatesPath } from '../../core/protocol/certificates.ts';
 import { keyChangePath, deleteRangesPath } from '../../core/protocol/key-changes.ts';
 import { maintenancePath } from '../../core/protocol/maintenance.ts';
+import { newMachinePath } from '../../core/protocol/new-machine.ts';
 import { changesPath } from '../../core/snapshot/history/changes.ts';
 import type { Routes } from './server.ts';
 
@@ -25,6 +26,8 @@ const stateless: ReadonlySet<string> = new Set(
     maintenancePath.compact,
     maintenancePath.disarm,
     maintenancePath.writeTest,
+    newMachinePath.runtime,
+    newMachinePath.pull,
     changesPath,
     keyInspectionPath,
     keyChangePath,

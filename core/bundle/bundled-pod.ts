@@ -9,6 +9,7 @@ const pod = v.object({
   spec: v.object({
     containers: v.array(
       v.object({
+        image: v.nullish(v.string()),
         command: list(v.string()),
         args: list(v.string()),
         volumeMounts: list(
@@ -35,6 +36,7 @@ export interface BundledPod {
     /** Maps a path in the container to the host. Undefined if the path isn't mounted from the host. */
     readonly hostPath: (inside: string) => string | undefined;
   }[];
+  readonly images: readonly string[];
   /** Its hostPath volumes. */
   readonly mounts: readonly { readonly path: string; readonly type?: string | null | undefined }[];
 }
@@ -45,6 +47,7 @@ export function parseBundledPod(manifest = ''): BundledPod | undefined {
   if (!read.success) return undefined;
   const { containers, volumes } = read.output.spec;
   return {
+    images: containers.flatMap(({ image }) => image ?? []),
     mounts: volumes.flatMap(({ hostPath }) => hostPath ?? []),
     containers: containers.map(({ command, args, volumeMounts }) => ({
       named: [...command, ...args].flatMap((word) => {

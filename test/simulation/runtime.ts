@@ -10,7 +10,8 @@ import { world } from './stage.ts';
 const nameLabel = 'io.kubernetes.container.name';
 const podLabel = 'io.kubernetes.pod.name';
 
-type Runtime = { readonly [Name in keyof ContainerRuntime]: ContainerRuntime[Name] };
+/** Only a rebuild pulls images, and no story has one. */
+type Runtime = { readonly [Name in Exclude<keyof ContainerRuntime, 'pullImage'>]: ContainerRuntime[Name] };
 
 export class SimulatedRuntime implements Runtime {
   readonly socketPath = '';

@@ -4,7 +4,7 @@ import { wrongUsageFailure } from '../../../core/failure.ts';
 import { bundleSuffix, parseBackupFileName } from '../../../core/snapshot/store-names.ts';
 import { isUrl, storeNamePattern } from '../../../core/store/store-name.ts';
 import { splitEntry } from '../../../core/unpack/entry-name.ts';
-import { parseLatestSelector } from '../../stores/place.ts';
+import { parseLatestSelector, parseNodeLocation } from '../../stores/place.ts';
 
 /** A URL doesn't show whether it ends in a file. k3s, RKE2 and Gardener end their names with a Unix time. */
 const fileEnding = /\.(db|snap|snapshot|backup|bak|gz|zst|xz|bz2|age|zip|tar|tgz)$|-\d{10}$/;
@@ -14,6 +14,7 @@ const fileEnding = /\.(db|snap|snapshot|backup|bak|gz|zst|xz|bz2|age|zip|tar|tgz
  * which means its newest snapshot.
  */
 export function parseFromFlag(from: string): { readonly given: string; readonly store?: string } {
+  if (parseNodeLocation(from) !== undefined) return { given: from };
   const { file } = existsSync(from) ? { file: from } : splitEntry(from);
   const last = file.slice(file.lastIndexOf('/') + 1);
   const found = isUrl(from) ? undefined : statSync(file, { throwIfNoEntry: false });

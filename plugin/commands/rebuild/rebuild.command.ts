@@ -17,13 +17,15 @@ export const rebuild = defineCommand({
       'kubectl etcd rebuild --snapshot s3://etcd-backups/prod-eu1 --ssh root@test1 --identity key.txt --rehearse',
     'From an etcdctl snapshot and a copy of the PKI':
       'kubectl etcd rebuild --snapshot nightly.db --pki pki.tar.gz --ssh ubuntu@new1',
+    'From a snapshot on the machine itself':
+      'kubectl etcd rebuild --snapshot node://cp1/var/backups/nightly.db --ssh root@cp1',
     'The keys are lost too': 'kubectl etcd rebuild --snapshot nightly.db --ssh ubuntu@new1,ubuntu@worker1',
     'The API servers get a new address':
       'kubectl etcd rebuild --snapshot s3://etcd-backups/prod-eu1 --ssh root@new1,root@new2,root@new3 --endpoint new.example.com:6443',
   },
   exits: {
-    done: 'the cluster is up and has a new backup, or the rehearsal is up',
-    degraded: 'the cluster is up, but has no new backup yet, or a worker is cut off',
+    done: 'the cluster works and has a new backup, or the rehearsal is up',
+    degraded: 'the data is restored, but a node is not Ready, a check fails, or there is no new backup yet',
     ...operationExitCodes,
   },
   run: async ({ flags, context }) => (await import('./run-rebuild.ts')).runRebuild({ flags, context }),

@@ -4,21 +4,46 @@ import { Failure } from '../../../core/failure.ts';
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandContext } from '../../connect/context.ts';
-import type { SshLoginPool } from '../../connect/ssh/agent-behind.ts';
+import { getOrOpenSshLogin } from '../../connect/ssh/agent-behind.ts';
 import { deployAgents, checkDeployedAgents } from '../../deliver/bring-agents.ts';
 import { parseLifetime } from '../../deliver/enroll/life-flag.ts';
-import type { ProgramCache } from '../../deliver/program/program-cache.ts';
 import { Progress } from '../../report/progress.ts';
+import { combineRefusals } from '../../safety/refusals.ts';
 import { settingsIn, type AgentSettings } from './agent-settings.ts';
-import { withClusterKeys } from './derive-files.ts';
-import { filesForMachine } from './files-for.ts';
+import { requiredPods, withClusterKeys } from './derive-files.ts';
+import { filesForMachine, listBundledStaticPods } from './files-for.ts';
 import { inheritedHistoryFiles } from './inherited-history.ts';
 import { hasKubeadm, issuePkiFiles, issueKubeletClientCert } from './issue-files.ts';
 import { connectToNewMachines } from './reach-machines.ts';
+import { imagesOf, pullImage, retireTemporaryAgent } from './machine-runtime.ts';
+import { missingImagesOf } from './machine.ts';
 import type { RebuildInputs } from './rebuild.ts';
 import { rehearsalAccessDirectory, rehearsalMarker } from './rehearsal.ts';
 import { reissuePkiFiles } from './reissue-files.ts';
 import { setUpMachine } from './set-up.ts';
+
+/**
+ * Pulls the missing images before anything is written, since a rebuild without them would stop half-way.
+ * @throws {Failure} `machine-not-ready`, if the control plane needs an image that the kubelet couldn't pull either.
+ */
+export async function pullMissingImages({ machines, backup }: RebuildInputs, context: CommandContext): Promise<void> {
+  using progress = new Progress(context.terminal, 'checking the images');
+  const optional = imagesOf(listBundledStaticPods(backup.files).filter(({ name }) => !requiredPods.includes(name)));
+  const hasProvider = [...backup.files.values()].some((bytes) => bytes.includes('--image-credential-provider-config'));
+  const refusals: Failure[] = [];
+  const pulls = machines.map(async (machine) => {
+    for (const image of missingImagesOf(machine)) {
+      progress.state(`${machine.name}: pulling ${image}`);
+      const failure = await pullImage(machine, image, context);
+      if (failure === undefined) continue;
+      if (optional.includes(image) || hasProvider || machine.hasRegistryLogin)
+        context.terminal.note(`warning: ${failure.message}; the kubelet will try again`);
+      else refusals.push(failure);
+    }
+  });
+  await Promise.all(pulls);
+  if (refusals.length > 0) throw combineRefusals('the machines are not ready', refusals);
+}
 
 /**
  * Turns bare machines into control-plane nodes with agents. etcd and the API servers stay stopped until the data is
@@ -28,18 +53,10 @@ import { setUpMachine } from './set-up.ts';
 export async function provisionMachines(
   { name, backup, machines, keys, settings, rehearsal, stillAnswering = [], ...rest }: RebuildInputs,
   {
-    logins,
-    stock,
     isUnderWay,
     port,
     context,
-  }: {
-    readonly logins: SshLoginPool;
-    readonly stock: ProgramCache;
-    readonly isUnderWay: boolean;
-    readonly port: string | undefined;
-    readonly context: CommandContext;
-  },
+  }: { readonly isUnderWay: boolean; readonly port: string | undefined; readonly context: CommandContext },
 ): Promise<ClusterConnection> {
   using progress = new Progress(context.terminal, 'setting up the machines');
   const { snapshot, cluster } = backup;
@@ -55,16 +72,22 @@ export async function provisionMachines(
     const issued = old.units.length === 0 ? issue() : reissuePkiFiles(made.files, machine, target);
     const marked = rehearsal === undefined ? made.files : [rehearsalMarker, ...made.files];
     const all = [...marked, ...inheritedHistoryFiles(made.files, snapshot.manifest)];
-    await setUpMachine(await logins.to(destination), { ...made, files: all, issued, withKubeadm, old });
+    await setUpMachine(await getOrOpenSshLogin(destination, context), {
+      ...made,
+      files: all,
+      issued,
+      withKubeadm,
+      old,
+    });
     progress.state(
       `${machine.name}: certificates, kubeconfigs and ${old.units.length === 0 ? 'manifests' : 'units'} are in place`,
     );
   };
+  await Promise.all(machines.map((machine) => retireTemporaryAgent(machine, context)));
   const install = { name, ...(port === undefined ? {} : { port }), timeout: '120', life: '365d' };
   const brought = await deployAgents({
     destinations: machines.map(({ destination }) => destination),
-    logIn: logins.to,
-    stock,
+    logIn: (destination) => getOrOpenSshLogin(destination, context),
     flags: install,
     // With any other settings, the restored DaemonSet would restart the agents during the first backup.
     variables: cluster.agentVariables,

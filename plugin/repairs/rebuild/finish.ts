@@ -9,7 +9,7 @@ import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts'
 import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandContext } from '../../connect/context.ts';
-import type { SshLoginPool } from '../../connect/ssh/agent-behind.ts';
+import { getOrOpenSshLogin } from '../../connect/ssh/agent-behind.ts';
 import { guessSshAsRoot } from '../../connect/ssh/guess-destinations.ts';
 import { Progress } from '../../report/progress.ts';
 import { reconnectWorkers } from '../../workers/reconnect.ts';
@@ -17,7 +17,6 @@ import type { RebuildInputs } from './rebuild.ts';
 
 interface Parts {
   readonly connection: ClusterConnection;
-  readonly logins: SshLoginPool;
   readonly context: CommandContext;
 }
 
@@ -27,7 +26,6 @@ interface Parts {
  */
 export async function finishRebuild(rebuild: RebuildInputs, parts: Parts): Promise<ExitCode> {
   const { terminal } = parts.context;
-  if (rebuild.rehearsal !== undefined) return finishRehearsal(rebuild, parts.context);
   const areConnected = await finishWorkers(rebuild, parts);
   const bare = rebuild.workers.filter(({ joined }) => joined === undefined).map(({ name }) => name);
   if (bare.length > 0)
@@ -40,7 +38,7 @@ export async function finishRebuild(rebuild: RebuildInputs, parts: Parts): Promi
   return isSaved && areConnected && bare.length === 0 ? exitCode.done : exitCode.degraded;
 }
 
-function finishRehearsal({ name, machines }: RebuildInputs, { terminal }: CommandContext): ExitCode {
+export function finishRehearsal({ name, machines }: RebuildInputs, { terminal }: CommandContext): ExitCode {
   terminal.note(
     inLines([
       `The rehearsal has succeeded: ${name} is up, without workers or backups.`,
@@ -52,13 +50,16 @@ function finishRehearsal({ name, machines }: RebuildInputs, { terminal }: Comman
 }
 
 /** @returns false if a worker still lacks its new credentials, or one in --ssh its new address. */
-export async function finishWorkers(rebuild: RebuildInputs, { connection, logins, context }: Parts): Promise<boolean> {
+export async function finishWorkers(rebuild: RebuildInputs, { connection, context }: Parts): Promise<boolean> {
   const { backup, machines, keys, old, endpoint } = rebuild;
   // The workers belong to the original.
   if (rebuild.rehearsal !== undefined) return true;
   const named = rebuild.workers.filter(({ joined }) => joined !== undefined);
   const workers = await Promise.all(
-    named.map(async ({ destination }) => ({ ...(await logins.to(destination)), machine: destination })),
+    named.map(async ({ destination }) => ({
+      ...(await getOrOpenSshLogin(destination, context)),
+      machine: destination,
+    })),
   );
   const nodes = machines.map(({ destination }) => destination);
   // An interrupted run may have generated a CA, even if this run has found the old one.

@@ -7,7 +7,7 @@ each() { while read -r line; do say "$1" "$line"; done; }
 
 say name "$(hostname | tr '[:upper:]' '[:lower:]')"
 say time "$(date +%s)"
-ip -o address show scope global 2> /dev/null | awk '{ print $4, $2 }' | each address
+ip -o address show scope global 2> /dev/null | awk '!/ (temporary|dadfailed) / { print $4, $2 }' | each address
 { ip route show default; ip -6 route show default; } 2> /dev/null | sed -n 's/.* dev \([^ ]*\).*/\1/p' | each gateway
 # sudo hides SSH_CONNECTION, but a parent process still has it.
 pid=$$
@@ -21,8 +21,13 @@ say kubeadm "$(kubeadm version -o short 2> /dev/null)"
 for socket in /run/containerd/containerd.sock /run/crio/crio.sock /run/cri-dockerd.sock; do
   [ ! -S "$socket" ] || say runtime "$socket"
 done
-images=$(ctr -n k8s.io images ls -q 2> /dev/null) || images=$(crictl images 2> /dev/null | awk 'NR > 1 { print $1 ":" $2 }')
-printf '%s\n' "$images" | grep -v '^sha256:' | each image
+[ ! -S /run/docker.sock ] || say docker yes
+for file in /var/lib/kubelet/config.json /root/.docker/config.json /.docker/config.json; do
+  [ ! -s $file ] || say registrylogin yes
+done
+say forwarding4 "$(cat /proc/sys/net/ipv4/ip_forward 2> /dev/null)"
+say forwarding6 "$(cat /proc/sys/net/ipv6/conf/all/forwarding 2> /dev/null)"
+say bridgefilter "$(cat /proc/sys/net/bridge/bridge-nf-call-iptables 2> /dev/null)"
 # Listening sockets, by their port in hexadecimal.
 cat /proc/net/tcp /proc/net/tcp6 2> /dev/null | awk '$4 == "0A" { sub(".*:", "", $2); print $2 }' | sort -u | each port
 awk 'NR > 1 { print $1 }' /proc/swaps | each swap

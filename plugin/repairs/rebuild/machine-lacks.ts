@@ -3,19 +3,24 @@ import { isIP } from 'node:net';
 import { joinAdvice, type Message } from '../../../core/advice.ts';
 import { usesKms, type BundleFiles } from '../../../core/bundle/lacks.ts';
 import { isNewerMinor } from '../../../core/etcd-versions.ts';
-import { refusalFailure, type Failure } from '../../../core/failure.ts';
+import { advise, Failure, formatFailureSummary, refusalFailure } from '../../../core/failure.ts';
 import { whyNoSpace } from '../../../core/files/room.ts';
+import { findFlags } from '../../../core/files/settings.ts';
 import { dataOverheadBytes } from '../../../core/operation/needs-of.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import { diskAdvice } from '../../../core/system-advice.ts';
 import { hostOf } from '../../../core/url.ts';
 import { unmountedDiskWarning } from '../../safety/new-data-guards.ts';
 import { requiredPods, type NeededFile } from './derive-files.ts';
+import { listBundledStaticPods } from './files-for.ts';
 import { hasKubeadm, findMissingPkiInput } from './issue-files.ts';
-import type { Machine } from './machine.ts';
+import { MachineSettings } from './machine-settings.ts';
+import { missingImagesOf, type Machine } from './machine.ts';
 import { bracketIfIpv6, type BackedUpNode } from './old-node.ts';
+import { hadNoPodNetwork } from './pod-network.ts';
 import type { ClusterInSnapshot } from './recorded-cluster.ts';
 import { findCertMissingCaKey } from './reissue-files.ts';
+import type { RebuildTarget } from './target.ts';
 
 export interface MachineRequirements {
   readonly cluster: ClusterInSnapshot;
@@ -65,9 +70,34 @@ export function machineBlockers(machines: readonly Machine[], wanted: MachineReq
     ),
     ...machines.flatMap((machine) => lacksOf(machine, wanted).map((lack) => lackOf(machine.destination, lack))),
     ...endpointLacks(machines, wanted),
+    ...machines.flatMap((machine) => addressLacks(machine, { ...wanted, machines })),
     ...fileLacks(machines, wanted),
     ...workerLacks(machines, wanted),
   ];
+}
+
+/** A component exits if it can't bind one of its addresses. */
+function addressLacks(machine: Machine, target: RebuildTarget): Failure[] {
+  const pods = listBundledStaticPods(target.files).filter(({ name }) => requiredPods.includes(name));
+  return pods.flatMap(({ path, name, text }) =>
+    [...findFlags(new MachineSettings(machine, target).adapt(path, text, name))]
+      .filter(([flag]) => /^listen-.*urls$|^bind-address$/.test(flag))
+      .flatMap(([flag, value]) =>
+        value
+          .split(',')
+          .map((each) => ({ flag, host: each.includes('://') && URL.canParse(each) ? hostOf(each) : each })),
+      )
+      .filter(
+        ({ host }) =>
+          isIP(host) !== 0 && !/^127\.|^(?:::1?|0\.0\.0\.0)$/.test(host) && !machine.addresses.includes(host),
+      )
+      .map(({ flag, host }) =>
+        lackOf(machine.destination, {
+          what: `${name} would listen on ${host} (--${flag}), which this machine does not have`,
+          next: advise`give it that address, or supply a corrected manifest: ${quotedCommand`--supply ${`${path}=FILE`}`}`,
+        }),
+      ),
+  );
 }
 
 function fileLacks(machines: readonly Machine[], { missing = [] }: MachineRequirements): Failure[] {
@@ -77,7 +107,9 @@ function fileLacks(machines: readonly Machine[], { missing = [] }: MachineRequir
 }
 
 export function describeNeededFile({ path, pod }: NeededFile): Lack {
-  const skip = requiredPods.includes(pod) ? '' : quotedCommand`; or rebuild without that pod: --skip-pods ${pod}`;
+  const skip = [...requiredPods, 'kubelet'].includes(pod)
+    ? ''
+    : quotedCommand`; or rebuild without that pod: --skip-pods ${pod}`;
   return {
     what: `${pod} needs ${path}, which no snapshot holds`,
     next: `put it on the new machines, or supply it: ${quotedCommand`--supply ${`${path}=FILE`}`}${skip}`,
@@ -112,13 +144,9 @@ function lackOf(node: string, { what, why, next }: Lack): Failure {
 
 function lacksOf(machine: Machine, wanted: MachineRequirements): Lack[] {
   const { old, sizeBytes } = wanted;
-  const { runtimes, ports, swap, left, begun, aheadMs } = machine;
+  const { ports, swap, left, begun, aheadMs } = machine;
   const lacks = old.units.length === 0 ? kubeadmLacks(machine, wanted) : unitLacks(machine, wanted);
-  if (runtimes.length === 0 && old.images.length > 0)
-    lacks.push({
-      what: 'no container runtime is running on this machine',
-      next: 'install and start containerd or CRI-O',
-    });
+  if (old.images.length > 0) lacks.push(...runtimeLacks(machine, wanted));
   if (begun === undefined && left.length > 0)
     lacks.push({
       what: 'this machine already has files of a control plane',
@@ -132,12 +160,13 @@ function lacksOf(machine: Machine, wanted: MachineRequirements): Lack[] {
       what: `something listens on port ${taken.join(', ')}`,
       next: quotedCommand`find the process: ss -ltnp; then stop it`,
     });
-  if (swap.length > 0 && old.kubeletConf !== undefined && !allowsSwap(wanted))
+  const allowsSwap = kubeletSetting(wanted, { flag: 'fail-swap-on', field: 'failSwapOn' }) === 'false';
+  if (swap.length > 0 && old.kubeletConf !== undefined && !allowsSwap)
     lacks.push({
       what: `swap is on (${swap.join(', ')})`,
       next: 'remove swap from /etc/fstab, and turn it off: swapoff -a',
     });
-  lacks.push(...diskLacks(machine, sizeBytes));
+  lacks.push(...kernelLacks(machine, wanted), ...diskLacks(machine, sizeBytes));
   if (Math.abs(aheadMs) > mostAheadMs)
     lacks.push({
       what: `its clock is ${Math.round(Math.abs(aheadMs) / 1000)} s ${aheadMs > 0 ? 'ahead' : 'behind'}`,
@@ -146,11 +175,76 @@ function lacksOf(machine: Machine, wanted: MachineRequirements): Lack[] {
   return lacks;
 }
 
+function runtimeLacks({ runtimes, runtime, kubelet = '' }: Machine, wanted: MachineRequirements): Lack[] {
+  if (runtimes.length === 0)
+    return [{ what: 'no container runtime is running on this machine', next: 'install and start containerd or CRI-O' }];
+  if (runtime instanceof Failure && runtime.reason === 'runtime-unavailable')
+    return [
+      {
+        what: `the container runtime on ${runtimes[0] ?? ''} does not serve CRI, so the kubelet cannot use it`,
+        why: runtime.why ?? runtime.what,
+        next:
+          runtimes[0]?.includes('containerd') === true
+            ? advise`remove "cri" from disabled_plugins in /etc/containerd/config.toml, if it is there; then: $ systemctl restart containerd`
+            : 'start the runtime, and check its log',
+      },
+    ];
+  if (runtime === undefined || runtime instanceof Failure) return [];
+  const { name, cgroupDriver, announcesDriver, hasCgroupV2 } = runtime;
+  const expected = kubeletSetting(wanted, { flag: 'cgroup-driver', field: 'cgroupDriver' });
+  if (expected === undefined || cgroupDriver === undefined || expected === cgroupDriver) return [];
+  // Since 1.31, the kubelet follows a runtime that announces its driver. On cgroup v1, a runtime on cgroupfs does no harm.
+  if ((announcesDriver && isNewerMinor(kubelet.slice(1), '1.30.0')) || (!hasCgroupV2 && cgroupDriver === 'cgroupfs'))
+    return [];
+  return [
+    {
+      what: `${name} uses the cgroup driver ${cgroupDriver}, but the cluster's kubelets use ${expected}`,
+      why: "the control plane's pods would not stay up",
+      next:
+        name === 'containerd'
+          ? advise`in /etc/containerd/config.toml, set SystemdCgroup = ${String(expected === 'systemd')} in the table that ends in runtimes.runc.options ("containerd config default" prints a whole file); then: $ systemctl restart containerd`
+          : `set ${name}'s cgroup manager to ${expected}, and restart it`,
+    },
+  ];
+}
+
+/** The control plane would start without these settings, but the pod network would not work. */
+function kernelLacks(
+  { forwardingOff, hasBridgeFilter }: Machine,
+  { cluster: { network }, old }: MachineRequirements,
+): Lack[] {
+  if (old.kubeletConf === undefined || network === undefined || hadNoPodNetwork(network)) return [];
+  const turnOn = (name: string) => `sysctl -w ${name}=1 >> /etc/sysctl.d/kubernetes.conf`;
+  const lacks: Lack[] = [];
+  if (forwardingOff !== undefined)
+    lacks.push({
+      what: `IP forwarding is off (${forwardingOff})`,
+      next: advise`turn it on: $ ${turnOn(forwardingOff)}`,
+    });
+  if (!hasBridgeFilter && network.needsBridgeFilter !== undefined)
+    lacks.push({
+      what: `${network.needsBridgeFilter} needs the kernel module br_netfilter, which is not active`,
+      next: advise`load it: $ modprobe br_netfilter && echo br_netfilter >> /etc/modules-load.d/kubernetes.conf; then: $ ${turnOn('net.bridge.bridge-nf-call-iptables')}`,
+    });
+  return lacks;
+}
+
 /** A kubelet that was set up by hand has its settings in its unit and its own file, not in kubeadm's ConfigMap. */
-function allowsSwap({ cluster, old, files }: MachineRequirements): boolean {
+function kubeletSetting(
+  { cluster, old, files }: MachineRequirements,
+  { flag, field }: { readonly flag: string; readonly field: string },
+): string | undefined {
   const flags = old.units.find(({ component }) => component === 'kubelet')?.flags;
-  const configuration = files.get(flags?.['config'] ?? '')?.toString('utf8') ?? cluster.kubelet ?? '';
-  return flags?.['fail-swap-on'] === 'false' || /^failSwapOn: false\s*$/m.test(configuration);
+  const configuration =
+    files.get(flags?.['config'] ?? '/var/lib/kubelet/config.yaml')?.toString('utf8') ?? cluster.kubelet ?? '';
+  const variables = ['/etc/default/kubelet', '/etc/sysconfig/kubelet', '/var/lib/kubelet/kubeadm-flags.env'].map(
+    (path) => files.get(path)?.toString('utf8'),
+  );
+  return (
+    flags?.[flag] ??
+    new RegExp(`^[^#\\n]*--${flag}=(\\w+)`, 'm').exec(variables.join('\n'))?.[1] ??
+    new RegExp(`^${field}: ["']?(\\w+)`, 'm').exec(configuration)?.[1]
+  );
 }
 
 function kubeadmLacks(machine: Machine, { cluster, old, files }: MachineRequirements): Lack[] {
@@ -243,15 +337,18 @@ function endpointLacks(machines: readonly Machine[], { cluster, old, endpoint }:
 }
 
 /** Warnings that may be harmless, but that the user should see before confirming. */
-export function machineWarnings(machines: readonly Machine[], { old, files, endpoint }: MachineRequirements): string[] {
+export function machineWarnings(machines: readonly Machine[], { files, endpoint }: MachineRequirements): string[] {
   const own = new Set(machines.flatMap(({ addresses }) => addresses));
   const beyond = [...new Set(machines.flatMap((machine) => machine.endpoint))].filter((address) => !own.has(address));
   return [
     ...machines.flatMap(({ destination, missingMount }) =>
       missingMount === undefined ? [] : unmountedDiskWarning(destination, missingMount),
     ),
-    ...machines.flatMap(({ destination, images }) => {
-      const missing = images === undefined ? [] : old.images.filter((image) => !images.has(image));
+    ...machines.flatMap((machine) => {
+      const { destination, runtime } = machine;
+      if (runtime instanceof Failure)
+        return `the container runtime on ${destination} was not checked: ${formatFailureSummary(runtime)}`;
+      const missing = missingImagesOf(machine);
       return missing.length === 0 ? [] : [`${destination} has to pull ${missing.join(', ')}`];
     }),
     ...(usesKms(files) ? ['the API servers need a KMS plugin: start it first, unless it runs as a static pod'] : []),

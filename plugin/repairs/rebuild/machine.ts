@@ -1,7 +1,9 @@
 /** A machine in --ssh, as reported by inspect.sh. */
 import { BlockList, isIP } from 'node:net';
 import * as v from 'valibot';
+import { Failure } from '../../../core/failure.ts';
 import { findUnmountedFstabEntry, parseMountPoints } from '../../../core/files/mount-table.ts';
+import type { RuntimeReport } from '../../../core/protocol/new-machine.ts';
 import script from './inspect.sh';
 import type { BackedUpNode } from './old-node.ts';
 import type { ClusterInSnapshot } from './recorded-cluster.ts';
@@ -32,10 +34,15 @@ export interface Machine {
   readonly kubeadm: string | undefined;
   /** The sockets of its container runtimes. The kubelet is to use the first. */
   readonly runtimes: readonly string[];
-  /** The cgroup driver of that runtime, if known. */
-  readonly cgroupDriver?: 'systemd' | 'cgroupfs' | undefined;
-  /** Undefined if the images couldn't be listed. */
-  readonly images: ReadonlySet<string> | undefined;
+  /** What that runtime says, or why it couldn't be asked. Undefined if it wasn't asked. */
+  readonly runtime?: RuntimeReport | Failure | undefined;
+  readonly hasDocker: boolean;
+  /** Whether its kubelet has registry credentials, which the runtime alone doesn't use. */
+  readonly hasRegistryLogin: boolean;
+  /** The sysctl that keeps it from forwarding packets, if any. */
+  readonly forwardingOff: string | undefined;
+  /** Whether iptables sees bridged packets. */
+  readonly hasBridgeFilter: boolean;
   /** Ports in use. */
   readonly ports: ReadonlySet<number>;
   readonly swap: readonly string[];
@@ -122,7 +129,7 @@ export function parseMachineInspection(
     facts.set(fact, [...(facts.get(fact) ?? []), value]);
   }
   const all = (fact: string) => facts.get(fact) ?? [];
-  const [images, name = ''] = [all('image'), ...all('name')];
+  const [name = ''] = all('name');
   const rebuilds = rebuildsIn(all('operations')[0]);
   const old = new Set(nodes.flatMap((node) => node.addresses));
   const networks = all('address').map(parseInterfaceAddress);
@@ -138,6 +145,7 @@ export function parseMachineInspection(
   ];
   const [chosen] = preferences.reduce((left, fits) => (left.some(fits) ? left.filter(fits) : left), networks);
   const address = chosen?.address ?? host;
+  const forwarding = isIP(address) === 6 ? 'net.ipv6.conf.all.forwarding' : 'net.ipv4.ip_forward';
   return {
     destination,
     name,
@@ -149,7 +157,10 @@ export function parseMachineInspection(
     kubelet: all('kubelet')[0],
     kubeadm: all('kubeadm')[0],
     runtimes: all('runtime'),
-    images: images.length === 0 ? undefined : new Set(images),
+    hasDocker: facts.has('docker'),
+    hasRegistryLogin: facts.has('registrylogin'),
+    forwardingOff: all(`forwarding${isIP(address)}`)[0] === '0' ? forwarding : undefined,
+    hasBridgeFilter: all('bridgefilter')[0] === '1',
     ports: new Set(all('port').map((port) => Number.parseInt(port, 16))),
     swap: all('swap'),
     freeBytes: Number(all('free')[0] ?? 0) * 1024,
@@ -190,6 +201,10 @@ export function isInSubnet(other: string, { address, prefixLength }: InterfaceAd
   const subnet = new BlockList();
   subnet.addSubnet(address, prefixLength, family);
   return subnet.check(other, family);
+}
+
+export function missingImagesOf({ runtime }: Machine): readonly string[] {
+  return runtime instanceof Failure ? [] : (runtime?.missingImages ?? []);
 }
 
 /** A machine that was a worker stays one, also if it joined after the snapshot, or has been reinstalled. */

@@ -14,6 +14,7 @@ import { nodeRecord, type NodeRecord } from '../../../core/kubernetes/node.ts';
 import { decodeObject } from '../../../core/kubernetes/object.ts';
 import { clusterName as validName } from '../../../core/protocol/names.ts';
 import { staticPodsOf, type StaticPod } from './mirror-pods.ts';
+import { podNetworkPrefixes, readPodNetwork, type PodNetwork } from './pod-network.ts';
 
 export interface ClusterInSnapshot {
   /** kubeadm's ClusterConfiguration. Undefined if kubeadm didn't create the cluster, or the ConfigMap can't be decrypted. */
@@ -35,6 +36,7 @@ export interface ClusterInSnapshot {
   readonly agentVariables?: Readonly<Record<string, string>>;
   /** The static pods of the control-plane nodes. */
   readonly staticPods?: readonly StaticPod[];
+  readonly network?: PodNetwork;
   /** The CAs that pods trust, as PEM. */
   readonly authority?: string | undefined;
   /** The users and groups in kubeadm's ClusterRoleBindings. */
@@ -74,6 +76,18 @@ export async function readClusterFromSnapshot(
 ): Promise<ClusterInSnapshot> {
   await using source = await openFile(file);
   const database = await openDatabase(source);
+  const objectOf = async (record: (typeof ofNetwork)[number]) => {
+    const value = await readValue(database, record);
+    const stored = decodeObject(
+      atRest.map((keys) => keys.decrypt(Buffer.from(record.key), value)).find(Boolean) ?? value,
+    );
+    return 'object' in stored ? stored.object : undefined;
+  };
+  // Each listing reads the whole database, so list once, and decode only what is asked for.
+  const ofNetwork = await Array.fromAsync(readKeys({ database, prefixes: podNetworkPrefixes, signal }));
+  const network = await readPodNetwork(async function* (wanted) {
+    for (const record of ofNetwork) if (record.key.startsWith(wanted)) yield await objectOf(record);
+  });
   const nodes: NodeRecord[] = [];
   const controlPlane: string[] = [];
   const pods: unknown[] = [];
@@ -86,10 +100,8 @@ export async function readClusterFromSnapshot(
   for await (const record of readKeys({ database, prefixes: Object.values(prefix), signal })) {
     const { key } = record;
     if (key.startsWith(prefix.pods) && !controlPlane.some((name) => key.endsWith(`-${name}`))) continue;
-    const value = await readValue(database, record);
-    const stored = decodeObject(atRest.map((keys) => keys.decrypt(Buffer.from(key), value)).find(Boolean) ?? value);
-    if (!('object' in stored)) continue;
-    const { object } = stored;
+    const object = await objectOf(record);
+    if (object === undefined) continue;
     const entry = (name: string) => getStringAtPath(object, 'data', name);
     if (key === prefix.kubeadm) kubeadm = entry('ClusterConfiguration');
     // This one also keeps replaced CAs, so kube-root-ca.crt, which comes later, is the better source.
@@ -113,6 +125,7 @@ export async function readClusterFromSnapshot(
     kubelet: kubelets.get(kubeletKey ?? ''),
     kubeletConfigMap: kubeletKey?.slice(configMaps.length),
     nodes,
+    network,
     installedName: daemonSets.map(installedNameOf).find(Boolean),
     agentVariables: Object.fromEntries(daemonSets.flatMap((each) => Object.entries(extractAgentEnvVars(each)))),
     staticPods: staticPodsOf(pods, configured.kubeadm?.imageRepository),

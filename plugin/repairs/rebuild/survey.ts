@@ -1,20 +1,52 @@
 /** Inspects the machines in --ssh, and tells the workers from the future control plane. Changes nothing. */
+import { parseBundledPod } from '../../../core/bundle/bundled-pod.ts';
 import { caIdentitiesInPemBundle } from '../../../core/certificates/cluster-authorities.ts';
+import { findSettings } from '../../../core/files/settings.ts';
 import { stagedManifestsFolder } from '../../../core/operation/paths.ts';
 import { hostOf } from '../../../core/url.ts';
 import { inspectWorker, oldServerAnswersScript } from '../../cluster/inspect-workers.ts';
-import type { SshLoginPool } from '../../connect/ssh/agent-behind.ts';
+import type { CommandContext } from '../../connect/context.ts';
+import { getOrOpenSshLogin } from '../../connect/ssh/agent-behind.ts';
 import { completeClusterKeys, findClusterKeys, sharedKeyFiles, type ClusterKeys } from './cluster-keys.ts';
+import { requiredPods, type NeededFile } from './derive-files.ts';
+import { listBundledStaticPods } from './files-for.ts';
+import { kubeletConfiguration, kubeletFlags } from './kubeadm-configuration.ts';
+import { MachineSettings } from './machine-settings.ts';
 import { machineInspectionCommand, parseMachineInspection, roleOfMachine, type Machine } from './machine.ts';
 import type { BackedUpNode } from './old-node.ts';
 import type { RebuildBackup } from './read-backup.ts';
 import type { RebuildInputs } from './rebuild.ts';
+import { filesReadByPod, issuedPaths } from './unwritten-files.ts';
 
 interface Options {
-  readonly logins: SshLoginPool;
+  readonly context: CommandContext;
+  readonly missing: readonly NeededFile[];
   readonly backup: RebuildBackup;
   readonly old: BackedUpNode;
   readonly endpoint: string;
+}
+
+const kubeletPathSetting =
+  /^(?:resolvconf|clientcafile|tls(?:cert|privatekey)file|cloudconfig|imagecredentialprovider(?:config|bindir))$/;
+
+/** The paths that the new files name, but the rebuild doesn't write. The machines must have them. */
+export function filesNeededOnMachines({ files, cluster, derived }: RebuildBackup, old: BackedUpNode): NeededFile[] {
+  const written = [...files.keys(), ...issuedPaths(old), ...sharedKeyFiles.map((name) => `${old.pki}/${name}`)];
+  const named = listBundledStaticPods(files).flatMap(({ name: pod, text }) => {
+    // The kubelet starts no pod whose mount of such a type is missing. A socket may come from another pod.
+    const mounts = (parseBundledPod(text)?.mounts ?? []).filter(({ type }) => /^File$|Device$/.test(type ?? ''));
+    const read = derived === undefined && requiredPods.includes(pod) ? filesReadByPod(text, files) : [];
+    return [...mounts.map(({ path }) => path), ...read].map((path) => ({ path, pod }));
+  });
+  // All machines get the same paths, except for the resolver's usual files, of which each gets one that it has.
+  const machine = { name: old.name, address: old.address, resolvConf: '/etc/resolv.conf' };
+  const settings = new MachineSettings(machine, { files, cluster, old, machines: [machine], endpoint: old.endpoint });
+  const flags = [...kubeletFlags(settings)].map((flag) => `--${flag.join('=')}`);
+  for (const { key, value } of findSettings([kubeletConfiguration(settings), ...flags].join('\n')))
+    if (old.units.length === 0 && kubeletPathSetting.test(key) && value.startsWith('/'))
+      named.push({ path: value, pod: 'kubelet' });
+  const unwritten = named.filter(({ path }) => !written.some((each) => each === path || each.startsWith(`${path}/`)));
+  return [...new Map([...unwritten, ...(derived?.missing ?? [])].map((each) => [each.path, each])).values()];
 }
 
 export async function surveyMachines(
@@ -29,12 +61,12 @@ export async function surveyMachines(
   return { machines, workers, keys: completeClusterKeys(backup.derived.keys ?? (await keysOn(machines, options))) };
 }
 
-async function inspect(destination: string, { logins, backup, old, endpoint }: Options): Promise<Machine> {
-  const login = await logins.to(destination);
+async function inspect(destination: string, { context, backup, old, endpoint, missing }: Options): Promise<Machine> {
+  const login = await getOrOpenSshLogin(destination, context);
   const { host, root } = login;
   const { nodes, authority = '' } = backup.cluster;
   const nowMs = Date.now();
-  const wanted = (backup.derived?.missing ?? []).map(({ path }) => path);
+  const wanted = missing.map(({ path }) => path);
   const { stdout } = await root.run(machineInspectionCommand(hostOf(`https://${endpoint}`), old, wanted));
   const machine = parseMachineInspection(stdout, { destination, host, nodes, oldAddress: old.address, nowMs });
   if (machine.hasKubeletConf !== true || machine.begun !== undefined || machine.operation !== undefined) return machine;
@@ -48,7 +80,7 @@ async function inspect(destination: string, { logins, backup, old, endpoint }: O
 /** The old keys, if the owner has already copied them to a machine, or they have survived there. */
 async function keysOn(
   machines: readonly Machine[],
-  { logins, backup, old }: Options,
+  { context, backup, old }: Options,
 ): Promise<Omit<ClusterKeys, 'generated'> | undefined> {
   const script =
     'cd "$1" || exit; shift; for name; do [ ! -f "$name" ] || echo "$name $(base64 <"$name" | tr -d "\\n")"; done';
@@ -57,7 +89,7 @@ async function keysOn(
     machines.map(({ destination }) => ({ destination, folder })),
   );
   for (const { destination, folder } of places) {
-    const { root } = await logins.to(destination);
+    const { root } = await getOrOpenSshLogin(destination, context);
     const { stdout } = await root.run(['/bin/sh', '-c', script, 'kubectl-etcd', folder, ...sharedKeyFiles]);
     const lines = [...stdout.matchAll(/^(\S+) (\S+)$/gm)];
     const files = new Map(lines.map(([, name, data = '']) => [`${old.pki}/${name}`, Buffer.from(data, 'base64')]));

@@ -1,15 +1,13 @@
 /** Rules for the dry-run writes. A webhook may enforce security, so only a person decides to get past one. */
 import type { Advice } from '../../../../core/advice.ts';
-import { parseWebhookFailure, type TestWrite, type Webhook } from '../../../../core/protocol/kubernetes-health.ts';
+import { parseWebhookFailure, type TestWrite } from '../../../../core/protocol/kubernetes-health.ts';
+import { webhookBypass, webhookPatchCommands } from '../../../../core/protocol/webhooks.ts';
 import { quotedCommand } from '../../../../core/shell.ts';
 import { type InspectedNode, type Cluster } from '../../../cluster/cluster.ts';
 import type { Finding, Rule } from '../../finding.ts';
 import { healthReports } from './reports.ts';
 
 type Write = TestWrite & { readonly node: string };
-
-/** With its old timeout, a webhook that hangs would still make the controllers lose their leases. */
-const bypass = { failurePolicy: 'Ignore', timeoutSeconds: 1 };
 
 export const kubernetesWritesRule: Rule = (inspection) => {
   const troubled = healthReports(inspection).flatMap(({ node, writes }) =>
@@ -25,7 +23,7 @@ export const webhookBlocksExecRule: Rule = (inspection) => {
   if (failure === undefined || healthReports(inspection).length > 0) return [];
   const { name, cause } = failure;
   const template = `go-template={{range $c := .items}}{{range .webhooks}}{{if eq .name "${name}"}}{{$c.kind}}/{{$c.metadata.name}} {{end}}{{end}}{{end}}`;
-  const patch = JSON.stringify({ webhooks: [{ name, ...bypass }] });
+  const patch = JSON.stringify({ webhooks: [{ name, ...webhookBypass }] });
   return {
     severity: 'critical',
     rule: 'webhook-down',
@@ -95,25 +93,19 @@ function ofWebhooks(writes: readonly Write[]): Finding {
     evidence: [...evidenceOf(writes), ...(others.length === 0 ? [] : [`${related} ${others.join(', ')}`])],
     commands: [
       `repair the webhook's server: ${backends.join(' or ')}`,
-      ...patches(webhooks, () => bypass).map((run): Advice => ({
+      ...webhookPatchCommands(webhooks, webhookBypass).map((run): Advice => ({
         when: 'if that has to wait',
         note: 'let writes pass without its checks',
         run,
       })),
-      ...patches(webhooks, ({ failurePolicy, timeoutSeconds }) => ({ failurePolicy, timeoutSeconds })).map(
-        (run): Advice => ({ when: 'once it works again', note: 'put its settings back', run }),
-      ),
+      { when: 'if its controller undoes that, as Kyverno does', note: 'scale the controller to zero, and patch again' },
+      ...webhookPatchCommands(webhooks).map((run): Advice => ({
+        when: 'once it works again',
+        note: 'put its settings back',
+        run,
+      })),
     ],
   };
-}
-
-/** One command for each configuration. The API server never sends these objects to a webhook. */
-function patches(webhooks: readonly Webhook[], settings: (webhook: Webhook) => object): string[] {
-  const byObject = Map.groupBy(webhooks, ({ type, configuration }) => `${type}webhookconfiguration/${configuration}`);
-  return [...byObject].map(([object, own]) => {
-    const patch = JSON.stringify({ webhooks: own.map((each) => ({ name: each.name, ...settings(each) })) });
-    return quotedCommand`kubectl patch ${object} -p ${patch}`;
-  });
 }
 
 function evidenceOf(writes: readonly Write[]): string[] {

@@ -1,4 +1,6 @@
 import { expect, test } from '@jest/globals';
+import { Failure } from '../../../../core/failure.ts';
+import type { RuntimeReport } from '../../../../core/protocol/new-machine.ts';
 import { parseMachineInspection, roleOfMachine, type Machine } from '../../../../plugin/repairs/rebuild/machine.ts';
 import { machineWarnings, machineBlockers } from '../../../../plugin/repairs/rebuild/machine-lacks.ts';
 
@@ -8,7 +10,6 @@ address ${address}
 kubelet v1.30.2
 kubeadm v1.30.1
 runtime /run/containerd/containerd.sock
-image registry.example/etcd:1
 port 0016
 free 99999999
 endpoint 10.0.0.11
@@ -33,6 +34,13 @@ const old = {
   kubeletClient: { certificateFile: '/client.crt', keyFile: '/client.key' },
   images: ['registry.example/etcd:1'],
   endpoint: 'api:6443',
+};
+const containerd: RuntimeReport = {
+  name: 'containerd',
+  cgroupDriver: 'cgroupfs',
+  announcesDriver: false,
+  hasCgroupV2: true,
+  missingImages: [],
 };
 const wanted = { cluster, old, files: new Map<string, Buffer>(), endpoint: 'api:6443', sizeBytes: 1_000_000 };
 const machine = (text: string, host = 'cp1') =>
@@ -104,9 +112,10 @@ test('refuses an endpoint that points to a lost machine', () => {
 });
 
 test('warns about a load balancer and images to pull', () => {
-  const text = said('new1', '10.0.0.99').replace('endpoint 10.0.0.11', 'endpoint 10.0.0.5').replace('etcd:1', 'etcd:0');
+  const text = said('new1', '10.0.0.99').replace('endpoint 10.0.0.11', 'endpoint 10.0.0.5');
   expect(machineBlockers([machine(text)], wanted)).toEqual([]);
-  expect(machineWarnings([machine(text)], wanted)).toEqual([
+  const runtime = { ...containerd, missingImages: ['registry.example/etcd:1'] };
+  expect(machineWarnings([{ ...machine(text), runtime }], wanted)).toEqual([
     'root@cp1 has to pull registry.example/etcd:1',
     expect.stringMatching(/^api:6443 resolves to 10\.0\.0\.5: /),
   ]);
@@ -170,4 +179,40 @@ test.each([
   const text = `address 10.0.2.15/24 eth0\naddress 192.168.56.21/24 eth1\naddress fd02::21/64 eth1\n${facts}`;
   const given = { destination: 'ubuntu@new1', host: 'new1', nodes: [], oldAddress, nowMs: 0 };
   expect(parseMachineInspection(text, given).address).toBe(expected);
+});
+
+test.each<[string, Partial<Machine>, RegExp[]]>([
+  [
+    'refuses a runtime without CRI',
+    { runtime: new Failure({ reason: 'runtime-unavailable', what: '' }) },
+    [/does not serve CRI/],
+  ],
+  ['accepts a runtime that could not be asked', { runtime: new Failure({ reason: 'unknown-request', what: '' }) }, []],
+  ['refuses cgroupfs on cgroup v2', { runtime: containerd }, [/cgroup driver cgroupfs/]],
+  ['accepts cgroupfs on cgroup v1', { runtime: { ...containerd, hasCgroupV2: false } }, []],
+  ['accepts the same driver', { runtime: { ...containerd, cgroupDriver: 'systemd' } }, []],
+  [
+    'refuses a driver that the kubelet is too old to follow',
+    { runtime: { ...containerd, announcesDriver: true } },
+    [/cgroup driver/],
+  ],
+])('for kubelets on the systemd driver, %s', (_, facts, lacks) => {
+  const found = machineBlockers([{ ...bare, ...facts }], {
+    ...wanted,
+    cluster: { ...cluster, kubelet: 'cgroupDriver: systemd' },
+  });
+  expect(found.map(({ what }) => what)).toEqual(lacks.map((each) => expect.stringMatching(each)));
+});
+
+test.each([
+  ['forwarding4 0', 'kube-flannel-ds', [/net\.ipv4\.ip_forward/, /br_netfilter/]],
+  ['forwarding4 1\nforwarding6 0\nbridgefilter 1', 'kube-flannel-ds', []],
+  ['forwarding4 1', undefined, []],
+])('checks the kernel settings %j for the network plugin %s', (facts, needsBridgeFilter, lacks) => {
+  const network = { nodes: [], daemonSets: [], blockers: [], needsBridgeFilter };
+  const found = machineBlockers([machine(said('cp1', '10.0.0.11') + facts)], {
+    ...wanted,
+    cluster: { ...cluster, network },
+  });
+  expect(found.map(({ what }) => what)).toEqual(lacks.map((each) => expect.stringMatching(each)));
 });

@@ -1,0 +1,58 @@
+/** What a rebuild asks the agent on a new machine: about its runtime beforehand, and about the Nodes afterwards. */
+import * as v from 'valibot';
+
+export const newMachinePath = {
+  /** POST runtimeRequest: runtimeReply. */
+  runtime: '/v1/runtime/inspect',
+  /** POST pullRequest: an empty object. */
+  pull: '/v1/runtime/pull',
+  /** GET: nodeReadinessReply. */
+  nodes: '/v1/node-readiness',
+} as const;
+
+export const runtimeRequest = v.object({ socket: v.string(), images: v.array(v.string()) });
+export const runtimeReply = v.object({
+  /** `containerd`, `cri-o` or `docker`. */
+  name: v.string(),
+  cgroupDriver: v.optional(v.picklist(['systemd', 'cgroupfs'])),
+  /** Whether it tells the kubelet which driver to use. */
+  announcesDriver: v.boolean(),
+  hasCgroupV2: v.boolean(),
+  /** The requested images that it lacks, and its own sandbox image if it lacks that. */
+  missingImages: v.array(v.string()),
+});
+export type RuntimeReport = v.InferOutput<typeof runtimeReply>;
+
+export const pullRequest = v.object({ socket: v.string(), image: v.string() });
+export const pullTimeoutMs = 600_000;
+
+const readyCondition = v.object({
+  status: v.string(),
+  message: v.nullish(v.string(), ''),
+  lastHeartbeatTime: v.nullish(v.string(), ''),
+});
+
+/** Reads the Ready condition of a Node object. */
+export const nodeWithCondition = v.pipe(
+  v.object({
+    metadata: v.object({ name: v.string() }),
+    status: v.nullish(
+      v.object({ conditions: v.nullish(v.array(v.object({ type: v.string(), ...readyCondition.entries }))) }),
+    ),
+  }),
+  v.transform(({ metadata: { name }, status }) => ({
+    name,
+    ready: status?.conditions?.find(({ type }) => type === 'Ready'),
+  })),
+);
+
+const nodeReadiness = v.object({
+  name: v.string(),
+  ready: v.optional(readyCondition),
+  /** When its kubelet last renewed its lease, by the node's clock. */
+  renewTime: v.nullish(v.string()),
+  /** Its kubelet's newest request for a serving certificate, if that awaits approval. */
+  pendingRequest: v.optional(v.string()),
+});
+export type NodeReadiness = v.InferOutput<typeof nodeReadiness>;
+export const nodeReadinessReply = v.object({ nodes: v.array(nodeReadiness) });

@@ -1,0 +1,95 @@
+/** Admission webhooks: reads their configurations, tells which writes they cover, and builds the commands that bypass them. */
+import * as v from 'valibot';
+import { quotedCommand } from '../shell.ts';
+import type { TestWrite, Webhook } from './kubernetes-health.ts';
+
+const names = v.nullish(v.array(v.string()), []);
+const rule = v.object({ operations: names, apiGroups: names, resources: names });
+const selector = v.object({
+  matchLabels: v.nullish(v.record(v.string(), v.string()), {}),
+  matchExpressions: v.nullish(v.array(v.object({ key: v.string(), operator: v.string(), values: names })), []),
+});
+export type LabelSelector = v.InferOutput<typeof selector>;
+
+export const webhookConfiguration = v.object({
+  metadata: v.object({ name: v.string() }),
+  webhooks: v.nullish(
+    v.array(
+      v.object({
+        name: v.string(),
+        clientConfig: v.object({
+          url: v.optional(v.string(), ''),
+          service: v.optional(v.object({ namespace: v.string(), name: v.string() })),
+        }),
+        rules: v.nullish(v.array(rule), []),
+        namespaceSelector: v.nullish(selector, {}),
+        objectSelector: v.nullish(selector, {}),
+        failurePolicy: v.string(),
+        timeoutSeconds: v.number(),
+      }),
+    ),
+    [],
+  ),
+});
+
+export interface WebhookDefinition {
+  readonly webhook: Webhook;
+  readonly rules: readonly v.InferOutput<typeof rule>[];
+  readonly namespaceSelector: LabelSelector;
+  readonly objectSelector: LabelSelector;
+  /** Undefined if it is called by URL. */
+  readonly service: { readonly namespace: string; readonly name: string } | undefined;
+}
+
+export function webhooksIn(
+  { metadata, webhooks }: v.InferOutput<typeof webhookConfiguration>,
+  type: Webhook['type'],
+): WebhookDefinition[] {
+  return webhooks.map(({ name, failurePolicy, timeoutSeconds, clientConfig: { url, service }, ...scope }) => {
+    const backend = service ? `the Service ${service.namespace}/${service.name}` : (URL.parse(url)?.host ?? '');
+    return {
+      webhook: { type, configuration: metadata.name, backend, name, failurePolicy, timeoutSeconds },
+      service,
+      ...scope,
+    };
+  });
+}
+
+/** Ignores selectors and match conditions, so the API server may call fewer webhooks than these. */
+export function webhooksFor(
+  { verb, group, resource }: Pick<TestWrite, 'verb' | 'resource'> & { readonly group: string },
+  all: readonly Pick<WebhookDefinition, 'webhook' | 'rules'>[],
+): Webhook[] {
+  const has = (list: readonly string[], name: string) =>
+    list.some((each) => [name, `${name}/*`, '*', '*/*'].includes(each));
+  return all
+    .filter(({ rules }) =>
+      rules.some(
+        (each) =>
+          has(each.operations, verb.toUpperCase()) && has(each.apiGroups, group) && has(each.resources, resource),
+      ),
+    )
+    .map(({ webhook }) => webhook);
+}
+
+/** With its old timeout, a webhook that hangs would still make the controllers lose their leases. */
+export const webhookBypass = { failurePolicy: 'Ignore', timeoutSeconds: 1 };
+
+/**
+ * One command for each configuration. The API server never sends these objects to a webhook.
+ * @param settings default: each webhook's own, which undoes a bypass.
+ */
+export function webhookPatchCommands(webhooks: readonly Webhook[], settings?: typeof webhookBypass): string[] {
+  const byObject = Map.groupBy(webhooks, ({ type, configuration }) => `${type}webhookconfiguration/${configuration}`);
+  return [...byObject].map(([object, own]) => {
+    const patch = JSON.stringify({
+      webhooks: own.map(({ name, failurePolicy, timeoutSeconds }) => ({
+        name,
+        failurePolicy,
+        timeoutSeconds,
+        ...settings,
+      })),
+    });
+    return quotedCommand`kubectl patch ${object} -p ${patch}`;
+  });
+}

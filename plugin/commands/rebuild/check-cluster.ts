@@ -1,0 +1,216 @@
+/** The end of a rebuild: waits for the Nodes, runs the checks of `doctor`, and says what is left. */
+import { adviceLines, type Advice } from '../../../core/advice.ts';
+import { catchFailure, Failure, formatFailureSummary } from '../../../core/failure.ts';
+import { keepPolling, pollUntil } from '../../../core/poll.ts';
+import { newMachinePath, nodeReadinessReply, type NodeReadiness } from '../../../core/protocol/new-machine.ts';
+import { quotedCommand } from '../../../core/shell.ts';
+import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
+import type { ClusterConnection } from '../../connect/agent/connection.ts';
+import type { CommandContext } from '../../connect/context.ts';
+import { diagnose } from '../../diagnosis/diagnose.ts';
+import { inspectForDiagnosis } from '../../diagnosis/inspect.ts';
+import {
+  hadNoPodNetwork,
+  lacksNetworkPlugin,
+  stepsPastWebhooks,
+  webhookWarnings,
+  type PodNetwork,
+} from '../../repairs/rebuild/pod-network.ts';
+import type { RebuildInputs } from '../../repairs/rebuild/rebuild.ts';
+import { Progress } from '../../report/progress.ts';
+import { toSingleLine } from '../../report/text.ts';
+
+interface Problem {
+  readonly what: string;
+  readonly evidence?: readonly string[];
+  readonly advice: readonly Advice[];
+  /** How long it may take to go away by itself. */
+  readonly waitMs: number;
+}
+
+/** The network plugin's images have to be pulled first. */
+const networkWithinMs = 180_000;
+/** A kubelet takes up to 45 s to notice that its connection is dead. */
+const reportsWithinMs = 60_000;
+const settlesWithinMs = 30_000;
+const mostNames = 10;
+
+/** @returns whether the cluster works. */
+export async function checkCluster(
+  rebuild: RebuildInputs,
+  connection: ClusterConnection,
+  { terminal, signal }: CommandContext,
+): Promise<boolean> {
+  const { backup, machines, old, rehearsal } = rebuild;
+  const {
+    network = { nodes: [], daemonSets: [], blockers: [], needsBridgeFilter: undefined },
+    nodes,
+    kubelet = '',
+  } = backup.cluster;
+  const isRehearsal = rehearsal !== undefined;
+  const expected: ExpectedNodes = {
+    network,
+    machines: old.kubeletConf === undefined ? [] : machines.map(({ name }) => name),
+    workers: isRehearsal ? [] : nodes.filter(({ isControlPlane }) => !isControlPlane).map(({ name }) => name),
+    // A rehearsal's machines are isolated from the registries and the workers.
+    needsNetwork: !isRehearsal && !hadNoPodNetwork(network),
+  };
+  using progress = new Progress(terminal, 'waiting for the nodes to be Ready');
+  let seen: readonly NodeReadiness[] = [];
+  const readNodes = async () =>
+    (seen = (
+      await askAnyAgent(
+        connection,
+        { target: newMachinePath.nodes, schema: nodeReadinessReply, withinMs: reportsWithinMs },
+        signal,
+      )
+    ).nodes);
+  const problems = await onceSettled(async () => findNodeProblems(await readNodes(), expected), signal);
+  const isOffline = seen.some((node) => expected.machines.includes(node.name) && lacksNetworkPlugin(node));
+  progress.wait('checking the cluster');
+  // Without a pod network, no webhook in the cluster can be reached, and the steps for that are already listed.
+  const skipsWebhooks = isRehearsal || (isOffline && expected.needsNetwork && network.blockers.length > 0);
+  problems.push(...(await onceSettled(() => askDoctor(connection, skipsWebhooks, { signal, progress }), signal)));
+  if (/^serverTLSBootstrap: true/m.test(kubelet) || findUnapproved(seen, expected).length > 0)
+    problems.push(...(await onceSettled(async () => findUnapproved(await readNodes(), expected), signal)));
+  progress.end();
+
+  if (isOffline && !expected.needsNetwork)
+    terminal.note(
+      `warning: the new nodes are NotReady, because they have no network plugin. ${isRehearsal ? 'That is usual on isolated machines' : 'The old nodes had none either'}.`,
+    );
+  if (problems.length === 0) terminal.note(`The control plane works${isOffline ? '' : ', and the nodes are Ready'}.`);
+  else
+    terminal.note(
+      [
+        'The data is restored, but the cluster does not fully work yet. Still to do:',
+        ...problems.flatMap(linesOf),
+      ].join('\n'),
+    );
+  return problems.length === 0;
+}
+
+function linesOf({ what, evidence = [], advice }: Problem): string[] {
+  return [
+    `  ${toSingleLine(what)}`,
+    ...[...evidence, ...advice.flatMap(adviceLines)].map((line) => `    ${toSingleLine(line)}`),
+  ];
+}
+
+/** Repeats a check while one of its problems may still go away. A check that fails is a problem too. */
+async function onceSettled(check: () => Promise<Problem[]>, signal: AbortSignal): Promise<Problem[]> {
+  const begunMs = performance.now();
+  return await pollUntil({ timeoutMs: networkWithinMs, intervalMs: 2_000, signal }, async () => {
+    const found = await catchFailure(check());
+    signal.throwIfAborted();
+    const problems = found instanceof Failure ? [unconfirmed([formatFailureSummary(found)])] : found;
+    return problems.some(({ waitMs }) => performance.now() < begunMs + waitMs) ? keepPolling : problems;
+  });
+}
+
+function unconfirmed(evidence: readonly string[]): Problem {
+  return {
+    what: 'cannot confirm that the cluster works',
+    evidence,
+    advice: [{ args: ['doctor'] }],
+    waitMs: settlesWithinMs,
+  };
+}
+
+/** Leaves out the findings on backups, which the rebuild reports itself, and warnings about a control plane that works. */
+async function askDoctor(
+  connection: ClusterConnection,
+  skipsWebhooks: boolean,
+  options: { readonly signal: AbortSignal; readonly progress: Progress },
+): Promise<Problem[]> {
+  const { findings, controlPlaneWorks } = diagnose(await inspectForDiagnosis(connection, options)).diagnosis;
+  const relevant = findings.filter(({ rule, severity }) => severity !== 'info' && !rule.includes('backup'));
+  const critical = relevant.filter(({ severity }) => severity === 'critical');
+  if (critical.length === 0 && controlPlaneWorks !== true) return [unconfirmed(relevant.map(({ what }) => what))];
+  return critical
+    .filter(({ rule }) => !(skipsWebhooks && rule === 'webhook-down'))
+    .map((finding) => ({ ...finding, waitMs: settlesWithinMs }));
+}
+
+export interface ExpectedNodes {
+  readonly network: PodNetwork;
+  /** The Nodes of the new machines. */
+  readonly machines: readonly string[];
+  readonly workers: readonly string[];
+  readonly needsNetwork: boolean;
+}
+
+/** A restored Node still says that it is Ready, so only what its kubelet has written since the snapshot counts. Pure. */
+export function findNodeProblems(now: readonly NodeReadiness[], expected: ExpectedNodes): Problem[] {
+  const { network, machines, workers } = expected;
+  const before = new Map(network.nodes.map((node) => [node.name, node]));
+  const current = new Map(now.map((node) => [node.name, node]));
+  const problems = [...Map.groupBy(machines, (name) => stateOf(name))].flatMap(([state, names]): Problem[] => {
+    if (state === 'ready' || (state === 'no-network' && !expected.needsNetwork)) return [];
+    const evidence =
+      state === 'silent'
+        ? ['the kubelet has not reported']
+        : [...new Set(names.map((name) => current.get(name)?.ready?.message ?? ''))];
+    const what = `not Ready: ${names.join(', ')}`;
+    if (state !== 'no-network')
+      return [
+        {
+          what,
+          evidence,
+          advice: names.map((on) => ({ on, run: 'journalctl -u kubelet -n 50' })),
+          waitMs: reportsWithinMs,
+        },
+      ];
+    const isBlocked = network.blockers.some(({ blocked }) => blocked.length > 0);
+    const look = {
+      note: "check the network plugin's pod",
+      run: quotedCommand`kubectl get pods -A --field-selector ${`spec.nodeName=${names[0] ?? ''}`}`,
+    };
+    return [
+      {
+        what,
+        evidence: [...evidence, ...webhookWarnings(network)],
+        advice: [look, ...stepsPastWebhooks(network, names)],
+        waitMs: isBlocked ? settlesWithinMs : networkWithinMs,
+      },
+    ];
+  });
+  const lost = workers.filter(
+    (name) =>
+      before.get(name)?.ready?.status === 'True' &&
+      current.has(name) &&
+      !machines.includes(name) &&
+      stateOf(name) !== 'ready',
+  );
+  if (lost.length === 0) return problems;
+  const more = lost.length > mostNames ? ` and ${lost.length - mostNames} more` : '';
+  const what = `these workers were Ready, and have not come back: ${lost.slice(0, mostNames).join(', ')}${more}`;
+  return [
+    ...problems,
+    { what, advice: [{ note: 'on each of them', run: 'journalctl -u kubelet -n 50' }], waitMs: reportsWithinMs },
+  ];
+
+  function stateOf(name: string): 'ready' | 'silent' | 'no-network' | 'not-ready' {
+    const node = current.get(name);
+    // A kubelet that kept running repeats an unchanged condition only every five minutes, but renews its lease.
+    const reportMs = (each?: NodeReadiness) =>
+      Date.parse((machines.includes(name) ? each?.ready?.lastHeartbeatTime : each?.renewTime) ?? '') || 0;
+    if (node === undefined || reportMs(node) === reportMs(before.get(name))) return 'silent';
+    if (node.ready?.status === 'True') return 'ready';
+    return lacksNetworkPlugin(node) ? 'no-network' : 'not-ready';
+  }
+}
+
+/** With serverTLSBootstrap, Kubernetes itself never approves these requests. A controller in the cluster may. */
+function findUnapproved(now: readonly NodeReadiness[], { machines }: ExpectedNodes): Problem[] {
+  const requests = now.flatMap(({ name, pendingRequest }) => (machines.includes(name) ? (pendingRequest ?? []) : []));
+  if (requests.length === 0) return [];
+  const what = 'the new kubelets have no serving certificates, so kubectl logs and exec fail there';
+  return [
+    {
+      what,
+      advice: [{ note: 'approve their requests', run: quotedCommand`kubectl certificate approve ${requests}` }],
+      waitMs: 10_000,
+    },
+  ];
+}

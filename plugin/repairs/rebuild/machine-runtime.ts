@@ -1,0 +1,84 @@
+/** Asks a new machine's container runtime, through an agent, whether it can run the control plane. */
+import * as v from 'valibot';
+import { parseBundledPod } from '../../../core/bundle/bundled-pod.ts';
+import { isNewerMinor } from '../../../core/etcd-versions.ts';
+import { catchFailure, Failure, refusalFailure } from '../../../core/failure.ts';
+import { newMachinePath, pullTimeoutMs, runtimeReply } from '../../../core/protocol/new-machine.ts';
+import { quotedCommand } from '../../../core/shell.ts';
+import type { CommandContext } from '../../connect/context.ts';
+import { getOrOpenSshLogin } from '../../connect/ssh/agent-behind.ts';
+import { MachineConnections } from '../../deliver/machines/machines.ts';
+import type { Machine } from './machine.ts';
+
+export function imagesOf(pods: readonly { readonly text: string }[]): string[] {
+  return [...new Set(pods.flatMap(({ text }) => parseBundledPod(text)?.images ?? []))];
+}
+
+/** Starts a temporary agent, unless the machine has one already. */
+async function agentOn({ destination }: Machine, context: CommandContext) {
+  return await MachineConnections.of(context).open(destination, await getOrOpenSshLogin(destination, context));
+}
+
+/**
+ * Chooses among the machine's runtimes: one that serves CRI, preferably of the old node's kind.
+ * @returns the machine with that runtime first, and its report.
+ */
+export async function withRuntime(
+  machine: Machine,
+  { images, oldRuntime }: { readonly images: readonly string[]; readonly oldRuntime: string | undefined },
+  context: CommandContext,
+): Promise<Machine> {
+  // Up to 1.23, the kubelet itself serves CRI for Docker, so there is nothing to ask yet.
+  if (oldRuntime === 'docker' && machine.hasDocker && !isNewerMinor(machine.kubelet?.slice(1) ?? '', '1.23.0'))
+    return { ...machine, runtimes: ['/var/run/dockershim.sock'] };
+  const ask = async (socket: string) => {
+    const session = await (await agentOn(machine, context)).agent.shared();
+    const send = { method: 'POST', json: { socket, images } } as const;
+    return await session.get(newMachinePath.runtime, runtimeReply, { send, timeoutMs: 30_000, signal: context.signal });
+  };
+  const answers = await Promise.all(
+    machine.runtimes.map(async (socket) => ({ socket, report: await catchFailure(ask(socket)) })),
+  );
+  context.signal.throwIfAborted();
+  const rank = ({ report }: (typeof answers)[number]) =>
+    report instanceof Failure ? 2 : Number(report.name !== oldRuntime);
+  answers.sort((one, other) => rank(one) - rank(other));
+  return { ...machine, runtimes: answers.map(({ socket }) => socket), runtime: answers[0]?.report };
+}
+
+/** @returns a refusal if the image can't be pulled. */
+export async function pullImage(
+  machine: Machine,
+  image: string,
+  context: CommandContext,
+): Promise<Failure | undefined> {
+  const { signal } = context;
+  const session = await (await agentOn(machine, context)).agent.shared();
+  const send = { method: 'POST', json: { socket: machine.runtimes[0], image } } as const;
+  const reply = await catchFailure(
+    session.get(newMachinePath.pull, v.object({}), { send, timeoutMs: pullTimeoutMs, signal }),
+  );
+  signal.throwIfAborted();
+  if (!(reply instanceof Failure)) return undefined;
+  return refusalFailure({
+    reason: 'machine-not-ready',
+    node: machine.destination,
+    what: `cannot pull ${image}`,
+    why: reply.why ?? reply.what,
+    next: [
+      {
+        note: 'pull it on the machine, with --creds if the registry needs a login',
+        run: quotedCommand`crictl pull ${image}`,
+      },
+      { note: 'or without a registry', run: 'ctr -n k8s.io images import FILE' },
+      'then run the same command again',
+    ],
+  });
+}
+
+/** Ends the temporary agent, and keeps its program for the installation, which would otherwise upload it again. */
+export async function retireTemporaryAgent(machine: Machine, context: CommandContext): Promise<void> {
+  if (machine.runtime === undefined || machine.runtime instanceof Failure) return;
+  await using opened = await agentOn(machine, context);
+  await opened.temporary?.leaveProgram();
+}

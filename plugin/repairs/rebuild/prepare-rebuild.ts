@@ -1,0 +1,183 @@
+/** Reads the backup and inspects the machines, and refuses or describes the rebuild. Changes nothing. */
+import { missingItemBlocksRebuild } from '../../../core/bundle/lacks.ts';
+import { advise, refusalFailure, Failure, nothingTouched } from '../../../core/failure.ts';
+import type { CommandContext, ClusterAccessFlags } from '../../connect/context.ts';
+import { withOnlyRecipients } from './agent-settings.ts';
+import { describeNeededFile, machineWarnings, machineBlockers } from './machine-lacks.ts';
+import { readBackedUpNode } from './old-node.ts';
+import { planSettings, settingsRefusals } from './plan-settings.ts';
+import { readBackup, type RebuildBackup } from './read-backup.ts';
+import { readCurrentAgentSettings } from './read-later-sources.ts';
+import type { RebuildInputs } from './rebuild.ts';
+import { asRehearsal, rehearsalAccessDirectory, rehearsalBlockers } from './rehearsal.ts';
+import { findOldNodesThatAnswer, oldNodesWarning } from './running-original.ts';
+import { newCaWarning, renderRebuildPlan } from './show-plan.ts';
+import { describeAgentSettings } from './show-settings.ts';
+import { filesNeededOnMachines, surveyMachines } from './survey.ts';
+import type { SavedFileFlags } from './without-bundle.ts';
+import type { ConfirmationFlags } from '../../report/ask.ts';
+import { assertDisksMounted } from '../../safety/new-data-guards.ts';
+import { combineRefusals } from '../../safety/refusals.ts';
+import type { SnapshotSourceFlags } from '../../snapshot-source/local-snapshot.ts';
+import { adviceLines } from '../../../core/advice.ts';
+import type { ActionDraft, Sources } from '../../operation/propose.ts';
+import { listBundledStaticPods } from './files-for.ts';
+import { imagesOf, withRuntime } from './machine-runtime.ts';
+import { stepsPastWebhooks, webhookWarnings } from './pod-network.ts';
+
+export interface RebuildRequest {
+  /** The snapshot: a name in `flags.store`, a URL or a path. */
+  readonly given: string;
+  readonly destinations: readonly string[];
+  readonly newEndpoint: string | undefined;
+  readonly flags: ClusterAccessFlags &
+    SnapshotSourceFlags &
+    SavedFileFlags &
+    ConfirmationFlags & {
+      readonly lostDisk?: readonly string[] | undefined;
+      readonly newKeys?: boolean;
+      readonly rehearse?: boolean;
+      readonly encryptTo?: readonly string[];
+    };
+  /** For the prompts of SSH and of encrypted backups. */
+  readonly context: CommandContext;
+}
+
+/** @throws {Failure} with every reason why the backup or the machines won't do. */
+export async function prepareRebuild(
+  { given, destinations, newEndpoint, flags, context }: RebuildRequest,
+  { open, progress, held, signal }: Sources,
+): Promise<Pick<ActionDraft, 'lines' | 'document'> & { readonly rebuild: RebuildInputs }> {
+  const { encryptTo } = flags;
+  progress.wait('connecting to the store');
+  const backup = held.use(await readBackup(given, { flags, context, open, progress }));
+  const { snapshot, files, cluster } = backup;
+  refuseIncomplete(backup);
+  const old = readBackedUpNode(files, cluster);
+  progress.wait("looking for the agents' newest settings");
+  const known = flags.rehearse === true ? undefined : await readCurrentAgentSettings(backup, { flags, context, open });
+  const settings = known && encryptTo ? { ...known, register: withOnlyRecipients(known.register, encryptTo) } : known;
+
+  progress.wait(`logging in to ${destinations.join(', ')}`);
+  const missing = filesNeededOnMachines(backup, old);
+  const surveyed = await surveyMachines(destinations, {
+    context,
+    missing,
+    backup,
+    old,
+    endpoint: newEndpoint ?? old.endpoint,
+  });
+  const name = cluster.installedName ?? snapshot.manifest?.cluster.name ?? cluster.kubeadm?.clusterName ?? 'kubernetes';
+  const real: RebuildInputs = { name, backup, old, ...surveyed, endpoint: newEndpoint ?? old.endpoint, settings };
+  const target = { clusterUid: snapshot.clusterUid, machines: surveyed.machines };
+  const located: RebuildInputs =
+    flags.rehearse === true
+      ? asRehearsal(real, newEndpoint !== undefined)
+      : { ...real, stillAnswering: await findOldNodesThatAnswer(target, signal) };
+  const unsafe = rehearsalBlockers(located);
+  if (unsafe.length > 0) throw combineRefusals('the machines are not ready', unsafe);
+  progress.wait('checking the container runtimes');
+  const rebuild = await withRuntimes(located, context);
+  const { machines, workers, keys, endpoint, stillAnswering = [] } = rebuild;
+  const { skipped = [] } = backup.derived ?? {};
+  const wanted = { cluster, old, files, endpoint, workers, missing, sizeBytes: snapshot.sizeBytes };
+  // When resuming, the machines are already partly set up.
+  const isUnderWay = machines.some(({ operation }) => operation !== undefined);
+  const lacks = isUnderWay ? [] : [...machineBlockers(machines, wanted), ...settingsRefusals({ ...wanted, machines })];
+  if (lacks.length > 0) throw combineRefusals('the machines are not ready', lacks);
+
+  const hasNewCa = keys?.generated.includes('ca') === true;
+  if (hasNewCa && skipped.length > 0 && flags.yes === true && flags.newKeys !== true) throw keysMayExist(skipped);
+  if (flags.yes === true) assertDisksMounted(machines, flags.lostDisk);
+  const doubts = [
+    ...(stillAnswering.length === 0 ? [] : [oldNodesWarning(stillAnswering, rehearsalAccessDirectory())]),
+    ...(settings?.doubts ?? []),
+    ...(encryptTo !== undefined && settings === undefined ? [nothingToEncrypt] : []),
+    ...machineWarnings(machines, wanted),
+    ...(cluster.network === undefined ? [] : webhookWarnings(cluster.network)),
+    ...(hasNewCa ? [...skipped, newCaWarning] : []),
+  ];
+  return {
+    rebuild,
+    lines: renderRebuildPlan({ ...rebuild, doubts }) + webhookLines(rebuild),
+    document: {
+      ...documentOf(rebuild, doubts),
+      machineSettings: planSettings({ ...rebuild, files: rebuild.backup.files, cluster }),
+    },
+  };
+}
+
+async function withRuntimes(rebuild: RebuildInputs, context: CommandContext): Promise<RebuildInputs> {
+  const { backup, old } = rebuild;
+  if (old.images.length === 0) return rebuild;
+  const oldRuntime = backup.cluster.nodes.find(({ name }) => name === old.name)?.runtime;
+  const wanted = { images: imagesOf(listBundledStaticPods(backup.files)), oldRuntime };
+  return {
+    ...rebuild,
+    machines: await Promise.all(rebuild.machines.map((each) => withRuntime(each, wanted, context))),
+  };
+}
+
+function webhookLines({ backup: { cluster }, machines }: RebuildInputs): string {
+  const steps = cluster.network
+    ? stepsPastWebhooks(
+        cluster.network,
+        machines.map(({ name }) => name),
+      )
+    : [];
+  if (steps.length === 0) return '';
+  const lines = steps.flatMap(adviceLines).map((line) => `    ${line}\n`);
+  return `  If a webhook keeps the new nodes from becoming Ready, take these steps after the rebuild:\n${lines.join('')}\n`;
+}
+
+const nothingToEncrypt = '--encrypt-to has no effect, because the agents start without stores and schedules';
+
+function keysMayExist(signs: readonly string[]): Failure {
+  return refusalFailure({
+    reason: 'backup-incomplete',
+    what: 'the old keys were not found, but they seem to have been saved',
+    why: signs.join('\n'),
+    next: advise`${nothingTouched}; name them in --pki; or if they are lost, add --new-keys`,
+  });
+}
+
+function documentOf(
+  { name, backup, endpoint, machines, workers, keys, settings, rehearsal }: RebuildInputs,
+  doubts: readonly string[],
+) {
+  const shown = machines.map(({ destination, name: node, address, kubelet, kubeadm }) => ({
+    destination,
+    name: node,
+    address,
+    kubelet,
+    kubeadm,
+  }));
+  return {
+    cluster: name,
+    snapshot: backup.snapshot.file,
+    endpoint,
+    machines: shown,
+    workers: workers.map(({ destination }) => destination),
+    keysFrom: keys === undefined ? 'recovery bundle' : (keys.source ?? null),
+    newKeys: keys?.generated ?? [],
+    rehearsal: rehearsal !== undefined,
+    agentSettings: settings === undefined ? null : describeAgentSettings(settings, Date.now()),
+    doubts,
+  };
+}
+
+function refuseIncomplete({ snapshot, files, lacks, derived }: RebuildBackup): void {
+  const missing = lacks.filter(missingItemBlocksRebuild);
+  if (missing.length === 0 && files.size > 0) return;
+  const needed = (derived?.missing ?? []).filter(({ path }) => !missing.some((each) => each.includes(path)));
+  const next =
+    files.size === 0
+      ? advise`set up a control plane of the old version with your installer; then restore onto it: $ kubectl etcd restore ${snapshot.file} --ssh USER@NODE`
+      : `supply each missing file with --supply PATH=FILE, or a copy of /etc/kubernetes with --pki`;
+  throw refusalFailure({
+    reason: 'backup-incomplete',
+    what: `the cluster cannot be rebuilt from ${snapshot.file}`,
+    why: [...missing, ...needed.map((file) => describeNeededFile(file).what)].join('\n'),
+    next: advise`${nothingTouched}; ${next}`,
+  });
+}
