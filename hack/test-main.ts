@@ -22,7 +22,7 @@ const slowFiles = [
 ];
 
 /** Files that the sample leaves out, because they take far longer than its budget. */
-const neverSampled = /^test\/(?:packaging\/windows|e2e\/(?:kubeadm-upgrade|copies))\./;
+const neverSampled = /^test\/(?:packaging\/windows|e2e\/(?:kubeadm-upgrade|copies|rebuild-hardened))\./;
 
 const isSlow = (file: string) => slowFiles.some((pattern) => pattern.test(file));
 const canFetchKubernetes = () => succeeds(['sh', '-c', 'command -v micromamba >/dev/null']);

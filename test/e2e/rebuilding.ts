@@ -6,6 +6,7 @@ import { discardLab } from '../lab/down.ts';
 import { describeShape } from '../lab/lab-shape.ts';
 import type { LabShape } from '../lab/lab-shape.ts';
 import { currentState } from '../lab/state.ts';
+import { worker } from '../lab/worker/worker.ts';
 import { untilWorkloadsWork } from '../lab/worker/workloads.ts';
 import { done } from '../local/expect-code.ts';
 import type { Ran } from '../local/run-plugin.ts';
@@ -33,12 +34,12 @@ export type Rebuilding = Awaited<ReturnType<typeof openRebuilding>>;
  * Sets up that lab. Without a `count`, keeps the current number of control-plane nodes. `close` recreates the previous
  * lab.
  */
-export async function openRebuilding(size: Partial<Pick<LabShape, 'count'>> = {}) {
+export async function openRebuilding(size: Partial<Pick<LabShape, 'count' | 'virtualIp'>> = {}) {
   const before = await currentState();
-  const wanted = { ...before, ...size, worker: true, virtualIp: true };
+  const wanted = { ...before, worker: true, virtualIp: true, ...size };
   if (describeShape(before) !== describeShape(wanted)) await discardLab(wanted);
   const stage = await openStage();
-  const ssh = await sshToNodes(stage);
+  const ssh = await sshToNodes({ work: stage.work, lab: { ...stage.lab, nodes: [...stage.lab.nodes, worker] } });
   const names = stage.lab.nodes.map(({ name }) => name);
   const identity = await generateIdentity();
   await writeFile(join(stage.work, 'key.txt'), `${identity}\n`, { mode: 0o600 });

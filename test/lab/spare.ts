@@ -11,6 +11,7 @@ import { parts } from './parts.ts';
 import { startNode } from './start-node.ts';
 import { currentState } from './state.ts';
 import { nodeNumber, type Node } from './where.ts';
+import { addPodNetwork } from './worker/pod-network.ts';
 
 /** Has the name and address that follow the last control-plane node's. */
 export const spareOf = ({ count }: Pick<LabShape, 'count'>): Node => nodeNumber(count + 1);
@@ -21,6 +22,7 @@ export async function wipeSpare(): Promise<void> {
   const [spare, made] = [spareOf(lab), await parts(lab)];
   await erase(spare);
   await makeDisk(spare, [...everyMachineOf(lab), spare], made);
+  await addPodNetwork(spare, everyMachineOf(lab), made);
   await startNode(spare, made);
 }
 
