@@ -2,6 +2,7 @@
 import { posix } from 'node:path';
 import { filePathsInFlagValue } from '../../core/bundle/other-files.ts';
 import { Failure, catchFailure } from '../../core/failure.ts';
+import { stagedManifestsFolder } from '../../core/operation/paths.ts';
 import {
   componentRoles,
   emptyManifest,
@@ -112,8 +113,16 @@ async function staticPod(
     definition: [file],
     flags: apiServerFlagsOf(container?.argv ?? []),
   };
-  if (pod instanceof Failure && pod.reason === 'host-file-missing')
-    return { ...common, reads: [], fault: { kind: 'manifest-missing', file } };
+  if (pod instanceof Failure && pod.reason === 'host-file-missing') {
+    // A rebuild writes etcd's manifest itself, before it releases the API server's.
+    const staged = `${stagedManifestsFolder}/${role === 'etcd' ? 'kube-apiserver' : name}.yaml`;
+    const isHeldByRebuild = await pathExists(await root.here(staged));
+    return {
+      ...common,
+      reads: [],
+      fault: { kind: 'manifest-missing', file, ...(isHeldByRebuild && { isHeldByRebuild }) },
+    };
+  }
   if (pod instanceof Failure || pod === undefined || container === undefined) {
     const why = pod instanceof Failure ? (pod.why ?? pod.what) : emptyManifest;
     return { ...common, reads: [], fault: { kind: 'file-invalid', file, why } };

@@ -279,11 +279,11 @@ export class StaticPodControl implements WorkloadControl {
       ...(image === undefined
         ? {
             why: state.lastError ?? `the kubelet has not started it: its newest container is ${state.state}`,
-            next: advise`on the node: $ journalctl -u kubelet; then resume the operation, or roll it back`,
+            next: advise`on the node: $ journalctl -u kubelet; then resume the operation`,
           }
         : {
-            why: `its image ${image} is no longer on the node: when the disk is nearly full, the kubelet deletes unused images`,
-            next: advise`on the node, free up space; then: $ crictl pull ${image}; or without a registry: $ ctr -n k8s.io images import FILE; then resume the operation`,
+            why: `its image ${image} is not on the node, and the kubelet has not pulled it`,
+            next: advise`if the node's disk is nearly full, free up space, or the kubelet deletes unused images; then: $ crictl pull ${image}; or without a registry: $ ctr -n k8s.io images import FILE; then resume the operation`,
           }),
     });
   }

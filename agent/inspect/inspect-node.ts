@@ -4,7 +4,7 @@ import { omitUndefined } from '../../core/defined.ts';
 import { Failure } from '../../core/failure.ts';
 import { getFreeDiskSpace } from '../../core/files/room.ts';
 import type { StoredOperation } from '../../core/operation/messages.ts';
-import { allSteps, type Plan, unrecordedMoves } from '../../core/operation/plan.ts';
+import { allSteps, hadNoData, type Plan, unrecordedMoves } from '../../core/operation/plan.ts';
 import { operationStateOf, stallOf } from '../../core/operation/state.ts';
 import type { Workload } from '../../core/operation/workload.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
@@ -278,7 +278,7 @@ function manifestsOf({ folder, pods, unreadable }: StaticPodManifests, node: str
 }
 
 function operationOf({ plan, journal, coordinates }: StoredOperation, node: string): NodeDetails['openOperation'] {
-  const { undoing, served } = operationStateOf(plan, new Map([[node, journal]]));
+  const { undoing, served, touched } = operationStateOf(plan, new Map([[node, journal]]));
   const stopsEtcd = allSteps(plan).some((step) => step.node === node && ['stop', 'start'].includes(step.does.kind));
   return {
     id: plan.id,
@@ -287,6 +287,7 @@ function operationOf({ plan, journal, coordinates }: StoredOperation, node: stri
     undoing,
     served,
     stopsEtcd,
+    ...(touched && hadNoData(plan) && { hadNoData: true }),
     ...omitUndefined({ coordinates, stalledBy: stallOf({ plan, journal }) }),
   };
 }

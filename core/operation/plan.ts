@@ -124,6 +124,12 @@ export function allSteps({ phases }: Plan): NodeStep[] {
   return phases.flatMap(({ steps }) => steps);
 }
 
+/** Whether no node had a member when the operation was planned, so that there is nothing to roll back to. */
+export function hadNoData(plan: Plan): boolean {
+  const exchanges = allSteps(plan).flatMap(({ does }) => (does.kind === 'exchange' ? [does] : []));
+  return exchanges.length > 0 && exchanges.every(({ hadMember }) => !hadMember);
+}
+
 /** The survivor's data, if this plan is a recovery and `copy` still holds the data that it built. */
 export function findRecoverySource(completed: Plan, copy: MemberDataCopy): MemberDataCopy | undefined {
   const forced = allSteps(completed)

@@ -43,7 +43,7 @@ export type ComponentSupervisor = v.InferOutput<typeof componentSupervisor>;
 
 /** A cause that the agent has checked on the node, as opposed to one that a log suggests. */
 const fault = v.variant('kind', [
-  v.object({ kind: v.literal('manifest-missing'), file: absolutePath }),
+  v.object({ kind: v.literal('manifest-missing'), file: absolutePath, isHeldByRebuild: v.optional(v.boolean()) }),
   v.object({ kind: v.literal('manifests-not-read'), folder: absolutePath, file: absolutePath }),
   v.object({ kind: v.literal('file-invalid'), file: absolutePath, why: quotedText }),
   v.object({ kind: v.literal('file-missing'), file: absolutePath, flag: v.string() }),

@@ -207,6 +207,8 @@ export const nodeDetails = v.object({
       undoing: v.boolean(),
       /** True if this node's journal shows that it is too late to roll back. */
       served: v.optional(v.boolean()),
+      /** True if it can't be rolled back, because no node had data before. */
+      hadNoData: v.optional(v.boolean()),
       /** False if the operation has no step that stops etcd on this node. */
       stopsEtcd: v.optional(v.boolean()),
       /** Set if the operation has stopped here, because a component did not come up. */

@@ -47,6 +47,6 @@ export function etcdEmptyFailure(server: string): Failure {
     reason: 'etcd-behind-api-empty',
     what: `API server ${server} answers, but its etcd is empty`,
     why: 'the namespace kube-system does not exist',
-    next: advise`don't restart anything yet; run on a control-plane node:\n$ sudo /usr/local/bin/kubectl-etcd doctor`,
+    next: advise`don't restart anything yet; run on a control-plane node:\n$ sudo /var/lib/kubectl-etcd/program/current/kubectl-etcd doctor`,
   });
 }

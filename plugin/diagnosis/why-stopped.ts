@@ -165,10 +165,15 @@ export function stoppedMemberRepairAdvice(node: string, cause: StopCause, detail
   }
 }
 
-export function resumeOrRollbackAdvice({ id, undoing }: NonNullable<NodeDetails['openOperation']>): Advice[] {
+export function resumeOrRollbackAdvice({
+  id,
+  undoing,
+  hadNoData,
+}: NonNullable<NodeDetails['openOperation']>): Advice[] {
   const rollback = repairStep({ kind: 'rollback', id });
   return [
     { args: ['operation', 'show', id] },
-    ...(undoing ? [rollback] : [repairStep({ kind: 'resume', id }), { note: 'or undo it', ...rollback }]),
+    undoing ? rollback : repairStep({ kind: 'resume', id }),
+    ...(undoing || hadNoData === true ? [] : [{ note: 'or undo it', ...rollback }]),
   ];
 }

@@ -327,7 +327,7 @@ async function stillStartingFailure(config: KubeConfig, signal: AbortSignal): Pr
     reason: 'api-starting',
     what: `API server ${config.getCurrentCluster()?.server ?? ''} is still starting`,
     why: 'it denies requests until it has read the RBAC roles from etcd',
-    next: advise`try again in a few seconds; if it stays like this, run on a control-plane node:\n$ sudo /usr/local/bin/kubectl-etcd doctor`,
+    next: advise`try again in a few seconds; if it stays like this, run on a control-plane node:\n$ sudo /var/lib/kubectl-etcd/program/current/kubectl-etcd doctor`,
   });
 }
 

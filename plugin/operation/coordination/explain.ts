@@ -2,7 +2,7 @@ import { inLines } from '../../../core/advice.ts';
 import { isUnreachable } from '../../../core/coordination/agents.ts';
 import type { OperationResult, OperationGoal } from '../../../core/coordination/messages.ts';
 import { advise, exitCode, Failure, formatFailureSummary } from '../../../core/failure.ts';
-import type { Plan } from '../../../core/operation/plan.ts';
+import { hadNoData, type Plan } from '../../../core/operation/plan.ts';
 import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
 import type { FailureRecord } from '../../../core/protocol/messages.ts';
 import type { Reason } from '../../../core/reasons.ts';
@@ -80,7 +80,7 @@ function explainInterruption(
     next: inLines(
       [
         plannedAnew.has(failure.reason) ? undefined : failure.advice,
-        ...(undoing ? [rollback, without] : [resume, without, forward]),
+        ...(undoing ? [rollback, without] : [resume, without, hadNoData(plan) ? undefined : forward]),
       ].filter(Boolean),
     ),
     exit: exitCode.resumable,

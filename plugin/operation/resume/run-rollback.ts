@@ -1,6 +1,6 @@
 import { inLines, type Message } from '../../../core/advice.ts';
 import { advise, exitCode, refusalFailure, type ExitCode, type Failure } from '../../../core/failure.ts';
-import { allSteps, type Plan } from '../../../core/operation/plan.ts';
+import { allSteps, hadNoData, type Plan } from '../../../core/operation/plan.ts';
 import { inspect } from '../../cluster/inspect.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
@@ -208,12 +208,6 @@ function howToFinish({ id, kind }: Pick<Plan, 'id' | 'kind'>, dead: readonly str
 
 function deadFlag(dead: readonly string[]): string {
   return dead.length === 0 ? '' : ` --dead ${dead.join(',')}`;
-}
-
-/** Whether no node had a member when the operation was planned. */
-function hadNoData(plan: Plan): boolean {
-  const exchanges = allSteps(plan).flatMap(({ does }) => (does.kind === 'exchange' ? [does] : []));
-  return exchanges.length > 0 && exchanges.every(({ hadMember }) => !hadMember);
 }
 
 function nothingToRollBackTo({ id }: Plan): Failure {

@@ -137,3 +137,19 @@ test.each([
   const controlPlane = controlPlaneOf({ etcd: { state: 'stopped', source: '/etcd.yaml', faults, earlier } });
   expect(found(onFirst(controlPlane, exits('x')), 'component-down').commands.join()).toMatch(advice);
 });
+
+test.each([
+  [
+    'in its restore',
+    { openOperation: { id: 'r-7kq2m', title: 'rebuild', by: 'anna', undoing: false, hadNoData: true } },
+    /operation resume r-7kq2m/,
+  ],
+  ['before its restore', {}, /same rebuild command/],
+])('advises only to continue a rebuild that has stopped %s', (_, change, advice) => {
+  const faults = [{ kind: 'manifest-missing', file: '/kube-apiserver.yaml', isHeldByRebuild: true } as const];
+  const controlPlane = controlPlaneOf({ etcd: exiting, 'kube-apiserver': { state: 'stopped', faults } });
+  const { findings } = diagnose(onAll(controlPlane, exits('killed', change))).diagnosis;
+  const commands = findings.flatMap((finding) => finding.commands).join('\n');
+  expect(commands).toMatch(advice);
+  expect(commands).not.toMatch(/kubeadm init phase|rollback/);
+});

@@ -38,7 +38,13 @@ export function findBrokenComponents(node: ReachableNode, inspection: Cluster): 
   const hasEtcd = quorum === 'kept' && (isMember || details.noEtcd?.reason === 'etcd-external');
   // Skip held pods: repairing the member puts their manifests back.
   const held = (node.state?.workloads ?? []).filter(isHeldPod).map(({ component }) => component);
+  // While a rebuild is stuck at etcd, the manifests that it holds back would only distract from the cause.
+  const waitsForEtcd = ({ faults }: Component) =>
+    !hasEtcd &&
+    details.openOperation !== undefined &&
+    faults.some((fault) => fault.kind === 'manifest-missing' && fault.isHeldByRebuild === true);
   return rootCauseComponents(controlPlane, hasEtcd)
+    .filter((component) => !waitsForEtcd(component))
     .filter(({ role }) => !(held.includes('etcd') && held.includes(role)))
     .filter((component) => !hasOtherCause(component, node, inspection));
 }
@@ -106,7 +112,8 @@ export function describeComponentState(component: Component): string {
     failingProbes,
     cgroupMismatch,
   } = component;
-  if (fault?.kind === 'manifest-missing') return 'has no manifest';
+  if (fault?.kind === 'manifest-missing')
+    return fault.isHeldByRebuild === true ? 'is held back by an unfinished rebuild' : 'has no manifest';
   if (fault?.kind === 'data-not-mounted') return 'does not see its data';
   if (fault?.kind === 'manifests-not-read') return 'runs no static pods';
   if (fault?.kind === 'cache-ahead') return 'serves outdated data';

@@ -107,6 +107,7 @@ function stepsForFault(
   };
   switch (fault.kind) {
     case 'manifest-missing':
+      if (fault.isHeldByRebuild === true) return ['finish the rebuild: run the same rebuild command again'];
       return [
         ...(role === 'etcd'
           ? [{ when: 'if the other members have a quorum', ...repairStep({ kind: 'rejoin', node: on }) }]
