@@ -93,7 +93,7 @@ export async function checkCluster(
 function linesOf({ what, evidence = [], advice }: Problem): string[] {
   return [
     `  ${toSingleLine(what)}`,
-    ...[...evidence, ...advice.flatMap(adviceLines)].map((line) => `    ${toSingleLine(line)}`),
+    ...[...evidence, ...advice.flatMap(adviceLines)].map((line) => `    ${toSingleLine(String(line))}`),
   ];
 }
 

@@ -1,26 +1,34 @@
+import { createHash } from 'node:crypto';
+import { posix } from 'node:path';
 import { accessApiPaths } from '../../../core/access/paths.ts';
 import { agentRegistry } from '../../../core/access/register.ts';
+import type { BundleFile } from '../../../core/bundle/bundle.ts';
+import { accessStateFolder } from '../../../core/bundle/lacks.ts';
 import { Failure } from '../../../core/failure.ts';
+import { historyAfterRebuild, historyFile } from '../../../core/snapshot/lineage.ts';
+import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
+import { connectDirectly } from '../../connect/agent/direct.ts';
 import type { CommandContext } from '../../connect/context.ts';
-import { getOrOpenSshLogin } from '../../connect/ssh/agent-behind.ts';
-import { deployAgents, checkDeployedAgents } from '../../deliver/bring-agents.ts';
+import { getOrOpenSshLogin, type SshLogin } from '../../connect/ssh/agent-behind.ts';
+import { runRemoteScript } from '../../connect/ssh/send-script.ts';
+import { deployAgents, checkDeployedAgents, type DeployedAgents } from '../../deliver/bring-agents.ts';
 import { parseLifetime } from '../../deliver/enroll/life-flag.ts';
+import { withFiles } from '../../deliver/send-files.ts';
 import { Progress } from '../../report/progress.ts';
 import { combineRefusals } from '../../safety/refusals.ts';
 import { settingsIn, type AgentSettings } from './agent-settings.ts';
 import { requiredPods, withClusterKeys } from './derive-files.ts';
 import { filesForMachine, listBundledStaticPods } from './files-for.ts';
-import { inheritedHistoryFiles } from './inherited-history.ts';
 import { hasKubeadm, issuePkiFiles, issueKubeletClientCert } from './issue-files.ts';
-import { connectToNewMachines } from './reach-machines.ts';
 import { imagesOf, pullImage, retireTemporaryAgent } from './machine-runtime.ts';
 import { missingImagesOf } from './machine.ts';
+import type { BackedUpNode } from './old-node.ts';
 import type { RebuildInputs } from './rebuild.ts';
 import { rehearsalAccessDirectory, rehearsalMarker } from './rehearsal.ts';
 import { reissuePkiFiles } from './reissue-files.ts';
-import { setUpMachine } from './set-up.ts';
+import script from './set-up.sh';
 
 /**
  * Pulls the missing images before anything is written, since a rebuild without them would stop half-way.
@@ -123,4 +131,80 @@ async function sendSettings(
     signal,
   );
   for (const answer of answers.values()) if (answer instanceof Failure) throw answer;
+}
+
+/**
+ * Tells a new machine's agent which backups the rebuilt cluster descends from. Only an agent that gets the old CA can
+ * recognize them.
+ * @param files the other files that the machine gets.
+ */
+function inheritedHistoryFiles(files: readonly BundleFile[], manifest: SnapshotManifest | undefined): BundleFile[] {
+  if (!files.some(({ path }) => path === `${accessStateFolder}/ca.key`)) return [];
+  const bytes = Buffer.from(JSON.stringify(historyAfterRebuild(manifest?.lineage, new Date())));
+  return [{ path: posix.join(accessStateFolder, '..', historyFile), mode: 0o600, bytes }];
+}
+
+/** A firewall may drop packets silently. */
+const openWithinMs = 2_000;
+
+/** Connects to the agents directly if possible, which is faster, and otherwise through the open SSH connections. */
+async function connectToNewMachines(
+  { connection, access }: DeployedAgents,
+  signal: AbortSignal,
+): Promise<ClusterConnection> {
+  const direct = await connectDirectly({ ...access.file, signal }).catch(() => undefined);
+  signal.throwIfAborted();
+  if (direct === undefined) return connection;
+  return {
+    ...connection,
+    open: async (node, aborted) => {
+      const late = AbortSignal.any([aborted, AbortSignal.timeout(openWithinMs)]);
+      const stream = await direct.open(node, late).catch(() => undefined);
+      return stream ?? (await connection.open(node, aborted));
+    },
+  };
+}
+
+/**
+ * Copies the files to a bare machine, has kubeadm issue its certificates, and starts its kubelet. Idempotent.
+ * @throws {Failure} `machine-not-set-up`, with kubeadm's error.
+ */
+async function setUpMachine(
+  machine: SshLogin,
+  {
+    files,
+    digest,
+    issued,
+    withKubeadm,
+    old,
+  }: {
+    readonly files: readonly BundleFile[];
+    /** Digest of `files`. If the machine already has the same files, they aren't replaced. */
+    readonly digest: string;
+    readonly issued: readonly BundleFile[];
+    /** Whether kubeadm issues the remaining certificates and the kubeconfigs. */
+    readonly withKubeadm: boolean;
+    readonly old: BackedUpNode;
+  },
+): Promise<void> {
+  // Include the script, so that a changed script runs again.
+  const mark = createHash('sha256').update(`${digest} ${script}`).digest('hex');
+  const sent = [...files, ...issued].map(({ path, mode, bytes }) => ({
+    path: path.slice(1),
+    mode,
+    sizeBytes: bytes.length,
+    bytes: [bytes],
+  }));
+  await runRemoteScript(machine, {
+    ...withFiles(script, sent),
+    argv: [
+      mark,
+      withKubeadm ? 'kubeadm' : '',
+      old.dataDir,
+      old.kubeletConf ?? '',
+      old.pki,
+      ...old.units.map(({ name }) => name),
+    ],
+    what: 'the machine could not be set up',
+  });
 }

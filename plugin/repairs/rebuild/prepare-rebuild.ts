@@ -126,7 +126,7 @@ function webhookLines({ backup: { cluster }, machines }: RebuildInputs): string 
       )
     : [];
   if (steps.length === 0) return '';
-  const lines = steps.flatMap(adviceLines).map((line) => `    ${line}\n`);
+  const lines = steps.flatMap(adviceLines).map((line) => `    ${String(line)}\n`);
   return `  If a webhook keeps the new nodes from becoming Ready, take these steps after the rebuild:\n${lines.join('')}\n`;
 }
 

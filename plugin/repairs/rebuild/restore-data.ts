@@ -1,14 +1,30 @@
+import { omitUndefined } from '../../../core/defined.ts';
+import { etcdVersionHasBehavior } from '../../../core/etcd-versions.ts';
+import { advise, Failure } from '../../../core/failure.ts';
+import { memberHostReply } from '../../../core/operation/member-host.ts';
+import { memberPath } from '../../../core/operation/member-requests.ts';
+import type { NodeState } from '../../../core/operation/messages.ts';
+import { keepPolling, pollUntil } from '../../../core/poll.ts';
+import type { Reason } from '../../../core/reasons.ts';
+import { clusterOfStates } from '../../cluster/cluster.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
-import type { ClusterConnection } from '../../connect/agent/connection.ts';
+import { askAgent, askEachNode } from '../../connect/agent/ask-agents.ts';
+import type { ClusterConnection, ClusterNodeInfo } from '../../connect/agent/connection.ts';
 import type { CommandContext } from '../../connect/context.ts';
 import { newOperationId } from '../../operation/kinds.ts';
 import { runPreflightAndWarn, buildPreflightRequests } from '../../operation/needs.ts';
 import { runOperation } from '../../operation/run-operation.ts';
 import type { OutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
+import { review } from '../../safety/review.ts';
 import { sendSnapshot } from '../../transfer/send-snapshot.ts';
-import { planDataRestore } from './plan-data.ts';
+import { chooseRestoreRevisionBump } from '../restore/bump.ts';
+import { selectNodes } from '../restore/left-out.ts';
+import { requireRestorableNodes } from '../restore/refusals.ts';
+import { draftEtcdManifest } from './files-for.ts';
+import { planRebuild } from './plan-rebuild.ts';
 import type { RebuildInputs } from './rebuild.ts';
+import type { RebuildTarget } from './target.ts';
 
 /** Restores the snapshot to all machines in one operation, which ends by starting the control plane. */
 export async function restoreData(
@@ -19,7 +35,24 @@ export async function restoreData(
   const { terminal, signal } = context;
   const { snapshot, cluster: recorded, local, files } = backup;
   using waiting = new Progress(terminal, 'checking the new machines');
-  const facts = {
+  const { cluster } = connection;
+  const target = { files, cluster: recorded, old, machines, endpoint };
+  const { nodeStates, drafts } = await inspectMachines(connection, {
+    target,
+    oldVersion: snapshot.etcdVersion,
+    signal,
+  });
+  const part = selectNodes({ nodes: undefined, dead: [] }, { known: connection.nodes, nodeStates });
+  const nodes = requireRestorableNodes({
+    cluster,
+    snapshot,
+    nodeStates,
+    unreached: new Map(),
+    part,
+    differentCluster: undefined,
+  });
+  const { bump } = chooseRestoreRevisionBump('auto', snapshot, nodes, Date.now());
+  const planned = planRebuild({
     id: newOperationId('restore'),
     by: defaultAccessFileOwner(),
     snapshot,
@@ -29,8 +62,18 @@ export async function restoreData(
     endpoint,
     newKeys: keys?.generated,
     isRehearsal: rehearsal !== undefined,
-  };
-  const { plan, warnings } = await planDataRestore(connection, { ...facts, files, signal });
+    cluster,
+    nodes,
+    drafts,
+    bump,
+    leftOut: [],
+    aftermath: [],
+    restartKubelets: false,
+    now: new Date(),
+    first: connection.nodes.map(({ name }) => name).sort()[0] ?? '',
+    isBumpChosen: bump !== undefined,
+  });
+  const { plan, warnings } = review(planned, clusterOfStates(cluster, nodeStates));
   waiting.end();
   for (const warning of warnings) terminal.note(`warning: ${warning}`);
   await runPreflightAndWarn(connection, buildPreflightRequests(plan), context);
@@ -44,4 +87,77 @@ export async function restoreData(
       await sendSnapshot({ connection, plan, node, snapshot, path: local.file, file: does.file, onBytes, signal });
     },
   });
+}
+
+interface Options {
+  readonly target: RebuildTarget;
+  /** The version of the etcd that wrote the snapshot. */
+  readonly oldVersion: string | undefined;
+  readonly signal: AbortSignal;
+}
+
+/** The agents and the kubelets have only just been started. */
+const startedWithinMs = 60_000;
+const pollEveryMs = 250;
+const stillStarting = new Set<Reason>(['kubelet-not-running', 'runtime-unavailable', 'runtime-without-pods']);
+
+/**
+ * Reports each machine as if etcd's manifest were in place. Its agent takes etcd's version and tools from the image.
+ * @returns the machines' states, and by node the manifests that have yet to be written.
+ * @throws {Failure} `etcd-not-started`, or why an agent doesn't answer.
+ */
+async function inspectMachines(
+  connection: ClusterConnection,
+  options: Options,
+): Promise<{ readonly nodeStates: readonly NodeState[]; readonly drafts: ReadonlyMap<string, string> }> {
+  const { signal } = options;
+  const answers = await askEachNode(connection, signal, (node) =>
+    pollUntil({ timeoutMs: startedWithinMs, intervalMs: pollEveryMs, signal }, async (hasTimedOut) => {
+      try {
+        return await inspectMachine(connection, node, options);
+      } catch (thrown) {
+        if (!(thrown instanceof Failure) || hasTimedOut()) throw thrown;
+      }
+      return keepPolling;
+    }),
+  );
+  const nodeStates: NodeState[] = [];
+  const drafts = new Map<string, string>();
+  for (const [node, answer] of answers) {
+    if (answer instanceof Failure) throw answer;
+    nodeStates.push(answer.nodeState);
+    if (answer.draft !== undefined) drafts.set(node, answer.draft);
+  }
+  return { nodeStates, drafts };
+}
+
+async function inspectMachine(
+  connection: ClusterConnection,
+  node: ClusterNodeInfo,
+  { target, oldVersion, signal }: Options,
+) {
+  const ask = async (json: object) => {
+    const send = { method: 'POST', json } as const;
+    const request = { target: memberPath.host, schema: memberHostReply, send, withinMs: startedWithinMs };
+    return (await askAgent(connection, node, request, signal)).survey;
+  };
+  const found = await ask({});
+  const machine = target.machines.find(({ name }) => name === node.name);
+  // An unused etcd.service from the distribution's package doesn't count.
+  const draft =
+    machine === undefined || found.etcd?.host === 'static-pod' ? undefined : draftEtcdManifest(machine, target);
+  const nodeState = draft === undefined ? found : await ask({ draft });
+  const late = nodeState.obstacles.find(({ reason }) => stillStarting.has(reason));
+  if (late !== undefined)
+    throw new Failure({
+      reason: 'etcd-not-started',
+      what: 'etcd cannot be started on this machine',
+      node: node.name,
+      why: late.what,
+      next: advise`on the machine: $ journalctl -u kubelet; then run the same command again`,
+    });
+  // If the image hasn't been pulled and its name has no version, it is still the one that wrote the snapshot.
+  const isKnown = oldVersion !== undefined && etcdVersionHasBehavior(oldVersion, 'hasKnownDataLayout');
+  const etcdVersion = nodeState.etcdVersion ?? (draft !== undefined && isKnown ? oldVersion : undefined);
+  return { nodeState: { ...nodeState, ...omitUndefined({ etcdVersion }) }, draft: draft?.text };
 }

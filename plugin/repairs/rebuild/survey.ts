@@ -30,7 +30,10 @@ const kubeletPathSetting =
   /^(?:resolvconf|clientcafile|tls(?:cert|privatekey)file|cloudconfig|imagecredentialprovider(?:config|bindir))$/;
 
 /** The paths that the new files name, but the rebuild doesn't write. The machines must have them. */
-export function filesNeededOnMachines({ files, cluster, derived }: RebuildBackup, old: BackedUpNode): NeededFile[] {
+export function filesNeededOnMachines(
+  { files, cluster, derived }: Pick<RebuildBackup, 'files' | 'cluster' | 'derived'>,
+  old: BackedUpNode,
+): NeededFile[] {
   const written = [...files.keys(), ...issuedPaths(old), ...sharedKeyFiles.map((name) => `${old.pki}/${name}`)];
   const named = listBundledStaticPods(files).flatMap(({ name: pod, text }) => {
     // The kubelet starts no pod whose mount of such a type is missing. A socket may come from another pod.

@@ -3,6 +3,8 @@ import { Failure } from '../../../../core/failure.ts';
 import type { RuntimeReport } from '../../../../core/protocol/new-machine.ts';
 import { parseMachineInspection, roleOfMachine, type Machine } from '../../../../plugin/repairs/rebuild/machine.ts';
 import { machineWarnings, machineBlockers } from '../../../../plugin/repairs/rebuild/machine-lacks.ts';
+import { filesNeededOnMachines } from '../../../../plugin/repairs/rebuild/survey.ts';
+import { lostCluster } from './lost-cluster.ts';
 
 const said = (name: string, address: string) => `name ${name}
 time 1000
@@ -215,4 +217,19 @@ test.each([
     cluster: { ...cluster, network },
   });
   expect(found.map(({ what }) => what)).toEqual(lacks.map((each) => expect.stringMatching(each)));
+});
+
+test('checks the addresses and paths that the new files name', () => {
+  const { target } = lostCluster();
+  const spec = {
+    containers: [{ command: ['kube-scheduler', '--bind-address=192.0.2.7'] }],
+    volumes: ['File', 'FileOrCreate'].map((type) => ({ name: type, hostPath: { path: `/site/${type}`, type } })),
+  };
+  const files = new Map(target.files)
+    .set('/etc/kubernetes/manifests/kube-scheduler.yaml', Buffer.from(JSON.stringify({ spec })))
+    .set('/var/lib/kubelet/config.yaml', Buffer.from('resolvConf: /site/resolv.conf\n'));
+  const paths = filesNeededOnMachines({ ...target, files }, target.old).map(({ path }) => path);
+  expect(paths.filter((path) => path.startsWith('/site'))).toEqual(['/site/File', '/site/resolv.conf']);
+  const found = machineBlockers([bare], { ...target, files, sizeBytes: 0 });
+  expect(found.flatMap(({ what }) => /listen on (\S+)/.exec(what)?.[1] ?? [])).toEqual(['192.0.2.7']);
 });
