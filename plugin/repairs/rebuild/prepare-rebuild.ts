@@ -1,6 +1,6 @@
 /** Reads the backup and inspects the machines, and refuses or describes the rebuild. Changes nothing. */
 import { missingItemBlocksRebuild } from '../../../core/bundle/lacks.ts';
-import { advise, refusalFailure, Failure, nothingTouched } from '../../../core/failure.ts';
+import { advise, refusalFailure, type Failure, nothingTouched } from '../../../core/failure.ts';
 import type { CommandContext, ClusterAccessFlags } from '../../connect/context.ts';
 import { withOnlyRecipients } from './agent-settings.ts';
 import { describeNeededFile, machineWarnings, machineBlockers } from './machine-lacks.ts';
