@@ -17,6 +17,8 @@ const estimateMargin = 3;
 interface Sources {
   readonly evidence: SalvageScanResult;
   readonly log: WalInspection;
+  /** The damaged database's ID, from `ChangeTable.fileOf`. */
+  readonly ownFile: number | undefined;
   readonly entries: AsyncIterable<ReplayInput>;
 }
 
@@ -45,6 +47,9 @@ export async function fillGaps(replay: WalReplayer, sources: Sources): Promise<v
     const isDeleted = deletion > 0 && (stored?.version === 0 || !wouldShow(revisionOf(deletion), trees));
     const logged = isDeleted ? undefined : lastPutOf(key);
     if (stored === undefined) return logged;
+    // The log alone takes a key's first write for a success. That guess doesn't outweigh the database's own value.
+    if (live !== undefined && !isBroken && stored.file === sources.ownFile && log.timesPut(stored.hash) === 0)
+      return stored;
     if (logged !== undefined && logged.hash !== stored.hash && revisionOf(logged.main) > stored.main)
       return live !== undefined && !isBroken && wouldShow(revisionOf(logged.main), trees) ? stored : logged;
     // If the two replays disagree about a deletion that no tree confirms, keep the key.

@@ -114,7 +114,8 @@ async function attempt(remains: SalvageFiles, options: SalvageOptions, ignoresRo
   const outcome = { remains, evidence, log, replay, isAltered };
   let assessment = assessSalvage(outcome);
   if (!assessment.report.isExact && evidence.trees.length + evidence.changes.length > 0) {
-    await fillGaps(replay, { evidence, log, entries: entries(phase('searching the log for missing keys')) });
+    const ownFile = database && records.fileOf(corrected?.source ?? database);
+    await fillGaps(replay, { evidence, log, ownFile, entries: entries(phase('searching the log for missing keys')) });
     assessment = assessSalvage(outcome);
   }
   const { state } = replay;
