@@ -22,7 +22,6 @@ Only this node stops. Refuses if the others would have no quorum.`,
     const { runRepair } = await import('../../operation/run-repair.ts');
     const { proposeRejoin } = await import('../../repairs/member/join.ts');
     // Here --ssh only says how to connect. It doesn't name a new machine, as it does for `add` and `replace`.
-    const { ssh: _ssh, ...flags } = given.flags;
-    return await runRepair(proposeRejoin, { ...flags, node }, given);
+    return await runRepair(proposeRejoin, { ...given.flags, ssh: undefined, node }, given);
   },
 });

@@ -31,7 +31,7 @@ export interface JoinRequest {
   readonly peerUrl?: string;
   readonly clientUrl?: string;
   /** A reinstalled machine, for clusters that run etcd under systemd. */
-  readonly ssh?: string;
+  readonly ssh?: string | undefined;
 }
 
 export interface ReplaceRequest extends JoinRequest {
