@@ -153,9 +153,7 @@ export async function installAgentWithoutDaemonSet(configuration: AgentConfigura
     await waitForAgent(socketPath);
   } catch (thrown) {
     if (!(thrown instanceof Failure)) throw thrown;
-    process.stderr.write(
-      `error: ${thrown.message}\n${String(thrown.next === undefined ? '' : `  next  ${thrown.next}\n`)}`,
-    );
+    process.stderr.write(`error: ${thrown.message}\n${thrown.next === undefined ? '' : `  next  ${thrown.next}\n`}`);
     return thrown.exit;
   }
   process.stdout.write(`The agent ${programVersion} is installed on ${node}, and answers.\n`);

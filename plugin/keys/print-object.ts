@@ -1,3 +1,4 @@
+import type { Message } from '../../core/advice.ts';
 import { advise, Failure } from '../../core/failure.ts';
 import { isObject } from '../../core/kubernetes/decode-message.ts';
 import type { Json } from '../../core/kubernetes/exact-json.ts';
@@ -24,7 +25,7 @@ export async function formatStoredObject(
   key: KeyWithValue,
   options: {
     readonly title: string;
-    readonly asStored: string;
+    readonly asStored: Message;
     readonly format: 'json' | 'yaml';
     readonly flags: ObjectFlags;
     readonly context: CommandContext;
@@ -46,7 +47,7 @@ export async function formatStoredObject(
       reason: 'value-undecodable',
       what: `cannot decode ${title}`,
       why: stored.why,
-      next: `to print the bytes as stored: ${options.asStored}`,
+      next: advise`to print the bytes as stored: ${options.asStored}`,
     });
   const { object, unknown } = flags.viaServer === true ? await viaServer(stored) : stored;
   if (unknown.length > 0) {

@@ -110,7 +110,7 @@ export function preflightFromNodeState({ needs, purpose }: PreflightRequest, nod
   const uses = needs.flatMap((need) => (need === undefined ? [] : spaceUseOf(need, nodeState)));
   return {
     unmet: insufficientSpaceFailures(uses, { node: nodeState.node, purpose }),
-    warnings: [`its agent is older, so only disk space was checked; ${upgradeAgentsAdvice}`],
+    warnings: [`its agent is older, so only disk space was checked; ${String(upgradeAgentsAdvice)}`],
   };
 }
 

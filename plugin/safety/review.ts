@@ -53,7 +53,7 @@ export function objectionsTo(effects: readonly Effect[], cluster: Cluster): Obje
     const state = context.nodeStates.find((each) => each.node === node);
     return state === undefined ? [] : guards[does].flatMap((guard) => guard(state, context));
   });
-  const textOf = (each: Objection) => (each.level === 'refuse' ? each.failure.message : String(each.warning));
+  const textOf = (each: Objection) => (each.level === 'refuse' ? each.failure.message : each.warning);
   return [...kubeadmFinished(context), ...new Map(objections.map((each) => [textOf(each), each])).values()];
 }
 

@@ -3,13 +3,12 @@ import { writeFile } from 'node:fs/promises';
 import { haveParted } from '../../core/cluster-view/compare-data.ts';
 import { writesMissingFromCluster } from '../../core/cluster-view/hazards.ts';
 import { memberGroupOfNode, quorumOf } from '../../core/cluster-view/view.ts';
-import { Failure, catchFailure, refusalFailure } from '../../core/failure.ts';
+import { advise, Failure, catchFailure, refusalFailure } from '../../core/failure.ts';
 import type { RandomAccessSource } from '../../core/files/source.ts';
 import type { NodeAssumption } from '../../core/operation/plan.ts';
 import { salvageFileQueryParam, salvageFilesPath, salvageFilesReply } from '../../core/protocol/remains.ts';
 import { openSalvageFiles } from '../../core/salvage/open-remains.ts';
 import type { SalvageResult, SalvageFiles } from '../../core/salvage/salvage.ts';
-import { quotedCommand } from '../../core/shell.ts';
 import type { Cluster } from '../cluster/cluster.ts';
 import { dataFacts, inspect } from '../cluster/inspect.ts';
 import { bestNodeToSalvage, whyLogMayBeIncomplete, hasNewestLog } from '../cluster/survivors/surviving-log.ts';
@@ -95,8 +94,8 @@ export function refuseIfServing(node: string, { nodeStates, view }: Cluster, isR
       node,
       next:
         own.damage === undefined
-          ? `take a snapshot instead: ${quotedCommand`kubectl etcd snapshot save --node ${node}`}; to see what is wrong: kubectl etcd doctor`
-          : quotedCommand`kubectl etcd snapshot save --node ${node} --allow-damaged damaged.db; kubectl etcd salvage damaged.db`,
+          ? advise`take a snapshot instead: $ kubectl etcd snapshot save --node ${node}; to see what is wrong: $ kubectl etcd doctor`
+          : advise`$ kubectl etcd snapshot save --node ${node} --allow-damaged damaged.db; $ kubectl etcd salvage damaged.db`,
     });
   const { state, voters } = quorumOf(view);
   const hasMore = own?.data !== undefined && writesMissingFromCluster(node, view)?.isAhead === true;
@@ -111,7 +110,7 @@ export function refuseIfServing(node: string, { nodeStates, view }: Cluster, isR
       reason: 'quorum-exists',
       what: `the cluster works without ${node}: ${led.map((each) => each.node).join(', ')} have a leader`,
       why: "a restore would replace these members' data with older data",
-      next: quotedCommand`kubectl etcd member rejoin ${node}`,
+      next: advise`$ kubectl etcd member rejoin ${node}`,
     });
 }
 
@@ -135,8 +134,8 @@ async function newestBackup(
   context.signal.throwIfAborted();
   if (!(local instanceof Failure))
     return await openFallbackDatabase({ file: held.use(local).file, title: `the backup ${newest.called}` }, parts);
-  const next = local.next === undefined ? '' : `\n  next  ${local.next}`;
-  context.terminal.note(`warning: not using the backup ${newest.called}: ${local.message}${next}`);
+  const next = local.advice === undefined ? '' : advise`\n  next  ${local.advice}`;
+  context.terminal.note(advise`warning: not using the backup ${newest.called}: ${local.message}${next}`);
   return undefined;
 }
 

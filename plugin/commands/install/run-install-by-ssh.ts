@@ -1,7 +1,7 @@
-import { exitCode, wrongUsageFailure, type ExitCode, type Failure } from '../../../core/failure.ts';
+import { advise, exitCode, wrongUsageFailure, type ExitCode, type Failure } from '../../../core/failure.ts';
 import { agentReport } from '../../../core/protocol/messages.ts';
 import { agentApiPath } from '../../../core/protocol/paths.ts';
-import { quotedCommand, userCommand } from '../../../core/shell.ts';
+import { userCommand } from '../../../core/shell.ts';
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
 import type { CommandContext } from '../../connect/context.ts';
 import { SshLoginPool } from '../../connect/ssh/agent-behind.ts';
@@ -77,14 +77,14 @@ function checkFlags(flags: InstallFlags, why: string): void {
       reason: 'wrong-usage',
       what: `${flag} ${why}`,
       why: "it is a setting of the agents' DaemonSet",
-      next: `install without that flag; then, through the API server:\n${quotedCommand`kubectl etcd install ${flag}`}`,
+      next: advise`install without that flag; then, through the API server:\n$ kubectl etcd install ${flag}`,
     });
   }
   if (flags.backupTo !== undefined)
     throw wrongUsageFailure({
       reason: 'wrong-usage',
       what: `--backup-to ${why}`,
-      next: 'install without --backup-to; then, through the API server: kubectl etcd install --backup-to URL',
+      next: advise`install without --backup-to; then, through the API server: $ kubectl etcd install --backup-to URL`,
     });
   checkBackupFlags(flags);
   if (flags.name !== undefined) validateClusterName(flags.name);
@@ -114,13 +114,13 @@ async function installOn(options: Parts & ReturnType<typeof toAgentDeployTargets
   });
   for (const {
     destination,
-    failure: { what, why, next },
+    failure: { what, why, advice: next },
   } of refused)
     terminal.note(
-      `warning: ${destination}: no agent: ${[what, why].filter(Boolean).join(': ')}${next === undefined ? '' : `\n  next  ${next}`}`,
+      advise`warning: ${destination}: no agent: ${[what, why].filter(Boolean).join(': ')}${next === undefined ? '' : advise`\n  next  ${next}`}`,
     );
   terminal.note(
-    `Next: kubectl etcd doctor${apiServer?.isOfKubeconfig === true ? '' : userCommand` --access ${access.file.path}`}`,
+    advise`Next: $ ${`kubectl etcd doctor${apiServer?.isOfKubeconfig === true ? '' : userCommand` --access ${access.file.path}`}`}`,
   );
   return complete && refused.length === 0 ? exitCode.done : exitCode.degraded;
 }

@@ -11,7 +11,6 @@ import {
 } from '../../../core/failure.ts';
 import { defaultPrefix } from '../../../core/kubernetes/key-name.ts';
 import { keyChangeReply, keyChangePath } from '../../../core/protocol/key-changes.ts';
-import { quotedCommand } from '../../../core/shell.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { resolveResourceName } from '../../keys/custom-resources.ts';
 import { LiveKeyReader } from '../../keys/live-keys.ts';
@@ -135,8 +134,8 @@ async function change(options: Options, given: Buffer | undefined): Promise<Exit
     ...(flags.etcdPrefix === defaultPrefix ? [] : ['--etcd-prefix', flags.etcdPrefix]),
     ...(inspected.isUndoDangerous ? ['--allow-dangerous'] : []),
   ];
-  terminal.print(
-    `${value === undefined ? 'Deleted' : 'Wrote'} ${title} at revision ${revision}. To undo it: ${quotedCommand`kubectl etcd ${undo}`}\n`,
+  terminal.printAdvice(
+    advise`${value === undefined ? 'Deleted' : 'Wrote'} ${title} at revision ${revision}. To undo it: $ kubectl etcd ${undo}\n`,
   );
   return exitCode.done;
 }

@@ -1,10 +1,12 @@
 import {
+  advise,
   exitCode,
   Failure,
   messageOf,
   refusalFailure,
   wrongUsageFailure,
   type ExitCode,
+  nothingTouched,
 } from '../../../core/failure.ts';
 import { formatSize } from '../../../core/files/format-size.ts';
 import { resourceKeyPrefixes } from '../../../core/kubernetes/key-name.ts';
@@ -25,7 +27,7 @@ import { runCompact } from '../../repairs/defrag/run-compact.ts';
 import { askLine, validateConfirmationFlags, confirmDestructiveAction } from '../../report/ask.ts';
 import { formatCount } from '../../report/counted.ts';
 import { Progress } from '../../report/progress.ts';
-import { joinWithNewlines, toSingleLine } from '../../report/text.ts';
+import { joinWithNewlines, toSingleLine, joinMessageLines } from '../../report/text.ts';
 import { formatFileTimestamp } from '../../report/units.ts';
 import type { DeleteFlags } from './flags.ts';
 import { batchSelectedKeyRanges, measureSelection, type SelectionTotals } from './many-keys.ts';
@@ -80,10 +82,10 @@ export async function runDeleteMany(options: Options): Promise<ExitCode> {
     file,
     context,
   });
-  terminal.print(
-    joinWithNewlines([
+  terminal.printAdvice(
+    joinMessageLines([
       `Deleted ${formatCount(deleted, 'key')}. The snapshot ${file} still has them.`,
-      `  to get one back: ${quotedCommand`kubectl etcd snapshot put-back RESOURCE/NAME -n NAMESPACE --snapshot ${file}`}`,
+      advise`  to get one back: $ kubectl etcd snapshot put-back RESOURCE/NAME -n NAMESPACE --snapshot ${file}`,
       `  to get all back: ${quotedCommand`kubectl etcd restore ${file}`} (this also undoes every later write)`,
     ]),
   );
@@ -100,7 +102,7 @@ function checkArguments({ what, name, flags }: Options): void {
     wrongUsageFailure({
       reason: 'wrong-usage',
       what: text,
-      next: "to delete by prefix: kubectl etcd del PREFIX --prefix; to delete a resource's objects: kubectl etcd del RESOURCE --all -n NAMESPACE; use -A for all namespaces",
+      next: advise`to delete by prefix: $ kubectl etcd del PREFIX --prefix; to delete a resource's objects: $ kubectl etcd del RESOURCE --all -n NAMESPACE; use -A for all namespaces`,
     });
   const hasNamespace = flags.namespace !== undefined;
   const isResource = flags.all === true || flags.allNamespaces === true;
@@ -150,21 +152,21 @@ function assertDeletable({ keys, ageless, dangers, resources }: SelectionTotals,
     throw wrongUsageFailure({
       reason: 'wrong-usage',
       what: toSingleLine(`${what} matches several resources: ${resources.join(', ')}`),
-      next: 'name their keys instead: kubectl etcd del PREFIX --prefix',
+      next: advise`name their keys instead: $ kubectl etcd del PREFIX --prefix`,
     });
   if (keys === 0)
     throw new Failure({
       reason: 'nothing-found',
       what: `there are no ${describe(options)}`,
       why: ageless === 0 ? undefined : `the age of ${ageless} keys is unknown`,
-      next: 'if the resource is cluster-scoped, add -A; to list the resources: kubectl etcd usage',
+      next: advise`if the resource is cluster-scoped, add -A; to list the resources: $ kubectl etcd usage`,
     });
   if (dangers.length > 0 && flags.allowDangerous !== true)
     throw refusalFailure({
       reason: 'change-dangerous',
       what: `deleting these ${keys} keys could break the cluster`,
       why: toSingleLine(dangers.join('; ')),
-      next: 'nothing was touched; choose a namespace or a longer prefix; if there is no other way, add --allow-dangerous',
+      next: advise`${nothingTouched}; choose a namespace or a longer prefix; if there is no other way, add --allow-dangerous`,
     });
 }
 
@@ -183,7 +185,7 @@ async function save(
     throw refusalFailure({
       reason: 'snapshot-behind',
       what: `the safety snapshot ${file} lacks some of the keys to be deleted`,
-      next: 'kubectl etcd doctor',
+      next: advise`$ kubectl etcd doctor`,
     });
 }
 
@@ -216,7 +218,7 @@ async function deleteAll(
       reason: context.signal.aborted ? 'interrupted' : 'key-not-written',
       what: `stopped after deleting ${deleted} of ${found.keys} keys`,
       why: messageOf(thrown),
-      next: `run the command again to delete the rest; keep ${file}, which has the old values of all the keys`,
+      next: advise`run the command again to delete the rest; keep ${file}, which has the old values of all the keys`,
       exit: context.signal.aborted ? exitCode.interrupted : exitCode.failed,
       cause: thrown,
     });
@@ -232,7 +234,7 @@ async function offerToReclaim({ flags, context }: Options, connection: ClusterCo
   const asked = flags.reclaim === true || flags.yes === true ? undefined : await askLine(question, context);
   if (flags.reclaim !== true && !/^y(es)?$/i.test(asked ?? '')) {
     context.terminal.note(
-      'To free the space and clear a NOSPACE alarm: kubectl etcd compact --revision latest; kubectl etcd defrag',
+      advise`To free the space and clear a NOSPACE alarm: $ kubectl etcd compact --revision latest; $ kubectl etcd defrag`,
     );
     return;
   }

@@ -82,7 +82,7 @@ async function textOf(key: KeyWithValue, { flags, context }: Options): Promise<s
   try {
     return await formatStoredObject(key, {
       title: decodeKeyAsUtf8(key),
-      asStored: `kubectl etcd get ${decodeKeyAsUtf8(key)} -o raw`,
+      asStored: advise`$ kubectl etcd get ${decodeKeyAsUtf8(key)} -o raw`,
       format,
       flags,
       context,

@@ -1,4 +1,4 @@
-import { type ExitCode, wrongUsageFailure } from '../../../core/failure.ts';
+import { advise, type ExitCode, wrongUsageFailure } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { runRepair } from '../../operation/run-repair.ts';
@@ -22,7 +22,7 @@ export async function runSalvage(
 
 function checkFlags(source: string | undefined, flags: SalvageFlags): void {
   const wrong = (what: string) =>
-    wrongUsageFailure({ reason: 'wrong-usage', what, next: 'kubectl etcd salvage --help' });
+    wrongUsageFailure({ reason: 'wrong-usage', what, next: advise`$ kubectl etcd salvage --help` });
   if (source !== undefined && flags.node !== undefined) throw wrong('give either SOURCE or --node');
   if (flags.restore !== true && flags.dead.length > 0) throw wrong('--dead needs --restore');
   validateConfirmationFlags(flags);

@@ -2,6 +2,7 @@
 import { votersOf } from '../../../core/cluster-view/member-groups.ts';
 import { memberGroupOfNode } from '../../../core/cluster-view/view.ts';
 import { omitUndefined } from '../../../core/defined.ts';
+import { advise } from '../../../core/failure.ts';
 import type { Phase, Plan } from '../../../core/operation/plan.ts';
 import type { Step, StepOfKind } from '../../../core/operation/steps.ts';
 import { isApiServer, isEtcd } from '../../../core/operation/workload.ts';
@@ -83,7 +84,7 @@ export function planRenew(facts: RenewPlanInput): Plan {
           ? []
           : {
               what: `etcd on ${node.name} cannot start until its ${alsoNeeds} is repaired too`,
-              next: 'kubectl etcd doctor --fix',
+              next: advise`$ kubectl etcd doctor --fix`,
             },
       ),
       ...renewalFollowUps(facts, nodes),
@@ -182,7 +183,7 @@ function votersNeeded(started: readonly NodeRenewal[], { view, inspection }: Ren
 
 const quorumNotChecked = {
   what: "etcd's member list is unreadable, so the renewal does not check that a quorum forms",
-  next: 'kubectl etcd doctor',
+  next: advise`$ kubectl etcd doctor`,
 };
 
 /**

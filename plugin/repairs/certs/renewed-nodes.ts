@@ -3,7 +3,7 @@ import { type Cluster, reachableNodes, type ReachableNode } from '../../cluster/
 import { advise, exitCode, Failure, refusalFailure, wrongUsageFailure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
-import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
+import { failureFromRecord, adviceToRecord } from '../../../core/protocol/failure-record.ts';
 import { isFatalCertificateProblem, certificateProblems } from '../../cluster/judge-certificates.ts';
 import type { RenewScope } from '../../cluster/renew-command.ts';
 import { kubeletDownReasons } from '../../safety/start-guard.ts';
@@ -134,7 +134,7 @@ function assertRestartable(
     kubelet && certificateProblems(kubelet, nowMs).find(({ trouble }) => isFatalCertificateProblem(trouble));
   const cause =
     broken !== undefined && kubeletDownReasons.includes(obstacle.reason)
-      ? { why: `its client certificate ${broken.text}`, next: 'kubectl etcd certs renew --all' }
+      ? { why: `its client certificate ${broken.text}`, ...adviceToRecord(advise`$ kubectl etcd certs renew --all`) }
       : {};
   throw failureFromRecord({ ...obstacle, ...cause, exit: exitCode.refused }, name);
 }

@@ -107,7 +107,7 @@ function assertValid({ node, before, status }: MemberToConfigure, changes: Setti
       what: 'etcd would not start: election-timeout must be at least five times heartbeat-interval',
       node,
       why: `they would be ${electionMs} ms and ${heartbeatMs} ms`,
-      next: `for example: kubectl etcd ${words.join(' ')}`,
+      next: advise`for example: $ ${`kubectl etcd ${words.join(' ')}`}`,
     });
   }
   const quotaBytes = after('quota-backend-bytes');

@@ -1,5 +1,5 @@
 /** Member commands that take one request and destroy nothing, so they need no operation. */
-import { exitCode, refusalFailure, type Failure } from '../../../core/failure.ts';
+import { advise, exitCode, refusalFailure, type Failure } from '../../../core/failure.ts';
 import { memberChangeReply, memberPath } from '../../../core/operation/member-requests.ts';
 import type { Reason } from '../../../core/reasons.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
@@ -50,5 +50,5 @@ async function findMember(node: string, sources: Sources) {
 }
 
 function refused(reason: Reason, node: string, what: string, why?: string): Failure {
-  return refusalFailure({ reason, node, what, why, next: 'kubectl etcd member list' });
+  return refusalFailure({ reason, node, what, why, next: advise`$ kubectl etcd member list` });
 }

@@ -1,10 +1,11 @@
 /** Finds out whether Cluster API manages the control-plane machines. */
 import * as v from 'valibot';
+import { inLines, type Message } from '../../../core/advice.ts';
 import { KeyValueReader } from '../../../core/database/key-value-stream.ts';
+import { advise } from '../../../core/failure.ts';
 import { metadataOf } from '../../../core/kubernetes/object.ts';
 import { readRecords } from '../../../core/protocol/key-records.ts';
 import { rangePath } from '../../../core/protocol/paths.ts';
-import { quotedCommand } from '../../../core/shell.ts';
 import type { AgentSession } from '../../connect/agent/agent-session.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import { queryFirstRespondingAgent } from '../../connect/agent/first-answer.ts';
@@ -22,7 +23,7 @@ const managedNode = v.object({
  * Lines for the plan of a member operation, which advise pausing Cluster API. Reads the Nodes from etcd, because the
  * API server may be down. Empty if they aren't Cluster API's, or can't be read.
  */
-export async function clusterApiPauseAdvice(connection: ClusterConnection, signal: AbortSignal): Promise<string> {
+export async function clusterApiPauseAdvice(connection: ClusterConnection, signal: AbortSignal): Promise<Message> {
   const keys = connection.nodes.map(({ name }) => `/registry/minions/${name}`);
   const limited = AbortSignal.any([signal, AbortSignal.timeout(answerWithinMs)]);
   const found = await queryFirstRespondingAgent(connection, limited, (session, stop) =>
@@ -32,16 +33,16 @@ export async function clusterApiPauseAdvice(connection: ClusterConnection, signa
   if (found === undefined) return '';
   const { 'cluster.x-k8s.io/cluster-name': name, 'cluster.x-k8s.io/cluster-namespace': namespace } = found.annotations;
   const patch = (paused: boolean) =>
-    quotedCommand`kubectl -n ${namespace} patch clusters.cluster.x-k8s.io ${name} --type merge -p ${JSON.stringify({ spec: { paused } })}`;
-  return [
+    advise`$ kubectl -n ${namespace} patch clusters.cluster.x-k8s.io ${name} --type merge -p ${JSON.stringify({ spec: { paused } })}`;
+  return inLines([
     '  warning: Cluster API manages these machines, and may delete one whose member is down or missing.',
     '  Pause it first, in the management cluster:',
-    `    ${patch(true)}`,
+    advise`    ${patch(true)}`,
     '  Resume it once every control-plane machine has a healthy member:',
-    `    ${patch(false)}`,
+    advise`    ${patch(false)}`,
     '',
     '',
-  ].join('\n');
+  ]);
 }
 
 async function findManaged(session: AgentSession, keys: readonly string[], signal: AbortSignal) {

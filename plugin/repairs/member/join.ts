@@ -1,5 +1,6 @@
 /** The repairs that give a node a new member, with data from its peers: rejoin, add and replace. */
 import { posix } from 'node:path';
+import { joinAdvice } from '../../../core/advice.ts';
 import { wrongUsageFailure, advise, refusalFailure } from '../../../core/failure.ts';
 import { formatSize } from '../../../core/files/format-size.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
@@ -116,7 +117,7 @@ async function draftJoin(does: JoinKind, request: ReplaceRequest, sources: Sourc
     plan,
     cluster: host.inspection,
     consent,
-    lines: lines + (await clusterApiPauseAdvice(connection, signal)),
+    lines: joinAdvice([lines, await clusterApiPauseAdvice(connection, signal)], ''),
     warning: fetch && `This copies the private key of etcd's CA from ${fetch.from} to ${node}.`,
     planAgain: () => draftJoin(does, request, sources),
   };

@@ -50,7 +50,7 @@ export function machineBlockers(machines: readonly Machine[], wanted: MachineReq
   const rebuilt = machines.find(({ isRebuilt }) => isRebuilt);
   if (rebuilt !== undefined) {
     const all = [...machines, ...(wanted.workers ?? [])].map(({ destination }) => destination).join();
-    const next = quotedCommand`to finish whatever is left: kubectl etcd doctor --fix --ssh ${all}; for other data, use restore`;
+    const next = advise`to finish whatever is left: $ kubectl etcd doctor --fix --ssh ${all}; for other data, use restore`;
     return [
       lackOf(rebuilt.destination, {
         what: 'this machine already has files of a control plane, which a rebuild has set up',
@@ -65,7 +65,7 @@ export function machineBlockers(machines: readonly Machine[], wanted: MachineReq
     ...shared.map(({ destination, name }) =>
       lackOf(destination, {
         what: `another machine is also called ${name}`,
-        next: 'give each machine its own name: hostnamectl set-hostname NAME',
+        next: advise`give each machine its own name: $ hostnamectl set-hostname NAME`,
       }),
     ),
     ...machines.flatMap((machine) => lacksOf(machine, wanted).map((lack) => lackOf(machine.destination, lack))),
@@ -122,12 +122,12 @@ function workerLacks(machines: readonly Machine[], { workers = [] }: MachineRequ
     if (joined?.isForeign === true)
       return lack(
         "this is a node of another cluster: it doesn't trust the snapshot's CA",
-        'remove it from --ssh; if an earlier rebuild gave it new credentials, put back the oldest ones from its /etc/kubernetes/.kubectl-etcd; to use it as a new machine, first run on it: kubeadm reset',
+        advise`remove it from --ssh; if an earlier rebuild gave it new credentials, put back the oldest ones from its /etc/kubernetes/.kubectl-etcd; to use it as a new machine, first run on it: $ kubeadm reset`,
       );
     if (joined?.isServed === true)
       return lack(
         "this worker's API server still answers, so the control plane is not lost",
-        'check that control plane: kubectl etcd doctor; to replace it, switch it off first',
+        advise`check that control plane: $ kubectl etcd doctor; to replace it, switch it off first`,
       );
     return machines.length > 0
       ? []
@@ -151,20 +151,20 @@ function lacksOf(machine: Machine, wanted: MachineRequirements): Lack[] {
     lacks.push({
       what: 'this machine already has files of a control plane',
       why: `${left[0] ?? ''}${left.length === 1 ? '' : ` and ${left.length - 1} more`}`,
-      next: quotedCommand`to see what runs there: kubectl etcd doctor --ssh ${machine.destination}; after a fresh kubeadm init, use restore instead; if the files are not needed: kubeadm reset`,
+      next: advise`to see what runs there: $ kubectl etcd doctor --ssh ${machine.destination}; after a fresh kubeadm init, use restore instead; if the files are not needed: $ kubeadm reset`,
     });
   const taken = [old.port, 2379, 2380, 2381, 10257, 10259].filter((port) => ports.has(port));
   // Processes started by an earlier run may be using these ports.
   if (begun === undefined && left.length === 0 && taken.length > 0)
     lacks.push({
       what: `something listens on port ${taken.join(', ')}`,
-      next: quotedCommand`find the process: ss -ltnp; then stop it`,
+      next: advise`find the process: $ ss -ltnp; then stop it`,
     });
   const allowsSwap = kubeletSetting(wanted, { flag: 'fail-swap-on', field: 'failSwapOn' }) === 'false';
   if (swap.length > 0 && old.kubeletConf !== undefined && !allowsSwap)
     lacks.push({
       what: `swap is on (${swap.join(', ')})`,
-      next: 'remove swap from /etc/fstab, and turn it off: swapoff -a',
+      next: advise`remove swap from /etc/fstab, and turn it off: $ swapoff -a`,
     });
   lacks.push(...kernelLacks(machine, wanted), ...diskLacks(machine, sizeBytes));
   if (Math.abs(aheadMs) > mostAheadMs)
@@ -291,7 +291,7 @@ function diskLacks({ freeBytes, freeInodes, dataFreeBytes, readOnly = [] }: Mach
           {
             what: `not enough space in ${folder}`,
             why,
-            next: quotedCommand`free up space: df -h ${folder}; df -i ${folder}`,
+            next: advise`free up space: $ df -h ${folder}; $ df -i ${folder}`,
           },
         ];
   const ofAll = lack(

@@ -2,6 +2,7 @@
  * Follow-up tasks after a restore, where the old state no longer matches reality. Worked out beforehand and printed
  * afterwards.
  */
+import type { Message } from '../../../core/advice.ts';
 import type { SnapshotFacts } from '../../../core/backup/examine.ts';
 import type { DataLossDocument } from '../../../core/compare/compare-snapshot.ts';
 import type { KeyDiffGroup, KeyDiffSummary } from '../../../core/compare/difference.ts';
@@ -190,8 +191,8 @@ interface VersionGap {
   readonly isOtherMinor: boolean;
   readonly isSnapshotNewer: boolean;
   /** For the plan. */
-  readonly warning: string;
-  readonly followUp: { readonly what: string; readonly next: string };
+  readonly warning: Message;
+  readonly followUp: { readonly what: string; readonly next: Message };
 }
 
 /** Undefined if either version is unknown, or if they are equal or the snapshot is only a few patches ahead. */
@@ -204,12 +205,12 @@ export function kubernetesVersionGap(
   if (saved === undefined || running === undefined) return undefined;
   const minorsBehind = running.minor - saved.minor;
   if (minorsBehind === 0 && saved.patch >= running.patch) return undefined;
-  const gap = (effect: string, before: string, next: string): VersionGap => {
+  const gap = (effect: string, before: Message, next: Message): VersionGap => {
     const what = `the snapshot is from ${minorsBehind < 0 ? 'a newer' : 'an older'} Kubernetes, v${then}, and the control plane stays at v${now}`;
     return {
       isOtherMinor: minorsBehind !== 0,
       isSnapshotNewer: minorsBehind < 0,
-      warning: `${what}. ${effect}; ${before}`,
+      warning: advise`${what}. ${effect}; ${before}`,
       followUp: { what, next },
     };
   };
@@ -229,11 +230,11 @@ export function kubernetesVersionGap(
   // etcd is already upgraded, and kubeadm would restart it without the settings that the restore has made.
   const repeat =
     hasKubeadmConfig === true
-      ? `redo any later edits of kubeadm-config; repeat the upgrade with your installer, or on ${node}: kubeadm upgrade apply v${now} --etcd-upgrade=false`
+      ? advise`redo any later edits of kubeadm-config; repeat the upgrade with your installer, or on ${node}: $ kubeadm upgrade apply v${now} --etcd-upgrade=false`
       : `repeat the upgrade to v${now} with your installer`;
   return gap(
     'It can read the data, but cluster settings and add-ons such as kube-proxy go back to before the upgrade',
-    `after the restore, ${repeat}`,
+    advise`after the restore, ${repeat}`,
     repeat,
   );
 }

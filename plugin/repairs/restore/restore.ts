@@ -1,6 +1,6 @@
 import { fetchPath, dataLossDocumentSchema } from '../../../core/backup/fetch-messages.ts';
 import { type DataLossDocument, compareSnapshot } from '../../../core/compare/compare-snapshot.ts';
-import { exitCode, Failure, messageOf, catchFailure } from '../../../core/failure.ts';
+import { advise, exitCode, Failure, messageOf, catchFailure } from '../../../core/failure.ts';
 import { SortedKeys } from '../../../core/keyspace/sorted-keys.ts';
 import { type NodeStep, allSteps, type Plan } from '../../../core/operation/plan.ts';
 import { type LiveKey, readKeyStream } from '../../../core/protocol/key-records.ts';
@@ -196,7 +196,7 @@ async function inspectAndPlan(request: RestoreRequest, sources: WithSnapshot): P
     ...(doubt === undefined ? [] : [doubt]),
     ...(gap === undefined ? [] : [gap.warning]),
     ...(losesNothing ? [] : ofBump),
-    ...missing.map(({ what, next }) => `${what}; ${next}`),
+    ...missing.map(({ what, next }) => advise`${what}; ${next}`),
     ...restoreWarnings(nodes, snapshot),
     ...(losesNothing || lost.live === null ? [] : uncomparedDataWarnings(seen.view, replaced, lost.live.node)),
     ...(!losesNothing && lost.live !== null && lost.setBack?.keys === 0 ? uncomparedValueWarnings(seen, replaced) : []),

@@ -1,3 +1,4 @@
+import type { Message } from '../../../core/advice.ts';
 import type { SnapshotFacts } from '../../../core/backup/examine.ts';
 import {
   findUnreplicatedWrites,
@@ -6,13 +7,14 @@ import {
 } from '../../../core/cluster-view/hazards.ts';
 import { memberGroupOfNode, type ClusterView } from '../../../core/cluster-view/view.ts';
 import type { DataLossDocument } from '../../../core/compare/compare-snapshot.ts';
+import { advise } from '../../../core/failure.ts';
 import { dataOverheadBytes } from '../../../core/operation/needs-of.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import { dataLossLines } from '../../compare/lost-lines.ts';
 import { renderPhaseTable } from '../../operation/phase-table.ts';
 import { formatCount } from '../../report/counted.ts';
-import { joinWithNewlines } from '../../report/text.ts';
+import { joinMessageLines } from '../../report/text.ts';
 import { formatAge, formatSize } from '../../report/units.ts';
 import { imageEvictionWarnings } from '../image-risk.ts';
 import { describeLeftOut } from './left-out.ts';
@@ -26,12 +28,12 @@ export function renderRestorePlan(shown: {
   readonly plan: Plan;
   readonly snapshot: SnapshotFacts;
   readonly nodes: readonly RestorableNode[];
-  readonly warnings: readonly string[];
+  readonly warnings: readonly Message[];
   readonly lost: DataLossDocument;
   readonly builtInRoles: readonly string[];
   readonly losesNothing: boolean;
   readonly verdict: SnapshotClusterMatch;
-}): string {
+}): Message {
   const { plan, snapshot, nodes, warnings, lost, losesNothing, verdict } = shown;
   const { manifest, revision, liveKeys, sizeBytes, file } = snapshot;
   const time = manifest?.time ?? snapshot.takenAt;
@@ -39,7 +41,7 @@ export function renderRestorePlan(shown: {
   const target = plan.phases.flatMap(({ steps }) => steps).find(({ does }) => does.kind === 'check');
   const atLeast = target?.does.kind === 'check' ? target.does.revisionAtLeast : revision;
   const used = nodes.reduce((sum, { places }) => sum + places.usedBytes, 0);
-  return joinWithNewlines([
+  return joinMessageLines([
     `Restore ${file} (revision ${revision}${age}, ${formatCount(liveKeys, 'key')}, ${formatSize(sizeBytes)}) to ${nodes
       .map(({ name }) => name)
       .sort()
@@ -57,7 +59,7 @@ export function renderRestorePlan(shown: {
     '',
     ...(losesNothing ? [nothingLost] : dataLossLines(lost, shown.builtInRoles)).map((line) => `  ${line}`),
     ...snapshot.alarms.map(({ alarm }) => `  The snapshot has alarm ${alarm}: ${alarmRemedy(alarm)}.`),
-    ...warnings.map((warning) => `  warning: ${warning}`),
+    ...warnings.map((warning) => advise`  warning: ${warning}`),
     '',
   ]);
 }

@@ -65,8 +65,8 @@ export async function draftSalvage(request: SalvageRequest, sources: Planning): 
   const flags = { ...sources.access, ...request, restore, fillFrom };
   const salvaged = await salvageSource(source, { ...sources, flags });
   const inputs = [source ?? `--node=${salvaged.name}`, ...fillFrom.map((each) => `--fill-from=${each}`)];
-  const command = quotedCommand`kubectl etcd salvage ${inputs}`;
-  const toRestore = `${command} ${quotedCommand`${['--restore', ...dead.map((node) => `--dead=${node}`)]}`}`;
+  const command = advise`$ kubectl etcd salvage ${inputs}`;
+  const toRestore = advise`${command} ${quotedCommand`${['--restore', ...dead.map((node) => `--dead=${node}`)]}`}`;
   if (request.exact === true)
     requireExactSalvage(
       salvaged,

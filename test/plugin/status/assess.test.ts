@@ -274,7 +274,7 @@ test('reports an unfinished operation first and only once, whether or not etcd a
   expect(asText(stopped.problems[0])).toEqual(named);
   expect(stopped.problems.filter(({ what }) => what.includes('r-2345'))).toHaveLength(1);
   const running = { ...membersOf(['cp1 leader', 'cp2 follower', 'cp3 follower']), openOperation };
-  expect(assessStatus(inspected(running, nodes)).document.problems[0]).toEqual(named);
+  expect(asText(assessStatus(inspected(running, nodes)).document.problems[0])).toEqual(named);
 });
 
 test('reports members without a node and nodes without a member', () => {
