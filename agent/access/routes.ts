@@ -10,6 +10,7 @@ import {
   type FanOutReply,
   type RevocationReply,
   type TemporaryCertificateReply,
+  type NodeAddressChanges,
 } from '../../core/access/messages.ts';
 import { accessApiPaths, allNodesPathPrefix, nodeForwardingPathPrefix } from '../../core/access/paths.ts';
 import {
@@ -19,8 +20,11 @@ import {
   redactRegistry,
   type CertificateRecord,
   type AgentRegistry,
+  upsertClusterRecord,
+  upsertNodeRecord,
 } from '../../core/access/register.ts';
 import { advise, exitCode, Failure } from '../../core/failure.ts';
+import { applyAddressMappings } from '../../core/operation/address-moves.ts';
 import { snapshotSourceHeader } from '../../core/protocol/paths.ts';
 import { programBuild } from '../../core/version.ts';
 import { requireAgentCaller, requireLocalSocket, type IncomingRequest } from '../serve/asked.ts';
@@ -28,7 +32,6 @@ import { mayReadSecrets } from '../serve/permissions.ts';
 import type { Reply, Routes } from '../serve/server.ts';
 import type { AgentIdentity } from './access.ts';
 import type { RevocationSyncTracker } from './missed-revocations.ts';
-import { withNewNodeAddresses } from './moved-nodes.ts';
 import type { PeerAgentClient } from './peers.ts';
 import { syncRegisterWithPeers } from './sync-registers.ts';
 import {
@@ -262,4 +265,22 @@ function peersFor({ access, peers }: AccessDependencies, { caller }: IncomingReq
 
 function notForwarded(path: string): Failure {
   return new Failure({ reason: 'unknown-request', what: `cannot forward the request ${path.slice(0, 100)}` });
+}
+
+/**
+ * Adds the new addresses of nodes and API servers to the register. Without them, agents whose addresses changed at the
+ * same time couldn't find each other.
+ */
+function withNewNodeAddresses(register: AgentRegistry, { moves }: NodeAddressChanges): AgentRegistry {
+  let changed = register;
+  for (const { name, addresses, port } of activeNodeRecords(register)) {
+    const added = moves.filter(({ node, to }) => node === name && !addresses.includes(to)).map(({ to }) => to);
+    if (added.length > 0) changed = upsertNodeRecord(changed, { name, addresses: [...added, ...addresses], port });
+  }
+  const { cluster } = register;
+  const apiServers = (cluster?.apiServers ?? [])
+    .map((each) => ({ ...each, url: applyAddressMappings(each.url, moves) }))
+    .filter(({ url }) => cluster?.apiServers.every((known) => known.url !== url));
+  if (cluster === undefined || apiServers.length === 0) return changed;
+  return upsertClusterRecord(changed, { ...cluster, apiServers: [...cluster.apiServers, ...apiServers] });
 }

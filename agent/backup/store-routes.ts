@@ -1,3 +1,4 @@
+import type * as v from 'valibot';
 import type { BackupEvent } from '../../core/backup/messages.ts';
 import { storePath } from '../../core/backup/paths.ts';
 import { verifyByReadingBack } from '../../core/backup/read-back.ts';
@@ -11,23 +12,29 @@ import {
   type DeleteReply,
   type PruneReply,
   type StoreTestReply,
+  writeRequest,
+  type writeReply,
 } from '../../core/backup/store-messages.ts';
-import { advise, refusalFailure, type Failure } from '../../core/failure.ts';
+import { advise, refusalFailure, Failure } from '../../core/failure.ts';
+import { readBlocks } from '../../core/protocol/block-reader.ts';
 import { writeBlocks } from '../../core/protocol/block-writer.ts';
+import { decodeJson } from '../../core/protocol/decode.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import type { RetentionCandidate } from '../../core/retention/candidate.ts';
 import type { RetentionDecision } from '../../core/retention/keep.ts';
+import { ByteReader } from '../../core/seal/byte-reader.ts';
 import { SizeAndSha256Hasher, observeChunks } from '../../core/seal/seal.ts';
 import { iterateSnapshots, readStoredManifest, type CatalogEntry } from '../../core/snapshot/catalog.ts';
 import { testStore } from '../../core/store/try-store.ts';
+import type { IncomingRequest } from '../serve/asked.ts';
 import { jsonLinesReply, type Routes } from '../serve/server.ts';
 import type { BackupService } from './backups.ts';
 import { hashStoredFile, markBackupIfDamaged } from './damage.ts';
 import { eventStreamReply } from './event-stream.ts';
+import type { BackupStoreManager } from './node-stores.ts';
 import { fetchPeerBackupStates, filesInUseByAgents } from './peer-states.ts';
 import { assertSnapshotInStore, deleteSnapshot, applyRetention } from './retain.ts';
 import { createThrottledProgress } from './take.ts';
-import { writeUploadToStore } from './write-stored.ts';
 
 const checksBeforeListingMs = 1_000;
 
@@ -231,4 +238,43 @@ function operationOpen(id: string, node: string): Failure {
     why: 'the operation may still need to read a snapshot',
     next: advise`$ kubectl etcd operation show ${id}`,
   });
+}
+
+/**
+ * Size limit for the request, not counting the uploaded file: enough for a store definition with credentials and a few
+ * CA certificates.
+ */
+const longestRequestBytes = 1024 * 1024;
+
+/**
+ * Writes an uploaded file to a store that the sender can't reach directly. An interrupted upload leaves nothing behind.
+ */
+async function writeUploadToStore(
+  asked: IncomingRequest,
+  stores: BackupStoreManager,
+  node: string,
+): Promise<v.InferOutput<typeof writeReply>> {
+  const { signal } = asked;
+  await using reader = new ByteReader(asked.bytes());
+  const { store, name, expectedBytes } = decodeJson(writeRequest, await firstLine(reader), { what: 'the request' });
+  await using opened = await stores.open(store, signal);
+  const bytes = readBlocks(reader, { what: name, node });
+  const { sizeBytes, exclusive } = await opened.store.write(name, bytes, { expectedBytes }, signal);
+  return { sizeBytes, exclusive };
+}
+
+async function firstLine(reader: ByteReader): Promise<string> {
+  const pieces: Buffer[] = [];
+  let lengthBytes = 0;
+  for (let piece = await reader.next(); piece !== undefined; piece = await reader.next()) {
+    const end = piece.indexOf(0x0a);
+    if (end >= 0) {
+      reader.unread(piece.subarray(end + 1));
+      return Buffer.concat([...pieces, piece.subarray(0, end)]).toString('utf8');
+    }
+    pieces.push(Buffer.from(piece));
+    lengthBytes += piece.length;
+    if (lengthBytes > longestRequestBytes) break;
+  }
+  throw new Failure({ reason: 'protocol-mismatch', what: 'the file arrived without the request that describes it' });
 }

@@ -1,3 +1,4 @@
+import { stat } from 'node:fs/promises';
 import { readKubeconfig } from '../../core/certificates/kubeconfig.ts';
 import { omitUndefined } from '../../core/defined.ts';
 import { Failure, messageOf, catchFailure } from '../../core/failure.ts';
@@ -7,23 +8,28 @@ import {
   isMisconfigured,
   type Component,
   type ControlPlaneReport,
+  type FileChange,
 } from '../../core/protocol/control-plane.ts';
-import { hasMemberFolder } from '../host/fs/durable.ts';
+import { withLongerStartupProbe } from '../config-files/edit-probe.ts';
+import { hasMemberFolder, isSameFile } from '../host/fs/durable.ts';
 import { findFullPodDisks } from '../host/fs/full-disks.ts';
-import type { HostFilesystem } from '../host/fs/root.ts';
+import type { HostFilesystem, HostNode } from '../host/fs/root.ts';
+import { pathsReadBy } from '../inspect/add-ons.ts';
+import { readContainerState } from '../runtime/etcd-container.ts';
 import { readManifests } from '../runtime/manifest-directory.ts';
 import { mismatchedKubeletNodeName } from '../runtime/other-node-name.ts';
+import { changedLines, redactedDiffLines } from './changed-lines.ts';
+import { changedMs } from './component-state.ts';
+import type { ConfiguredComponent } from './components.ts';
 import { findLastWorkingConfig } from './earlier-version.ts';
-import { proposeLongerStart } from './history/longer-start.ts';
 import {
   shouldDiagnoseComponent,
   observeComponents,
   type ControlPlaneContext,
   type ComponentObservation,
 } from './observe.ts';
-import { findOutdatedKubeconfig } from './outdated-kubeconfig.ts';
 import { mayHaveFailedFromBelow } from './untried-files.ts';
-import { wouldFailAgain } from './would-fail-again.ts';
+import { KnownGoodConfigStore, readHostFile } from './working-versions.ts';
 
 const adminConf = '/etc/kubernetes/admin.conf';
 
@@ -134,4 +140,75 @@ async function askEndpoint(root: HostFilesystem): Promise<ControlPlaneReport['en
   } catch (thrown) {
     return { url, why: signal.aborted ? 'no answer within 2 s' : messageOf(thrown) };
   }
+}
+
+/**
+ * The edit that lets a slow etcd finish its start. The new text is stored like a working version, so that a repair can
+ * put it in place, and roll it back, in the same way.
+ * @throws {Failure} if the manifest can't be edited.
+ */
+async function proposeLongerStart(
+  { name, source, restartLoop, failingProbes }: ComponentObservation,
+  { root, stateDirectory }: Pick<ControlPlaneContext, 'root' | 'stateDirectory'>,
+): Promise<FileChange | undefined> {
+  if (restartLoop?.startsSlowly !== true || failingProbes !== undefined || source === undefined) return undefined;
+  const now = await readHostFile(source, root);
+  if (now === undefined) return undefined;
+  const text = withLongerStartupProbe(now.bytes.toString(), source);
+  const versions = new KnownGoodConfigStore(stateDirectory, name);
+  const sha256 = await versions.keep(Buffer.from(text));
+  return {
+    path: source,
+    now: { sha256: now.content.sha256, changedAt: new Date(now.changedMs).toISOString() },
+    before: { ...now.content, sha256, keptAt: versions.pathOf(sha256) },
+    lines: redactedDiffLines(changedLines(now.bytes.toString(), text)),
+  };
+}
+
+/**
+ * A kubeconfig that was renewed after the pod's container had read it. Other files don't count, because a restart could
+ * then put an untried edit into effect.
+ */
+async function findOutdatedKubeconfig(
+  { runsAs, manifest }: ConfiguredComponent,
+  root: HostFilesystem,
+): Promise<string | undefined> {
+  if (runsAs.by !== 'static-pod' || manifest === undefined) return undefined;
+  const { pod, container } = manifest;
+  const { pid, startedAt = '' } = await readContainerState(root, runsAs);
+  const mounts = pod.spec.containers.find(({ name }) => name === container.name)?.volumeMounts ?? [];
+  for (const file of pathsReadBy(container)) {
+    if (!(await root.readText(file).catch(() => '')).includes('client-certificate')) continue;
+    const here = await root.here(file);
+    if ((await stat(here)).mtimeMs > Date.parse(startedAt)) return file;
+    // A file that was moved into place keeps its older time.
+    const mount = mounts.find(({ mountPath }) => container.hostPath(mountPath) === file);
+    if (pid === undefined || mount === undefined) continue;
+    const inside = `${await root.here(`/proc/${pid}`)}/root${mount.mountPath}`;
+    if ((await stat(inside)).isFile() && !(await isSameFile(here, inside))) return file;
+  }
+  return undefined;
+}
+
+/**
+ * Kubernetes has countless ways to reject a setting, but few to say that its surroundings failed. Those may have
+ * recovered since.
+ */
+const blamesSurroundings =
+  /\bdial |connect|\blisten |deadline|timed out|i\/o timeout|canceled|EOF$|rpc error|etcdserver|leader ?elect|PostStartHook|forbidden|unauthorized|unable to handle|no space|read-only|input\/output|no such (?:file|host)|denied|too many open|memory|expired|not yet valid|swap on|cgroup|routes?\b|runtime error/i;
+
+/** systemd retries within this time, so an older change has been tried. */
+const retriedWithinMs = 15_000;
+
+/** Whether a Kubernetes program has rejected its settings, and would get the same ones at its next start. */
+export async function wouldFailAgain(
+  component: Pick<ComponentObservation, 'role' | 'state' | 'startedAt' | 'startError' | 'definition' | 'reads'>,
+  host: HostNode,
+): Promise<boolean> {
+  const { role, state, startedAt, startError: error, definition, reads } = component;
+  if (!role.startsWith('kube') || state !== 'exiting' || error === undefined || blamesSurroundings.test(error))
+    return false;
+  const triedMs = startedAt === undefined ? Date.now() - retriedWithinMs : Date.parse(startedAt);
+  const changes = await Promise.all([...definition, ...reads].map((file) => changedMs(file, host)));
+  return changes.every((atMs = 0) => atMs < triedMs);
 }

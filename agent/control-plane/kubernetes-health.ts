@@ -13,7 +13,6 @@ import { listWebhooks } from '../api-server/webhooks.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 import { readManifests } from '../runtime/manifest-directory.ts';
 import { findComponents, type ComponentDiscoveryContext, type ConfiguredComponent } from './components.ts';
-import { findLostBindings } from './lost-bindings.ts';
 
 /** Changes nothing. */
 export async function inspectKubernetes(
@@ -107,4 +106,21 @@ export async function readElection(
     namespace: flags.get('leader-elect-resource-namespace') ?? configured.resourceNamespace ?? 'kube-system',
     name: flags.get('leader-elect-resource-name') ?? configured.resourceName ?? role,
   };
+}
+
+const rbac = '/apis/rbac.authorization.k8s.io/v1';
+const denial = v.object({ status: v.object({ allowed: v.literal(false) }) });
+
+/** The controllers whose ClusterRoleBinding is gone. Another role lets them renew their leases, so they look alive. */
+async function findLostBindings(api: KubernetesClient): Promise<Leader['role'][]> {
+  const lost = leaderRoles.map(async (role) => {
+    const user = `system:${role}`;
+    // A cluster without RBAC has neither.
+    if ((await api.has(`${rbac}/clusterrolebindings/${user}`)) || !(await api.has(`${rbac}/clusterroles/${user}`)))
+      return [];
+    // A binding with another name may have replaced it. A review is not stored.
+    const spec = { user, groups: ['system:authenticated'], resourceAttributes: { verb: 'watch', resource: 'pods' } };
+    return v.is(denial, await api.create('/apis/authorization.k8s.io/v1/subjectaccessreviews', { spec })) ? [role] : [];
+  });
+  return (await Promise.all(lost)).flat();
 }

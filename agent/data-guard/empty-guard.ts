@@ -1,11 +1,16 @@
-import { lstat } from 'node:fs/promises';
+import { lstat, readdir, stat } from 'node:fs/promises';
 import { join } from 'node:path';
-import { advise, refusalFailure, type Failure } from '../../core/failure.ts';
+import { readSummary } from '../../core/database/summary.ts';
+import { advise, refusalFailure, type Failure, systemErrorCode } from '../../core/failure.ts';
+import { openFile } from '../../core/files/source.ts';
 import type { EtcdSetup } from '../../core/protocol/messages.ts';
 import type { WalEndState } from '../../core/wal/log-end.ts';
+import { summarizeWal } from '../../core/wal/outline.ts';
 import type { WalFolder } from '../../core/wal/read-wal.ts';
 import { sortedSegments } from '../../core/wal/segments.ts';
 import type { TlsFiles } from '../config-files/options.ts';
+import { fetchPeerMembership, peerCredentials } from '../etcd/ask-peer.ts';
+import type { HostFilesystem } from '../host/fs/root.ts';
 import { snapServiceOf } from '../runtime/snap.ts';
 import {
   blockEtcdStart,
@@ -18,8 +23,6 @@ import {
 import { mountPointOf, findMissingMount } from './data-place.ts';
 import { deleteLastKnownMember, type LastKnownMember } from './known-member.ts';
 import type { DataGuardDependencies } from './memory-parts.ts';
-import { checkMembershipWithPeers } from './still-listed.ts';
-import { isUnusedMemberFolder } from './unused-member.ts';
 
 /**
  * How long to delay an etcd that is configured to start a new cluster: just enough for a booting node's network to come
@@ -135,4 +138,70 @@ export class EmptyDataGuard {
           }),
     });
   }
+}
+
+const answerWithinMs = 2_000;
+
+/**
+ * Whether the other members still list this node's member. Asks at their peer URLs, which answer even without a quorum.
+ */
+async function checkMembershipWithPeers(
+  known: Pick<LastKnownMember, 'memberId' | 'clusterId' | 'otherPeerUrls'>,
+  { tls, root }: { readonly tls: TlsFiles | undefined; readonly root: HostFilesystem },
+): Promise<'yes' | 'no' | 'unknown'> {
+  const credentials = await peerCredentials(tls, root).catch(() => undefined);
+  if (credentials === undefined) return 'unknown';
+  const asked = await Promise.all(
+    known.otherPeerUrls.map((url) => fetchPeerMembership(url, credentials, answerWithinMs).catch(() => undefined)),
+  );
+  const answers = asked.filter((answer) => answer !== undefined);
+  // Ignore a peer that lists only itself: it may have lost its data and started a new cluster with the old ID.
+  const heard = answers.filter(({ members }) => members.length > 1 || known.otherPeerUrls.length === 1);
+  if (heard.length === 0) return 'unknown';
+  const own = heard.filter(({ clusterId }) => clusterId === known.clusterId);
+  return own.length > 0 && own.every(({ members }) => members.includes(known.memberId)) ? 'yes' : 'no';
+}
+
+/** A larger database isn't worth opening. An empty one is about a tenth of this size. */
+const emptyDatabaseBytes = 1024 ** 2;
+
+/**
+ * Whether a `member` folder holds only what etcd creates before it logs its first entry. The guard deletes such a
+ * folder in the end, so any file that can't be shown to be empty counts as data.
+ */
+async function isUnusedMemberFolder(member: string, log: WalFolder): Promise<boolean> {
+  const isOnly = async (folder: string, expected: readonly string[]) =>
+    (await filesIn(folder)).every((file) => expected.includes(file));
+  if (!(await isOnly(member, ['snap', 'wal', 'wal.tmp'])) || !(await isOnly(join(member, 'snap'), ['db'])))
+    return false;
+  return (await isDatabaseEmpty(join(member, 'snap/db'))) && (await isLogEmpty(log));
+}
+
+/** @throws if `folder` is a file, which must not count as empty. */
+async function filesIn(folder: string): Promise<string[]> {
+  try {
+    return await readdir(folder);
+  } catch (thrown) {
+    if (systemErrorCode(thrown) === 'ENOENT') return [];
+    throw thrown;
+  }
+}
+
+async function isDatabaseEmpty(file: string): Promise<boolean> {
+  try {
+    const { size } = await stat(file);
+    if (size === 0 || size > emptyDatabaseBytes) return size === 0;
+    await using source = await openFile(file);
+    return (await readSummary(source)).revision === 0;
+  } catch (thrown) {
+    return systemErrorCode(thrown) === 'ENOENT';
+  }
+}
+
+async function isLogEmpty(log: WalFolder): Promise<boolean> {
+  const first = sortedSegments(log.files).find(({ sequence }) => sequence === 0);
+  // etcd preallocates its next segment as 0.tmp or 1.tmp.
+  if (log.files.some((file) => file !== first?.file && !/^[01]\.tmp$/.test(file))) return false;
+  // A log with a damaged start looks empty to a reader that stops at the damage.
+  return ((await summarizeWal(log, { appliedIndex: 0, isLive: false }))?.lastEntry.index ?? 0) === 0;
 }

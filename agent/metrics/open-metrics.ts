@@ -1,7 +1,10 @@
+import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { messageOf } from '../../core/failure.ts';
 import { parseMetricsAddress, type MetricsAddress } from '../../core/protocol/metrics-address.ts';
 import { quotedCommand } from '../../core/shell.ts';
+import { scaledDelayMs } from '../../core/time-scale.ts';
 import { ReservedPorts } from '../setups/reserved-ports.ts';
-import { MetricsListener } from './metrics-listener.ts';
 import type { MetricSources } from './read-signals.ts';
 
 const usualPort = 2382;
@@ -65,4 +68,89 @@ export function choosePort({ host, port }: MetricsAddress, reserved: Pick<Reserv
     port: sparePort,
     warning: `metrics are on port ${sparePort}, because ${owner} needs ${port}. Point Prometheus there, and run: ${quotedCommand`kubectl etcd install --metrics ${address}`}`,
   };
+}
+
+/** Cache metrics for this long, so that frequent scrapes put no extra load on etcd. */
+const freshForMs = 5_000;
+/** Retry interval for a busy port. The agent in the pod and the one on the host may overlap. */
+const listenAgainMs = scaledDelayMs(10_000);
+/** A port that stays busy belongs to another program, and we must not take it while that program restarts. */
+const attempts = 6;
+
+/** Serves metrics over plain HTTP on a port of its own, on loopback by default. They contain sizes, ages and names of schedules, but no secrets. */
+export class MetricsListener {
+  readonly #server: Server;
+  readonly #collect: () => Promise<string>;
+  #last: { readonly atMs: number; readonly text: Promise<string> } | undefined;
+  #problem: string | undefined;
+
+  constructor(collect: () => Promise<string>) {
+    this.#collect = collect;
+    this.#server = createServer(
+      { requestTimeout: 10_000, headersTimeout: 5_000, keepAliveTimeout: 30_000, maxHeaderSize: 8_192 },
+      (request, response) => void this.#answer(request, response),
+    );
+    // Accepting a connection can fail, for example when file descriptors run out. The server keeps listening.
+    this.#server.on('error', () => undefined);
+    this.#server.maxConnections = 32;
+    this.#server.unref();
+  }
+
+  /** A warning that explains why the listener isn't running; undefined if there is no problem. */
+  get problem(): string | undefined {
+    return this.#problem;
+  }
+
+  /** Listens, retrying for a minute if the port is taken. Resolves once it listens, gives up, or `signal` aborts. */
+  async listen({ host, port }: MetricsAddress, signal: AbortSignal): Promise<void> {
+    signal.addEventListener('abort', () => this.#server.close(() => undefined), { once: true });
+    for (let attempt = 1; attempt <= attempts && !signal.aborted; attempt += 1) {
+      try {
+        await new Promise<void>((resolve, reject) => {
+          this.#server.once('error', reject);
+          this.#server.listen({ host, port }, () => {
+            this.#server.off('error', reject);
+            resolve();
+          });
+        });
+        this.#problem = undefined;
+        return;
+      } catch (thrown) {
+        this.#problem = `no metrics on ${host}:${port}: ${messageOf(thrown)}`;
+        await sleep(listenAgainMs, undefined, { signal, ref: false }).catch(() => undefined);
+      }
+    }
+    if (this.#problem !== undefined) this.#problem += '; choose another port: kubectl etcd install --metrics ADDRESS';
+  }
+
+  /** The actual port, which the kernel chooses in tests. */
+  get port(): number | undefined {
+    const address = this.#server.address();
+    return typeof address === 'object' ? address?.port : undefined;
+  }
+
+  async #answer(request: IncomingMessage, response: ServerResponse): Promise<void> {
+    request.resume();
+    const path = (request.url ?? '').replace(/\?.*$/, '');
+    if (path !== '/metrics') return void response.writeHead(404).end('see /metrics\n');
+    if (request.method !== 'GET') return void response.writeHead(405, { allow: 'GET' }).end();
+    try {
+      const text = await this.#fresh();
+      response.writeHead(200, { 'content-type': 'text/plain; version=0.0.4; charset=utf-8' }).end(text);
+    } catch (thrown) {
+      response.writeHead(500).end(`${messageOf(thrown)}\n`);
+    }
+  }
+
+  async #fresh(): Promise<string> {
+    const nowMs = performance.now();
+    if (this.#last === undefined || nowMs - this.#last.atMs > freshForMs)
+      this.#last = { atMs: nowMs, text: this.#collect() };
+    try {
+      return await this.#last.text;
+    } catch (thrown) {
+      this.#last = undefined;
+      throw thrown;
+    }
+  }
 }

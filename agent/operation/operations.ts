@@ -2,7 +2,7 @@ import { EventEmitter } from 'node:events';
 import { text } from 'node:stream/consumers';
 import * as v from 'valibot';
 import { omitUndefined } from '../../core/defined.ts';
-import { messageOf } from '../../core/failure.ts';
+import { messageOf, Failure } from '../../core/failure.ts';
 import {
   caKeyPairsReply,
   keyPairReply,
@@ -18,7 +18,7 @@ import {
   uploadStreamPath,
   snapshotPatchPath,
 } from '../../core/operation/paths.ts';
-import type { Phase, Plan } from '../../core/operation/plan.ts';
+import { type Phase, type Plan, allSteps, type NodeStep } from '../../core/operation/plan.ts';
 import { operationStateOf } from '../../core/operation/state.ts';
 import type { Workload } from '../../core/operation/workload.ts';
 import { freeChunksAfterUse, joinChunks } from '../../core/protocol/block-buffers.ts';
@@ -51,8 +51,6 @@ import { StepRunner } from './runner.ts';
 import { UploadForwarder } from './sharing.ts';
 import type { StepContext } from './steps/step.ts';
 import { OperationStore } from './store.ts';
-import { listClusterReplacements } from './successions.ts';
-import { PhaseVerificationCache } from './verifications.ts';
 import { assertPlanAssumptionsHold } from './verify.ts';
 import { listDisabledStaticPods, listHeldPods, explainMissingEtcd } from './workloads-set-aside.ts';
 
@@ -282,5 +280,81 @@ export class NodeOperationService implements NodeOperationContext {
     if (processDirectory !== undefined) return [{ by: 'process', component: 'etcd' }];
     const others = await openEtcdInstanceCache(stateDirectory).all();
     return discoverNodeWorkloads(await readManifests(this.root), { root: this.root, node, others });
+  }
+}
+
+/**
+ * Lists which cluster replaced which, according to this node's operations. It is safe to move aside the data of a
+ * cluster that was replaced on purpose.
+ */
+async function listClusterReplacements({
+  store,
+}: Pick<NodeOperationContext, 'store'>): Promise<NonNullable<NodeState['succeeded']>> {
+  const found = await store.successions(successionsOf);
+  return [...new Map(found.map((each) => [`${each.from} ${each.to}`, each])).values()];
+}
+
+function successionsOf({ plan, journal }: StoredOperation): NonNullable<NodeState['succeeded']> {
+  const exchanged = allSteps(plan)
+    .filter(({ does }) => does.kind === 'exchange')
+    .map(({ id }) => id);
+  const exchanges = journal.filter((record) => 'step' in record && exchanged.includes(record.step));
+  if (!exchanges.some(({ event }) => event === 'done')) return [];
+  const steps = allSteps(plan).map(({ does }) => does);
+  const made = steps.find((does) => does.kind === 'check');
+  if (made === undefined) return [];
+  const { identity, revisionAtLeast: revision } = made;
+  const to = identity.clusterId;
+  const before = [
+    ...steps.flatMap((does) => (does.kind === 'force-new-cluster' ? [does.clusterId] : [])),
+    ...plan.phases.flatMap(({ assumes = [] }) =>
+      assumes.flatMap(({ assumes: each }) => (each.that === 'data' ? [each.clusterId] : [])),
+    ),
+  ];
+  const isInPlace = exchanges.at(-1)?.event === 'done';
+  const replaced = isInPlace ? [...new Set(before)].filter((from) => from !== to) : [];
+  // If there was no old data, or the exchange was rolled back, the new cluster replaced nothing. Record it anyway:
+  // clients may have seen its revisions.
+  return (replaced.length === 0 ? [to] : replaced).map((from) => ({ from, to, revision }));
+}
+
+/**
+ * How long a verification stays valid. All nodes verify before any of them starts; a phase with several long steps
+ * verifies again between them.
+ */
+const heldForMs = 60_000;
+
+/** Caches the phases whose assumptions this agent has recently verified. Any other phase is verified again. */
+class PhaseVerificationCache {
+  readonly #node: string;
+  readonly #assertAssumptionsHold: (operation: StoredOperation, phase: Phase) => Promise<void>;
+  readonly #verifiedAtMs = new Map<string, number>();
+
+  constructor(node: string, assertAssumptionsHold: (operation: StoredOperation, phase: Phase) => Promise<void>) {
+    this.#node = node;
+    this.#assertAssumptionsHold = assertAssumptionsHold;
+  }
+
+  /** @throws {Failure} `cluster-changed`; `unknown-phase`. */
+  async verify(operation: StoredOperation, name: string): Promise<void> {
+    const { plan } = operation;
+    const phase = plan.phases.find((each) => each.name === name);
+    if (phase === undefined)
+      throw new Failure({ reason: 'unknown-phase', what: `${plan.id} has no phase ${name}`, node: this.#node });
+    const key = `${plan.id} ${name}`;
+    this.#verifiedAtMs.delete(key);
+    await this.#assertAssumptionsHold(operation, phase);
+    this.#verifiedAtMs.set(key, performance.now());
+  }
+
+  /**
+   * Verifies again if the last verification is stale, regardless of who requested the step.
+   * @throws {Failure} `cluster-changed`.
+   */
+  async beforeStep(operation: StoredOperation, step: NodeStep): Promise<void> {
+    const phase = operation.plan.phases.find(({ steps }) => steps.some(({ id }) => id === step.id));
+    if (phase?.assumes?.some(({ node }) => node === this.#node) !== true) return;
+    const atMs = this.#verifiedAtMs.get(`${operation.plan.id} ${phase.name}`);
+    if (atMs === undefined || performance.now() - atMs > heldForMs) await this.verify(operation, phase.name);
   }
 }

@@ -1,17 +1,19 @@
 import { join } from 'node:path';
 import * as v from 'valibot';
 import { coordinatorCandidatePath } from '../../core/coordination/messages.ts';
-import { Failure } from '../../core/failure.ts';
+import { Failure, advise, refusalFailure } from '../../core/failure.ts';
 import { addressesPath, addressesRequest } from '../../core/operation/address-moves.ts';
 import {
   closeRequest,
   setRunDirectionRequest,
   type RetainedDataReply,
   type OperationsReply,
+  type SetRunDirectionRequest,
 } from '../../core/operation/messages.ts';
 import { preflightPath, preflightRequest } from '../../core/operation/needs.ts';
 import { operationPath, operationsPrefix, includeRepairsQueryParam } from '../../core/operation/paths.ts';
 import { allSteps, plan, type NodeStep, type Plan } from '../../core/operation/plan.ts';
+import { operationStateOf } from '../../core/operation/state.ts';
 import { decodeInstructions, wholeQueryParam } from '../../core/operation/understood.ts';
 import { readFileWithReusedBuffer } from '../../core/protocol/block-buffers.ts';
 import { readBlocks } from '../../core/protocol/block-reader.ts';
@@ -28,7 +30,6 @@ import { deleteRetainedData, listRetainedData, type LiveClusterSummary } from '.
 import type { NodeOperationService } from './operations.ts';
 import { streamDatabasePatchWhenReady, databasePatchPath } from './sharing.ts';
 import { alreadyClosedRefusal } from './store.ts';
-import { switchRollbackOrForward } from './turn.ts';
 
 export function createOperationCoordinator(operations: NodeOperationService): OperationCoordinator {
   const coordinator: OperationCoordinator = new OperationCoordinator(operations, (asked) =>
@@ -206,4 +207,36 @@ function receiving(steps: readonly NodeStep[], file: string, node: string) {
 
 function unknown(request: string): Failure {
   return new Failure({ reason: 'unknown-request', what: `this agent does not know the request ${request}` });
+}
+
+/**
+ * Switches an operation to rolling back, or forward again, once the running step has ended.
+ * @throws {Failure} `operation-closed`; `already-served`; `being-rolled-back`.
+ */
+async function switchRollbackOrForward(
+  { node, store, runner }: NodeOperationService,
+  id: string,
+  { way, by, force }: SetRunDirectionRequest,
+): Promise<void> {
+  await runner.queue.run(async () => {
+    const { plan, closed, journal } = await store.read(id);
+    if (closed) throw alreadyClosedRefusal(id, node);
+    const { served } = operationStateOf(plan, new Map([[node, journal]]));
+    if (way === 'back' && served && force !== true)
+      throw refusalFailure({
+        reason: 'already-served',
+        what: `cannot roll back operation ${id}: it has continued on this node in the meantime, and clients may already have used the new data`,
+        node,
+        next: advise`$ kubectl etcd operation show ${id}`,
+      });
+    const undone = journal.some(({ event }) => ['undoing', 'undone', 'undo-failed'].includes(event));
+    if (way === 'on' && undone)
+      throw refusalFailure({
+        reason: 'being-rolled-back',
+        what: `operation ${id} is being rolled back on this node`,
+        node,
+        next: advise`continue the rollback: $ kubectl etcd operation rollback ${id}`,
+      });
+    await store.append(id, { event: 'turned', way, at: new Date().toISOString(), by });
+  });
 }

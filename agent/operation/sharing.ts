@@ -1,10 +1,10 @@
 /** What the first node of a restore offers the others. They do the work themselves if they get nothing. */
+import type { FileHandle } from 'node:fs/promises';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { type Plan, allSteps } from '../../core/operation/plan.ts';
-import { readFileWithReusedBuffer } from '../../core/protocol/block-buffers.ts';
+import { readFileWithReusedBuffer, joinChunks } from '../../core/protocol/block-buffers.ts';
 import { pathExists } from '../host/fs/durable.ts';
 import { openScratchFile } from '../host/fs/scratch-file.ts';
-import { UploadSpool } from './spool.ts';
 
 /** All nodes start a phase at once, so the upload or the build should begin by then. */
 const beginsWithinMs = 5_000;
@@ -68,4 +68,65 @@ export async function* streamDatabasePatchWhenReady(
   while (!(await pathExists(file)) && (isBusy() || performance.now() < endMs))
     await sleep(lookEveryMs, undefined, { signal });
   yield* (await pathExists(file)) ? readFileWithReusedBuffer(file) : ['null'];
+}
+
+const pieceBytes = 1024 * 1024;
+
+/**
+ * Keeps the compressed blocks of an upload in an unlinked file, from which each other node reads at its own pace. Nothing
+ * is compressed twice, and a slow node holds up nobody.
+ */
+class UploadSpool {
+  readonly #file: FileHandle;
+  #writtenBytes = 0;
+  #state: 'growing' | 'complete' | 'dropped' = 'growing';
+  #changed = Promise.withResolvers<undefined>();
+
+  constructor(file: FileHandle) {
+    this.#file = file;
+  }
+
+  /** Passes the chunks on, and keeps a copy. */
+  async *tap(chunks: AsyncIterable<Buffer>): AsyncGenerator<Buffer, void, undefined> {
+    for await (const piece of joinChunks(chunks)) {
+      try {
+        await this.#file.appendFile(piece);
+        this.#writtenBytes += piece.length;
+        this.#wake();
+      } catch {
+        // The upload itself can go on. The other nodes will copy the finished file.
+        await this.drop();
+      }
+      yield piece;
+    }
+  }
+
+  /** Ends early if the spool is dropped, which the reader of the blocks notices. Each chunk is valid until the next. */
+  async *follow(): AsyncGenerator<Buffer, void, undefined> {
+    const buffer = Buffer.allocUnsafeSlow(pieceBytes);
+    for (let at = 0; this.#state !== 'dropped';)
+      if (at < this.#writtenBytes) {
+        const { bytesRead } = await this.#file.read(buffer, 0, Math.min(pieceBytes, this.#writtenBytes - at), at);
+        at += bytesRead;
+        yield buffer.subarray(0, bytesRead);
+      } else if (this.#state === 'complete') return;
+      else await this.#changed.promise;
+  }
+
+  complete(): void {
+    if (this.#state === 'growing') this.#state = 'complete';
+    this.#wake();
+  }
+
+  /** Frees the disk space. Never fails. */
+  async drop(): Promise<void> {
+    this.#state = 'dropped';
+    this.#wake();
+    await this.#file.close().catch(() => undefined);
+  }
+
+  #wake(): void {
+    this.#changed.resolve(undefined);
+    this.#changed = Promise.withResolvers();
+  }
 }

@@ -2,22 +2,26 @@
 import { hasChecksumTrailer, SnapshotHasher } from '../database/checksum.ts';
 import { advise, Failure } from '../failure.ts';
 import type { RandomAccessSource } from '../files/source.ts';
+import { isObject } from '../kubernetes/decode-message.ts';
+import { parseObjectKey } from '../kubernetes/key-name.ts';
+import { decodeObject, metadataOf } from '../kubernetes/object.ts';
 import type { DatabaseStream } from '../snapshot/increment/increment.ts';
 import type { SalvagedWalSummary } from '../snapshot/manifest.ts';
 import { readEntries } from '../wal/entries.ts';
 import type { WalFolder } from '../wal/read-wal.ts';
+import { listPossibleWrites } from '../wal/request.ts';
 import { sortedSegments } from '../wal/segments.ts';
 import { BlockCache } from './block-cache.ts';
-import { salvageWarningsOf } from './consequences.ts';
 import { correctAlteredValues } from './correct-values.ts';
-import { scanSalvageSources } from './evidence.ts';
+import { scanSalvageSources, type SalvageScanResult } from './evidence.ts';
 import { fillGaps, type ReplayInput } from './fill-gaps.ts';
-import { inspectWal, createValueLocator } from './inspect-log.ts';
+import { inspectWal, createValueLocator, decodeLogEntryRequest, type WalInspection } from './inspect-log.ts';
 import { assessSalvage, type SalvageAssessment } from './judge.ts';
-import { ChangeTable } from './records.ts';
+import type { SalvagedKeyspace } from './keyspace.ts';
+import { hasLostNewestChanges, type DatabaseAtCommit } from './read-database.ts';
+import { ChangeTable, changeFlag, hashKeyValue } from './records.ts';
 import { WalReplayer } from './replay.ts';
 import { writeSnapshot } from './write-snapshot.ts';
-import { hasStaleRootPage } from './wrong-root.ts';
 
 /** The files to salvage from. The caller must keep them open until the resulting snapshot has been read. */
 export interface SalvageFiles {
@@ -146,4 +150,130 @@ async function failsChecksum(source: RandomAccessSource, onBytes: (count: number
     onBytes(buffer.length);
   }
   return hash.finish().trailer === 'differs';
+}
+
+// Warns about missing objects whose absence makes Kubernetes delete or orphan other objects.
+
+const mostNamed = 5;
+
+export async function salvageWarningsOf(state: SalvagedKeyspace, onBytes: (count: number) => void): Promise<string[]> {
+  const { records } = state;
+  const exists = (name: string) => {
+    const change = state.live(records.keyOf(name));
+    return change !== undefined && !(change.flags & changeFlag.broken);
+  };
+  const namespaces = new Set<string>();
+  const owners = new Map<string, string>();
+  const volumes: string[] = [];
+  for await (const { name, value } of objectsOf(state, onBytes)) {
+    if (name.namespace !== undefined && name.resource !== 'masterleases') namespaces.add(name.namespace);
+    const references = metadataOf(value)?.['ownerReferences'];
+    for (const owner of Array.isArray(references) ? references : [])
+      if (isObject(owner))
+        owners.set(
+          text(owner['uid']),
+          `${text(owner['kind'])} ${[name.namespace, text(owner['name'])].filter(Boolean).join('/')}`,
+        );
+    const stored = name.resource === 'persistentvolumes' ? decodeObject(value) : undefined;
+    const spec = stored !== undefined && 'object' in stored ? stored.object['spec'] : undefined;
+    const claim = isObject(spec) ? spec['claimRef'] : undefined;
+    const path = isObject(claim) ? `${text(claim['namespace'])}/${text(claim['name'])}` : undefined;
+    if (isObject(spec) && path !== undefined && !exists(`/registry/persistentvolumeclaims/${path}`))
+      volumes.push(`${name.name} (claim ${path}, reclaim policy ${text(spec['persistentVolumeReclaimPolicy'])})`);
+  }
+  if (owners.size > 0)
+    for await (const { value } of objectsOf(state, onBytes)) owners.delete(text(metadataOf(value)?.['uid']));
+  const lostNamespaces = [...namespaces].filter((name) => !exists(`/registry/namespaces/${name}`));
+  return [
+    ...listed('namespaces are missing, but objects in them are not; create the namespaces again', lostNamespaces),
+    ...listed('owners are missing, so the garbage collector will delete the objects that they own', [
+      ...owners.values(),
+    ]),
+    ...listed(
+      'volumes have no claim, so Kubernetes will release them, and the policy Delete destroys their data',
+      volumes,
+    ),
+  ];
+}
+
+async function* objectsOf(state: SalvagedKeyspace, onBytes: (count: number) => void) {
+  const { records } = state;
+  for (let key = 0; key < records.keyCount; key++) {
+    const change = state.live(key);
+    const name =
+      change === undefined || change.flags & changeFlag.broken ? undefined : parseObjectKey(records.nameOf(key));
+    if (change === undefined || name === undefined || name.resource === 'events') continue;
+    onBytes(change.lengthBytes);
+    yield { name, value: await records.valueOf(change) };
+  }
+}
+
+function text(value: unknown): string {
+  return typeof value === 'string' ? value : '';
+}
+
+function listed(what: string, names: readonly string[]): string[] {
+  const more = names.length > mostNamed ? `, and ${names.length - mostNamed} more` : '';
+  return names.length === 0 ? [] : [`these ${what}: ${names.slice(0, mostNamed).join(', ')}${more}`];
+}
+
+// Detects a tree that contains pages from a different commit. This happens when a lost write leaves an old page in
+// place, or when bbolt has reused an old commit's pages. The replay may not notice, because it takes its starting state
+// from the same tree.
+
+/** One misplaced put is proof enough, so a sample will do. */
+const mostPuts = 1000;
+
+interface Sources {
+  readonly evidence: SalvageScanResult;
+  readonly records: ChangeTable;
+  readonly log: WalInspection;
+  readonly folder: WalFolder;
+}
+
+/**
+ * Whether the tree lacks a put from before its consistent index, or contains one from after it. Considers only puts
+ * that occur once in the log.
+ */
+async function hasStaleRootPage(sources: Sources, onBytes: (count: number) => void): Promise<boolean> {
+  const { own } = sources.evidence;
+  const tree = own?.trees[0];
+  if (tree === undefined || tree.index === 0 || sources.log.last === 0) return false;
+  const lacked = await putsAfter(tree, sources);
+  const held = own?.isLastCommit === true ? new Set<number>() : newestPutsIn(tree, sources);
+  if (lacked.size + held.size === 0) return false;
+  for await (const entry of readEntries(sources.folder)) {
+    if (entry.kind !== 'entry') continue;
+    onBytes(entry.data.length);
+    const misplaced = entry.index <= tree.index ? lacked : held;
+    const writes = listPossibleWrites(decodeLogEntryRequest(entry));
+    if (writes.some((write) => write.kind === 'put' && misplaced.has(hashKeyValue(write.key, write.value))))
+      return true;
+  }
+  return false;
+}
+
+/** The hashes of puts that are newer than the tree. An interrupted commit leaves such puts in a sound file too. */
+async function putsAfter(tree: DatabaseAtCommit, { evidence, records, log }: Sources): Promise<Set<number>> {
+  const hashes = new Set<number>();
+  if (hasLostNewestChanges(tree)) return hashes;
+  for await (const { hash } of evidence.own?.straysAfter(tree.revision) ?? []) {
+    if (log.timesPut(hash) === 1) hashes.add(hash);
+    if (hashes.size === mostPuts) break;
+  }
+  // A put with `ignore_value` repeats a value that the tree already has, and would be mistaken for the earlier put.
+  for (const id of hashes.size === 0 ? [] : evidence.changes) {
+    const { trees, hash } = records.get(id);
+    if (trees & tree.bit) hashes.delete(hash);
+  }
+  return hashes;
+}
+
+function newestPutsIn(tree: DatabaseAtCommit, { evidence: { changes }, records, log }: Sources): Set<number> {
+  const hashes = new Set<number>();
+  for (let at = changes.length - 1; at >= 0 && hashes.size < mostPuts; at--) {
+    const { trees, hash } = records.get(changes.get(at) ?? 0);
+    if (trees & tree.bit && log.timesPut(hash) === 1) hashes.add(hash);
+  }
+  return hashes;
 }

@@ -8,7 +8,6 @@ import { readCertificate, type AccessCertificateInfo } from '../access/read-cert
 import { advise, messageOf, refusalFailure, type Failure } from '../failure.ts';
 import type { Reason } from '../reasons.ts';
 import type { SnapshotManifest } from '../snapshot/manifest.ts';
-import { canonicalJson } from './canonical-json.ts';
 
 /** The signature also covers the certificate and the time. Replaces any existing signature. */
 export function signManifest(manifest: SnapshotManifest, by: CertificateAndKey, nowMs = Date.now()): SnapshotManifest {
@@ -125,4 +124,15 @@ function failure(reason: Reason, what: string, why: string, cause?: unknown): Fa
     cause,
     next: advise`do not restore it until you know where it came from; to find another: $ kubectl etcd snapshot list STORE`,
   });
+}
+
+/** The canonical text of a JSON value: sorted fields, no white space. For the strings, booleans and numbers of manifests this equals RFC 8785. */
+export function canonicalJson(value: unknown): string {
+  if (Array.isArray(value)) return `[${value.map(canonicalJson).join(',')}]`;
+  if (typeof value !== 'object' || value === null) return JSON.stringify(value);
+  const fields = Object.entries(value)
+    .filter(([, field]) => field !== undefined)
+    .sort(([a], [b]) => (a < b ? -1 : 1))
+    .map(([name, field]) => `${JSON.stringify(name)}:${canonicalJson(field)}`);
+  return `{${fields.join(',')}}`;
 }

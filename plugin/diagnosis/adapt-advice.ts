@@ -12,7 +12,7 @@ import { withEtcdFlag } from '../cluster/other-etcd.ts';
 import { adaptAdviceToInstaller } from '../distributions/advice.ts';
 import { detectEtcdInstaller } from '../distributions/servers.ts';
 import { broaderRenewalAdvice } from '../repairs/certs/renew-advice.ts';
-import { repairStep, type RepairStep } from '../repairs/repair.ts';
+import { repairStep, type RepairStep, withoutRepair } from '../repairs/repair.ts';
 import { objectionsTo } from '../safety/review.ts';
 import { brokenDisksInTheWay } from './disk-trouble.ts';
 import { type ReportedFinding, withAdvice, type Finding } from './finding.ts';
@@ -90,7 +90,7 @@ function duringOperation(step: AdviceStep, inspection: Cluster): AdviceStep[] {
 
 function forOtherEtcd(step: RepairStep, etcd: string | undefined): AdviceStep {
   if (etcd === undefined || step.run !== undefined) return step;
-  const { args, repair: _, ...words } = step;
+  const { args, ...words } = withoutRepair(step);
   return args === undefined
     ? { note: withEtcdFlag(joinAdvice([step]), etcd) }
     : { ...words, run: String(withEtcdFlag(adviceText({ args }), etcd)) };

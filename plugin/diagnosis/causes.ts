@@ -1,7 +1,14 @@
 /** Traces findings to their root causes, so that a report shows each cause once. Pure. */
-import { reachableNodes, type Cluster } from '../cluster/cluster.ts';
-import { type Explanation, explanations } from './explanations.ts';
+import { type Component, isMisconfigured } from '../../core/protocol/control-plane.ts';
+import { leaderRoles } from '../../core/protocol/kubernetes-health.ts';
+import { reachableNodes, type Cluster, type ReachableNode } from '../cluster/cluster.ts';
+import { allCertificates, certificateProblems } from '../cluster/judge-certificates.ts';
+import { diskTroubleInMessage, findDiskTrouble, isFull } from './disk-trouble.ts';
 import type { Finding } from './finding.ts';
+import { canRegainQuorum } from './quorum-evidence.ts';
+import { findBrokenEtcdDependency, hasNoReadyApiServer, lacksDataMount } from './rules/control-plane/links.ts';
+import { diagnoseDownMember } from './why-down.ts';
+import type { StopCause } from './why-stopped.ts';
 
 interface Link {
   readonly cause: Finding;
@@ -57,4 +64,234 @@ export function groupByCause<Found extends Finding>(findings: readonly Found[]):
     effects: members.filter((each) => each !== cause),
     severity: (members[0] ?? cause).severity,
   }));
+}
+
+// Which findings follow from which. causes.ts applies this table. Pure.
+
+/** Two findings on one node. */
+interface Pair {
+  readonly cause: Finding;
+  readonly effect: Finding;
+  readonly node: ReachableNode;
+  readonly inspection: Cluster;
+}
+
+interface Explanation {
+  /** Names of rules. No chain of rows may lead from a rule back to itself. */
+  readonly causes: readonly string[];
+  readonly effects: readonly string[];
+  /** Must be false if the effect would remain once the cause is fixed. */
+  readonly holds: (pair: Pair) => boolean;
+  /** Set if a cause on one node explains the effect on all. */
+  readonly spreads?: true;
+  /** What would lead away from the cause: the effect's advice, which the cause's replaces, or the whole finding. */
+  readonly misleading?: 'advice' | 'finding';
+}
+
+const noQuorum = ['quorum-lost', 'quorum-unseen', 'quorum-unknown', 'no-leader'];
+const etcdDown = [...noQuorum, 'member-down'];
+const componentDown = ['component-down', 'component-starting', 'component-unstable', 'api-server-not-ready'];
+const newAddress = ['address-lost', 'member-list-outdated'];
+const badCertificate = ['authority', 'certificate'].flatMap((kind) =>
+  ['expired', 'not-yet-valid', 'missing', 'unreadable', 'key', 'authority', 'names'].map(
+    (problem) => `${kind}-${problem}`,
+  ),
+);
+
+/** The first row that fits wins. */
+export const explanations: readonly Explanation[] = [
+  {
+    causes: ['node-reset'],
+    effects: ['node-without-member', 'restore-refused'],
+    holds: () => true,
+    misleading: 'finding',
+  },
+  // An etcd without its mount looks like one that has lost its data, but no restore or rejoin is needed.
+  {
+    causes: componentDown,
+    effects: [
+      'cluster-newer-than-nodes',
+      'cluster-started-empty',
+      'cluster-of-its-own',
+      'member-set-back',
+      'data-set-aside',
+      'initial-cluster-alone',
+      'restore-refused',
+      'agent-warning',
+    ],
+    holds: (pair) => blockersOfEtcd(pair).some(lacksDataMount),
+    misleading: 'finding',
+  },
+  {
+    causes: componentDown,
+    effects: ['quorum-unknown'],
+    holds: (pair) => blockersOfEtcd(pair).length > 0 && hasNoReadyApiServer(pair.inspection),
+    misleading: 'finding',
+  },
+  {
+    causes: newAddress,
+    effects: [...noQuorum, 'peers-unreachable'],
+    holds: isCertain,
+    spreads: true,
+    misleading: 'advice',
+  },
+  { causes: newAddress, effects: ['member-down'], holds: isCertain, misleading: 'advice' },
+  {
+    causes: componentDown,
+    effects: etcdDown,
+    holds: (pair) => blockersOfEtcd(pair).length > 0 && isDownFor(pair, 'stopped', 'no-manifest', 'unread'),
+  },
+  { causes: ['disk-unwritable'], effects: etcdDown, holds: (pair) => isDownFor(pair, 'disk-full', 'disk-faulty') },
+  { causes: ['disk-unwritable'], effects: componentDown, holds: failsOnEtcdDisk },
+  // Space can't be freed on a disk that takes no writes, so the cause's steps come first.
+  { causes: ['disk-unwritable'], effects: ['disk-nearly-full'], holds: isDataDiskFull, misleading: 'advice' },
+  { causes: ['disk-unwritable'], effects: ['pod-disk-full'], holds: sharesFullDataDisk, misleading: 'advice' },
+  {
+    causes: ['disk-nearly-full'],
+    effects: ['restore-refused'],
+    holds: (pair) => sharesFullDataDisk(pair) && isAboutSpace(pair),
+  },
+  {
+    causes: ['pod-disk-full'],
+    effects: componentDown,
+    holds: (pair) => diskTroubleInMessage(componentOf(pair)?.error ?? '')?.cause === 'full',
+  },
+  { causes: ['mount-missing'], effects: etcdDown, holds: (pair) => isDownFor(pair, 'unmounted') },
+  { causes: ['component-down'], effects: ['restore-refused'], holds: isAboutRuntime, misleading: 'advice' },
+  { causes: ['component-down'], effects: ['certificate-unreadable'], holds: putsCertificatesBack },
+  // No certificate can be issued until the CAs are back.
+  {
+    causes: ['shared-keys-lost'],
+    effects: ['authority-missing', 'certificate-missing'],
+    holds: isCertain,
+    misleading: 'advice',
+  },
+  { causes: ['shared-keys-lost'], effects: componentDown, holds: (pair) => isCertain(pair) && lacksOnlyPki(pair) },
+  {
+    causes: ['shared-keys-lost', ...badCertificate],
+    effects: etcdDown,
+    holds: (pair) => isCertain(pair) && isDownFor(pair, 'certificates'),
+  },
+  {
+    causes: badCertificate,
+    effects: ['api-server-not-ready'],
+    holds: (pair) => componentOf(pair) === undefined && isAboutCertificate(pair, 'apiserver', 'apiserver-etcd-client'),
+  },
+  {
+    causes: badCertificate,
+    effects: ['lease-expired'],
+    holds: (pair) => isAboutCertificate(pair, 'apiserver', `${pair.effect.component?.replace('kube-', '') ?? ''}.conf`),
+  },
+  {
+    causes: badCertificate,
+    effects: ['kubelet-silent'],
+    holds: (pair) => isAboutCertificate(pair, 'apiserver', 'kubelet-client'),
+  },
+  {
+    causes: ['webhook-down', 'webhook-slow'],
+    effects: componentDown,
+    holds: lostLeaseToWebhook,
+    misleading: 'finding',
+  },
+];
+
+function isCertain({ cause }: Pair): boolean {
+  return cause.severity === 'critical';
+}
+
+function componentOf({ effect, node }: Pick<Pair, 'effect' | 'node'>): Component | undefined {
+  return node.controlPlane?.components.find(({ name }) => name === effect.component);
+}
+
+/** The cause's component, if etcd can't start without it. */
+function blockersOfEtcd({ cause, node, inspection }: Pair): Component[] {
+  const link = findBrokenEtcdDependency(node, inspection);
+  return link !== undefined && link.name === cause.component ? [link] : [];
+}
+
+function isDownFor({ effect, node, inspection }: Pair, ...causes: StopCause[]): boolean {
+  const down = diagnoseDownMember(node, inspection);
+  return (
+    down !== undefined && causes.includes(down.cause) && (effect.rule !== 'quorum-lost' || canRegainQuorum(inspection))
+  );
+}
+
+function isDataDiskFull({ node: { details } }: Pair): boolean {
+  return findDiskTrouble(details)?.cause === 'full' || isFull(details.disk);
+}
+
+/** The agent lists each full file system once. */
+function fullFileSystems({ state }: ReachableNode) {
+  return state?.obstacles.filter(({ reason }) => reason === 'no-room') ?? [];
+}
+
+function sharesFullDataDisk(pair: Pair): boolean {
+  return isDataDiskFull(pair) && fullFileSystems(pair.node).length === 1;
+}
+
+function isAboutSpace({ effect, node }: Pair): boolean {
+  return fullFileSystems(node).some(({ why = '' }) => effect.evidence.includes(why));
+}
+
+function isAboutRuntime({ cause, effect, node }: Pair): boolean {
+  const obstacles = node.state?.obstacles.filter(({ reason }) => reason === 'runtime-unavailable') ?? [];
+  return (
+    componentOf({ effect: cause, node })?.role === 'runtime' &&
+    obstacles.some(({ why = '' }) => effect.evidence.includes(why))
+  );
+}
+
+/** Whether the component's earlier version has every certificate that is unreadable now. */
+function putsCertificatesBack({ cause, node, inspection }: Pair): boolean {
+  const earlier = componentOf({ effect: cause, node })?.earlier;
+  if (earlier === undefined || earlier.barriers.length > 0) return false;
+  return allCertificates(node.details)
+    .filter((report) => certificateProblems(report, inspection.nowMs).some(({ trouble }) => trouble === 'unreadable'))
+    .every(({ file }) => earlier.changes.some(({ path }) => path === file));
+}
+
+function failsOnEtcdDisk(pair: Pair): boolean {
+  const component = componentOf(pair);
+  // After an edit, the manifest may be what makes the folder read-only, and the change must stay in sight.
+  if (
+    component === undefined ||
+    component.faults.length > 0 ||
+    component.earlier !== undefined ||
+    isMisconfigured(component)
+  )
+    return false;
+  return (
+    component.role === 'etcd' ||
+    diskTroubleInMessage(component.error ?? '')?.cause === findDiskTrouble(pair.node.details)?.cause
+  );
+}
+
+function lacksOnlyPki(pair: Pair): boolean {
+  const component = componentOf(pair);
+  if (component === undefined || isMisconfigured(component)) return false;
+  const { faults, error = '' } = component;
+  const lost = pair.node.details.sharedKeys?.flatMap(({ missing }) => missing) ?? [];
+  const files = faults.map((fault) => (fault.kind === 'file-missing' ? fault.file : ''));
+  return (
+    lost.some((file) => files.includes(file) || error.includes(file)) &&
+    files.every((file) => /\.(?:crt|key|pub|pem)$/.test(file))
+  );
+}
+
+/** A leader exits if it can't renew its lease. Restarting it, or putting its files back, would not help. */
+function lostLeaseToWebhook(pair: Pair): boolean {
+  const component = componentOf(pair);
+  if (component === undefined || component.faults.length > 0 || isMisconfigured(component)) return false;
+  const { writes = [] } = pair.node.kubernetes ?? {};
+  return (
+    leaderRoles.some((role) => role === component.role) &&
+    writes.some(({ verb, resource, webhooks }) => verb === 'update' && resource === 'leases' && webhooks.length > 0)
+  );
+}
+
+function isAboutCertificate({ cause, node, inspection }: Pair, ...roles: string[]): boolean {
+  return allCertificates(node.details)
+    .filter(({ role }) => roles.includes(role))
+    .flatMap((report) => certificateProblems(report, inspection.nowMs))
+    .some(({ trouble }) => cause.rule === `certificate-${trouble}`);
 }

@@ -5,8 +5,8 @@ import { traceCauses } from './causes.ts';
 import { sortBySeverity, exitCodeOf, type Finding, type Rule, type ReportedFinding } from './finding.ts';
 import { findDataOfNewCluster } from './older-cluster.ts';
 import { addressesUnrecordedRule, addressLostRule, memberListOutdatedRule } from './rules/addresses.ts';
-import { agentVersionMismatchRule, backupsUnsearchedRule } from './rules/agent-builds.ts';
-import { backupProblemsRule, noRecentSnapshotRule } from './rules/backups.ts';
+import { agentVersionMismatchRule, backupsUnsearchedRule, notInstalledRule } from './rules/agent-builds.ts';
+import { backupProblemsRule, noRecentSnapshotRule, pkiNotSavedRule } from './rules/backups.ts';
 import {
   apiServerEtcdCaRule,
   memberCaMismatchRule,
@@ -21,16 +21,14 @@ import {
   podDiskFullRule,
 } from './rules/control-plane/links.ts';
 import { nodeRenamedRule, nodeResetRule } from './rules/control-plane/node.ts';
-import { corruptValuesRule } from './rules/corrupt-values.ts';
 import {
   alarmsRule,
   defragLeftoversRule,
   diskNearlyFullRule,
   quotaNearlyFullRule,
   inodesLowRule,
+  diskUnwritableRule,
 } from './rules/data.ts';
-import { diskUnwritableRule } from './rules/disk-unwritable.ts';
-import { formerControlPlaneRule } from './rules/former-control-plane.ts';
 import { backupsFoundRule, hasNoUsableData } from './rules/found-backups.ts';
 import { isCausedByKubeadm, kubeadmRunningRule } from './rules/kubeadm.ts';
 import { kubeconfigExpiredRule } from './rules/kubeconfig.ts';
@@ -48,7 +46,6 @@ import {
   unreadableManifestRule,
   wouldStartNewClusterRule,
 } from './rules/manifests.ts';
-import { memberDamagedRule } from './rules/member-damaged.ts';
 import {
   evenVoterCountRule,
   memberDownRule,
@@ -73,16 +70,21 @@ import {
   dataNotInspectedRule,
 } from './rules/missing-data.ts';
 import { clusterNewerThanNodesRule } from './rules/newer-than-nodes.ts';
-import { notInstalledRule } from './rules/not-installed.ts';
 import { objectsUnreadableRule } from './rules/objects.ts';
-import { memberIsolatedRule, linearizableReadsFailRule, memberLaggingRule } from './rules/out-of-step.ts';
-import { peersUnreachableRule, advertisedUrlsStaleRule } from './rules/peers.ts';
-import { pkiNotSavedRule } from './rules/pki.ts';
+import {
+  memberIsolatedRule,
+  linearizableReadsFailRule,
+  memberLaggingRule,
+  writesDroppedRule,
+  writesUnconfirmedRule,
+  peersUnreachableRule,
+  advertisedUrlsStaleRule,
+} from './rules/out-of-step.ts';
 import { noLeaderRule, quorumUnknownRule, noReachableQuorumRule } from './rules/quorum-in-doubt.ts';
 import { quorumLostRule } from './rules/quorum-lost.ts';
 import { restoreWouldBeRefusedRule } from './rules/restore-refused.ts';
 import { salvageableRule } from './rules/salvage.ts';
-import { dataHashMismatchRule, revisionsDifferRule } from './rules/same-data.ts';
+import { memberDamagedRule, corruptValuesRule, dataHashMismatchRule, revisionsDifferRule } from './rules/same-data.ts';
 import { insecureListenersRule, looseFilePermissionsRule } from './rules/security.ts';
 import { memberDataRegressedRule } from './rules/set-back.ts';
 import { ambiguousClusterRule, accidentalNewClusterRule } from './rules/several-clusters.ts';
@@ -96,8 +98,7 @@ import {
   unfinishedOperationRule,
 } from './rules/upkeep.ts';
 import { etcd37PrerequisiteRule, learnerRestartBugRule, unsafeUpgradeRule } from './rules/versions.ts';
-import { workersDisconnectedRule } from './rules/workers.ts';
-import { writesDroppedRule, writesUnconfirmedRule } from './rules/writes.ts';
+import { formerControlPlaneRule, workersDisconnectedRule } from './rules/workers.ts';
 
 /** What `kubectl etcd doctor -o json` prints. Fields are only ever added. */
 export interface Diagnosis {

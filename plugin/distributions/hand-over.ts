@@ -2,6 +2,7 @@
  * Called by commands that edit etcd's files, after they have inspected the nodes. If an installer manages etcd, prints
  * the installer's procedure instead; otherwise returns immediately.
  */
+import type { Message } from '../../core/advice.ts';
 import { omitUndefined } from '../../core/defined.ts';
 import { minorOf } from '../../core/etcd-versions.ts';
 import { advise, Failure, refusalFailure, nothingTouched } from '../../core/failure.ts';
@@ -17,11 +18,18 @@ import { getNodeByName, openSession, type ClusterConnection } from '../connect/a
 import { formatValue } from '../report/output.ts';
 import { Progress } from '../report/progress.ts';
 import type { Terminal } from '../report/terminal.ts';
+import { joinMessageLines } from '../report/text.ts';
 import { formatSize, formatFileTimestamp } from '../report/units.ts';
 import { uploadSnapshotToNode, etcdManagerFolder, snapshotFileName, writeEtcdManagerBackup } from './deliver.ts';
-import type { DistributionGuide, DeliveredSnapshot, Instructions, ControlPlaneServer, GuideContext } from './guide.ts';
+import type {
+  DistributionGuide,
+  DeliveredSnapshot,
+  Instructions,
+  ControlPlaneServer,
+  GuideContext,
+  Instruction,
+} from './guide.ts';
 import { distributionGuides } from './guides.ts';
-import { renderHandover, type HandoverDocument } from './render.ts';
 import { chooseFirstServer, detectEtcdInstaller, toControlPlaneServers } from './servers.ts';
 
 /** A verified snapshot. */
@@ -272,4 +280,50 @@ function noRoom(node: string, folder: string, { wanted, freeBytes }: { wanted: n
     why: `it needs ${formatSize(wanted)}, but only ${formatSize(freeBytes)} is free`,
     next: advise`${nothingTouched}; free up space there, then run the same command again`,
   });
+}
+
+/** What `-o json` prints. Fields are only ever added. */
+interface HandoverDocument extends Instructions {
+  readonly cluster: string;
+  readonly installer: string;
+  /** The requested command, such as `restore` or `member rejoin`. */
+  readonly request: string;
+  readonly manual: string;
+  readonly snapshot: {
+    readonly name: string;
+    readonly sizeBytes: number;
+    /** The node that holds the snapshot; null means this machine. */
+    readonly node: string | null;
+    readonly path: string;
+    /** False with --dry-run. */
+    readonly delivered: boolean;
+  } | null;
+}
+
+/** Renders the prerequisites, then each step with its location, commands and expected result. */
+function renderHandover({ cluster, installer, request, snapshot, missing, steps }: HandoverDocument): Message {
+  return joinMessageLines([
+    `${installer} manages the etcd of ${cluster} itself: kubectl etcd ${request} changes nothing there. Follow these steps instead:`,
+    ...(snapshot === null ? [] : [snapshotLine(snapshot)]),
+    ...(missing.length === 0 ? [] : ['', 'Needed first', ...missing.map((each) => `  - ${each}`)]),
+    ...steps.flatMap(stepLines),
+  ]);
+}
+
+function snapshotLine({ name, sizeBytes, node, path, delivered }: NonNullable<HandoverDocument['snapshot']>): string {
+  const place = `${node === null ? 'in' : `on ${node}:`} ${path}`;
+  return delivered
+    ? `The snapshot is verified and ready ${place} (${formatSize(sizeBytes)})`
+    : `${name} (${formatSize(sizeBytes)}) would be put ${place}`;
+}
+
+function stepLines({ does, on, run, expect, otherwise }: Instruction, at: number): Message[] {
+  return [
+    '',
+    `${at + 1}. ${does}`,
+    `   on      ${on.length === 0 ? 'this machine' : on.join(', ')}`,
+    ...run.map((command, first) => `   ${first === 0 ? 'run' : '   '}     ${command}`),
+    ...(expect === undefined ? [] : [advise`   expect  ${expect}`]),
+    ...(otherwise === undefined ? [] : [advise`   if not  ${otherwise}`]),
+  ];
 }

@@ -7,6 +7,7 @@ import {
   wrongUsageFailure,
   nothingTouched,
 } from '../../core/failure.ts';
+import { parseEncryptedValueHeader } from '../../core/kubernetes/encryption.ts';
 import { getStringAtPath, getValueAtPath } from '../../core/kubernetes/fields.ts';
 import {
   resourceKeyPrefixes,
@@ -14,16 +15,17 @@ import {
   parseObjectKey,
   type ParsedObjectKey,
 } from '../../core/kubernetes/key-name.ts';
+import { metadataOf } from '../../core/kubernetes/object.ts';
 import type { CommandInput } from '../connect/context.ts';
 import { loadKubeConfig } from '../connect/kubeconfig/connection.ts';
 import { KubernetesApi } from '../connect/kubeconfig/kubernetes-api.ts';
 import { convertValuesToServedVersion } from '../keys/as-served.ts';
 import { findObject } from '../keys/custom-resources.ts';
 import { LiveKeyReader } from '../keys/live-keys.ts';
+import { parseOwnerReferences } from '../keys/owner-references.ts';
 import { decodeKeyAsUtf8, type KeyReader, type KeyWithValue, type ListedKey } from '../keys/reader.ts';
 import { parseRevisionFlag } from '../keys/revision-flag.ts';
 import { SnapshotKeyReader } from '../keys/snapshot-keys.ts';
-import { findDependents } from './find-dependents.ts';
 import type { PutBackCommandFlags } from './flags.ts';
 import { decodeObjectToRestore, objectDisplayName, type DecodeContext, type ObjectToRestore } from './old-object.ts';
 import { readLiveObject } from './put-back-owners.ts';
@@ -223,4 +225,51 @@ function assertNotBegun(old: ObjectToRestore, { title }: KeyReader): void {
     why: `its deletion began at ${deletionTimestamp}, so some of its objects may be missing`,
     next: advise`${nothingTouched}; to bring back the state from before that time: $ kubectl etcd undelete RESOURCE/NAME`,
   });
+}
+
+// Finds the objects that Kubernetes deletes along with their owners.
+
+interface Search {
+  readonly reader: KeyReader;
+  readonly candidates: readonly ListedKey[];
+  /** Returns the same keys, decrypted where possible. */
+  readonly decrypt: (keys: readonly KeyWithValue[]) => Promise<readonly KeyWithValue[]>;
+}
+
+/**
+ * @param owners the owners' UIDs.
+ * @returns the candidates that they own, directly or indirectly, and the candidates whose owner references can't be
+ * read.
+ */
+async function findDependents(
+  owners: readonly string[],
+  { reader, candidates, decrypt }: Search,
+): Promise<{ readonly dependents: KeyWithValue[]; readonly unreadable: ListedKey[] }> {
+  const byOwner = new Map<string, { readonly key: string; readonly uid: string }[]>();
+  const unreadable: ListedKey[] = [];
+  const index = (each: KeyWithValue) => {
+    const metadata = metadataOf(each.value);
+    if (metadata === undefined) unreadable.push(each);
+    for (const { uid: owner } of parseOwnerReferences(metadata)) {
+      const owned = byOwner.get(owner) ?? [];
+      owned.push({ key: each.key, uid: getStringAtPath(metadata, 'uid') ?? '' });
+      byOwner.set(owner, owned);
+    }
+  };
+  const encrypted: KeyWithValue[] = [];
+  for await (const each of reader.withValues(candidates))
+    if (parseEncryptedValueHeader(each.value) === undefined) index(each);
+    else encrypted.push(each);
+  const decrypted = await decrypt(encrypted);
+  for (const each of decrypted) index(each);
+
+  const [uids, keys] = [new Set(owners), new Set<string>()];
+  for (const owner of uids)
+    for (const { key, uid } of byOwner.get(owner) ?? []) {
+      if (!uids.has(uid)) keys.add(key);
+      uids.add(uid);
+    }
+  const dependents = decrypted.filter(({ key }) => keys.delete(key));
+  for await (const each of reader.withValues(candidates.filter(({ key }) => keys.has(key)))) dependents.push(each);
+  return { dependents, unreadable };
 }

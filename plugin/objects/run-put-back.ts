@@ -1,22 +1,28 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+import * as v from 'valibot';
 import { inLines } from '../../core/advice.ts';
 import { omitUndefined } from '../../core/defined.ts';
 import { advise, exitCode, Failure, refusalFailure, type ExitCode } from '../../core/failure.ts';
+import { getStringAtPath, getValueAtPath } from '../../core/kubernetes/fields.ts';
 import { defaultPrefix } from '../../core/kubernetes/key-name.ts';
 import { quotedCommand } from '../../core/shell.ts';
 import { isNoResponseFailure, verboseAdvice } from '../connect/kubeconfig/api-failure.ts';
 import { loadKubeConfig } from '../connect/kubeconfig/connection.ts';
-import { httpStatusOf, KubernetesApi } from '../connect/kubeconfig/kubernetes-api.ts';
+import { httpStatusOf, KubernetesApi, ignoreNotFound } from '../connect/kubeconfig/kubernetes-api.ts';
 import { formatValue, parseOutputFormat } from '../report/output.ts';
 import { Progress } from '../report/progress.ts';
 import { snapshotArguments } from '../snapshot-source/read-flags.ts';
 import { findObjectsToRestore, type ObjectsToRestore, type PutBackCommandInput } from './find-old-objects.ts';
 import { objectDisplayName, type ObjectToRestore } from './old-object.ts';
-import { restoreOwnerReferences, restoreObject } from './put-back.ts';
 import { copyToNamespace } from './put-back-copy.ts';
-import { hasCrd, waitForResource } from './put-back-definitions.ts';
 import type { Owner } from './put-back-form.ts';
 import { unsafeObjectRestoreFailure } from './put-back-kinds.ts';
-import { assertNamespaceNotTerminating, ownerDisplayName } from './put-back-owners.ts';
+import {
+  assertNamespaceNotTerminating,
+  ownerDisplayName,
+  assertNotTerminating,
+  readLiveObject,
+} from './put-back-owners.ts';
 import {
   isLeftToController,
   formatObjectRestoreResult,
@@ -25,6 +31,7 @@ import {
   type ObjectRestoreResult,
 } from './put-back-result.ts';
 import { crdResource, isStatefulSetClaim } from './put-back-selection.ts';
+import { restoreOwnerReferences, restoreObject } from './put-back.ts';
 
 /** `snapshot put-back`: restores an object, or a namespace with everything in it. */
 export async function runPutBackCommand(options: PutBackCommandInput): Promise<ExitCode> {
@@ -245,4 +252,48 @@ function withoutApiServer(
       advise`$ kubectl etcd put ${key} --file old.value`,
     ]),
   });
+}
+
+// Restores CustomResourceDefinitions before their objects.
+
+const definitionKind = { apiVersion: 'apiextensions.k8s.io/v1', kind: 'CustomResourceDefinition' };
+const resourceNames = v.object({ resources: v.array(v.object({ name: v.string() })) });
+const mostPolls = 150;
+const pollMs = 200;
+
+/**
+ * Whether the CustomResourceDefinition exists. Assumes that it does if the user isn't allowed to check.
+ * @throws {Failure} `being-deleted`.
+ */
+async function hasCrd({ object }: ObjectToRestore, { api }: ObjectRestoreContext): Promise<boolean> {
+  try {
+    const live = await readLiveObject(api, definitionKind, object.metadata);
+    await assertNotTerminating(live, api);
+    return live !== undefined;
+  } catch (thrown) {
+    if (httpStatusOf(thrown) === 403) return true;
+    throw thrown;
+  }
+}
+
+/** Waits until the API server lists a new definition's resource. If it never does, its objects fail with the server's reason. */
+async function waitForResource(
+  { object }: ObjectToRestore,
+  { api }: ObjectRestoreContext,
+  signal: AbortSignal,
+): Promise<void> {
+  const served = [getValueAtPath(object, ['spec', 'versions'])]
+    .flat()
+    .filter((each) => getValueAtPath(each, ['served']) === true);
+  const plural = getStringAtPath(object, 'spec', 'names', 'plural');
+  for (const version of served) {
+    const path = `/apis/${getStringAtPath(object, 'spec', 'group') ?? ''}/${getStringAtPath(version, 'name') ?? ''}`;
+    for (let poll = 0; poll < mostPolls; poll += 1) {
+      const listed = await ignoreNotFound(api.get(`list the resources of ${path}`, path, resourceNames));
+      if (listed?.resources.some(({ name }) => name === plural) === true) break;
+      await sleep(pollMs);
+      signal.throwIfAborted();
+    }
+  }
+  api.forgetKinds();
 }

@@ -1,5 +1,6 @@
 /** The repairs that `doctor` can choose. Decisions use these values; the command line is derived from them. Pure. */
 import type { AdviceStep } from '../../core/advice.ts';
+import { omitUndefined } from '../../core/defined.ts';
 import { renewArguments, type RenewScope } from '../cluster/renew-command.ts';
 
 type Names = readonly string[] | undefined;
@@ -98,6 +99,10 @@ export interface RepairStep extends AdviceStep {
 
 export function repairStep(repair: Repair): { readonly args: readonly string[]; readonly repair: Repair } {
   return { args: repairArguments(repair), repair };
+}
+
+export function withoutRepair(step: RepairStep): AdviceStep {
+  return omitUndefined({ ...step, repair: undefined });
 }
 
 /** Whether the command destroys nothing, and so has neither `--dry-run` nor `--yes`. */

@@ -1,25 +1,27 @@
+import type { AccessState } from '../../core/access/messages.ts';
+import { activeFences } from '../../core/access/register.ts';
 import type { BackupState } from '../../core/backup/node-state.ts';
+import { judgeBackups } from '../../core/backup/verdict.ts';
+import { mayHaveEtcdMachines } from '../../core/cluster-view/etcd-machines.ts';
+import type { MemberGroup } from '../../core/cluster-view/member-groups.ts';
+import type { KnownMember } from '../../core/cluster-view/observation.ts';
+import { whyOutsideCluster } from '../../core/cluster-view/outside.ts';
 import type { RevisionMismatch } from '../../core/cluster-view/same-data.ts';
-import { type ClusterView, quorumOf } from '../../core/cluster-view/view.ts';
-import { Failure, type ExitCode } from '../../core/failure.ts';
+import { type ClusterView, quorumOf, type AmbiguousCluster } from '../../core/cluster-view/view.ts';
+import { Failure, type ExitCode, advise } from '../../core/failure.ts';
+import { recordedAdvice } from '../../core/protocol/failure-record.ts';
 import type { AgentReport, MembersReply } from '../../core/protocol/messages.ts';
+import { compareBuilds, programVersion } from '../../core/version.ts';
 import type { Cluster, InspectedNode } from '../cluster/cluster.ts';
 import { mapMembersToNodes } from '../cluster/join-nodes.ts';
-import { mayHaveEtcdMachines } from '../../core/cluster-view/etcd-machines.ts';
-import { compareBuilds, programVersion } from '../../core/version.ts';
 import {
   findDirectAccessProblems,
   summarizeDirectAccess,
   findNoAgentRunningProblems,
   type AccessInspection,
+  type Problem,
 } from '../diagnosis/access.ts';
-import { backupProblems, summarizeBackups } from './backups.ts';
-import {
-  damagedDatabaseProblems,
-  markUnhealthy,
-  droppedWriteProblems,
-  restartLoopProblems,
-} from './damage-problems.ts';
+import { reportedProblem } from '../diagnosis/restorable-text.ts';
 import {
   exitCodeOfHealth,
   type Health,
@@ -27,9 +29,9 @@ import {
   type NodeAgent,
   type Quorum,
   type StatusDocument,
+  type BackupsSummary,
 } from './document.ts';
-import { fencedNodeProblems } from './fenced.ts';
-import { rowsFromAgentReports, memberRows } from './member-rows.ts';
+import { rowsFromAgentReports, memberRows, type MemberContext } from './member-rows.ts';
 import {
   otherBuildProblems,
   dataMismatchProblems,
@@ -38,7 +40,6 @@ import {
   openOperationProblems,
 } from './problems.ts';
 import type { DataLossReports } from './set-back.ts';
-import { ambiguousClusterProblems, ambiguousClusterRows } from './undecided.ts';
 
 /** What the first agent has gathered for the whole cluster, which saves `status` a connection to each node. */
 export interface Relayed extends DataLossReports {
@@ -196,4 +197,131 @@ function healthOf(
   // An alarm applies even if it names a removed member, or no member at all.
   const alarmed = !(reply instanceof Failure) && reply.alarms.length > 0;
   return isDataWrong || alarmed || members.some(({ healthy }) => !healthy) ? 'degraded' : 'healthy';
+}
+
+/** Returns null if no agent reported a backup state, as with agents that predate backups. */
+export function summarizeBackups(states: readonly BackupState[] | undefined, nowMs: number): BackupsSummary | null {
+  if (states === undefined || states.length === 0) return null;
+  const { verdict, problems, schedules, newest } = judgeBackups(states, nowMs);
+  return {
+    verdict,
+    problems: problems.map(reportedProblem),
+    newestVerified:
+      newest === undefined
+        ? null
+        : {
+            name: newest.name,
+            store: newest.store,
+            time: newest.time,
+            revision: newest.revision,
+            ageSeconds: Math.max(0, Math.round((nowMs - Date.parse(newest.time)) / 1000)),
+          },
+    schedules: schedules.length,
+    overdue: schedules.filter(({ overdue }) => overdue).map(({ name }) => name),
+    broken: schedules.flatMap(({ name: schedule, broken }) => broken.map((chain) => ({ schedule, ...chain }))),
+    failing: schedules.flatMap(({ name: schedule, failures }) =>
+      failures.map(({ node, failure }) => ({ schedule, node, what: failure?.what ?? 'unknown reason' })),
+    ),
+  };
+}
+
+/** The headline says if there is no schedule. That is no problem of the cluster, since other tools may back it up. */
+export function backupProblems(backups: BackupsSummary | null): Problem[] {
+  return (backups?.problems ?? [])
+    .filter(({ kind }) => kind !== 'no-backup-schedule')
+    .map(({ kind, schedule, what, evidence: [why] }) => ({
+      node: null,
+      what: why === undefined || kind === 'backup-overdue' ? what : `${what}: ${why}`,
+      next: advise`$ kubectl etcd schedule ${['status', ...(schedule === null ? [] : [schedule])]}`,
+    }));
+}
+
+/** Members whose database failed the page check of a backup. */
+function damagedDatabaseProblems(states: readonly BackupState[] = []): Problem[] {
+  return states.flatMap(({ node, damage }) =>
+    damage === undefined
+      ? []
+      : [{ node, what: `its database is damaged: ${damage.why}`, next: advise`$ kubectl etcd doctor` }],
+  );
+}
+
+function droppedWriteProblems(nodes: readonly string[] = []): Problem[] {
+  return nodes.map((node) => ({
+    node,
+    what: 'etcd serves reads, but drops every write',
+    next: advise`$ kubectl etcd doctor`,
+  }));
+}
+
+function restartLoopProblems(nodes: readonly string[] = []): Problem[] {
+  return nodes.map((node) => ({
+    node,
+    what: 'etcd runs now, but keeps restarting',
+    next: advise`$ kubectl etcd doctor`,
+  }));
+}
+
+/** Marks the members with these problems as unhealthy, although etcd itself reports them as healthy. */
+function markUnhealthy(rows: readonly MemberRow[], problems: readonly Problem[], status: string): MemberRow[] {
+  return rows.map((row) =>
+    row.healthy && problems.some(({ node }) => node === row.node) ? { ...row, healthy: false, status } : row,
+  );
+}
+
+/** Reports nodes fenced by a restore, from the answering agent's register and from each node's own report. */
+export function fencedNodeProblems(
+  state: AccessState | undefined,
+  reports: ReadonlyMap<string, AgentReport>,
+): Problem[] {
+  const known = state === undefined ? [] : standing(state);
+  const own = [...reports].flatMap(([node, { keptStopped }]) =>
+    keptStopped === undefined || known.some((problem) => problem.node === node)
+      ? []
+      : [{ node, what: keptStopped.what, next: recordedAdvice(keptStopped) ?? null }],
+  );
+  return [...known, ...own];
+}
+
+function standing(state: AccessState): Problem[] {
+  // A retired machine stays fenced in case it returns, but there is nothing left to do about it.
+  const retired = new Set(state.register.nodes.filter(({ removed }) => removed === true).map(({ name }) => name));
+  const fences = activeFences(state.register).filter(({ node }) => !retired.has(node));
+  // Report one fence per node.
+  const byNode = new Map(fences.map((fence) => [fence.node, fence]));
+  return [...byNode.values()].map(({ node, operation }) => ({
+    node,
+    what: `fenced by operation ${operation}, which left it out; its agent keeps etcd and the API server stopped, and the old data untouched`,
+    next: advise`$ kubectl etcd operation show ${operation}`,
+  }));
+}
+
+// Output for when it is unclear which members form the cluster: a row for each answering member, and the reason.
+
+function ambiguousClusterRows({ others }: AmbiguousCluster, context: Omit<MemberContext, 'nodeOf'>): MemberRow[] {
+  return others.flatMap((group) => rowsOf(group, context));
+}
+
+function ambiguousClusterProblems(view: AmbiguousCluster): Problem[] {
+  const nodes = view.others.flatMap((group) => group.nodes);
+  const what = whyOutsideCluster(view, nodes.join(', '));
+  return what === undefined ? [] : [{ node: null, what, next: advise`$ kubectl etcd doctor` }];
+}
+
+function rowsOf({ clusterId, nodes, members: all }: MemberGroup, context: Omit<MemberContext, 'nodeOf'>): MemberRow[] {
+  const [node = ''] = nodes;
+  const members = all.filter(({ status }) => status !== undefined).map(answerOf);
+  // A one-member cluster's member runs on the node that reported it.
+  const memberId = members.length === 1 ? (members[0]?.id ?? '') : '';
+  const reply = { node, etcdClusterId: clusterId, memberId, members, alarms: [] };
+  const nodeOf = mapMembersToNodes(
+    reply,
+    nodes.map((name) => ({ name, addresses: [] })),
+    context.agentReports,
+  );
+  const status = all.length === 1 ? 'lists itself alone' : `of a cluster of ${all.length}`;
+  return memberRows(reply, { ...context, nodeOf }).map((row) => ({ ...row, healthy: false, status }));
+}
+
+function answerOf({ learner = false, clientUrls = [], ...member }: KnownMember) {
+  return { ...member, learner, clientUrls: [...clientUrls], peerUrls: [...member.peerUrls] };
 }

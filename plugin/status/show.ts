@@ -1,15 +1,17 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Message } from '../../core/advice.ts';
 import { advise, exitCode, Failure, type ExitCode } from '../../core/failure.ts';
+import { apiServerReply, controlPlanePath } from '../../core/protocol/control-plane.ts';
+import { queryNodeAgent } from '../cluster/ask-agent.ts';
+import { describeApiServerView, waysToRun } from '../cluster/not-installed.ts';
 import { withEtcdFlag } from '../cluster/other-etcd.ts';
+import type { ClusterConnection } from '../connect/agent/connection.ts';
 import type { CommandContext, CommandInput } from '../connect/context.ts';
 import { formatCount } from '../report/counted.ts';
 import { parseOutputFormat, type OutputFormat } from '../report/output.ts';
 import { Progress } from '../report/progress.ts';
-import { areAllApiServersDown, withApiServerDownProblem } from './api-servers.ts';
 import { assessStatus, type StatusAssessment } from './assess.ts';
 import { inspectStatus } from './inspect-status.ts';
-import { withApiServerView } from './not-installed.ts';
 import { renderStatus } from './view.ts';
 
 export type ShowStatusOptions = CommandInput;
@@ -104,4 +106,48 @@ function withoutTimes({ document }: StatusAssessment): string {
     members,
     problems: document.problems.map(({ node, what }) => ({ node, what })),
   });
+}
+
+/** True only if every node says so. Asks nobody if the agents were reached through an API server. */
+async function areAllApiServersDown(connection: ClusterConnection, signal: AbortSignal): Promise<boolean> {
+  const isDirect = [connection.access, connection.fromNode, connection.ssh].some((way) => way !== undefined);
+  if (!isDirect || connection.etcd !== undefined) return false;
+  const settled = new AbortController();
+  const answers = await Promise.all(
+    connection.nodes.map(async (node) => {
+      const answer = await queryNodeAgent(
+        connection,
+        node,
+        AbortSignal.any([signal, settled.signal]),
+        (session, stop) => session.get(controlPlanePath.apiServer, apiServerReply, { timeoutMs: 3_000, signal: stop }),
+      );
+      if (answer instanceof Failure || answer.isReady === true) settled.abort();
+      return answer instanceof Failure ? undefined : answer.isReady;
+    }),
+  );
+  return !settled.signal.aborted && answers.includes(false);
+}
+
+/** `health` describes only etcd, and stays as it is. So does the exit code, which scripts rely on. */
+function withApiServerDownProblem({ document, exit }: StatusAssessment): StatusAssessment {
+  const problem = { node: null, what: 'no API server works', next: advise`$ kubectl etcd doctor` };
+  // If etcd is in trouble too, its problems are the cause.
+  const problems = exit === exitCode.done ? [problem, ...document.problems] : document.problems;
+  return { document: { ...document, noApiServer: true, problems }, exit };
+}
+
+/** Without agents, reports what the API server shows. The health stays unknown. */
+function withApiServerView(assessed: StatusAssessment, connection: ClusterConnection): StatusAssessment {
+  const { apiServerView, nodes } = connection;
+  if (apiServerView === undefined) return assessed;
+  const facts = ['there is no agent on any control-plane node', ...describeApiServerView(apiServerView)];
+  const problems = [
+    ...facts.map((what) => ({ node: null, what, next: null })),
+    ...waysToRun(['status'], apiServerView, nodes).map((way) => ({
+      node: null,
+      what: way.note,
+      next: advise`$ kubectl etcd ${way.args}`,
+    })),
+  ];
+  return { ...assessed, document: { ...assessed.document, apiServerView, problems } };
 }

@@ -1,5 +1,7 @@
 import type { StoreReference } from '../../core/backup/store-messages.ts';
 import { advise, exitCode, Failure, wrongUsageFailure } from '../../core/failure.ts';
+import { iterateSnapshots } from '../../core/snapshot/catalog.ts';
+import { filesOfSnapshot } from '../../core/snapshot/store-names.ts';
 import type { StoreConnectionConfig, StoreDefinition } from '../../core/store/definition.ts';
 import { openStore } from '../../core/store/open-store.ts';
 import { parseStoreUrl } from '../../core/store/parse-store-url.ts';
@@ -8,10 +10,9 @@ import { isForbidden } from '../connect/agent/ask-agents.ts';
 import { nodesWithAgent, type ClusterConnection } from '../connect/agent/connection.ts';
 import type { ClusterAccessFlags, ReadContext } from '../connect/context.ts';
 import { storeDefinitionForAgent, storeDefinitionFromUrl } from './ad-hoc.ts';
-import { DirectStore } from './from-here.ts';
 import { loadKnownStores } from './known-stores.ts';
 import type { StoreLocation } from './place.ts';
-import type { StoreConnection } from './reached-store.ts';
+import type { StoreConnection, CatalogEntry } from './reached-store.ts';
 import { AgentProxiedStore } from './through-agent.ts';
 
 /** If the store doesn't answer within this time, try through an agent. */
@@ -221,4 +222,47 @@ function noAgent(url: string): Failure {
     what: `${url} is a directory on the nodes, and none has an agent`,
     next: advise`$ kubectl etcd install`,
   });
+}
+
+/** A store opened directly from this machine. */
+export class DirectStore implements StoreConnection {
+  readonly url: string;
+  readonly node = undefined;
+  readonly via = undefined;
+  readonly files: Store;
+
+  constructor(store: Store) {
+    this.url = store.url;
+    this.files = store;
+  }
+
+  async *list(signal: AbortSignal): AsyncGenerator<CatalogEntry, void, undefined> {
+    for await (const entry of iterateSnapshots(this.files, { signal }))
+      yield { ...entry, modifiedAt: entry.modifiedAt?.toISOString() } as CatalogEntry;
+  }
+
+  async *subfolders(signal: AbortSignal): AsyncGenerator<StoreConnection, void, undefined> {
+    for await (const folder of this.files.subfolders?.(signal) ?? []) yield new DirectStore(folder);
+  }
+
+  async isThere(signal: AbortSignal): Promise<boolean> {
+    return (await this.files.isThere?.(signal)) ?? true;
+  }
+
+  read(name: string, signal: AbortSignal): AsyncIterable<Buffer> {
+    return this.files.read(name, undefined, signal);
+  }
+
+  async delete(names: readonly string[], signal: AbortSignal): Promise<readonly string[]> {
+    const gone: string[] = [];
+    for (const name of names) {
+      for (const file of filesOfSnapshot(name)) await this.files.delete(file, signal);
+      gone.push(name);
+    }
+    return gone;
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.files.close();
+  }
 }

@@ -2,7 +2,7 @@
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { mkdtempSync, readdirSync, rmSync } from 'node:fs';
 import { MemberClient } from '../../agent/etcd/member-client.ts';
-import { deleteRanges } from '../../agent/keys/delete-ranges.ts';
+import { deleteRanges } from '../../agent/keys/bulk-routes.ts';
 import { createEtcd3Client, type Etcd3 } from '../../agent/keys/etcd3-client.ts';
 import { writeFlood } from '../bench/delete-flood.ts';
 import { Scene } from '../disasters/scene.ts';

@@ -5,8 +5,12 @@ import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { afterEach, beforeAll, beforeEach, expect, test } from '@jest/globals';
-import { assertRestoredContentMatches } from '../../agent/backup/drill/compare.ts';
-import { runRestoreDrill, cleanUpDrill, type RestoreDrillOptions } from '../../agent/backup/drill/drill.ts';
+import {
+  assertRestoredContentMatches,
+  runRestoreDrill,
+  cleanUpDrill,
+  type RestoreDrillOptions,
+} from '../../agent/backup/drill/drill.ts';
 import { buildDataDirFromSnapshot } from '../../agent/etcd-tools/build-data.ts';
 import { findRestoreTool } from '../../agent/etcd-tools/find-tool.ts';
 import { HostFilesystem } from '../../agent/host/fs/root.ts';

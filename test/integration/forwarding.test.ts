@@ -7,7 +7,7 @@ import { createCipheriv, randomBytes } from 'node:crypto';
 import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { zstdDecompressSync } from 'node:zlib';
-import { sendPeerRequest } from '../../agent/access/peer-request.ts';
+import { sendPeerRequest } from '../../agent/access/peers.ts';
 import { issueCertificate, generatePemKeyPair } from '../../core/access/certificates.ts';
 import type { DialCredentials } from '../../core/access/dial.ts';
 import { caTransferMessage, type FanOutReply } from '../../core/access/messages.ts';

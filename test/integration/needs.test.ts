@@ -6,7 +6,7 @@ import { createServer, type AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { withFlags, type EtcdProcessSpec } from '../../agent/setups/process.ts';
-import { runStep } from '../../core/coordination/run-step.ts';
+import { runStep } from '../../core/coordination/coordinate.ts';
 import { formatSize } from '../../core/files/format-size.ts';
 import type { Plan } from '../../core/operation/plan.ts';
 import { reachByAccessFile } from '../../plugin/connect/agent/access-file.ts';

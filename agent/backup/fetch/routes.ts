@@ -1,4 +1,5 @@
 import { once } from 'node:events';
+import { readChangesFromIndex } from '../../../core/backup/backup-index.ts';
 import {
   type FetchProgress,
   compareBackupRequest,
@@ -7,13 +8,20 @@ import {
   ageHeadersRequest,
   historySearchRequest,
   stageBackupRequest,
+  type HistorySearchRequest,
 } from '../../../core/backup/fetch-messages.ts';
 import { compareSnapshot } from '../../../core/compare/compare-snapshot.ts';
+import { openDatabase } from '../../../core/database/open-database.ts';
 import { Failure } from '../../../core/failure.ts';
+import { openFile } from '../../../core/files/source.ts';
 import type { SortedKeys } from '../../../core/keyspace/sorted-keys.ts';
 import { allSteps } from '../../../core/operation/plan.ts';
 import { failureToRecord } from '../../../core/protocol/failure-record.ts';
 import { KeyRecordWriter, readKeyStream } from '../../../core/protocol/key-records.ts';
+import type { EncodedBackupFile } from '../../../core/seal/open-appendix.ts';
+import { openDatabaseChanges, incrementalRevisionSpan } from '../../../core/snapshot/history/database-changes.ts';
+import { selectChanges } from '../../../core/snapshot/history/select.ts';
+import { skipIncrementalHeader } from '../../../core/snapshot/increment/join.ts';
 import { UnreadableChainFileFailure } from '../../../core/unpack/unreadable-link.ts';
 import type { NodeOperationService } from '../../operation/operations.ts';
 import { alreadyClosedRefusal } from '../../operation/store.ts';
@@ -22,9 +30,8 @@ import { encodeKeyStream } from '../../serve/stream-replies.ts';
 import { selectEtcdFromQuery, listAllKeys } from '../../setups/local-etcd.ts';
 import type { BackupService } from '../backups.ts';
 import { eventStreamReply } from '../event-stream.ts';
-import { readAgeHeaders } from './download.ts';
+import { readAgeHeaders, downloadBackup, withDecodedFileKey } from './download.ts';
 import type { FetchedBackupCache } from './fetched-backups.ts';
-import { streamSearchResults } from './search.ts';
 
 const progressEveryMs = 100;
 
@@ -118,4 +125,44 @@ async function* recordsOf(keys: SortedKeys): AsyncGenerator<Buffer, void, undefi
     if (writer.filledBytes >= 32 * 1024) yield writer.take();
   }
   yield writer.take();
+}
+
+/** Searches one stored file for changes. Yields the lines of the reply, of which a failure is the last. */
+async function* streamSearchResults(
+  request: HistorySearchRequest,
+  {
+    backups,
+    fetched,
+    signal,
+  }: { readonly backups: BackupService; readonly fetched: FetchedBackupCache; readonly signal: AbortSignal },
+): AsyncGenerator<object, void, undefined> {
+  const { manifest, query } = request;
+  try {
+    await using undo = new AsyncDisposableStack();
+    const [link] = request.links;
+    const { store } = undo.use(await backups.stores.open(request.store, signal));
+    undo.use(backups.stores.hold(store.url, link.name));
+    const file: EncodedBackupFile = {
+      read: (range) => store.read(link.name, range, signal),
+      identities: withDecodedFileKey(link).key ?? [],
+    };
+    const scanAll = async () => {
+      const folder = await fetched.newFolder(manifest.sizeBytes, undo);
+      const source = undo.use(await openFile((await downloadBackup(request, { backups, folder, signal })).file));
+      const span = incrementalRevisionSpan(manifest);
+      return await openDatabaseChanges(
+        await openDatabase(span === undefined ? source : skipIncrementalHeader(source)),
+        span,
+      );
+    };
+    const awaited = new Set(request.awaited);
+    const changes = (await readChangesFromIndex(manifest, file, { query, awaited })) ?? (await scanAll());
+    for await (const found of selectChanges(changes, query, awaited)) {
+      signal.throwIfAborted();
+      if ('span' in found) for (const key of awaited) yield { awaited: key };
+      yield 'change' in found ? { change: found.change, value: found.value?.toString('base64') } : found;
+    }
+  } catch (thrown) {
+    yield { failure: failureToRecord(thrown, backups.node) };
+  }
 }

@@ -1,21 +1,37 @@
-import { basename } from 'node:path';
+import { once } from 'node:events';
+import { rm, statfs } from 'node:fs/promises';
+import { connect } from 'node:net';
+import { basename, join } from 'node:path';
+import { createInterface } from 'node:readline';
+import { Readable, pipeline } from 'node:stream';
 import {
   snapshotOpenPath,
   snapshotOpenQuery,
   type SnapshotOpenEvent,
   type ValueDecodeResult,
+  valueToDecode,
 } from '../../../core/backup/open-messages.ts';
-import { Failure } from '../../../core/failure.ts';
-import { decode } from '../../../core/protocol/decode.ts';
+import { Failure, refusalFailure } from '../../../core/failure.ts';
+import { requireFreeSpace, getFreeDiskSpace } from '../../../core/files/room.ts';
+import { groupResourceOf } from '../../../core/kubernetes/api-group.ts';
+import { defaultPrefix, parseObjectKey } from '../../../core/kubernetes/key-name.ts';
+import { decode, decodeJson } from '../../../core/protocol/decode.ts';
 import { failureToRecord } from '../../../core/protocol/failure-record.ts';
-import { findRestoreTool } from '../../etcd-tools/find-tool.ts';
+import { buildDataDirFromSnapshot } from '../../etcd-tools/build-data.ts';
+import { findRestoreTool, type EtcdRestoreTool } from '../../etcd-tools/find-tool.ts';
+import type { MemberClient } from '../../etcd/member-client.ts';
+import { reservedBytes } from '../../host/fs/disk.ts';
 import type { Routes } from '../../serve/server.ts';
+import { writeDatabase } from '../drill/write-database.ts';
 import { eventStreamReply } from '../event-stream.ts';
 import type { FetchedBackupCache } from '../fetch/fetched-backups.ts';
-import { readValuesThroughApiServer } from './read-values.ts';
-import { restoreUploadedSnapshot } from './restore-upload.ts';
-import { ScratchApiProxy } from './scratch-api-proxy.ts';
-import { withScratchCluster } from './scratch-cluster.ts';
+import { apiErrorMessageOf, type DiscoveredApiResource, type ScratchApiClient } from './scratch-api.ts';
+import {
+  withScratchCluster,
+  assertMemoryForScratchCluster,
+  type ScratchCluster,
+  scratchMember,
+} from './scratch-cluster.ts';
 import type { ScratchWorkspace } from './scratch-workspace.ts';
 
 /** Routes that run a scratch API server. It lives only as long as the request that started it. */
@@ -60,4 +76,122 @@ export function scratchClusterRoutes(place: ScratchWorkspace, fetched: FetchedBa
         }),
       ),
   };
+}
+
+/**
+ * Writes values to an empty etcd and reads each back through the API server. Each value is stored under its original
+ * etcd key, because some encryption providers bind a value to that key.
+ */
+async function readValuesThroughApiServer(
+  lines: AsyncIterable<Buffer>,
+  cluster: ScratchCluster,
+  tell: (read: ValueDecodeResult) => void,
+): Promise<void> {
+  const prefix = `/${cluster.apiServer.flags.get('etcd-prefix') ?? defaultPrefix}`
+    .replace(/^\/+/, '/')
+    .replace(/\/$/, '');
+  const wanted: string[] = [];
+  await assertMemoryForScratchCluster(0, cluster);
+  const fill = async (client: MemberClient) => {
+    for await (const line of createInterface({ input: Readable.from(lines), signal: cluster.signal })) {
+      const { key, base64, isDefinition } = decodeJson(valueToDecode, line, { what: 'the request' });
+      await client.put(key, Buffer.from(base64, 'base64'), 30_000);
+      if (isDefinition !== true) wanted.push(key);
+    }
+  };
+  await withScratchCluster({ ...cluster, fill }, async (api) => {
+    const resources = await api.resources();
+    for (const key of wanted) tell(await readKey(key, { api, resources, prefix }));
+  });
+}
+
+async function readKey(
+  key: string,
+  {
+    api,
+    resources,
+    prefix,
+  }: { readonly api: ScratchApiClient; readonly resources: readonly DiscoveredApiResource[]; readonly prefix: string },
+): Promise<ValueDecodeResult> {
+  const name = parseObjectKey(key, prefix);
+  if (name === undefined) return { event: 'unread', why: `the node's API server keeps its objects under ${prefix}` };
+  const { group, resource: plural } = groupResourceOf(name.resource);
+  const resource = resources.find((each) => each.plural === plural && (group === undefined || each.group === group));
+  if (resource === undefined) return { event: 'unread', why: `the node's API server does not serve ${name.resource}` };
+  const namespace = name.namespace === undefined ? '' : `/namespaces/${encodeURIComponent(name.namespace)}`;
+  const answer = await api.get(`${resource.root}${namespace}/${plural}/${encodeURIComponent(name.name)}`);
+  if (answer.status === 200) return { event: 'read', json: answer.text };
+  return { event: 'unread', why: `the node's API server cannot read it: ${apiErrorMessageOf(answer)}` };
+}
+
+/** Restores an uploaded snapshot into the scratch cluster's data directory. @throws {Failure} `no-memory`, `disk-full`. */
+async function restoreUploadedSnapshot(
+  upload: { readonly plain: AsyncIterable<Buffer>; readonly sizeBytes: number; readonly tool: EtcdRestoreTool },
+  cluster: ScratchCluster,
+  tell: (event: SnapshotOpenEvent) => void,
+): Promise<void> {
+  const { plain, sizeBytes, tool } = upload;
+  const { folder, dataDir, node, signal } = cluster;
+  await assertMemoryForScratchCluster(sizeBytes, cluster);
+  const needed = { bytes: 2 * sizeBytes, inodes: 30, leaveFreeBytes: reservedBytes(await statfs(folder)) };
+  requireFreeSpace(await getFreeDiskSpace(folder), needed, (why) => {
+    const what = `not enough space to open the snapshot in ${folder}`;
+    return refusalFailure({ reason: 'disk-full', what, node, why, next: 'use another node: --node NODE' });
+  });
+  const file = join(folder, 'snapshot.db');
+  await writeDatabase({ plain, expectedBytes: sizeBytes, place: cluster, file, signal, tell: () => undefined });
+  tell({ event: 'progress', part: 'restore' });
+  await buildDataDirFromSnapshot({
+    ...scratchMember,
+    tool,
+    snapshot: file,
+    into: dataDir,
+    token: 'kubectl-etcd-open',
+    initialCluster: `${scratchMember.name}=${scratchMember.peerUrls[0]}`,
+    // The plugin has already verified the snapshot, and a database copied from a member has no checksum.
+    skipHashCheck: true,
+    signal,
+  });
+  await rm(file);
+}
+
+/** Forwards the user's connections to a scratch API server, and detects when it is idle. */
+class ScratchApiProxy implements Disposable {
+  readonly #api: ScratchApiClient;
+  readonly #idle = new AbortController();
+  readonly #timer: NodeJS.Timeout;
+  #connections = 0;
+
+  constructor(api: ScratchApiClient, idleMs: number) {
+    this.#api = api;
+    this.#timer = setTimeout(() => this.#connections === 0 && this.#idle.abort(), Math.min(idleMs, 2 ** 31 - 1));
+  }
+
+  /** Resolves when nobody has been connected for the idle time. Rejects if the server stops first. */
+  async untilIdle(): Promise<void> {
+    const over = AbortSignal.any([this.#api.signal, this.#idle.signal]);
+    if (!over.aborted) await once(over, 'abort');
+    this.#api.signal.throwIfAborted();
+  }
+
+  /**
+   * Forwards one connection. TLS is end to end between the user's client and the API server, so the bytes are opaque
+   * here.
+   */
+  async *carry(sent: AsyncIterable<Buffer>, signal: AbortSignal): AsyncGenerator<Buffer, void, undefined> {
+    const socket = connect({ path: this.#api.socketPath, signal });
+    this.#connections += 1;
+    try {
+      pipeline(sent, socket, () => undefined);
+      yield* socket as AsyncIterable<Buffer>;
+    } finally {
+      this.#connections -= 1;
+      if (!this.#idle.signal.aborted) this.#timer.refresh();
+    }
+  }
+
+  [Symbol.dispose](): void {
+    this.#idle.abort();
+    clearTimeout(this.#timer);
+  }
 }

@@ -1,6 +1,9 @@
+import { open } from 'node:fs/promises';
 import { join } from 'node:path';
+import { Database } from '../../../core/bbolt/database.ts';
 import { advise, refusalFailure } from '../../../core/failure.ts';
 import { formatSize } from '../../../core/files/format-size.ts';
+import { openFile } from '../../../core/files/source.ts';
 import type { ApiServerProgram } from '../../api-server/api-server-program.ts';
 import type { EtcdProgram } from '../../etcd-tools/find-etcd.ts';
 import { withStandaloneMember } from '../../etcd-tools/lone-member.ts';
@@ -8,7 +11,6 @@ import type { MemberClient } from '../../etcd/member-client.ts';
 import { pathExists } from '../../host/fs/durable.ts';
 import type { HostNode } from '../../host/fs/root.ts';
 import { readAvailableMemoryBytes } from '../../inspect/needs/memory.ts';
-import { hideLeaseAlarmAuthBuckets } from './hide-buckets.ts';
 import { createNetworkNamespace } from './private-network.ts';
 import type { ScratchApiClient } from './scratch-api.ts';
 import { withScratchApiServer } from './scratch-server.ts';
@@ -84,4 +86,25 @@ async function requireMemory(neededBytes: number, { root, node }: HostNode): Pro
     why: `${formatSize(neededBytes)} is needed, but only ${formatSize(availableBytes)} is available`,
     next: advise`use another node; or read objects without an API server: $ kubectl etcd snapshot get SNAPSHOT RESOURCE NAME`,
   });
+}
+
+/**
+ * Hides three things in a scratch copy of the database, without touching its keys: leases (they would expire and delete
+ * events), alarms, and the authentication setting (it would lock out the API server). Renames each of these buckets by
+ * decrementing the last letter of its name, which keeps the names sorted. etcd then creates an empty bucket under the
+ * old name.
+ */
+async function hideLeaseAlarmAuthBuckets(scratchDatabase: string): Promise<void> {
+  const letters = new Map<number, number>();
+  {
+    await using source = await openFile(scratchDatabase);
+    const { root } = await Database.open(source);
+    for (const name of ['alarm', 'auth', 'lease']) {
+      const found = await root.find(Buffer.from(name));
+      if (found !== undefined)
+        letters.set(found.page.place.offset + found.page.keyEnd(found.first) - 1, name.charCodeAt(name.length - 1));
+    }
+  }
+  await using file = await open(scratchDatabase, 'r+');
+  for (const [offset, letter] of letters) await file.write(Buffer.of(letter - 1), 0, 1, offset);
 }

@@ -2,7 +2,9 @@
 import * as v from 'valibot';
 import { omitUndefined } from '../../../core/defined.ts';
 import { Failure, catchFailure } from '../../../core/failure.ts';
+import type { RestartLoop } from '../../../core/protocol/component-history.ts';
 import type { Component } from '../../../core/protocol/control-plane.ts';
+import { MemberClient } from '../../etcd/member-client.ts';
 import { readProcessStartTime } from '../../host/proc.ts';
 import { readEndedRuns } from '../../runtime/container-runs.ts';
 import { lastErrorInLog } from '../../runtime/logs/last-error.ts';
@@ -13,12 +15,11 @@ import type { ApiServerHost } from '../api-server-faults.ts';
 import { ageMs, type HostWithCommandRunner, type ProcessState } from '../component-state.ts';
 import type { ConfiguredComponent } from '../components.ts';
 import { lastEditMs } from '../edits.ts';
-import { readJournal } from '../journal.ts';
+import { readJournal, type JournalLine } from '../journal.ts';
 import { exitReasonFromLog, quoteLastMessages } from '../last-words.ts';
-import { checkProbes, type ProbeCheck } from './check-probes.ts';
-import { hasOutlived, longestLoopMs } from './outlived.ts';
-import { findPodLoop, manyRestarts, recentRuns } from './pod-loop.ts';
-import { findUnitLoop } from './unit-loop.ts';
+import { hasOutlived, longestLoopMs, failsToStartMs } from './outlived.ts';
+import { findPodLoop, manyRestarts, recentRuns, codesAfterSignal } from './pod-loop.ts';
+import { probesOf, sendProbes, type ConfiguredProbe, type ProbeResult } from './probes.ts';
 
 export interface ComponentHistory extends Pick<
   Component,
@@ -136,4 +137,110 @@ async function unitHistory(unit: string, component: Observed, host: Host): Promi
 
 function errorIn(log: readonly string[], { role }: Observed, exitCode?: number): string | undefined {
   return role === 'etcd' ? lastErrorInLog(log, exitCode) : exitReasonFromLog(log);
+}
+
+// Tells a probe that will kill a component from one that fails only because the component is starting or waiting.
+
+interface ProbeCheck {
+  readonly probes: readonly ConfiguredProbe[];
+  readonly results: readonly ProbeResult[];
+  readonly verdict: Pick<Component, 'failingProbes' | 'isLoading'> & { readonly isUnproven?: boolean };
+}
+
+/** The controller-manager and the scheduler open their ports within this time, even on a busy node. */
+const opensWithinMs = 45_000;
+const answerWithinMs = 1_000;
+
+const canKill = ({ probe, result }: ProbeResult) => probe.kind !== 'readiness' && result !== 'passed';
+
+async function checkProbes(
+  { manifest, role, state, startedAt, hasPendingEdit, flags, exitCode = 1 }: ConfiguredComponent & ProcessState,
+  host: ApiServerHost,
+): Promise<ProbeCheck> {
+  const probes = manifest === undefined ? [] : probesOf(manifest.pod, manifest.container.name);
+  if (role === 'kube-apiserver' && flags.get('anonymous-auth') === 'false' && codesAfterSignal.includes(exitCode)) {
+    // Nothing can be sent between two runs, but the answer is certain.
+    const rejected = probes
+      .filter(({ request }) => request?.url.startsWith('http') && Object.keys(request.headers).length === 0)
+      .map((probe) => ({ probe, result: 'rejected', status: 401, why: 'HTTP 401' }) as const);
+    return { probes, results: rejected, verdict: reportIfFatal(rejected) };
+  }
+  // After an edit, these aren't the probes of the running container.
+  if (state === 'exiting' || hasPendingEdit === true) return { probes, results: [], verdict: {} };
+  const first = await sendProbes(probes.filter(({ kind }) => kind !== 'readiness'));
+  if (first.every(({ result }) => result === 'passed' || result === 'unknown'))
+    return { probes, results: first, verdict: { isUnproven: first.some(canKill) } };
+  const isSettled = ageMs(startedAt) > opensWithinMs;
+  const serves =
+    role === 'etcd' ? await etcdAnswers(host) : state === 'working' && (role === 'kube-apiserver' || isSettled);
+  // It may have opened its port just now.
+  const results = await sendProbes(probes);
+  const isLasting = ({ result }: ProbeResult) =>
+    result === 'rejected' ||
+    (serves && result === 'closed') ||
+    // etcd's answer describes the whole cluster, and a load balancer's describes the API servers.
+    (serves && result === 'unhealthy' && isSettled && role !== 'etcd');
+  const failing =
+    role === 'load-balancer' ? results.filter(({ result }) => result === 'rejected') : results.filter(isLasting);
+  const isAwaited = ({ probe, result }: ProbeResult) =>
+    probe.kind === 'startup' && result === 'closed' && ageMs(startedAt) < Math.min(probe.allowsMs, longestLoopMs);
+  const verdict = {
+    isUnproven: results.some(canKill),
+    ...reportIfFatal(failing),
+    ...(role === 'etcd' && !serves && results.some(isAwaited) ? { isLoading: true } : {}),
+  };
+  return { probes, results, verdict };
+}
+
+/** A readiness probe alone kills nothing. */
+function reportIfFatal(failing: readonly ProbeResult[]): Pick<Component, 'failingProbes'> {
+  const failingProbes = failing.map(({ probe: { kind, target, allowsMs }, why = '', status }) => ({
+    kind,
+    allowsMs,
+    why,
+    ...omitUndefined({ target, status }),
+  }));
+  return failing.some(canKill) ? { failingProbes } : {};
+}
+
+async function etcdAnswers({ etcd }: ApiServerHost): Promise<boolean> {
+  try {
+    using client = new MemberClient(await etcd.endpoint());
+    await client.status(answerWithinMs);
+    return true;
+  } catch {
+    return false;
+  }
+}
+
+// Decides from systemd's own journal lines whether a unit is in a restart loop, and who ends it. Pure.
+
+interface UnitHistory {
+  /** systemd's NRestarts, which a boot or a start by hand resets. */
+  readonly restarts: number;
+  /** 0 if it doesn't run. */
+  readonly ageMs: number;
+  readonly lines: readonly JournalLine[];
+}
+
+const ends = /: (?:Main process exited|Deactivated successfully|Succeeded)/;
+
+export function findUnitLoop({ restarts, ageMs, lines }: UnitHistory): RestartLoop | undefined {
+  const endAt = lines.findLastIndex(({ text }) => ends.test(text));
+  const startAt = lines.findLastIndex(({ text }, at) => at < endAt && /^Start(?:ed|ing) /.test(text));
+  const [start, end] = [lines[startAt], lines[endAt]];
+  if (start === undefined || end === undefined) {
+    const loop = { restarts, endedBy: 'unknown' } as const;
+    return restarts < 3 || ageMs === 0 || hasOutlived(loop, ageMs) ? undefined : loop;
+  }
+  const says = (pattern: RegExp) => lines.slice(startAt).some(({ text }) => pattern.test(text));
+  // An etcd that waits for its peers runs into the unit's start timeout.
+  if (says(/result 'timeout'/)) return undefined;
+  const status = /code=exited, status=(\d+)/.exec(end.text)?.[1];
+  const endedBy = says(/oom-kill|OOM killer/) ? 'memory' : status === undefined ? 'signal' : 'itself';
+  const livedMs = Math.round(end.atMs - start.atMs);
+  if (restarts < (endedBy === 'signal' ? 3 : 2) || livedMs > longestLoopMs) return undefined;
+  if ((endedBy === 'itself' && livedMs < failsToStartMs) || hasOutlived({ endedBy, livedMs }, ageMs)) return undefined;
+  const exitCode = status === undefined ? undefined : Number(status);
+  return { restarts, endedBy, livedMs, endedAt: new Date(end.atMs).toISOString(), ...omitUndefined({ exitCode }) };
 }

@@ -1,12 +1,21 @@
 /** Does what `etcdutl snapshot restore` does (etcdutl/snapshot/v3_snapshot.go), for nodes that have no such tool. */
 import { mkdir, open, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import type { Database } from '../../../core/bbolt/database.ts';
+import type { Page } from '../../../core/bbolt/page.ts';
+import { scanLeaves } from '../../../core/bbolt/scan.ts';
+import { writeDatabase, type BucketToWrite, type BucketPut } from '../../../core/bbolt/write-database.ts';
+import { crc32c } from '../../../core/crc32c.ts';
 import { hashSource } from '../../../core/database/hash-source.ts';
+import { openDatabase } from '../../../core/database/open-database.ts';
+import { revisionKey } from '../../../core/database/revision.ts';
+import { lastRevisionOf } from '../../../core/database/summary.ts';
+import { SequentialFileWriter } from '../../../core/files/growing-file.ts';
 import { openFile, type RandomAccessSource } from '../../../core/files/source.ts';
+import { writeFields } from '../../../core/protobuf.ts';
+import { hardStateRecord, recordType, encodeWalRecords, type WalRecordInput } from '../../../core/wal/record.ts';
 import { missingChecksumText, checksumMismatchText } from '../last-words.ts';
-import { writeMemberDatabase, type DatabaseOptions } from './database.ts';
-import { computeNewClusterState, type NewClusterOptions } from './new-cluster.ts';
-import { initialWalSegment, firstRaftSnapshot, raftFileName } from './raft-files.ts';
+import { computeNewClusterState, type NewClusterOptions, type NewCluster, type NewMember } from './new-cluster.ts';
 
 export interface BuiltInRestoreOptions extends NewClusterOptions, DatabaseOptions {
   readonly snapshot: string;
@@ -44,4 +53,195 @@ export async function runBuiltInRestore(options: BuiltInRestoreOptions): Promise
 async function assertChecksum(source: RandomAccessSource, signal: AbortSignal | undefined): Promise<void> {
   const { trailer } = await hashSource({ source, signal });
   if (trailer !== 'matches') throw new Error(trailer === 'absent' ? missingChecksumText : checksumMismatchText);
+}
+
+interface DatabaseOptions {
+  readonly bumpRevision?: number | undefined;
+  readonly onProgress?: ((doneBytes: number, totalBytes: number) => void) | undefined;
+  readonly signal?: AbortSignal | undefined;
+}
+
+/** These list the old cluster's members, so their contents are dropped. */
+const emptied = new Set(['members', 'members_removed']);
+
+/**
+ * Copies the snapshot's buckets into a new file, with the changes that make it the new cluster's. Free pages are left
+ * out. Syncs as it goes, because one large flush would stall the running etcd.
+ * @throws {Failure} `snapshot-damaged`; or the system's error.
+ */
+async function writeMemberDatabase(
+  options: DatabaseOptions & {
+    readonly source: RandomAccessSource;
+    readonly cluster: NewCluster;
+    readonly file: string;
+  },
+): Promise<void> {
+  const { source, cluster, file, bumpRevision = 0, onProgress, signal } = options;
+  const database = await openDatabase(source);
+  const { pageBytes } = database.meta;
+  const bumped = bumpRevision === 0 ? undefined : (await lastRevisionOf(await database.bucket('key'))) + bumpRevision;
+  const blocks = writeDatabase(await bucketsOf(database, putsFor(cluster, bumped)), pageBytes);
+
+  await using handle = await open(file, 'wx', 0o600);
+  const written = new SequentialFileWriter(handle);
+  // Leave room for the two meta pages, which are known only at the end.
+  await written.write(Buffer.alloc(2 * pageBytes));
+  let doneBytes = 0;
+  let next = await blocks.next();
+  for (; next.done !== true; next = await blocks.next()) {
+    signal?.throwIfAborted();
+    await written.write(next.value);
+    doneBytes += next.value.length;
+    onProgress?.(Math.min(doneBytes, source.sizeBytes), source.sizeBytes);
+  }
+  await handle.write(next.value, 0, next.value.length, 0);
+  await written.sync();
+}
+
+/**
+ * The records that etcdutl writes, by bucket. Ours must match them, because other members of the cluster may be built
+ * with etcdutl.
+ */
+function putsFor(cluster: NewCluster, bumped: number | undefined): ReadonlyMap<string, readonly BucketPut[]> {
+  const { members, index, term, recordsTermAndVoters } = cluster;
+  const put = (key: string, value: Buffer): BucketPut => ({ key: Buffer.from(key), value });
+  const meta = [
+    put('consistent_index', bigEndian(index)),
+    ...(recordsTermAndVoters ? [put('term', bigEndian(term))] : []),
+    // etcd finishes a scheduled compaction when it starts, so every watch from before the restore has to list again.
+    ...(bumped === undefined ? [] : [put('scheduledCompactRev', revisionKey(bumped))]),
+  ];
+  return new Map([
+    ['cluster', []],
+    // etcd continues from the last revision in this bucket, even if that has no key or value.
+    ['key', bumped === undefined ? [] : [{ key: revisionKey(bumped), value: Buffer.alloc(0) }]],
+    ['members', members.map(({ id, record }) => put(id.toString(16), record))],
+    ['members_removed', []],
+    ['meta', meta],
+  ]);
+}
+
+/** The database's buckets and those of `puts`, sorted by name. */
+async function bucketsOf(
+  database: Database,
+  puts: ReadonlyMap<string, readonly BucketPut[]>,
+): Promise<BucketToWrite[]> {
+  const leaves = new Map<string, BucketToWrite['leaves']>([...puts.keys()].map((name) => [name, []]));
+  for await (const bucket of database.buckets())
+    if (!emptied.has(bucket.name)) leaves.set(bucket.name, scanLeaves(database.pages, bucket));
+  return [...leaves]
+    .map(([name, pages]) => ({ name, leaves: pages, puts: puts.get(name), isWanted: assertValue }))
+    .sort((one, other) => Buffer.from(one.name).compare(Buffer.from(other.name)));
+}
+
+function assertValue(page: Page, index: number): true {
+  if (page.isBucket(index)) throw page.damageAt(index, 'a bucket inside a bucket; etcd has none');
+  return true;
+}
+
+function bigEndian(number: number): Buffer {
+  const bytes = Buffer.alloc(8);
+  bytes.writeBigUInt64BE(BigInt(number));
+  return bytes;
+}
+
+// The log and the raft snapshot of a restored member. The field numbers are from raft.proto, record.proto and snap.proto. Pure.
+
+const confChangeEntry = 1;
+const addNode = 0;
+
+/** A log file is named after its sequence number and first index, and a raft snapshot after its term and index. */
+function raftFileName(first: number, index: number, extension: 'wal' | 'snap'): string {
+  return `${[first, index].map((number) => number.toString(16).padStart(16, '0')).join('-')}.${extension}`;
+}
+
+function initialWalSegment(cluster: NewCluster): Buffer {
+  const { id, ownId, members, term, index } = cluster;
+  const voters = cluster.recordsTermAndVoters ? [[3, confState(members)] as const] : [];
+  return encodeWalRecords(
+    [
+      { type: recordType.crc },
+      { type: recordType.metadata, data: writeFields([1, ownId], [2, id]) },
+      { type: recordType.snapshot, data: writeFields([1, 0], [2, 0]) },
+      ...members.map((member, at) => entryAdding(member, term, at + 1)),
+      hardStateRecord({ term, vote: members[0]?.id ?? 0n, commit: index }),
+      { type: recordType.snapshot, data: writeFields([1, index], [2, term], ...voters) },
+    ],
+    0,
+  );
+}
+
+function firstRaftSnapshot({ members, term, index }: NewCluster): Buffer {
+  const metadata = writeFields([1, confState(members)], [2, index], [3, term]);
+  const snapshot = writeFields([1, Buffer.from(serializeV2Store(members))], [2, metadata]);
+  return writeFields([1, crc32c(snapshot)], [2, snapshot]);
+}
+
+function entryAdding({ id, record }: NewMember, term: number, index: number): WalRecordInput {
+  const change = writeFields([1, 0], [2, addNode], [3, id], [4, record]);
+  return { type: recordType.entry, data: writeFields([1, confChangeEntry], [2, term], [3, index], [4, change]) };
+}
+
+/** Every member votes, and `auto_leave` is off. */
+function confState(members: readonly NewMember[]): Buffer {
+  return writeFields(...members.map(({ id }) => [1, id] as const), [5, 0]);
+}
+
+/** The fixed size of the store's ring of events. */
+const eventCapacity = 1000;
+
+/**
+ * The v2 store after one `create` per member, as etcd serializes it (server/etcdserver/api/v2store). etcd up to 3.5
+ * reads its members from here.
+ */
+function serializeV2Store(members: readonly NewMember[]): string {
+  const count = members.length;
+  const created = members.map(({ id, peerUrls }, at) => ({
+    name: id.toString(16),
+    folder: `/0/members/${id.toString(16)}`,
+    key: `/0/members/${id.toString(16)}/raftAttributes`,
+    value: JSON.stringify({ peerURLs: peerUrls }),
+    index: at + 1,
+  }));
+  const folders = created.map(
+    ({ name, folder, key, value, index }) =>
+      [name, node(folder, index, { raftAttributes: node(key, index, value) })] as const,
+  );
+  const events = created.map(({ key, value, index }) => ({
+    action: 'create',
+    node: { key, value, modifiedIndex: index, createdIndex: index },
+  }));
+  const queue = {
+    Events: Array.from({ length: eventCapacity }, (_, at) => events[at] ?? null),
+    Size: count,
+    Front: 0,
+    Back: count,
+    Capacity: eventCapacity,
+  };
+  const counters = ['gets', 'sets', 'delete', 'update', 'create', 'compareAndSwap', 'compareAndDelete'].flatMap(
+    (action) => [[`${action}Success`, action === 'create' ? count : 0] as const, [`${action}Fail`, 0] as const],
+  );
+  return JSON.stringify({
+    Root: node('/', 0, {
+      0: node('/0', 0, { members: node('/0/members', 1, Object.fromEntries(folders)) }),
+      1: node('/1', 0, {}),
+    }),
+    WatcherHub: { EventHistory: { Queue: queue, StartIndex: 1, LastIndex: count } },
+    CurrentIndex: count,
+    Stats: { ...Object.fromEntries(counters), expireCount: 0, watchers: 0 },
+    CurrentVersion: 2,
+  });
+}
+
+/** @param content a key's value, or a directory's children. */
+function node(path: string, index: number, content: string | Readonly<Record<string, object>>): object {
+  const isKey = typeof content === 'string';
+  return {
+    Path: path,
+    CreatedIndex: index,
+    ModifiedIndex: index,
+    ExpireTime: '0001-01-01T00:00:00Z',
+    Value: isKey ? content : '',
+    Children: isKey ? null : content,
+  };
 }

@@ -1,4 +1,6 @@
 import { join } from 'node:path';
+import { Readable } from 'node:stream';
+import { text } from 'node:stream/consumers';
 import * as v from 'valibot';
 import type { AgentConnections } from '../../../core/coordination/agents.ts';
 import {
@@ -15,16 +17,19 @@ import {
 } from '../../../core/coordination/messages.ts';
 import { Failure, catchFailure } from '../../../core/failure.ts';
 import type { StoredOperation } from '../../../core/operation/messages.ts';
+import { operationsPrefix } from '../../../core/operation/paths.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import { operationStateOf } from '../../../core/operation/state.ts';
 import { decodeInstructions } from '../../../core/operation/understood.ts';
+import { decodeJson } from '../../../core/protocol/decode.ts';
+import { failureFromRecord, failureToRecord } from '../../../core/protocol/failure-record.ts';
 import { SerialQueue } from '../../../core/serial-queue.ts';
+import type { StreamingPeerRequestFn } from '../../access/open-access.ts';
 import type { IncomingRequest } from '../../serve/asked.ts';
 import { jsonLinesReply, type Reply, type Routes } from '../../serve/server.ts';
 import type { NodeOperationContext } from '../node-operations.ts';
 import { rollbackInProgressFailure } from '../runner.ts';
 import { CurrentCoordinatorStore, readStateFile, coordinatorReplacedFailure } from './claims.ts';
-import { createPeerAgentConnections } from './node-agents.ts';
 import { runningJobFileName, savedJobSchema, RunningCoordinatorJob } from './running-job.ts';
 
 const peerWithinMs = 2_500;
@@ -160,4 +165,52 @@ export class OperationCoordinator {
     }
     throw new Failure({ reason: 'coordinator-lost', what: `this node no longer coordinates operation ${id}`, node });
   }
+}
+
+const answerWithinMs = 8_000;
+
+/**
+ * The agents as a coordinating node reaches them: the others on their ports, and itself by a call.
+ * @param ownRoute this agent's handler of `/v1/operations/ID/`.
+ */
+function createPeerAgentConnections(
+  self: string,
+  fromPeer: StreamingPeerRequestFn,
+  ownRoute: Routes[string],
+): AgentConnections {
+  const request: StreamingPeerRequestFn = async function* (node, target, signal, method = 'GET', json?) {
+    if (node !== self) {
+      yield* fromPeer(node, target, signal, method, json);
+      return;
+    }
+    const reply = await ownRoute({
+      method,
+      signal,
+      rest: target.slice(operationsPrefix.length),
+      query: new URL(target, 'http://agent').searchParams,
+      caller: { by: 'socket' },
+      header: () => undefined,
+      json: (schema) => Promise.resolve(decodeJson(schema, JSON.stringify(json), { what: 'the request' })),
+      bytes: () => Readable.from([]),
+    }).catch((thrown: unknown) => {
+      throw failureFromRecord(failureToRecord(thrown, self), self);
+    });
+    if ('json' in reply) yield Buffer.from(JSON.stringify(reply.json));
+    else for await (const piece of reply.bytes) yield Buffer.from(piece);
+  };
+  return {
+    post: (node, target) => request(node, target, new AbortController().signal, 'POST', {}),
+    ask: async (node, { target, schema, send, withinMs = answerWithinMs }, signal) => {
+      const late = AbortSignal.timeout(withinMs);
+      try {
+        const reply = await text(request(node, target, AbortSignal.any([signal, late]), send?.method, send?.json));
+        return decodeJson(schema, reply, { what: "the agent's reply", node });
+      } catch (cause) {
+        signal.throwIfAborted();
+        if (!late.aborted || node === self) throw cause;
+        const what = `the agent does not answer ${self} within ${withinMs / 1000} s`;
+        throw new Failure({ reason: 'agent-silent', what, node, cause });
+      }
+    },
+  };
 }

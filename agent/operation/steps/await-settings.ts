@@ -3,7 +3,7 @@ import type { EtcdFlags } from '../../../core/operation/plan.ts';
 import { keepPolling, pollUntil } from '../../../core/poll.ts';
 import { scaledDelayMs } from '../../../core/time-scale.ts';
 import { whyNotServing } from '../../etcd/other-member.ts';
-import type { StepDriverWithoutUndo, StepContext } from './step.ts';
+import type { StepDriverWithoutUndo, StepContext, StepDriver } from './step.ts';
 
 /** etcd may have to load a database of 8 GiB first. */
 const servesWithinMs = 300_000;
@@ -52,3 +52,18 @@ async function whyNotInEffect(etcdFlags: EtcdFlags, { etcdOptions }: StepContext
   const [name] = Object.entries(etcdFlags).find(([each, value]) => (options?.get(each) ?? '') !== (value ?? '')) ?? [];
   return name === undefined ? undefined : `its ${name} is still ${options?.get(name) ?? 'the default'}`;
 }
+
+/**
+ * Writes etcd's configuration where the `start` step will find it. Never overwrites a file: a live one is in use, and a
+ * staged one comes from an earlier attempt.
+ */
+export const writeDraftConfigStep: StepDriver<'draft-configuration'> = {
+  apply: async ({ workload, text }, context) => {
+    context.progress(`writing the configuration of ${workload.component}`);
+    await context.control(workload).writeDraft(text);
+  },
+
+  undo: async ({ workload, text }, context) => {
+    await context.control(workload).deleteDraft(text);
+  },
+};

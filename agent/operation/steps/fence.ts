@@ -1,3 +1,4 @@
+import { activeFences } from '../../../core/access/register.ts';
 import type { StepDriver } from './step.ts';
 
 /** Tells all agents to keep etcd stopped on the nodes that are left out. Undo lifts the fence, but starts nothing. */
@@ -19,5 +20,29 @@ export const fenceNodesStep: StepDriver<'fence'> = {
       standing.map((record) => ({ ...record, lifted })),
       signal,
     );
+  },
+};
+
+/**
+ * Lifts this node's fence, whichever operation set it, and starts nothing. Undo fences the node again under this
+ * operation.
+ */
+export const unfenceNodeStep: StepDriver<'lift-fence'> = {
+  apply: async ({ by }, { node, fences, signal, progress }) => {
+    progress('lifting the fence');
+    const lifted = { at: new Date().toISOString(), by };
+    const standing = activeFences({ fences: [...fences.all()] }).filter((record) => record.node === node);
+    const { unreached } = await fences.put(
+      standing.map((record) => ({ ...record, lifted })),
+      signal,
+    );
+    return { lifted: standing.map(({ operation }) => operation), notReached: unreached.map((each) => each.node) };
+  },
+
+  undo: async ({ by }, { node, operation, fences, signal, progress }) => {
+    progress('fencing it again');
+    // The original fence may not have been lifted yet.
+    if (activeFences({ fences: [...fences.all()] }).some((record) => record.node === node)) return;
+    await fences.put([{ node, operation, at: new Date().toISOString(), by }], signal);
   },
 };

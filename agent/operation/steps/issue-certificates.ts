@@ -2,6 +2,7 @@ import { createPrivateKey, X509Certificate } from 'node:crypto';
 import { posix } from 'node:path';
 import { parseCertificates, withRenewedCa } from '../../../core/certificates/authority.ts';
 import { issueKeyPair } from '../../../core/certificates/issue-pair.ts';
+import { editKubeconfig, readKubeconfig } from '../../../core/certificates/kubeconfig.ts';
 import { Failure } from '../../../core/failure.ts';
 import type { KeyPairReply } from '../../../core/operation/member-host.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
@@ -97,3 +98,62 @@ async function stagedUntil({ certFile, keyFile }: Pair, context: StepContext): P
     return undefined;
   }
 }
+
+type Wanted = StepOfKind<'issue-kubeconfigs'>['kubeconfigs'][number];
+
+/** Stages edited copies of kubeconfigs while everything keeps running. Undo deletes the copies. */
+export const issueKubeconfigsStep: StepDriver<'issue-kubeconfigs'> = {
+  apply: async ({ kubeconfigs }, context) => {
+    for (const wanted of kubeconfigs) {
+      context.progress(`issuing ${posix.basename(wanted.file)}`);
+      await stageFile(wanted.file, await edited(wanted, context), 0o600, context);
+    }
+  },
+
+  undo: ({ kubeconfigs }, context) =>
+    discardStagedFiles(
+      kubeconfigs.map(({ file }) => file),
+      context,
+    ),
+};
+
+async function edited({ file, server, caFile, signedBy }: Wanted, context: StepContext): Promise<string> {
+  const { root } = context;
+  const text = await root.readText(file);
+  const old = readKubeconfig(text, file);
+  const current = caFile && ((await readStagedFile(caFile, context)) ?? (await root.readText(caFile)));
+  const signer = signedBy && (await readStagedOrCurrentCa(signedBy, context));
+  return editKubeconfig(text, file, {
+    server,
+    authority: old.authority && current ? withRenewedCa(old.authority, current) : undefined,
+    client:
+      signer &&
+      old.client &&
+      issueKeyPair({ authority: signer, old: old.client.certificate, fullYear: signer.isExtended }),
+  });
+}
+
+/** Stages CA files in which an extended CA replaces its older version. This can never add a CA to a file. */
+export const stageCaCertificatesStep: StepDriver<'stage-authorities'> = {
+  apply: async ({ authorities }, context) => {
+    for (const { file, certificate } of authorities) {
+      const old = await context.root.readText(file);
+      const text = withRenewedCa(old, certificate);
+      if (text === old)
+        throw new Failure({
+          reason: 'authority-unusable',
+          what: `cannot extend the validity of ${file}`,
+          node: context.node,
+          why: 'it has changed since the plan was made',
+          next: 'run the command again',
+        });
+      await stageFile(file, text, 0o644, context);
+    }
+  },
+
+  undo: ({ authorities }, context) =>
+    discardStagedFiles(
+      authorities.map(({ file }) => file),
+      context,
+    ),
+};

@@ -1,11 +1,16 @@
 import type { StepOfKind } from '../../../core/operation/plan.ts';
-import type { Workload } from '../../../core/operation/workload.ts';
+import { type Workload, isHeldPod } from '../../../core/operation/workload.ts';
 import { waitForApiServerReady } from '../../api-server/ask-api-server.ts';
 import { withEtcdServers } from '../../api-server/etcd-servers.ts';
 import { withLongerStartupProbe } from '../../config-files/edit-probe.ts';
 import { createEtcdFlagEditor } from '../../control/etcd-configuration.ts';
+import { holdPodWithoutRuntime } from '../../control/hold-pod.ts';
+import { findWorkloadStopBlockers } from '../../control/stop-obstacles.ts';
+import { assertMemberDataPresent } from './require-data.ts';
+import { restartAddOns, startsWithoutBackOff } from './restart-add-ons.ts';
+import { restartKubeletStep } from './restart-kubelet.ts';
 import { isOwnMemberOut } from './settle.ts';
-import type { StepDriver } from './step.ts';
+import type { StepDriver, StepDriverWithoutUndo, StepContext } from './step.ts';
 import { waitForHttp } from './until-serves.ts';
 import { assertEtcdAcceptsSettings, unlessItKeepsExiting, watchedApiServer } from './watch-exits.ts';
 
@@ -52,3 +57,65 @@ export function configurationEditOf(
   if (copiesFirst !== true || workload.by !== 'static-pod') return edit;
   return (text) => withLongerStartupProbe(edit?.(text) ?? text, workload.file);
 }
+
+/** Stops the workloads and keeps the kubelet from restarting them. Undo starts them again unchanged. */
+export const stopWorkloadsStep: StepDriver<'stop'> = {
+  apply: async ({ workloads, graceSeconds, startsAgain, withoutRuntime }, context) => {
+    if (withoutRuntime === true && workloads.every((each) => each.by === 'static-pod')) {
+      await holdPodWithoutRuntime(workloads, context);
+      return;
+    }
+    // Moving a manifest away when its containers can't be stopped would leave half a control plane.
+    const [reason] = await findWorkloadStopBlockers(workloads, context, { forGood: !startsAgain });
+    if (reason !== undefined) throw reason;
+    await Promise.all(workloads.map((each) => context.control(each).stop(graceSeconds, context)));
+  },
+
+  undo: async ({ workloads, startsAgain, servesAt }, context) => {
+    const wereRunning = workloads.filter((each) => !isHeldPod(each));
+    if (!startsAgain || wereRunning.length === 0) return;
+    await Promise.all(wereRunning.map((each) => context.control(each).start(context)));
+    if (servesAt !== undefined) await waitForHttp(servesAt, context);
+  },
+};
+
+/**
+ * Makes systemd or the kubelet start a component now, instead of after a back-off. Doesn't check that it stays up,
+ * because a failure would leave the operation open and block the next repair.
+ */
+export const startComponentStep: StepDriverWithoutUndo<'start-component'> = {
+  apply: async ({ runsAs, startsEtcdOn, isRunning }, context) => {
+    await assertMemberDataPresent(startsEtcdOn, context.root);
+    if (runsAs.by === 'systemd') {
+      await restartUnit(runsAs.unit, context);
+      return undefined;
+    }
+    if (isRunning === true) return await restartAddOns([runsAs], context);
+    context.progress(`starting ${runsAs.container}`);
+    // A kubelet that has no API server may never notice (k8s#105543). Its containers survive a restart.
+    if (!(await startsWithoutBackOff(runsAs, context))) await restartUnit('kubelet.service', context);
+    return undefined;
+  },
+};
+
+async function restartUnit(unit: string, { run, progress }: StepContext): Promise<void> {
+  progress(`starting ${unit}`);
+  await run(['systemctl', 'daemon-reload']).catch(() => undefined);
+  // systemd won't start a unit that hit its start limit until the failure is reset.
+  await run(['systemctl', 'reset-failed', unit]).catch(() => undefined);
+  await run(['systemctl', '--no-block', 'restart', unit]);
+}
+
+/** Restarts etcd with its final configuration: the full member list, which may only be set after joining, and the usual startup probe. */
+export const applyFinalMemberListStep: StepDriver<'list-members'> = {
+  apply: async ({ workloads, etcdFlags, restartsKubelet }, context) => {
+    const start = { kind: 'start', workloads, etcdFlags } as const;
+    // Start again from the original configuration, which stays set aside.
+    await startWorkloadsStep.undo(start, context);
+    if (restartsKubelet === true) await restartKubeletStep.apply({ kind: 'restart-kubelet' }, context);
+    await startWorkloadsStep.apply(start, context);
+  },
+
+  undo: ({ workloads, etcdFlags }, context) =>
+    startWorkloadsStep.undo({ kind: 'start', workloads, etcdFlags }, context),
+};

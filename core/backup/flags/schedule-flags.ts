@@ -1,14 +1,17 @@
 /** Turns the flags of `schedule set`, or the same settings in a declaration, into a schedule. */
 import * as v from 'valibot';
-import { advise, wrongUsageFailure, type Failure } from '../../failure.ts';
+import { advise, wrongUsageFailure, type Failure, messageOf, systemErrorCode } from '../../failure.ts';
+import { readTextFile } from '../../files/text-file.ts';
+import { parseVariables } from '../../store/settings/parse-settings.ts';
+import { findPlaceholder } from '../../store/settings/setting.ts';
 import { storeNamePattern, validateStoreName } from '../../store/store-name.ts';
 import { formatDurationFlag, parseDurationFlag } from '../../time-flag.ts';
 import { CronSchedule } from '../cron.ts';
+import { isNotifyUrl } from '../notify-url.ts';
 import { incrementalIntervalsSeconds, longestWaitSeconds, scheduleSpec, type ScheduleSpec } from '../schedule.ts';
 import { intervalToCron } from './every.ts';
 import { parseRetentionFlags, type RetentionFlags } from './retention-flags.ts';
 import { parseBackupEncodingFlags } from './seal-flags.ts';
-import { resolveWebhookUrls } from './webhooks.ts';
 
 export interface SetFlags extends RetentionFlags {
   /** Required for a new schedule. For an existing one, any omitted flag keeps its value. */
@@ -151,5 +154,60 @@ function withoutTime(name: string): Failure {
     reason: 'wrong-usage',
     what: `schedule ${name} does not exist, and a new one needs a time and a store`,
     next: advise`$ kubectl etcd schedule set ${name} --every 2h --store NAME`,
+  });
+}
+
+const mostBytes = 64 * 1024;
+
+/**
+ * Parses `--notify`: a webhook URL, a program on the nodes, or a file with one of these per line (which keeps them out
+ * of the shell history).
+ * @throws {Failure} `wrong-usage`, exit code 2. A webhook URL is a secret, so errors show neither the file's content
+ * nor a mistyped URL.
+ */
+export async function resolveWebhookUrls(given: readonly string[] | undefined): Promise<string[] | undefined> {
+  return given && [...new Set((await Promise.all(given.map(webhooksIn))).flat())];
+}
+
+async function webhooksIn(given: string): Promise<string[]> {
+  if (isNotifyUrl(given)) {
+    const trouble = troubleWith(given);
+    if (trouble !== undefined) throw noWebhook(given, `it ${trouble}`);
+    return [given];
+  }
+  const text = await readTextFile(given, mostBytes).catch((thrown: unknown) => {
+    const isMissing = systemErrorCode(thrown) === 'ENOENT';
+    const why = isMissing ? 'it is neither a URL nor an existing file' : (systemErrorCode(thrown) ?? messageOf(thrown));
+    throw noWebhook(given, why);
+  });
+  const urls = text.split('\n').flatMap((line, at) => {
+    const content = line.trim();
+    if (content === '' || /^(#|;|\/\/)/.test(content)) return [];
+    // Parse a bare URL like the value in `NAME=value`, so that it may be quoted or followed by a comment.
+    const [url = ''] = Object.values(parseVariables(/^["']?\w+:\/\//.test(content) ? `URL=${content}` : content));
+    const trouble = troubleWith(url);
+    if (trouble !== undefined) throw noWebhook(given, `line ${at + 1} ${trouble}`);
+    return [url];
+  });
+  if (urls.length === 0) throw noWebhook(given, 'the file has no URL');
+  return urls;
+}
+
+function troubleWith(url: string): string | undefined {
+  if (!isNotifyUrl(url) || /\s/.test(url)) return 'is not one URL that begins with https:// or exec://';
+  return url
+    .split(/[/=]/)
+    .map(findPlaceholder)
+    .find((why) => why !== undefined)
+    ?.replace(/^is /, 'has ');
+}
+
+function noWebhook(given: string, why: string): Failure {
+  const host = /^\W*(?:\w+:\/+)?(?:[^/]*@)?(\w[\w-]*(?:\.[\w-]+)+(?::\d+)?|(?<=:\/\/)[\w:-]+)[/?]/.exec(given)?.[1];
+  return wrongUsageFailure({
+    reason: 'wrong-usage',
+    what: `--notify ${host === undefined || /^\.*\//.test(given) ? given : `${host}/...`} names no webhook or program`,
+    why,
+    next: 'use --notify with an https:// URL, a file with that URL, or exec://PROGRAM',
   });
 }

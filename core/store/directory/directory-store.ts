@@ -1,19 +1,25 @@
 import { constants } from 'node:fs';
 import { lstat, mkdir, open, opendir, rm, type FileHandle } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
-import { Failure, systemErrorCode } from '../../failure.ts';
+import { Failure, systemErrorCode, advise, messageOf } from '../../failure.ts';
 import { isNameTaken } from '../../files/name-once.ts';
 import { AtomicFileWriter } from '../../files/part-file.ts';
 import { requireFreeSpace, getFreeDiskSpace } from '../../files/room.ts';
 import { syncDirectory } from '../../files/sync-directory.ts';
+import { diskAdvice } from '../../system-advice.ts';
+import { diskCauseOf, isOutOfSpace } from '../../system-errors.ts';
 import { isValidStoredFileName, finalNameOfPartFile, uniquePartFileName, assertValidStoredFileName } from '../names.ts';
 import { resolveUnderHostRoot } from '../path-here.ts';
-import { fileExistsRefusal, fileMissingFailure, storeFullFailure, storeInterruptedFailure } from '../store-failure.ts';
+import {
+  fileExistsRefusal,
+  fileMissingFailure,
+  storeFullFailure,
+  storeInterruptedFailure,
+  unclassifiedStoreFailure,
+} from '../store-failure.ts';
 import type { NameRange, ReadRange, Store, StoredFile, WriteOptions, WriteResult } from '../store.ts';
 import { streamUntilAborted } from '../until-aborted.ts';
-import { directoryFailure, directoryMissingFailure } from './directory-failure.ts';
 import { FileSystemHangGuard } from './file-calls.ts';
-import { isDirectory } from './is-directory.ts';
 
 /**
  * Below 128 KiB: from that size on, the C library maps fresh memory for each buffer, which costs two seconds per
@@ -294,4 +300,55 @@ export class DirectoryStore implements Store {
       throw directoryFailure(this.url, doing, thrown);
     }
   }
+}
+
+async function isDirectory(path: string): Promise<boolean> {
+  return await lstat(path).then(
+    (status) => status.isDirectory(),
+    () => false,
+  );
+}
+
+/** Converts a system error to a Failure that names the store. */
+function directoryFailure(url: string, doing: string, thrown: unknown): Failure {
+  if (thrown instanceof Failure) return thrown;
+  const why = messageOf(thrown);
+  const cause = diskCauseOf(thrown);
+  if (isOutOfSpace(cause)) return storeFullFailure(url, why, thrown);
+  if (cause !== undefined && cause !== 'failing')
+    return new Failure({
+      reason: 'store-forbidden',
+      what: `no permission to ${doing} ${url}`,
+      why,
+      next:
+        cause === 'read-only'
+          ? diskAdvice(cause, 'DIR')
+          : advise`check its owner and mode: $ ls -ld DIR; check how it is mounted: $ findmnt -T DIR`,
+      cause: thrown,
+    });
+  switch (systemErrorCode(thrown)) {
+    case 'ENOENT':
+      return directoryMissingFailure(url, undefined, thrown);
+    case 'ENOTDIR':
+      return new Failure({
+        reason: 'store-directory-missing',
+        what: `${url} is not a directory`,
+        why,
+        next: 'name a directory',
+        cause: thrown,
+      });
+    default:
+      // EIO, ESTALE and ENOTCONN (a failing disk, a lost network file system) explain themselves.
+      return unclassifiedStoreFailure(url, doing, thrown);
+  }
+}
+
+function directoryMissingFailure(url: string, missing: string | undefined, cause?: unknown): Failure {
+  return new Failure({
+    reason: 'store-directory-missing',
+    what: `there is no directory for ${url}`,
+    why: missing === undefined ? undefined : `${missing} does not exist`,
+    next: advise`check that its disk is mounted; then create the missing parent folders: $ mkdir -p DIR`,
+    cause,
+  });
 }

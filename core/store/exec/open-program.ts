@@ -1,9 +1,15 @@
 import { homedir } from 'node:os';
+import { Failure } from '../../failure.ts';
 import { hostSearchPath } from '../../files/host-path.ts';
+import { quotedCommand } from '../../shell.ts';
+import { isValidStoredFileName, assertValidStoredFileName } from '../names.ts';
 import type { OpenStoreOptions } from '../open-options.ts';
 import type { StoreUrl } from '../parse-store-url.ts';
+import { fileExistsRefusal, fileMissingFailure, storeInterruptedFailure } from '../store-failure.ts';
+import type { ReadRange, Store, StoredFile, WriteOptions, WriteResult } from '../store.ts';
+import { raceAbort, streamUntilAborted } from '../until-aborted.ts';
 import { findExecStoreProgram } from './find-program.ts';
-import { ExecStore } from './program-store.ts';
+import { runProgram, writeToProgramStdin, type RunningProgram } from './run-program.ts';
 
 /** @throws {Failure} `store-program-missing`, `store-program-unsafe` */
 export async function openExecStore(
@@ -16,4 +22,175 @@ export async function openExecStore(
   const HOME = (hostRoot ?? '/') === '/' ? homedir() : '/root';
   const environment = { ...process.env, HOME, ...(onNode ? { PATH: hostSearchPath } : {}) };
   return new ExecStore({ url: place.url, argv, environment });
+}
+
+interface ExecStoreOptions {
+  readonly url: string;
+  /** The program, preceded by any wrapper command. */
+  readonly argv: readonly string[];
+  readonly environment: NodeJS.ProcessEnv;
+}
+
+/**
+ * A store backed by a program with the commands `list`, `put NAME`, `get NAME` and `delete NAME`. This class prevents
+ * overwrites and distinguishes missing files from errors, so the program can be a few lines of shell.
+ */
+export class ExecStore implements Store {
+  readonly url: string;
+  readonly locality = 'shared';
+  readonly #options: ExecStoreOptions;
+  readonly #running = new Set<RunningProgram>();
+
+  constructor(options: ExecStoreOptions) {
+    this.url = options.url;
+    this.#options = options;
+  }
+
+  async *list(signal: AbortSignal): AsyncGenerator<StoredFile> {
+    await using program = this.#run(['list'], signal);
+    program.input.end();
+    for await (const file of parseFileListing(streamUntilAborted(program.output, signal))) {
+      if (typeof file === 'string')
+        throw this.#failed(['list'], `it printed ${JSON.stringify(file.slice(0, 200))} instead of SIZE TIME NAME`);
+      if (isValidStoredFileName(file.name)) yield file;
+      signal.throwIfAborted();
+    }
+    const why = await raceAbort(program.ended, signal);
+    if (why !== undefined) throw this.#failed(['list'], why);
+  }
+
+  async stat(name: string, signal: AbortSignal): Promise<StoredFile> {
+    assertValidStoredFileName(name);
+    const file = await this.#find(name, signal);
+    if (file === undefined) throw fileMissingFailure(this.url, name);
+    return file;
+  }
+
+  async *read(name: string, range: ReadRange | undefined, signal: AbortSignal): AsyncGenerator<Buffer> {
+    assertValidStoredFileName(name);
+    let toSkip = range?.offsetBytes ?? 0;
+    let left = range?.lengthBytes ?? Infinity;
+    let isEmpty = true;
+    await using program = this.#run(['get', name], signal);
+    program.input.end();
+    for await (const bytes of streamUntilAborted(program.output, signal)) {
+      isEmpty = false;
+      const wanted = bytes.subarray(toSkip, toSkip + left);
+      toSkip = Math.max(0, toSkip - bytes.length);
+      left -= wanted.length;
+      if (wanted.length > 0) yield wanted;
+      if (left === 0) return;
+    }
+    const why = await raceAbort(program.ended, signal);
+    // Some programs succeed silently for a missing file.
+    if (isEmpty) await this.stat(name, signal);
+    if (why !== undefined) throw this.#failed(['get', name], why);
+  }
+
+  async write(
+    name: string,
+    bytes: AsyncIterable<Buffer>,
+    { replace = false }: WriteOptions,
+    signal: AbortSignal,
+  ): Promise<WriteResult> {
+    assertValidStoredFileName(name);
+    const refuseTaken = async () => {
+      if (!replace && (await this.#find(name, signal)) !== undefined) throw fileExistsRefusal(this.url, name);
+    };
+    await refuseTaken();
+    await using program = this.#run(['put', name], signal);
+    program.output.resume();
+    let sizeBytes = 0;
+    for await (const chunk of streamUntilAborted(bytes, signal)) {
+      // The program stopped reading, so it failed. Its error is reported below.
+      if (!(await raceAbort(writeToProgramStdin(program.input, chunk), signal))) break;
+      sizeBytes += chunk.length;
+    }
+    // Check again before closing stdin: if the name was taken meanwhile, the program is killed and saves nothing.
+    await refuseTaken();
+    program.input.end();
+    const why = await raceAbort(program.ended, signal);
+    if (why !== undefined) throw this.#failed(['put', name], why);
+    const stored = await this.#find(name, signal);
+    if (stored?.sizeBytes === sizeBytes) return { sizeBytes, exclusive: 'by-looking' };
+    const listed = stored === undefined ? 'no such file' : `${stored.sizeBytes} bytes`;
+    throw storeInterruptedFailure(this.url, `writing ${name} to`, `it took ${sizeBytes} bytes, and lists ${listed}`);
+  }
+
+  async delete(name: string, signal: AbortSignal): Promise<void> {
+    assertValidStoredFileName(name);
+    await using program = this.#run(['delete', name], signal);
+    program.input.end();
+    program.output.resume();
+    const why = await raceAbort(program.ended, signal);
+    if (why !== undefined && (await this.#find(name, signal)) !== undefined) throw this.#failed(['delete', name], why);
+  }
+
+  /** Does nothing: only the program knows what a killed write leaves behind. */
+  // oxlint-disable-next-line typescript/require-await
+  async sweep(_olderThanMs: number, signal: AbortSignal): Promise<number> {
+    signal.throwIfAborted();
+    return 0;
+  }
+
+  async close(): Promise<void> {
+    await Promise.all([...this.#running].map((program) => program.stop()));
+  }
+
+  async #find(name: string, signal: AbortSignal): Promise<StoredFile | undefined> {
+    for await (const file of this.list(signal)) if (file.name === name) return file;
+    return undefined;
+  }
+
+  #run(given: readonly string[], signal: AbortSignal): RunningProgram & AsyncDisposable {
+    signal.throwIfAborted();
+    const { argv, environment } = this.#options;
+    const program = runProgram([...argv, ...given], environment);
+    this.#running.add(program);
+    const dispose = async () => {
+      await program.stop();
+      this.#running.delete(program);
+    };
+    return { ...program, [Symbol.asyncDispose]: dispose };
+  }
+
+  #failed([doing = '', ...names]: readonly string[], why: string): Failure {
+    return new Failure({
+      reason: 'store-failed',
+      what: `${this.url}: "${[doing, ...names].join(' ')}" failed`,
+      why,
+      next: quotedCommand`to reproduce the error, run the program as root: ${[this.#options.argv.at(-1) ?? '', doing, ...names]}`,
+    });
+  }
+}
+
+const mostLineBytes = 8 * 1024;
+
+/**
+ * Parses lines of `SIZE TIME NAME`: size in bytes, time as Unix seconds or RFC 3339. Malformed lines are yielded as
+ * strings, because skipping one could hide a backup.
+ */
+async function* parseFileListing(output: AsyncIterable<Buffer>): AsyncGenerator<StoredFile | string> {
+  let rest = Buffer.alloc(0);
+  for await (const bytes of output) {
+    rest = Buffer.concat([rest, bytes]);
+    let from = 0;
+    for (let end = rest.indexOf(0x0a); end >= 0; end = rest.indexOf(0x0a, from)) {
+      yield* parseLine(rest.toString('utf8', from, end));
+      from = end + 1;
+    }
+    rest = rest.subarray(from);
+    if (rest.length > mostLineBytes) {
+      yield rest.toString('utf8');
+      return;
+    }
+  }
+  yield* parseLine(rest.toString('utf8'));
+}
+
+function* parseLine(line: string): Generator<StoredFile | string> {
+  if (line.trim() === '') return;
+  const { size = '', time = '', name = '' } = /^\s*(?<size>\d+)\s+(?<time>\S+)\s(?<name>.+)$/.exec(line)?.groups ?? {};
+  const modifiedAt = new Date(/^\d+(\.\d+)?$/.test(time) ? Number(time) * 1000 : time);
+  yield name === '' || Number.isNaN(modifiedAt.getTime()) ? line : { name, sizeBytes: Number(size), modifiedAt };
 }

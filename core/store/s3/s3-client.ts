@@ -1,12 +1,14 @@
-import { S3Client, type S3ClientConfig } from '@aws-sdk/client-s3';
 import { Agent as HttpAgent } from 'node:http';
 import { Agent as HttpsAgent } from 'node:https';
+import { isIP } from 'node:net';
+import { S3Client, type S3ClientConfig, ListObjectsV2Command, S3ServiceException } from '@aws-sdk/client-s3';
+import { keepPolling, pollUntil } from '../../poll.ts';
+import { isConnectionError } from '../../system-errors.ts';
+import { hostOf } from '../../url.ts';
 import type { StoreConnectionConfig } from '../definition.ts';
 import type { StoreUrl } from '../parse-store-url.ts';
 import { endpointHostAndPort, tlsTrustOptions, connectTimeoutMs, idleTimeoutMs } from '../web-agent.ts';
-import { detectAddressingStyle } from './find-addressing.ts';
-import { rejectNonS3Responses } from './foreign-answer.ts';
-import { retryDuringOutage } from './outlast-outage.ts';
+import { rejectNonS3Responses, NonS3ResponseError } from './foreign-answer.ts';
 import { loadDefaultAwsEndpoint } from './own-settings.ts';
 import { defaultAwsCredentialsProvider, readS3Credentials } from './s3-credentials.ts';
 
@@ -83,4 +85,94 @@ export async function openS3Session(
 
 function silent(): void {
   // Anything important is thrown as an error.
+}
+
+/** This timeout also covers DNS servers that never respond for unknown names. */
+const answersWithinMs = 5_000;
+
+/**
+ * Detects whether a server wants the bucket in the path, as most do, or only in the host name. Providers reject path
+ * style with differing errors, and HEAD errors have no body. So if the first request is rejected, this tries listing
+ * the bucket both ways.
+ */
+function detectAddressingStyle(
+  client: S3Client,
+  config: S3ClientConfig,
+  place: { readonly endpoint: string; readonly bucket: string; readonly prefix: string },
+): void {
+  // A bucket name can't be prefixed to an IP address.
+  if (isIP(hostOf(place.endpoint)) !== 0) return;
+  const lists = async (forcePathStyle: boolean) => {
+    // Shares the main client's connections, so it needs no cleanup.
+    const once = new S3Client({ ...config, forcePathStyle, maxAttempts: 1 });
+    rejectNonS3Responses(once);
+    const request = new ListObjectsV2Command({ Bucket: place.bucket, Prefix: place.prefix, MaxKeys: 1 });
+    return await once.send(request, { abortSignal: AbortSignal.timeout(answersWithinMs) }).then(
+      () => true,
+      () => false,
+    );
+  };
+  let found: Promise<unknown> | undefined;
+  client.middlewareStack.add(
+    (next) => async (args) => {
+      if (found !== undefined) {
+        await found;
+        return await next(args);
+      }
+      try {
+        const answer = await next(args);
+        found ??= Promise.resolve();
+        return answer;
+      } catch (thrown) {
+        if (!isRefusal(thrown)) throw thrown;
+        found ??= (async () => {
+          if (!(await lists(true)) && (await lists(false))) client.config.forcePathStyle = false;
+        })();
+        await found;
+        if (client.config.forcePathStyle) throw thrown;
+        return await next(args);
+      }
+    },
+    { step: 'initialize', name: 'findAddressing' },
+  );
+}
+
+function isRefusal(thrown: unknown): boolean {
+  if (!(thrown instanceof S3ServiceException || thrown instanceof NonS3ResponseError)) return false;
+  return (thrown.$metadata.httpStatusCode ?? 500) < 500;
+}
+
+/** Long enough for a server restart or a brief network outage. The SDK's own retries end after about 6 s. */
+const outageMs = 70_000;
+const pauseMs = 1_000;
+
+/**
+ * Keeps retrying while a server that has responded before is down, so that a one-minute outage doesn't fail a large
+ * upload. A server that has never responded fails at once, because its address may be wrong. Every body is a buffer, so
+ * requests can be replayed.
+ */
+export function retryDuringOutage(client: S3Client): void {
+  let hasAnswered = false;
+  client.middlewareStack.add(
+    (next) => async (asked) => {
+      return await pollUntil({ timeoutMs: outageMs, intervalMs: pauseMs }, async (hasTimedOut) => {
+        try {
+          const answer = await next(asked);
+          hasAnswered = true;
+          return answer;
+        } catch (thrown) {
+          if (!hasAnswered || !isAway(thrown) || hasTimedOut()) throw thrown;
+          return keepPolling;
+        }
+      });
+    },
+    { step: 'initialize', name: 'outlastOutage' },
+  );
+}
+
+/** No connection, or a gateway without a backend. */
+function isAway(thrown: unknown): boolean {
+  if (isConnectionError(thrown)) return true;
+  if (!(thrown instanceof S3ServiceException || thrown instanceof NonS3ResponseError)) return false;
+  return [502, 503, 504].includes(thrown.$metadata.httpStatusCode ?? 0);
 }

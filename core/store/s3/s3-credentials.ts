@@ -3,8 +3,11 @@ import { omitUndefined } from '../../defined.ts';
 import { advise } from '../../failure.ts';
 import { withCredentialsFileErrors, readCredentialsFile } from '../credentials-file.ts';
 import type { StoreConnectionConfig, StoreOptions } from '../definition.ts';
+import { resolveUnderHostRoot } from '../path-here.ts';
 import { parseSettings } from '../settings/parse-settings.ts';
+import type { Setting } from '../settings/setting.ts';
 import { credentialsMissingFailure } from '../store-failure.ts';
+import { createHttpAgent } from '../web-agent.ts';
 import {
   findAccessKeySettings,
   accessKeysFromSettings,
@@ -13,7 +16,6 @@ import {
   type S3AccessKeys,
 } from './s3-keys.ts';
 import { createSettingLookup, configuredEndpoint, configuredRegion } from './s3-server.ts';
-import { webIdentityProvider } from './web-identity.ts';
 
 /** The SDK refreshes keys 5 minutes before they expire, so this expiry makes it reread them after one minute. */
 const rereadAfterMs = 6 * 60_000;
@@ -84,4 +86,45 @@ export async function readS3Credentials(
       });
     }
   }
+}
+
+const nowhere = '/dev/null';
+/** Otherwise the SDK logs to stderr. */
+const silent = () => undefined;
+const logger = { debug: silent, info: silent, warn: silent, error: silent };
+
+/**
+ * Provides keys for the role in an ~/.aws/config-style file with `role_arn` and `web_identity_token_file`. Whenever the
+ * keys expire, the token is reread and exchanged at Amazon, or at the file's `endpoint_url`.
+ * @returns undefined if the file names no such role.
+ */
+function webIdentityProvider(settings: readonly Setting[], hostRoot: string): S3CredentialsProvider | undefined {
+  const {
+    role_arn: roleArn,
+    web_identity_token_file: tokenFile,
+    role_session_name: roleSessionName = 'kubectl-etcd',
+    region = process.env['AWS_REGION'] ?? 'us-east-1',
+    endpoint_url: endpoint,
+  } = Object.fromEntries(settings.filter(({ value }) => value !== '').map(({ name, value }) => [name, value]));
+  if (roleArn === undefined || tokenFile === undefined) return undefined;
+  const agent = createHttpAgent(endpoint ?? 'https://sts.amazonaws.com', undefined, endpoint !== undefined);
+  const requestHandler = /^http:/i.test(endpoint ?? '') ? { httpAgent: agent } : { httpsAgent: agent };
+  const clientConfig = { region, requestHandler, ...(endpoint === undefined ? {} : { endpoint }) };
+  return async () => {
+    const webIdentityTokenFile = await resolveUnderHostRoot(hostRoot, tokenFile);
+    // Empty config files, so that other AWS settings on this machine are ignored.
+    const only = { profile: 'default', filepath: nowhere, configFilepath: nowhere, ignoreCache: true };
+    // Importing the provider's own package would bundle it twice.
+    // oxlint-disable-next-line typescript/no-deprecated
+    const provider = new S3Client({ region }).config.credentialDefaultProvider({
+      ...only,
+      roleArn,
+      roleSessionName,
+      webIdentityTokenFile,
+      clientConfig,
+      logger,
+    });
+    const { accessKeyId, secretAccessKey, sessionToken = '', expiration = new Date() } = await provider();
+    return { accessKeyId, secretAccessKey, sessionToken, expiration };
+  };
 }

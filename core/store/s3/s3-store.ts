@@ -1,7 +1,13 @@
-import { AbortMultipartUploadCommand, DeleteObjectCommand, ListMultipartUploadsCommand } from '@aws-sdk/client-s3';
 import { randomUUID } from 'node:crypto';
 import { setTimeout as sleep } from 'node:timers/promises';
+import {
+  AbortMultipartUploadCommand,
+  DeleteObjectCommand,
+  ListMultipartUploadsCommand,
+  GetObjectCommand,
+} from '@aws-sdk/client-s3';
 import { isValidStoredFileName, assertValidStoredFileName } from '../names.ts';
+import { readWithResume, type RangeReadResponse, type RangeReadRequest } from '../read-with-resume.ts';
 import { fileExistsRefusal, unclassifiedStoreFailure, storeInterruptedFailure } from '../store-failure.ts';
 import type { NameRange, ReadRange, Store, StoredFile, WriteOptions, WriteResult } from '../store.ts';
 import { ErrorTrackingSource } from '../watched-source.ts';
@@ -10,7 +16,6 @@ import { callS3, parseS3Error, s3Failure } from './s3-failure.ts';
 import { headObject, notFoundFailure } from './s3-head.ts';
 import { listFolders, listObjects } from './s3-list.ts';
 import { choosePartSizeBytes } from './s3-parts.ts';
-import { readObject } from './s3-read.ts';
 import { uploadWithoutCompleting, type PendingUpload } from './s3-upload.ts';
 
 /** Long enough for two concurrent writers of the same name to finish. */
@@ -236,5 +241,50 @@ export class S3Store implements Store {
       `write ${name} to`,
       new Error(`${sizeBytes} bytes were sent and acknowledged, but it has ${has}`),
     );
+  }
+}
+
+/** @throws the SDK's errors for the first request; {Failure} `store-interrupted`. */
+function readObject(
+  session: S3Session,
+  { key, name }: { readonly key: string; readonly name: string },
+  range: ReadRange | undefined,
+  signal: AbortSignal,
+): AsyncGenerator<Buffer> {
+  const { url } = session;
+  const file = {
+    url,
+    name,
+    get: (from: RangeReadRequest) => get(session, key, from, signal),
+    statusOf: (thrown: unknown) => parseS3Error(thrown)?.status,
+    explain: (thrown: unknown) => s3Failure(session, 'read', thrown),
+  };
+  return readWithResume(file, range, signal);
+}
+
+async function get(
+  { client, bucket }: S3Session,
+  key: string,
+  { at, endBytes, version }: RangeReadRequest,
+  signal: AbortSignal,
+): Promise<RangeReadResponse | 'nothing'> {
+  const part = at > 0 || endBytes !== undefined;
+  try {
+    const answer = await client.send(
+      new GetObjectCommand({
+        Bucket: bucket,
+        Key: key,
+        ...(part ? { Range: `bytes=${at}-${endBytes === undefined ? '' : endBytes - 1}` } : {}),
+        ...(version === undefined ? {} : { IfMatch: version }),
+      }),
+      { abortSignal: signal },
+    );
+    if (answer.Body === undefined || answer.ContentLength === undefined)
+      throw new Error('the answer has no length, or no body');
+    return { version: answer.ETag, sizeBytes: answer.ContentLength, body: answer.Body as AsyncIterable<Buffer> };
+  } catch (thrown) {
+    // 416: the range starts past the end of the file.
+    if (parseS3Error(thrown)?.status === 416) return 'nothing';
+    throw thrown;
   }
 }

@@ -3,7 +3,7 @@
  * settings. Rejects combinations that cannot work.
  */
 import * as v from 'valibot';
-import { exitCode, Failure } from '../../../core/failure.ts';
+import { exitCode, Failure, advise, wrongUsageFailure } from '../../../core/failure.ts';
 import {
   readCredentialFileSource,
   readCaBundle,
@@ -14,8 +14,8 @@ import { storeOptions, type StoreCredentials, type StoreOptions } from '../../..
 import { endpointProblem, redactedEndpoint } from '../../../core/store/endpoint.ts';
 import { parseStoreUrl, type StoreUrl } from '../../../core/store/parse-store-url.ts';
 import type { CommandContext } from '../../connect/context.ts';
+import { askSecret } from '../../report/ask-secret.ts';
 import type { AddFlags, StoreFlags } from './flags.ts';
-import { withKeyPassphrase } from './unlock-key.ts';
 
 interface Asked {
   readonly url: string;
@@ -147,4 +147,48 @@ async function optionsOf(flags: AddFlags): Promise<StoreOptions> {
 
 function wrongUsage(what: string, next?: string): Failure {
   return new Failure({ reason: 'wrong-usage', what, next, exit: exitCode.usage });
+}
+
+type SftpCredentials = Extract<StoreCredentials, { kind: 'sftp' }>;
+
+/**
+ * Prompts for the private key's passphrase if needed and stores it with the key, because the nodes cannot prompt.
+ * @throws {Failure} `bad-credentials`, exit code 2; also for an invalid key, which would otherwise only fail at the
+ * next backup.
+ */
+async function withKeyPassphrase(
+  credentials: SftpCredentials,
+  { terminal, signal }: Pick<CommandContext, 'terminal' | 'signal'>,
+): Promise<SftpCredentials> {
+  const { privateKey, passphrase } = credentials;
+  if (privateKey === undefined) return credentials;
+  const { findPrivateKeyProblem } = await import('../../../core/store/sftp/private-key.ts');
+  const found = findPrivateKeyProblem(privateKey, passphrase);
+  if (found === undefined) return credentials;
+  if (!found.isLocked) throw unusable(found.why);
+  const typed = await askSecret('Passphrase of the private key (the nodes keep it beside the key, 0600): ', {
+    terminal,
+    signal,
+  });
+  if (typed === undefined) throw locked();
+  const still = findPrivateKeyProblem(privateKey, typed);
+  if (still !== undefined) throw unusable(still.why);
+  return { ...credentials, passphrase: typed };
+}
+
+function locked(): Failure {
+  return wrongUsageFailure({
+    reason: 'bad-credentials',
+    what: 'the private key has a passphrase, but there is no terminal to ask for it',
+    next: advise`run the command in a terminal; or use --credentials-secret with a Secret that has the keys ssh-privatekey and passphrase; or create a key without a passphrase for the nodes: $ ssh-keygen -t ed25519 -N '' -f FILE`,
+  });
+}
+
+function unusable(why: string): Failure {
+  return wrongUsageFailure({
+    reason: 'bad-credentials',
+    what: 'the private key cannot be used',
+    why,
+    next: advise`test it and its passphrase: $ ssh-keygen -y -f FILE`,
+  });
 }

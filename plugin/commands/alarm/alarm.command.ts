@@ -1,6 +1,34 @@
-import { defineGroup } from '../../command-line/command.ts';
-import { disarm } from './disarm.command.ts';
-import { list } from './list.command.ts';
+import { defineGroup, defineCommand } from '../../command-line/command.ts';
+import { etcdSelectorFlag, outputFlag } from '../../command-line/flags.ts';
+
+const disarm = defineCommand({
+  name: 'disarm',
+  summary: 'Clear the alarms whose cause is gone',
+  details:
+    'NOSPACE is cleared once the database is below 90 % of its quota: kubectl etcd defrag frees space and then clears it, too. CORRUPT is cleared once all members hold the same data, which is compared first.',
+  flags: { ...etcdSelectorFlag, ...outputFlag('json or yaml') },
+  examples: { 'Accept writes again after raising the quota': 'kubectl etcd alarm disarm' },
+  exits: {
+    done: 'cleared, or there was none',
+    degraded: 'some were cleared; others still have a cause',
+    refused: 'refused, because the cause is not gone; nothing was changed',
+  },
+  run: async (given) => {
+    const { runRepair } = await import('../../operation/run-repair.ts');
+    const { proposeDisarm } = await import('../../repairs/alarms.ts');
+    return await runRepair(proposeDisarm, {}, given);
+  },
+});
+
+const list = defineCommand({
+  name: 'list',
+  summary: 'List alarms, and whether their cause is gone',
+  flags: { ...etcdSelectorFlag, ...outputFlag('json or yaml') },
+  examples: { 'Find out why etcd refuses writes': 'kubectl etcd alarm list' },
+  anyRole: true,
+  exits: { done: 'no alarms', degraded: 'an alarm is raised' },
+  run: async (given) => (await import('../../repairs/alarms.ts')).runAlarmList(given),
+});
 
 export const alarm = defineGroup({
   name: 'alarm',

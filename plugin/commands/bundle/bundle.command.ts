@@ -1,6 +1,36 @@
-import { defineGroup } from '../../command-line/command.ts';
-import { extract } from './extract.command.ts';
-import { show } from './show.command.ts';
+import { defineGroup, defineCommand } from '../../command-line/command.ts';
+import { outputFlag } from '../../command-line/flags.ts';
+import { bundleArgument, bundleFlags } from './shared-flags.ts';
+
+const extract = defineCommand({
+  name: 'extract',
+  summary: 'Extract the files of a bundle to a new directory',
+  details: 'The files get mode 0600. Their paths show where they belong; copy them there yourself.',
+  arguments: { ...bundleArgument, '<directory>': 'Directory to create; may exist if it is empty' },
+  flags: { ...bundleFlags, ...outputFlag('json, yaml or name') },
+  examples: {
+    'Extract the newest bundle for a new machine':
+      'kubectl etcd bundle extract latest ./pki --store offsite --identity key.txt',
+  },
+  exits: {
+    done: 'extracted',
+    refused: 'refused, because the directory is not empty, or the bundle is not from this installation',
+  },
+  run: async (given, { bundle, directory }) =>
+    (await import('./run-bundle.ts')).runBundleExtract({ ...given, given: bundle, directory }),
+});
+
+const show = defineCommand({
+  name: 'show',
+  summary: 'List the files in a bundle',
+  arguments: bundleArgument,
+  flags: { ...bundleFlags, ...outputFlag('json, yaml or name') },
+  examples: {
+    'List the newest bundle in a store': 'kubectl etcd bundle show latest --store offsite --identity key.txt',
+  },
+  exits: { done: 'listed' },
+  run: async (given, { bundle }) => (await import('./run-bundle.ts')).runBundleShow({ ...given, given: bundle }),
+});
 
 export const bundle = defineGroup({
   name: 'bundle',

@@ -1,6 +1,17 @@
+import { lstat, mkdir, open, readdir } from 'node:fs/promises';
+import { dirname, join } from 'node:path';
 import { readBundle, type BundleFile } from '../../../core/bundle/bundle.ts';
-import { advise, asFailure, exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
+import {
+  advise,
+  asFailure,
+  exitCode,
+  Failure,
+  type ExitCode,
+  refusalFailure,
+  systemErrorCode,
+} from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
+import { quotedCommand } from '../../../core/shell.ts';
 import { streamRecoveryBundle } from '../../backups/find-bundle.ts';
 import type { CommandFlags, outputFlag } from '../../command-line/flags.ts';
 import type { CommandInput } from '../../connect/context.ts';
@@ -8,7 +19,6 @@ import { formatNames, formatValue, parseOutputFormat } from '../../report/output
 import { renderTable, type Column } from '../../report/table.ts';
 import { formatSize } from '../../report/units.ts';
 import { loadDecryptionKeys } from '../../snapshot-source/identities.ts';
-import { extractBundle } from './extract.ts';
 import type { bundleFlags } from './shared-flags.ts';
 
 export type BundleFlags = CommandFlags<typeof bundleFlags & ReturnType<typeof outputFlag>>;
@@ -86,4 +96,49 @@ async function* filesOf({ given, flags, context, open }: Parts): AsyncGenerator<
       next: 'name a bundle, stored beside its snapshot: CLUSTER-TIME.pki.tar.zst.age',
     });
   }
+}
+
+/** Writes the files into an empty or new directory, with mode 0600. @returns their paths. @throws {Failure} `directory-not-empty`, `bundle-not-extracted`. */
+export async function extractBundle(files: AsyncIterable<BundleFile>, directory: string): Promise<readonly string[]> {
+  await requireEmpty(directory);
+  const written: string[] = [];
+  for await (const { path, bytes } of files) {
+    const target = join(directory, path);
+    try {
+      await mkdir(dirname(target), { recursive: true, mode: 0o700 });
+      await using handle = await open(target, 'wx', 0o600);
+      await handle.writeFile(bytes);
+      await handle.sync();
+    } catch (thrown) {
+      throw asFailure(thrown, {
+        reason: 'bundle-not-extracted',
+        what: `cannot write ${target}`,
+        next: `delete the partial result: ${quotedCommand`rm -r ${directory}`}, then try again`,
+      });
+    }
+    written.push(target);
+  }
+  return written;
+}
+
+async function requireEmpty(directory: string): Promise<void> {
+  try {
+    await mkdir(directory, { mode: 0o700 });
+    return;
+  } catch (thrown) {
+    if (systemErrorCode(thrown) !== 'EEXIST')
+      throw asFailure(thrown, {
+        reason: 'bundle-not-extracted',
+        what: `cannot create the directory ${directory}`,
+        next: 'choose a directory whose parent exists',
+        exit: exitCode.refused,
+      });
+  }
+  if ((await lstat(directory)).isDirectory() && (await readdir(directory)).length === 0) return;
+  throw refusalFailure({
+    reason: 'directory-not-empty',
+    what: `${directory} is not an empty directory`,
+    why: 'private keys are written there, and must not overwrite your files',
+    next: 'name a directory that does not exist yet',
+  });
 }

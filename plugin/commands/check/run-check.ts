@@ -1,5 +1,11 @@
-import { Failure, catchFailure, type ExitCode } from '../../../core/failure.ts';
-import { maintenancePath, memberLoad, writeBenchmarkResult } from '../../../core/protocol/maintenance.ts';
+import { Failure, catchFailure, type ExitCode, exitCode, formatFailureSummary } from '../../../core/failure.ts';
+import {
+  maintenancePath,
+  memberLoad,
+  writeBenchmarkResult,
+  type MemberLoad,
+  type WriteBenchmarkResult,
+} from '../../../core/protocol/maintenance.ts';
 import { isDatabaseNearQuota, type Cluster } from '../../cluster/cluster.ts';
 import { isUnknownEtcdFailure, findWritableMemberNode } from '../../cluster/inspect-cluster.ts';
 import { assertAnyMemberAnswers, healthFacts, inspect } from '../../cluster/inspect.ts';
@@ -7,11 +13,13 @@ import { withEtcdFlag } from '../../cluster/other-etcd.ts';
 import { askAgent, askEachAgent } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandInput } from '../../connect/context.ts';
+import { dataHashMismatchRule } from '../../diagnosis/rules/same-data.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { percentileMs } from '../../report/percentile.ts';
 import { Progress } from '../../report/progress.ts';
 import { renderTable } from '../../report/table.ts';
+import { formatMs } from '../../report/units.ts';
 import type { CheckFlags } from './flags.ts';
-import { exitCodeOfChecks, evaluateChecks, type ClusterCheckResult } from './judge.ts';
 
 /** The test takes ten seconds; the rest allows for a slow cluster. */
 const writtenWithinMs = 60_000;
@@ -84,4 +92,135 @@ function tableOf(checks: readonly ClusterCheckResult[], cluster: string, mend: s
     ...next,
   ];
   return lines.map((line) => `${line}\n`).join('');
+}
+
+// Checks that the members hold the same data, and that disks, network and writes meet etcd's recommendations. Pure.
+
+/** Scripts rely on this format, so fields may be added but never changed or removed. */
+interface ClusterCheckResult {
+  readonly check: 'same-data' | 'log-fsync' | 'database-commit' | 'network' | 'writes';
+  /** `unknown`: it could not be measured everywhere. */
+  readonly result: 'passed' | 'failed' | 'unknown';
+  /** For display. */
+  readonly measured: string;
+  readonly recommended: string;
+  /** Milliseconds by node. */
+  readonly milliseconds: Readonly<Record<string, number>>;
+}
+
+type MemberLoadByNode = ReadonlyMap<string, MemberLoad | Failure>;
+
+export interface CheckMeasurements {
+  readonly inspection: Cluster;
+  /** Each node's metrics right before and right after the write test. */
+  readonly before: MemberLoadByNode;
+  readonly after: MemberLoadByNode;
+  /** A Failure if the test couldn't run; undefined with --no-writes. */
+  readonly writes: WriteBenchmarkResult | Failure | undefined;
+}
+
+/** From https://etcd.io/docs/latest/faq/ and /tuning/. The write limits are those of `etcdctl check perf`. */
+const most = { walFsyncMs: 10, backendCommitMs: 25, roundTripMs: 100, slowestMs: 500, deviationMs: 100 } as const;
+const leastWritesPerSecond = 135;
+
+export function evaluateChecks(measured: CheckMeasurements): ClusterCheckResult[] {
+  return [
+    sameData(measured.inspection),
+    disk('log-fsync', 'walFsync', most.walFsyncMs, measured),
+    disk('database-commit', 'backendCommit', most.backendCommitMs, measured),
+    network(measured),
+    ...(measured.writes === undefined ? [] : [writes(measured.writes)]),
+  ].map(({ check, result, measured: text, recommended, milliseconds }) => ({
+    check,
+    result,
+    measured: text,
+    recommended,
+    milliseconds,
+  }));
+}
+
+/** Differing data is a failure. Slow or unknown results are only warnings. */
+export function exitCodeOfChecks(checks: readonly ClusterCheckResult[]): ExitCode {
+  if (checks.some(({ check, result }) => check === 'same-data' && result === 'failed')) return exitCode.failed;
+  return checks.every(({ result }) => result === 'passed') ? exitCode.done : exitCode.degraded;
+}
+
+function sameData(inspection: Cluster): ClusterCheckResult {
+  const common = { check: 'same-data', recommended: 'equal hashes', milliseconds: {} } as const;
+  const { answering, members } = inspection;
+  const [differing] = dataHashMismatchRule(inspection);
+  if (differing !== undefined) return { ...common, result: 'failed', measured: differing.what };
+  const hashes = answering.flatMap(({ hash }) => (hash === undefined ? [] : [hash]));
+  const alike = new Set(hashes.map(({ revision, compactRevision }) => `${revision} ${compactRevision}`)).size === 1;
+  if (members.length === 1) return { ...common, result: 'passed', measured: 'there is only one member' };
+  if (!alike || hashes.length < members.length)
+    return { ...common, result: 'unknown', measured: `${hashes.length} of ${members.length} members returned a hash` };
+  const { hash, revision } = hashes[0] ?? { hash: 0, revision: 0 };
+  const measured = `${hashes.length} members have hash ${hash.toString(16)} at revision ${revision}`;
+  return { ...common, result: 'passed', measured };
+}
+
+function disk(
+  check: 'log-fsync' | 'database-commit',
+  of: 'walFsync' | 'backendCommit',
+  mostMs: number,
+  { before, after }: CheckMeasurements,
+): ClusterCheckResult {
+  const milliseconds = byNode(after, (node, { metrics }) => {
+    const earlier = before.get(node);
+    const since = earlier instanceof Failure ? undefined : earlier?.metrics?.[of];
+    return metrics?.[of] && percentileMs(metrics[of], since, 0.99);
+  });
+  const recommended = `99 % below ${mostMs} ms`;
+  return { check, ...compare(milliseconds, mostMs, after), recommended };
+}
+
+/**
+ * Each node's round trip to its slowest peer, which must fit in etcd's heartbeat interval. Uses the median, because
+ * cluster startup skews the mean.
+ */
+function network({ after }: CheckMeasurements): ClusterCheckResult {
+  const milliseconds = byNode(after, (_, { metrics }) => {
+    const usual = metrics?.peers.flatMap(({ roundTrips }) => percentileMs(roundTrips, undefined, 0.5) ?? []);
+    return usual === undefined || usual.length === 0 ? undefined : Math.max(...usual);
+  });
+  const recommended = `round trips below ${most.roundTripMs} ms`;
+  if (after.size === 1) return { check: 'network', result: 'passed', measured: 'one node', recommended, milliseconds };
+  return { check: 'network', ...compare(milliseconds, most.roundTripMs, after), recommended };
+}
+
+function writes(test: WriteBenchmarkResult | Failure): ClusterCheckResult {
+  const common = { check: 'writes', recommended: '150/s, slowest 500 ms, deviation 100 ms' } as const;
+  if (test instanceof Failure)
+    return { ...common, result: 'unknown', measured: formatFailureSummary(test), milliseconds: {} };
+  const { perSecond, slowestMs, deviationMs } = test;
+  const isQuick = perSecond > leastWritesPerSecond && slowestMs <= most.slowestMs && deviationMs <= most.deviationMs;
+  return {
+    ...common,
+    result: isQuick ? 'passed' : 'failed',
+    milliseconds: { slowest: slowestMs, deviation: deviationMs },
+    measured: `${Math.round(perSecond)}/s, slowest ${formatMs(slowestMs)}, deviation ${formatMs(deviationMs)}`,
+  };
+}
+
+function compare(milliseconds: ClusterCheckResult['milliseconds'], mostMs: number, { size }: MemberLoadByNode) {
+  const known = Object.entries(milliseconds);
+  const isSlow = known.some(([, each]) => each > mostMs);
+  return {
+    result: isSlow ? ('failed' as const) : known.length < size ? ('unknown' as const) : ('passed' as const),
+    measured: known.map(([node, each]) => `${node} ${formatMs(each)}`).join(', ') || 'no metrics',
+    milliseconds,
+  };
+}
+
+function byNode(
+  loads: MemberLoadByNode,
+  measure: (node: string, load: MemberLoad) => number | undefined,
+): Readonly<Record<string, number>> {
+  return Object.fromEntries(
+    [...loads].flatMap(([node, load]) => {
+      const value = load instanceof Failure ? undefined : measure(node, load);
+      return value === undefined ? [] : [[node, value]];
+    }),
+  );
 }

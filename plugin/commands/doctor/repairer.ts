@@ -123,7 +123,12 @@ async function propose(repair: Repair, { dead }: Cluster, sources: Sources): Pro
     case 'save': {
       const { runSave } = await import('../../backups/save/run-save.ts');
       const run = ({ context }: RunContext) =>
-        runSave({ to: repair.file, flags: { ...sources.access, from: repair.node }, context, open: sources.open });
+        runSave({
+          to: repair.file,
+          flags: { ...sources.access, from: repair.node, encryption: true },
+          context,
+          open: sources.open,
+        });
       return { is: 'action', lines: '', effects: [], objections: [], warnings: [], run };
     }
   }

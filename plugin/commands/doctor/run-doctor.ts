@@ -1,8 +1,10 @@
 import type { Message } from '../../../core/advice.ts';
 import { advise, Failure, wrongUsageFailure, type ExitCode } from '../../../core/failure.ts';
-import { type Cluster, clusterOf } from '../../cluster/cluster.ts';
+import { isLoopback } from '../../../core/url.ts';
+import { type Cluster, clusterOf, reachableNodes, type KubeconfigProblem } from '../../cluster/cluster.ts';
+import { hasReadyApiServer } from '../../cluster/control-plane.ts';
 import { getNodeByName } from '../../connect/agent/connection.ts';
-import type { CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
+import type { CommandInput, ClusterAccessFlags, CommandContext, ConnectionFlags } from '../../connect/context.ts';
 import { diagnose } from '../../diagnosis/diagnose.ts';
 import { inspectForDiagnosis } from '../../diagnosis/inspect.ts';
 import { withRemedies } from '../../diagnosis/suggest-remedies.ts';
@@ -11,11 +13,9 @@ import { parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { checkRemedies } from './check-remedies.ts';
 import type { DiagnosisResult } from './diagnosis-result.ts';
-import { findExpiredLogin } from './expired-login.ts';
+import { findExpiredLogin, isThisClustersCa } from './expired-login.ts';
 import { type FixContext, type FixResult, applyRemedies } from './fix.ts';
 import type { DoctorFlags } from './flags.ts';
-import { findKubeconfigProblem } from './own-kubeconfig.ts';
-import { withEarlierCorruption } from './remember-corruption.ts';
 import { capturingTerminal, createRepairer } from './repairer.ts';
 import { findChangedNodes, steadyReport } from './steady-report.ts';
 import { renderDiagnosis } from './view.ts';
@@ -126,4 +126,66 @@ async function fixUntilInterrupted(fixing: FixContext): Promise<FixResult> {
   } finally {
     if (fixing.context.signal.aborted) fixing.terminal.note('More may need repair. To go on, run this command again.');
   }
+}
+
+/**
+ * Checks that the user's kubeconfig leads to one of the API servers that work. Undefined if it does, if none works, or
+ * if the kubeconfig is for another cluster.
+ * @param isOnNode whether this command runs on one of the nodes.
+ */
+async function findKubeconfigProblem(
+  inspection: Cluster,
+  {
+    flags,
+    context,
+    isOnNode,
+  }: { readonly flags: ConnectionFlags; readonly context: CommandContext; readonly isOnNode: boolean },
+): Promise<KubeconfigProblem | undefined> {
+  const ready = reachableNodes(inspection).filter(hasReadyApiServer);
+  if (ready.length === 0 || flags.server !== undefined) return undefined;
+  const { loadKubeConfig, diagnoseUnresponsiveServer } = await import('../../connect/kubeconfig/connection.ts');
+  try {
+    const cluster = loadKubeConfig(flags, context).getCurrentCluster();
+    if (cluster === null || !isThisClustersCa(cluster.caData, inspection)) return undefined;
+    const silence = await diagnoseUnresponsiveServer(flags, context);
+    if (silence?.reason !== 'api-unreachable') return undefined;
+    // Prefer the load balancer, which survives the loss of the next node.
+    const urls = [
+      ...ready.map(({ controlPlane }) => controlPlane?.endpoint?.url),
+      ...ready.map(({ details }) => details.apiServer?.url),
+    ];
+    const others = [...new Set(urls)]
+      .filter((url) => url !== undefined)
+      .filter((url) => url !== cluster.server && (isOnNode || !isLoopback(url)));
+    const silences = await Promise.all(
+      others.map((server) => diagnoseUnresponsiveServer({ ...flags, server }, context)),
+    );
+    return {
+      trouble: 'silent',
+      server: cluster.server,
+      cluster: cluster.name,
+      file: flags.kubeconfig,
+      why: silence.why ?? silence.what,
+      answering: others.find((_, at) => silences[at] === undefined),
+    };
+  } catch (thrown) {
+    context.signal.throwIfAborted();
+    if (!(thrown instanceof Failure)) throw thrown;
+    const hasAdminConf = ready.some(({ controlPlane }) => controlPlane?.endpoint !== undefined);
+    return thrown.reason === 'no-kubeconfig' && isOnNode && hasAdminConf ? { trouble: 'missing' } : undefined;
+  }
+}
+
+// Agents check for corrupt values only without a quorum, so doctor has to remember them across a remedy. Pure.
+
+/** Copies the earlier findings to the members that still have the same data. A rejoin or a restore changes the IDs. */
+export function withEarlierCorruption(inspection: Cluster, earlier: Cluster | undefined): Cluster {
+  const nodes = inspection.nodes.map((node) => {
+    const { data } = node;
+    const before = earlier?.nodes.find(({ name }) => name === node.name)?.data?.own;
+    if (data?.own === undefined || before?.alteredCount === undefined) return node;
+    const isSame = before.clusterId === data.own.clusterId && before.memberId === data.own.memberId;
+    return isSame ? { ...node, data: { ...data, own: { alteredCount: before.alteredCount, ...data.own } } } : node;
+  });
+  return clusterOf({ ...inspection, nodes });
 }

@@ -12,6 +12,7 @@ import { type CauseGroup, groupByCause } from '../../diagnosis/causes.ts';
 import type { Diagnosis } from '../../diagnosis/diagnose.ts';
 import type { Severity, ReportedFinding } from '../../diagnosis/finding.ts';
 import { formatRemedyCommand, reportRemedy } from '../../diagnosis/remedy.ts';
+import { withoutRepair } from '../../repairs/repair.ts';
 import { formatCount } from '../../report/counted.ts';
 import { adaptGlyphsToLocale } from '../../report/glyphs.ts';
 import { formatValue, type OutputFormat } from '../../report/output.ts';
@@ -38,7 +39,7 @@ export function renderDiagnosis(
   if (format === 'json' || format === 'yaml') {
     const findings = diagnosis.findings.map((each) => ({
       ...each,
-      advice: each.advice.map(({ repair: _, ...step }) => step),
+      advice: each.advice.map(withoutRepair),
       ...omitUndefined({ remedies: each.remedies?.map(reportRemedy) }),
     }));
     const ran = diagnosis.ran?.map((each) => ({ ...reportRemedy(each), ...omitUndefined({ failure: each.failure }) }));

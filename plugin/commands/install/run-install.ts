@@ -1,6 +1,6 @@
 import type { ApiServerRecord } from '../../../core/access/register.ts';
 import { newestVerifiedRestorePoint } from '../../../core/backup/assess.ts';
-import { exitCode, Failure, type ExitCode, catchFailure } from '../../../core/failure.ts';
+import { exitCode, Failure, type ExitCode, catchFailure, advise, wrongUsageFailure } from '../../../core/failure.ts';
 import { agentReport } from '../../../core/protocol/messages.ts';
 import { agentApiPath } from '../../../core/protocol/paths.ts';
 import { programVersion } from '../../../core/version.ts';
@@ -13,8 +13,8 @@ import { withSshFallback, connectToCluster } from '../../connect/connect.ts';
 import type { CommandContext } from '../../connect/context.ts';
 import { fetchEnrolledName } from '../../connect/enrolled-name.ts';
 import { withExternalEtcdNodes } from '../../connect/etcd-machines.ts';
-import { KubernetesClusterClient } from '../../connect/kubeconfig/cluster.ts';
-import { apiServerOf, loadKubeConfig } from '../../connect/kubeconfig/connection.ts';
+import { KubernetesClusterClient, type InstalledSettings } from '../../connect/kubeconfig/cluster.ts';
+import { apiServerOf, loadKubeConfig, type KubernetesObject } from '../../connect/kubeconfig/connection.ts';
 import { connectThroughApi } from '../../connect/through-api-server.ts';
 import { defaultClusterName, parseMetricsFlag, parsePortFlag } from '../../deliver/agent-flags.ts';
 import { probeClosedAgentPorts } from '../../deliver/closed-ports.ts';
@@ -26,13 +26,19 @@ import { PodProgramUploader } from '../../deliver/program/pod-uploader.ts';
 import { ProgramCache } from '../../deliver/program/program-cache.ts';
 import { waitForAgents, type AgentRolloutStatus } from '../../deliver/wait-for-agents.ts';
 import { validateConfirmationFlags } from '../../report/ask.ts';
+import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
+import { renderTable } from '../../report/table.ts';
+import type { Terminal } from '../../report/terminal.ts';
 import { showStatus } from '../../status/show.ts';
 import { confirmNewNodes } from './confirm-new-nodes.ts';
-import { dryRunFormat, showDryRun } from './dry-run.ts';
 import type { InstallFlags } from './flags.ts';
-import { nextInstallTime, resolveInstallTimestamp } from './installed-at.ts';
-import { validateClusterName, installationObjects, podTemplateLabelValue } from './objects.ts';
+import {
+  validateClusterName,
+  installationObjects,
+  podTemplateLabelValue,
+  type InstallationChoices,
+} from './objects.ts';
 import { printInstallResult } from './outcome.ts';
 import { checkBackupFlags, setUpBackups } from './set-up-backups.ts';
 import { parseTimeoutFlag } from './timeout-flag.ts';
@@ -222,4 +228,74 @@ function newestOf(reports: AgentRolloutStatus['reports']): string {
     const at = isAgentReport(report) ? (report.installedAt ?? '') : '';
     return at > newest ? at : newest;
   }, '');
+}
+
+// `install --dry-run`: shows the objects that `install` would apply.
+
+type Format = 'table' | 'json' | 'yaml';
+
+/** @returns the format of the dry run, or undefined for a real install. @throws {Failure} exit code 2 */
+function dryRunFormat({ dryRun, output }: InstallFlags): Format | undefined {
+  const format = parseOutputFormat(output, ['json', 'yaml']);
+  if (dryRun === true) return format;
+  if (output === undefined) return undefined;
+  throw wrongUsageFailure({
+    reason: 'wrong-usage',
+    what: '--output needs --dry-run',
+    next: advise`$ kubectl etcd install --dry-run -o yaml`,
+  });
+}
+
+interface InstallPreview {
+  readonly format: Format;
+  readonly clusterName: string;
+  readonly nodes: readonly string[];
+  readonly objects: readonly KubernetesObject[];
+  /** Whether the plugin would send the program, because no image contains it. */
+  readonly sendsProgram: boolean;
+  readonly setsUpBackups: boolean;
+}
+
+function showDryRun(terminal: Terminal, dryRun: InstallPreview): void {
+  terminal.print(objectsText(dryRun));
+  const besides = [
+    ...(dryRun.sendsProgram ? ["send the agent's program to the nodes"] : []),
+    'run the agent on each node as kubectl-etcd-agent.service',
+    'enroll the nodes and write an access file',
+    ...(dryRun.setsUpBackups ? ['set up backups and take the first one'] : []),
+  ];
+  terminal.note('Nothing was changed. Besides applying these objects, install would:');
+  for (const line of besides) terminal.note(`  ${line}`);
+}
+
+function objectsText({ format, objects, clusterName, nodes }: InstallPreview): string {
+  if (format === 'yaml') return objects.map((object) => formatValue(object, 'yaml')).join('---\n');
+  if (format === 'json') return formatValue({ apiVersion: 'v1', kind: 'List', items: objects }, 'json');
+  const table = renderTable<KubernetesObject>(
+    [
+      { header: 'kind', cell: ({ kind }) => kind ?? '' },
+      { header: 'namespace', cell: ({ metadata }) => metadata?.namespace ?? '' },
+      { header: 'name', cell: ({ metadata }) => metadata?.name ?? '' },
+    ],
+    objects,
+  );
+  return [`Would install the agents of ${clusterName} on ${nodes.join(', ')}`, '', ...table, ''].join('\n');
+}
+
+// Installation timestamps. They stop an old DaemonSet, brought back by a restore, from replacing newer agents.
+
+/** Keeps the existing timestamp if the choices are unchanged, so that reinstalling replaces no pods. */
+export function resolveInstallTimestamp(
+  choices: InstallationChoices,
+  present: Pick<InstalledSettings, 'at' | 'template'> | undefined,
+): string {
+  const at = present?.at ?? '';
+  const same = podTemplateLabelValue(installationObjects({ ...choices, installedAt: at })) === present?.template;
+  return same ? at : nextInstallTime(at);
+}
+
+/** The current time, but always after `installedAt`, even if this clock is behind. */
+export function nextInstallTime(installedAt: string): string {
+  const least = installedAt === '' ? 0 : Date.parse(installedAt) + 1;
+  return new Date(Math.max(Date.now(), least)).toISOString();
 }

@@ -1,6 +1,12 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { exitCode, Failure, refusalFailure, type ExitCode } from '../../../core/failure.ts';
+import { schedulesReply } from '../../../core/backup/messages.ts';
+import { backupPath } from '../../../core/backup/paths.ts';
+import { exitCode, Failure, refusalFailure, type ExitCode, catchFailure } from '../../../core/failure.ts';
+import { agentRemovalReply } from '../../../core/protocol/messages.ts';
+import { agentApiPath } from '../../../core/protocol/paths.ts';
 import { quotedCommand } from '../../../core/shell.ts';
+import { askAnyAgent, askEachAgent } from '../../connect/agent/ask-agents.ts';
+import { nodesWithAgent, type ClusterConnection } from '../../connect/agent/connection.ts';
 import { withSshFallback } from '../../connect/connect.ts';
 import type { ConnectionFlags, CommandContext } from '../../connect/context.ts';
 import { withExternalEtcdNodes } from '../../connect/etcd-machines.ts';
@@ -9,12 +15,10 @@ import { apiServerOf, loadKubeConfig } from '../../connect/kubeconfig/connection
 import { guessSshDestinations } from '../../connect/ssh/guess-destinations.ts';
 import { connectThroughApi } from '../../connect/through-api-server.ts';
 import { withSshConnections } from '../../deliver/ssh-machines.ts';
-import { validateConfirmationFlags } from '../../report/ask.ts';
+import { validateConfirmationFlags, confirmDestructiveAction, type ConfirmationFlags } from '../../report/ask.ts';
 import { Progress } from '../../report/progress.ts';
-import { confirmUninstall, describeUninstall } from './confirm-uninstall.ts';
 import type { UninstallFlags } from './flags.ts';
 import { installationObjects } from './objects.ts';
-import { manualRemovalCommands, removeInstalledAgents } from './remove-residents.ts';
 import { parseTimeoutFlag } from './timeout-flag.ts';
 import { isForeignDeclaration } from './whose-declaration.ts';
 
@@ -101,4 +105,73 @@ function deployedByAnotherTool(): Failure {
     why: 'the agents remove themselves from the nodes when that tool deletes their DaemonSet',
     next: 'remove them from your Git repository, or: helm uninstall kubectl-etcd -n kubectl-etcd',
   });
+}
+
+/** Says what the cluster loses with its agents. Undefined if it has none. */
+async function describeUninstall(connection: ClusterConnection, signal: AbortSignal): Promise<string | undefined> {
+  if (nodesWithAgent(connection).length === 0) return undefined;
+  const { name } = connection.cluster;
+  const known = await catchFailure(
+    askAnyAgent(connection, { target: backupPath.schedules, schema: schedulesReply }, signal),
+  );
+  signal.throwIfAborted();
+  const forgotten = 'The agents forget their stores, schedules and access files. Existing backups are kept.';
+  if (known instanceof Failure) return `warning: any scheduled backups of ${name} will stop. ${forgotten}`;
+  const running = known.schedules.filter(({ paused }) => paused !== true);
+  if (running.length === 0) return `${name} has no scheduled backups that would stop. ${forgotten}`;
+  const listed = running.map((schedule) => `schedule ${schedule.name} to ${schedule.store}`).join(', ');
+  return `warning: the backups of ${name} will stop, and nobody will be notified: ${listed}. ${forgotten}`;
+}
+
+/** Asks only at a terminal, so that scripts need no flags. @throws {Failure} `not-confirmed`, exit code 5. */
+export async function confirmUninstall(
+  loss: string,
+  options: {
+    readonly cluster: string;
+    readonly flags: ConfirmationFlags;
+    readonly context: Pick<CommandContext, 'terminal' | 'signal'>;
+  },
+): Promise<void> {
+  const { cluster, flags, context } = options;
+  const { terminal, signal } = context;
+  terminal.note(loss);
+  if (terminal.canAsk || flags.yes === true) await confirmDestructiveAction(flags, { terminal, cluster, signal });
+}
+
+interface AgentRemovalResult {
+  /** For each node, the names of the old data that operations have left in its state directory. */
+  readonly kept: ReadonlyMap<string, readonly string[]>;
+  /** Nodes whose agent was unreachable, and why. */
+  readonly failed: ReadonlyMap<string, Failure>;
+}
+
+/** Bash commands that remove an unreachable agent by hand, as root. */
+export const manualRemovalCommands =
+  'systemctl disable --now kubectl-etcd-agent; rm -rf /etc/systemd/system/kubectl-etcd-agent.service ' +
+  '/var/lib/kubectl-etcd/{program,access,backup,tools,agent.env,installed,etcd-version,member.json} /usr/local/bin/kubectl-etcd';
+
+/** Removes the agent from every node: unit, program, keys. The caller deletes the pods. A node without a pod counts as not reached. */
+export async function removeInstalledAgents(
+  connection: ClusterConnection,
+  signal: AbortSignal,
+): Promise<AgentRemovalResult> {
+  const withAgent = { ...connection, nodes: connection.nodes.filter(({ agent }) => agent !== undefined) };
+  const request = {
+    target: agentApiPath.agent,
+    schema: agentRemovalReply,
+    send: { method: 'DELETE', json: {} },
+  } as const;
+  const kept = new Map<string, readonly string[]>();
+  const failed = new Map<string, Failure>();
+  for (const [node, answer] of await askEachAgent(withAgent, request, signal))
+    if (answer instanceof Failure) failed.set(node, answer);
+    else if (answer.kept.length > 0) kept.set(node, answer.kept);
+  // If no node has a pod, nothing is installed on them.
+  if (withAgent.nodes.some(({ agent }) => agent?.pod !== ''))
+    for (const { name, agent } of connection.nodes) if (agent === undefined) failed.set(name, withoutPod(name));
+  return { kept, failed };
+}
+
+function withoutPod(node: string): Failure {
+  return new Failure({ reason: 'no-agent', what: 'there is no agent pod on that node', node });
 }

@@ -1,12 +1,191 @@
-import { defineGroup } from '../../command-line/command.ts';
-import { add } from './add.command.ts';
-import { list } from './list.command.ts';
-import { moveLeader } from './move-leader.command.ts';
-import { promote } from './promote.command.ts';
-import { rejoin } from './rejoin.command.ts';
-import { remove } from './remove.command.ts';
-import { replace } from './replace.command.ts';
-import { start } from './start.command.ts';
+import { defineGroup, defineCommand } from '../../command-line/command.ts';
+import { operationExitCodes } from '../../command-line/exits.ts';
+import {
+  lostDiskFlag,
+  outputFlag,
+  deadNodesFlag,
+  consentFlags,
+  dryRunFlag,
+  multiValueFlag,
+} from '../../command-line/flags.ts';
+
+/** For commands that add, repair or remove members. */
+const memberFlags = {
+  ...consentFlags,
+  '--wiped <node>': multiValueFlag('Ignore this other node, which lost its data and started a cluster of its own'),
+  '--drop-cluster <id>': multiValueFlag(
+    'Discard the etcd cluster with this ID, so that its nodes can join a smaller one',
+  ),
+  '--allow-data-loss': "Set the node's data aside even if it has writes that the cluster has lost",
+  ...dryRunFlag,
+  ...outputFlag('json or yaml'),
+} as const;
+
+/** For a new member whose node has no etcd manifest. */
+const memberUrlFlags = {
+  '--peer-url <url>': "URL for the other members; default: like theirs, with the node's address",
+  '--client-url <url>': "URL for clients; default: like those of the others, with the node's address",
+} as const;
+
+const add = defineCommand({
+  name: 'add',
+  summary: 'Add a member on a control-plane node that has none',
+  details:
+    "The node needs an agent. If it lacks etcd's manifest or certificates, they are created; if it lacks etcd's certificate authority, that is copied from a healthy node with its private key.\n\nThe new member copies the data of the others before it votes. Then the manifests of the other members are updated, one node at a time.",
+  arguments: { '<node>': 'Node to add the member on' },
+  connect: 'direct',
+  flags: {
+    ...memberFlags,
+    ...lostDiskFlag,
+    ...memberUrlFlags,
+    '--ssh <machine>':
+      "Set up an empty machine first: it gets an agent and, under systemd, a healthy node's programs, unit and configuration",
+  },
+  examples: {
+    'Show the plan without changing anything': 'kubectl etcd member add cp3 --dry-run',
+    'Grow from one member to three': 'kubectl etcd member add cp2; kubectl etcd member add cp3',
+    'Add an empty machine to an external etcd': 'kubectl etcd member add etcd4 --ssh root@etcd4',
+    'Use a separate network between members': 'kubectl etcd member add cp3 --peer-url https://192.168.7.13:2380',
+  },
+  exits: { done: 'the new member votes', ...operationExitCodes },
+  run: async (given, { node }) => {
+    const { runRepair } = await import('../../operation/run-repair.ts');
+    const { proposeAdd } = await import('../../repairs/member/join.ts');
+    return await runRepair(proposeAdd, { ...given.flags, node }, given);
+  },
+});
+
+const list = defineCommand({
+  name: 'list',
+  summary: 'List the members and their nodes',
+  connect: 'prefer-direct',
+  flags: outputFlag('wide, json, yaml or name'),
+  examples: { 'List all members': 'kubectl etcd member list', 'Add their URLs': 'kubectl etcd member list -o wide' },
+  anyRole: true,
+  exits: { done: 'listed' },
+  run: async (given) => (await import('./run-list.ts')).runMemberList(given),
+});
+
+const moveLeader = defineCommand({
+  name: 'move-leader',
+  summary: 'Make the member on a node the leader',
+  details: 'This is safe: reads and writes pause for a few milliseconds.',
+  arguments: { '<node>': 'Node of the new leader' },
+  connect: 'prefer-direct',
+  examples: { 'Move the leader away before maintenance on cp1': 'kubectl etcd member move-leader cp2' },
+  exits: { done: 'the member leads', refused: 'refused; nothing was changed' },
+  run: async (given, { node }) => {
+    const { runRepair } = await import('../../operation/run-repair.ts');
+    const { proposeMoveLeader } = await import('../../repairs/member/change-role.ts');
+    return await runRepair(proposeMoveLeader, { node }, given);
+  },
+});
+
+const promote = defineCommand({
+  name: 'promote',
+  summary: 'Promote a learner to a voting member',
+  details: 'Finishes an interrupted attempt to join. The learner must be in sync.',
+  arguments: { '<node>': 'Node of the learner' },
+  connect: 'prefer-direct',
+  examples: { 'Promote the learner on cp3': 'kubectl etcd member promote cp3' },
+  exits: { done: 'the member votes', refused: 'refused; nothing was changed' },
+  run: async (given, { node }) => {
+    const { runRepair } = await import('../../operation/run-repair.ts');
+    const { proposePromote } = await import('../../repairs/member/change-role.ts');
+    return await runRepair(proposePromote, { node }, given);
+  },
+});
+
+const rejoin = defineCommand({
+  name: 'rejoin',
+  summary: 'Repair the member on a node with the data of the others',
+  details: `For a node whose data is lost, damaged or stale, or that a restore left out. Moves the old data aside, and replaces the member with a new one that copies the data of the others before it votes.
+
+Only this node stops. Refuses if the others would have no quorum.`,
+  arguments: { '<node>': 'Node whose member to repair' },
+  connect: 'direct',
+  flags: { ...memberFlags, ...lostDiskFlag },
+  examples: {
+    'Show the plan without changing anything': 'kubectl etcd member rejoin cp3 --dry-run',
+    'Repair the member on cp3': 'kubectl etcd member rejoin cp3',
+    'Run it in a script': 'kubectl etcd member rejoin cp3 --yes --cluster-name prod-eu1',
+  },
+  exits: { done: 'the new member votes', ...operationExitCodes },
+  run: async (given, { node }) => {
+    const { runRepair } = await import('../../operation/run-repair.ts');
+    const { proposeRejoin } = await import('../../repairs/member/join.ts');
+    // Here --ssh only says how to connect. It doesn't name a new machine, as it does for `add` and `replace`.
+    return await runRepair(proposeRejoin, { ...given.flags, ssh: undefined, node }, given);
+  },
+});
+
+const remove = defineCommand({
+  name: 'remove',
+  summary: 'Remove a member for good',
+  details:
+    'If its node answers, also stops etcd and the control plane there and moves the data aside. If not, make sure that it stays off. Refuses if the other members would have no quorum.',
+  arguments: { '<node|id>': { text: 'Node, or ID of a member as shown by "member list"', field: 'member' } },
+  connect: 'direct',
+  flags: memberFlags,
+  examples: {
+    'Remove a machine that is gone for good': 'kubectl etcd member remove cp3',
+    'Remove a member left by a failed join': 'kubectl etcd member remove 3f1c09e2a4b7d855',
+  },
+  exits: { done: 'removed', ...operationExitCodes },
+  run: async (given, { member }) => {
+    const { runRepair } = await import('../../operation/run-repair.ts');
+    const { proposeRemove } = await import('../../repairs/member/remove.ts');
+    return await runRepair(proposeRemove, { ...given.flags, member }, given);
+  },
+});
+
+const replace = defineCommand({
+  name: 'replace',
+  summary: 'Replace a member with one on a new machine',
+  details: `The new machine has the name and address of the old one, or is another node (--with). It needs an agent. Whatever else it lacks is created or copied, as with "member add".
+
+A healthy member stays until the new one votes. Refuses if the others would have no quorum.`,
+  arguments: { '<node>': 'Node whose member to replace' },
+  connect: 'direct',
+  flags: {
+    ...memberFlags,
+    ...lostDiskFlag,
+    ...memberUrlFlags,
+    '--with <newnode>': 'Node that takes its place; default: a new machine with the same name',
+    '--ssh <machine>':
+      'Set up a reinstalled machine first, where etcd is a systemd service: its programs, unit and configuration are copied from a healthy node',
+    ...deadNodesFlag('Confirm that these nodes are powered off for good'),
+  },
+  examples: {
+    'Use a new machine with the same name': 'kubectl etcd member replace cp3',
+    'cp3 was reinstalled, and etcd runs under systemd': 'kubectl etcd member replace cp3 --ssh root@cp3',
+    'Use another machine': 'kubectl etcd member replace cp3 --with cp4',
+    'Use another machine; cp3 is gone for good': 'kubectl etcd member replace cp3 --with cp4 --dead cp3',
+  },
+  exits: { done: 'the new member votes', ...operationExitCodes },
+  run: async (given, { node }) => {
+    const { runRepair } = await import('../../operation/run-repair.ts');
+    const { proposeReplace } = await import('../../repairs/member/join.ts');
+    return await runRepair(proposeReplace, { ...given.flags, node }, given);
+  },
+});
+
+const start = defineCommand({
+  name: 'start',
+  summary: 'Start a member that is down but has its data',
+  details:
+    "Checks the member's files, stops etcd if it hangs, fixes the ownership of files in the data directory, and starts etcd. An API server that uses only this member is restarted too. Needs no quorum.",
+  arguments: { '<node>': 'Node whose member to start' },
+  connect: 'direct',
+  flags: { ...consentFlags, ...dryRunFlag, ...outputFlag('json or yaml') },
+  examples: { 'Start the member on cp3': 'kubectl etcd member start cp3' },
+  exits: { done: 'etcd runs', ...operationExitCodes },
+  run: async (given, { node }) => {
+    const { runRepair } = await import('../../operation/run-repair.ts');
+    const { proposeStart } = await import('../../repairs/member/start.ts');
+    return await runRepair(proposeStart, { node }, given);
+  },
+});
 
 export const member = defineGroup({
   name: 'member',

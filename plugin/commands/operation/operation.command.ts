@@ -1,9 +1,89 @@
-import { defineGroup } from '../../command-line/command.ts';
-import { abandon } from './abandon.command.ts';
-import { list } from './list.command.ts';
-import { resume } from './resume.command.ts';
-import { rollback } from './rollback.command.ts';
-import { show } from './show.command.ts';
+import { defineGroup, defineCommand } from '../../command-line/command.ts';
+import { consentFlags, outputFlag, deadNodesFlag } from '../../command-line/flags.ts';
+
+const operationArgument = { '<id>': 'Operation, as shown by "operation list"' } as const;
+
+const abandon = defineCommand({
+  name: 'abandon',
+  summary: 'Close an operation and leave everything as it is',
+  details:
+    'For work that you finished by hand. Stopped components stay stopped, and old data stays where it was moved.',
+  arguments: operationArgument,
+  connect: 'prefer-direct',
+  flags: consentFlags,
+  examples: { 'Close an operation that you finished by hand': 'kubectl etcd operation abandon r-7kq2m' },
+  exits: { done: 'closed', refused: 'refused, because it is closed already or was not confirmed' },
+  run: async (given, { id }) => (await import('./run-abandon.ts')).runAbandon({ ...given, id }),
+});
+
+const list = defineCommand({
+  name: 'list',
+  summary: 'List operations and their state, the newest first',
+  connect: 'prefer-direct',
+  flags: outputFlag('json, yaml or name'),
+  examples: { 'Check whether anything is unfinished': 'kubectl etcd operation list' },
+  exits: { done: 'listed' },
+  run: async (given) => (await import('./run-list.ts')).runList(given),
+});
+
+const resume = defineCommand({
+  name: 'resume',
+  summary: 'Resume an interrupted operation',
+  details:
+    "Continues with the steps that are not done. If a node has finished the operation meanwhile, prints its result. If a restore stopped more than ten minutes ago and etcd still runs, asks for the cluster's name first, because everything written since is lost.",
+  arguments: operationArgument,
+  connect: 'coordinated',
+  flags: {
+    '--dry-run': 'Only check that this is possible',
+    ...consentFlags,
+    ...deadNodesFlag('Continue without these nodes, which are powered off for good; they are fenced'),
+    ...outputFlag('json or yaml'),
+  },
+  examples: {
+    'Resume an operation': 'kubectl etcd operation resume r-7kq2m',
+    'Continue without cp3, which is gone for good': 'kubectl etcd operation resume r-7kq2m --dead cp3',
+  },
+  exits: {
+    done: 'done, now or earlier',
+    refused: 'refused, because the operation was rolled back or abandoned, or a node does not answer',
+    resumable: 'interrupted half-way again',
+  },
+  run: async (given, { id }) => (await import('../../operation/resume/run-resume.ts')).runResume({ ...given, id }),
+});
+
+const rollback = defineCommand({
+  name: 'rollback',
+  summary: 'Roll back an operation',
+  details:
+    'Puts data and manifests back as they were. Possible until an API server has started on the new data. After that, restore the snapshot that was taken before the operation.',
+  arguments: operationArgument,
+  connect: 'coordinated',
+  flags: {
+    '--dry-run': 'Only check that this is possible',
+    ...consentFlags,
+    ...deadNodesFlag('Roll back without these nodes, which are powered off for good'),
+    '--force': 'Roll back even if that loses writes, or takes the cluster down again',
+  },
+  examples: { 'Put everything back as it was': 'kubectl etcd operation rollback r-7kq2m' },
+  exits: {
+    done: 'rolled back, now or earlier',
+    refused:
+      'refused, because it is done or abandoned, a node does not answer, the new data was served, or quorum would be lost',
+    resumable: 'interrupted half-way; run it again to continue',
+  },
+  run: async (given, { id }) => (await import('../../operation/resume/run-rollback.ts')).runRollback({ ...given, id }),
+});
+
+const show = defineCommand({
+  name: 'show',
+  summary: 'Show the phases of an operation, with times and errors',
+  arguments: operationArgument,
+  connect: 'prefer-direct',
+  flags: outputFlag('json or yaml, with the whole plan and the journals'),
+  examples: { 'See where a restore stopped': 'kubectl etcd operation show r-7kq2m' },
+  exits: { done: 'shown' },
+  run: async (given, { id }) => (await import('./run-show.ts')).runShow({ ...given, id }),
+});
 
 export const operation = defineGroup({
   name: 'operation',

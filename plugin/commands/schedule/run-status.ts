@@ -1,14 +1,19 @@
-import { newestScheduleRecords } from '../../../core/backup/assess.ts';
-import { judgeBackups } from '../../../core/backup/verdict.ts';
-import { exitCode, type ExitCode } from '../../../core/failure.ts';
+import { inLines, type Message } from '../../../core/advice.ts';
+import { newestScheduleRecords, type ScheduleAssessment } from '../../../core/backup/assess.ts';
+import type { RunRecord } from '../../../core/backup/node-state.ts';
+import { judgeBackups, type BackupProblemKind, type BackupVerdict } from '../../../core/backup/verdict.ts';
+import { exitCode, type ExitCode, advise } from '../../../core/failure.ts';
 import { unknownScheduleFailure } from '../../backups/schedule/run-run.ts';
 import { fetchBackupStates } from '../../cluster/backup-states.ts';
 import type { CommandInput } from '../../connect/context.ts';
-import { reportedProblem } from '../../diagnosis/restorable-text.ts';
+import { reportedProblem, evidenceOf } from '../../diagnosis/restorable-text.ts';
 import { formatCount } from '../../report/counted.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
-import { formatScheduleStatus } from './status-lines.ts';
+import { renderTable, type Cell } from '../../report/table.ts';
+import type { Terminal } from '../../report/terminal.ts';
+import { joinMessageLines } from '../../report/text.ts';
+import { formatAge, formatDuration, formatSize } from '../../report/units.ts';
 
 /** `schedule status`. Exits with 3 if the backups have a problem, or a node that might hold one is unreachable. */
 export async function runScheduleStatus({
@@ -46,4 +51,110 @@ export async function runScheduleStatus({
   } else terminal.printAdvice(formatScheduleStatus(judged, nowMs, terminal));
   for (const [node, { message }] of unreached) terminal.note(`warning: ${node} was not asked: ${message}`);
   return verdict === 'at-risk' || unreached.size > 0 ? exitCode.degraded : exitCode.done;
+}
+
+/** Renders a headline, one row per schedule, then any problems and their fixes. */
+export function formatScheduleStatus(
+  judged: BackupVerdict,
+  nowMs: number,
+  terminal: Pick<Terminal, 'widthColumns' | 'paint'>,
+): Message {
+  const { schedules, newest } = judged;
+  const age = (time: string) => formatAge(nowMs - Date.parse(time));
+  const ahead = (time: string | null) => (time === null ? '' : `in ${formatAge(Date.parse(time) - nowMs)}`);
+  const columns = [
+    { header: 'schedule', cell: ({ name }: ScheduleAssessment) => name },
+    { header: 'state', cell: (schedule: ScheduleAssessment) => stateCell(schedule, judged) },
+    { header: 'next', cell: ({ nextTick, paused }: ScheduleAssessment) => (paused ? '' : ahead(nextTick)) },
+    {
+      header: 'last success',
+      cell: ({ lastSuccess }: ScheduleAssessment) =>
+        lastSuccess === null ? 'never' : `${age(lastSuccess.endedAt)} ago`,
+    },
+    {
+      header: 'on',
+      cell: ({ lastSuccess }: ScheduleAssessment) => (lastSuccess?.result === 'done' ? lastSuccess.node : ''),
+    },
+    { header: 'stored', cell: ({ lastSuccess }: ScheduleAssessment) => sizeOf(lastSuccess) },
+    { header: 'took', cell: ({ lastSuccess }: ScheduleAssessment) => tookOf(lastSuccess) },
+    { header: 'verified', cell: ({ lastSuccess }: ScheduleAssessment) => lastSuccess?.verified ?? '' },
+    { header: 'drill', cell: ({ lastDrill }: ScheduleAssessment) => drillCell(lastDrill, age) },
+  ];
+  if (schedules.some(({ incrementMinutes }) => incrementMinutes !== null))
+    columns.splice(4, 0, {
+      header: 'restorable',
+      cell: ({ restorable }) => (restorable === null ? '' : `${age(restorable.time)} ago`),
+    });
+  const backup =
+    newest === undefined
+      ? 'no known verified backup'
+      : `latest verified backup ${age(newest.time)} ago, in ${newest.store}`;
+  const table = schedules.length === 0 ? [] : renderTable(columns, schedules, terminal);
+  const headline = `${terminal.paint(verdictStyles[judged.verdict], answerOf(judged))}; ${backup}`;
+  const blocks = [[headline], table, ...problemBlocks(judged, nowMs), notes(schedules)];
+  return inLines(blocks.filter((lines) => lines.length > 0).map(joinMessageLines));
+}
+
+const verdictStyles = { restorable: 'green', pending: 'yellow', 'at-risk': 'red' } as const;
+
+/** The problems that have a state of their own, the most serious first. */
+const states: Readonly<Partial<Record<BackupProblemKind, string>>> = {
+  'backup-overdue': 'overdue',
+  'backup-chain-broken': 'broken',
+  'backup-failed': 'failing',
+};
+
+function answerOf({ verdict, problems, schedules }: BackupVerdict): string {
+  const of = `of ${schedules.length} schedules`;
+  if (verdict === 'restorable') return `${schedules.filter(({ paused }) => !paused).length} ${of} on time`;
+  if (verdict === 'pending') return 'The first scheduled backup is not due yet';
+  if (problems.some(({ kind }) => kind === 'no-backup-schedule'))
+    return schedules.length === 0 ? 'NO SCHEDULE takes backups' : `${schedules.length} ${of} SUSPENDED`;
+  for (const [kind, state] of Object.entries(states)) {
+    const count = problems.filter((problem) => problem.kind === kind).length;
+    if (count > 0) return `${count} ${of} ${state.toUpperCase()}`;
+  }
+  return 'Backups are AT RISK';
+}
+
+function stateCell({ name, paused, underWay, recent }: ScheduleAssessment, { problems }: BackupVerdict): Cell {
+  const problem =
+    problems.find(({ schedule }) => schedule === name) ??
+    (paused ? undefined : problems.find(({ schedule }) => schedule === null));
+  if (problem !== undefined) return { text: states[problem.kind] ?? 'at risk', style: 'red' };
+  if (paused) return { text: 'suspended', style: 'yellow' };
+  const [running] = underWay;
+  if (running !== undefined) return `${running.kind} on ${running.node}`;
+  return recent ? 'on time' : { text: 'pending', style: 'yellow' };
+}
+
+function sizeOf(run: RunRecord | null): string {
+  const bytes = run?.storedBytes ?? run?.sizeBytes;
+  return bytes === undefined ? '' : formatSize(bytes);
+}
+
+function tookOf(run: RunRecord | null): string {
+  return run?.result !== 'done' ? '' : formatDuration(Date.parse(run.endedAt) - Date.parse(run.startedAt));
+}
+
+function drillCell(run: RunRecord | null, age: (time: string) => string): Cell {
+  if (run === null) return '';
+  const when = `${age(run.endedAt)} ago`;
+  return run.result === 'done' ? `restored ${when}` : { text: `FAILED ${when}`, style: 'red' };
+}
+
+function problemBlocks(judged: BackupVerdict, nowMs: number): Message[][] {
+  return judged.problems.map((problem) => {
+    const details = [...evidenceOf(problem, judged, nowMs), ...problem.next.map((step) => advise`next: ${step}`)];
+    return [problem.what, ...details.map((line) => advise`  ${line}`)];
+  });
+}
+
+/** What is worth knowing, although it doesn't put the backups at risk. */
+function notes(schedules: readonly ScheduleAssessment[]): string[] {
+  return schedules.flatMap(({ name, paused, held, unheard, overSize }) => [
+    ...(overSize === undefined ? [] : [`${name}: ${overSize}`]),
+    ...unheard.map(({ node, why }) => `${name}: ${node} could not notify ${why}`),
+    ...(paused ? [] : held).map(({ node, why }) => `${name}: ${node} would reject the next one: ${why}`),
+  ]);
 }

@@ -1,9 +1,82 @@
-import { defineGroup } from '../../command-line/command.ts';
-import { list } from './list.command.ts';
-import { remove } from './remove.command.ts';
-import { run } from './run.command.ts';
-import { set } from './set.command.ts';
-import { status } from './status.command.ts';
+import { defineGroup, defineCommand } from '../../command-line/command.ts';
+import { outputFlag } from '../../command-line/flags.ts';
+import { scheduleArgument, setCommandFlags } from './shared-flags.ts';
+
+const list = defineCommand({
+  name: 'list',
+  summary: 'List schedules, with their times, stores and rules',
+  flags: outputFlag('json, yaml or name'),
+  examples: { 'List all schedules': 'kubectl etcd schedule list' },
+  anyRole: true,
+  exits: { done: 'listed' },
+  run: async (given) => (await import('./run-list.ts')).runScheduleList(given),
+});
+
+const remove = defineCommand({
+  name: 'remove',
+  summary: 'Remove a schedule, but keep its snapshots',
+  arguments: scheduleArgument,
+  flags: outputFlag('json or yaml'),
+  examples: { 'Stop the nightly backups': 'kubectl etcd schedule remove nightly' },
+  exits: { done: 'removed on all nodes', degraded: 'removed, but an agent is not updated yet; the output names it' },
+  run: async (given, { name }) => (await import('./run-remove.ts')).runScheduleRemove({ ...given, name }),
+});
+
+const run = defineCommand({
+  name: 'run',
+  summary: 'Run a scheduled backup now',
+  arguments: scheduleArgument,
+  flags: outputFlag('json, yaml or name'),
+  examples: { 'Test a new schedule': 'kubectl etcd schedule run main' },
+  exits: { done: 'saved and verified' },
+  run: async (given, { name }) =>
+    (await import('../../backups/schedule/run-run.ts')).runScheduledBackupNow({ ...given, name }),
+});
+
+const set = defineCommand({
+  name: 'set',
+  summary: 'Create or change a schedule',
+  details: `Changes only what you pass. A new schedule needs --every or --cron.
+
+A snapshot stays as long as any of the --keep and --max rules keeps it. Without rules nothing is deleted, and the newest verified snapshot never is.`,
+  arguments: scheduleArgument,
+  flags: setCommandFlags,
+  examples: {
+    'Back up every two hours; keep the last three, and daily and weekly ones':
+      'kubectl etcd schedule set main --every 2h --store offsite --keep-last 3 --keep-daily 7 --keep-weekly 4',
+    'Notify a Slack channel when backups fail':
+      'kubectl etcd schedule set main --notify slack-webhook.txt --test-notify',
+    'Save what has changed every five minutes, and all of it every night':
+      'kubectl etcd schedule set main --cron "0 3 * * *" --increments 5m',
+    'Change only the time': 'kubectl etcd schedule set main --cron "0 4 * * *"',
+    'Back up every night, keep 15 days, and test a restore every Sunday':
+      'kubectl etcd schedule set nightly --cron "30 2 * * *" --time-zone Europe/Berlin --store nas --max-age 15d --drill "0 5 * * 0"',
+  },
+  exits: {
+    done: 'set on all nodes',
+    degraded: 'set, but an agent is not updated yet, or a test message failed; the output names the node',
+    refused: 'refused; nothing was changed',
+  },
+  run: async (given, { name }) => (await import('./run-set.ts')).runSetAndTest({ ...given, name }),
+});
+
+const status = defineCommand({
+  name: 'status',
+  summary: 'Show whether the backups can be restored, and what failed',
+  details: 'Shows the last and the next backup of each schedule, the last error, and the last drill.',
+  arguments: { '[name]': 'Only this schedule; default: all' },
+  flags: outputFlag('json or yaml'),
+  examples: {
+    'Check the backups': 'kubectl etcd schedule status',
+    'Check them from a monitoring system': 'kubectl etcd schedule status -o json',
+  },
+  anyRole: true,
+  exits: {
+    done: 'a recent backup can be restored, or the first one is not due yet',
+    degraded: 'the backups have a problem, no schedule takes any, or an agent does not answer',
+  },
+  run: async (given, { name }) => (await import('./run-status.ts')).runScheduleStatus({ ...given, name }),
+});
 
 export const schedule = defineGroup({
   name: 'schedule',

@@ -7,8 +7,10 @@ import { verifyByReadingBack } from '../../../core/backup/read-back.ts';
 import { ensureReadme } from '../../../core/backup/readme.ts';
 import type { StoreReference } from '../../../core/backup/store-messages.ts';
 import { snapshotModifiedFailure } from '../../../core/database/altered.ts';
+import { checkPages } from '../../../core/database/check-pages.ts';
 import { advise, exitCode, Failure, refusalFailure, wrongUsageFailure, type ExitCode } from '../../../core/failure.ts';
 import { streamFileChunks } from '../../../core/files/file-bytes.ts';
+import { openFile } from '../../../core/files/source.ts';
 import { once } from '../../../core/once.ts';
 import { SizeAndSha256Hasher, observeChunks } from '../../../core/seal/seal.ts';
 import { manifestPath, readManifest, type SnapshotManifest } from '../../../core/snapshot/manifest.ts';
@@ -20,14 +22,15 @@ import type { CommandInput, ClusterAccessFlags } from '../../connect/context.ts'
 import { formatNames, formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { formatDuration, formatSize } from '../../report/units.ts';
+import { unpackSnapshotStream } from '../../snapshot-files/unpack.ts';
+import { toPlainSnapshotFile } from '../../snapshot-source/local-snapshot.ts';
 import type { StoredBackupChainFile } from '../../stores/catalog/catalog.ts';
 import { tryGetClusterHistory, findStoredSnapshot } from '../../stores/catalog/stored-snapshot.ts';
 import { enforceSnapshotSignature, checkFileSignature, createSignatureChecker } from '../../stores/catalog/trust.ts';
 import { parseStoreLocation, parseSnapshotLocation } from '../../stores/place.ts';
-import { findStore, connectToStore, chooseStoreForWriting, type StoreContext } from '../../stores/store-connections.ts';
 import type { StoreFiles } from '../../stores/reached-store.ts';
 import { reportDamageToAgents } from '../../stores/report-damage.ts';
-import { checkBeforeCopy } from './check-before-copy.ts';
+import { findStore, connectToStore, chooseStoreForWriting, type StoreContext } from '../../stores/store-connections.ts';
 import { copyEncrypted, encryptedName } from './encrypt-copy.ts';
 import type { CopyFlags } from './shared-flags.ts';
 
@@ -272,4 +275,46 @@ function notInStore(given: string): Failure {
     what: `${given} is not in a store`,
     next: advise`to add it to a store:\n$ kubectl etcd snapshot import ${given} STORE`,
   });
+}
+
+interface ToCheck {
+  readonly name: string;
+  readonly manifest: SnapshotManifest;
+  readonly bytes: (signal: AbortSignal) => AsyncIterable<Buffer>;
+  /** The snapshot's path, if it is on this machine. */
+  readonly file?: string;
+}
+
+/**
+ * Checks a snapshot's pages before it is copied, unless its signed manifest says that they were checked. Older versions
+ * marked damaged databases as verified, and such a copy could push good backups out of the new store.
+ * @throws {Failure} `snapshot-not-sound`, exit code 5; `snapshot-altered`; `disk-full` without room to unpack it.
+ */
+async function checkBeforeCopy(
+  { name, manifest, bytes, file }: ToCheck,
+  { context, progress }: Pick<StoreContext, 'context'> & { readonly progress: Progress },
+): Promise<void> {
+  const { pagesChecked, signature, stored, increment } = manifest;
+  if (increment !== undefined || (pagesChecked === true && signature !== undefined)) return;
+  if ((stored?.encryptTo ?? []).length > 0) {
+    if (pagesChecked !== true)
+      context.terminal.note(
+        advise`warning: the pages of ${name} were never checked, and it is encrypted; to check them: $ kubectl etcd snapshot verify --identity KEY`,
+      );
+    return;
+  }
+  const { terminal, signal } = context;
+  await using local = await (file === undefined
+    ? unpackSnapshotStream({ bytes: bytes(signal), name, title: name, manifest, identities: [], progress, terminal })
+    : toPlainSnapshotFile(file, { progress, terminal, signal }));
+  await using source = await openFile(local.file);
+  progress.wait(`checking every page of ${name}`);
+  const verdict = await checkPages(source, signal);
+  if ('damage' in verdict)
+    throw refusalFailure({
+      reason: 'snapshot-not-sound',
+      what: `${name} is damaged`,
+      why: verdict.damage,
+      next: advise`it was not copied; use another snapshot`,
+    });
 }

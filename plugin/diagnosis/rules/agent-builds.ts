@@ -5,6 +5,7 @@ import { buildOrderText, upgradeOverSshStep, upgradePluginAdvice } from '../../.
 import { compareBuilds } from '../../../core/version.ts';
 import { reachableNodes, type Cluster } from '../../cluster/cluster.ts';
 import { hasReadyApiServer } from '../../cluster/control-plane.ts';
+import { describeApiServerView, waysToRun } from '../../cluster/not-installed.ts';
 import type { Finding, Rule } from '../finding.ts';
 
 export const agentVersionMismatchRule: Rule = (inspection) => {
@@ -64,3 +65,16 @@ export const backupsUnsearchedRule: Rule = ({ foundBackups }) =>
     evidence: [failure.message],
     commands: failure.advice === undefined ? [{ note: 'check again', args: ['doctor'] }] : [failure.advice],
   }));
+
+/** The API server works, and there are no agents. That is no outage, but it doesn't show that etcd is healthy either. */
+export const notInstalledRule: Rule = ({ apiServerView: view, nodes }) => {
+  if (view === undefined) return [];
+  return {
+    severity: view.etcdCheckFails ? 'critical' : 'warning',
+    rule: 'not-installed',
+    what: 'etcd was not checked, because no agent is installed',
+    where: [],
+    evidence: describeApiServerView(view),
+    commands: waysToRun(['doctor'], view, nodes),
+  };
+};

@@ -3,6 +3,7 @@ import type { Advice } from '../../../core/advice.ts';
 import { parseAlarms } from '../../../core/protocol/alarm-text.ts';
 import { describeLeftover, leftoverRemovalCommand } from '../../../core/protocol/defrag-leftovers.ts';
 import { quotedCommand } from '../../../core/shell.ts';
+import { diskCauseTexts } from '../../../core/system-advice.ts';
 import { defragDoubleApplyWarnings } from '../../cluster/applied-twice.ts';
 import {
   memberDisplayName,
@@ -11,11 +12,13 @@ import {
   type ReachableNode,
   type Cluster,
 } from '../../cluster/cluster.ts';
+import { largestQuotaBytes } from '../../repairs/config/plan-config.ts';
+import { repairStep } from '../../repairs/repair.ts';
 import { formatPercent, formatSize } from '../../report/units.ts';
+import { diskTroubleAdvice, findDiskTrouble } from '../disk-trouble.ts';
 import type { Rule, Findings } from '../finding.ts';
 import { votersDownAdvice, safetySnapshotAdvice } from '../first-steps.ts';
-import { repairStep } from '../../repairs/repair.ts';
-import { raiseQuotaRemedies } from './raise-quota.ts';
+import type { Remedy } from '../remedy.ts';
 
 /** Warn once the database reaches this fraction of the quota. At the quota, etcd refuses all writes. */
 const fullShare = 0.8;
@@ -207,5 +210,51 @@ export const defragLeftoversRule: Rule = (inspection) =>
       where: [name],
       evidence: leftovers.map(describeLeftover),
       commands: leftovers.map((each) => leftoverRemovalCommand(each, name)),
+    };
+  });
+
+const mib = 1024 ** 2;
+
+/**
+ * Doubles the quota, up to what etcd recommends. Offers nothing if a disk could not hold that much: a full disk is worse
+ * than a full quota.
+ */
+function raiseQuotaRemedies({ answering }: Cluster): Remedy[] {
+  const sizes = answering.flatMap(({ details: { etcd, member, disk } }) =>
+    etcd === undefined || member === undefined
+      ? []
+      : [{ quotaBytes: etcd.quotaBytes, usedBytes: member.status.dbSizeBytes, freeBytes: disk?.freeBytes ?? 0 }],
+  );
+  const largestBytes = Math.max(0, ...sizes.flatMap(({ quotaBytes, usedBytes }) => [quotaBytes, usedBytes]));
+  const wantedBytes = Math.min(largestQuotaBytes, Math.ceil((2 * largestBytes) / mib) * mib);
+  if (wantedBytes <= largestBytes || sizes.some(({ usedBytes, freeBytes }) => wantedBytes - usedBytes > freeBytes))
+    return [];
+  return [{ kind: 'config-set', setting: 'quota-backend-bytes', value: `${wantedBytes / mib}MiB` }];
+}
+
+/** etcd is down, and its disk is read-only, failing or full. */
+export const diskUnwritableRule: Rule = (inspection) =>
+  reachableNodes(inspection).flatMap(({ name, details }): Findings => {
+    const trouble = findDiskTrouble(details);
+    if (trouble === undefined) return [];
+    const { cause, path, isConfirmed } = trouble;
+    const { voting, needed } = inspection;
+    const { state, lastError } = details.process ?? {};
+    return {
+      severity: voting > needed ? 'warning' : 'critical',
+      rule: 'disk-unwritable',
+      what: `etcd on ${name} ${isConfirmed ? 'cannot' : 'could not'} write to ${path}: ${diskCauseTexts[cause]}`,
+      where: [name],
+      evidence: [
+        ...(state === 'exited' && lastError !== undefined ? [`etcd exits: "${lastError}"`] : []),
+        ...(isConfirmed ? [] : ["only etcd's log shows this; if you have fixed it since, go to the last step"]),
+      ],
+      commands: [
+        ...diskTroubleAdvice(name, details),
+        ...(cause === 'full'
+          ? [{ note: 'to see the old data that earlier operations left on that disk', args: ['kept', 'list'] }]
+          : []),
+        { note: 'then start whatever is still down', args: ['doctor', '--fix'] },
+      ],
     };
   });

@@ -1,11 +1,14 @@
 /** Rules for members that answer, but don't keep step with the others. */
+import { unreachablePeerUrls, findNodeObservation, staleAdvertisedUrls } from '../../../core/cluster-view/hazards.ts';
 import { parseAlarm } from '../../../core/protocol/alarm-text.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import { memberDisplayName, faultToleranceText, reachableNodes } from '../../cluster/cluster.ts';
 import { stuckMembers } from '../../cluster/lag.ts';
 import { repairStep } from '../../repairs/repair.ts';
+import { fixAdvertisedUrlsAdvice } from '../../safety/peer-urls.ts';
 import type { Rule, Findings } from '../finding.ts';
 import { rejoinIfStuckAdvice, votersDownAdvice } from '../first-steps.ts';
+import type { Remedy } from '../remedy.ts';
 
 /** Members that respond to the agent on their node, but not to other nodes. */
 export const memberIsolatedRule: Rule = (inspection) => {
@@ -87,3 +90,108 @@ export const linearizableReadsFailRule: Rule = (inspection) => {
     ],
   };
 };
+
+// Rules for members that serve reads, but don't apply writes.
+
+/** etcd has begun a new log under its old database, and skips every entry that the database seems to have. */
+export const writesDroppedRule: Rule = (inspection) => {
+  const { answering, needed, voting } = inspection;
+  const dropping = answering.filter(({ data }) => data?.writes === 'dropped');
+  if (dropping.length === 0) return [];
+  const where = dropping.map(({ name }) => name);
+  const remedies: Remedy[] =
+    voting - dropping.length >= needed
+      ? where.map((node) => ({ kind: 'rejoin', node }))
+      : [{ kind: 'recover', dead: inspection.dead, loses: 'any writes that were only in the lost log' }];
+  return {
+    severity: 'critical',
+    rule: 'writes-dropped',
+    what: `etcd on ${where.join(', ')} serves reads, but drops every write`,
+    where,
+    evidence: [
+      ...dropping.map(
+        ({ name, data, details }) =>
+          `${name}: its database is at entry ${data?.own?.appliedIndex ?? 0}, but its log only at ${details.member?.status.raftIndex ?? 0}`,
+      ),
+      'this happens when the write-ahead log is deleted, or a database is copied in from elsewhere',
+    ],
+    commands: remedies.map(repairStep),
+    remedies,
+  };
+};
+
+export const writesUnconfirmedRule: Rule = (inspection) => {
+  const { answering, quorum } = inspection;
+  const isUntried =
+    quorum === 'kept' &&
+    answering.every(
+      ({ data, details }) =>
+        data !== undefined && data.writes === undefined && details.member?.status.wantsUser === undefined,
+    );
+  const where = answering
+    .filter(
+      ({ data, details }) =>
+        data?.writes === 'unconfirmed' || (isUntried && details.member?.status.readMs !== undefined),
+    )
+    .map(({ name }) => name);
+  if (where.length === 0) return [];
+  return {
+    severity: where.length === answering.length ? 'critical' : 'warning',
+    rule: 'writes-unconfirmed',
+    what: `etcd on ${where.join(', ')} serves consistent reads, but did not apply a test request in time`,
+    where,
+    evidence: ['the request changes nothing, and takes the same path as a write'],
+    commands: [...where.map((node) => ({ args: ['logs', node] })), ...rejoinIfStuckAdvice(where, inspection)],
+  };
+};
+
+// Rules for the URLs at which the members reach each other.
+
+export const peersUnreachableRule: Rule = (inspection) => {
+  const { view, quorum } = inspection;
+  const links = unreachablePeerUrls(view);
+  const targets = [...new Map(links.map(({ to, probe }) => [to, probe]))].sort(([one], [other]) =>
+    one.localeCompare(other),
+  );
+  if (targets.length === 0) return [];
+  const where = targets.map(([node]) => node);
+  return {
+    severity: quorum === 'kept' ? 'warning' : 'critical',
+    rule: 'peers-unreachable',
+    what: `etcd is running on ${where.join(', ')}, but other members cannot reach its peer port`,
+    where,
+    evidence: links
+      .map(({ from, to, probe }) => `from ${from} to ${to} at ${probe.url}: ${probe.why ?? probe.result}`)
+      .sort(),
+    commands: targets.map(([on, { url }]) => {
+      const isListening = findNodeObservation(on, view)?.data?.peers.every(
+        (own) => own.url !== url || own.result !== 'closed',
+      );
+      return isListening === false
+        ? { on, note: `etcd does not listen at ${url}, so check --listen-peer-urls` }
+        : {
+            on,
+            note: `open TCP port ${URL.parse(url)?.port ?? ''} to and from the other members, in the host's firewall and any in between`,
+          };
+    }),
+  };
+};
+
+/** The member list is right and the flag is wrong, so `readdress` would break the cluster at its next restart. */
+export const advertisedUrlsStaleRule: Rule = (inspection) =>
+  reachableNodes(inspection).flatMap(({ name, details: { etcd } }): Findings => {
+    const urls = staleAdvertisedUrls(name, inspection.view);
+    if (urls === undefined || etcd === undefined) return [];
+    return {
+      severity: 'warning',
+      rule: 'peer-urls-differ',
+      what: `--initial-advertise-peer-urls on ${name} names a URL where etcd does not listen`,
+      where: [name],
+      evidence: [
+        `in the member list, where etcd does listen: ${urls.join(', ')}`,
+        `${etcd.source}: ${etcd.peerUrls.join(', ')}`,
+        'etcd ignores the flag while it has data, but a rejoin, a recovery or a restore needs it',
+      ],
+      commands: [fixAdvertisedUrlsAdvice(name, urls, etcd)],
+    };
+  });

@@ -1,8 +1,9 @@
-/** Whether the members hold the same keys. */
+/** Rules for members whose data differs or is damaged. */
 import type { Advice } from '../../../core/advice.ts';
-import { listMemberDataCopies } from '../../../core/cluster-view/hazards.ts';
+import { listMemberDataCopies, describeAlteredValues } from '../../../core/cluster-view/hazards.ts';
+import { formatNodeFileUrl } from '../../../core/protocol/found-backups.ts';
 import { quotedCommand } from '../../../core/shell.ts';
-import { snapshotSourceNodes, type Cluster } from '../../cluster/cluster.ts';
+import { snapshotSourceNodes, type Cluster, reachableNodes } from '../../cluster/cluster.ts';
 import { findHashDifferences, findRevisionDifferences, type DataDifference } from '../../cluster/data-differences.ts';
 import { toFlags, repairStep } from '../../repairs/repair.ts';
 import type { Finding, Findings, Rule } from '../finding.ts';
@@ -75,3 +76,91 @@ function chooseData(nodes: readonly string[], inspection: Cluster): Advice[] {
     .filter(({ node }) => nodes.includes(node))
     .flatMap((copy) => keepCopyAdvice(copy, inspection));
 }
+
+// The rule for a member whose database has values that differ from its write-ahead log.
+
+export const corruptValuesRule: Rule = (inspection) => {
+  // Data that isn't the cluster's must not be salvaged over it. Other findings say what to do with that data.
+  const { main, members } = inspection;
+  const altered = (main?.copies ?? []).filter(
+    ({ node, alteredCount }) => alteredCount !== undefined && members.some((member) => member.node === node),
+  );
+  return altered.flatMap((copy): Findings => {
+    const { commands, remedies = [] } = cure(copy.node, inspection);
+    return {
+      severity: 'critical',
+      rule: 'values-corrupt',
+      what: `found ${describeAlteredValues(copy) ?? ''}`,
+      where: [copy.node],
+      evidence: ['the database differs from the write-ahead log, which has checksums'],
+      commands: [{ on: copy.node, note: 'check the disk', run: 'journalctl -k -p err' }, ...commands],
+      // With several corrupt members, the hashes decide who is right.
+      remedies: altered.length === 1 ? remedies : [],
+    };
+  });
+};
+
+function cure(node: string, inspection: Cluster): Pick<Finding, 'commands' | 'remedies'> {
+  const { quorum, voters } = inspection;
+  const rejoin = { kind: 'rejoin', node } as const;
+  const salvage = repairStep({ kind: 'salvage', node });
+  if (voters > 1)
+    return quorum === 'kept'
+      ? { commands: [repairStep(rejoin)], remedies: [rejoin] }
+      : { commands: ['repair the quorum as shown below; salvage corrects such values, but recover keeps them'] };
+  if (quorum !== 'kept') return { commands: [salvage], remedies: [{ kind: 'salvage', node, exact: true }] };
+  const { etcd } = reachableNodes(inspection).find(({ name }) => name === node)?.details ?? {};
+  if (etcd?.managedBy !== undefined)
+    return { commands: [{ note: 'restore a backup from before the damage', args: ['restore', 'SNAPSHOT'] }] };
+  if (etcd?.host !== 'static-pod') return { commands: [{ on: node, note: 'stop etcd' }, salvage] };
+  // A restore needs the manifest, so it has to come back first.
+  const aside = '/etc/kubernetes/etcd.yaml.stopped';
+  return {
+    commands: [
+      { on: node, note: 'stop etcd', run: quotedCommand`mv ${etcd.source} ${aside}` },
+      { args: ['salvage', formatNodeFileUrl(node, `${etcd.dataDir}/member`), '--to', 'corrected.db'] },
+      { on: node, note: 'start etcd again', run: quotedCommand`mv ${aside} ${etcd.source}` },
+      { args: ['restore', 'corrected.db'] },
+    ],
+  };
+}
+
+// A member whose database failed the page check. Its etcd looks healthy until it reads the bad page.
+
+export const memberDamagedRule: Rule = (inspection) =>
+  inspection.nodes.flatMap(({ name, backups }): Findings => {
+    if (backups?.damage === undefined) return [];
+    const { foundAt, why } = backups.damage;
+    const damaged = inspection.nodes.filter((node) => node.backups?.damage !== undefined).map((node) => node.name);
+    const isSoundLeft = inspection.members.some(({ node, learner }) => !learner && !damaged.includes(node ?? ''));
+    const sound = snapshotSourceNodes(inspection).filter((node) => !damaged.includes(node));
+    const finding = {
+      severity: 'critical',
+      rule: 'member-damaged',
+      what: `the database on ${name} is damaged`,
+    } as const;
+    const evidence = [`found at ${foundAt}: ${why}`, 'etcd may crash or return wrong data when it reads that page'];
+    const disk = { on: name, note: 'check the disk', run: 'journalctl -k -p err' };
+    // Without a member list we can't tell whether a restore is needed. The quorum findings give that advice.
+    if (inspection.answering.length === 0) return { ...finding, where: [name], evidence, commands: [disk] };
+    return {
+      ...finding,
+      where: [name],
+      evidence: [
+        ...evidence,
+        isSoundLeft
+          ? 'backups are taken from the other members'
+          : 'no undamaged member is left, so no new backup can be taken',
+      ],
+      commands: isSoundLeft
+        ? [...safetySnapshotAdvice(sound.slice(0, 1)), disk, repairStep({ kind: 'rejoin', node: name })]
+        : [
+            {
+              note: 'to keep what is still readable',
+              args: ['snapshot', 'save', '--node', name, '--allow-damaged', 'damaged.db'],
+            },
+            disk,
+            repairStep({ kind: 'restore', snapshot: 'latest' }),
+          ],
+    };
+  });

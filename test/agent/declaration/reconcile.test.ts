@@ -4,7 +4,7 @@ import fc from 'fast-check';
 import { generateKeyPairSync } from 'node:crypto';
 import * as v from 'valibot';
 import type { ObjectVersion } from '../../../agent/api-server/agents-namespace.ts';
-import { FollowedMark } from '../../../agent/declaration/followed-mark.ts';
+import { FollowedMark } from '../../../agent/declaration/follower.ts';
 import { reconcile } from '../../../agent/declaration/reconcile.ts';
 import { badDeclaration } from '../../../agent/declaration/schema.ts';
 import {

@@ -3,7 +3,7 @@ import { dirname, join } from 'node:path';
 import { describe, expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import { readToolVersion } from '../../../agent/etcd-tools/ask-version.ts';
-import { toolSuitability, type ToolProgram } from '../../../agent/etcd-tools/versions.ts';
+import { toolSuitability, type ToolProgram } from '../../../agent/etcd-tools/find-tool.ts';
 import { compareVersions, parseVersion } from '../../../core/etcd-versions.ts';
 import { etcdBinaries } from '../../lab/etcd-packages.ts';
 import { etcdVersions } from '../../lab/where.ts';

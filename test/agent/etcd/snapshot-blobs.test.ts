@@ -1,7 +1,7 @@
 import { describe, expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import protobuf from 'protobufjs';
-import { SnapshotResponseDecoder } from '../../../agent/etcd/snapshot-blobs.ts';
+import { SnapshotResponseDecoder } from '../../../agent/etcd/snapshot-stream.ts';
 
 /** etcd's own message, written by a real encoder. */
 const SnapshotResponse = protobuf.Root.fromJSON({

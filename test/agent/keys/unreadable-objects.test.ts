@@ -1,5 +1,5 @@
 import { expect, test } from '@jest/globals';
-import { whyUnreadable } from '../../../agent/keys/unreadable-objects.ts';
+import { whyUnreadable } from '../../../agent/keys/bulk-routes.ts';
 import { AtRestEncryptionKeys } from '../../../core/keyspace/decrypt.ts';
 
 const sealed = `k8s:enc:aescbc:v1:old:${'x'.repeat(32)}`;

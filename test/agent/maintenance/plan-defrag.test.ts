@@ -1,6 +1,6 @@
 import { expect, test } from '@jest/globals';
 import * as v from 'valibot';
-import { planScheduledDefrag } from '../../../agent/maintenance/plan-defrag.ts';
+import { planScheduledDefrag } from '../../../agent/maintenance/scheduled-defrag.ts';
 import { plan as planSchema } from '../../../core/operation/plan.ts';
 import type { MemberStatus, MembersReply } from '../../../core/protocol/messages.ts';
 import { listed, member } from '../../plugin/diagnosis/inspections.ts';

@@ -1,7 +1,7 @@
 import { expect, test } from '@jest/globals';
 import { createServer } from 'node:http';
 import { once } from 'node:events';
-import { MetricsListener } from '../../../agent/metrics/metrics-listener.ts';
+import { MetricsListener } from '../../../agent/metrics/open-metrics.ts';
 
 test('serves only GET /metrics, and caches the result briefly', async () => {
   let looks = 0;

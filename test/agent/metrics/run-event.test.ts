@@ -1,5 +1,5 @@
 import { expect, test } from '@jest/globals';
-import { kubernetesEventForRun } from '../../../agent/metrics/run-event.ts';
+import { kubernetesEventForRun } from '../../../agent/metrics/post-event.ts';
 import type { RunRecord } from '../../../core/backup/node-state.ts';
 
 const run: RunRecord = {

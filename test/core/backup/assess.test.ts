@@ -3,8 +3,8 @@ import { newestVerifiedRestorePoint, assessSchedules } from '../../../core/backu
 import type { BackupState, RunRecord } from '../../../core/backup/node-state.ts';
 import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
 import { judgeBackups } from '../../../core/backup/verdict.ts';
-import { formatScheduleStatus } from '../../../plugin/commands/schedule/status-lines.ts';
-import { backupProblems, summarizeBackups } from '../../../plugin/status/backups.ts';
+import { formatScheduleStatus } from '../../../plugin/commands/schedule/run-status.ts';
+import { backupProblems, summarizeBackups } from '../../../plugin/status/assess.ts';
 import { asText } from '../../local/as-text.ts';
 
 /** Returns the timestamp for a time of day on 2026-11-20. */

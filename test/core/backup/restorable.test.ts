@@ -1,14 +1,14 @@
 /** Tests that the newest restore point is computed once, and that every report shows the same value. */
 import { expect, test } from '@jest/globals';
-import { backupNoticeFor } from '../../../agent/backup/notify/backup-notice.ts';
+import { backupNoticeFor } from '../../../agent/backup/notify/notifier.ts';
 import { computeScheduleMetrics } from '../../../agent/metrics/backup-signals.ts';
 import type { BackupState, BackupChainStatus, RunRecord } from '../../../core/backup/node-state.ts';
 import { restorePointStatusOf } from '../../../core/backup/restorable.ts';
 import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
 import { judgeBackups } from '../../../core/backup/verdict.ts';
-import { formatScheduleStatus } from '../../../plugin/commands/schedule/status-lines.ts';
+import { formatScheduleStatus } from '../../../plugin/commands/schedule/run-status.ts';
 import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
-import { summarizeBackups } from '../../../plugin/status/backups.ts';
+import { summarizeBackups } from '../../../plugin/status/assess.ts';
 import { inspected } from '../../plugin/diagnosis/inspections.ts';
 
 const { nowMs } = inspected([{}]);

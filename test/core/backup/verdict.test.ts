@@ -1,14 +1,14 @@
 /** Tests that whatever the agents know to be wrong reaches all five reports. */
 import { expect, test } from '@jest/globals';
-import { backupNoticeFor } from '../../../agent/backup/notify/backup-notice.ts';
+import { backupNoticeFor } from '../../../agent/backup/notify/notifier.ts';
 import { buildMetricsRegistry } from '../../../agent/metrics/gauges.ts';
 import type { BackupChainStatus, BackupState, RunRecord } from '../../../core/backup/node-state.ts';
 import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
 import { judgeBackups, type BackupProblemKind } from '../../../core/backup/verdict.ts';
 import { emptyHistory } from '../../../core/snapshot/lineage.ts';
-import { formatScheduleStatus } from '../../../plugin/commands/schedule/status-lines.ts';
+import { formatScheduleStatus } from '../../../plugin/commands/schedule/run-status.ts';
 import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
-import { summarizeBackups } from '../../../plugin/status/backups.ts';
+import { summarizeBackups } from '../../../plugin/status/assess.ts';
 import { everySignal } from '../../agent/metrics/every-signal.ts';
 import { inspected } from '../../plugin/diagnosis/inspections.ts';
 

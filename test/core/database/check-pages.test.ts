@@ -1,11 +1,10 @@
 import { describe, expect, test } from '@jest/globals';
 import fc from 'fast-check';
-import { checkPages } from '../../../core/database/check-pages.ts';
+import { checkPages, NonExpiringKeyCounter } from '../../../core/database/check-pages.ts';
 import { KeyValueParser } from '../../../core/database/key-value.ts';
 import { openDatabase } from '../../../core/database/open-database.ts';
 import { revisionKey } from '../../../core/database/revision.ts';
 import { readSummary } from '../../../core/database/summary.ts';
-import { NonExpiringKeyCounter } from '../../../core/database/unleased-keys.ts';
 import { createIncrementalBackupStream } from '../../../core/snapshot/increment/increment.ts';
 import { verifySnapshot } from '../../../core/snapshot/verify.ts';
 import { ProtobufWriter } from '../../bench/protobuf-writer.ts';

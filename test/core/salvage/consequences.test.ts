@@ -1,7 +1,7 @@
 import { expect, test } from '@jest/globals';
 import { inMemorySource } from '../../../core/files/source.ts';
 import { BlockCache } from '../../../core/salvage/block-cache.ts';
-import { salvageWarningsOf } from '../../../core/salvage/consequences.ts';
+import { salvageWarningsOf } from '../../../core/salvage/salvage.ts';
 import { SalvagedKeyspace } from '../../../core/salvage/keyspace.ts';
 import { changeFlag, ChangeTable } from '../../../core/salvage/records.ts';
 

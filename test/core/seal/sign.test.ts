@@ -8,8 +8,7 @@ import {
 } from '../../../core/access/certificates.ts';
 import type { Role } from '../../../core/access/read-certificate.ts';
 import { Failure } from '../../../core/failure.ts';
-import { canonicalJson } from '../../../core/seal/canonical-json.ts';
-import { checkSignature, signManifest } from '../../../core/seal/sign.ts';
+import { canonicalJson, checkSignature, signManifest } from '../../../core/seal/sign.ts';
 import { serializeManifest, parseManifest, type SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 
 const nowMs = Date.parse('2026-11-27T12:00:00Z');

@@ -7,7 +7,7 @@ import { createServer } from 'node:http';
 import type { Server, ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { rejectNonS3Responses } from '../../../core/store/s3/foreign-answer.ts';
-import { retryDuringOutage } from '../../../core/store/s3/outlast-outage.ts';
+import { retryDuringOutage } from '../../../core/store/s3/s3-client.ts';
 
 let server: Server;
 afterEach(() => void server.close());

@@ -4,7 +4,7 @@ import { randomBytes } from 'node:crypto';
 import { Readable } from 'node:stream';
 import { buffer } from 'node:stream/consumers';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { sendPeerRequest } from '../../../agent/access/peer-request.ts';
+import { sendPeerRequest } from '../../../agent/access/peers.ts';
 import { RelayConnections } from '../../../agent/access/relays.ts';
 import { assertCallerAuthorized } from '../../../agent/serve/permissions.ts';
 import { createAgentServer, type Routes } from '../../../agent/serve/server.ts';

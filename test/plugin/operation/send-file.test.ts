@@ -4,7 +4,7 @@ import { createHash } from 'node:crypto';
 import { readdirSync, readFileSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { runStep } from '../../../core/coordination/run-step.ts';
+import { runStep } from '../../../core/coordination/coordinate.ts';
 import { applyStepPath, operationFilePath, operationPath, undoStepPath } from '../../../core/operation/paths.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import { writeBlocks } from '../../../core/protocol/block-writer.ts';

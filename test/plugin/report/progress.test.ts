@@ -1,6 +1,5 @@
 import { afterEach, beforeEach, expect, jest, test } from '@jest/globals';
-import { Progress } from '../../../plugin/report/progress.ts';
-import { SmoothedRate } from '../../../plugin/report/smoothed-rate.ts';
+import { Progress, SmoothedRate } from '../../../plugin/report/progress.ts';
 import { openScreen, visibleLines } from './screen.ts';
 
 const mib = 1024 ** 2;

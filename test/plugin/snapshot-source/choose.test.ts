@@ -1,9 +1,9 @@
 /** Lays out backups as their owners have them, and checks which one is chosen, in a folder, an archive and a store. */
-import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, utimesSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { gzipSync, zstdCompressSync } from 'node:zlib';
+import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
 import { tarBlockPadding, tarHeaderOf } from '../../../core/files/archive/write-tar.ts';
 import { openStore } from '../../../core/store/open-store.ts';
 import { Progress } from '../../../plugin/report/progress.ts';
@@ -11,8 +11,7 @@ import type { Terminal } from '../../../plugin/report/terminal.ts';
 import { openFolder, openPath } from '../../../plugin/snapshot-source/choose/from-path.ts';
 import { findLatestForeign } from '../../../plugin/snapshot-source/choose/from-store.ts';
 import type { LocalSnapshot, Opening } from '../../../plugin/snapshot-source/opening.ts';
-import { DirectStore } from '../../../plugin/stores/from-here.ts';
-import { StoreConnections } from '../../../plugin/stores/store-connections.ts';
+import { DirectStore, StoreConnections } from '../../../plugin/stores/store-connections.ts';
 import { zipOf } from '../../core/files/archive/zip-of.ts';
 import { flipped } from '../../core/snapshot/fixtures/fixtures.ts';
 import { History, hoursAgo, uids } from '../../core/survey/histories.ts';

@@ -1,6 +1,6 @@
 import { expect, test } from '@jest/globals';
 import { emptyRegistry, upsertNodeRecord } from '../../../core/access/register.ts';
-import { fencedNodeProblems } from '../../../plugin/status/fenced.ts';
+import { fencedNodeProblems } from '../../../plugin/status/assess.ts';
 
 test.each([
   ['reports a fenced node', false, ['etcd3']],

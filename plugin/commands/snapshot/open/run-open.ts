@@ -1,6 +1,7 @@
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { writeFile } from 'node:fs/promises';
+import { createServer, type AddressInfo, type Socket } from 'node:net';
 import { basename } from 'node:path';
 import { snapshotOpenEvent, snapshotOpenPath, type SnapshotOpenEvent } from '../../../../core/backup/open-messages.ts';
 import { omitUndefined } from '../../../../core/defined.ts';
@@ -11,6 +12,7 @@ import { truncatedResponseFailure, parseJsonLines } from '../../../../core/proto
 import { setVariableCommand } from '../../../../core/shell.ts';
 import { parseDurationFlag } from '../../../../core/time-flag.ts';
 import { resolveSnapshotSourceNode } from '../../../cluster/choose-member.ts';
+import type { AgentSession } from '../../../connect/agent/agent-session.ts';
 import {
   nodesWithAgent,
   getNodeByName,
@@ -24,7 +26,6 @@ import { PrivateTempDirectory } from '../../../snapshot-files/private-folder.ts'
 import { checkSnapshot } from '../../../transfer/checked-snapshot.ts';
 import { streamSnapshotUploadBody } from '../../../transfer/send-snapshot.ts';
 import type { OpenFlags } from './flags.ts';
-import { forwardPort } from './forward.ts';
 
 const doing = { restore: 'restoring it into a scratch directory', start: 'starting etcd and the API server' } as const;
 
@@ -155,4 +156,23 @@ async function runShell(kubeconfig: string, { environment, signal, terminal }: C
     const next = 'set SHELL to a shell that exists, or leave out --shell';
     throw new Failure({ reason: 'wrong-usage', what: `cannot start ${program}`, why: messageOf(cause), next, cause });
   });
+}
+
+/** Listens on loopback and forwards each connection to the scratch API server, which requires its token. */
+async function forwardPort(session: AgentSession, id: string): Promise<Disposable & { readonly port: number }> {
+  const carry = async (socket: Socket) => {
+    const closed = new AbortController();
+    socket.on('error', () => undefined).once('close', () => closed.abort());
+    const send = {
+      method: 'POST',
+      bytes: socket.iterator({ destroyOnReturn: false }) as AsyncIterable<Buffer>,
+    } as const;
+    const { bytes } = await session.stream(`${snapshotOpenPath.connect}?id=${id}`, closed.signal, send);
+    // Wait for each write: the session reuses its buffers.
+    for await (const chunk of bytes) await new Promise((resolve) => socket.write(chunk, resolve));
+    socket.end();
+  };
+  const server = createServer({ noDelay: true }, (socket) => void carry(socket).catch(() => socket.destroy()));
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  return { port: (server.address() as AddressInfo).port, [Symbol.dispose]: () => void server.close() };
 }

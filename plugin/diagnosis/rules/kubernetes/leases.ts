@@ -10,8 +10,7 @@ import { reachableNodes, type ReachableNode, type Cluster } from '../../../clust
 import { componentDisplayName, hasReadyApiServer } from '../../../cluster/control-plane.ts';
 import { formatAge } from '../../../report/units.ts';
 import type { Finding, Rule } from '../../finding.ts';
-import { formerControlPlaneRule } from '../former-control-plane.ts';
-import { workersDisconnectedRule } from '../workers.ts';
+import { formerControlPlaneRule, workersDisconnectedRule } from '../workers.ts';
 import { healthReports } from './reports.ts';
 
 /** After a start, a controller waits for the old lease to run out, and a kubelet for its next retry. */

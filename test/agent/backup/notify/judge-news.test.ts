@@ -1,5 +1,5 @@
 import { expect, test } from '@jest/globals';
-import { backupNoticeFor } from '../../../../agent/backup/notify/backup-notice.ts';
+import { backupNoticeFor } from '../../../../agent/backup/notify/notifier.ts';
 import type { BackupState, LastNotification, RunRecord } from '../../../../core/backup/node-state.ts';
 import type { ScheduleRecord } from '../../../../core/backup/schedule.ts';
 import { judgeBackups } from '../../../../core/backup/verdict.ts';

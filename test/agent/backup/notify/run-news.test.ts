@@ -2,7 +2,7 @@
 import { chmodSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
-import { runNotifyProgram } from '../../../../agent/backup/notify/run-notify-program.ts';
+import { runNotifyProgram } from '../../../../agent/backup/notify/send-notification.ts';
 
 const message = { text: 'prod: it fails', event: 'failed', cluster: 'prod', schedule: 'main', store: 'eu', at: 'now' };
 let folder: string;

@@ -1,5 +1,5 @@
 import { expect, test } from '@jest/globals';
-import { withExtraArgs } from '../../../../agent/operation/steps/kubeadm-extra-args.ts';
+import { withExtraArgs } from '../../../../agent/operation/steps/record-settings.ts';
 
 const config = (version: string, local: string) =>
   `apiVersion: kubeadm.k8s.io/${version}\netcd:\n  local:\n    dataDir: /d\n${local}kind: ClusterConfiguration\n`;

@@ -5,8 +5,11 @@ import { scheduleSpecFromFlags } from '../../../../core/backup/flags/schedule-fl
 import { Failure } from '../../../../core/failure.ts';
 import { parseSizeFlag, parseDurationFlag, formatDurationFlag } from '../../../../core/time-flag.ts';
 import { formatRetentionRules } from '../../../../plugin/backups/rule-flags.ts';
-import { enterStore } from '../../../../plugin/backups/schedule/run-set.ts';
-import { describeScheduleChanges, frequentCronWarning } from '../../../../plugin/backups/schedule/show-change.ts';
+import {
+  enterStore,
+  describeScheduleChanges,
+  frequentCronWarning,
+} from '../../../../plugin/backups/schedule/run-set.ts';
 import { parseTimeoutFlag } from '../../../../plugin/commands/install/timeout-flag.ts';
 import { parseLifetime } from '../../../../plugin/deliver/enroll/life-flag.ts';
 

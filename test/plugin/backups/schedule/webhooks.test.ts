@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { inspect } from 'node:util';
 import { afterAll, expect, test } from '@jest/globals';
-import { resolveWebhookUrls } from '../../../../core/backup/flags/webhooks.ts';
+import { resolveWebhookUrls } from '../../../../core/backup/flags/schedule-flags.ts';
 import { catchFailure } from '../../../../core/failure.ts';
 
 const folder = mkdtempSync(join(tmpdir(), 'webhooks-'));

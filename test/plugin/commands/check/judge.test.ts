@@ -1,7 +1,11 @@
 import { expect, test } from '@jest/globals';
 import { Failure } from '../../../../core/failure.ts';
 import type { MemberLoad } from '../../../../core/protocol/maintenance.ts';
-import { exitCodeOfChecks, evaluateChecks, type CheckMeasurements } from '../../../../plugin/commands/check/judge.ts';
+import {
+  exitCodeOfChecks,
+  evaluateChecks,
+  type CheckMeasurements,
+} from '../../../../plugin/commands/check/run-check.ts';
 import { percentileMs } from '../../../../plugin/report/percentile.ts';
 import { member, inspected } from '../../diagnosis/inspections.ts';
 

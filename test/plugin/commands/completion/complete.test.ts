@@ -2,7 +2,7 @@ import { expect, test } from '@jest/globals';
 import { execFileSync } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
-import { complete } from '../../../../plugin/commands/completion/complete.ts';
+import { complete } from '../../../../plugin/commands/completion/run-complete.ts';
 import { completionScripts } from '../../../../plugin/commands/completion/scripts.ts';
 import { kubectlEtcd } from '../../../../plugin/commands/program.ts';
 import { openScreen } from '../../report/screen.ts';

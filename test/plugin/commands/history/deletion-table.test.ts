@@ -1,5 +1,5 @@
 import { expect, test } from '@jest/globals';
-import { formatDeletionTable } from '../../../../plugin/commands/history/deletion-table.ts';
+import { formatDeletionTable } from '../../../../plugin/commands/history/run-history.ts';
 import type { DeletionRow } from '../../../../plugin/commands/history/versions.ts';
 
 function deletion(object: string, owner: string | null = null): DeletionRow {

@@ -1,5 +1,5 @@
 import { expect, test } from '@jest/globals';
-import { fieldManagerOf } from '../../../../plugin/commands/history/manager.ts';
+import { fieldManagerOf } from '../../../../plugin/commands/history/versions.ts';
 
 const entry = (manager: string, second: number, section: string) => {
   return { manager, time: `2026-01-01T00:00:0${second}Z`, fieldsV1: { [`f:${section}`]: {} } };

@@ -1,5 +1,5 @@
 import { expect, test } from '@jest/globals';
-import { confirmUninstall } from '../../../../plugin/commands/install/confirm-uninstall.ts';
+import { confirmUninstall } from '../../../../plugin/commands/install/run-uninstall.ts';
 import type { ConfirmationFlags } from '../../../../plugin/report/ask.ts';
 import { openScreen } from '../../report/screen.ts';
 

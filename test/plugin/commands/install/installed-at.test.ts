@@ -1,5 +1,5 @@
 import { expect, test } from '@jest/globals';
-import { nextInstallTime, resolveInstallTimestamp } from '../../../../plugin/commands/install/installed-at.ts';
+import { nextInstallTime, resolveInstallTimestamp } from '../../../../plugin/commands/install/run-install.ts';
 import { installationObjects, podTemplateLabelValue } from '../../../../plugin/commands/install/objects.ts';
 
 const at = '2026-11-20T08:00:00.000Z';

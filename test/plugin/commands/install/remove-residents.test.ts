@@ -14,7 +14,7 @@ import {
 } from '../../../../agent/install/places.ts';
 import { etcdVersionFileName } from '../../../../agent/operation/keep-tools.ts';
 import { Failure } from '../../../../core/failure.ts';
-import { manualRemovalCommands, removeInstalledAgents } from '../../../../plugin/commands/install/remove-residents.ts';
+import { manualRemovalCommands, removeInstalledAgents } from '../../../../plugin/commands/install/run-uninstall.ts';
 import type { ClusterNodeInfo } from '../../../../plugin/connect/agent/connection.ts';
 
 let work: string;

@@ -1,5 +1,5 @@
 import { expect, test } from '@jest/globals';
-import { planCompact } from '../../../../plugin/repairs/defrag/plan-compact.ts';
+import { planCompact } from '../../../../plugin/repairs/defrag/run-compact.ts';
 
 const history = { revision: 900, oldestRevision: 500, dbSizeBytes: 1, dbInUseBytes: 1 };
 const known = { ...history, nextRevision: 700 };

@@ -1,1 +1,0 @@
-export const operationArgument = { '<id>': 'Operation, as shown by "operation list"' } as const;
