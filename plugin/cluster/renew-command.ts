@@ -1,5 +1,6 @@
 /** Chooses the `certs renew` command that fixes a cluster's certificates. Pure. */
-import { quotedCommand } from '../../core/shell.ts';
+import type { Message } from '../../core/advice.ts';
+import { advise } from '../../core/failure.ts';
 import { reachableNodes, type Cluster } from './cluster.ts';
 import {
   allCertificates,
@@ -65,6 +66,6 @@ export function renewArguments({ all, extendCa, only }: RenewScope): string[] {
   ];
 }
 
-export function renewCommand(scope: RenewScope): string {
-  return quotedCommand`kubectl etcd ${renewArguments(scope)}`;
+export function renewCommand(scope: RenewScope): Message {
+  return advise`$ kubectl etcd ${renewArguments(scope)}`;
 }

@@ -22,15 +22,21 @@ const inCommand = new RegExp(
   ].join(''),
 );
 
-function unquoted(file: string): string[] {
-  const source = ts.createSourceFile(file, readFileSync(join(root, file), 'utf8'), ts.ScriptTarget.Latest, true);
+const parse = (file: string, text: string) => ts.createSourceFile(file, text, ts.ScriptTarget.Latest, true);
+const sources = files.map((file) => parse(file, readFileSync(join(root, file), 'utf8')));
+
+const tagOf = ({ parent }: ts.Node) => (ts.isTaggedTemplateExpression(parent) ? parent.tag.getText() : undefined);
+
+function unquoted(source: ts.SourceFile): string[] {
   const found: string[] = [];
   const visit = (node: ts.Node): void => {
-    if (ts.isTemplateExpression(node) && !ts.isTaggedTemplateExpression(node.parent)) {
+    if (ts.isTemplateExpression(node) && [undefined, 'advise'].includes(tagOf(node))) {
       let before = node.head.text;
       for (const { expression, literal } of node.templateSpans) {
         const isQuoted = ts.isTaggedTemplateExpression(expression);
-        if (!isQuoted && inCommand.test(before)) found.push(`${file}: ${before}\${${expression.getText(source)}}`);
+        const isMarked = tagOf(node) === 'advise' && /\$ [^;\n]*$/.test(before);
+        if (!isQuoted && !isMarked && inCommand.test(before))
+          found.push(`${source.fileName}: ${before}\${${expression.getText(source)}}`);
         before += `${isQuoted ? '; ' : 'VALUE'}${literal.text}`;
       }
     }
@@ -42,7 +48,32 @@ function unquoted(file: string): string[] {
 
 test('every value in a suggested command is quoted', () => {
   expect(files.length).toBeGreaterThan(500);
-  expect(files.flatMap(unquoted)).toEqual([]);
+  expect(sources.flatMap(unquoted)).toEqual([]);
+});
+
+function givesAdvice(node: ts.Node): boolean | 'quit' {
+  if (ts.isTemplateExpression(node) && tagOf(node) === 'advise') return 'quit';
+  if (ts.isCallExpression(node)) return /\.(?:note|printAdvice)$/.test(node.expression.getText());
+  return ts.isPropertyAssignment(node) && (/^(?:next|notes?|warnings)$/.test(node.name.getText()) || 'quit');
+}
+
+/** Finds kubectl commands in advice that `advise` doesn't mark, and so would not get a line of their own. */
+function unmarked(source: ts.SourceFile): string[] {
+  const found: string[] = [];
+  const visit = (node: ts.Node): void => {
+    const text = ts.isStringLiteral(node) || ts.isTemplateLiteral(node) ? node.getText(source) : '';
+    if (/(?:^.|[:;] |\\n)kubectl[ -]/.test(text) && ts.findAncestor(node.parent, givesAdvice) !== undefined)
+      found.push(`${source.fileName}: ${text}`);
+    ts.forEachChild(node, visit);
+  };
+  visit(source);
+  return found;
+}
+
+test('commands in advice are marked with advise and $', () => {
+  const wrong = "terminal.note('check: kubectl etcd doctor'); fail({ next: advise`wait; kubectl etcd status` })";
+  expect(unmarked(parse('wrong.ts', wrong))).toHaveLength(2);
+  expect(sources.flatMap(unmarked)).toEqual([]);
 });
 
 test.each([

@@ -1,5 +1,6 @@
+import type { Message } from '../../../core/advice.ts';
 import { omitUndefined } from '../../../core/defined.ts';
-import type { ExitCode } from '../../../core/failure.ts';
+import { advise, type ExitCode } from '../../../core/failure.ts';
 import { healthFacts, inspect, quickConnectMs } from '../../cluster/inspect.ts';
 import { minimalRenewalScope, renewCommand } from '../../cluster/renew-command.ts';
 import type { CommandInput } from '../../connect/context.ts';
@@ -12,7 +13,7 @@ import {
 import { parseOutputFormat, formatValue, type OutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { renderTable, type Column } from '../../report/table.ts';
-import { toSingleLine, type Colorizer, joinWithNewlines } from '../../report/text.ts';
+import { toSingleLine, type Colorizer, joinMessageLines } from '../../report/text.ts';
 
 /** `certs check`: every certificate on every node; the exit code says whether one needs attention. */
 export async function runCheck({
@@ -39,7 +40,7 @@ export async function runCheck({
 
 interface CertificatesRenderOptions {
   /** The command that fixes the problems, if there is one. */
-  readonly next?: string | undefined;
+  readonly next?: Message | undefined;
   readonly format: OutputFormat;
   readonly widthColumns?: number | undefined;
   readonly paint?: Colorizer;
@@ -49,7 +50,7 @@ interface CertificatesRenderOptions {
 function renderCertificates(
   document: CertificatesDocument,
   { format, next, widthColumns, paint }: CertificatesRenderOptions,
-): string {
+): Message {
   if (format === 'json' || format === 'yaml') return formatValue(document, format);
   const { notReached } = document;
   const certificates = document.certificates.filter(({ problems }) => format === 'wide' || problems.length > 0);
@@ -65,10 +66,10 @@ function renderCertificates(
       ? []
       : ['', ...notReached.map(({ node, why }) => toSingleLine(`${node} was not reached: ${why}`))]),
   ];
-  return joinWithNewlines(lines);
+  return joinMessageLines(lines);
 }
 
-function headline({ cluster, certificates, notReached }: CertificatesDocument, next: string | undefined): string {
+function headline({ cluster, certificates, notReached }: CertificatesDocument, next: Message | undefined): Message {
   const wrong = certificates.filter(({ problems }) => problems.length > 0);
   const name = toSingleLine(cluster.name);
   if (certificates.length === 0) return `${name}: no certificates were checked; ${notReached.length} not reached`;
@@ -77,7 +78,7 @@ function headline({ cluster, certificates, notReached }: CertificatesDocument, n
     const soonest = Number.isFinite(least) ? `, the first expires in ${least} days` : '';
     return `${name}: ${certificates.length} certificates are fine${soonest}${notReached.length > 0 ? `; ${notReached.length} not reached` : ''}`;
   }
-  return `${name}: ${wrong.length} of ${certificates.length} certificates need attention${next === undefined ? '' : `: ${next}`}`;
+  return advise`${name}: ${wrong.length} of ${certificates.length} certificates need attention${next === undefined ? '' : advise`: ${next}`}`;
 }
 
 const usual: readonly Column<CertificateRow>[] = [

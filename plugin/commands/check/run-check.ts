@@ -1,4 +1,4 @@
-import { Failure, catchFailure, type ExitCode, exitCode, formatFailureSummary } from '../../../core/failure.ts';
+import { advise, Failure, catchFailure, type ExitCode, exitCode, formatFailureSummary } from '../../../core/failure.ts';
 import {
   maintenancePath,
   memberLoad,
@@ -53,7 +53,7 @@ export async function runCheck({ flags, context, open }: CommandInput<CheckFlags
     writes,
   });
   const { cluster, etcd } = connection;
-  const next = withEtcdFlag('kubectl etcd doctor', etcd);
+  const next = withEtcdFlag(advise`$ kubectl etcd doctor`, etcd);
   terminal.print(
     format === 'table'
       ? tableOf(checks, cluster.name, String(next))

@@ -170,7 +170,7 @@ export async function runInstall(options: {
     const nexts = new Set(failures.flatMap(({ next }) => next ?? []));
     for (const next of nexts) terminal.note(`Next: ${next}`);
     terminal.note(
-      'Next: kubectl -n kubectl-etcd get pods -o wide; kubectl -n kubectl-etcd describe pods; then install again',
+      advise`Next: $ kubectl -n kubectl-etcd get pods -o wide; $ kubectl -n kubectl-etcd describe pods; then install again`,
     );
     return exitCode.degraded;
   }
@@ -185,7 +185,7 @@ export async function runInstall(options: {
   await showStatus({ flags: {}, context, open: () => Promise.resolve(known) });
   if (newestVerifiedRestorePoint((await fetchBackupStates(known, signal)).states) === undefined)
     terminal.note(
-      `\nFirst backup: kubectl etcd ${flags.backupTo === undefined ? 'snapshot save' : 'schedule run main'}`,
+      advise`\nFirst backup: $ ${`kubectl etcd ${flags.backupTo === undefined ? 'snapshot save' : 'schedule run main'}`}`,
     );
   return backups;
 }

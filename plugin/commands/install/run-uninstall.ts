@@ -1,10 +1,10 @@
 import { setTimeout as sleep } from 'node:timers/promises';
+import { joinAdvice } from '../../../core/advice.ts';
 import { schedulesReply } from '../../../core/backup/messages.ts';
 import { backupPath } from '../../../core/backup/paths.ts';
-import { exitCode, Failure, refusalFailure, type ExitCode, catchFailure } from '../../../core/failure.ts';
+import { advise, exitCode, Failure, refusalFailure, type ExitCode, catchFailure } from '../../../core/failure.ts';
 import { agentRemovalReply } from '../../../core/protocol/messages.ts';
 import { agentApiPath } from '../../../core/protocol/paths.ts';
-import { quotedCommand } from '../../../core/shell.ts';
 import { askAnyAgent, askEachAgent } from '../../connect/agent/ask-agents.ts';
 import { nodesWithAgent, type ClusterConnection } from '../../connect/agent/connection.ts';
 import { withSshFallback } from '../../connect/connect.ts';
@@ -54,7 +54,7 @@ export async function runUninstall(options: {
         throw new Failure({
           reason: 'not-gone',
           what: `timed out waiting until ${what} gone`,
-          next: 'see what blocks the deletion: kubectl get namespace kubectl-etcd -o yaml',
+          next: advise`see what blocks the deletion: $ kubectl get namespace kubectl-etcd -o yaml`,
         });
       await sleep(pollEveryMs, undefined, { signal });
     }
@@ -82,18 +82,20 @@ export async function runUninstall(options: {
   );
   // The objects may have been deleted with kubectl or lost in a restore, leaving agents that we can't reach.
   if (isEmpty)
-    terminal.note('to remove agents that still run on their nodes: kubectl etcd install; then: kubectl etcd uninstall');
+    terminal.note(
+      advise`to remove agents that still run on their nodes: $ kubectl etcd install; then: $ kubectl etcd uninstall`,
+    );
   for (const [node, names] of kept)
     terminal.note(
       `${node}: /var/lib/kubectl-etcd still has ${names.join(', ')}. This is old data from operations, which you can delete`,
     );
   if (outside.length > 0)
     terminal.note(
-      `the etcd machines need a login: ${quotedCommand`kubectl etcd uninstall --ssh ${guessSshDestinations(outside)}`}`,
+      advise`the etcd machines need a login: $ kubectl etcd uninstall --ssh ${guessSshDestinations(outside)}`,
     );
   for (const [node, { what, why }] of [...failed].filter(([, { reason }]) => reason !== 'socket-only'))
     terminal.note(
-      `${node}: the agent may still be on the node: ${[what, why].filter(Boolean).join(': ')}\n  there, as root: ${manualRemovalCommands}`,
+      advise`${node}: the agent may still be on the node: ${[what, why].filter(Boolean).join(': ')}\n  there, as root: ${manualRemovalCommands}`,
     );
   return failed.size === 0 ? exitCode.done : exitCode.degraded;
 }
@@ -146,9 +148,13 @@ interface AgentRemovalResult {
 }
 
 /** Bash commands that remove an unreachable agent by hand, as root. */
-export const manualRemovalCommands =
-  'systemctl disable --now kubectl-etcd-agent; rm -rf /etc/systemd/system/kubectl-etcd-agent.service ' +
-  '/var/lib/kubectl-etcd/{program,access,backup,tools,agent.env,installed,etcd-version,member.json} /usr/local/bin/kubectl-etcd';
+export const manualRemovalCommands = joinAdvice(
+  [
+    advise`$ systemctl disable --now kubectl-etcd-agent; $ rm -rf /etc/systemd/system/kubectl-etcd-agent.service `,
+    '/var/lib/kubectl-etcd/{program,access,backup,tools,agent.env,installed,etcd-version,member.json} /usr/local/bin/kubectl-etcd',
+  ],
+  '',
+);
 
 /** Removes the agent from every node: unit, program, keys. The caller deletes the pods. A node without a pod counts as not reached. */
 export async function removeInstalledAgents(

@@ -17,6 +17,6 @@ test.each([
   ['make sure cp2 is off, then: kubectl etcd recover --from cp1', etcdctl],
   ['kubectl etcd certs renew cp3', etcdctl],
 ])('adapts the advice "%s" where needed when --etcd selects another etcd', (command, expected) => {
-  expect(asText(withEtcdFlag(command, 'events.yaml'))).toBe(expected);
-  expect(asText(withEtcdFlag(command, undefined))).toBe(command);
+  expect(asText(String(withEtcdFlag(command, 'events.yaml')))).toBe(expected);
+  expect(asText(String(withEtcdFlag(command, undefined)))).toBe(command);
 });

@@ -65,8 +65,8 @@ describe.each([
   ])('leaves etcd stopped in a rollback, which puts the flag back (%#)', (workload, advice) => {
     const made = plan(withFlagOnFirst(workload));
     expect(nodesLeftStopped(made, new Map(allSteps(made).map(({ id }) => [id, 'done'])))).toContain('cp1');
-    expect(asText(leftStoppedNote(made, 'cp1'))).toMatch(advice);
-    expect(asText(leftStoppedNote(made, 'cp2'))).toMatch(/had no data/);
+    expect(asText(String(leftStoppedNote(made, 'cp1')))).toMatch(advice);
+    expect(asText(String(leftStoppedNote(made, 'cp2')))).toMatch(/had no data/);
   });
 
   test('leaves etcd stopped in a rollback if it has expelled the others and was then stopped', () => {
@@ -86,7 +86,7 @@ describe.each([
     const data = { own, peers: [], setAside: [], listenPeerUrls: [] };
     const made = plan([{ ...forced, status: undefined, members, data }, other, wiped('cp3')]);
     expect(nodesLeftStopped(made, new Map(allSteps(made).map(({ id }) => [id, 'done'])))).toEqual(['cp1', 'cp3']);
-    expect(asText(leftStoppedNote(made, 'cp1'))).toContain('could split the cluster');
+    expect(asText(String(leftStoppedNote(made, 'cp1')))).toContain('could split the cluster');
   });
 
   test('restarts the only member of a cluster in a rollback', () => {

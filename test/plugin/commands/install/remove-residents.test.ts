@@ -56,7 +56,9 @@ test("the manual commands remove the agent but keep operations' data", () => {
     mkdirSync(dirname(join(work, path)), { recursive: true });
     writeFileSync(join(work, path), '');
   }
-  const here = manualRemovalCommands.replace(/^systemctl [^;]*;/, '').replaceAll(/ \/(?=etc|var|usr)/g, ` ${work}/`);
+  const here = String(manualRemovalCommands)
+    .replace(/^systemctl [^;]*;/, '')
+    .replaceAll(/ \/(?=etc|var|usr)/g, ` ${work}/`);
   execFileSync('bash', ['-c', here]);
   const left = readdirSync(work, { recursive: true, withFileTypes: true }).filter((entry) => entry.isFile());
   expect(left.map(({ name }) => name)).toEqual(['plan.json']);

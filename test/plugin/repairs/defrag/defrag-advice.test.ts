@@ -7,10 +7,10 @@ const nodes = ['n1', 'n2'];
 const compacted = { revision: 9, oldestRevision: 9, dbSizeBytes: 5 * mib, dbInUseBytes: mib };
 
 test('compact advises a plain defrag only if the defrag would have an effect', () => {
-  expect(asText(adviceAfterCompaction({ ...compacted, dbSizeBytes: 17 * mib }, nodes))).toContain(
+  expect(asText(String(adviceAfterCompaction({ ...compacted, dbSizeBytes: 17 * mib }, nodes)))).toContain(
     'To return it to the disk: kubectl etcd defrag',
   );
-  expect(asText(adviceAfterCompaction(compacted, nodes))).toMatch(
+  expect(asText(String(adviceAfterCompaction(compacted, nodes)))).toMatch(
     /too little.*16.* MiB and 10%.*\n.*kubectl etcd defrag n1 n2$/,
   );
 });

@@ -7,6 +7,7 @@ import {
   kubernetesVersionGap,
   separateBuiltInRoles,
 } from '../../../../plugin/repairs/restore/aftermath.ts';
+import { asText } from '../../../local/as-text.ts';
 import { snapshotWith } from './facts.ts';
 
 function gapOf(saved: string | undefined, running: readonly (string | undefined)[], hasKubeadmConfig = true) {
@@ -21,7 +22,7 @@ test.each([
   ['1.31.0', ['1.34.3'], /older Kubernetes.*does not support skipping/],
   ['1.34.3', ['1.33.4'], /newer Kubernetes.*upgrade the control plane to v1.34.3 first/],
 ])('warns about a snapshot of %s on %j', (saved, running, warning) => {
-  expect(gapOf(saved, running)?.warning).toMatch(warning);
+  expect(asText(gapOf(saved, running)?.warning)).toMatch(warning);
 });
 
 test.each([
@@ -34,7 +35,9 @@ test.each([
 });
 
 test("doesn't advise kubeadm for other installers", () => {
-  expect(gapOf('1.33.4', ['1.34.3'], false)?.followUp.next).toBe('repeat the upgrade to v1.34.3 with your installer');
+  expect(asText(gapOf('1.33.4', ['1.34.3'], false)?.followUp.next)).toBe(
+    'repeat the upgrade to v1.34.3 with your installer',
+  );
 });
 
 function differenceOf(...keys: string[]) {
