@@ -1,4 +1,4 @@
-/** An inspection and its dry runs take seconds. If the cluster changes meanwhile, they contradict each other. */
+/** Inspecting and planning take seconds. If the cluster changes meanwhile, they contradict each other. */
 import { Failure, catchFailure } from '../../../core/failure.ts';
 import { nodeDetails, nodeDetailsPath, type NodeDetails } from '../../../core/protocol/inspection.ts';
 import { reachableNodes } from '../../cluster/cluster.ts';
@@ -13,7 +13,7 @@ const mostLooks = 3;
 const recoveredWithinMs = 700;
 
 interface Observer {
-  /** Inspects, diagnoses, and checks the advice with dry runs. */
+  /** Inspects, diagnoses, and checks the advice with the planners. */
   readonly look: () => Promise<DiagnosisResult>;
   readonly changedNodes: (since: DiagnosisResult) => Promise<readonly string[]>;
 }
@@ -50,7 +50,7 @@ function summaryOf({ member, apiServer, kubeadm }: NodeDetails): string {
   return [(member?.status.leader ?? '0') !== '0', apiServer?.state === 'ready', kubeadm !== undefined].join();
 }
 
-/** The quorum may have come back only for the moment of the dry run. */
+/** The quorum may have come back only while the recovery was planned. */
 function isContradicted({ rule, refusals = [] }: ReportedFinding): boolean {
   return (
     rule.startsWith('quorum-') &&
