@@ -35,9 +35,10 @@ export function askMember<Question extends keyof Answers>(
     using client = new MemberClient(own);
     return await client[question](timeoutMs);
   };
+  if (own.isShared !== true) return ask() as Promise<Answers[Question]>;
   const answers = asked.get(own) ?? new Map<keyof Answers, Promise<unknown>>();
   const answer = answers.get(question) ?? ask();
-  if (own.isShared === true) asked.set(own, answers.set(question, answer));
+  asked.set(own, answers.set(question, answer));
   return answer as Promise<Answers[Question]>;
 }
 
