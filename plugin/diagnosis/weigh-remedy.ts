@@ -1,4 +1,5 @@
 /** Asks the guards what a remedy loses, and whether `doctor --fix` may run it. Pure. */
+import { mayHaveUnmountedData } from '../../core/cluster-view/hazards.ts';
 import { isClusterAmbiguous } from '../../core/cluster-view/view.ts';
 import type { NodeAssumption } from '../../core/operation/plan.ts';
 import { snapshotSourceNodes, type Cluster, partialStates } from '../cluster/cluster.ts';
@@ -35,6 +36,12 @@ export function weighRemedy(
   const objections = objectionsTo(onData, cluster);
   if (objections.some(({ level }) => level !== 'warn')) return undefined;
   const isNewCluster = recreatesCluster(remedy, cluster);
+  // A plan leaves out a node that isn't ready, but that node's unmounted disk may have the best data.
+  if (
+    isNewCluster &&
+    partialStates(cluster).some(({ data, fencedBy }) => fencedBy === undefined && mayHaveUnmountedData(data))
+  )
+    return undefined;
   const losses = [
     remedy.loses,
     remedy.kind === 'readdress' && isNewCluster && describeRecoveryLoss(cluster),

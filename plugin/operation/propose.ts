@@ -31,6 +31,8 @@ export interface Sources extends Pick<CommandContext, 'environment' | 'signal'> 
   /** For files that the proposal needs until it has run. */
   readonly held: AsyncDisposableStack;
   readonly consent: Consent;
+  /** The facts that made the caller choose this repair. They must still hold when its first phase touches a node. */
+  readonly assumes?: readonly NodeAssumption[] | undefined;
   /**
    * Planners pass their sources to `inspect`, which then takes its facts from here. Only for a caller that checks
    * whether a repair is possible: a plan that will run must come from a fresh inspection.
@@ -60,6 +62,8 @@ interface Shown {
   readonly lines: Message;
   /** What `--dry-run -o json` prints, besides the plan. */
   readonly document?: { readonly warnings?: readonly Message[]; readonly [field: string]: unknown } | undefined;
+  /** A result of its own, such as what a salvage has found. It is printed first, even if the repair is refused. */
+  readonly report?: string | undefined;
   /** Remarks for standard error, before the text. */
   readonly notes?: readonly Message[] | undefined;
 }
@@ -104,7 +108,7 @@ export interface ActionDraft extends Shown {
   readonly run: (run: RunContext) => Promise<ExitCode>;
 }
 
-export interface Refusal extends Pick<Shown, 'notes'> {
+export interface Refusal extends Pick<Shown, 'notes' | 'report'> {
   readonly is: 'refusal';
   readonly failure: Failure;
   /** What the plan would have done. Undefined if there was none. */
@@ -139,13 +143,10 @@ export function proposing<Request>(draft: (request: Request, sources: Planning) 
     const outcome = made instanceof Failure ? made : await catchFailure(reviewDraft(made, sources));
     isPlanning = false;
     sources.signal.throwIfAborted();
-    if (outcome instanceof Failure)
-      return {
-        is: 'refusal',
-        failure: outcome,
-        notes,
-        effects: made instanceof Failure ? undefined : effectsOfDraft(made),
-      };
+    if (outcome instanceof Failure) {
+      const drafted = !(made instanceof Failure) && { effects: effectsOfDraft(made), report: made.report };
+      return { is: 'refusal', failure: outcome, notes, ...drafted };
+    }
     return { ...outcome, notes: [...notes, ...(outcome.notes ?? [])] };
   };
 }
@@ -169,7 +170,11 @@ async function reviewOperation(draft: OperationDraft, sources: Sources): Promise
   const { connection, plan, cluster, assumes = [], notes = [] } = draft;
   const { progress, signal } = sources;
   const consent = { ...sources.consent, ...draft.consent };
-  const { plan: reviewed, warnings } = review(withInitialAssumptions(plan, assumes), cluster, consent);
+  const { plan: reviewed, warnings } = review(
+    withInitialAssumptions(plan, [...(sources.assumes ?? []), ...assumes]),
+    cluster,
+    consent,
+  );
   progress.wait('checking disks and ports');
   const ofNodes = await assertPreflightPasses(connection, buildPreflightRequests(plan), signal);
   await assertAgentsUnderstand(connection, reviewed, signal);

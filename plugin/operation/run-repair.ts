@@ -3,7 +3,6 @@ import { type Message, joinAdvice } from '../../core/advice.ts';
 import { omitUndefined } from '../../core/defined.ts';
 import { exitCode, Failure, formatFailureSummary, type ExitCode, advise } from '../../core/failure.ts';
 import { once } from '../../core/once.ts';
-import type { NodeAssumption } from '../../core/operation/assumptions.ts';
 import type { ClusterConnection } from '../connect/agent/connection.ts';
 import type { CommandInput, ClusterAccessFlags } from '../connect/context.ts';
 import { confirmDestructiveAction, type ConfirmationFlags } from '../report/ask.ts';
@@ -12,9 +11,8 @@ import { Progress } from '../report/progress.ts';
 import type { Terminal } from '../report/terminal.ts';
 import type { Effect } from '../safety/effects.ts';
 import type { DoubtFlags } from '../safety/guard.ts';
-import { type Consent, reviewedEarlier, unsettledDoubts } from '../safety/review.ts';
-import { withInitialAssumptions } from './assumptions.ts';
-import { type Proposal, type Propose, proposing, type Refusal, type RunContext } from './propose.ts';
+import { type Consent, unsettledDoubts } from '../safety/review.ts';
+import { type Proposal, type Propose, proposing, type Refusal, type RunContext, type Sources } from './propose.ts';
 import { runOperation } from './run-operation.ts';
 
 export interface RepairFlags extends ConfirmationFlags, ClusterAccessFlags, DoubtFlags {
@@ -24,11 +22,9 @@ export interface RepairFlags extends ConfirmationFlags, ClusterAccessFlags, Doub
 }
 
 /** The conditions under which a caller has chosen a repair. */
-export interface Conditions {
+export interface Conditions extends Pick<Sources, 'assumes'> {
   /** Adds to what the flags allow. */
   readonly consent?: Consent;
-  /** Become assumptions of the plan's first phase that touches a node. */
-  readonly assumes?: readonly NodeAssumption[];
   /** Runs after the confirmation. @throws {Failure} `cluster-changed` if the repair is no longer the right one. */
   readonly recheck?: (effects: readonly Effect[]) => Promise<void>;
 }
@@ -54,6 +50,7 @@ export async function runRepair<Request>(
       progress,
       held,
       consent,
+      assumes: input.assumes,
       signal,
       environment,
       access: flags,
@@ -64,6 +61,8 @@ export async function runRepair<Request>(
   // After a preparation, only the first proposal knows where the data came from.
   const recheck = async () => input.recheck?.(first.effects ?? []);
   for (let proposal = first; ; proposal = await ask(proposing(proposal.prepare), run)) {
+    if (proposal.report !== undefined && run.format === 'table') terminal.print(`${proposal.report}\n`);
+    else if (proposal.report !== undefined) terminal.note(proposal.report.trimEnd());
     for (const note of proposal.notes ?? []) terminal.note(note);
     if (proposal.is === 'refusal') throw (await proposal.instead?.({ ...run, isDryRun })) ?? proposal.failure;
     if (proposal.is !== 'operation')
@@ -72,7 +71,7 @@ export async function runRepair<Request>(
     if (proposal.is === 'action') return await proposal.run(run);
     if (proposal.is === 'preparation') continue;
     try {
-      const exit = await confirmAndRun(proposal, run, { ...input, recheck });
+      const exit = await confirmAndRun(proposal, run, recheck);
       const doubts = unsettledDoubts(proposal.objections, consent);
       for (const { otherwise } of doubts)
         if ('warning' in otherwise) terminal.note(advise`warning: ${otherwise.warning}`);
@@ -97,7 +96,7 @@ function printDryRun(proposal: Proposal, { context: { terminal }, format }: RunC
 async function confirmAndRun(
   proposal: Proposal & { readonly is: 'operation' },
   run: RunContext,
-  { assumes = [], recheck }: Pick<Conditions, 'assumes'> & { readonly recheck: () => Promise<void> },
+  recheck: () => Promise<void>,
 ): Promise<ExitCode> {
   const { connection, warning } = proposal;
   const { terminal, signal } = run.context;
@@ -106,9 +105,7 @@ async function confirmAndRun(
   await recheck();
   await connection.toInstall?.install();
   await proposal.inspectAgain?.();
-  // Assumptions can only make a plan stricter, so it needs no second review.
-  const plan = reviewedEarlier(withInitialAssumptions(proposal.reviewed, assumes));
-  const exit = await runOperation({ ...proposal, ...run, plan });
+  const exit = await runOperation({ ...proposal, ...run, plan: proposal.reviewed });
   return (await proposal.afterwards?.(run, exit)) ?? exit;
 }
 

@@ -35,8 +35,6 @@ interface Asked {
 export interface NodeSalvageResult extends SalvageResult {
   /** What must still hold when the result is restored. Members that have regained a quorum may have newer writes. */
   readonly assumes?: readonly NodeAssumption[];
-  /** Set if the files came from one of its nodes. */
-  readonly cluster?: Cluster;
 }
 
 /** @throws {Failure} `data-in-use`, `quorum-exists`, `nothing-to-salvage`; the failures of the connection. */
@@ -69,7 +67,6 @@ export async function salvageNode(asked: Asked, parts: SalvageContext): Promise<
   const withDonors = async (donors: readonly RandomAccessSource[]) => ({
     ...(await salvageWithProgress({ ...remains, donors: [...donors, ...(remains.donors ?? [])] }, parts)),
     assumes,
-    cluster,
   });
   if (asked.donors !== undefined) return await withDonors(asked.donors);
 

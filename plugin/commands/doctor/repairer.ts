@@ -6,6 +6,7 @@ import { SerialQueue } from '../../../core/serial-queue.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import { type ConnectMode, openCluster } from '../../command-line/open-cluster.ts';
 import type { ClusterAccessFlags, CommandContext, CommandInput } from '../../connect/context.ts';
+import { remedyAssumptions } from '../../diagnosis/weigh-remedy.ts';
 import type { Proposal, Refusal, RunContext, Sources } from '../../operation/propose.ts';
 import type { Conditions } from '../../operation/run-repair.ts';
 import type { Repair } from '../../repairs/repair.ts';
@@ -42,7 +43,15 @@ export function createRepairer({
     await using held = new AsyncDisposableStack();
     using progress = new Progress(terminal, '');
     const { environment, signal } = context;
-    const sources = { environment, signal, held, progress, access: flags, consent: { isStrict: true } };
+    const sources = {
+      environment,
+      signal,
+      held,
+      progress,
+      access: flags,
+      consent: { isStrict: true },
+      assumes: remedyAssumptions(repair, cluster),
+    };
     // Before we act on an answer, it is worth reading the nodes again.
     const alreadyRead = flags.fix === true ? undefined : cluster;
     return await propose(repair, cluster, {
@@ -123,12 +132,7 @@ async function propose(repair: Repair, { dead }: Cluster, sources: Sources): Pro
     case 'save': {
       const { runSave } = await import('../../backups/save/run-save.ts');
       const run = ({ context }: RunContext) =>
-        runSave({
-          to: repair.file,
-          flags: { ...sources.access, from: repair.node, encryption: true },
-          context,
-          open: sources.open,
-        });
+        runSave({ to: repair.file, flags: { from: repair.node, encryption: true }, context, open: sources.open });
       return { is: 'action', lines: '', effects: [], objections: [], warnings: [], run };
     }
   }

@@ -25,14 +25,14 @@ export interface KubeconfigRequest {
 /** `certs kubeconfig`: saves a new admin kubeconfig on this machine. */
 export const proposeKubeconfig: Propose<KubeconfigRequest> = proposing(draftKubeconfig);
 
-async function draftKubeconfig({ file, overwrite }: KubeconfigRequest, { open }: Sources): Promise<Draft> {
+async function draftKubeconfig({ file, overwrite }: KubeconfigRequest, { open, access = {} }: Sources): Promise<Draft> {
   const connection = await open();
   const path = resolve(file ?? join(accessDirectory(), `${connection.cluster.name}.kubeconfig`));
   await assertFileAbsent(path, overwrite === true ? 'always' : 'never');
   return {
     is: 'action',
     lines: `Save a new admin kubeconfig as ${path}\n`,
-    run: (run) => issue(path, connection, run),
+    run: (run) => issue(path, connection, { ...run, flags: access }),
   };
 }
 

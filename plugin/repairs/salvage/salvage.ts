@@ -4,9 +4,6 @@ import { exitCode, type ExitCode, Failure, catchFailure, advise } from '../../..
 import type { RandomAccessSource } from '../../../core/files/source.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import { requireUnusedPath } from '../../backups/save/save.ts';
-import type { Cluster } from '../../cluster/cluster.ts';
-import { dataFacts, inspect } from '../../cluster/inspect.ts';
-import { detectEtcdInstaller } from '../../distributions/servers.ts';
 import {
   type Draft,
   type Planning,
@@ -14,11 +11,9 @@ import {
   type RunContext,
   proposing,
   type ActionDraft,
-  type PreparationDraft,
 } from '../../operation/propose.ts';
 import { formatValue } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
-import { expectedEffects } from '../../safety/effects.ts';
 import {
   openLocalSalvageFiles,
   findMemberDirectory,
@@ -32,7 +27,7 @@ import { requireExactSalvage, writeSalvagedSnapshot } from '../../salvage/write-
 import { PrivateTempDirectory } from '../../snapshot-files/private-folder.ts';
 import type { DecryptionKeyFlags } from '../../snapshot-source/flags.ts';
 import { resolveLocalSnapshot } from '../../snapshot-source/local-snapshot.ts';
-import { draftRestore, newClusterConsent } from '../restore/restore.ts';
+import { draftRestore } from '../restore/restore.ts';
 
 export interface SalvageRequest extends DecryptionKeyFlags {
   /** A copied data directory, or a damaged snapshot. Default: the files on `node`. */
@@ -53,7 +48,7 @@ export interface SalvageRequest extends DecryptionKeyFlags {
 
 export const proposeSalvage: Propose<SalvageRequest> = proposing(draftSalvage);
 
-/** Reads the damaged files, and reports what they hold. The snapshot is written only when the repair runs. */
+/** Reads the damaged files, and reports what they hold. A file that is to be kept is written only when the repair runs. */
 export async function draftSalvage(request: SalvageRequest, sources: Planning): Promise<Draft> {
   const { source, to, restore = true, force: replace = false, dead = [] } = request;
   const { open, held, signal } = sources;
@@ -70,7 +65,7 @@ export async function draftSalvage(request: SalvageRequest, sources: Planning): 
   if (request.exact === true)
     requireExactSalvage(
       salvaged,
-      advise`to see which: $ ${command} --dry-run; to accept that: $ ${restore ? toRestore : command}`,
+      advise`to see which: $ kubectl etcd salvage ${inputs} --dry-run; to accept that: $ ${restore ? toRestore : command}`,
     );
 
   const report = formatSalvageReport(salvaged);
@@ -97,40 +92,19 @@ export async function draftSalvage(request: SalvageRequest, sources: Planning): 
   if (!restore) return { is: 'action', ...shown, run };
 
   const salvagedNode = source === undefined ? salvaged.name : undefined;
-  const prepare: PreparationDraft['prepare'] = async ({ context: { terminal }, format }, later) => {
+  const draftItsRestore = async (later: Planning): Promise<Draft> => {
     const snapshot = await write(later.progress);
-    if (format === 'table') terminal.print(`${report}\n`);
-    else terminal.note(report.trimEnd());
-    const draft = await draftRestore({ ...request, snapshot, salvagedNode }, later);
-    if (draft.is === 'refusal') return draft;
+    const draft = await catchFailure(draftRestore({ ...request, snapshot, salvagedNode }, later));
+    if (draft instanceof Failure) return { is: 'refusal', failure: draft, report };
+    if (draft.is === 'refusal') return { ...draft, report };
     const afterwards = async (ran: RunContext, ofPlan: ExitCode): Promise<ExitCode> => {
       const restored = (await draft.afterwards?.(ran, ofPlan)) ?? ofPlan;
       return restored === exitCode.done ? exit : restored;
     };
-    return { ...draft, assumes: salvaged.assumes ?? [], afterwards };
+    return { ...draft, report, assumes: salvaged.assumes ?? [], afterwards };
   };
-  return { is: 'preparation', ...shown, expects: await expectedRestore(salvaged, dead, sources), prepare };
-}
-
-/** Undefined if there will be no plan. A report on local files is useful even without a cluster. */
-async function expectedRestore(
-  salvaged: NodeSalvageResult,
-  dead: readonly string[],
-  { open, signal }: Planning,
-): Promise<PreparationDraft['expects']> {
-  const cluster =
-    salvaged.cluster ??
-    (await catchFailure<Cluster>(open().then((connection) => inspect(connection, dataFacts, { signal }))));
-  if (cluster instanceof Failure || detectEtcdInstaller(cluster.nodeStates.map(({ etcd }) => etcd)) !== undefined)
-    return undefined;
-  const effects = expectedEffects({
-    'salvage-from': salvaged.cluster === undefined ? [] : [salvaged.name],
-    'replace-data': cluster.nodeStates.flatMap(({ node, etcd }) =>
-      etcd === undefined || dead.includes(node) ? [] : node,
-    ),
-    'declare-dead': dead,
-  });
-  return { effects, cluster, consent: newClusterConsent };
+  if (to === undefined) return await draftItsRestore(sources);
+  return { is: 'preparation', ...shown, prepare: (_, later) => draftItsRestore(later) };
 }
 
 async function salvageSource(

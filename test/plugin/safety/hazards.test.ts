@@ -4,6 +4,7 @@ import { omitUndefined } from '../../../core/defined.ts';
 import { Failure, catchFailure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { NodeData } from '../../../core/protocol/node-data.ts';
+import { weighRemedy } from '../../../plugin/diagnosis/weigh-remedy.ts';
 import { effectsOf } from '../../../plugin/safety/effects.ts';
 import { assertDisksMounted } from '../../../plugin/safety/new-data-guards.ts';
 import { type Consent, objectionsTo, reviewEffects, unsettledDoubts, review } from '../../../plugin/safety/review.ts';
@@ -240,4 +241,9 @@ test.each([
     hash: { revision: 91, compactRevision: -1, hash: hashes[at] ?? 0 },
   }));
   expect(plan && review(plan, { ...cluster, nodes }).warnings.join('\n')).toMatch(says);
+});
+
+test('doctor does not recover beside an unmounted disk, even if the plan leaves that node out', () => {
+  const cluster = inspectionOf(nodesWith('unmounted-disk', operations.recover));
+  expect(weighRemedy({ kind: 'recover' }, [{ does: 'recover-from', node: 'cp1' }], cluster)).toBeUndefined();
 });
