@@ -26,7 +26,7 @@ import {
   type StoreConnections,
   type StoreContext,
 } from '../stores/store-connections.ts';
-import type { StoreConnection } from '../stores/reached-store.ts';
+import type { StoreConnection } from '../stores/store-connection.ts';
 
 /**
  * The encoding of a snapshot that a command writes to `target`. The agents' definitions decide, or else the access

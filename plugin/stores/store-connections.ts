@@ -12,7 +12,7 @@ import type { ClusterAccessFlags, ReadContext } from '../connect/context.ts';
 import { storeDefinitionForAgent, storeDefinitionFromUrl } from './ad-hoc.ts';
 import { loadKnownStores } from './known-stores.ts';
 import type { StoreLocation } from './place.ts';
-import type { StoreConnection, CatalogEntry } from './reached-store.ts';
+import type { StoreConnection, CatalogEntry } from './store-connection.ts';
 import { AgentProxiedStore } from './through-agent.ts';
 
 /** If the store doesn't answer within this time, try through an agent. */

@@ -20,7 +20,7 @@ import {
   type ClusterConnection,
   openBulkTransferSession,
 } from '../connect/agent/connection.ts';
-import type { CatalogEntry, StoreConnection, StoreReader, StoreFiles } from './reached-store.ts';
+import type { CatalogEntry, StoreConnection, StoreReader, StoreFiles } from './store-connection.ts';
 
 /** A store accessed through an agent: either this machine can't reach it, or it is a directory on that agent's node. */
 export class AgentProxiedStore implements StoreConnection {

@@ -4,7 +4,7 @@ import { streamFileChunks } from '../../../core/files/file-bytes.ts';
 import { observeChunks, encodedFileExtension, type BackupEncodingOptions } from '../../../core/seal/seal.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import { formatBackupFileName } from '../../../core/snapshot/store-names.ts';
-import type { StoreFiles } from '../../stores/reached-store.ts';
+import type { StoreFiles } from '../../stores/store-connection.ts';
 
 /** The certificate and key of an access file, which sign a manifest. */
 export interface SigningCredentials {

@@ -9,7 +9,7 @@ import { chainReadFailure } from '../../../core/unpack/unreadable-link.ts';
 import { getNodeByName, openSession } from '../../connect/agent/connection.ts';
 import type { StoredBackupChainFile } from '../../stores/catalog/catalog.ts';
 import type { StoreConnections, StoreContext } from '../../stores/store-connections.ts';
-import type { StoreConnection } from '../../stores/reached-store.ts';
+import type { StoreConnection } from '../../stores/store-connection.ts';
 import { relayedTransferNote } from '../../transfer/checked-snapshot.ts';
 import { isUnusableBackupFailure, decryptBackupFileKeys } from '../../transfer/on-node.ts';
 

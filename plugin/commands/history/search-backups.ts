@@ -21,7 +21,7 @@ import { tryGetClusterHistory, readCatalog } from '../../stores/catalog/stored-s
 import { createSignatureChecker, enforceSignatureVerdict } from '../../stores/catalog/trust.ts';
 import { loadKnownStores } from '../../stores/known-stores.ts';
 import { parseStoreLocation } from '../../stores/place.ts';
-import type { StoreConnection, StoreReader } from '../../stores/reached-store.ts';
+import type { StoreConnection, StoreReader } from '../../stores/store-connection.ts';
 import { findStore, toResolvedStore, connectToStore } from '../../stores/store-connections.ts';
 import { nextBackupsToSearch, gaplessHistoryStartRevision, type MissingHistory } from './need.ts';
 import type { RemoteBackupSearch } from './node-search.ts';

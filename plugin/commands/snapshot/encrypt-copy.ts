@@ -5,7 +5,7 @@ import { snapshotModifiedFailure } from '../../../core/database/altered.ts';
 import { encodedFileExtension, observeChunks, type BackupEncodingOptions } from '../../../core/seal/seal.ts';
 import { decryptAndDecompress } from '../../../core/seal/unseal.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
-import type { StoreFiles } from '../../stores/reached-store.ts';
+import type { StoreFiles } from '../../stores/store-connection.ts';
 
 export function encryptedName(name: string, seal: BackupEncodingOptions): string {
   if (name.endsWith('.age')) return name;

@@ -28,7 +28,7 @@ import type { StoredBackupChainFile } from '../../stores/catalog/catalog.ts';
 import { tryGetClusterHistory, findStoredSnapshot } from '../../stores/catalog/stored-snapshot.ts';
 import { enforceSnapshotSignature, checkFileSignature, createSignatureChecker } from '../../stores/catalog/trust.ts';
 import { parseStoreLocation, parseSnapshotLocation } from '../../stores/place.ts';
-import type { StoreFiles } from '../../stores/reached-store.ts';
+import type { StoreFiles } from '../../stores/store-connection.ts';
 import { reportDamageToAgents } from '../../stores/report-damage.ts';
 import { findStore, connectToStore, chooseStoreForWriting, type StoreContext } from '../../stores/store-connections.ts';
 import { copyEncrypted, encryptedName } from './encrypt-copy.ts';

@@ -6,7 +6,7 @@ import type { BackupFile } from '../../../core/survey/examine-file.ts';
 import { isCompanionFile } from '../../../core/survey/names.ts';
 import type { Catalog } from '../../stores/catalog/catalog.ts';
 import type { StoreConnections } from '../../stores/store-connections.ts';
-import type { StoreConnection } from '../../stores/reached-store.ts';
+import type { StoreConnection } from '../../stores/store-connection.ts';
 
 export interface StoredBackupFile extends BackupFile {
   readonly store: StoreConnection;

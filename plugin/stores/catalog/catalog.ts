@@ -1,7 +1,7 @@
 import type { Failure } from '../../../core/failure.ts';
 import type { BackupHistory } from '../../../core/snapshot/lineage.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
-import type { CatalogEntry, StoreConnection } from '../reached-store.ts';
+import type { CatalogEntry, StoreConnection } from '../store-connection.ts';
 
 /** One file of a store that is, or should be, a snapshot. */
 export interface StoredSnapshot {

@@ -5,7 +5,7 @@ import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import { parseBackupFileName } from '../../../core/snapshot/store-names.ts';
 import type { UnreadableChainFileFailure } from '../../../core/unpack/unreadable-link.ts';
 import type { StoreConnections } from '../store-connections.ts';
-import type { CatalogEntry } from '../reached-store.ts';
+import type { CatalogEntry } from '../store-connection.ts';
 import type { Catalog } from './catalog.ts';
 import { brokenBackupsBetween, latestSnapshotOf } from './latest.ts';
 import { readCatalog } from './stored-snapshot.ts';

@@ -8,7 +8,7 @@ import { askEachAgent } from '../../connect/agent/ask-agents.ts';
 import type { Terminal } from '../../report/terminal.ts';
 import { parseLatestSelector } from '../place.ts';
 import type { StoreConnections, StoreContext } from '../store-connections.ts';
-import type { StoreConnection } from '../reached-store.ts';
+import type { StoreConnection } from '../store-connection.ts';
 import type { Catalog, StoredSnapshot, ClusterSelector } from './catalog.ts';
 import { createLatestFoundPredicate, latestSnapshotOf, type LatestOptions } from './latest.ts';
 import { findBackupWithChain } from './links.ts';

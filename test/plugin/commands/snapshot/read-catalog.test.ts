@@ -3,7 +3,7 @@ import { expect, test } from '@jest/globals';
 import { findStoredSnapshot, readCatalog } from '../../../../plugin/stores/catalog/stored-snapshot.ts';
 import type { SignatureChecker } from '../../../../plugin/stores/catalog/trust.ts';
 import { StoreConnections } from '../../../../plugin/stores/store-connections.ts';
-import type { CatalogEntry, StoreConnection } from '../../../../plugin/stores/reached-store.ts';
+import type { CatalogEntry, StoreConnection } from '../../../../plugin/stores/store-connection.ts';
 import { MemoryStore } from '../../../suites/memory-store.ts';
 import { manifestOf, prod } from '../../repairs/restore/facts.ts';
 
