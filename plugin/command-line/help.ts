@@ -1,5 +1,5 @@
 import { Help, type Argument, type Command, type Option } from 'commander';
-import { wrapLines } from '../report/wrap-lines.ts';
+import { wrapLines } from '../report/text.ts';
 import { Flag } from './add-flag.ts';
 import { exitCodeHelpLines, type ExitCodeDescriptions } from './exits.ts';
 

@@ -1,7 +1,6 @@
 import type { DataLossDocument } from '../../core/compare/compare-snapshot.ts';
 import type { KeyDiffSummary, KeyDiffGroup } from '../../core/compare/difference.ts';
-import { toSingleLine } from '../report/text.ts';
-import { wrapLines } from '../report/wrap-lines.ts';
+import { toSingleLine, wrapLines } from '../report/text.ts';
 import { isUnimportantResource, importanceRankOf } from './importance.ts';
 
 /** How many resources and namespaces a line names. The rest are counted. */

@@ -2,7 +2,15 @@
  * Reads the latest state of the key space through an index if possible. Older revisions, small files and all other
  * cases use a scan.
  */
-import { Failure } from '../../core/failure.ts';
+import { createHash, randomUUID } from 'node:crypto';
+import { mkdir, open, readdir, rename, rm, stat } from 'node:fs/promises';
+import * as path from 'node:path';
+import { crc32 } from 'node:zlib';
+import * as v from 'valibot';
+import { Failure, systemErrorCode } from '../../core/failure.ts';
+import { openFile, type RandomAccessSource } from '../../core/files/source.ts';
+import { flatten } from '../../core/flatten.ts';
+import type { KeySortBuffer } from '../../core/keyspace/key-run.ts';
 import {
   readKey,
   readKeys,
@@ -10,7 +18,13 @@ import {
   type KeyRecord,
   type KeyspaceOptions,
 } from '../../core/keyspace/keyspace.ts';
-import { KeyIndex, writeKeyIndex } from './key-index.ts';
+import {
+  mergeSortedRuns,
+  readSortedRun,
+  writeSortedRun,
+  type PositionalReader,
+  type SpilledSortRun,
+} from '../../core/keyspace/run-file.ts';
 
 export interface IndexOptions {
   /** Where indexes are kept; undefined disables them. */
@@ -102,4 +116,161 @@ async function makeIndex(wanted: Wanted): Promise<KeyIndex | undefined> {
   const assertValid = async () => await database.pages.source.assertUnchanged();
   if (!(await writeKeyIndex(place.directory, place.identity, { runs, assertValid }))) return undefined;
   return await KeyIndex.open(place.directory, place.identity);
+}
+
+// An on-disk cache of a snapshot's keys in key order. The snapshot is sorted by revision, so without it every lookup
+// would scan gigabytes. Holds names, numbers and times, never values.
+//
+// Format: sorted runs, then a JSON directory of their blocks, then the directory's CRC-32 and length. The index is used
+// only if the directory is intact and belongs to this snapshot. Each block's checksum is verified on read.
+
+const format = 'kubectl-etcd keys 3';
+const suffix = '.keys';
+const partSuffix = '.part';
+/** How many indexes to keep, newest first. */
+const mostKept = 8;
+/** A partial file older than this is assumed to be abandoned. */
+const abandonedMs = 24 * 3_600_000;
+/** CRC-32 and length of the directory. */
+const tailBytes = 8;
+
+/** First key, length and CRC-32 of each block of each run. Blocks are contiguous in the file. */
+const directoryShape = v.object({
+  format: v.literal(format),
+  identity: v.string(),
+  runs: v.array(v.array(v.tuple([v.string(), v.number(), v.number()]))),
+});
+type Directory = v.InferOutput<typeof directoryShape>;
+
+export class KeyIndex implements AsyncDisposable {
+  readonly #source: RandomAccessSource;
+  readonly #runs: readonly SpilledSortRun[];
+
+  /** Opens the index of a snapshot. Returns undefined if it is missing or unusable. */
+  static async open(directory: string, identity: string): Promise<KeyIndex | undefined> {
+    const source = await openFile(fileOf(directory, identity)).catch(() => undefined);
+    if (source === undefined) return undefined;
+    const runs = await readDirectory(source, identity).catch(unlessFailure);
+    if (runs !== undefined) return new KeyIndex(source, runs);
+    await source[Symbol.asyncDispose]();
+    return undefined;
+  }
+
+  private constructor(source: RandomAccessSource, runs: readonly SpilledSortRun[]) {
+    this.#source = source;
+    this.#runs = runs;
+  }
+
+  /** Yields the keys with a prefix, ascending. @throws {Failure} if a block is damaged or unreadable. */
+  range(prefix: string): AsyncGenerator<KeyRecord, void, undefined> {
+    const read: PositionalReader = async (offset, lengthBytes, into) =>
+      await this.#source.read(offset, lengthBytes, into);
+    return flatten(mergeSortedRuns(this.#runs.map((run) => readSortedRun(read, run, prefix))));
+  }
+
+  /** @throws as `range`. */
+  async get(key: string): Promise<KeyRecord | undefined> {
+    for await (const record of this.range(key)) return record.key === key ? record : undefined;
+    return undefined;
+  }
+
+  /** Deletes the index. It is rebuilt on next use. */
+  async remove(): Promise<void> {
+    await rm(this.#source.name, { force: true }).catch(() => undefined);
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.#source[Symbol.asyncDispose]();
+  }
+}
+
+function unlessFailure(thrown: unknown): undefined {
+  if (!(thrown instanceof Failure)) throw thrown;
+  return undefined;
+}
+
+async function readDirectory(source: RandomAccessSource, identity: string): Promise<SpilledSortRun[] | undefined> {
+  const endBytes = source.sizeBytes - tailBytes;
+  if (endBytes < 0) return undefined;
+  const tail = await source.read(endBytes, tailBytes);
+  const lengthBytes = tail.readUInt32LE(4);
+  if (lengthBytes > endBytes) return undefined;
+  const text = await source.read(endBytes - lengthBytes, lengthBytes);
+  if (crc32(text) !== tail.readUInt32LE(0)) return undefined;
+  const { success, output } = v.safeParse(directoryShape, parsedJson(text));
+  if (!success || output.identity !== identity) return undefined;
+  let offset = 0;
+  const runs = output.runs.map((blocks) =>
+    blocks.map(([firstKey, blockBytes, crc]) => {
+      offset += blockBytes;
+      return { offset: offset - blockBytes, lengthBytes: blockBytes, firstKey, crc };
+    }),
+  );
+  return offset === endBytes - lengthBytes ? runs : undefined;
+}
+
+function parsedJson(text: Buffer): unknown {
+  try {
+    return JSON.parse(text.toString('utf8'));
+  } catch {
+    return undefined;
+  }
+}
+
+/**
+ * Writes a snapshot's index atomically with mode 0600, and deletes the oldest indexes.
+ * @param runs as from `readSortedKeyRuns`.
+ * @param assertValid throws if the snapshot has changed.
+ * @returns whether the index was written.
+ */
+export async function writeKeyIndex(
+  directory: string,
+  identity: string,
+  source: { readonly runs: () => AsyncIterable<KeySortBuffer>; readonly assertValid: () => Promise<void> },
+): Promise<boolean> {
+  const part = path.join(directory, `${randomUUID()}${partSuffix}`);
+  try {
+    await mkdir(directory, { recursive: true, mode: 0o700 });
+    await using handle = await open(part, 'wx', 0o600);
+    const runs: Directory['runs'] = [];
+    for await (const run of source.runs())
+      runs.push(
+        (await writeSortedRun(handle, run)).map(({ firstKey, lengthBytes, crc }) => [firstKey, lengthBytes, crc]),
+      );
+    await source.assertValid();
+    const text = Buffer.from(JSON.stringify({ format, identity, runs } satisfies Directory));
+    const tail = Buffer.alloc(tailBytes);
+    tail.writeUInt32LE(crc32(text), 0);
+    tail.writeUInt32LE(text.length, 4);
+    await handle.appendFile(Buffer.concat([text, tail]));
+    await rename(part, fileOf(directory, identity));
+    await forgetOldest(directory);
+    return true;
+  } catch (thrown) {
+    if (systemErrorCode(thrown) === undefined) throw thrown;
+    return false;
+  } finally {
+    await rm(part, { force: true }).catch(() => undefined);
+  }
+}
+
+/** Deletes the oldest indexes, and part files left by killed processes. */
+async function forgetOldest(directory: string): Promise<void> {
+  const names = await readdir(directory);
+  const dated = await Promise.all(
+    names.map(async (name) => {
+      const file = path.join(directory, name);
+      // Another process may have deleted it.
+      return { file, timeMs: (await stat(file).catch(() => undefined))?.mtimeMs ?? 0 };
+    }),
+  );
+  dated.sort((a, b) => b.timeMs - a.timeMs);
+  const old = dated.filter(({ file }) => file.endsWith(suffix)).slice(mostKept);
+  const left = dated.filter(({ file, timeMs }) => file.endsWith(partSuffix) && Date.now() - timeMs > abandonedMs);
+  await Promise.all([...old, ...left].map(async ({ file }) => await rm(file, { force: true })));
+}
+
+/** The index's path. The identity is hashed, because it may not be a valid file name. */
+function fileOf(directory: string, identity: string): string {
+  return path.join(directory, `${createHash('sha256').update(identity).digest('hex').slice(0, 32)}${suffix}`);
 }

@@ -1,9 +1,8 @@
 import type { OperationProgressEvent, RunDirection } from '../../core/coordination/messages.ts';
-import { advise } from '../../core/failure.ts';
+import { advise, Failure } from '../../core/failure.ts';
 import type { Phase, Plan } from '../../core/operation/plan.ts';
 import type { Terminal } from '../report/terminal.ts';
 import { formatDuration, formatPercent, formatSize, formatTime } from '../report/units.ts';
-import { isHungUp } from './hang-up.ts';
 
 const redrawMs = 100;
 const toldAfterMs = 5_000;
@@ -125,4 +124,9 @@ function formatProgress(doneBytes: number | undefined, totalBytes: number | unde
   if (doneBytes === undefined) return '';
   if (totalBytes === undefined || totalBytes === 0) return formatSize(doneBytes);
   return `${formatPercent(doneBytes, totalBytes)} of ${formatSize(totalBytes)}`;
+}
+
+/** Whether the terminal went away, for example with an SSH session. Unlike Ctrl-C, that is no request to stop. */
+export function isHungUp({ reason }: AbortSignal): boolean {
+  return reason instanceof Failure && reason.cause === 'SIGHUP';
 }

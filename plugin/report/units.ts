@@ -1,5 +1,6 @@
 /** Formats sizes, rates, durations and times. Pure. */
 import { formatSize, formatRoundedNumber } from '../../core/files/format-size.ts';
+import type { Histogram } from '../../core/protocol/inspection.ts';
 
 export { formatSize };
 
@@ -66,4 +67,21 @@ function twoUnits(seconds: number, [big, bigLetter]: Unit, [small, smallLetter]:
 /** Formats a short duration, as in `4.2 ms` or `42 ms`. */
 export function formatMs(milliseconds: number): string {
   return `${milliseconds < 10 ? milliseconds.toFixed(1) : Math.round(milliseconds)} ms`;
+}
+
+/**
+ * A percentile of the samples added since `before`, interpolated within the bucket as Prometheus does. Undefined
+ * without samples.
+ */
+export function percentileMs(now: Histogram, before: Histogram | undefined, share: number): number | undefined {
+  const counts = now.buckets.map(({ count }, at) => count - (before?.buckets[at]?.count ?? 0));
+  const total = now.total - (before?.total ?? 0);
+  if (total <= 0) return undefined;
+  const wanted = share * total;
+  const at = counts.findIndex((count) => count >= wanted);
+  const lower = now.buckets[at - 1]?.upToSeconds ?? 0;
+  const upper = now.buckets[at]?.upToSeconds;
+  if (upper === undefined) return 1000 * (now.buckets.at(-1)?.upToSeconds ?? 0);
+  const below = counts[at - 1] ?? 0;
+  return 1000 * (lower + ((upper - lower) * (wanted - below)) / ((counts[at] ?? 0) - below));
 }

@@ -9,12 +9,11 @@ import { isArchive, formatProbeLengthBytes } from '../../core/unpack/read-foreig
 import { isCompressedOrEncrypted } from '../../core/unpack/unwrap.ts';
 import type { Progress } from '../report/progress.ts';
 import type { Dialog } from '../report/terminal.ts';
-import { PrivateTempDirectory } from './private-folder.ts';
 import { inputUnreadableFailure, type SnapshotInput } from './find-input.ts';
 import { copyLiveDatabase, isLocked, wasWrittenLately } from './live-database.ts';
-import type { PlainSnapshot } from './plain-snapshot.ts';
+import { PrivateTempDirectory } from './private-folder.ts';
 import { replayWalIfNeeded } from './salvaged.ts';
-import { unpackSnapshotStream } from './unpack.ts';
+import { type PlainSnapshot, unpackSnapshotStream } from './unpack.ts';
 
 interface Parts {
   readonly identities: DecryptionKeys;

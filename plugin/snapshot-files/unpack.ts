@@ -1,5 +1,5 @@
 import { snapshotModifiedFailure } from '../../core/database/altered.ts';
-import { SnapshotHasher } from '../../core/database/checksum.ts';
+import { SnapshotHasher, type FileHashes } from '../../core/database/checksum.ts';
 import type { DecryptionKeys } from '../../core/seal/unseal.ts';
 import { writeManifest, type SnapshotManifest } from '../../core/snapshot/manifest.ts';
 import { backupName } from '../../core/survey/describe.ts';
@@ -8,9 +8,8 @@ import { isMemberDatabasePath, extractThirdPartySnapshot } from '../../core/unpa
 import type { Progress } from '../report/progress.ts';
 import type { Dialog } from '../report/terminal.ts';
 import { createPartFile } from './create-part-file.ts';
-import { PrivateTempDirectory } from './private-folder.ts';
 import { WalSegmentCollector } from './ignored-log.ts';
-import type { PlainSnapshot } from './plain-snapshot.ts';
+import { PrivateTempDirectory } from './private-folder.ts';
 import { replayWalIfNeeded } from './salvaged.ts';
 
 /**
@@ -73,4 +72,19 @@ export async function unpackSnapshotStream(options: {
   const kept = undo.move();
   const hashes = isMember ? undefined : plain;
   return { file: replayed, title, hashes, writtenAs: file, [Symbol.asyncDispose]: () => kept.disposeAsync() };
+}
+
+/** A snapshot as a plain file on this machine, with its manifest beside it if it has one. A temporary copy is deleted on disposal. */
+export interface PlainSnapshot extends AsyncDisposable {
+  readonly file: string;
+  /** The name to show. It equals `file` unless that is a temporary copy. */
+  readonly title: string;
+  /** Set for a temporary copy that was hashed as it was written. Nobody else can change it in its private folder. */
+  readonly hashes?: FileHashes | undefined;
+  /** The file whose modification time says when the snapshot was taken. */
+  readonly writtenAs: string;
+  /** Used instead of that time if the snapshot came from a store or a redirected file. */
+  readonly storedAt?: string | undefined;
+  /** The snapshot came through a pipe, so neither time is meaningful. */
+  readonly isUndated?: boolean;
 }

@@ -5,7 +5,7 @@ import type { Progress } from '../report/progress.ts';
 import type { Dialog } from '../report/terminal.ts';
 import type { SignatureVerdict, SignatureVerdictsToReject } from '../stores/catalog/trust.ts';
 import type { StoreContext } from '../stores/store-connections.ts';
-import type { PlainSnapshot } from '../snapshot-files/plain-snapshot.ts';
+import type { PlainSnapshot } from '../snapshot-files/unpack.ts';
 
 export interface LocalSnapshot extends PlainSnapshot {
   /** The verdict on the manifest's signature; undefined if there is no manifest or it wasn't checked. */

@@ -5,7 +5,7 @@ import { accessState, revocationReply } from '../../core/access/messages.ts';
 import { accessApiPaths } from '../../core/access/paths.ts';
 import { emptyRegistry, agentRegistry, upsertNodeRecord } from '../../core/access/register.ts';
 import { checkSignature, signManifest } from '../../core/seal/sign.ts';
-import { loadSigningCredentials } from '../../plugin/backups/save/signer.ts';
+import { loadSigningCredentials } from '../../plugin/backups/save/put-into-store.ts';
 import { reachByAccessFile, type NetworkAccessFile } from '../../plugin/connect/agent/access-file.ts';
 import { askAnyAgent } from '../../plugin/connect/agent/ask-agents.ts';
 import type { CommandContext } from '../../plugin/connect/context.ts';

@@ -14,7 +14,7 @@ import { readCertificate } from '../../core/access/read-certificate.ts';
 import { emptyRegistry } from '../../core/access/register.ts';
 import { confirmNewNodes } from '../../plugin/commands/install/confirm-new-nodes.ts';
 import { fetchEnrolledName } from '../../plugin/connect/enrolled-name.ts';
-import { connectToAgentsCa } from '../../plugin/repairs/member/agents-ca.ts';
+import { connectToAgentsCa } from '../../plugin/repairs/member/set-up-machine.ts';
 import { AgentSession, type RequestBody } from '../../plugin/connect/agent/agent-session.ts';
 import { askAgent, askAnyAgent } from '../../plugin/connect/agent/ask-agents.ts';
 import { getNodeByName, type ClusterConnection } from '../../plugin/connect/agent/connection.ts';

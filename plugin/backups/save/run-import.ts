@@ -20,8 +20,7 @@ import type { SignatureVerdict } from '../../stores/catalog/trust.ts';
 import { parseStoreLocation } from '../../stores/place.ts';
 import { findStore, connectToStore, chooseStoreForWriting } from '../../stores/store-connections.ts';
 import { chooseEncodingFor } from '../destination.ts';
-import { uploadSnapshotToStore } from './put-into-store.ts';
-import { loadSigningCredentials } from './signer.ts';
+import { uploadSnapshotToStore, loadSigningCredentials } from './put-into-store.ts';
 
 /** `snapshot import`: verifies another tool's snapshot and stores it like one of ours. */
 export async function runSnapshotImport(

@@ -26,10 +26,9 @@ import { findStore, type ResolvedStore } from '../../stores/store-connections.ts
 import { chooseEncodingFor } from '../destination.ts';
 import type { SaveFlags } from './flags.ts';
 import { saveFromUndamagedMember } from './from-sound-member.ts';
-import { warnAboutSnapshotSource } from './outside.ts';
 import { saveSnapshotToStore } from './save-into-store.ts';
 import { saveSnapshot, type SaveResult, requireUnusedPath } from './save.ts';
-import { warnIfSnapshotUnconfirmed } from './unconfirmed.ts';
+import { warnAboutSnapshotSource, warnIfSnapshotUnconfirmed } from './unconfirmed.ts';
 
 /** `snapshot save`: chooses a member and a destination, saves, and prints the result. */
 export async function runSave(

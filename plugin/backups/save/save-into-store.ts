@@ -17,11 +17,9 @@ import { openStoreDirectly, type ResolvedStore } from '../../stores/store-connec
 import { requestBackup } from './ask-for-backup.ts';
 import type { SaveFlags } from './flags.ts';
 import { saveFromUndamagedMember } from './from-sound-member.ts';
-import { warnAboutSnapshotSource } from './outside.ts';
-import { uploadSnapshotToStore } from './put-into-store.ts';
+import { uploadSnapshotToStore, loadSigningCredentials } from './put-into-store.ts';
 import { saveSnapshot } from './save.ts';
-import { loadSigningCredentials } from './signer.ts';
-import { warnIfSnapshotUnconfirmed } from './unconfirmed.ts';
+import { warnAboutSnapshotSource, warnIfSnapshotUnconfirmed } from './unconfirmed.ts';
 
 interface SaveIntoStore {
   readonly found: ResolvedStore;

@@ -15,10 +15,9 @@ import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { dataHashMismatchRule } from '../../diagnosis/rules/same-data.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
-import { percentileMs } from '../../report/percentile.ts';
 import { Progress } from '../../report/progress.ts';
 import { renderTable } from '../../report/table.ts';
-import { formatMs } from '../../report/units.ts';
+import { percentileMs, formatMs } from '../../report/units.ts';
 import type { CheckFlags } from './flags.ts';
 
 /** The test takes ten seconds; the rest allows for a slow cluster. */

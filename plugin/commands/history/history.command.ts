@@ -1,5 +1,30 @@
 import { defineCommand } from '../../command-line/command.ts';
-import { historyFlags } from './flags.ts';
+import { parseObjectArguments } from '../../snapshot-source/read-flags.ts';
+import { historyFlags, undeleteFlags } from './flags.ts';
+
+export const undelete = defineCommand({
+  name: 'undelete',
+  summary: 'Bring back a deleted object or namespace',
+  details:
+    "Finds the last state before the deletion began, in the running etcd, the members' write-ahead logs or the backups, and puts it back through the API server. Often works without any backup. Existing objects are not changed unless you add --overwrite.",
+  arguments: {
+    '<resource>': 'As for kubectl get: deployment, deployment/cart, namespace/shop',
+    '[name]': 'Name of the object',
+  },
+  flags: undeleteFlags,
+  examples: {
+    'Bring back a namespace with everything in it': 'kubectl etcd undelete namespace/shop',
+    'Show what would come back': 'kubectl etcd undelete deploy/cart -n shop --dry-run',
+  },
+  exits: {
+    done: 'all of it is back',
+    refused: 'something exists and differs, is being deleted, or would do harm; it was left as it is',
+  },
+  run: async (given, { resource, name }) => {
+    const { runUndelete } = await import('./run-undelete.ts');
+    return await runUndelete({ ...given, ...parseObjectArguments(resource, name) });
+  },
+});
 
 export const history = defineCommand({
   name: 'history',

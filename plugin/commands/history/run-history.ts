@@ -13,10 +13,16 @@ import type { HistoryFlags } from './flags.ts';
 import { findObjectKeyInTimeline, keyPatternsForObject } from './named-object.ts';
 import { decryptedValue } from './past-keys.ts';
 import { HistorySearch } from './search.ts';
-import { searchedSources, formatSearchedSources } from './sources.ts';
 import type { KeyHistoryTimeline, KeyVersion } from './timeline.ts';
 import { formatVersionTable } from './version-table.ts';
-import { deletionsSince, describeDeletions, describeVersions, type DeletionRow } from './versions.ts';
+import {
+  searchedSources,
+  formatSearchedSources,
+  deletionsSince,
+  describeDeletions,
+  describeVersions,
+  type DeletionRow,
+} from './versions.ts';
 
 type Options = CommandInput<HistoryFlags> & {
   readonly sinceMs: number;

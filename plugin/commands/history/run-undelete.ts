@@ -23,7 +23,7 @@ import {
 } from './named-object.ts';
 import { HistoricalKeyReader, decryptedValue } from './past-keys.ts';
 import { HistorySearch } from './search.ts';
-import { formatSearchedSources, keyVersionSourceTitle, changeTimeText } from './sources.ts';
+import { formatSearchedSources, keyVersionSourceTitle, changeTimeText } from './versions.ts';
 import type { KeyStateAtRevision, KeyHistoryTimeline, KeyVersion } from './timeline.ts';
 
 type Options = CommandInput<UndeleteFlags> & { readonly resource: string; readonly name: string };

@@ -1,8 +1,12 @@
 /** Searches the running etcd, the members' logs and the backups for changes, newest first. */
 import { appendFileSync, closeSync, openSync, readSync } from 'node:fs';
-import { advise, Failure } from '../../../core/failure.ts';
+import { readChangesFromIndex } from '../../../core/backup/backup-index.ts';
+import { advise, Failure, catchFailure } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
 import { truncatedResponseFailure, parseJsonLines } from '../../../core/protocol/json-lines.ts';
+import type { EncodedBackupFile } from '../../../core/seal/open-appendix.ts';
+import { FieldDecrypter } from '../../../core/seal/sealed-field.ts';
+import type { DecryptionKeys } from '../../../core/seal/unseal.ts';
 import {
   changesLine,
   changesPath,
@@ -12,6 +16,11 @@ import {
   type RevisionTime,
   decodeHistoryItem,
 } from '../../../core/snapshot/history/changes.ts';
+import { incrementalRevisionSpan, openDatabaseChanges } from '../../../core/snapshot/history/database-changes.ts';
+import { mayContainChanges, selectChanges } from '../../../core/snapshot/history/select.ts';
+import { KeyIndex } from '../../../core/snapshot/increment/key-index.ts';
+import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
+import { openDecodedChainFile } from '../../../core/unpack/join-links.ts';
 import { openMemberSession } from '../../cluster/choose-member.ts';
 import type { CommandFlags } from '../../command-line/flags.ts';
 import type { AgentSession } from '../../connect/agent/agent-session.ts';
@@ -20,10 +29,19 @@ import { nodesWithAgent, connectDirectlyIfAuthorized, openSession } from '../../
 import type { CommandInput } from '../../connect/context.ts';
 import { Progress } from '../../report/progress.ts';
 import { PrivateTempDirectory } from '../../snapshot-files/private-folder.ts';
+import type { SnapshotFlags } from '../../snapshot-source/flags.ts';
+import { loadDecryptionKeys } from '../../snapshot-source/identities.ts';
+import type { StoredBackupChainFile } from '../../stores/catalog/catalog.ts';
+import { belongsToCluster, isFromCopy } from '../../stores/catalog/latest.ts';
+import { tryGetClusterHistory, readCatalog } from '../../stores/catalog/stored-snapshot.ts';
+import { createSignatureChecker, enforceSignatureVerdict } from '../../stores/catalog/trust.ts';
+import { loadKnownStores } from '../../stores/known-stores.ts';
+import { parseStoreLocation } from '../../stores/place.ts';
+import type { StoreConnection, StoreReader } from '../../stores/store-connection.ts';
+import { findStore, toResolvedStore, connectToStore } from '../../stores/store-connections.ts';
 import type { searchFlags, HistoryFlags } from './flags.ts';
-import { isHistorySufficient, gaplessHistoryStartRevision, type MissingHistory } from './need.ts';
+import { isHistorySufficient, gaplessHistoryStartRevision, type MissingHistory, nextBackupsToSearch } from './need.ts';
 import { RemoteBackupSearch } from './node-search.ts';
-import { createBackupSearch } from './search-backups.ts';
 import { KeyHistoryTimeline, type HistorySource, type KeyVersion } from './timeline.ts';
 
 export type SearchFlags = CommandFlags<typeof searchFlags> & Pick<HistoryFlags, 'namespace'>;
@@ -157,4 +175,210 @@ async function* ask(session: AgentSession, json: ChangesQuery, signal: AbortSign
   const { bytes } = await session.stream(changesPath, signal, { method: 'POST', json });
   for await (const line of parseJsonLines(bytes, changesLine, { what: 'the history', node: session.node }))
     yield decodeHistoryItem(line);
+}
+
+interface BackupSearch extends CommandInput<SnapshotFlags> {
+  readonly query: Omit<ChangesQuery, 'source'>;
+  readonly sinceMs: number;
+  readonly isListing?: boolean;
+  readonly need: (timeline: KeyHistoryTimeline) => MissingHistory;
+  readonly timeline: KeyHistoryTimeline;
+  /** The revision of the running etcd. */
+  readonly newest: number;
+  readonly nodes: RemoteBackupSearch;
+  readonly progress: Progress;
+  readonly add: (kind: HistorySource['kind'], name: string, findings: AsyncIterable<HistoryItem>) => Promise<void>;
+  readonly skip: (what: string, thrown: unknown) => void;
+}
+
+/**
+ * Reads the increments and full backups that could add information, newest first. Skips any that are unreadable or
+ * untrusted. With `unbroken`, stops at the first gap in the history; a later call continues from there.
+ */
+type SearchBackups = (only?: 'unbroken') => Promise<void>;
+
+/** Lists the backups. The connections to their stores are added to `opened`. */
+async function createBackupSearch(search: BackupSearch, opened: AsyncDisposableStack): Promise<SearchBackups> {
+  const { timeline, progress, query } = search;
+  progress.wait('listing the backups');
+  const untried = new Set(await listBackups(search, opened));
+  if (untried.size === 0) return () => Promise.resolve();
+  const awaited = new Set<string>();
+  const patternsFor = ({ time }: SnapshotManifest) =>
+    query.patterns.filter(({ deleted }) => !(deleted && search.isListing && Date.parse(time) < search.sinceMs));
+  const open = await createBackupOpener(search, opened, (index, manifest) =>
+    mayContainChanges(index, patternsFor(manifest), awaited),
+  );
+  for (const { manifest } of untried)
+    timeline.ticks.push({ revision: manifest.revision, timeMs: Date.parse(manifest.time) });
+
+  async function read({ name, manifest }: StoredBackupChainFile, backup: BackupHandle): Promise<void> {
+    const span = incrementalRevisionSpan(manifest);
+    const kind = span ? 'increment' : 'backup';
+    const findings = backup.search({ ...query, patterns: patternsFor(manifest) }, awaited);
+    if (findings !== undefined) await search.add(kind, name, findings);
+    else if (span !== undefined) timeline.add({ kind, name, span }, []);
+  }
+
+  return async (only) => {
+    awaited.clear();
+    for (const key of timeline.keys()) if (timeline.versionsOf(key)[0]?.value === undefined) awaited.add(key);
+    // Working out what is still needed is costly, so double the batch size each time.
+    for (let most = 16; ; most *= 2) {
+      const need = search.need(timeline);
+      if (need === 'nothing') return;
+      const batch = nextBackupsToSearch(untried, { ...search, need, most });
+      const [first] = batch;
+      if (first === undefined || (only && first.manifest.revision < gaplessHistoryStartRevision(timeline, need)))
+        return;
+      progress.wait(`searching ${first.name}${batch.length > 1 ? ` and ${batch.length - 1} more` : ''}`);
+      for await (const { link, opening } of openBackupsInOrder(batch, open))
+        try {
+          untried.delete(link);
+          await read(link, await opening);
+        } catch (thrown) {
+          search.skip(link.name, thrown);
+          if (!(thrown instanceof Failure) || thrown.reason !== 'seal-identity-needed') continue;
+          // The other backups are almost certainly encrypted to the same key.
+          untried.clear();
+          return;
+        }
+    }
+  };
+}
+
+/** This cluster's backups in `--store`, or else in all stores, newest first. */
+async function listBackups(search: BackupSearch, opened: AsyncDisposableStack): Promise<StoredBackupChainFile[]> {
+  const { flags, context, newest, skip } = search;
+  const known = flags.store === undefined ? await catchFailure(loadKnownStores(search)) : undefined;
+  if (known instanceof Failure) skip('the backups', known);
+  const stores =
+    known === undefined
+      ? [await findStore(parseStoreLocation(flags.store), search)]
+      : (known instanceof Failure ? [] : known.stores).map(toResolvedStore);
+  const [cluster, trust] = await Promise.all([tryGetClusterHistory(search), createSignatureChecker(search)]);
+  const links: StoredBackupChainFile[] = [];
+  for (const found of stores)
+    try {
+      const reached = opened.use(await connectToStore(found, search));
+      search.nodes.add(reached);
+      const { entries, unreached } = await readCatalog(reached, context.signal);
+      for (const [node, why] of unreached) skip(`the store ${found.title} on ${node}`, why);
+      for (const { store, entry } of entries)
+        if (entry.kind === 'snapshot') links.push({ store, name: entry.name, manifest: entry.manifest });
+    } catch (thrown) {
+      if (flags.store !== undefined) throw thrown;
+      skip(`the store ${found.title}`, thrown);
+    }
+  return (
+    links
+      // Skip backups that are ahead of etcd: they come from a history that a restore has discarded.
+      .filter(
+        ({ manifest }) => manifest.revision <= newest && (cluster === undefined || belongsToCluster(manifest, cluster)),
+      )
+      .filter(({ manifest }) => !isFromCopy(manifest, cluster, trust))
+      .sort((one, other) => other.manifest.revision - one.manifest.revision)
+  );
+}
+
+interface BackupHandle extends AsyncDisposable {
+  /** Undefined if the backup's index shows that it has nothing of interest. */
+  readonly search: (query: Query, awaited: Set<string>) => AsyncIterable<HistoryItem> | undefined;
+}
+type Query = Omit<ChangesQuery, 'source'>;
+type BackupOpener = (link: StoredBackupChainFile) => Promise<BackupHandle>;
+
+/** Increments are small, so the latency of the store dominates. */
+const fetchedAtOnce = 16;
+/** Larger backups are searched on a node, or else unpacked into a file. */
+const mostInMemoryBytes = 4 * 1024 ** 2;
+
+/**
+ * Returns a function that checks a backup's signature, fetches it and opens it. Its connections are added to `undo`.
+ * @param isOfInterest is asked again when the backup is searched, because the search has moved on by then.
+ */
+async function createBackupOpener(
+  input: CommandInput<SnapshotFlags> & { readonly nodes: RemoteBackupSearch },
+  undo: AsyncDisposableStack,
+  isOfInterest: (index: KeyIndex, manifest: SnapshotManifest) => boolean,
+): Promise<BackupOpener> {
+  const { flags, context } = input;
+  const { signal } = context;
+  const [trust, keys] = [await createSignatureChecker(input), await loadDecryptionKeys(flags.identity, context)];
+  const refused = trust.isKnown && flags.allowUnsigned !== true ? (['unsigned', 'foreign', 'revoked'] as const) : [];
+  const readers = new Map<StoreConnection, Promise<StoreReader> | undefined>();
+  const keysByRecipients = new Map<string, Promise<readonly string[]>>();
+  const fields = new FieldDecrypter();
+  return async (link) => {
+    const { store, name, manifest } = link;
+    enforceSignatureVerdict(name, trust.of(manifest), refused, 'if you know where it came from: --allow-unsigned');
+    // Cache the matching decryption keys, because finding them costs as much as decrypting a small increment.
+    const identities: DecryptionKeys = async (header) => {
+      if (typeof keys !== 'function') return keys;
+      const recipients = manifest.stored?.encryptTo.join() ?? name;
+      const found = keysByRecipients.get(recipients) ?? keys(header);
+      keysByRecipients.set(recipients, found);
+      return await found;
+    };
+    const sealedIndex = manifest.stored?.keyIndex;
+    const index = sealedIndex && new KeyIndex(await fields.open(sealedIndex, identities));
+    const own = new AsyncDisposableStack();
+    const fetch = once(async () => {
+      if (!readers.has(store))
+        readers.set(
+          store,
+          store.openReader?.(signal).then((reader) => undo.use(reader)),
+        );
+      const folder =
+        manifest.sizeBytes > mostInMemoryBytes
+          ? own.use(await PrivateTempDirectory.create(manifest.sizeBytes))
+          : undefined;
+      const stored = (await readers.get(store))?.read(name) ?? store.read(name, signal);
+      return own.use(await openDecodedChainFile(link, stored, { file: folder?.file('backup'), identities, signal }))
+        .database;
+    });
+    const isSmall = manifest.sizeBytes <= mostInMemoryBytes;
+    const isWanted = () => index === undefined || isOfInterest(index, manifest);
+    async function* findings(query: Query, awaited: Set<string>): AsyncGenerator<HistoryItem, void, undefined> {
+      if (!isSmall && (yield* input.nodes.search(link, { identities, query, awaited }))) return;
+      const file: EncodedBackupFile = { read: (range) => store.files.read(name, range, signal), identities };
+      const indexed = await readChangesFromIndex(manifest, file, { query, awaited });
+      yield* selectChanges(
+        indexed ?? (await openDatabaseChanges(await fetch(), incrementalRevisionSpan(manifest))),
+        query,
+        awaited,
+      );
+    }
+    // Fetch ahead. The caller gets any error when it searches.
+    if (isSmall && isWanted()) await fetch().catch(() => undefined);
+    return {
+      search: (query, awaited) => (isWanted() ? findings(query, awaited) : undefined),
+      [Symbol.asyncDispose]: () => own.disposeAsync(),
+    };
+  };
+}
+
+/** Yields the backups in order, while the next ones are being fetched. Each stays open until the next is requested. */
+async function* openBackupsInOrder(
+  links: readonly StoredBackupChainFile[],
+  open: BackupOpener,
+): AsyncGenerator<{ readonly link: StoredBackupChainFile; readonly opening: Promise<BackupHandle> }, void, undefined> {
+  const ahead: Promise<BackupHandle>[] = [];
+  const close = async (opening: Promise<BackupHandle> | undefined) => {
+    await using _opened = await opening?.catch(() => undefined);
+  };
+  try {
+    for (const [at, link] of links.entries()) {
+      for (const next of links.slice(at + ahead.length, at + fetchedAtOnce)) {
+        const opening = open(next);
+        // The caller gets the error when it reaches this backup.
+        opening.catch(() => undefined);
+        ahead.push(opening);
+      }
+      yield { link, opening: ahead[0] as Promise<BackupHandle> };
+      await close(ahead.shift());
+    }
+  } finally {
+    await Promise.all(ahead.map(close));
+  }
 }

@@ -1,7 +1,6 @@
 import { advise, exitCode, type ExitCode } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
-import { runScheduleSet } from '../../backups/schedule/run-set.ts';
-import { testNotifications } from '../../backups/schedule/test-notify.ts';
+import { runScheduleSet, testNotifications } from '../../backups/schedule/run-set.ts';
 import type { ClusterAccessFlags, CommandInput } from '../../connect/context.ts';
 import type { SetCommandFlags } from './shared-flags.ts';
 

@@ -2,7 +2,13 @@ import { stat } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
 import { hasSameRecipients } from '../../../core/backup/encoding.ts';
 import { parseBackupEncodingFlags } from '../../../core/backup/flags/seal-flags.ts';
-import { putManifest, deleteFailedUpload } from '../../../core/backup/publish.ts';
+import {
+  putManifest,
+  deleteFailedUpload,
+  publishSnapshot,
+  type PublishOptions,
+  type PublishedSnapshot,
+} from '../../../core/backup/publish.ts';
 import { verifyByReadingBack } from '../../../core/backup/read-back.ts';
 import { ensureReadme } from '../../../core/backup/readme.ts';
 import type { StoreReference } from '../../../core/backup/store-messages.ts';
@@ -12,12 +18,18 @@ import { advise, exitCode, Failure, refusalFailure, wrongUsageFailure, type Exit
 import { streamFileChunks } from '../../../core/files/file-bytes.ts';
 import { openFile } from '../../../core/files/source.ts';
 import { once } from '../../../core/once.ts';
-import { SizeAndSha256Hasher, observeChunks } from '../../../core/seal/seal.ts';
+import {
+  SizeAndSha256Hasher,
+  observeChunks,
+  encodedFileExtension,
+  type BackupEncodingOptions,
+} from '../../../core/seal/seal.ts';
+import { decryptAndDecompress } from '../../../core/seal/unseal.ts';
 import { manifestPath, readManifest, type SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import { recoveryBundleFileName } from '../../../core/snapshot/store-names.ts';
 import { chainReadFailure } from '../../../core/unpack/unreadable-link.ts';
 import { chooseEncodingFor, recipientsIn } from '../../backups/destination.ts';
-import { loadSigningCredentials } from '../../backups/save/signer.ts';
+import { loadSigningCredentials } from '../../backups/save/put-into-store.ts';
 import type { CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
 import { formatNames, formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
@@ -28,10 +40,9 @@ import type { StoredBackupChainFile } from '../../stores/catalog/catalog.ts';
 import { tryGetClusterHistory, findStoredSnapshot } from '../../stores/catalog/stored-snapshot.ts';
 import { enforceSnapshotSignature, checkFileSignature, createSignatureChecker } from '../../stores/catalog/trust.ts';
 import { parseStoreLocation, parseSnapshotLocation } from '../../stores/place.ts';
-import type { StoreFiles } from '../../stores/store-connection.ts';
 import { reportDamageToAgents } from '../../stores/report-damage.ts';
+import type { StoreFiles } from '../../stores/store-connection.ts';
 import { findStore, connectToStore, chooseStoreForWriting, type StoreContext } from '../../stores/store-connections.ts';
-import { copyEncrypted, encryptedName } from './encrypt-copy.ts';
 import type { CopyFlags } from './shared-flags.ts';
 
 /** A snapshot to copy, in its stored form. */
@@ -317,4 +328,60 @@ async function checkBeforeCopy(
       why: verdict.damage,
       next: advise`it was not copied; use another snapshot`,
     });
+}
+
+// Encrypts an unencrypted backup on its way into a store that encrypts.
+
+function encryptedName(name: string, seal: BackupEncodingOptions): string {
+  if (name.endsWith('.age')) return name;
+  return `${name.replace(/\.(zst|gz)$/, '')}${encodedFileExtension(seal)}`;
+}
+
+/**
+ * The copy gets a new name and a new manifest. An increment then follows the encrypted copy of the backup before it.
+ * @param how.signer pass it only if the original's signature is valid: we would otherwise vouch for unverified claims.
+ * @throws {Failure} `snapshot-altered`; as `publishSnapshot`.
+ */
+async function copyEncrypted(
+  to: StoreFiles,
+  source: {
+    readonly name: string;
+    readonly manifest: SnapshotManifest;
+    readonly bytes: (signal: AbortSignal) => AsyncIterable<Buffer>;
+  },
+  how: Pick<PublishOptions, 'seal' | 'signer' | 'signal'> & {
+    readonly onBytes: (doneBytes: number) => void;
+    readonly onVerify: () => void;
+  },
+): Promise<PublishedSnapshot> {
+  const { seal, signer, signal, onBytes } = how;
+  const { stored, ...manifest } = source.manifest;
+  delete manifest.signature;
+  delete manifest.bundle;
+  const { increment } = manifest;
+  if (increment?.after !== undefined)
+    manifest.increment = {
+      ...increment,
+      after: { ...increment.after, name: encryptedName(increment.after.name, seal) },
+    };
+  let doneBytes = 0;
+  const bytes = observeChunks(source.bytes(signal), (piece) => onBytes((doneBytes += piece.length)));
+  const published = await publishSnapshot({
+    store: to,
+    name: encryptedName(source.name, seal),
+    writing: { expectedBytes: manifest.sizeBytes },
+    plain: decryptAndDecompress(bytes, { identities: [] }).bytes,
+    seal,
+    keyIndex: stored?.keyIndex && Buffer.from(stored.keyIndex.data, 'base64'),
+    describe: ({ sha256 }) => {
+      if (sha256 === manifest.sha256) return manifest;
+      throw snapshotModifiedFailure(source.name, 'its content does not match its manifest');
+    },
+    onReadBack: (readBytes) => (readBytes === 0 ? how.onVerify() : onBytes(readBytes)),
+    signer,
+    alteredReason: 'snapshot-altered-by-store',
+    signal,
+  });
+  await ensureReadme(to, signal);
+  return published;
 }

@@ -1,7 +1,7 @@
 /** Computes each member's rates from two samples. Pure. */
 import { Failure } from '../../../core/failure.ts';
 import type { MemberLoad } from '../../../core/protocol/maintenance.ts';
-import { percentileMs } from '../../report/percentile.ts';
+import { percentileMs } from '../../report/units.ts';
 
 export type MemberLoadByNode = ReadonlyMap<string, MemberLoad | Failure>;
 

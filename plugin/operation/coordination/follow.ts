@@ -17,7 +17,7 @@ import { truncatedResponseFailure, parseJsonLines } from '../../../core/protocol
 import { scaledDelayMs } from '../../../core/time-scale.ts';
 import { getNodeByName, openSession, type ClusterConnection } from '../../connect/agent/connection.ts';
 import type { Terminal } from '../../report/terminal.ts';
-import { isHungUp } from '../hang-up.ts';
+import { isHungUp } from '../view.ts';
 import { respondingCandidates, fetchCoordinatorCandidates } from './candidates.ts';
 
 const againAfterMs = 500;

@@ -1,15 +1,19 @@
 /** Lookups and checks shared by the `operation` commands. */
+import * as v from 'valibot';
+import { accessState } from '../../../core/access/messages.ts';
+import { accessApiPaths } from '../../../core/access/paths.ts';
+import { activeFences, type FenceRecord } from '../../../core/access/register.ts';
 import { inLines, joinAdvice, type Message } from '../../../core/advice.ts';
-import { advise, refusalFailure, formatFailureSummary, wrongUsageFailure } from '../../../core/failure.ts';
+import { advise, refusalFailure, formatFailureSummary, wrongUsageFailure, Failure } from '../../../core/failure.ts';
+import { inspect } from '../../cluster/inspect.ts';
+import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
 import { formatCount } from '../../report/counted.ts';
 import { Progress } from '../../report/progress.ts';
 import type { Sources } from '../propose.ts';
 import { fetchMergedOperation, describeOperationState, type MergedOperation } from './gather.ts';
-import { safetySnapshotRevision } from './unchanged-since-saved.ts';
 
-export { describeFencedNode, listFences } from './fenced.ts';
 export { fetchMergedOperations, describeOperationState, type MergedOperation } from './gather.ts';
 export { phaseTimes } from '../times.ts';
 
@@ -145,4 +149,60 @@ export function nextStepLines({ plan, state, coordinator }: MergedOperation): Me
   const resume = state.undoing ? '' : advise`resume it: $ kubectl etcd operation resume ${id}`;
   const undo = state.served ? '' : advise`undo it: $ kubectl etcd operation rollback ${id}`;
   return advise`${id}   ${joinAdvice([resume, undo].filter(Boolean), '     ')}`;
+}
+
+/** Lists the nodes that must not run etcd, according to the first agent that answers. Empty if none answers. */
+export async function listFences(connection: ClusterConnection, signal: AbortSignal): Promise<FenceRecord[]> {
+  try {
+    const { register } = await askAnyAgent(connection, { target: accessApiPaths.state, schema: accessState }, signal);
+    return activeFences(register);
+  } catch (thrown) {
+    signal.throwIfAborted();
+    if (!(thrown instanceof Failure)) throw thrown;
+    return [];
+  }
+}
+
+/** Describes a fenced node and how to bring it back. */
+export function describeFencedNode({ node, operation, at }: FenceRecord): Message {
+  return joinAdvice(
+    [
+      `${operation}   ${node} has been fenced since ${at}: its agent keeps etcd and the API server stopped, and the old data untouched. `,
+      advise`Reinstalling the agent does not lift a fence. To bring it back: $ kubectl etcd member rejoin ${node}`,
+    ],
+    '',
+  );
+}
+
+/**
+ * Matches only the result of the `safeguard` step. Other steps report the revision of the new data, not of the existing
+ * cluster.
+ */
+const savedResult = v.object({ revision: v.number(), clusterId: v.string() });
+/** The revision of an etcd that has never been written to. */
+const emptyRevision = 1;
+
+/** The highest revision in the safety snapshots taken before anything was stopped; undefined if there are none yet. */
+function safetySnapshotRevision({ journals }: Pick<MergedOperation, 'journals'>): number | undefined {
+  const revisions = [...journals.values()].flat().flatMap((record) => {
+    const result = record.event === 'done' ? v.safeParse(savedResult, record.result) : undefined;
+    return result?.success === true ? [result.output.revision] : [];
+  });
+  return revisions.length === 0 ? undefined : Math.max(...revisions);
+}
+
+/**
+ * Whether every node of the operation confirms that nothing was written since the safety snapshot. A node that can't
+ * tell counts as changed.
+ */
+export async function isSafetySnapshotCurrent(
+  connection: ClusterConnection,
+  found: MergedOperation,
+  signal: AbortSignal,
+): Promise<boolean> {
+  const revision = safetySnapshotRevision(found);
+  if (revision === undefined) return false;
+  const { nodeStates } = await inspect(connection, ['state'], { signal });
+  const revisions = new Map(nodeStates.map(({ node, raft }) => [node, raft?.revision]));
+  return found.plan.nodes.every((node) => [revision, emptyRevision].includes(revisions.get(node) ?? NaN));
 }

@@ -17,11 +17,11 @@ import {
   isPastPreparation,
   type OperationCommandInput,
   readOperation,
+  isSafetySnapshotCurrent,
 } from './find-operation.ts';
 import type { MergedOperation } from './gather.ts';
 import { skippableUnreachableNodes, nodesNeededToResume } from './needed-nodes.ts';
 import { assertSafeToContinue } from './review-again.ts';
-import { isSafetySnapshotCurrent } from './unchanged-since-saved.ts';
 import { planWithoutDeadNodes, deadNodeAdvice } from './without-dead.ts';
 
 interface ResumeRequest {

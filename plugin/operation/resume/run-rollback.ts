@@ -1,6 +1,9 @@
 import { inLines, type Message } from '../../../core/advice.ts';
+import { hasQuorumNow } from '../../../core/cluster-view/view.ts';
 import { advise, exitCode, refusalFailure, type ExitCode, type Failure } from '../../../core/failure.ts';
 import { allSteps, hadNoData, type Plan } from '../../../core/operation/plan.ts';
+import { keepPolling, pollUntil } from '../../../core/poll.ts';
+import type { Cluster } from '../../cluster/cluster.ts';
 import { inspect } from '../../cluster/inspect.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
@@ -12,7 +15,13 @@ import { rollBackAndCloseOperation } from '../run-operation.ts';
 import { type RepairFlags, runRepair } from '../run-repair.ts';
 import { openOperationOnAgents, startRollback } from '../session.ts';
 import { assertDeadMembersUnreachable } from '../silent.ts';
-import { isAlreadyRolledBack, reportAlreadyRolledBack, describeEarlierRollback } from './already-ended.ts';
+import {
+  isAlreadyRolledBack,
+  reportAlreadyRolledBack,
+  describeEarlierRollback,
+  leftStoppedNote,
+  nodesLeftStopped,
+} from './already-ended.ts';
 import {
   assertOperationOpen,
   assertNodesReachable,
@@ -22,10 +31,8 @@ import {
   readOperation,
 } from './find-operation.ts';
 import type { MergedOperation } from './gather.ts';
-import { leftStoppedNote, nodesLeftStopped } from './left-stopped.ts';
 import { skippableUnreachableNodes, nodesNeededToRollBack } from './needed-nodes.ts';
 import { assertSafeToContinue } from './review-again.ts';
-import { assertRollbackKeepsQuorum } from './revived.ts';
 import { mayHaveServedNewData, restrictPlanToNodes } from './without-dead.ts';
 
 interface RollbackRequest {
@@ -216,5 +223,44 @@ function nothingToRollBackTo({ id }: Plan): Failure {
     what: `nothing to roll back to: no node had data when ${id} started`,
     why: 'etcd would start a new, empty cluster, and running workloads would be treated as deleted',
     next: advise`resume it: $ kubectl etcd operation resume ${id}`,
+  });
+}
+
+// Keeps a rollback from taking down a cluster that its operation has brought back.
+
+/** Long enough for an election. */
+const electedWithinMs = 5_000;
+const pollEveryMs = 250;
+
+/**
+ * Refuses if the operation began without a quorum, and there is one now. `doctor` tries every remedy with `--dry-run`,
+ * so it never offers such a rollback. A rollback that has begun can always be finished.
+ * @throws {Failure} `would-lose-quorum`, exit code 5.
+ */
+export async function assertRollbackKeepsQuorum(
+  { plan, state }: Pick<MergedOperation, 'plan' | 'state'>,
+  inspect: () => Promise<Cluster>,
+  signal: AbortSignal,
+): Promise<void> {
+  if (plan.beganWithoutQuorum !== true || !state.touched || state.undoing) return;
+  const polling = { timeoutMs: electedWithinMs, intervalMs: pollEveryMs, signal };
+  const hasQuorum = await pollUntil(polling, async (hasTimedOut) => {
+    // Decide before looking, so that a slow inspection is still followed by another.
+    const isLast = hasTimedOut();
+    const { view, nodeStates } = await inspect();
+    if (hasQuorumNow(view, nodeStates)) return true;
+    const mayBeElecting =
+      view.quorum === undefined ? nodeStates.some(({ status }) => status) : view.quorum.state === 'leaderless';
+    return mayBeElecting && !isLast ? keepPolling : false;
+  });
+  if (!hasQuorum) return;
+  throw refusalFailure({
+    reason: 'would-lose-quorum',
+    what: `rolling back ${plan.id} would take the cluster down again`,
+    why: 'etcd had no quorum before the operation, and has one now',
+    next: inLines([
+      advise`resume it: $ kubectl etcd operation resume ${plan.id}`,
+      advise`roll it back anyway: $ kubectl etcd operation rollback ${plan.id} --force`,
+    ]),
   });
 }

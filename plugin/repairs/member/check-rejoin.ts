@@ -21,10 +21,10 @@ import {
   type MemberOnNode,
   nameOf,
   soleMemberAdvice,
+  quorumLossRefusal,
 } from './membership.ts';
 import type { RejoinPlanInput, MembershipApiNode } from './plan-rejoin.ts';
 import { toRejoiningNode, type RejoiningNode, currentEtcdConfigPath } from './rejoining-node.ts';
-import { quorumLossRefusal } from './would-lose-quorum.ts';
 
 export interface RejoinCheckResult {
   readonly facts: Omit<RejoinPlanInput, 'id' | 'by'>;

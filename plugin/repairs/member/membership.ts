@@ -3,7 +3,6 @@
  * the agents.
  */
 import type { Message } from '../../../core/advice.ts';
-import type { Cluster } from '../../cluster/cluster.ts';
 import { omitUndefined } from '../../../core/defined.ts';
 import {
   advise,
@@ -15,6 +14,8 @@ import {
 } from '../../../core/failure.ts';
 import { membersReply, type MemberWithStatus, type MembersReply } from '../../../core/protocol/messages.ts';
 import { agentApiPath } from '../../../core/protocol/paths.ts';
+import { quorumSize } from '../../../core/quorum.ts';
+import type { Cluster } from '../../cluster/cluster.ts';
 import { dataFacts, inspect, type InspectOptions } from '../../cluster/inspect.ts';
 import { mapMembersToNodes } from '../../cluster/join-nodes.ts';
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
@@ -228,4 +229,26 @@ function twoClustersAdvice(
         next: advise`${nothingTouched}; ${when}: try again with ${offeredFlags(['--wiped', node])}`,
         overrule: { when, flags: ['--wiped', node] },
       };
+}
+
+/**
+ * The refusal for when too few healthy voters would remain. It says why each voter counts as unhealthy, because a voter
+ * may only be busy.
+ */
+export function quorumLossRefusal(
+  leaving: string,
+  staying: readonly MemberOnNode[],
+  { node, way }: { readonly node: string | undefined; readonly way: 'bring back' | 'bring back or remove' },
+): Failure {
+  const ill = staying.filter(({ isWell }) => !isWell);
+  return refusalFailure({
+    reason: 'would-lose-quorum',
+    node,
+    what: `without ${leaving} the others would lose quorum`,
+    why: [
+      `${staying.length - ill.length} of the ${staying.length} remaining members are healthy, and ${quorumSize(staying.length)} are needed`,
+      ...ill.map((member) => `${nameOf(member)}: ${member.error ?? 'it answers, but does not serve consistent reads'}`),
+    ].join('\n'),
+    next: advise`${nothingTouched}; if the unhealthy members are only busy, run this again; otherwise ${way} ${ill.map(nameOf).join(', ')} first`,
+  });
 }

@@ -26,11 +26,11 @@ import {
   soleMemberAdvice,
   readMembership,
   type Membership,
+  quorumLossRefusal,
 } from './membership.ts';
 import { electionWaitPhases } from './settle-first.ts';
 import { planEtcdServersUpdate } from './update-etcd-servers.ts';
 import { initialClusterEntry, planInitialClusterUpdate } from './update-initial-cluster.ts';
-import { quorumLossRefusal } from './would-lose-quorum.ts';
 
 export interface RemovePlanInput extends PlanOrigin {
   readonly checked: RemoveCheckResult;

@@ -1,11 +1,13 @@
 import { advise, Failure, refusalFailure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
+import { dataOverheadBytes } from '../../../core/operation/needs-of.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import { nodeDetailsPath, nodeDetails } from '../../../core/protocol/inspection.ts';
 import { hostOf } from '../../../core/url.ts';
 import { saveSnapshot } from '../../backups/save/save.ts';
-import { chooseSurvivor } from '../../cluster/survivors/choose-survivor.ts';
+import { chooseSurvivor, type SurvivorCandidate } from '../../cluster/survivors/choose-survivor.ts';
 import { type KnownSnapshot, newerSnapshotRefusals } from '../../cluster/survivors/newer-snapshot.ts';
+import { lastCommittedEntry } from '../../cluster/survivors/rank.ts';
 import { findLogNewerThanBackup } from '../../cluster/survivors/surviving-log.ts';
 import { inspectUntilDataReadable, dataBeingWrittenRefusals } from '../../cluster/survivors/unread.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
@@ -15,6 +17,7 @@ import { installerRefusal } from '../../distributions/hand-over.ts';
 import { detectEtcdInstaller } from '../../distributions/servers.ts';
 import { newOperationId } from '../../operation/kinds.ts';
 import { buildPreflightRequests, assertPreflightPasses, runPreflightChecks } from '../../operation/needs.ts';
+import { renderPhaseTable } from '../../operation/phase-table.ts';
 import {
   type Draft,
   type Planning,
@@ -25,14 +28,17 @@ import {
   type PreparationDraft,
 } from '../../operation/propose.ts';
 import { formatCount } from '../../report/counted.ts';
-import { formatFileTimestamp } from '../../report/units.ts';
+import { renderTable } from '../../report/table.ts';
+import { joinWithNewlines } from '../../report/text.ts';
+import { formatFileTimestamp, formatSize } from '../../report/units.ts';
 import { expectedEffects } from '../../safety/effects.ts';
 import { combineRefusals } from '../../safety/refusals.ts';
 import type { DecryptionKeyFlags } from '../../snapshot-source/flags.ts';
 import { fetchNewestBackupPerStore } from '../../snapshot-source/stored-backups.ts';
+import { imageEvictionWarnings } from '../image-risk.ts';
 import { inspectMembers } from '../member/membership.ts';
 import { isSameUrls, wantedPeerUrls } from '../readdress/moves.ts';
-import { selectNodes } from '../restore/left-out.ts';
+import { selectNodes, describeLeftOut } from '../restore/left-out.ts';
 import { planRestore } from '../restore/plan-restore.ts';
 import { draftRestore, newClusterConsent } from '../restore/restore.ts';
 import { draftSalvage } from '../salvage/salvage.ts';
@@ -48,12 +54,6 @@ import {
   quorumExistsRefusals,
   type RecoveryRequest,
 } from './refusals.ts';
-import {
-  uncommittedEntryLines,
-  formatRecoveryPlan,
-  buildRestorePreviewDocument,
-  formatRestorePreview,
-} from './show-plan.ts';
 
 export interface RecoverRequest extends DecryptionKeyFlags {
   /** The node whose data is kept. Default: the most up-to-date one. */
@@ -297,4 +297,113 @@ function estimateRestorePlan({ survivor, others, held }: RecoveryInput, cluster:
       tokenHashes: [],
     },
   });
+}
+
+/** The plan as shown before confirmation. */
+export function formatRecoveryPlan(plan: Plan, recovery: RecoveryInput): string {
+  const { survivor, candidates, others, here, held, leftOut, raise } = recovery;
+  const { name, raft, places } = survivor;
+  const back = others.filter((node) => !held.has(node.name)).map((node) => node.name);
+  return joinWithNewlines([
+    `Recover ${plan.cluster.name} from ${name}: start a one-member cluster with its data (revision ${raft.revision})` +
+      (back.length === 0 ? '' : `, then bring back ${back.join(', ')}`),
+    '  etcd and the API servers stop on all available nodes; no snapshot is needed',
+    ...(leftOut.length === 0 ? [] : [`  ${describeLeftOut(leftOut)}`]),
+    '',
+    ...candidateTable(candidates, name).map((line) => `  ${line}`),
+    '',
+    ...renderPhaseTable(plan).map((line) => `  ${line}`),
+    '',
+    `  This uses a copy (${formatSize(places.usedBytes)}); the old data stays on the nodes until you delete it.`,
+    '  Writes that this member never received are lost.',
+    ...(raise.why === undefined ? [] : [`  ${raise.why}`]),
+    ...uncommittedEntryLines(survivor).map((line) => `  ${line}`),
+    ...warningLines(recovery),
+    ...here
+      .flatMap((nodeState) => {
+        const dataBytes = nodeState.node === name ? places.usedBytes + dataOverheadBytes : 0;
+        return imageEvictionWarnings(nodeState, { dataBytes, stateBytes: 0 });
+      })
+      .map((warning) => `  warning: ${warning}`),
+    '',
+  ]);
+}
+
+/** Reports the number of log entries that may or may not have been committed. */
+function uncommittedEntryLines({ name, raft: { entriesAboveCommit: above = 0 } }: RecoveryInput['survivor']): string[] {
+  if (above === 0) return [];
+  return [
+    `${name} holds ${above} ${above === 1 ? 'entry' : 'entries'} in its log that may not be committed: they are kept, as their writes may have been acknowledged.`,
+  ];
+}
+
+interface RestorePreview {
+  readonly cluster: string;
+  /** The file that the survivor's data would be saved to. */
+  readonly file: string;
+  /** The nodes that would be restored. */
+  readonly onto: readonly string[];
+}
+
+/** The dry run of `--method restore`. The real restore plan needs the saved file, so it can't be shown yet. */
+function formatRestorePreview(recovery: RecoveryInput, { cluster, file, onto }: RestorePreview): string {
+  const { survivor, candidates, leftOut } = recovery;
+  const { name, raft, places } = survivor;
+  return joinWithNewlines([
+    `Recover ${cluster} from ${name} with a restore (--method restore): new IDs, and higher revisions than clients have seen`,
+    ...(leftOut.length === 0 ? [] : [`  ${describeLeftOut(leftOut)}`]),
+    '',
+    ...candidateTable(candidates, name).map((line) => `  ${line}`),
+    '',
+    `  would save the data of ${name} (revision ${raft.revision}; at most ${formatSize(places.usedBytes)}) to ${file}, then restore it to ${onto.join(', ')}`,
+    ...uncommittedEntryLines(survivor).map((line) => `  ${line}`),
+    '  Nothing was saved. The restore plan is made from that file, and shown before anything stops.',
+    ...warningLines(recovery),
+    '',
+  ]);
+}
+
+/** `formatRestorePreview` for `-o json` and `-o yaml`. */
+function buildRestorePreviewDocument({ survivor, candidates, leftOut }: RecoveryInput, { file, onto }: RestorePreview) {
+  return {
+    kind: 'recover',
+    method: 'restore',
+    why: null,
+    survivor: survivor.name,
+    candidates: candidates.map(({ node, raft }) => ({
+      node,
+      committed: lastCommittedEntry(raft),
+      revision: raft.revision,
+      newestEntry: raft.lastEntry ?? null,
+      read: raft.source,
+    })),
+    wouldSave: file,
+    nodes: onto,
+    leftOut,
+  };
+}
+
+function warningLines(recovery: RecoveryInput): string[] {
+  const { held } = recovery;
+  return [
+    ...recoveryLossWarnings(recovery),
+    ...[...held].map(([node, failures]) => `${node} stays stopped: ${failures.map(({ what }) => what).join('; ')}`),
+  ].map((warning) => `  warning: ${warning}`);
+}
+
+function candidateTable(candidates: readonly SurvivorCandidate[], chosen: string): string[] {
+  return renderTable(
+    [
+      { header: 'node', cell: ({ node }: SurvivorCandidate) => (node === chosen ? `${node} *` : node) },
+      { header: 'committed', cell: ({ raft }) => String(lastCommittedEntry(raft)) },
+      {
+        header: 'newest entry',
+        cell: ({ raft: { lastEntry } }) =>
+          lastEntry === undefined ? '' : `${lastEntry.index} of term ${lastEntry.term}`,
+      },
+      { header: 'revision', cell: ({ raft }) => String(raft.revision) },
+      { header: 'read', cell: ({ raft }) => (raft.source === 'live' ? 'from etcd' : 'from its disk') },
+    ],
+    candidates,
+  );
 }

@@ -6,7 +6,7 @@ import {
   evaluateChecks,
   type CheckMeasurements,
 } from '../../../../plugin/commands/check/run-check.ts';
-import { percentileMs } from '../../../../plugin/report/percentile.ts';
+import { percentileMs } from '../../../../plugin/report/units.ts';
 import { member, inspected } from '../../diagnosis/inspections.ts';
 
 /** Builds a latency histogram in which `quick` of the samples took up to 8 ms, and the rest up to 16 ms. */

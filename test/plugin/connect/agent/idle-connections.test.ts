@@ -1,10 +1,9 @@
-import { shareConnections } from '../../../../plugin/connect/agent/share-connections.ts';
-import { askAgent } from '../../../../plugin/connect/agent/ask-agents.ts';
 import { expect, jest, test } from '@jest/globals';
 import * as v from 'valibot';
 import { applyStepPath, operationPath } from '../../../../core/operation/paths.ts';
+import { askAgent } from '../../../../plugin/connect/agent/ask-agents.ts';
+import { shareConnections, getNodeByName, openSession } from '../../../../plugin/connect/agent/connection.ts';
 import { withConnectionReuse } from '../../../../plugin/connect/agent/idle-connections.ts';
-import { getNodeByName, openSession } from '../../../../plugin/connect/agent/connection.ts';
 import { runOperation } from '../../../../plugin/operation/run-operation.ts';
 import { reviewedEarlier } from '../../../../plugin/safety/review.ts';
 import { plan, shutGate, signal, takeUpAll, agents } from '../../operation/gated-agents.ts';

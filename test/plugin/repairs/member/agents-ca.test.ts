@@ -1,6 +1,6 @@
 import { afterEach, expect, jest, test } from '@jest/globals';
 import { Failure } from '../../../../core/failure.ts';
-import { connectToAgentsCa } from '../../../../plugin/repairs/member/agents-ca.ts';
+import { connectToAgentsCa } from '../../../../plugin/repairs/member/set-up-machine.ts';
 import type { ClusterConnection } from '../../../../plugin/connect/agent/connection.ts';
 
 const demo = {

@@ -2,7 +2,7 @@ import { expect, test } from '@jest/globals';
 import * as v from 'valibot';
 import { allSteps, plan as planSchema } from '../../../../core/operation/plan.ts';
 import { failureToRecord } from '../../../../core/protocol/failure-record.ts';
-import { operationResultFailure } from '../../../../plugin/operation/coordination/explain.ts';
+import { operationResultFailure } from '../../../../plugin/operation/run-operation.ts';
 import { planRebuild } from '../../../../plugin/repairs/rebuild/plan-rebuild.ts';
 import { factsOf, nodeStateOf, without } from '../restore/facts.ts';
 
