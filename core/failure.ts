@@ -127,6 +127,11 @@ export function wrongUsageFailure(details: Omit<FailureDetails, 'exit'>): Failur
   return new Failure({ ...details, exit: exitCode.usage });
 }
 
+/** A wrong command line that needs no reason of its own. */
+export function wrongUsage(what: string, next?: Message): Failure {
+  return wrongUsageFailure({ reason: 'wrong-usage', what, next });
+}
+
 /**
  * Formats a failure (or failure record) as one line, without the node and the advice. Returns an empty string for
  * undefined.

@@ -2,7 +2,7 @@ import type { Duplex } from 'node:stream';
 import { accessState } from '../../core/access/messages.ts';
 import { accessApiPaths } from '../../core/access/paths.ts';
 import type { ApiServerRecord, AgentRegistry } from '../../core/access/register.ts';
-import { advise, asFailure, Failure, wrongUsageFailure, catchFailure, refusalFailure } from '../../core/failure.ts';
+import { wrongUsage, advise, asFailure, Failure, catchFailure, refusalFailure } from '../../core/failure.ts';
 import { nodeDetailsPath, nodeDetails } from '../../core/protocol/inspection.ts';
 import { agentReport, membersReply } from '../../core/protocol/messages.ts';
 import { membersFromAnyEndpointPath, agentApiPath } from '../../core/protocol/paths.ts';
@@ -251,11 +251,7 @@ function notStarted(host: string, said: string): Failure {
 }
 
 function noNodesNamed(): Failure {
-  return wrongUsageFailure({
-    reason: 'wrong-usage',
-    what: '--ssh has no hosts',
-    next: advise`$ kubectl etcd install --ssh root@cp1,root@cp2,root@cp3`,
-  });
+  return wrongUsage('--ssh has no hosts', advise`$ kubectl etcd install --ssh root@cp1,root@cp2,root@cp3`);
 }
 
 /**

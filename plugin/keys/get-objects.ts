@@ -1,5 +1,5 @@
 /** `get` and `snapshot get` of a whole resource, as in `kubectl get pods -A`. */
-import { exitCode, wrongUsageFailure, type ExitCode } from '../../core/failure.ts';
+import { wrongUsage, exitCode, type ExitCode } from '../../core/failure.ts';
 import type { CommandContext } from '../connect/context.ts';
 import { parseOutputFormat, type OutputFormat } from '../report/output.ts';
 import { keysOfResource, listObjects, type NamespaceScope } from './list-objects.ts';
@@ -28,11 +28,10 @@ export function listFormatOf({
 /** Rejects an object name combined with -A, as kubectl does. @throws {Failure} `wrong-usage`. */
 export function assertNotAllNamespaces({ allNamespaces }: NamespaceScope): void {
   if (allNamespaces !== true) return;
-  throw wrongUsageFailure({
-    reason: 'wrong-usage',
-    what: '-A cannot be used with the name of an object, or with a key',
-    next: 'give its namespace with -n, or leave out the name to list all',
-  });
+  throw wrongUsage(
+    '-A cannot be used with the name of an object, or with a key',
+    'give its namespace with -n, or leave out the name to list all',
+  );
 }
 
 /** Prints a table, or with -o json or yaml a List of the whole objects. */

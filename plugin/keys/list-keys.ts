@@ -1,5 +1,5 @@
 import { isUtf8 } from 'node:buffer';
-import { exitCode, Failure, wrongUsageFailure, type ExitCode } from '../../core/failure.ts';
+import { wrongUsage, exitCode, Failure, type ExitCode } from '../../core/failure.ts';
 import { jsonText } from '../report/output.ts';
 import type { Terminal } from '../report/terminal.ts';
 import { toSingleLine } from '../report/text.ts';
@@ -22,11 +22,10 @@ export async function listKeys(options: {
 /** Rejects -n for raw keys, where it would be ignored. @throws {Failure} `wrong-usage`. */
 export function assertNoNamespace(prefix: string, namespace: string | undefined): void {
   if (namespace === undefined) return;
-  throw wrongUsageFailure({
-    reason: 'wrong-usage',
-    what: `-n cannot be used with the prefix ${prefix}`,
-    next: 'name a resource instead of the prefix, or make the namespace part of the prefix',
-  });
+  throw wrongUsage(
+    `-n cannot be used with the prefix ${prefix}`,
+    'name a resource instead of the prefix, or make the namespace part of the prefix',
+  );
 }
 
 async function* lines({ reader, prefix, withValues, isJson }: Parameters<typeof listKeys>[0]) {

@@ -1,5 +1,5 @@
 import { omitUndefined } from '../../core/defined.ts';
-import { advise, exitCode, Failure, wrongUsageFailure, type ExitCode } from '../../core/failure.ts';
+import { wrongUsage, advise, exitCode, Failure, type ExitCode } from '../../core/failure.ts';
 import {
   resourceKeyPrefixes,
   parseObjectKey,
@@ -85,11 +85,10 @@ export async function* keysOfResource<Key extends ListedKey>(
 ): AsyncGenerator<{ readonly name: ParsedObjectKey; readonly key: Key }, void, undefined> {
   const [namespace, prefix] = [namespaceOf(flags), flags.etcdPrefix];
   if (resource.includes(','))
-    throw wrongUsageFailure({
-      reason: 'wrong-usage',
-      what: `${JSON.stringify(resource)} names several resources, but only one is allowed`,
-      next: 'run the command once for each',
-    });
+    throw wrongUsage(
+      `${JSON.stringify(resource)} names several resources, but only one is allowed`,
+      'run the command once for each',
+    );
   const meant = new Set(expandResourceAlias(resource));
   let isFound = false;
   for await (const key of read(keyPrefixesToScan(resource, flags))) {

@@ -1,12 +1,5 @@
 import { omitUndefined } from '../../core/defined.ts';
-import {
-  advise,
-  Failure,
-  catchFailure,
-  refusalFailure,
-  wrongUsageFailure,
-  nothingTouched,
-} from '../../core/failure.ts';
+import { wrongUsage, advise, Failure, catchFailure, refusalFailure, nothingTouched } from '../../core/failure.ts';
 import { parseEncryptedValueHeader } from '../../core/kubernetes/encryption.ts';
 import { getStringAtPath, getValueAtPath } from '../../core/kubernetes/fields.ts';
 import {
@@ -55,11 +48,10 @@ export async function findObjectsToRestore(options: PutBackCommandInput): Promis
   const { from } = flags;
   const revision = parseRevisionFlag(flags.revision);
   if (from === undefined && revision === undefined)
-    throw wrongUsageFailure({
-      reason: 'wrong-usage',
-      what: 'no snapshot or revision was given',
-      next: 'give a snapshot with --snapshot SNAPSHOT, or an older state of the running etcd with --revision N',
-    });
+    throw wrongUsage(
+      'no snapshot or revision was given',
+      'give a snapshot with --snapshot SNAPSHOT, or an older state of the running etcd with --revision N',
+    );
   await using undo = new AsyncDisposableStack();
   const reader: KeyReader =
     from === undefined

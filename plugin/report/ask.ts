@@ -1,5 +1,5 @@
 import { createInterface } from 'node:readline/promises';
-import { advise, exitCode, Failure, refusalFailure, wrongUsageFailure, nothingTouched } from '../../core/failure.ts';
+import { wrongUsage, advise, exitCode, Failure, refusalFailure, nothingTouched } from '../../core/failure.ts';
 import { quotedCommand, userCommand } from '../../core/shell.ts';
 import type { Terminal, Prompts } from './terminal.ts';
 
@@ -15,11 +15,10 @@ export interface ConfirmationFlags {
  */
 export function validateConfirmationFlags({ yes, clusterName }: ConfirmationFlags, cluster = 'NAME'): void {
   if ((yes === true) === (clusterName !== undefined)) return;
-  throw wrongUsageFailure({
-    reason: 'wrong-usage',
-    what: '--yes and --cluster-name must be used together',
-    next: userCommand`to confirm without a prompt, use --yes --cluster-name ${cluster}`,
-  });
+  throw wrongUsage(
+    '--yes and --cluster-name must be used together',
+    userCommand`to confirm without a prompt, use --yes --cluster-name ${cluster}`,
+  );
 }
 
 /**

@@ -2,7 +2,7 @@
 import { fstatSync } from 'node:fs';
 import { stat } from 'node:fs/promises';
 import { addAbortSignal } from 'node:stream';
-import { Failure, messageOf, wrongUsageFailure } from '../../core/failure.ts';
+import { wrongUsage, Failure, messageOf } from '../../core/failure.ts';
 import { streamFileChunks } from '../../core/files/file-bytes.ts';
 import { diskCauseOf } from '../../core/system-errors.ts';
 import { splitEntry } from '../../core/unpack/entry-name.ts';
@@ -31,11 +31,10 @@ export async function resolveSnapshotInput(
   if (given === stdinArgument) {
     const input = terminal.prompts?.takeInput();
     if (input === undefined || input.isTTY === true)
-      throw wrongUsageFailure({
-        reason: 'wrong-usage',
-        what: '- stands for standard input, but nothing is piped in',
-        next: 'name a file, or pipe the snapshot into this command',
-      });
+      throw wrongUsage(
+        '- stands for standard input, but nothing is piped in',
+        'name a file, or pipe the snapshot into this command',
+      );
     const found = 'fd' in input && typeof input.fd === 'number' ? fstatSync(input.fd) : undefined;
     const writtenAt = found?.isFile() === true ? found.mtime.toISOString() : undefined;
     return { kind: 'stream', title: 'standard input', bytes: addAbortSignal(signal, input), writtenAt };

@@ -1,6 +1,6 @@
 import { statSync } from 'node:fs';
 import * as path from 'node:path';
-import { advise, systemErrorCode, wrongUsageFailure } from '../../core/failure.ts';
+import { wrongUsage, advise, systemErrorCode, wrongUsageFailure } from '../../core/failure.ts';
 
 /** The arguments that named the snapshot, for use in a suggested command. */
 export function snapshotArguments({
@@ -19,11 +19,10 @@ export function parseObjectArguments(
   name: string | undefined,
 ): { readonly resource: string; readonly name: string } {
   if (resource.includes('/') && name?.includes('/') === true)
-    throw wrongUsageFailure({
-      reason: 'wrong-usage',
-      what: `this command takes one object, but got ${JSON.stringify(resource)} and ${JSON.stringify(name)}`,
-      next: 'run it once for each object',
-    });
+    throw wrongUsage(
+      `this command takes one object, but got ${JSON.stringify(resource)} and ${JSON.stringify(name)}`,
+      'run it once for each object',
+    );
   if (name !== undefined) return { resource, name };
   const [before = '', after = '', ...more] = resource.split('/');
   if (before !== '' && after !== '' && more.length === 0) return { resource: before, name: after };

@@ -1,11 +1,10 @@
 import { mkdir, stat } from 'node:fs/promises';
 import { join, basename, dirname, resolve, sep } from 'node:path';
-import type { Message } from '../../../core/advice.ts';
 import { chooseEncoding, type EncodingSettings } from '../../../core/backup/encoding.ts';
 import { parseBackupEncodingFlags } from '../../../core/backup/flags/seal-flags.ts';
 import { storePath } from '../../../core/backup/paths.ts';
 import { storesReply } from '../../../core/backup/store-messages.ts';
-import { advise, exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
+import { wrongUsageFailure, wrongUsage, advise, exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
 import type { BackupEncodingOptions } from '../../../core/seal/seal.ts';
 import { isUrl, storeNamePattern } from '../../../core/store/store-name.ts';
@@ -43,22 +42,19 @@ export async function runSave(
   const parts = { flags, context, open: once(async () => requireAgents(await options.open())) };
   const target = await resolveSaveTarget(to, { flags, encoding, parts });
   if (flags.allowDamaged === true && (target.kind === 'store' || flags.from === undefined))
-    throw wrongUsageFailure(
+    throw wrongUsage(
       '--allow-damaged saves one member to a plain file',
       advise`$ kubectl etcd snapshot save --node NODE --allow-damaged FILE`,
     );
   if (flags.stopped === true && (target.kind === 'store' || flags.allowDamaged === true || flags.etcd !== undefined))
-    throw wrongUsageFailure(
+    throw wrongUsage(
       "--stopped saves a member of the API server's etcd to a plain, sound file",
       advise`$ kubectl etcd snapshot save --stopped FILE`,
     );
   if (target.kind !== 'store') return await saveIntoFile({ target, parts, flags, format });
   // Agents save only the cluster's main etcd to stores.
   if (flags.etcd !== undefined && target.fileName === undefined)
-    throw wrongUsageFailure(
-      '--etcd saves to a file on this machine',
-      advise`$ kubectl etcd snapshot save --etcd WHICH FILE`,
-    );
+    throw wrongUsage('--etcd saves to a file on this machine', advise`$ kubectl etcd snapshot save --etcd WHICH FILE`);
   return await saveSnapshotToStore({ ...target, parts, flags, format });
 }
 
@@ -185,17 +181,13 @@ async function resolveSaveTarget(
   };
   if (flags.store !== undefined) {
     if (to === undefined) return await inStore(parseStoreLocation(flags.store));
-    throw wrongUsageFailure(
-      'choose one destination: a file or --store',
-      advise`$ kubectl etcd snapshot save --store NAME`,
-    );
+    throw wrongUsage('choose one destination: a file or --store', advise`$ kubectl etcd snapshot save --store NAME`);
   }
   if (to === '' || to === '-')
-    throw new Failure({
+    throw wrongUsageFailure({
       reason: 'bad-file-name',
       what: `a snapshot needs a file, not "${to}"`,
       next: advise`name a file: $ kubectl etcd snapshot save FILE`,
-      exit: exitCode.usage,
     });
   if (to !== undefined && isUrl(to)) return await inStore({ kind: 'url', url: to });
   if (to !== undefined && storeNamePattern.test(to) && (await isStore(to, parts)))
@@ -234,8 +226,4 @@ async function isFolder(path: string): Promise<boolean> {
   const found = await stat(resolve(path)).catch(() => undefined);
   if (found !== undefined) return found.isDirectory();
   return path.endsWith('/') || path.endsWith(sep);
-}
-
-function wrongUsageFailure(what: string, next: Message): Failure {
-  return new Failure({ reason: 'wrong-usage', what, next, exit: exitCode.usage });
 }

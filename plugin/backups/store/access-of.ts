@@ -3,7 +3,7 @@
  * settings. Rejects combinations that cannot work.
  */
 import * as v from 'valibot';
-import { exitCode, Failure, advise, wrongUsageFailure } from '../../../core/failure.ts';
+import { wrongUsage, Failure, advise, wrongUsageFailure } from '../../../core/failure.ts';
 import {
   readCredentialFileSource,
   readCaBundle,
@@ -143,10 +143,6 @@ async function optionsOf(flags: AddFlags): Promise<StoreOptions> {
     );
   const [flag, example] = flagOf[v.getDotPath(issue)?.split('.')[0] ?? ''] ?? ['one of the flags'];
   throw wrongUsage(`${flag} ${JSON.stringify(issue.input)}: ${issue.message}`, example);
-}
-
-function wrongUsage(what: string, next?: string): Failure {
-  return new Failure({ reason: 'wrong-usage', what, next, exit: exitCode.usage });
 }
 
 type SftpCredentials = Extract<StoreCredentials, { kind: 'sftp' }>;

@@ -11,7 +11,7 @@ import { parseBackupEncodingFlags, type BackupEncodingSpec } from '../../../core
 import { schedulesReply } from '../../../core/backup/messages.ts';
 import { backupPath, storePath } from '../../../core/backup/paths.ts';
 import { storeReply } from '../../../core/backup/store-messages.ts';
-import { advise, exitCode, Failure, refusalFailure, type ExitCode } from '../../../core/failure.ts';
+import { wrongUsageFailure, advise, exitCode, Failure, refusalFailure, type ExitCode } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
 import type { StoreDefinition } from '../../../core/store/definition.ts';
 import { parseStoreUrl } from '../../../core/store/parse-store-url.ts';
@@ -119,11 +119,10 @@ function isFromOutside({ apiServer, access, fromNode }: ClusterConnection): bool
 }
 
 function notOnTheNodes(given: string, name: string): Failure {
-  return new Failure({
+  return wrongUsageFailure({
     reason: 'store-elsewhere',
     what: `${JSON.stringify(given)} is a directory on this machine, but the nodes must reach the store`,
     next: advise`for a directory on the nodes, use node:///DIR: $ kubectl etcd store add ${name} node://${given.startsWith('/') ? given : '/DIR'}`,
-    exit: exitCode.usage,
   });
 }
 

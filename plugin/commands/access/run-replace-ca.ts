@@ -116,12 +116,11 @@ function withAllRevoked(registers: readonly AgentRegistry[]): AgentRegistry {
 
 /** The failure for an older agent, which ignores the `replaces` field. */
 function tooOld(node: string, cause: Failure): Failure {
-  return new Failure({
+  return refusalFailure({
     reason: 'protocol-mismatch',
     what: 'the agent is too old to replace the CA',
     node,
     next: advise`nothing was changed; update the agents first: $ kubectl etcd install`,
-    exit: exitCode.refused,
     cause,
   });
 }
@@ -140,12 +139,11 @@ function needLogin(machines: readonly ClusterNodeInfo[], named: readonly string[
 }
 
 function onlyThroughApiServer(cause: Failure): Failure {
-  return new Failure({
+  return refusalFailure({
     reason: 'socket-only',
     what: 'the CA can only be replaced through the API server',
     why: "the CA's private key is never sent over the agents' port",
     next: advise`${nothingTouched}; when the API server answers, run it again without --access`,
-    exit: exitCode.refused,
     cause,
   });
 }

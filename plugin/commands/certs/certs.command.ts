@@ -1,4 +1,4 @@
-import { wrongUsageFailure } from '../../../core/failure.ts';
+import { wrongUsage } from '../../../core/failure.ts';
 import { defineGroup, defineCommand } from '../../command-line/command.ts';
 import { operationExitCodes } from '../../command-line/exits.ts';
 import { outputFlag, etcdSelectorFlag, overwriteFlag, consentFlags, dryRunFlag } from '../../command-line/flags.ts';
@@ -110,11 +110,10 @@ const renew = defineCommand({
     const { proposeRenew } = await import('../../repairs/certs/renew.ts');
     const { all, extendCa, automatic, dryRun } = given.flags;
     if (automatic === true && (node === undefined || dryRun === true || extendCa === true))
-      throw wrongUsageFailure({
-        reason: 'wrong-usage',
-        what: '--automatic is reserved for renewals that the agents start',
-        next: 'to renew now, omit --automatic; to turn on automatic renewal: kubectl etcd certs auto on',
-      });
+      throw wrongUsage(
+        '--automatic is reserved for renewals that the agents start',
+        'to renew now, omit --automatic; to turn on automatic renewal: kubectl etcd certs auto on',
+      );
     return await runRepair(proposeRenew, { all, extendCa, automatic, only: node }, given);
   },
 });

@@ -1,4 +1,4 @@
-import { advise, exitCode, Failure, wrongUsageFailure, type ExitCode } from '../../../core/failure.ts';
+import { wrongUsage, advise, exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
 import { parseDurationFlag } from '../../../core/time-flag.ts';
 import type { CommandInput } from '../../connect/context.ts';
@@ -44,11 +44,10 @@ export async function runHistory(
     sinceMs: Date.now() - parseDurationFlag('--since', flags.since) * 1000,
   };
   if ((resource === undefined) !== (flags.deleted === true))
-    throw wrongUsageFailure({
-      reason: 'wrong-usage',
-      what: 'give either an object or --deleted',
-      next: advise`name an object: $ kubectl etcd history deploy/cart -n shop; or list deleted objects: $ kubectl etcd history --deleted`,
-    });
+    throw wrongUsage(
+      'give either an object or --deleted',
+      advise`name an object: $ kubectl etcd history deploy/cart -n shop; or list deleted objects: $ kubectl etcd history --deleted`,
+    );
   await (resource === undefined ? showDeletions(options) : showVersions(parseObjectArguments(resource, name), options));
   return exitCode.done;
 }

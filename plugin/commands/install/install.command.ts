@@ -1,4 +1,4 @@
-import { Failure, catchFailure, wrongUsageFailure } from '../../../core/failure.ts';
+import { wrongUsage, Failure, catchFailure } from '../../../core/failure.ts';
 import { defineCommand } from '../../command-line/command.ts';
 import { installFlags, uninstallFlags } from './flags.ts';
 
@@ -49,11 +49,10 @@ export const install = defineCommand({
   run: async ({ flags, context }) => {
     const { ssh: destinations } = flags;
     if (destinations !== undefined && (flags.dryRun === true || flags.output !== undefined))
-      throw wrongUsageFailure({
-        reason: 'wrong-usage',
-        what: '--dry-run and --output show Kubernetes objects, and --ssh creates none',
-        next: 'kubectl etcd install --dry-run -o yaml',
-      });
+      throw wrongUsage(
+        '--dry-run and --output show Kubernetes objects, and --ssh creates none',
+        'kubectl etcd install --dry-run -o yaml',
+      );
     if (destinations !== undefined)
       return (await import('./run-install-by-ssh.ts')).runInstallBySsh({ destinations, flags, context });
     const installed = await catchFailure((await import('./run-install.ts')).runInstall({ flags, context }));

@@ -3,7 +3,7 @@ import { declaredFailure } from '../../../core/access/declaration.ts';
 import { accessState } from '../../../core/access/messages.ts';
 import { accessApiPaths } from '../../../core/access/paths.ts';
 import type { ApiServerRecord } from '../../../core/access/register.ts';
-import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
+import { refusalFailure, exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
 import { keepPolling, pollUntil } from '../../../core/poll.ts';
 import { fetchAgentReports } from '../../cluster/ask-agent.ts';
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
@@ -88,10 +88,9 @@ function refuseDeclaredFlags(flags: InstallFlags, declaredName: string | undefin
   for (const [flag, given, value] of rows)
     if (given !== undefined) throw declaredFailure(`${flag} would change a declared setting`, value);
   if (flags.autoEnroll === false)
-    throw new Failure({
+    throw refusalFailure({
       reason: 'declared',
       what: 'agents that Helm or another tool has deployed always enroll new nodes',
       next: 'leave out --no-auto-enroll',
-      exit: exitCode.refused,
     });
 }

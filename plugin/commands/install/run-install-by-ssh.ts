@@ -1,4 +1,4 @@
-import { advise, exitCode, wrongUsageFailure, type ExitCode, type Failure } from '../../../core/failure.ts';
+import { wrongUsage, advise, exitCode, wrongUsageFailure, type ExitCode, type Failure } from '../../../core/failure.ts';
 import { agentReport } from '../../../core/protocol/messages.ts';
 import { agentApiPath } from '../../../core/protocol/paths.ts';
 import { userCommand } from '../../../core/shell.ts';
@@ -50,11 +50,10 @@ export async function runInstallFromNode(failure: Failure, parts: Parts): Promis
   const here = await findLocalFallbackDestination(failure, { ...parts, command: 'install' });
   if (here === undefined || flags.image !== undefined) throw failure;
   if (failure.reason === 'no-kubeconfig' && flags.backupTo !== undefined)
-    throw wrongUsageFailure({
-      reason: 'wrong-usage',
-      what: '--backup-to needs a kubeconfig, and none was found',
-      next: 'repeat the command with --kubeconfig FILE (kubeadm writes /etc/kubernetes/admin.conf)\nif the API server is down, install without --backup-to for now',
-    });
+    throw wrongUsage(
+      '--backup-to needs a kubeconfig, and none was found',
+      'repeat the command with --kubeconfig FILE (kubeadm writes /etc/kubernetes/admin.conf)\nif the API server is down, install without --backup-to for now',
+    );
   checkFlags(flags, 'needs the API server');
   context.terminal.note(`${failure.what}; installing from this node`);
   const found = await findMachines([here], context);
@@ -81,11 +80,10 @@ function checkFlags(flags: InstallFlags, why: string): void {
     });
   }
   if (flags.backupTo !== undefined)
-    throw wrongUsageFailure({
-      reason: 'wrong-usage',
-      what: `--backup-to ${why}`,
-      next: advise`install without --backup-to; then, through the API server: $ kubectl etcd install --backup-to URL`,
-    });
+    throw wrongUsage(
+      `--backup-to ${why}`,
+      advise`install without --backup-to; then, through the API server: $ kubectl etcd install --backup-to URL`,
+    );
   checkBackupFlags(flags);
   if (flags.name !== undefined) validateClusterName(flags.name);
 }

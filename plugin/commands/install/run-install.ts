@@ -1,6 +1,6 @@
 import type { ApiServerRecord } from '../../../core/access/register.ts';
 import { newestVerifiedRestorePoint } from '../../../core/backup/assess.ts';
-import { exitCode, Failure, type ExitCode, catchFailure, advise, wrongUsageFailure } from '../../../core/failure.ts';
+import { wrongUsage, exitCode, Failure, type ExitCode, catchFailure, advise } from '../../../core/failure.ts';
 import { agentReport } from '../../../core/protocol/messages.ts';
 import { agentApiPath } from '../../../core/protocol/paths.ts';
 import { programVersion } from '../../../core/version.ts';
@@ -239,11 +239,7 @@ function dryRunFormat({ dryRun, output }: InstallFlags): Format | undefined {
   const format = parseOutputFormat(output, ['json', 'yaml']);
   if (dryRun === true) return format;
   if (output === undefined) return undefined;
-  throw wrongUsageFailure({
-    reason: 'wrong-usage',
-    what: '--output needs --dry-run',
-    next: advise`$ kubectl etcd install --dry-run -o yaml`,
-  });
+  throw wrongUsage('--output needs --dry-run', advise`$ kubectl etcd install --dry-run -o yaml`);
 }
 
 interface InstallPreview {

@@ -8,6 +8,7 @@ import { schedulesReply } from '../../../core/backup/messages.ts';
 import { backupPath } from '../../../core/backup/paths.ts';
 import { omitUndefined } from '../../../core/defined.ts';
 import {
+  wrongUsage,
   advise,
   exitCode,
   Failure,
@@ -54,11 +55,10 @@ export function checkBackupFlags({ backupTo, every, ...others }: BackupFlags): v
   }
   const { credentialsFile, credentialsSecret, encryptTo } = others;
   if ([every, credentialsFile, credentialsSecret, encryptTo].every((flag) => flag === undefined)) return;
-  throw wrongUsageFailure({
-    reason: 'wrong-usage',
-    what: 'no destination given for the backups',
-    next: advise`$ kubectl etcd install --backup-to s3://BUCKET/PREFIX --every 2h`,
-  });
+  throw wrongUsage(
+    'no destination given for the backups',
+    advise`$ kubectl etcd install --backup-to s3://BUCKET/PREFIX --every 2h`,
+  );
 }
 
 function onThisMachine(url: string): Failure {

@@ -1,5 +1,6 @@
 import { inLines } from '../../../core/advice.ts';
 import {
+  wrongUsage,
   advise,
   exitCode,
   Failure,
@@ -65,11 +66,7 @@ export async function runRetainedDataDelete(
   const kept = all.filter(({ held }) => held !== true);
   const ids = flags.all === true ? [...new Set(kept.map(({ operation }) => operation))] : parts.ids;
   if (ids.length === 0 && flags.all !== true)
-    throw wrongUsageFailure({
-      reason: 'wrong-usage',
-      what: 'name the operations whose old data to delete, or use --all',
-      next: advise`$ kubectl etcd kept list`,
-    });
+    throw wrongUsage('name the operations whose old data to delete, or use --all', advise`$ kubectl etcd kept list`);
   const unknown = ids.find((id) => !kept.some(({ operation }) => operation === id));
   if (unknown !== undefined)
     throw wrongUsageFailure({

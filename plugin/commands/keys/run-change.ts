@@ -1,11 +1,10 @@
 import { buffer } from 'node:stream/consumers';
-import type { Message } from '../../../core/advice.ts';
 import {
+  wrongUsage,
   advise,
   exitCode,
   Failure,
   refusalFailure,
-  wrongUsageFailure,
   type ExitCode,
   nothingTouched,
 } from '../../../core/failure.ts';
@@ -38,35 +37,34 @@ export async function runDelete(options: Options): Promise<ExitCode> {
   return await change(options, undefined);
 }
 
-function misuse(what: string, next: Message): Failure {
-  return wrongUsageFailure({ reason: 'wrong-usage', what, next });
-}
-
 /** Node replaces invalid UTF-8 in an argument with this character, so the original bytes are lost. */
 const replacement = '\ufffd';
 
 function checkArguments({ what, name, flags }: Options): void {
   validateConfirmationFlags(flags);
-  if (what === '') throw misuse('the key is empty', advise`list the keys: $ kubectl etcd ls /`);
+  if (what === '') throw wrongUsage('the key is empty', advise`list the keys: $ kubectl etcd ls /`);
   if (what.includes(replacement))
-    throw misuse('the key is not UTF-8 text', 'give its bytes in hexadecimal, with --hex');
+    throw wrongUsage('the key is not UTF-8 text', 'give its bytes in hexadecimal, with --hex');
   if (flags.hex === true && (name !== undefined || !/^([\da-f]{2})+$/i.test(what)))
-    throw misuse('with --hex, the key must be one word of hexadecimal bytes', 'for the key /a, write --hex 2f61');
+    throw wrongUsage('with --hex, the key must be one word of hexadecimal bytes', 'for the key /a, write --hex 2f61');
   if (flags.lease !== undefined && !/^[\da-f]{1,16}$/i.test(flags.lease))
-    throw misuse(`${JSON.stringify(flags.lease)} is not a lease`, 'give its ID in hexadecimal, as etcdctl prints it');
+    throw wrongUsage(
+      `${JSON.stringify(flags.lease)} is not a lease`,
+      'give its ID in hexadecimal, as etcdctl prints it',
+    );
 }
 
 async function valueOf({ value, flags, context }: Parameters<typeof runPut>[0]): Promise<Buffer> {
   const howToGive = 'give it once: as VALUE, with --file FILE, or on standard input';
-  if (value !== undefined && flags.file !== undefined) throw misuse('there are two values', howToGive);
+  if (value !== undefined && flags.file !== undefined) throw wrongUsage('there are two values', howToGive);
   if (value?.includes(replacement) === true)
-    throw misuse('the value is not UTF-8 text', 'give it with --file FILE, or on standard input');
+    throw wrongUsage('the value is not UTF-8 text', 'give it with --file FILE, or on standard input');
   if (value !== undefined) return Buffer.from(value);
   if (flags.file !== undefined) return await readValueFile(flags.file);
-  if (context.terminal.input.isTTY === true) throw misuse('there is no value', howToGive);
+  if (context.terminal.input.isTTY === true) throw wrongUsage('there is no value', howToGive);
   const piped = await buffer(context.terminal.input);
   if (piped.length > 0) return piped;
-  throw misuse(
+  throw wrongUsage(
     'there is no value: standard input is empty',
     advise`to write an empty value on purpose: $ kubectl etcd put KEY ''`,
   );

@@ -1,10 +1,10 @@
 import {
+  wrongUsage,
   advise,
   exitCode,
   Failure,
   messageOf,
   refusalFailure,
-  wrongUsageFailure,
   type ExitCode,
   nothingTouched,
 } from '../../../core/failure.ts';
@@ -102,11 +102,10 @@ export async function runDeleteMany(options: Options): Promise<ExitCode> {
 function checkArguments({ what, name, flags }: Options): void {
   validateConfirmationFlags(flags);
   const misuse = (text: string) =>
-    wrongUsageFailure({
-      reason: 'wrong-usage',
-      what: text,
-      next: advise`to delete by prefix: $ kubectl etcd del PREFIX --prefix; to delete a resource's objects: $ kubectl etcd del RESOURCE --all -n NAMESPACE; use -A for all namespaces`,
-    });
+    wrongUsage(
+      text,
+      advise`to delete by prefix: $ kubectl etcd del PREFIX --prefix; to delete a resource's objects: $ kubectl etcd del RESOURCE --all -n NAMESPACE; use -A for all namespaces`,
+    );
   const hasNamespace = flags.namespace !== undefined;
   const isResource = flags.all === true || flags.allNamespaces === true;
   if (what === '' || flags.namespace === '') throw misuse('an argument is empty');
@@ -138,8 +137,7 @@ async function groupless(plural: string, { etcdPrefix }: DeleteFlags, reader: Li
 
 function assertOneGroup(typed: string, resources: readonly string[]): void {
   const next = `name one: ${resources.join(', ')}`;
-  if (resources.length > 1)
-    throw wrongUsageFailure({ reason: 'wrong-usage', what: `${typed} exists in several API groups`, next });
+  if (resources.length > 1) throw wrongUsage(`${typed} exists in several API groups`, next);
 }
 
 function describe({ what, flags: { prefix, allNamespaces, namespace = 'default', olderThan } }: Options): string {
@@ -152,11 +150,10 @@ function assertDeletable({ keys, ageless, dangers, resources }: SelectionTotals,
   const { what, flags } = options;
   // The name that the user typed may match several resources, and we must not guess which one to delete.
   if (flags.prefix !== true && resources.length > 1)
-    throw wrongUsageFailure({
-      reason: 'wrong-usage',
-      what: toSingleLine(`${what} matches several resources: ${resources.join(', ')}`),
-      next: advise`name their keys instead: $ kubectl etcd del PREFIX --prefix`,
-    });
+    throw wrongUsage(
+      toSingleLine(`${what} matches several resources: ${resources.join(', ')}`),
+      advise`name their keys instead: $ kubectl etcd del PREFIX --prefix`,
+    );
   if (keys === 0)
     throw new Failure({
       reason: 'nothing-found',

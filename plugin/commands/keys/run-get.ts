@@ -1,4 +1,4 @@
-import { advise, asFailure, exitCode, Failure, wrongUsageFailure, type ExitCode } from '../../../core/failure.ts';
+import { wrongUsage, advise, asFailure, exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { resolveResourceName } from '../../keys/custom-resources.ts';
 import { assertNotAllNamespaces, getObjects, listFormatOf } from '../../keys/get-objects.ts';
@@ -28,11 +28,10 @@ export async function runGet(options: Options): Promise<ExitCode> {
   else if (!mayBeList) assertNotAllNamespaces(flags);
   const revision = parseRevisionFlag(flags.revision);
   if (flags.prefix === true && (name !== undefined || format === 'raw'))
-    throw wrongUsageFailure({
-      reason: 'wrong-usage',
-      what: `--prefix cannot be used with ${name === undefined ? '-o raw' : 'the name of an object'}`,
-      next: advise`$ kubectl etcd get --help`,
-    });
+    throw wrongUsage(
+      `--prefix cannot be used with ${name === undefined ? '-o raw' : 'the name of an object'}`,
+      advise`$ kubectl etcd get --help`,
+    );
   const first = flags.prefix === true ? undefined : { keys: candidateKeys(options), values: true };
   using reader = await LiveKeyReader.open({ ...options, revision, first });
   if (flags.prefix === true && flags.keysOnly === true)

@@ -1,4 +1,4 @@
-import { advise, type ExitCode, wrongUsageFailure } from '../../../core/failure.ts';
+import { wrongUsage, advise, type ExitCode } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { runRepair } from '../../operation/run-repair.ts';
@@ -21,8 +21,7 @@ export async function runSalvage(
 }
 
 function checkFlags(source: string | undefined, flags: SalvageFlags): void {
-  const wrong = (what: string) =>
-    wrongUsageFailure({ reason: 'wrong-usage', what, next: advise`$ kubectl etcd salvage --help` });
+  const wrong = (what: string) => wrongUsage(what, advise`$ kubectl etcd salvage --help`);
   if (source !== undefined && flags.node !== undefined) throw wrong('give either SOURCE or --node');
   if (flags.restore !== true && flags.dead.length > 0) throw wrong('--dead needs --restore');
   validateConfirmationFlags(flags);

@@ -1,4 +1,11 @@
-import { advise, exitCode, refusalFailure, wrongUsageFailure, type ExitCode } from '../../../core/failure.ts';
+import {
+  wrongUsage,
+  advise,
+  exitCode,
+  refusalFailure,
+  wrongUsageFailure,
+  type ExitCode,
+} from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
 import { isSnapshotSuperseded } from '../../../core/snapshot/confirmed.ts';
 import { sortByHistory } from '../../../core/snapshot/lineage.ts';
@@ -75,11 +82,7 @@ export function parseStoreAndSnapshotNames(operands: readonly string[]): {
   if (!hasPathSeparator(first) && /^[^.].*\./.test(first))
     return { place: parseStoreLocation(undefined), names: operands };
   if (more.length > 0) return { place: parseStoreLocation(first), names: more };
-  throw wrongUsageFailure({
-    reason: 'wrong-usage',
-    what: 'no snapshot was named',
-    next: advise`list the names: $ kubectl etcd snapshot list ${first}`,
-  });
+  throw wrongUsage('no snapshot was named', advise`list the names: $ kubectl etcd snapshot list ${first}`);
 }
 
 /** @throws {Failure} `snapshot-missing`, exit code 2, before anything is deleted. */

@@ -3,7 +3,7 @@ import {
   coordinatorCandidatePath,
   type CoordinatorCandidate,
 } from '../../../core/coordination/messages.ts';
-import { advise, Failure, refusalFailure, formatFailureSummary, wrongUsageFailure } from '../../../core/failure.ts';
+import { wrongUsage, advise, Failure, refusalFailure, formatFailureSummary } from '../../../core/failure.ts';
 import { allSteps, type Plan } from '../../../core/operation/plan.ts';
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
@@ -114,9 +114,8 @@ function bestOf(candidates: CoordinatorCandidates, plan: Plan): ReturnType<typeo
 
 function isPluginWanted({ [coordinatorVariable]: wanted = '' }: NodeJS.ProcessEnv): boolean {
   if (['', 'node', 'plugin'].includes(wanted)) return wanted === 'plugin';
-  throw wrongUsageFailure({
-    reason: 'wrong-usage',
-    what: `${coordinatorVariable} must be "node" or "plugin", not ${JSON.stringify(wanted)}`,
-    next: `unset ${coordinatorVariable}`,
-  });
+  throw wrongUsage(
+    `${coordinatorVariable} must be "node" or "plugin", not ${JSON.stringify(wanted)}`,
+    `unset ${coordinatorVariable}`,
+  );
 }

@@ -1,6 +1,6 @@
 import * as v from 'valibot';
 import { inLines, distinctMessages } from '../../../core/advice.ts';
-import { advise, exitCode, Failure, catchFailure, wrongUsageFailure, type ExitCode } from '../../../core/failure.ts';
+import { wrongUsage, advise, exitCode, Failure, catchFailure, type ExitCode } from '../../../core/failure.ts';
 import { nodeName } from '../../../core/protocol/names.ts';
 import type { ClusterConnection, WorkerSshLogin } from '../../connect/agent/connection.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
@@ -37,17 +37,16 @@ async function draftRenewWorkers({ ssh = [] }: WorkersRequest, { open }: Sources
 export async function printRenewalScript(node: string, { flags, context, open }: CommandInput): Promise<ExitCode> {
   const { terminal, signal } = context;
   const next = advise`$ kubectl etcd certs workers --script NODE | ssh root@NODE sh`;
-  const wrong = (what: string) => wrongUsageFailure({ reason: 'wrong-usage', what, next });
+  const wrong = (what: string) => wrongUsage(what, next);
   if (flags.output !== undefined) throw wrong('--script cannot be combined with --output');
   if (!v.safeParse(nodeName, node).success) throw wrong(`"${node}" is not a node name`);
   if (terminal.isTerminal) throw wrong('the script contains a private key, so it is not printed to a terminal');
   const connection = await open();
   if ((connection.ssh?.workers.length ?? 0) > 0)
-    throw wrongUsageFailure({
-      reason: 'wrong-usage',
-      what: 'with --script, --ssh takes only control-plane nodes',
-      next: "omit --script to renew these workers' certificates over SSH",
-    });
+    throw wrongUsage(
+      'with --script, --ssh takes only control-plane nodes',
+      "omit --script to renew these workers' certificates over SSH",
+    );
   terminal.print(kubeletRenewalScript(node, await issueClientCertificate(connection, node, signal)));
   return exitCode.done;
 }

@@ -1,7 +1,7 @@
 /** The repairs that give a node a new member, with data from its peers: rejoin, add and replace. */
 import { posix } from 'node:path';
 import { joinAdvice } from '../../../core/advice.ts';
-import { wrongUsageFailure, advise, refusalFailure } from '../../../core/failure.ts';
+import { wrongUsage, advise, refusalFailure } from '../../../core/failure.ts';
 import { formatSize } from '../../../core/files/format-size.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { allSteps, type Plan } from '../../../core/operation/plan.ts';
@@ -162,11 +162,7 @@ async function writtenWithoutOthers(
 function urlFlag(flag: string, url: string | undefined): readonly string[] | undefined {
   if (url === undefined) return undefined;
   if (URL.canParse(url) && /^https?:\/\/[^/]+:\d+\/?$/.test(url)) return [url.replace(/\/$/, '')];
-  throw wrongUsageFailure({
-    reason: 'wrong-usage',
-    what: `${flag} ${url} is not an etcd address`,
-    next: `${flag} https://ADDRESS:PORT`,
-  });
+  throw wrongUsage(`${flag} ${url} is not an etcd address`, `${flag} https://ADDRESS:PORT`);
 }
 
 // Finds writes that a fenced node has on disk and the recovered cluster lacks.

@@ -5,14 +5,7 @@
 import { accessState, type AccessState } from '../../../core/access/messages.ts';
 import { accessApiPaths } from '../../../core/access/paths.ts';
 import { activeNodeRecords } from '../../../core/access/register.ts';
-import {
-  advise,
-  Failure,
-  refusalFailure,
-  wrongUsageFailure,
-  nothingTouched,
-  catchFailure,
-} from '../../../core/failure.ts';
+import { wrongUsage, advise, Failure, refusalFailure, nothingTouched, catchFailure } from '../../../core/failure.ts';
 import { readTar } from '../../../core/files/archive/read-tar.ts';
 import { once } from '../../../core/once.ts';
 import type { MemberTemplateRequest } from '../../../core/operation/member-host.ts';
@@ -158,11 +151,7 @@ function alreadyRuns(ssh: string, target: string): Failure {
 
 function otherName({ ssh, name, target }: { readonly ssh: string; readonly name: string; readonly target: string }) {
   if (name === '')
-    return wrongUsageFailure({
-      reason: 'wrong-usage',
-      what: `cannot get the host name of ${ssh}`,
-      next: advise`check that you can log in: $ ssh ${ssh}`,
-    });
+    return wrongUsage(`cannot get the host name of ${ssh}`, advise`check that you can log in: $ ssh ${ssh}`);
   return refusalFailure({
     reason: 'machine-not-ready',
     what: `the host name of ${ssh} is ${name}, not ${target}`,

@@ -1,6 +1,6 @@
 /** Works out which nodes have moved, and where to. Pure; shared by `readdress` and `doctor`. */
 import { isIP } from 'node:net';
-import { advise, refusalFailure, wrongUsageFailure, type Failure } from '../../../core/failure.ts';
+import { wrongUsage, advise, refusalFailure, type Failure } from '../../../core/failure.ts';
 import type { NodeDetails } from '../../../core/protocol/inspection.ts';
 import type { EtcdSetup } from '../../../core/protocol/messages.ts';
 import { hostOf, isLoopback } from '../../../core/url.ts';
@@ -14,12 +14,7 @@ export interface NodeAddressChange {
 /** Parses `NODE=ADDRESS` arguments. @throws {Failure} `wrong-usage`. */
 export function parseAddresses(words: readonly string[]): ReadonlyMap<string, string> {
   const given = new Map<string, string>();
-  const wrong = (what: string) =>
-    wrongUsageFailure({
-      reason: 'wrong-usage',
-      what,
-      next: advise`$ kubectl etcd readdress cp1=10.0.1.11 cp2=10.0.1.12`,
-    });
+  const wrong = (what: string) => wrongUsage(what, advise`$ kubectl etcd readdress cp1=10.0.1.11 cp2=10.0.1.12`);
   for (const word of words) {
     const [, node, text = ''] = /^([^=]+)=\[?([^\]%]+)\]?$/.exec(word) ?? [];
     if (node === undefined || isIP(text) === 0) throw wrong(`"${word}" is not NODE=ADDRESS, with an IP address`);

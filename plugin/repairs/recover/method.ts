@@ -1,5 +1,5 @@
 /** The recovery methods, and which of them can work on the data that is left. Pure. */
-import { wrongUsageFailure } from '../../../core/failure.ts';
+import { wrongUsage } from '../../../core/failure.ts';
 import type { RecoveryInput } from './refusals.ts';
 
 const recoveryMethods = ['force-new-cluster', 'restore'] as const;
@@ -9,11 +9,10 @@ export type RecoveryMethod = (typeof recoveryMethods)[number];
 export function parseMethod(flag: string | undefined): RecoveryMethod | undefined {
   const found = recoveryMethods.find((method) => method === flag);
   if (flag === undefined || found !== undefined) return found;
-  throw wrongUsageFailure({
-    reason: 'wrong-usage',
-    what: `"${flag}" is not a recovery method`,
-    next: recoveryMethods.map((method) => `--method ${method}`).join(' or '),
-  });
+  throw wrongUsage(
+    `"${flag}" is not a recovery method`,
+    recoveryMethods.map((method) => `--method ${method}`).join(' or '),
+  );
 }
 
 /** Whether --force-new-cluster can't continue from this data, so that only a restore can recover it. */

@@ -1,5 +1,5 @@
 import type { SnapshotFacts } from '../../../core/backup/examine.ts';
-import { advise, refusalFailure, wrongUsageFailure } from '../../../core/failure.ts';
+import { wrongUsage, advise, refusalFailure } from '../../../core/failure.ts';
 import type { RestorableNode } from './ready-node.ts';
 
 /** Used when the cluster's last revision is unknown. */
@@ -65,11 +65,10 @@ export function chooseRestoreRevisionBump(
   nowMs: number,
 ): { readonly bump: number | undefined; readonly warnings: readonly string[] } {
   if (flag !== 'auto' && !/^\d{1,15}$/.test(flag))
-    throw wrongUsageFailure({
-      reason: 'wrong-usage',
-      what: `"${flag}" is not a valid revision bump`,
-      next: 'use --bump-revision with auto, a number, or 0 for none',
-    });
+    throw wrongUsage(
+      `"${flag}" is not a valid revision bump`,
+      'use --bump-revision with auto, a number, or 0 for none',
+    );
   const stale =
     'watches and caches (controllers, kubelets, operators) may show deleted objects until they are restarted';
   if (Number(flag) === 0) return { bump: undefined, warnings: [`the revision is not bumped: ${stale}`] };

@@ -3,7 +3,7 @@
  * the user declares them dead. Pure.
  */
 import { nodeOfMember, type NodeAddresses, type NodeIdentity } from '../../../core/cluster-view/node-of-member.ts';
-import { advise, refusalFailure, wrongUsageFailure, type Failure } from '../../../core/failure.ts';
+import { wrongUsage, advise, refusalFailure, wrongUsageFailure, type Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import type { MemberWithStatus } from '../../../core/protocol/messages.ts';
@@ -45,7 +45,7 @@ export interface NodeSelectionInput extends OldMembersInput {
 export function parseNodeSelection({ nodes, dead = [] }: Partial<NodeSelectionFlags>): NodeSelectionFlags {
   const both = dead.filter((name) => nodes?.includes(name) === true);
   if (both.length > 0)
-    throw usageFailure(`${both.join(', ')}: in both --nodes and --dead`, 'a node is either restored or dead');
+    throw wrongUsage(`${both.join(', ')}: in both --nodes and --dead`, 'a node is either restored or dead');
   return { nodes, dead };
 }
 
@@ -62,7 +62,7 @@ export function selectNodes(
   assertKnown(asked.dead, [...new Set([...names, ...withoutNode])]);
   const dead = new Set(asked.dead);
   const nodes = new Set(asked.nodes ?? names.filter((name) => !dead.has(name)));
-  if (nodes.size === 0) throw usageFailure('no node is left to restore to', 'remove one from --dead');
+  if (nodes.size === 0) throw wrongUsage('no node is left to restore to', 'remove one from --dead');
 
   const left = names.filter((name) => !nodes.has(name));
   const answering = new Map(nodeStates.map((nodeState) => [nodeState.node, nodeState]));
@@ -200,10 +200,6 @@ function assertKnown(names: readonly string[], known: readonly string[]): void {
     what: `there is no control-plane node "${unknown.join('", "')}"`,
     next: `use one of: ${known.join(', ')}`,
   });
-}
-
-function usageFailure(what: string, next: string): Failure {
-  return wrongUsageFailure({ reason: 'wrong-usage', what, next });
 }
 
 /** A member of the old cluster. `on` is the name of its node; if it has none, its own name or else its ID. */

@@ -5,7 +5,7 @@ import { createServer, type AddressInfo, type Socket } from 'node:net';
 import { basename } from 'node:path';
 import { snapshotOpenEvent, snapshotOpenPath, type SnapshotOpenEvent } from '../../../../core/backup/open-messages.ts';
 import { omitUndefined } from '../../../../core/defined.ts';
-import { exitCode, Failure, messageOf, wrongUsageFailure, type ExitCode } from '../../../../core/failure.ts';
+import { wrongUsage, exitCode, Failure, messageOf, type ExitCode } from '../../../../core/failure.ts';
 import { once as onlyOnce } from '../../../../core/once.ts';
 import { failureFromRecord } from '../../../../core/protocol/failure-record.ts';
 import { truncatedResponseFailure, parseJsonLines } from '../../../../core/protocol/json-lines.ts';
@@ -36,11 +36,10 @@ export async function runOpen(options: CommandInput<OpenFlags> & { readonly snap
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
   const idleSeconds = parseDurationFlag('--idle', flags.idle);
   if (flags.shell === true && (format !== 'table' || options.snapshot === '-'))
-    throw wrongUsageFailure({
-      reason: 'wrong-usage',
-      what: '--shell cannot be used with --output, or with a snapshot from standard input',
-      next: 'leave out --shell, or name a file and leave out --output',
-    });
+    throw wrongUsage(
+      '--shell cannot be used with --output, or with a snapshot from standard input',
+      'leave out --shell, or name a file and leave out --output',
+    );
   const parts = { flags, context, open: onlyOnce(options.open) };
   using progress = new Progress(terminal, `reading ${options.snapshot}`);
   await using unpacked = new AsyncDisposableStack();
