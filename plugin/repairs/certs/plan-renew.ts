@@ -9,7 +9,7 @@ import { isApiServer, isEtcd, isHeldPod, type Workload } from '../../../core/ope
 import { quorumSize } from '../../../core/quorum.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import { withPreconditions, votersServingAssumptions } from '../../operation/assumptions.ts';
-import { createPhase, mutatingPhaseOptions, withOperationStashPath } from '../../operation/plan-parts.ts';
+import { createPhase, mutatingPhaseOptions, withOperationStashPath, planHeader } from '../../operation/plan-parts.ts';
 import { electionWaitPhases } from '../member/settle-first.ts';
 import { participatingNodes } from '../participating-nodes.ts';
 import { withAddOnRestarts } from '../restart-add-ons.ts';
@@ -39,15 +39,13 @@ export function planRenew(facts: RenewPlanInput): Plan {
   const keptDown = nodes.filter((each) => leftOf(each)?.isForGood);
   const needed = second?.needed ?? votersNeeded(started, facts);
   const restart = { started, keptDown, awaited: reachableQuorum(started, needed) };
-  const { name, uid } = inspection.identity;
+  const origin = { id, now, by, cluster: inspection.identity };
   const plan: Plan = {
-    format: 1,
-    id,
-    kind: 'certs-renew',
-    title: `renew ${all === true ? 'all' : 'the etcd'} certificates on ${names.toSorted().join(', ')}`,
-    cluster: { name, ...omitUndefined({ uid }) },
-    createdAt: now.toISOString(),
-    by,
+    ...planHeader(
+      'certs-renew',
+      `renew ${all === true ? 'all' : 'the etcd'} certificates on ${names.toSorted().join(', ')}`,
+      origin,
+    ),
     nodes: takesPart,
     ...(rolling ? {} : { beganWithoutQuorum: true }),
     phases: [

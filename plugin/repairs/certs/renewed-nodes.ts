@@ -7,6 +7,7 @@ import type { CertificateReport } from '../../../core/protocol/inspection.ts';
 import { type Cluster, reachableNodes, type ReachableNode } from '../../cluster/cluster.ts';
 import { isFatalCertificateProblem, certificateProblems, isCaRole } from '../../cluster/judge-certificates.ts';
 import type { RenewScope } from '../../cluster/renew-command.ts';
+import type { PlanOrigin } from '../../operation/plan-parts.ts';
 import { kubeletDownReasons } from '../../safety/start-guard.ts';
 import {
   findCaForRole,
@@ -21,10 +22,7 @@ import { apiServerNodes, findIssuingEtcdNode } from './external-etcd.ts';
 import { keyCopyFor, withCopiedKeys } from './lost-keys.ts';
 import { controlPlaneRenewalFiles, type ControlPlaneRenewalFiles } from './renewed-control-plane.ts';
 
-export interface RenewPlanInput extends Cluster, RenewScope {
-  readonly id: string;
-  readonly now: Date;
-  readonly by: string;
+export interface RenewPlanInput extends Cluster, RenewScope, Omit<PlanOrigin, 'cluster'> {
   /** The same nodes by their health. It differs for an etcd that runs but rejects the agent, which the states show as stopped. */
   readonly inspection: Cluster;
   /** The result of `planCaValidityExtensions`, with each new certificate. */

@@ -9,16 +9,15 @@ import {
   createPhase,
   operationDirectories,
   withOperationStashPath,
+  planHeader,
+  type PlanOrigin,
 } from '../../operation/plan-parts.ts';
 import { formatSize } from '../../report/units.ts';
 import { participatingNodes } from '../participating-nodes.ts';
 import { listMembersToConfigure, type MemberToConfigure } from './configured-members.ts';
 import { configSetArguments, type SettingChanges } from './settings.ts';
 
-export interface ConfigPlanInput extends Cluster {
-  readonly id: string;
-  readonly now: Date;
-  readonly by: string;
+export interface ConfigPlanInput extends Cluster, Omit<PlanOrigin, 'cluster'> {
   readonly changes: SettingChanges;
 }
 
@@ -45,7 +44,7 @@ export function planConfigChange(facts: ConfigPlanInput): ConfigPlan {
   const changed = members.filter(({ differing }) => differing.length > 0);
   const isFull = members.some(({ status }) => status.errors.some((error) => error.includes('NOSPACE')));
   const disarming = isFull && 'quota-backend-bytes' in changes ? members.slice(0, 1) : [];
-  const { name, uid } = facts.identity;
+  const origin = { id, now, by, cluster: facts.identity };
   const phases = [
     createPhase('prepare', "save a snapshot, and try the edit of etcd's configuration", [
       ...changed.flatMap((each) => rehearsal(facts, each)),
@@ -65,13 +64,7 @@ export function planConfigChange(facts: ConfigPlanInput): ConfigPlan {
     record(changes, members),
   ];
   const plan: Plan = {
-    format: 1,
-    id,
-    kind: 'config-set',
-    title: configSetArguments(changes).slice(1).join(' '),
-    cluster: { name, ...omitUndefined({ uid }) },
-    createdAt: now.toISOString(),
-    by,
+    ...planHeader('config-set', configSetArguments(changes).slice(1).join(' '), origin),
     nodes,
     phases: phases.filter(({ steps }) => steps.length > 0),
     aftermath: toolsMayRevert(changed),

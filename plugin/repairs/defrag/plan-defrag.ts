@@ -8,13 +8,10 @@ import type { Reason } from '../../../core/reasons.ts';
 import { defragDoubleApplyWarnings } from '../../cluster/applied-twice.ts';
 import { isDatabaseNearQuota, memberDisplayName, type ReachableNode, type Cluster } from '../../cluster/cluster.ts';
 import { endpointsOf } from '../../operation/assumptions.ts';
-import { createPhase, mutatingPhaseOptions } from '../../operation/plan-parts.ts';
+import { createPhase, mutatingPhaseOptions, type PlanOrigin } from '../../operation/plan-parts.ts';
 import { participatingNodes } from '../participating-nodes.ts';
 
-export interface DefragPlanInput {
-  readonly id: string;
-  readonly now: Date;
-  readonly by: string;
+export interface DefragPlanInput extends Omit<PlanOrigin, 'cluster'> {
   readonly inspection: Cluster;
   /** Nodes to defragment regardless of the gain. If empty, all nodes where it is worthwhile. */
   readonly named: readonly string[];

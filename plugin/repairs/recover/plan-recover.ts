@@ -18,6 +18,8 @@ import {
   operationDirectories,
   mutatingPhaseOptions,
   type PhaseSteps,
+  planHeader,
+  type PlanOrigin,
 } from '../../operation/plan-parts.ts';
 import { shouldJoinAsLearner } from '../member/by-version.ts';
 import { fileChangeDryRunStep, buildRejoinPhases, type RejoinPlanInput } from '../member/plan-rejoin.ts';
@@ -30,16 +32,11 @@ import { leftOutFollowUp } from '../restore/left-out.ts';
 import { strandedPodAdvice } from '../restore/stranded-pods.ts';
 import type { RecoveryInput } from './refusals.ts';
 
-export interface RecoverPlanInput extends RecoveryInput {
-  readonly id: string;
-  readonly now: Date;
-  readonly by: string;
-  readonly cluster: { readonly name: string; readonly uid: string | undefined };
-}
+export interface RecoverPlanInput extends RecoveryInput, PlanOrigin {}
 
 /** Assumes that the checks in refusals.ts have passed. */
 export function planRecover(facts: RecoverPlanInput): Plan {
-  const { id, now, by, cluster, survivor, leftOut, apiServerNodes = [], gone = [] } = facts;
+  const { id, survivor, leftOut, apiServerNodes = [], gone = [] } = facts;
   const shrinking = { gone, staying: [survivor, ...broughtBack(facts)] };
   const nodes = [survivor, ...facts.others].sort((one, other) => (one.name < other.name ? -1 : 1));
   const phases = [
@@ -69,13 +66,7 @@ export function planRecover(facts: RecoverPlanInput): Plan {
     ...bringBack(facts),
   ];
   return {
-    format: 1,
-    id,
-    kind: 'recover',
-    title: `recover from ${survivor.name}`,
-    cluster: { name: cluster.name, ...omitUndefined({ uid: cluster.uid }) },
-    createdAt: now.toISOString(),
-    by,
+    ...planHeader('recover', `recover from ${survivor.name}`, facts),
     nodes: [...nodes.map(({ name }) => name), ...apiServerNodes.map(({ node }) => node)].sort(),
     ...(leftOut.length === 0 ? {} : { leftOut: [...leftOut] }),
     phases: withPreconditions(
