@@ -6,6 +6,7 @@ import { Argument } from 'commander';
 import type { ExitCode } from '../../core/failure.ts';
 import type { CommandContext, CommandInput } from '../connect/context.ts';
 import type { PodUse } from '../deliver/pods/before-install.ts';
+import type { runRepair as runLoadedRepair } from '../operation/run-repair.ts';
 import { addFlag } from './add-flag.ts';
 import { withForbiddenExitCode, type ExitCodeDescriptions } from './exits.ts';
 import {
@@ -124,6 +125,10 @@ export function defineCommand<const Flags, const Arguments>(text: CommandText<Fl
     },
   };
 }
+
+/** Loads the code that runs repairs on first use: `--help` must not wait for it. */
+export const runRepair: typeof runLoadedRepair = async (propose, request, input) =>
+  (await import('../operation/run-repair.ts')).runRepair(propose, request, input);
 
 export function defineGroup(text: CommonText & { readonly commands: readonly CommandDefinition[] }): CommandDefinition {
   const { name, summary, commands } = text;

@@ -1,4 +1,4 @@
-import { defineGroup, defineCommand } from '../../command-line/command.ts';
+import { defineGroup, defineCommand, runRepair } from '../../command-line/command.ts';
 import { etcdSelectorFlag, outputFlag } from '../../command-line/flags.ts';
 
 const disarm = defineCommand({
@@ -14,7 +14,6 @@ const disarm = defineCommand({
     refused: 'refused, because the cause is not gone; nothing was changed',
   },
   run: async (given) => {
-    const { runRepair } = await import('../../operation/run-repair.ts');
     const { proposeDisarm } = await import('../../repairs/alarms.ts');
     return await runRepair(proposeDisarm, {}, given);
   },

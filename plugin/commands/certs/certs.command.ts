@@ -1,5 +1,5 @@
 import { wrongUsage } from '../../../core/failure.ts';
-import { defineGroup, defineCommand } from '../../command-line/command.ts';
+import { defineGroup, defineCommand, runRepair } from '../../command-line/command.ts';
 import { operationExitCodes } from '../../command-line/exits.ts';
 import { outputFlag, etcdSelectorFlag, overwriteFlag, consentFlags, dryRunFlag } from '../../command-line/flags.ts';
 
@@ -53,7 +53,6 @@ const kubeconfig = defineCommand({
   },
   exits: { done: 'saved', refused: 'refused, because the file exists or no node can sign; nothing was changed' },
   run: async (given, { file }) => {
-    const { runRepair } = await import('../../operation/run-repair.ts');
     const { proposeKubeconfig } = await import('../../repairs/certs/kubeconfig.ts');
     return await runRepair(proposeKubeconfig, { file, overwrite: given.flags.force }, given);
   },
@@ -76,7 +75,6 @@ const publish = defineCommand({
     ...operationExitCodes,
   },
   run: async (given) => {
-    const { runRepair } = await import('../../operation/run-repair.ts');
     const { proposePublish } = await import('../../repairs/certs/publish.ts');
     (await import('../../report/ask.ts')).validateConfirmationFlags(given.flags);
     return await runRepair(proposePublish, {}, given);
@@ -106,7 +104,6 @@ const renew = defineCommand({
   },
   exits: { done: 'renewed', ...operationExitCodes },
   run: async (given, { node }) => {
-    const { runRepair } = await import('../../operation/run-repair.ts');
     const { proposeRenew } = await import('../../repairs/certs/renew.ts');
     const { all, extendCa, automatic, dryRun } = given.flags;
     if (automatic === true && (node === undefined || dryRun === true || extendCa === true))
@@ -135,7 +132,6 @@ const workers = defineCommand({
   },
   exits: { done: 'all workers report', degraded: 'a worker does not report' },
   run: async (given) => {
-    const { runRepair } = await import('../../operation/run-repair.ts');
     const { proposeRenewWorkers, printRenewalScript } = await import('../../repairs/certs/workers.ts');
     if (given.flags.script !== undefined) return await printRenewalScript(given.flags.script, given);
     return await runRepair(proposeRenewWorkers, given.flags, given);

@@ -1,4 +1,4 @@
-import { defineGroup, defineCommand } from '../../command-line/command.ts';
+import { defineGroup, defineCommand, runRepair } from '../../command-line/command.ts';
 import { operationExitCodes } from '../../command-line/exits.ts';
 import { outputFlag, consentFlags, dryRunFlag } from '../../command-line/flags.ts';
 
@@ -38,7 +38,6 @@ const repair = defineCommand({
     ...operationExitCodes,
   },
   run: async (given, { node, component }) => {
-    const { runRepair } = await import('../../operation/run-repair.ts');
     const { proposeConfigRepair } = await import('../../repairs/config-repair/repair.ts');
     (await import('../../report/ask.ts')).validateConfirmationFlags(given.flags);
     return await runRepair(proposeConfigRepair, { node, component }, given);
@@ -60,7 +59,6 @@ const set = defineCommand({
   },
   exits: { done: 'all members have the settings', ...operationExitCodes },
   run: async (given, { settings }) => {
-    const { runRepair } = await import('../../operation/run-repair.ts');
     const { proposeConfigSet } = await import('../../repairs/config/set.ts');
     (await import('../../report/ask.ts')).validateConfirmationFlags(given.flags);
     return await runRepair(proposeConfigSet, { settings }, given);

@@ -1,4 +1,4 @@
-import { defineCommand } from '../../command-line/command.ts';
+import { defineCommand, runRepair } from '../../command-line/command.ts';
 import { consentFlags, dryRunFlag, etcdSelectorFlag, outputFlag } from '../../command-line/flags.ts';
 
 export const defrag = defineCommand({
@@ -20,7 +20,6 @@ export const defrag = defineCommand({
     resumable: 'interrupted half-way; resume it',
   },
   run: async (given, { node: nodes }) => {
-    const { runRepair } = await import('../../operation/run-repair.ts');
     const { proposeDefrag } = await import('../../repairs/defrag/defrag.ts');
     return await runRepair(proposeDefrag, { nodes }, given);
   },

@@ -1,4 +1,4 @@
-import { defineGroup, defineCommand } from '../../command-line/command.ts';
+import { defineGroup, defineCommand, runRepair } from '../../command-line/command.ts';
 import { operationExitCodes } from '../../command-line/exits.ts';
 import {
   lostDiskFlag,
@@ -49,7 +49,6 @@ const add = defineCommand({
   },
   exits: { done: 'the new member votes', ...operationExitCodes },
   run: async (given, { node }) => {
-    const { runRepair } = await import('../../operation/run-repair.ts');
     const { proposeAdd } = await import('../../repairs/member/join.ts');
     return await runRepair(proposeAdd, { ...given.flags, node }, given);
   },
@@ -75,7 +74,6 @@ const moveLeader = defineCommand({
   examples: { 'Move the leader away before maintenance on cp1': 'kubectl etcd member move-leader cp2' },
   exits: { done: 'the member leads', refused: 'refused; nothing was changed' },
   run: async (given, { node }) => {
-    const { runRepair } = await import('../../operation/run-repair.ts');
     const { proposeMoveLeader } = await import('../../repairs/member/change-role.ts');
     return await runRepair(proposeMoveLeader, { node }, given);
   },
@@ -90,7 +88,6 @@ const promote = defineCommand({
   examples: { 'Promote the learner on cp3': 'kubectl etcd member promote cp3' },
   exits: { done: 'the member votes', refused: 'refused; nothing was changed' },
   run: async (given, { node }) => {
-    const { runRepair } = await import('../../operation/run-repair.ts');
     const { proposePromote } = await import('../../repairs/member/change-role.ts');
     return await runRepair(proposePromote, { node }, given);
   },
@@ -112,7 +109,6 @@ Only this node stops. Refuses if the others would have no quorum.`,
   },
   exits: { done: 'the new member votes', ...operationExitCodes },
   run: async (given, { node }) => {
-    const { runRepair } = await import('../../operation/run-repair.ts');
     const { proposeRejoin } = await import('../../repairs/member/join.ts');
     // Here --ssh only says how to connect. It doesn't name a new machine, as it does for `add` and `replace`.
     return await runRepair(proposeRejoin, { ...given.flags, ssh: undefined, node }, given);
@@ -133,7 +129,6 @@ const remove = defineCommand({
   },
   exits: { done: 'removed', ...operationExitCodes },
   run: async (given, { member }) => {
-    const { runRepair } = await import('../../operation/run-repair.ts');
     const { proposeRemove } = await import('../../repairs/member/remove.ts');
     return await runRepair(proposeRemove, { ...given.flags, member }, given);
   },
@@ -164,7 +159,6 @@ A healthy member stays until the new one votes. Refuses if the others would have
   },
   exits: { done: 'the new member votes', ...operationExitCodes },
   run: async (given, { node }) => {
-    const { runRepair } = await import('../../operation/run-repair.ts');
     const { proposeReplace } = await import('../../repairs/member/join.ts');
     return await runRepair(proposeReplace, { ...given.flags, node }, given);
   },
@@ -181,7 +175,6 @@ const start = defineCommand({
   examples: { 'Start the member on cp3': 'kubectl etcd member start cp3' },
   exits: { done: 'etcd runs', ...operationExitCodes },
   run: async (given, { node }) => {
-    const { runRepair } = await import('../../operation/run-repair.ts');
     const { proposeStart } = await import('../../repairs/member/start.ts');
     return await runRepair(proposeStart, { node }, given);
   },

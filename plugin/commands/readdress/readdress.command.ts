@@ -1,4 +1,4 @@
-import { defineCommand } from '../../command-line/command.ts';
+import { defineCommand, runRepair } from '../../command-line/command.ts';
 import { operationExitCodes } from '../../command-line/exits.ts';
 import { consentFlags, deadNodesFlag, dryRunFlag, outputFlag, lostDiskFlag } from '../../command-line/flags.ts';
 
@@ -32,7 +32,6 @@ The machines must already have their new addresses. Without arguments, each node
     ...operationExitCodes,
   },
   run: async (given, { words }) => {
-    const { runRepair } = await import('../../operation/run-repair.ts');
     const { proposeReaddress } = await import('../../repairs/readdress/readdress.ts');
     const { parseAddresses } = await import('../../repairs/readdress/moves.ts');
     const request = { ...given.flags, addresses: parseAddresses(words), mayContinue: given.flags.dryRun !== true };
