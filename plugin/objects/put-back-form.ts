@@ -2,6 +2,7 @@
 import { isObject } from '../../core/kubernetes/decode-message.ts';
 import { stringifyLosslessJson, type Json } from '../../core/kubernetes/exact-json.ts';
 import { getStringAtPath, getValueAtPath, type FieldPath } from '../../core/kubernetes/fields.ts';
+import type { OwnerReference } from '../keys/owner-references.ts';
 
 export type ObjectFields = Record<string, Json>;
 
@@ -21,11 +22,7 @@ export interface ObjectToApply {
   readonly [field: string]: unknown;
 }
 
-export interface Owner {
-  readonly apiVersion: string;
-  readonly kind: string;
-  readonly name: string;
-  readonly uid: string;
+export interface Owner extends OwnerReference {
   readonly controller?: boolean;
 }
 

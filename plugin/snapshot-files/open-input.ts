@@ -15,7 +15,7 @@ import { PrivateTempDirectory } from './private-folder.ts';
 import { replayWalIfNeeded } from './salvaged.ts';
 import { type PlainSnapshot, unpackSnapshotStream } from './unpack.ts';
 
-interface Parts {
+export interface InputOptions {
   readonly identities: DecryptionKeys;
   readonly progress: Progress;
   readonly terminal: Dialog;
@@ -26,7 +26,7 @@ interface Parts {
 }
 
 /** @throws {Failure} `snapshot-changed` for the data of a busy etcd; the errors of `unpack`. */
-export async function openSnapshotInput(input: SnapshotInput, parts: Parts): Promise<PlainSnapshot> {
+export async function openSnapshotInput(input: SnapshotInput, parts: InputOptions): Promise<PlainSnapshot> {
   if (input.kind === 'stream') {
     const { bytes, title, writtenAt } = input;
     const plain = await unpackSnapshotStream({ ...parts, bytes, title, name: title, manifest: undefined });
@@ -53,7 +53,7 @@ function inPlace(file: string): PlainSnapshot {
   return { file, title: file, writtenAs: file, [Symbol.asyncDispose]: () => Promise.resolve() };
 }
 
-async function memberDatabase(file: string, logFolder: string, parts: Parts): Promise<PlainSnapshot> {
+async function memberDatabase(file: string, logFolder: string, parts: InputOptions): Promise<PlainSnapshot> {
   const { terminal, progress, signal } = parts;
   await using undo = new AsyncDisposableStack();
   const isRunning = await isLocked(file);

@@ -1,8 +1,7 @@
 /** What every way of opening a snapshot is given, and what it returns. */
-import type { DecryptionKeys } from '../../core/seal/unseal.ts';
 import type { SnapshotVerificationResult } from '../../core/snapshot/verify.ts';
-import type { Progress } from '../report/progress.ts';
 import type { Dialog } from '../report/terminal.ts';
+import type { InputOptions } from '../snapshot-files/open-input.ts';
 import type { SignatureVerdict, SignatureVerdictsToReject } from '../stores/catalog/trust.ts';
 import type { StoreContext } from '../stores/store-connections.ts';
 import type { PlainSnapshot } from '../snapshot-files/unpack.ts';
@@ -25,18 +24,11 @@ export interface SnapshotSourceFlags {
   readonly differentCluster?: string | undefined;
 }
 
-export interface Opening {
+export interface Opening extends InputOptions {
   readonly flags: SnapshotSourceFlags;
   readonly parts?: StoreContext | undefined;
   /** Absent if signatures are not checked. */
   readonly refused?: SignatureVerdictsToReject;
-  readonly identities: DecryptionKeys;
-  readonly progress: Progress;
-  readonly terminal: Dialog;
-  readonly signal: AbortSignal;
-  /** Leave a member's database as it is, without replaying its log. */
-  readonly asStored?: boolean | undefined;
-  readonly warn: (text: string) => void;
 }
 
 export interface ConnectedOpening extends Opening {

@@ -33,13 +33,7 @@ export class AgentProxiedStore implements StoreConnection {
   readonly #choice: StoreReference;
   #isThere = true;
 
-  constructor(options: {
-    readonly connection: ClusterConnection;
-    readonly agent: ClusterNodeInfo;
-    readonly choice: StoreReference;
-    readonly url: string;
-    readonly locality: 'shared' | 'node';
-  }) {
+  constructor(options: Parts & { readonly locality: 'shared' | 'node' }) {
     const { connection, agent, choice, url, locality } = options;
     this.url = url;
     this.via = agent.name;

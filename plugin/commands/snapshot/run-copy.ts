@@ -288,21 +288,13 @@ function notInStore(given: string): Failure {
   });
 }
 
-interface ToCheck {
-  readonly name: string;
-  readonly manifest: SnapshotManifest;
-  readonly bytes: (signal: AbortSignal) => AsyncIterable<Buffer>;
-  /** The snapshot's path, if it is on this machine. */
-  readonly file?: string;
-}
-
 /**
  * Checks a snapshot's pages before it is copied, unless its signed manifest says that they were checked. Older versions
  * marked damaged databases as verified, and such a copy could push good backups out of the new store.
  * @throws {Failure} `snapshot-not-sound`, exit code 5; `snapshot-altered`; `disk-full` without room to unpack it.
  */
 async function checkBeforeCopy(
-  { name, manifest, bytes, file }: ToCheck,
+  { name, manifest, bytes, file }: Source,
   { context, progress }: Pick<StoreContext, 'context'> & { readonly progress: Progress },
 ): Promise<void> {
   const { pagesChecked, signature, stored, increment } = manifest;

@@ -5,8 +5,8 @@ import { existsSync } from 'node:fs';
 import { hostname, networkInterfaces } from 'node:os';
 import { Duplex, Readable, Writable } from 'node:stream';
 import { text } from 'node:stream/consumers';
-import { Failure } from '../../../core/failure.ts';
 import type { SshLogin } from '../../connect/ssh/agent-behind.ts';
+import { commandFailed } from '../../connect/ssh/failures.ts';
 
 /**
  * Files that only a control-plane node or a machine of its etcd has. A plain /var/lib/etcd doesn't count, because
@@ -82,8 +82,4 @@ export function createLocalShell(): SshLogin {
       },
     },
   };
-}
-
-function commandFailed(host: string, why: string): Failure {
-  return new Failure({ reason: 'ssh-command-failed', what: `the command on ${host} failed`, node: host, why });
 }
