@@ -160,6 +160,14 @@ export function systemErrorCode(thrown: unknown): string | undefined {
     : undefined;
 }
 
+/** For `.catch()`: returns `fallback` for a system error with one of these codes, and rethrows other errors. */
+export function fallbackOn<Value>(codes: readonly string[], fallback: Value): (thrown: unknown) => Value {
+  return (thrown) => {
+    if (codes.includes(systemErrorCode(thrown) ?? '')) return fallback;
+    throw thrown;
+  };
+}
+
 /** Resolves to the promise's value, or to the Failure that it rejects with. Rethrows other errors. */
 export async function catchFailure<Value>(promise: Promise<Value>): Promise<Value | Failure> {
   return await promise.catch((thrown: unknown) => {

@@ -2,7 +2,7 @@ import { mkdir, open, readFile, rename } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import * as v from 'valibot';
 import { runRecord, type RunRecord } from '../../core/backup/node-state.ts';
-import { systemErrorCode } from '../../core/failure.ts';
+import { fallbackOn } from '../../core/failure.ts';
 import { SerialQueue } from '../../core/serial-queue.ts';
 import { parseBackupFileName } from '../../core/snapshot/store-names.ts';
 import { isInFuture } from '../../core/snapshot/taken-at.ts';
@@ -30,10 +30,7 @@ export class BackupRunHistory {
   }
 
   async read(): Promise<void> {
-    const text = await readFile(this.#path, 'utf8').catch((thrown: unknown) => {
-      if (systemErrorCode(thrown) === 'ENOENT') return '';
-      throw thrown;
-    });
+    const text = await readFile(this.#path, 'utf8').catch(fallbackOn(['ENOENT'], ''));
     const written = text.split('\n').flatMap((line) => decoded(line));
     this.#runs = [];
     for (const record of written) this.#add(record);

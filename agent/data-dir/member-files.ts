@@ -1,7 +1,7 @@
 import { readdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { readSummary, type SnapshotSummary } from '../../core/database/summary.ts';
-import { advise, Failure, systemErrorCode } from '../../core/failure.ts';
+import { advise, Failure, fallbackOn } from '../../core/failure.ts';
 import { openFile } from '../../core/files/source.ts';
 import { readWal, type WalReadResult, type WalFolder } from '../../core/wal/read-wal.ts';
 
@@ -88,10 +88,5 @@ function newestSnapshot(names: readonly string[]): number {
 }
 
 async function namesIn(folder: string): Promise<string[]> {
-  try {
-    return await readdir(folder);
-  } catch (thrown) {
-    if (systemErrorCode(thrown) === 'ENOENT' || systemErrorCode(thrown) === 'ENOTDIR') return [];
-    throw thrown;
-  }
+  return await readdir(folder).catch(fallbackOn(['ENOENT', 'ENOTDIR'], []));
 }

@@ -1,6 +1,6 @@
 import { readdir, stat } from 'node:fs/promises';
 import { join } from 'node:path';
-import { systemErrorCode } from '../../core/failure.ts';
+import { fallbackOn } from '../../core/failure.ts';
 import { scaledDelayMs } from '../../core/time-scale.ts';
 
 /**
@@ -51,10 +51,5 @@ async function fingerprint(folder: string): Promise<{ readonly text: string; rea
 }
 
 async function unlessGone<Value>(reading: Promise<Value>): Promise<Value | undefined> {
-  try {
-    return await reading;
-  } catch (thrown) {
-    if (systemErrorCode(thrown) === 'ENOENT' || systemErrorCode(thrown) === 'ENOTDIR') return undefined;
-    throw thrown;
-  }
+  return await reading.catch(fallbackOn(['ENOENT', 'ENOTDIR'], undefined));
 }

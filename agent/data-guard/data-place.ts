@@ -1,6 +1,6 @@
 import { readdir, stat } from 'node:fs/promises';
 import { join, posix } from 'node:path';
-import { systemErrorCode } from '../../core/failure.ts';
+import { systemErrorCode, fallbackOn } from '../../core/failure.ts';
 import { openFile } from '../../core/files/source.ts';
 import type { EtcdSetup } from '../../core/protocol/messages.ts';
 import type { WalFolder } from '../../core/wal/read-wal.ts';
@@ -47,10 +47,7 @@ export async function listWalFiles(
 ): Promise<WalFolder> {
   const name = walDir ?? posix.join(dataDir, 'member/wal');
   const folder = await root.here(name);
-  const files = await readdir(folder).catch((thrown: unknown) => {
-    if (['ENOENT', 'ENOTDIR'].includes(systemErrorCode(thrown) ?? '')) return [];
-    throw thrown;
-  });
+  const files = await readdir(folder).catch(fallbackOn(['ENOENT', 'ENOTDIR'], []));
   return { name, files, open: async (file) => openFile(join(folder, file)) };
 }
 

@@ -1,7 +1,7 @@
 import { lstat, readdir, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { readSummary } from '../../core/database/summary.ts';
-import { advise, refusalFailure, type Failure, systemErrorCode } from '../../core/failure.ts';
+import { advise, refusalFailure, type Failure, systemErrorCode, fallbackOn } from '../../core/failure.ts';
 import { openFile } from '../../core/files/source.ts';
 import type { EtcdSetup } from '../../core/protocol/messages.ts';
 import type { WalEndState } from '../../core/wal/log-end.ts';
@@ -179,12 +179,7 @@ async function isUnusedMemberFolder(member: string, log: WalFolder): Promise<boo
 
 /** @throws if `folder` is a file, which must not count as empty. */
 async function filesIn(folder: string): Promise<string[]> {
-  try {
-    return await readdir(folder);
-  } catch (thrown) {
-    if (systemErrorCode(thrown) === 'ENOENT') return [];
-    throw thrown;
-  }
+  return await readdir(folder).catch(fallbackOn(['ENOENT'], []));
 }
 
 async function isDatabaseEmpty(file: string): Promise<boolean> {

@@ -1,7 +1,15 @@
 import { link, mkdir, open, readdir, readFile, rename, rm, stat, truncate } from 'node:fs/promises';
 import { join } from 'node:path';
 import * as v from 'valibot';
-import { advise, Failure, messageOf, refusalFailure, systemErrorCode, wrongUsageFailure } from '../../core/failure.ts';
+import {
+  advise,
+  Failure,
+  messageOf,
+  refusalFailure,
+  systemErrorCode,
+  wrongUsageFailure,
+  fallbackOn,
+} from '../../core/failure.ts';
 import { parseJournal, type JournalRecord } from '../../core/operation/journal.ts';
 import { isOperationIdOfKind } from '../../core/operation/kinds.ts';
 import type { StoredOperation } from '../../core/operation/messages.ts';
@@ -152,10 +160,7 @@ export class OperationStore {
   }
 
   async #ids(): Promise<{ readonly closed: readonly ClosedOperation[]; readonly others: readonly string[] }> {
-    const names = await readdir(this.#folder).catch((thrown: unknown) => {
-      if (systemErrorCode(thrown) === 'ENOENT') return [];
-      throw thrown;
-    });
+    const names = await readdir(this.#folder).catch(fallbackOn(['ENOENT'], []));
     const ids = names.filter((name) => v.is(operationId, name));
     const closed = await this.#closed.among(ids);
     const isClosed = new Set(closed.map(({ id }) => id));

@@ -1,5 +1,5 @@
 import { link, lstat, rename, unlink } from 'node:fs/promises';
-import { systemErrorCode } from '../failure.ts';
+import { systemErrorCode, fallbackOn } from '../failure.ts';
 
 /**
  * The errors that `link` fails with on file systems without hard links (CIFS, FAT), or when the link limit is reached.
@@ -32,11 +32,5 @@ export async function renameWithoutOverwrite(
 
 /** Whether the path exists, even as a broken link. @throws any system error except ENOENT. */
 export async function isNameTaken(path: string): Promise<boolean> {
-  try {
-    await lstat(path);
-    return true;
-  } catch (thrown) {
-    if (systemErrorCode(thrown) === 'ENOENT') return false;
-    throw thrown;
-  }
+  return await lstat(path).then(() => true, fallbackOn(['ENOENT'], false));
 }

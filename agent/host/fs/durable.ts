@@ -1,6 +1,6 @@
 import { lstat, mkdir, open, readdir, rename, rm, stat } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
-import { systemErrorCode } from '../../../core/failure.ts';
+import { fallbackOn } from '../../../core/failure.ts';
 
 /** Concurrent syncs share one commit of the file system's journal. */
 const syncsAtOnce = 8;
@@ -64,13 +64,7 @@ export async function makeFolders(path: string): Promise<void> {
 }
 
 export async function pathExists(path: string): Promise<boolean> {
-  try {
-    await lstat(path);
-    return true;
-  } catch (thrown) {
-    if (systemErrorCode(thrown) === 'ENOENT' || systemErrorCode(thrown) === 'ENOTDIR') return false;
-    throw thrown;
-  }
+  return await lstat(path).then(() => true, fallbackOn(['ENOENT', 'ENOTDIR'], false));
 }
 
 export async function isFolder(path: string): Promise<boolean> {
@@ -89,10 +83,7 @@ export async function isSameFile(one: string, other: string): Promise<boolean> {
  * Whether the directory has a member's data. A file named `member` doesn't count: see agent/data-guard/block-start.ts.
  */
 export async function hasMemberFolder(dataDir: string): Promise<boolean> {
-  const status = await lstat(join(dataDir, 'member')).catch((thrown: unknown) => {
-    if (systemErrorCode(thrown) === 'ENOENT' || systemErrorCode(thrown) === 'ENOTDIR') return undefined;
-    throw thrown;
-  });
+  const status = await lstat(join(dataDir, 'member')).catch(fallbackOn(['ENOENT', 'ENOTDIR'], undefined));
   return status !== undefined && !status.isFile();
 }
 

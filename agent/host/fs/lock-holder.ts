@@ -1,13 +1,10 @@
 import { stat } from 'node:fs/promises';
-import { systemErrorCode } from '../../../core/failure.ts';
+import { fallbackOn } from '../../../core/failure.ts';
 import type { HostFilesystem } from './root.ts';
 
 /** The process that has locked a file, from /proc/locks (proc_locks(5)). Undefined if there is none in this PID namespace or below. */
 export async function findLockHolderPid(path: string, root: HostFilesystem): Promise<number | undefined> {
-  const file = await stat(path, { bigint: true }).catch((thrown: unknown) => {
-    if (systemErrorCode(thrown) === 'ENOENT' || systemErrorCode(thrown) === 'ENOTDIR') return undefined;
-    throw thrown;
-  });
+  const file = await stat(path, { bigint: true }).catch(fallbackOn(['ENOENT', 'ENOTDIR'], undefined));
   if (file === undefined) return undefined;
   const locks = await root.readText('/proc/locks');
   for (const line of locks.split('\n')) {

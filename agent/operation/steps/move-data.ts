@@ -1,7 +1,7 @@
 /** The renames that move a member's data aside and back. Each is atomic and safe to retry. */
 import { mkdir, readdir, rename, rmdir } from 'node:fs/promises';
 import { join, posix } from 'node:path';
-import { advise, Failure, refusalFailure, systemErrorCode } from '../../../core/failure.ts';
+import { advise, Failure, refusalFailure, systemErrorCode, fallbackOn } from '../../../core/failure.ts';
 import type { DataDirectories } from '../../../core/operation/plan.ts';
 import { pathExists, renameDurably, fsyncPath } from '../../host/fs/durable.ts';
 import { findLockHolderPid } from '../../host/fs/lock-holder.ts';
@@ -17,12 +17,7 @@ export async function walFiles(directory: string): Promise<string[]> {
  * old and new files.
  */
 export async function listDirectory(folder: string): Promise<string[]> {
-  try {
-    return await readdir(folder);
-  } catch (thrown) {
-    if (systemErrorCode(thrown) === 'ENOENT') return [];
-    throw thrown;
-  }
+  return await readdir(folder).catch(fallbackOn(['ENOENT'], []));
 }
 
 export async function moveDirectoryEntries(names: readonly string[], from: string, to: string): Promise<void> {
