@@ -6,13 +6,14 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { readSummary } from '../../core/database/summary.ts';
 import { advise, asFailure, Failure, messageOf } from '../../core/failure.ts';
 import { openFile } from '../../core/files/source.ts';
+import type { RaftMember } from '../data-dir/raft-snapshot.ts';
 import { fsyncPath, fsyncTree } from '../host/fs/durable.ts';
 import { raiseOomScore, lowerPriority } from '../host/lower-priority.ts';
 import { toolEnvironment } from './ask-version.ts';
 import { runBuiltInRestore } from './built-in/restore.ts';
 import { nameOfTool, type EtcdRestoreTool } from './find-tool.ts';
 import { failureReasonFromOutput } from './last-words.ts';
-import { readRestoredData, type RestoredMember, type RestoredData } from './new-data.ts';
+import { readRestoredData, type RestoredData } from './new-data.ts';
 import { type DatabasePatch, applyPatch, writeSnapshotWithoutKeys } from './patch.ts';
 
 export interface DataDirBuildOptions {
@@ -46,7 +47,7 @@ export interface DataDirBuildResult {
   /** The ID of this node's member. */
   readonly memberId: string;
   /** Sorted by name. Must be identical on all nodes for them to form one cluster. */
-  readonly members: readonly RestoredMember[];
+  readonly members: readonly RaftMember[];
   readonly revision: number;
   /** Size of the database file. */
   readonly sizeBytes: number;
@@ -167,7 +168,7 @@ function checkNewData(
     readonly snapshotRevision: number;
     readonly bumpRevision: number;
   },
-): RestoredMember {
+): RaftMember {
   const { name, snapshot, snapshotRevision, bumpRevision } = wanted;
   const own = members.find((member) => member.name === name);
   if (own === undefined)

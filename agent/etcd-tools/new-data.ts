@@ -3,16 +3,9 @@ import { readSummary, type SnapshotSummary } from '../../core/database/summary.t
 import { openFile } from '../../core/files/source.ts';
 import { membersOf, readRaftSnapshot, type RaftMember } from '../data-dir/raft-snapshot.ts';
 
-export interface RestoredMember {
-  /** Hexadecimal. */
-  readonly id: string;
-  readonly name: string;
-  readonly peerUrls: readonly string[];
-}
-
 export interface RestoredData {
   /** Sorted by name. */
-  readonly members: readonly RestoredMember[];
+  readonly members: readonly RaftMember[];
   readonly summary: SnapshotSummary;
   /** Size of the database file. */
   readonly sizeBytes: number;
@@ -44,7 +37,7 @@ function isSame(members: readonly { readonly id: string }[], voters: readonly st
   return ids.length === voters.length && new Set([...ids, ...voters]).size === voters.length;
 }
 
-function nameMembers(members: readonly RaftMember[], initialCluster: string): RestoredMember[] {
+function nameMembers(members: readonly RaftMember[], initialCluster: string): RaftMember[] {
   const names = new Map([...readInitialCluster(initialCluster)].map(([name, urls]) => [urls.join(), name]));
   return members.map(({ id, peerUrls }) => ({ id, name: names.get([...peerUrls].sort().join()) ?? '', peerUrls }));
 }

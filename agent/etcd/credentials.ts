@@ -4,18 +4,14 @@ import { omitUndefined } from '../../core/defined.ts';
 import { advise, Failure, messageOf } from '../../core/failure.ts';
 import type { TlsFiles } from '../config-files/options.ts';
 import { parsePemCertificates, certificateUnreadableFailure } from '../config-files/read-certificates.ts';
+import type { TlsCredentials } from '../grpc/session.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 
 /** TLS credentials for this node's etcd, in PEM. Keys are never logged and never leave the agent. */
-export interface EtcdCredentials {
+export interface EtcdCredentials extends TlsCredentials {
   readonly ca: Buffer;
   /** Absent if etcd requires no client certificate and none was found. */
   readonly certificate?: Buffer;
-  readonly key?: Buffer;
-  /**
-   * The name to verify the server's certificate against, if the certificate isn't valid for the address we connect to.
-   */
-  readonly serverName?: string;
   /** The client certificate's path, for messages. */
   readonly certificateFile?: string;
 }

@@ -1,5 +1,11 @@
 /** Finds the backups that another copy of the cluster may still count on. Pure. */
-import { descendsFrom, findHeads, type BackupHistory, type DatedBackup } from '../snapshot/lineage.ts';
+import {
+  descendsFrom,
+  findHeads,
+  type BackupHistory,
+  type DatedBackup,
+  type ListedBackup,
+} from '../snapshot/lineage.ts';
 import type { SnapshotManifest } from '../snapshot/manifest.ts';
 import { snapshotTimestampMs } from '../snapshot/taken-at.ts';
 
@@ -9,12 +15,6 @@ const inheritedForMs = 7 * dayMs;
 /** A copy that has written nothing for this long is gone. Longer than a monthly schedule's period. */
 const copyIsGoneAfterMs = 35 * dayMs;
 
-interface Stored {
-  readonly name: string;
-  readonly modifiedAt: Date | string;
-  readonly manifest: SnapshotManifest;
-}
-
 /**
  * A clone and its original have the same ancestors, and each applies its own rules. So neither deletes those.
  * @param backups.own this cluster's backups, newest first.
@@ -22,15 +22,15 @@ interface Stored {
  * @returns a function that says why one of this cluster's backups must stay.
  */
 export function findSharedBackups(backups: {
-  readonly own: readonly DatedBackup<Stored>[];
-  readonly copies: readonly Stored[];
+  readonly own: readonly DatedBackup<ListedBackup>[];
+  readonly copies: readonly ListedBackup[];
   readonly history: BackupHistory;
 }): (manifest: SnapshotManifest) => string | undefined {
   const { own, copies, history } = backups;
   // Count from the newest backup, whose time the store has confirmed, because this machine's clock may be ahead.
   const nowMs = own[0]?.timeMs ?? 0;
   // The copy's clock may be behind, so the store's time counts too.
-  const writtenMs = ({ manifest, modifiedAt }: Stored) =>
+  const writtenMs = ({ manifest, modifiedAt }: ListedBackup) =>
     Math.max(snapshotTimestampMs(manifest, modifiedAt), new Date(modifiedAt).getTime());
   const alive = copies.filter((copy) => nowMs - writtenMs(copy) < copyIsGoneAfterMs);
   const heads = findHeads(alive);

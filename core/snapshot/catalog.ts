@@ -3,21 +3,16 @@
  * written by us.
  */
 import { Failure, messageOf } from '../failure.ts';
+import type { StoredFile } from '../store/store.ts';
 import { manifestPath, parseManifest, type SnapshotManifest } from './manifest.ts';
 import { cachedManifest } from './manifest-cache.ts';
 import { bundleSuffix, damageMarkerSuffix, parseBackupFileName, readmeName } from './store-names.ts';
 import { snapshotTimestampMs } from './taken-at.ts';
 
-interface ListedFile {
-  readonly name: string;
-  readonly sizeBytes: number;
-  readonly modifiedAt: Date;
-}
-
 /** The part of a store (core/store/store.ts) that a catalog needs. */
 export interface ListableStore {
   readonly url: string;
-  list(signal: AbortSignal): AsyncIterable<ListedFile>;
+  list(signal: AbortSignal): AsyncIterable<StoredFile>;
   read(name: string, range: undefined, signal: AbortSignal): AsyncIterable<Buffer>;
 }
 
@@ -74,7 +69,7 @@ export async function listSnapshots(
 /** Like `listSnapshots`, for the files of an earlier listing. */
 export async function readSnapshots(
   store: ListableStore,
-  files: ReadonlyMap<string, ListedFile>,
+  files: ReadonlyMap<string, StoredFile>,
   signal: AbortSignal,
 ): Promise<readonly CatalogEntry[]> {
   return sortNewestFirst(await Array.fromAsync(readEntries(store, files, signal)));
@@ -98,15 +93,15 @@ export async function* iterateSnapshots(
   yield* readEntries(store, await listFiles(store, signal), signal);
 }
 
-async function listFiles(store: ListableStore, signal: AbortSignal): Promise<ReadonlyMap<string, ListedFile>> {
-  const files = new Map<string, ListedFile>();
+async function listFiles(store: ListableStore, signal: AbortSignal): Promise<ReadonlyMap<string, StoredFile>> {
+  const files = new Map<string, StoredFile>();
   for await (const file of store.list(signal)) if (file.name !== readmeName) files.set(file.name, file);
   return files;
 }
 
 async function* readEntries(
   store: ListableStore,
-  files: ReadonlyMap<string, ListedFile>,
+  files: ReadonlyMap<string, StoredFile>,
   signal: AbortSignal,
 ): AsyncGenerator<CatalogEntry, void, undefined> {
   const bundles = new Set([...files.keys()].filter((name) => name.endsWith(bundleSuffix)));
@@ -133,7 +128,7 @@ async function* readEntries(
 }
 
 /** FILE.json is a manifest only if FILE exists or is named like a snapshot. The store may hold other JSON files. */
-function isManifest(name: string, files: ReadonlyMap<string, ListedFile>): boolean {
+function isManifest(name: string, files: ReadonlyMap<string, StoredFile>): boolean {
   if (!name.endsWith(manifestEnd)) return false;
   const of = name.slice(0, -manifestEnd.length);
   return files.has(of) || parseBackupFileName(of) !== undefined;
@@ -146,7 +141,7 @@ function isDamageNote(name: string): boolean {
 }
 
 function factsOf(
-  files: ReadonlyMap<string, ListedFile>,
+  files: ReadonlyMap<string, StoredFile>,
   name: string,
 ): { name: string; sizeBytes?: number; modifiedAt?: Date } {
   const file = files.get(name);
@@ -162,7 +157,7 @@ export async function readCatalogEntry({
 }: {
   readonly store: Pick<ListableStore, 'url' | 'read'>;
   readonly name: string;
-  readonly files: ReadonlyMap<string, ListedFile>;
+  readonly files: ReadonlyMap<string, StoredFile>;
   readonly signal: AbortSignal;
 }): Promise<CatalogEntry | undefined> {
   const file = files.get(name);
@@ -222,7 +217,7 @@ export async function readStoredManifest(
 }
 
 /** Detects a manifest that belongs to a different file, so that its claims aren't trusted for this file. */
-function contradiction({ stored, sizeBytes }: SnapshotManifest, file: ListedFile): string | undefined {
+function contradiction({ stored, sizeBytes }: SnapshotManifest, file: StoredFile): string | undefined {
   if (stored !== undefined && stored.name !== file.name) return `its manifest belongs to ${stored.name}`;
   const expected = stored?.sizeBytes ?? sizeBytes;
   return expected === file.sizeBytes ? undefined : `its manifest says ${expected} bytes, but it has ${file.sizeBytes}`;

@@ -142,14 +142,14 @@ export function areRelated({ lineage: one }: SnapshotManifest, { lineage: other 
   return one === undefined || other === undefined || descendsFrom(one, other) || descendsFrom(other, one);
 }
 
-interface Backup {
+export interface ListedBackup {
   readonly name: string;
   readonly manifest: SnapshotManifest;
   readonly modifiedAt: Date | string;
 }
 
 /** The numbered backups that no other one descends from. More than one means that the history has forked. */
-export function findHeads<Entry extends Pick<Backup, 'manifest'>>(entries: readonly Entry[]): Entry[] {
+export function findHeads<Entry extends Pick<ListedBackup, 'manifest'>>(entries: readonly Entry[]): Entry[] {
   const numbered = entries.flatMap((entry) => {
     const { lineage } = entry.manifest;
     return lineage === undefined ? [] : [{ entry, lineage }];
@@ -188,7 +188,7 @@ function placedBefore(lineage: BackupLineage, byWriter: ReadonlyMap<string, read
  * Sorts the backups of one history, newest first. Each comes after those that it descends from. Otherwise its time
  * decides: agents that can't reach each other count separately, and earlier versions don't count at all.
  */
-export function sortByHistory<Entry extends Backup>(entries: readonly Entry[]): DatedBackup<Entry>[] {
+export function sortByHistory<Entry extends ListedBackup>(entries: readonly Entry[]): DatedBackup<Entry>[] {
   const positionOf = ({ manifest }: Entry) => manifest.lineage?.position ?? 0;
   const placed = new Map<string, Placed[]>();
   return entries
@@ -222,7 +222,7 @@ export function sortByHistory<Entry extends Backup>(entries: readonly Entry[]): 
  * until it has found the last backup that the agents wrote there.
  */
 export function isNewestOfListing(
-  found: Backup,
+  found: ListedBackup,
   { store, node, reached }: Pick<BackupSeries, 'store' | 'node'> & { readonly reached: Date | string },
   { heads }: BackupHistory,
 ): boolean {

@@ -3,6 +3,7 @@ import type { Agent } from 'node:http';
 import { advise } from '../../failure.ts';
 import type { StoreConnectionConfig } from '../definition.ts';
 import { createCredentialsFileLoader, withCredentialsFileErrors, readCredentialsFile } from '../credentials-file.ts';
+import type { StoreAddress } from '../not-answered.ts';
 import type { StoreUrl } from '../parse-store-url.ts';
 import { credentialsMissingFailure } from '../store-failure.ts';
 import { endpointHostAndPort, createHttpAgent } from '../web-agent.ts';
@@ -10,12 +11,8 @@ import type { AzureCredentials } from './azure-keys.ts';
 import { azureEndpoint } from './azure-endpoint.ts';
 import { azureCredentialsFromEnv, azureCredentialsFromText } from './azure-settings.ts';
 
-export interface AzureSession {
-  readonly url: string;
-  readonly bucket: string;
+export interface AzureSession extends StoreAddress {
   readonly prefix: string;
-  readonly address: string;
-  readonly hasTls: boolean;
   /** Called before each request, because a credentials file may have been renewed. */
   readonly container: () => Promise<ContainerClient>;
   readonly agent: Agent;

@@ -5,6 +5,7 @@ import { advise, messageOf, type Failure } from '../../failure.ts';
 import { sendRequest } from '../../http.ts';
 import { createCredentialsFileLoader } from '../credentials-file.ts';
 import type { StoreConnectionConfig } from '../definition.ts';
+import type { StoreAddress } from '../not-answered.ts';
 import { isServerBusyStatus, serviceFailure } from '../objects/refusal.ts';
 import type { StoreUrl } from '../parse-store-url.ts';
 import { resolveUnderHostRoot } from '../path-here.ts';
@@ -14,13 +15,9 @@ import { parseGoogleKey, type GoogleKey } from './google-key.ts';
 
 const scope = 'https://www.googleapis.com/auth/devstorage.read_write';
 
-export interface GoogleSession {
-  readonly url: string;
-  readonly bucket: string;
+export interface GoogleSession extends StoreAddress {
   readonly prefix: string;
   readonly endpoint: string;
-  readonly address: string;
-  readonly hasTls: boolean;
   readonly agent: Agent;
   /** Called before each request: the key file may have been renewed, or the token may have expired. */
   readonly authorization: () => Promise<string>;

@@ -6,6 +6,7 @@ import { keepPolling, pollUntil } from '../../poll.ts';
 import { isConnectionError } from '../../system-errors.ts';
 import { hostOf } from '../../url.ts';
 import type { StoreConnectionConfig } from '../definition.ts';
+import type { StoreAddress } from '../not-answered.ts';
 import type { StoreUrl } from '../parse-store-url.ts';
 import { endpointHostAndPort, tlsTrustOptions, connectTimeoutMs, idleTimeoutMs } from '../web-agent.ts';
 import { rejectNonS3Responses, NonS3ResponseError } from './foreign-answer.ts';
@@ -16,14 +17,9 @@ import { defaultAwsCredentialsProvider, readS3Credentials } from './s3-credentia
 const attempts = 8;
 
 /** The client and settings for one store. */
-export interface S3Session {
+export interface S3Session extends StoreAddress {
   readonly client: S3Client;
-  readonly url: string;
-  readonly bucket: string;
   readonly prefix: string;
-  /** HOST:PORT, for messages. */
-  readonly address: string;
-  readonly hasTls: boolean;
   readonly checksums: 'required' | 'supported';
   /** Set once the server has rejected a request without Content-MD5. */
   wantsMd5: boolean;
