@@ -2,7 +2,7 @@ import type { BroadcastReply } from '../../core/access/messages.ts';
 import { emptyRegistry, activeFences, upsertClusterRecord, type FenceRecord } from '../../core/access/register.ts';
 import type { AgentIdentity } from './access.ts';
 import type { PeerAgentClient } from './peers.ts';
-import { syncRegisterWithPeers } from './sync-registers.ts';
+import { syncRegisterWithPeers } from './shared-register.ts';
 
 /** The list of nodes that must no longer run etcd, shared by all agents. */
 export interface FencedNodeRegistry {

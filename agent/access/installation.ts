@@ -15,7 +15,7 @@ import { advise, refusalFailure, type Failure } from '../../core/failure.ts';
 import { failureFromRecord } from '../../core/protocol/failure-record.ts';
 import type { AgentIdentity } from './access.ts';
 import type { PeerRequest, PeerAgentClient } from './peers.ts';
-import { syncRegisterWithPeers } from './sync-registers.ts';
+import { syncRegisterWithPeers } from './shared-register.ts';
 
 type Definition = Readonly<Record<string, unknown>> & { readonly name: string };
 

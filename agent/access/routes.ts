@@ -33,7 +33,7 @@ import type { Reply, Routes } from '../serve/server.ts';
 import type { AgentIdentity } from './access.ts';
 import type { RevocationSyncTracker } from './missed-revocations.ts';
 import type { PeerAgentClient } from './peers.ts';
-import { syncRegisterWithPeers } from './sync-registers.ts';
+import { syncRegisterWithPeers } from './shared-register.ts';
 import {
   findCertificatesByName,
   issueUserCertificate,

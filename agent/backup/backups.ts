@@ -2,7 +2,7 @@ import { join } from 'node:path';
 import { readCertificate } from '../../core/access/read-certificate.ts';
 import { chooseEncoding, isEncrypted } from '../../core/backup/encoding.ts';
 import type { BackupEvent } from '../../core/backup/messages.ts';
-import type { BackupState, RunRecord } from '../../core/backup/node-state.ts';
+import type { BackupState, RunRecord, ActiveRun } from '../../core/backup/node-state.ts';
 import { readSchedules, type ScheduleRecord, type BackupEncodingSettings } from '../../core/backup/schedule.ts';
 import type { StoreReference } from '../../core/backup/store-messages.ts';
 import { otherClusterAdvice } from '../../core/backup/verdict.ts';
@@ -22,7 +22,6 @@ import { openSnapshot } from '../etcd/snapshot.ts';
 import { PersistentCache } from '../host/fs/persistent-cache.ts';
 import type { NodeOperationService } from '../operation/operations.ts';
 import { localOrRemoteMemberEndpoint, type LocalEtcdAccessor } from '../setups/local-etcd.ts';
-import { ActiveRuns } from './active-runs.ts';
 import { BackupChainChecker } from './chain/chain-checks.ts';
 import { BackupHistoryKeeper, type DataReplacement } from './history.ts';
 import { outdatedSettingsFailure, settingsVersionOf, undoesNewKey } from './newer-settings.ts';
@@ -30,8 +29,7 @@ import { BackupDiskGuard } from './node-disks.ts';
 import { BackupStoreManager } from './node-stores.ts';
 import { fetchPeerBackupStates, filesInUseByAgents, type PeerBackupState } from './peer-states.ts';
 import { readMemberFacts, type MemberFacts } from './read-member.ts';
-import { backupRecordsFolder, BackupRunHistory } from './records.ts';
-import { SentNotifications } from './sent-notifications.ts';
+import { backupRecordsFolder, BackupRunHistory, SentNotifications } from './records.ts';
 import { takeBackup, type TakeBackupOptions } from './take.ts';
 import { fetchClusterView } from './view-cluster.ts';
 
@@ -376,4 +374,28 @@ export function getScheduleByName(schedules: readonly ScheduleRecord[], name: st
     why: schedules.length === 0 ? 'no schedule is set' : `defined: ${schedules.map((each) => each.name).join(', ')}`,
     next: advise`$ kubectl etcd schedule list`,
   });
+}
+
+type Begun = Omit<ActiveRun, 'startedAt'>;
+
+/** This agent's running backups and drills, as reported to other agents and to users. */
+class ActiveRuns {
+  readonly #runs = new Set<{ -readonly [Key in keyof ActiveRun]: ActiveRun[Key] }>();
+
+  get all(): readonly ActiveRun[] {
+    return [...this.#runs];
+  }
+
+  /** Lists a run in `all` until it is disposed. */
+  begin(run: Begun): Disposable & { progress: (doneBytes: number, totalBytes: number | undefined) => void } {
+    const standing: ActiveRun = { ...run, startedAt: new Date().toISOString() };
+    this.#runs.add(standing);
+    return {
+      progress: (doneBytes, totalBytes) => {
+        standing.doneBytes = doneBytes;
+        if (totalBytes !== undefined) standing.totalBytes = totalBytes;
+      },
+      [Symbol.dispose]: () => this.#runs.delete(standing),
+    };
+  }
 }

@@ -1,11 +1,12 @@
 import { mkdir, open, readFile, rename } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import * as v from 'valibot';
-import { runRecord, type RunRecord } from '../../core/backup/node-state.ts';
+import { runRecord, type RunRecord, lastNotification, type LastNotification } from '../../core/backup/node-state.ts';
 import { fallbackOn } from '../../core/failure.ts';
 import { SerialQueue } from '../../core/serial-queue.ts';
 import { parseBackupFileName } from '../../core/snapshot/store-names.ts';
 import { isInFuture } from '../../core/snapshot/taken-at.ts';
+import { PersistentCache } from '../host/fs/persistent-cache.ts';
 
 /** Enough records for half a year of an hourly schedule. At about 600 bytes each, they take a few megabytes. */
 const keptRecords = 4_000;
@@ -136,3 +137,23 @@ function decoded(line: string): RunRecord[] {
 
 /** The agent's records of its backups. */
 export const backupRecordsFolder = 'backup';
+
+/** The last notification sent for each schedule, as far as this node knows. Prevents duplicates. */
+export class SentNotifications {
+  readonly #remembered: PersistentCache;
+
+  constructor(stateDirectory: string) {
+    this.#remembered = new PersistentCache(join(stateDirectory, backupRecordsFolder, 'told.json'));
+  }
+
+  async get(schedule: string): Promise<LastNotification | undefined> {
+    const text = await this.#remembered.get(schedule);
+    if (text === undefined) return undefined;
+    const read = v.safeParse(v.pipe(v.string(), v.parseJson(), lastNotification), text);
+    return read.success ? read.output : undefined;
+  }
+
+  async set(schedule: string, news: LastNotification): Promise<void> {
+    await this.#remembered.set(schedule, JSON.stringify(news));
+  }
+}

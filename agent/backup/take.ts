@@ -1,31 +1,46 @@
 import type { CertificateAndKey } from '../../core/access/certificates.ts';
 import { BackupIndex } from '../../core/backup/backup-index.ts';
 import type { BackupEvent } from '../../core/backup/messages.ts';
+import type { RunRecord } from '../../core/backup/node-state.ts';
 import { publishSnapshot, type PublishedSnapshot } from '../../core/backup/publish.ts';
+import { verifyByReadingBack } from '../../core/backup/read-back.ts';
 import { ensureReadme } from '../../core/backup/readme.ts';
+import { encodeBundle, type BundleFile } from '../../core/bundle/bundle.ts';
+import { missingFromBundle } from '../../core/bundle/lacks.ts';
 import { damageFromError } from '../../core/database/check-pages.ts';
 import { SnapshotHasher, type FileHashes } from '../../core/database/checksum.ts';
 import { memberDamagedFailure } from '../../core/database/member-damaged.ts';
 import { omitUndefined } from '../../core/defined.ts';
 import { advise, Failure } from '../../core/failure.ts';
-import type { SnapshotOwner } from '../../core/retention/own.ts';
+import { type SnapshotOwner, whyForeignSnapshot } from '../../core/retention/own.ts';
 import { encodedFileExtension, type BackupEncodingOptions } from '../../core/seal/seal.ts';
+import { readCatalogEntry } from '../../core/snapshot/catalog.ts';
+import { describeSizeDrop, type SnapshotContentStats } from '../../core/snapshot/holds-less.ts';
+import { isOfEarlierTimeline } from '../../core/snapshot/lineage.ts';
+import { listPeriod, listSnapshotFiles, type ListedFiles } from '../../core/snapshot/list-files.ts';
 import { incrementalManifestFormat, manifestPath, type SnapshotManifest } from '../../core/snapshot/manifest.ts';
-import { snapshotNamePrefix, formatBackupFileName } from '../../core/snapshot/store-names.ts';
+import {
+  snapshotNamePrefix,
+  formatBackupFileName,
+  recoveryBundleFileName,
+  sanitizeClusterName,
+  parseBackupFileName,
+  parseTimeFromName,
+} from '../../core/snapshot/store-names.ts';
 import {
   assertHasConfirmedRevision,
   assertCompleteSnapshot,
   buildSnapshotManifest,
 } from '../../core/snapshot/taken.ts';
-import type { Store } from '../../core/store/store.ts';
+import type { Store, StoredFile } from '../../core/store/store.ts';
 import { MemberClient, type MemberEndpoint } from '../etcd/member-client.ts';
 import { openSnapshot, type SnapshotStream, type SnapshotOptions } from '../etcd/snapshot.ts';
 import type { PersistentCache } from '../host/fs/persistent-cache.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
-import { findEarlierSnapshots, detectSnapshotShrinkage, type KnownBackups } from './compare-with-before.ts';
+import { collectRecoveryBundleFiles } from './collect-bundle.ts';
 import { seriesOf, type BackupHistoryKeeper } from './history.ts';
-import { writeRecoveryBundle } from './keep-bundle.ts';
 import { fileInUseKey } from './node-stores.ts';
+import { snapshotNameOf, type StoredSnapshot } from './retain.ts';
 
 export interface TakeBackupOptions {
   readonly node: string;
@@ -252,4 +267,130 @@ export function createThrottledProgress(
     toldMs = nowMs;
     onEvent({ event: 'progress', phase, doneBytes, totalBytes });
   };
+}
+
+/**
+ * Writes this node's encrypted recovery bundle next to a snapshot, and reads it back. The bundle is part of the
+ * snapshot: the manifest has its name and digest, and they are copied and deleted together.
+ * @returns the manifest entry, and what the bundle lacks for a rebuild from scratch.
+ * @throws {Failure} `bundle-not-encrypted`, `bundle-incomplete`, or store errors. No file is left behind.
+ */
+export async function writeRecoveryBundle(options: {
+  readonly store: Store;
+  /** The snapshot's name. */
+  readonly name: string;
+  readonly encryptTo: readonly string[];
+  readonly at: Date;
+  readonly root: HostFilesystem;
+  readonly node: string;
+  readonly signal: AbortSignal;
+}): Promise<{ readonly bundle: NonNullable<SnapshotManifest['bundle']>; readonly lacks: readonly string[] }> {
+  const { store, encryptTo, at, root, node, signal } = options;
+  const name = recoveryBundleFileName(options.name);
+  const files = new Map<string, Buffer>();
+  const sealed = encodeBundle(remembering(files, collectRecoveryBundleFiles({ root, node, signal })), {
+    encryptTo,
+    at,
+  });
+  await store.write(name, sealed.bytes, {}, signal);
+  try {
+    const { stored } = sealed.end();
+    await verifyByReadingBack({ store, name, expected: stored, alteredReason: 'backup-altered', signal });
+    return { bundle: { name, ...stored }, lacks: missingFromBundle(files) };
+  } catch (thrown) {
+    await store.delete(name, AbortSignal.timeout(10_000)).catch(() => undefined);
+    throw thrown;
+  }
+}
+
+/** Keeps the files in memory; they total a few hundred KiB. */
+async function* remembering(
+  into: Map<string, Buffer>,
+  files: AsyncIterable<BundleFile>,
+): AsyncGenerator<BundleFile, void, undefined> {
+  for await (const file of files) {
+    into.set(file.path, file.bytes);
+    yield file;
+  }
+}
+
+/**
+ * Limit on manifests to read. If this many belong to similarly named clusters or other signers, assume that the store
+ * isn't ours.
+ */
+const mostRead = 20;
+
+/** What this node knows about a store. The search begins at the last recorded backup, and lists everything if need be. */
+interface KnownBackups {
+  readonly runs: readonly RunRecord[];
+  /** The names of the schedules that write to the store. */
+  readonly schedules: readonly string[];
+}
+
+/**
+ * Finds the snapshots to compare a new snapshot with. Returns this cluster's newest snapshot that was complete at
+ * `begun`. If that snapshot was itself flagged for holding far less data, the larger snapshot it was compared with is
+ * returned too, as the first item. The warning therefore persists until a snapshot is as large again, or someone
+ * deletes the larger snapshot. Returns nothing after a restore: the user has chosen that data.
+ */
+async function findEarlierSnapshots(options: {
+  readonly store: Store;
+  readonly own: SnapshotOwner;
+  readonly begun: Date;
+  readonly known: KnownBackups;
+  readonly onRead?: (manifest: SnapshotManifest) => void;
+  readonly signal: AbortSignal;
+}): Promise<readonly StoredSnapshot[]> {
+  const { store, own, begun, signal } = options;
+  const prefix = sanitizeClusterName(own.cluster.name);
+  // Increments have no key counts.
+  const isFull = (name: string) => {
+    const named = parseBackupFileName(snapshotNameOf(name));
+    return named?.kind === 'db' && named.cluster.startsWith(prefix);
+  };
+  const read = async (name: string, files: ListedFiles): Promise<StoredSnapshot[]> => {
+    const entry = await readCatalogEntry({ store, name, files, signal });
+    if (entry?.kind === 'snapshot') options.onRead?.(entry.manifest);
+    return entry?.kind === 'snapshot' && whyForeignSnapshot(entry, own) === undefined ? [entry] : [];
+  };
+  const findIn = async (files: ListedFiles): Promise<readonly StoredSnapshot[] | undefined> => {
+    const names = [...files.keys()].filter((name) => files.has(manifestPath(name)) && isFull(name));
+    // The agents know their last backups, whatever times are in the names.
+    const numberOf = (name: string) => own.history.heads.find((head) => head.name === name)?.number ?? 0;
+    names.sort((one, other) => numberOf(other) - numberOf(one) || parseTimeFromName(other) - parseTimeFromName(one));
+    for (const name of names.slice(0, mostRead)) {
+      const [newest] = await read(name, files);
+      const { verified, holdsLess, lineage } = newest?.manifest ?? {};
+      if (newest === undefined || verified === undefined) continue;
+      // A numbered backup is in `own.history` only if it was complete when the new one began.
+      if (lineage === undefined && Date.parse(verified.at) > begun.getTime()) continue;
+      if (isOfEarlierTimeline(newest.manifest, own.history)) return [];
+      if (holdsLess === undefined) return [newest];
+      return [...(await read(holdsLess.than, await listSnapshotFiles(store, holdsLess.than, signal))), newest];
+    }
+    return undefined;
+  };
+  const { runs, schedules } = options.known;
+  const last = runs.findLast(({ kind, name }) => kind === 'backup' && name !== undefined);
+  if (last !== undefined) {
+    const fromMs = Math.min(parseTimeFromName(last.name ?? ''), begun.getTime());
+    const prefixes = [prefix, ...schedules.map((name) => snapshotNamePrefix(own.cluster.name, name))];
+    const found = await findIn(await listPeriod(store, { prefixes, fromMs }, signal));
+    if (found !== undefined) return found;
+  }
+  const all = new Map<string, StoredFile>();
+  for await (const file of store.list(signal)) if (isFull(file.name)) all.set(file.name, file);
+  return (await findIn(all)) ?? [];
+}
+
+/** Finds the first snapshot in `before` that holds far more data than `one`, and describes the difference. */
+function detectSnapshotShrinkage(
+  one: SnapshotContentStats,
+  before: readonly StoredSnapshot[],
+): SnapshotManifest['holdsLess'] {
+  for (const { name, manifest } of before) {
+    const why = describeSizeDrop(one, manifest);
+    if (why !== undefined) return { than: name, why };
+  }
+  return undefined;
 }

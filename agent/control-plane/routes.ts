@@ -1,10 +1,22 @@
+import type * as v from 'valibot';
 import { omitUndefined } from '../../core/defined.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
 import { requireComponentByName, controlPlanePath } from '../../core/protocol/control-plane.ts';
 import { kubernetesHealthPath } from '../../core/protocol/kubernetes-health.ts';
+import {
+  newMachinePath,
+  pullRequest,
+  pullTimeoutMs,
+  runtimeRequest,
+  type RuntimeReport,
+} from '../../core/protocol/new-machine.ts';
 import type { NodeData } from '../../core/protocol/node-data.ts';
 import { componentLogsPath, readLogsQuery } from '../../core/protocol/paths.ts';
+import { listNodeReadiness } from '../api-server/kubelets.ts';
 import { parseManifest } from '../config-files/static-manifest.ts';
+import type { HostFilesystem, HostNode } from '../host/fs/root.ts';
+import { driverOfContainerd, hasCgroupV2 } from '../runtime/cgroup-drivers.ts';
+import { ContainerRuntime } from '../runtime/cri.ts';
 import type { StaticPodManifests } from '../runtime/manifest-directory.ts';
 import type { Routes } from '../serve/server.ts';
 import { logReply } from '../serve/stream-replies.ts';
@@ -14,7 +26,6 @@ import { readContainerLog } from '../setups/static-pod.ts';
 import { findComponents } from './components.ts';
 import { inspectControlPlane } from './inspect-control-plane.ts';
 import { inspectKubernetes } from './kubernetes-health.ts';
-import { newMachineRoutes } from './new-machine.ts';
 import { probeLocalApiServer, observeComponents, type ControlPlaneContext } from './observe.ts';
 import { readPreviousFileVersion } from './working-versions.ts';
 
@@ -74,4 +85,42 @@ async function earlierEtcdManifest(host: ControlPlaneContext): Promise<Manifest 
       ? (await findComponents(host)).find(({ role }) => role === 'etcd')?.manifest?.pod
       : parseManifest(await readPreviousFileVersion(etcd.name, before, host), file);
   return pod && { file, pod };
+}
+
+// Answers a rebuild's questions about a machine whose kubelet has no configuration yet, and later about the Nodes.
+
+function newMachineRoutes(host: HostNode): Routes {
+  return {
+    [`POST ${newMachinePath.runtime}`]: async ({ json }) => ({
+      json: await inspectRuntime(await json(runtimeRequest), host.root),
+    }),
+
+    [`POST ${newMachinePath.pull}`]: async ({ json }) => {
+      const { socket, image } = await json(pullRequest);
+      using runtime = new ContainerRuntime(await host.root.here(socket));
+      await runtime.pullImage(image, pullTimeoutMs);
+      return { json: {} };
+    },
+
+    [newMachinePath.nodes]: async ({ signal }) => ({ json: { nodes: await listNodeReadiness(host, signal) } }),
+  };
+}
+
+/** @throws {Failure} `runtime-unavailable`. */
+async function inspectRuntime(
+  { socket, images }: v.InferOutput<typeof runtimeRequest>,
+  root: HostFilesystem,
+): Promise<RuntimeReport> {
+  using runtime = new ContainerRuntime(await root.here(socket));
+  const { runtimeName } = await runtime.version();
+  const { announced, configuration } = await runtime.cgroupSettings();
+  const wanted = images.concat(/"sandboxImage":"([^"]+)"/.exec(configuration ?? '')?.[1] ?? []);
+  const ids = await Promise.all(wanted.map((image) => runtime.imageId(image)));
+  return {
+    name: runtimeName,
+    cgroupDriver: announced ?? driverOfContainerd(configuration),
+    announcesDriver: announced !== undefined,
+    hasCgroupV2: await hasCgroupV2(root),
+    missingImages: wanted.filter((_, at) => ids[at] === undefined),
+  };
 }

@@ -1,6 +1,7 @@
 import { createHash } from 'node:crypto';
 import { readFile, rm, rmdir, stat } from 'node:fs/promises';
-import { basename, dirname, join } from 'node:path';
+import { basename, dirname, join, posix } from 'node:path';
+import { omitUndefined } from '../../core/defined.ts';
 import { advise, refusalFailure, type Failure } from '../../core/failure.ts';
 import { readFileWithReusedBuffer } from '../../core/protocol/block-buffers.ts';
 import { readBlocks } from '../../core/protocol/block-reader.ts';
@@ -10,12 +11,15 @@ import {
   type InstallerNodeSetup,
   type UploadedFileInfo,
 } from '../../core/protocol/distributions.ts';
+import type { EtcdSetup, Installer } from '../../core/protocol/messages.ts';
 import type { AgentConfiguration } from '../configuration.ts';
+import { readFilesystemStats } from '../host/fs/disk.ts';
 import { pathExists, makeFolders, writeDurably } from '../host/fs/durable.ts';
 import { receiveFile } from '../host/fs/receive-file.ts';
-import { HostFilesystem } from '../host/fs/root.ts';
+import { HostFilesystem, type HostNode } from '../host/fs/root.ts';
+import { readRancherJoinServer, rancherServerUnitNames } from '../runtime/rancher-folder.ts';
+import { findSystemdUnitFile, readSystemdService } from '../runtime/service.ts';
 import type { DetectedEtcdConfig } from '../setups/host.ts';
-import { inspectDistribution } from './inspect-distribution.ts';
 
 /** The agent's work on a distribution that manages its own etcd: inspecting the node and receiving a snapshot. */
 export class DistributionRestoreService {
@@ -162,4 +166,143 @@ export async function deletePartialFile(stateDirectory: string): Promise<void> {
 async function removePart(part: string): Promise<void> {
   await rm(part, { force: true });
   await rmdir(dirname(part)).catch(() => undefined);
+}
+
+// Inspects a distribution that manages its own etcd. Only reads files: starts no program and sends no request.
+
+type Found = Omit<InstallerNodeSetup, 'node' | 'installer' | 'freeBytes' | 'backups'> &
+  Partial<Pick<InstallerNodeSetup, 'backups'>>;
+
+export async function inspectDistribution(
+  { installer, etcd }: { readonly installer: Installer; readonly etcd: EtcdSetup },
+  { root, node }: HostNode,
+): Promise<InstallerNodeSetup> {
+  const found = await readHost[installer](etcd, { root, node });
+  const { folder } = found;
+  const free =
+    folder === undefined ? {} : { freeBytes: (await readFilesystemStats(await root.here(folder))).freeBytes };
+  const unitName = units[installer];
+  const unit =
+    unitName === undefined
+      ? undefined
+      : await readSystemdUnitFlags(unitName, `${installer.toUpperCase()}_`, { root, node });
+  return { node, installer, backups: [], ...found, ...free, ...omitUndefined({ unit }) };
+}
+
+const units: Partial<Record<Installer, string>> = { ...rancherServerUnitNames, k0s: 'k0scontroller.service' };
+
+const readHost: Readonly<Record<Installer, (etcd: EtcdSetup, on: HostNode) => Promise<Found>>> = {
+  k3s: async (etcd, on) => rancher('k3s', etcd, on),
+  rke2: async (etcd, on) => rancher('rke2', etcd, on),
+  rke1: async () => Promise.resolve({ dataDir: '/var/lib/etcd', folder: '/opt/rke/etcd-snapshots' }),
+  openshift: async (_etcd, { root }) => ({
+    dataDir: '/var/lib/etcd',
+    folder: '/home/core/kubectl-etcd',
+    backups: await openshiftBackups(root),
+  }),
+  k0s: async ({ dataDir }, { root }) => ({
+    dataDir: posix.dirname(dataDir),
+    // Outside the k0s directory, which `k0s reset` deletes.
+    folder: '/var/lib/k0s-restore',
+    backups: await filesNewestFirst(root, '/root', /^k0s_backup_.*\.tar\.gz$/),
+  }),
+  kops: async ({ source, dataDir }, { root }) => {
+    const store = /--backup-store[= ]["']?([^\s"']+)/.exec((await root.readTextIfThere(source)) ?? '')?.[1];
+    return { dataDir, ...omitUndefined({ backupStore: store }) };
+  },
+};
+
+/** k3s and RKE2 are one program with two sets of paths. */
+async function rancher(name: 'k3s' | 'rke2', etcd: EtcdSetup, on: HostNode): Promise<Found> {
+  const dataDir = /^(.+)\/server\/db\/etcd\/?$/.exec(etcd.dataDir)?.[1] ?? `/var/lib/rancher/${name}`;
+  const token = await readIfAllowed(on.root, `${dataDir}/server/token`);
+  const joins = await readRancherJoinServer(name, on);
+  return {
+    dataDir,
+    folder: `${dataDir}/server/db/snapshots`,
+    ...(token === undefined ? {} : { tokenHash: hashOfToken(token) }),
+    ...omitUndefined({ joins }),
+  };
+}
+
+/** Hashes a token as k3s and RKE2 do for their bootstrap key: only the password, without the CA hash and user name. */
+export function hashOfToken(token: string): string {
+  const credentials = token.trim().replace(/^K10[^:]*::/, '');
+  const password = credentials.includes(':') ? credentials.slice(credentials.indexOf(':') + 1) : credentials;
+  return createHash('sha256').update(password).digest('hex').slice(0, 12);
+}
+
+/** Treats an unreadable file as unknown. The printed instructions help the user find out. */
+async function readIfAllowed(root: HostFilesystem, path: string): Promise<string | undefined> {
+  return await root.readTextIfThere(path).catch(() => undefined);
+}
+
+/**
+ * Finds the directories in which cluster-backup.sh has left both a snapshot and its static_kuberesources archive. Red
+ * Hat's manual uses the first path.
+ */
+async function openshiftBackups(root: HostFilesystem): Promise<InstallerNodeSetup['backups']> {
+  const folders = ['/home/core/assets/backup', '/home/core/backup'];
+  const complete = await Promise.all(
+    folders.map(async (folder) => {
+      const resources = await root.namesIn(folder).catch(() => undefined);
+      const pairs = (await filesNewestFirst(root, folder, /^snapshot_.*\.db$/)).filter(({ path }) => {
+        const stamp = /snapshot_(.*)\.db$/.exec(path)?.[1] ?? '';
+        return resources?.includes(`static_kuberesources_${stamp}.tar.gz`) === true;
+      });
+      // The restore script uses the newest backup in the directory.
+      return pairs.slice(0, 1).map(({ writtenAt }) => ({ path: folder, writtenAt }));
+    }),
+  );
+  return complete.flat();
+}
+
+async function filesNewestFirst(
+  root: HostFilesystem,
+  folder: string,
+  name: RegExp,
+): Promise<InstallerNodeSetup['backups']> {
+  const names = ((await root.namesIn(folder).catch(() => undefined)) ?? []).filter((each) => name.test(each));
+  const found = await Promise.all(
+    names.map(async (each) => {
+      const path = posix.join(folder, each);
+      const status = await stat(await root.here(path)).catch(() => undefined);
+      return status?.isFile() === true ? [{ path, writtenAt: status.mtime.toISOString() }] : [];
+    }),
+  );
+  return found.flat().sort((one, other) => (one.writtenAt < other.writtenAt ? 1 : -1));
+}
+
+/**
+ * Matches names that suggest a secret: of flags, of variables, and of nested settings as in `--kubelet-arg=NAME=VALUE`.
+ */
+const secret = /(?:^-t|token|secret|password|(?:secret|access)[-_]key|vpn[-_]auth|datastore[-_]endpoint)(?:=|$)/i;
+
+/**
+ * The flags and variables that a unit gives to k3s, RKE2 or k0s, which a command run by hand would lack. Secrets stay
+ * on the node. Undefined if the unit is missing or unreadable.
+ * @param prefix of the program's variables, such as `K3S_`.
+ */
+async function readSystemdUnitFlags(name: string, prefix: string, on: HostNode): Promise<InstallerNodeSetup['unit']> {
+  const file = await findSystemdUnitFile(on.root, name).catch(() => undefined);
+  const service = file === undefined ? undefined : await readSystemdService(file, on).catch(() => undefined);
+  if (service === undefined) return undefined;
+  const flags: string[] = [];
+  for (const word of service.argv)
+    if (word.startsWith('-') && !takesArgument(flags.at(-1))) flags.push(word);
+    else if (flags.at(-1)?.includes('=') === false) flags.push(`${flags.pop() ?? ''}=${word}`);
+  const variables = Object.entries(service.environment).map(([variable, value]) => `${variable}=${value}`);
+  const isPublic = (setting: string) => !secret.test(setting);
+  return {
+    flags: flags.filter(isPublic),
+    variables: variables.filter((variable) => variable.startsWith(prefix)).filter(isPublic),
+  };
+}
+
+/**
+ * Whether a flag takes the next word as its value even if it starts with a dash, as `--kubelet-extra-args` and secrets
+ * may.
+ */
+function takesArgument(flag = ''): boolean {
+  return !flag.includes('=') && (/-args?$/.test(flag) || secret.test(flag));
 }

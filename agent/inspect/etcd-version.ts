@@ -3,7 +3,7 @@ import { minorOf, parseVersion } from '../../core/etcd-versions.ts';
 import type { EtcdSetup } from '../../core/protocol/messages.ts';
 import { imageBaseName } from '../config-files/command-line.ts';
 import { readToolVersion } from '../etcd-tools/ask-version.ts';
-import { tagOf } from '../etcd-tools/image/image-name.ts';
+import { tagOf } from '../etcd-tools/image/image-store.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 
 export interface VersionSources {

@@ -10,8 +10,9 @@ import { quotedCommand } from '../../core/shell.ts';
 import { programVersion } from '../../core/version.ts';
 import { readEnvironmentFile } from '../config-files/environment-file.ts';
 import type { AgentConfiguration } from '../configuration.ts';
-import { pathExists } from '../host/fs/durable.ts';
+import { pathExists, writeDurably } from '../host/fs/durable.ts';
 import { HostFilesystem } from '../host/fs/root.ts';
+import { OperationStore } from '../operation/store.ts';
 import { isSocketListening } from '../runtime/socket.ts';
 import script from './doze.sh';
 import { detectNodeName } from './node-name.ts';
@@ -24,7 +25,6 @@ import {
 } from './pod-identity.ts';
 import { isProgramInstalled, installAgentProgram, createCommandSymlink, type AgentProgramSource } from './program.ts';
 import { chooseSupervisor, type AgentSupervisor } from './supervisor.ts';
-import { supersedeDaemonSet, adoptInstalledAgent, whyAgentNotReplaceable } from './take-over.ts';
 import { isUninstalling, uninstallMarkerPath } from './uninstall-marker.ts';
 import { stopTimeoutSeconds } from './unit.ts';
 
@@ -324,4 +324,47 @@ function noexecMountOf(path: string, mountinfo: string): string | undefined {
     .sort((one, other) => one.point.length - other.point.length)
     .at(-1);
   return holder?.options.includes('noexec') === true ? holder.point : undefined;
+}
+
+type Keeper = Pick<AgentConfiguration, 'node' | 'stateDirectory' | 'installedAt'>;
+
+/**
+ * Why the installed agent must not be replaced, or undefined if it may be. After a restore, pods of an old DaemonSet
+ * may start while the operation is still running.
+ */
+export async function whyAgentNotReplaceable({
+  node,
+  stateDirectory,
+  installedAt,
+}: Keeper): Promise<string | undefined> {
+  const present = await readFile(join(stateDirectory, installTimeFileName), 'utf8').catch(() => undefined);
+  // No agent is installed yet.
+  if (present === undefined) return undefined;
+  if (installedAt !== undefined && installedAt < present)
+    return `it was installed at ${present}, and this pod's DaemonSet is older (${installedAt}); to update both: kubectl etcd install`;
+  try {
+    const open = await new OperationStore({ stateDirectory, node }).open();
+    return open === undefined ? undefined : `operation ${open.plan.id} is not finished`;
+  } catch (thrown) {
+    // An unreadable operation may still be open.
+    return messageOf(thrown);
+  }
+}
+
+/** Records that this node's agent belongs to this keeper's installation. */
+export async function adoptInstalledAgent({ stateDirectory, installedAt = '' }: Keeper): Promise<void> {
+  await writeDurably(join(stateDirectory, installTimeFileName), installedAt);
+}
+
+/**
+ * Dates an upgrade by hand just after the DaemonSet's installation. Otherwise, the DaemonSet's pod would put its own
+ * program back the next time it starts.
+ * @returns the new time, or undefined if no DaemonSet of ours has installed the agent.
+ */
+export async function supersedeDaemonSet(keeper: Keeper): Promise<string | undefined> {
+  const present = await readFile(join(keeper.stateDirectory, installTimeFileName), 'utf8').catch(() => '');
+  if (Number.isNaN(Date.parse(present))) return undefined;
+  const installedAt = new Date(Date.parse(present) + 1).toISOString();
+  await adoptInstalledAgent({ ...keeper, installedAt });
+  return installedAt;
 }

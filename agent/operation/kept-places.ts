@@ -4,7 +4,7 @@ import type { StoredOperation } from '../../core/operation/messages.ts';
 import { allSteps, type DataDirectories, type Step, type StepOfKind } from '../../core/operation/plan.ts';
 import type { Workload } from '../../core/operation/workload.ts';
 import type { HostNode, HostFilesystem } from '../host/fs/root.ts';
-import { stagedCertificatesFolder, oldCertificatesFolder } from './steps/certificates-beside.ts';
+import { stagedCertificatesFolder, oldCertificatesFolder } from './steps/exchange-certificates.ts';
 import { copiedCaKeyFiles } from './steps/fetch-authority.ts';
 import { resolveFilesToEdit } from './steps/replace-addresses.ts';
 import { operationDataPaths } from './steps/step.ts';

@@ -4,7 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { type Plan, allSteps } from '../../core/operation/plan.ts';
 import { readFileWithReusedBuffer, joinChunks } from '../../core/protocol/block-buffers.ts';
 import { pathExists } from '../host/fs/durable.ts';
-import { openScratchFile } from '../host/fs/scratch-file.ts';
+import { openScratchFile } from '../host/fs/disk.ts';
 
 /** All nodes start a phase at once, so the upload or the build should begin by then. */
 const beginsWithinMs = 5_000;

@@ -16,7 +16,7 @@ import { type MemberEndpoint, isReadConfirmedByQuorum, MemberClient } from '../e
 import type { TlsCredentials } from '../grpc/session.ts';
 import { DatabaseDamageMarker } from '../host/damage-mark.ts';
 import { HostFilesystem, type HostNode } from '../host/fs/root.ts';
-import { openScratchFile } from '../host/fs/scratch-file.ts';
+import { openScratchFile } from '../host/fs/disk.ts';
 import { readManifests } from '../runtime/manifest-directory.ts';
 import { detectEtcd, listEtcdsAndInstallers, type NodeEtcdInventory } from './detect.ts';
 import type { EtcdRuntimeDriver, DetectedEtcdConfig } from './host.ts';

@@ -1,5 +1,5 @@
 /** Works out from the nodes' records and checks how each schedule stands. Pure. */
-import { describeSizeExcess } from '../retention/over-size.ts';
+import { describeSizeExcess } from '../retention/rules.ts';
 import type { BackupState, RestorePoint, RunRecord } from './node-state.ts';
 import { dueTimesOf } from './overdue.ts';
 import {

@@ -6,7 +6,7 @@ import { openDatabase } from '../database/open-database.ts';
 import { type SnapshotSummary, readSummary } from '../database/summary.ts';
 import { advise, refusalFailure, nothingTouched } from '../failure.ts';
 import { kubeSystemKey, uidOf } from '../keyspace/cluster-uid.ts';
-import { measureLiveDataSize } from '../keyspace/live-bytes.ts';
+import { measureLiveDataSize } from '../keyspace/usage.ts';
 import { createLeafRevisionScanner } from '../keyspace/newest-first.ts';
 import type { SortedKeys } from '../keyspace/sorted-keys.ts';
 import { EncryptionCounter, type EncryptionKeyUsage } from '../keyspace/stored-encryption.ts';

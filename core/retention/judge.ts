@@ -5,9 +5,17 @@
 import { setImmediate } from 'node:timers/promises';
 import { isQuorumConfirmed } from '../snapshot/confirmed.ts';
 import { BackupChains } from '../snapshot/increment/chain.ts';
+import {
+  sortByHistory,
+  withAncestorsOf,
+  type DatedBackup,
+  descendsFrom,
+  findHeads,
+  type BackupHistory,
+  type ListedBackup,
+} from '../snapshot/lineage.ts';
 import type { SnapshotManifest } from '../snapshot/manifest.ts';
-import { sortByHistory, withAncestorsOf, type DatedBackup } from '../snapshot/lineage.ts';
-import { isInFuture } from '../snapshot/taken-at.ts';
+import { isInFuture, snapshotTimestampMs } from '../snapshot/taken-at.ts';
 import type { RetentionCandidate } from './candidate.ts';
 import {
   selectRetained,
@@ -17,11 +25,8 @@ import {
   type RetentionResult,
   type RetentionContext,
 } from './keep.ts';
-import { selectIncrementalsToKeep } from './keep-increments.ts';
-import { describeSizeExcess } from './over-size.ts';
 import { whyForeignSnapshot, writtenByCopy, type SnapshotOwner } from './own.ts';
-import type { RetentionRules } from './rules.ts';
-import { findSharedBackups } from './shared.ts';
+import { describeSizeExcess, type RetentionRules } from './rules.ts';
 
 /** A complete snapshot, as a catalog lists it. */
 export interface CatalogSnapshot {
@@ -239,4 +244,83 @@ function candidateOf<Entry extends CatalogSnapshot>({
 
 function newerFirst(one: RetentionDecision<RetentionCandidate>, other: RetentionDecision<RetentionCandidate>): number {
   return byHistory(one.snapshot, other.snapshot);
+}
+
+const keptMs = 2 * 24 * 3_600_000;
+
+interface Increment {
+  readonly name: string;
+  readonly manifest: SnapshotManifest;
+  readonly timeMs: number;
+}
+
+/**
+ * Maps each increment to keep to the reason. Keeps the last two days of increments whose full snapshot is kept, plus
+ * the earlier increments that they depend on. Increments therefore never pin a full snapshot that the rules would
+ * delete, and no chain loses its start.
+ * @param whole the full snapshots that are kept, newest first.
+ */
+export function selectIncrementalsToKeep(
+  increments: readonly Increment[],
+  whole: readonly Increment[],
+  nowMs: number,
+): ReadonlyMap<string, string> {
+  const reasons = new Map<string, string>();
+  const chains = new BackupChains([...whole, ...increments]);
+  const newestMs = Math.min(
+    nowMs,
+    [...whole, ...increments].reduce((most, { timeMs }) => Math.max(most, timeMs), -Infinity),
+  );
+  for (const increment of increments) {
+    if (newestMs - increment.timeMs > keptMs) continue;
+    const links = chains.of(increment);
+    // The full snapshot that completes the chain may still be in progress.
+    if (typeof links === 'string') {
+      if (increment.timeMs > (whole[0]?.timeMs ?? 0)) reasons.set(increment.name, 'it is waiting for a full snapshot');
+      continue;
+    }
+    for (const { name } of links) if (!reasons.has(name)) reasons.set(name, `${increment.name} needs it`);
+    reasons.set(increment.name, 'less than two days old');
+  }
+  return reasons;
+}
+
+// Finds the backups that another copy of the cluster may still count on. Pure.
+
+const dayMs = 86_400_000;
+/** How long a rebuilt cluster leaves the inherited backups alone. If the original still runs, it shows itself by then. */
+const inheritedForMs = 7 * dayMs;
+/** A copy that has written nothing for this long is gone. Longer than a monthly schedule's period. */
+const copyIsGoneAfterMs = 35 * dayMs;
+
+/**
+ * A clone and its original have the same ancestors, and each applies its own rules. So neither deletes those.
+ * @param backups.own this cluster's backups, newest first.
+ * @param backups.copies the backups that other copies of the cluster wrote.
+ * @returns a function that says why one of this cluster's backups must stay.
+ */
+function findSharedBackups(backups: {
+  readonly own: readonly DatedBackup<ListedBackup>[];
+  readonly copies: readonly ListedBackup[];
+  readonly history: BackupHistory;
+}): (manifest: SnapshotManifest) => string | undefined {
+  const { own, copies, history } = backups;
+  // Count from the newest backup, whose time the store has confirmed, because this machine's clock may be ahead.
+  const nowMs = own[0]?.timeMs ?? 0;
+  // The copy's clock may be behind, so the store's time counts too.
+  const writtenMs = ({ manifest, modifiedAt }: ListedBackup) =>
+    Math.max(snapshotTimestampMs(manifest, modifiedAt), new Date(modifiedAt).getTime());
+  const alive = copies.filter((copy) => nowMs - writtenMs(copy) < copyIsGoneAfterMs);
+  const heads = findHeads(alive);
+  const { rebuilt } = history;
+  const isJustRebuilt = rebuilt !== undefined && nowMs - Date.parse(rebuilt.at) < inheritedForMs;
+  return ({ lineage }) => {
+    if (isJustRebuilt && (lineage?.number ?? 0) <= rebuilt.number)
+      return 'it is from before the rebuild, which was less than a week ago';
+    const heir =
+      lineage === undefined
+        ? alive[0]
+        : heads.find(({ manifest }) => manifest.lineage !== undefined && descendsFrom(manifest.lineage, lineage));
+    return heir && `another copy of this cluster descends from it, and wrote ${heir.name}`;
+  };
 }

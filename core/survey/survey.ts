@@ -1,7 +1,14 @@
 /** Examines a collection of files, and verifies only the backups that the choice depends on. See DESIGN.md. */
+import { Database } from '../bbolt/database.ts';
+import { caIdentitiesInEtcdValue } from '../certificates/cluster-authorities.ts';
+import { mainRevision, revisionKeyBytes } from '../database/revision.ts';
+import { summarizeDatabase } from '../database/summary.ts';
 import { omitUndefined } from '../defined.ts';
-import type { SurveyedBackup } from '../protocol/found-backups.ts';
+import { createLeafRevisionScanner } from '../keyspace/newest-first.ts';
+import type { SurveyedBackup, BackupIdentity, BackupVerdict } from '../protocol/found-backups.ts';
+import { verifySnapshot, type SnapshotVerificationResult, type VerifyOptions } from '../snapshot/verify.ts';
 import { mayBeNewer, type BackupChoice } from './choose.ts';
+import { isTransientKey } from './contents.ts';
 import {
   examineByUnpacking,
   examineInPlace,
@@ -11,8 +18,8 @@ import {
   type ExamineOptions,
 } from './examine-file.ts';
 import type { Identified } from './history.ts';
+import { hashOfWrite } from './identify.ts';
 import { describeDeltasAfter, isDelta } from './names.ts';
-import { verifyBackup, type OpenedBackup } from './verify-backup.ts';
 
 export interface SurveyOptions extends Omit<ExamineOptions, 'namespaceRevisions' | 'searchedUpTo'> {
   /** Aborting it ends the survey without an error, and leaves the remaining backups unverified. */
@@ -139,4 +146,62 @@ export class BackupSurvey<File extends BackupFile> {
     const deltas = found.length === 0 ? {} : omitUndefined({ notApplied: describeDeltasAfter(path, this.#deltas) });
     this.#examined.push(...found.map((backup) => ({ ...backup, ...deltas })));
   }
+}
+
+// Verifies a backup, and learns in the same scan what the choice needs to know about it.
+
+interface OpenedBackup extends VerifyOptions {
+  readonly onVerified?: (result: SnapshotVerificationResult) => void;
+}
+
+/** @param others the other backups, whose last writes are looked up in this one. @throws {Failure} the errors of reading. */
+async function verifyBackup(
+  { revision, clusterUid }: BackupIdentity,
+  others: readonly BackupIdentity[],
+  options: OpenedBackup,
+): Promise<BackupVerdict> {
+  const database = await Database.open(options.source);
+  const { compactedRevision = 0 } = await summarizeDatabase(database);
+  const authorities: string[] = [];
+  let [objects, deletions, sumOfDeletionRevisions] = [0, 0, 0];
+  const visit = createLeafRevisionScanner(compactedRevision, ({ page, index, record, isLive }) => {
+    if (!isLive && page.keyEnd(index) - page.keyStart(index) === revisionKeyBytes) return;
+    const key = page.bytes.toString('latin1', record.keyStart, record.keyEnd);
+    if (isTransientKey(key)) return;
+    if (isLive) {
+      objects += 1;
+      authorities.push(...caIdentitiesInEtcdValue(key, page.bytes.subarray(record.valueStart, record.valueEnd)));
+    } else {
+      deletions += 1;
+      sumOfDeletionRevisions += mainRevision(page.bytes, page.keyStart(index), page.keyEnd(index));
+    }
+  });
+  const result = await verifySnapshot({
+    ...options,
+    onRevisions: (leaves) => {
+      leaves.forEach(visit);
+      return Promise.resolve();
+    },
+  });
+  options.onVerified?.(result);
+  const [problem] = result.problems;
+  if (problem !== undefined)
+    return { state: 'damaged', why: problem.text.slice(0, 300), ...omitUndefined({ clusterUid }) };
+
+  const [continues, contradicts] = [new Set<string>(), new Set<string>()];
+  for (const other of others) {
+    if (other.lastWrite === undefined || other.clusterUid !== clusterUid) continue;
+    const own = await hashOfWrite(database, other.revision);
+    if (own !== undefined) (own === other.lastWrite ? continues : contradicts).add(other.lastWrite);
+  }
+  const emptiedAtRevision = deletions > objects ? Math.round(sumOfDeletionRevisions / deletions) : undefined;
+  return {
+    state: 'intact',
+    revision,
+    objects,
+    authorities,
+    continues: [...continues],
+    contradicts: [...contradicts],
+    ...omitUndefined({ clusterUid, emptiedAtRevision }),
+  };
 }

@@ -7,7 +7,7 @@ import { decodeObject } from '../../core/kubernetes/object.ts';
 import { protoMessageNameForKind, findMessageDescriptor } from '../../core/kubernetes/schema.ts';
 import { InvalidProtobufError, readFields, type Field } from '../../core/protobuf.ts';
 import { BlockCache } from '../../core/salvage/block-cache.ts';
-import { readLeaf } from '../../core/salvage/read-leaf.ts';
+import { readLeaf } from '../../core/salvage/read-database.ts';
 import { ChangeTable } from '../../core/salvage/records.ts';
 import { request } from './requests.ts';
 

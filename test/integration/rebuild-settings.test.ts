@@ -6,7 +6,7 @@ import { mkdtempDisposable, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { HostFilesystem } from '../../agent/host/fs/root.ts';
 import { createStepKubernetesClient } from '../../agent/operation/steps/cluster-records.ts';
-import { findPodsCalling } from '../../agent/operation/steps/restart-api-clients.ts';
+import { findPodsCalling } from '../../agent/operation/steps/publish-control-plane.ts';
 import type { StepContext } from '../../agent/operation/steps/step.ts';
 import { markControlPlaneNode, moveEndpoint } from '../../agent/operation/steps/update-records.ts';
 import { findHandEdits } from '../../plugin/repairs/rebuild/hand-edits.ts';

@@ -1,19 +1,26 @@
-import { open } from 'node:fs/promises';
+import { spawn } from 'node:child_process';
+import { randomBytes, generateKeyPairSync } from 'node:crypto';
+import { once } from 'node:events';
+import { open, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { Database } from '../../../core/bbolt/database.ts';
-import { advise, refusalFailure } from '../../../core/failure.ts';
+import { advise, refusalFailure, Failure, messageOf } from '../../../core/failure.ts';
+import { parseBoundedYaml } from '../../../core/files/bounded-yaml.ts';
 import { formatSize } from '../../../core/files/format-size.ts';
 import { openFile } from '../../../core/files/source.ts';
+import { getStringAtPath, getValueAtPath } from '../../../core/kubernetes/fields.ts';
+import { keepPolling, pollUntil } from '../../../core/poll.ts';
 import type { ApiServerProgram } from '../../api-server/api-server-program.ts';
+import { exitReasonFromLog } from '../../control-plane/last-words.ts';
 import type { EtcdProgram } from '../../etcd-tools/find-etcd.ts';
 import { withStandaloneMember } from '../../etcd-tools/lone-member.ts';
 import type { MemberClient } from '../../etcd/member-client.ts';
 import { pathExists } from '../../host/fs/durable.ts';
-import type { HostNode } from '../../host/fs/root.ts';
+import type { HostNode, HostFilesystem } from '../../host/fs/root.ts';
 import { readAvailableMemoryBytes } from '../../inspect/needs/memory.ts';
-import { createNetworkNamespace } from './private-network.ts';
-import type { ScratchApiClient } from './scratch-api.ts';
-import { withScratchApiServer } from './scratch-server.ts';
+import { createNetworkNamespace, type NetworkNamespace } from './private-network.ts';
+import { relaySocket, securePort } from './relay.ts';
+import { ScratchApiClient } from './scratch-api.ts';
 
 /** The memory that etcd and the API server need without any data. */
 const emptyBytes = 384 * 1024 ** 2;
@@ -107,4 +114,161 @@ async function hideLeaseAlarmAuthBuckets(scratchDatabase: string): Promise<void>
   }
   await using file = await open(scratchDatabase, 'r+');
   for (const [offset, letter] of letters) await file.write(Buffer.of(letter - 1), 0, 1, offset);
+}
+
+const readyWithinMs = 120_000;
+/**
+ * The readiness probe. It excludes checks that fail when some values can't be decrypted, since the other values can
+ * still be read.
+ */
+const readyPath = '/readyz?exclude=informer-sync&exclude=kms-providers&exclude=kms-provider-0';
+
+/**
+ * Runs kube-apiserver in the private network, against the etcd whose socket is in `folder`. The server has exited when
+ * this returns.
+ * @throws {Failure} `scratch-api-server-failed`, with the end of its log.
+ */
+async function withScratchApiServer<Result>(
+  options: HostNode & {
+    readonly program: ApiServerProgram;
+    readonly network: NetworkNamespace;
+    readonly folder: string;
+    readonly signal: AbortSignal;
+  },
+  use: (api: ScratchApiClient) => Promise<Result>,
+): Promise<Result> {
+  const { program, network, folder, node } = options;
+  const token = randomBytes(32).toString('hex');
+  const flags = await prepareApiServerFlags({ ...options, token });
+  const [path = '', ...words] = [...network.enter, ...(await ownCommand()), 'relay', folder, program.path, ...flags];
+  const relay = spawn(path, words, { detached: true, stdio: ['pipe', 'ignore', 'pipe'] });
+  const stopped = new AbortController();
+  let output = '';
+  const stop = (why: string) =>
+    stopped.abort(
+      new Failure({
+        reason: 'scratch-api-server-failed',
+        what: "the node's kube-apiserver cannot run on this data",
+        node,
+        why,
+        next: advise`read objects without an API server: $ kubectl etcd snapshot get SNAPSHOT RESOURCE NAME`,
+      }),
+    );
+  const kill = () => {
+    try {
+      // Kill the whole process group: the API server is still running if only the relay was killed.
+      if (relay.pid !== undefined) process.kill(-relay.pid, 'SIGKILL');
+    } catch {
+      // Every process in the group has already exited.
+    }
+  };
+  const ended = once(relay.once('exit', kill), 'close').then(
+    () => stop(lastWords(output)),
+    (thrown: unknown) => stop(String(thrown)),
+  );
+  const signal = AbortSignal.any([options.signal, stopped.signal]);
+  try {
+    relay.stderr.setEncoding('utf8').on('data', (text: string) => (output = (output + text).slice(-64 * 1024)));
+    return await pollUntil({ timeoutMs: readyWithinMs, intervalMs: 100, signal }, async (hasTimedOut) => {
+      const authority = await readFile(join(folder, 'apiserver.crt'), 'utf8').catch(() => '');
+      using api = new ScratchApiClient({ socketPath: join(folder, relaySocket), token, authority, signal });
+      const answer = await api.get(readyPath).catch((thrown: unknown) => ({ status: 0, text: messageOf(thrown) }));
+      if (answer.status === 200) return await use(api);
+      const waiting = answer.text.match(/^\[-\]\S+/gm)?.join(', ') ?? answer.text.slice(0, 200);
+      if (hasTimedOut()) stop(`it is not ready after ${readyWithinMs / 1000} s: ${waiting}`);
+      return keepPolling;
+    });
+  } catch (thrown) {
+    signal.throwIfAborted();
+    throw thrown;
+  } finally {
+    if (!stopped.signal.aborted || relay.exitCode === null) kill();
+    await ended;
+  }
+}
+
+/** The command that started this agent, without the agent's arguments. It may begin with a dynamic loader. */
+async function ownCommand(): Promise<readonly string[]> {
+  const words = (await readFile('/proc/self/cmdline', 'utf8')).split('\0').slice(0, -1);
+  return words.slice(0, words.length - (process.argv.length - 2));
+}
+
+function lastWords(output: string): string {
+  const lines = output.split('\n');
+  return (
+    exitReasonFromLog(lines) ??
+    lines.findLast((line) => line.startsWith('nsenter: ')) ??
+    'it stopped, possibly because memory ran out'
+  );
+}
+
+/** The real API server's flags that decide which resources exist and where they are stored. No others are copied. */
+const copied = ['etcd-prefix', 'feature-gates', 'runtime-config', 'emulated-version', 'service-cluster-ip-range'];
+const user = 'snapshot-reader';
+
+/** Writes the scratch API server's throwaway credentials and its policy to the folder. @returns its flags. */
+async function prepareApiServerFlags(options: {
+  readonly program: ApiServerProgram;
+  readonly root: HostFilesystem;
+  readonly folder: string;
+  readonly token: string;
+}): Promise<string[]> {
+  const { program, root, folder, token } = options;
+  const file = async (name: string, content: string | Buffer) => {
+    await writeFile(join(folder, name), content, { mode: 0o600 });
+    return name;
+  };
+  const { privateKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' });
+  const accountsKey = await file('accounts.key', privateKey.export({ type: 'sec1', format: 'pem' }));
+  const encryption = await encryptionFor(program, root);
+  return [
+    ...copied.flatMap((name) => (program.flags.has(name) ? `--${name}=${program.flags.get(name) ?? ''}` : [])),
+    ...(encryption === undefined ? [] : [`--encryption-provider-config=${await file('encryption.json', encryption)}`]),
+    '--etcd-servers=unix://client:0',
+    '--etcd-compaction-interval=0',
+    '--bind-address=127.0.0.1',
+    // This flag doesn't accept a loopback address. Use one that is reserved for documentation; it is never dialled.
+    '--advertise-address=192.0.2.1',
+    `--secure-port=${securePort}`,
+    '--cert-dir=.',
+    '--anonymous-auth=false',
+    `--token-auth-file=${await file('tokens.csv', `${token},${user},${user}\n`)}`,
+    // With RBAC the snapshot's own bindings would apply, and the server would rewrite its default roles.
+    '--authorization-mode=ABAC',
+    `--authorization-policy-file=${await file('policy.jsonl', policy)}`,
+    `--service-account-key-file=${accountsKey}`,
+    `--service-account-signing-key-file=${accountsKey}`,
+    '--service-account-issuer=https://snapshot.invalid',
+    '--admission-control=AlwaysAdmit',
+    '--endpoint-reconciler-type=none',
+    '--enable-priority-and-fairness=false',
+    '--watch-cache=false',
+    '--profiling=false',
+  ];
+}
+
+/** Allow access reviews, which store nothing. Tools such as k9s use them to discover their permissions. */
+const policy = [
+  { apiGroup: '*', namespace: '*', resource: '*', nonResourcePath: '*', readonly: true },
+  { apiGroup: 'authorization.k8s.io', resource: 'selfsubjectaccessreviews' },
+  { apiGroup: 'authorization.k8s.io', resource: 'selfsubjectrulesreviews' },
+]
+  .map((rule) => ({ apiVersion: 'abac.authorization.kubernetes.io/v1beta1', kind: 'Policy', spec: { user, ...rule } }))
+  .map((rule) => `${JSON.stringify(rule)}\n`)
+  .join('');
+
+/** The real encryption configuration, with KMS plugin sockets mapped from container paths to host paths. */
+async function encryptionFor({ flags, hostPath }: ApiServerProgram, root: HostFilesystem): Promise<string | undefined> {
+  const named = flags.get('encryption-provider-config');
+  if (named === undefined || named === '') return undefined;
+  const configuration = parseBoundedYaml(await root.readText(hostPath(named) ?? named));
+  const providers = [getValueAtPath(configuration, ['resources'])]
+    .flat()
+    .flatMap((rule) => getValueAtPath(rule, ['providers']));
+  for (const kms of providers.map((provider) => getValueAtPath(provider, ['kms']))) {
+    const socket = /^unix:\/\/(\/[^@].*)/.exec(getStringAtPath(kms, 'endpoint') ?? '')?.[1];
+    if (socket !== undefined)
+      Object.assign(kms as object, { endpoint: `unix://${await root.here(hostPath(socket) ?? socket)}` });
+  }
+  return JSON.stringify(configuration);
 }

@@ -1,16 +1,27 @@
 import { posix } from 'node:path';
 import * as v from 'valibot';
+import { Bucket } from '../../../core/bbolt/bucket.ts';
+import { Database } from '../../../core/bbolt/database.ts';
 import { Failure, catchFailure } from '../../../core/failure.ts';
+import { openFile } from '../../../core/files/source.ts';
+import { decode } from '../../../core/protocol/decode.ts';
+import { pathExists } from '../../host/fs/durable.ts';
 import { HostFilesystem } from '../../host/fs/root.ts';
 import { ContainerRuntime } from '../../runtime/cri.ts';
 import { findImageId, findLastEtcdImageId } from '../../runtime/image-id.ts';
 import { findRuntimeSocket } from '../../runtime/socket.ts';
 import { dockerDataRoot } from '../../setups/docker.ts';
-import { findInContainerd } from './containerd-store.ts';
-import { findInCrio } from './crio-store.ts';
-import { findInDocker } from './docker-store.ts';
-import { fullImageName } from './image-name.ts';
-import { imageDigestSchema, digestHexOf, type ImageConfig } from './image-store.ts';
+import {
+  fullImageName,
+  imageDigestSchema,
+  digestHexOf,
+  type ImageConfig,
+  layerChainIds,
+  imageConfig,
+  readImageStoreJson,
+  type ImageLookupFn,
+  folderNameSchema,
+} from './image-store.ts';
 import type { ContainerFilesystem } from './layers.ts';
 
 const usualStores = [
@@ -73,4 +84,202 @@ function programFolders({ config: { Env, Entrypoint, Cmd } }: ImageConfig): read
   const path = Env.findLast((variable) => variable.startsWith('PATH='))?.slice('PATH='.length) ?? '';
   const [command = ''] = [...Entrypoint, ...Cmd];
   return [...path.split(':'), posix.dirname(command)].filter((folder) => posix.isAbsolute(folder));
+}
+
+// containerd's store: a content directory with the image's documents, and a snapshotter with the unpacked layers.
+
+/** The snapshotters that keep layers as plain directories. Only in overlayfs does a layer hold just its own changes. */
+const snapshotters = [
+  { name: 'overlayfs', inside: 'fs', isStacked: true },
+  { name: 'fuse-overlayfs', inside: 'fs', isStacked: true },
+  { name: 'native', inside: '', isStacked: false },
+  { name: 'btrfs', inside: '', isStacked: false },
+];
+
+const descriptor = v.object({ digest: imageDigestSchema });
+/** An index of platforms, the manifest for one platform, or the configuration that a manifest points to. */
+const document = v.union([
+  imageConfig,
+  v.object({ manifests: v.array(descriptor) }),
+  v.object({ config: descriptor, layers: v.array(v.unknown()) }),
+]);
+
+const findInContainerd: ImageLookupFn = async (folder, { id, name }, root) => {
+  const top = id ?? (await digestOfName(posix.join(folder, 'io.containerd.metadata.v1.bolt/meta.db'), name, root));
+  if (top === undefined) return undefined;
+  // Only this machine's platform is unpacked, so there is no need to choose among those of an index.
+  for await (const config of configsBelow(top, folder, root))
+    for (const { name: snapshotter, inside, isStacked } of snapshotters) {
+      const at = posix.join(folder, `io.containerd.snapshotter.v1.${snapshotter}`);
+      const chain = layerChainIds(config).slice(0, isStacked ? undefined : 1);
+      const numbers = await snapshotNumbers(posix.join(at, 'metadata.db'), chain, root);
+      if (numbers !== undefined)
+        return { config, layers: numbers.map((number) => posix.join(at, 'snapshots', String(number), inside)) };
+    }
+  return undefined;
+};
+
+/** Documents are named by their hash, so they can't form a cycle unless the store is damaged. */
+const deepestIndex = 4;
+
+async function* configsBelow(
+  top: string,
+  folder: string,
+  root: HostFilesystem,
+  depth = 0,
+): AsyncGenerator<ImageConfig> {
+  const blob = posix.join(folder, 'io.containerd.content.v1.content/blobs/sha256', digestHexOf(top));
+  const found = await readImageStoreJson(document, blob, root);
+  if (found === undefined || depth > deepestIndex) return;
+  if ('rootfs' in found) yield found;
+  else
+    for (const below of 'manifests' in found ? found.manifests : [found.config])
+      yield* configsBelow(below.digest, folder, root, depth + 1);
+}
+
+/** Reads `v1/NAMESPACE/images/NAME/target/digest` (containerd, core/metadata/buckets.go). */
+function digestOfName(file: string, name: string, root: HostFilesystem): Promise<string | undefined> {
+  return withDatabase(file, root, async (database) => {
+    // The namespaces of the kubelet, of Docker, and of ctr and nerdctl.
+    for (const namespace of ['k8s.io', 'moby', 'default']) {
+      const target = await bucketAt(database, ['v1', namespace, 'images', name, 'target']);
+      const found = (await target?.get(Buffer.from('digest')))?.toString();
+      if (v.is(imageDigestSchema, found)) return found;
+    }
+    return undefined;
+  });
+}
+
+/**
+ * Reads `v1/snapshots/NAMESPACE/NUMBER/CHAIN-ID/id`, which names a layer's directory (containerd,
+ * core/snapshots/storage/bolt.go). Undefined unless all layers are there.
+ */
+function snapshotNumbers(file: string, chain: readonly string[], root: HostFilesystem): Promise<number[] | undefined> {
+  return withDatabase(file, root, async (database) => {
+    const numbers = new Map<string, number>();
+    for await (const { page, first } of (await bucketAt(database, ['v1', 'snapshots']))?.leaves() ?? [])
+      for (let index = first; index < page.count; index++) {
+        const chainId = posix.basename(page.key(index).toString());
+        if (!page.isBucket(index) || !chain.includes(chainId)) continue;
+        const varint = await Bucket.ofElement(database.pages, page, index).get(Buffer.from('id'));
+        if (varint !== undefined)
+          numbers.set(
+            chainId,
+            varint.reduceRight((sum, byte) => sum * 128 + (byte & 127), 0),
+          );
+      }
+    const found = chain.flatMap((chainId) => numbers.get(chainId) ?? []);
+    return found.length === chain.length ? found : undefined;
+  });
+}
+
+async function bucketAt(database: Database, names: readonly string[]): Promise<Bucket | undefined> {
+  let bucket = database.root;
+  for (const name of names) {
+    const found = await bucket.find(Buffer.from(name));
+    if (found === undefined || !found.page.isBucket(found.first)) return undefined;
+    bucket = Bucket.ofElement(database.pages, found.page, found.first);
+  }
+  return bucket;
+}
+
+const attempts = 3;
+
+/** containerd holds the lock and may write at any time, so a read that overlaps with a write is repeated. */
+async function withDatabase<Result>(
+  file: string,
+  root: HostFilesystem,
+  read: (database: Database) => Promise<Result>,
+): Promise<Result | undefined> {
+  const path = await root.here(file);
+  if (!(await pathExists(path))) return undefined;
+  for (let attempt = 1; ; attempt++)
+    try {
+      await using source = await openFile(path);
+      const result = await read(await Database.open(source));
+      await source.assertUnchanged();
+      return result;
+    } catch (thrown) {
+      if (attempt === attempts) throw thrown;
+    }
+}
+
+// The store of CRI-O and Podman (containers/storage, images.go and layers.go).
+
+/** The storage drivers that keep layers as plain directories. */
+const drivers = [
+  { name: 'overlay', under: '', inside: 'diff', isStacked: true },
+  { name: 'vfs', under: 'dir', inside: '', isStacked: false },
+  { name: 'btrfs', under: 'subvolumes', inside: '', isStacked: false },
+];
+
+const images = v.array(
+  v.object({
+    id: folderNameSchema,
+    names: v.nullish(v.array(v.string()), []),
+    /** The top layer. */
+    layer: v.optional(folderNameSchema),
+  }),
+);
+const layerList = v.array(v.object({ id: folderNameSchema, parent: v.optional(folderNameSchema) }));
+
+const findInCrio: ImageLookupFn = async (folder, wanted, root) => {
+  for (const { name, under, inside, isStacked } of drivers) {
+    const index = posix.join(folder, `${name}-images`);
+    const image = (await readImageStoreJson(images, posix.join(index, 'images.json'), root))?.find(({ id, names }) =>
+      wanted.id === undefined ? names.includes(wanted.name) : id === digestHexOf(wanted.id),
+    );
+    if (image?.layer === undefined) continue;
+    // The configuration is stored under its digest, which is encoded because it contains a colon.
+    const configFile = `=${Buffer.from(`sha256:${image.id}`).toString('base64')}`;
+    const config = await readImageStoreJson(imageConfig, posix.join(index, image.id, configFile), root);
+    const known = await readImageStoreJson(layerList, posix.join(folder, `${name}-layers/layers.json`), root);
+    if (config === undefined || known === undefined) continue;
+    const parents = new Map(known.map(({ id, parent }) => [id, parent]));
+    const chain = new Set([image.layer]);
+    // Iterating over a set also visits the entries that are added on the way.
+    if (isStacked) for (const id of chain) chain.add(parents.get(id) ?? id);
+    return { config, layers: [...chain].map((id) => posix.join(folder, name, under, id, inside)) };
+  }
+  return undefined;
+};
+
+// Docker's own store, which cri-dockerd and dockershim use (moby, image/fs.go and layer/filestore.go).
+
+/** The storage drivers that keep layers as plain directories. */
+const dockerDrivers = [
+  { name: 'overlay2', under: '', inside: 'diff', isStacked: true },
+  { name: 'fuse-overlayfs', under: '', inside: 'diff', isStacked: true },
+  { name: 'vfs', under: 'dir', inside: '', isStacked: false },
+  { name: 'btrfs', under: 'subvolumes', inside: '', isStacked: false },
+];
+
+const repositories = v.object({ Repositories: v.record(v.string(), v.record(v.string(), imageDigestSchema)) });
+
+const findInDocker: ImageLookupFn = async (folder, wanted, root) => {
+  for (const { name, under, inside, isStacked } of dockerDrivers) {
+    const index = posix.join(folder, 'image', name);
+    const id = wanted.id ?? (await idOfName(index, wanted.name, root));
+    if (id === undefined) continue;
+    const config = await readImageStoreJson(
+      imageConfig,
+      posix.join(index, 'imagedb/content/sha256', digestHexOf(id)),
+      root,
+    );
+    if (config === undefined) continue;
+    const layers: string[] = [];
+    for (const chainId of layerChainIds(config).slice(0, isStacked ? undefined : 1)) {
+      const file = posix.join(index, 'layerdb/sha256', digestHexOf(chainId), 'cache-id');
+      const layer = decode(folderNameSchema, await root.readText(file), { what: file });
+      layers.push(posix.join(folder, name, under, layer, inside));
+    }
+    return { config, layers };
+  }
+  return undefined;
+};
+
+async function idOfName(index: string, name: string, root: HostFilesystem): Promise<string | undefined> {
+  const found = await readImageStoreJson(repositories, posix.join(index, 'repositories.json'), root);
+  const images = Object.values(found?.Repositories ?? {}).flatMap((each) => Object.entries(each));
+  return images.find(([known]) => fullImageName(known) === name)?.[1];
 }

@@ -1,7 +1,8 @@
-import { stat } from 'node:fs/promises';
+import { stat, statfs, type FileHandle } from 'node:fs/promises';
 import { posix } from 'node:path';
 import { systemErrorCode } from '../../../core/failure.ts';
-import { getFreeDiskSpace, type FreeSpace } from '../../../core/files/room.ts';
+import { getFreeDiskSpace, type FreeSpace, whyNoSpace } from '../../../core/files/room.ts';
+import { openUnlinkedFile } from '../../../core/files/unlinked-file.ts';
 
 export interface FilesystemStats extends FreeSpace {
   readonly totalBytes: number;
@@ -31,4 +32,18 @@ const leastFreeShare = 0.1;
  */
 export function reservedBytes({ blocks, bsize }: { readonly blocks: number; readonly bsize: number }): number {
   return Math.ceil(Math.max(leastFreeBytes, leastFreeShare * blocks * bsize));
+}
+
+/**
+ * Opens an unlinked temporary file, so that nothing is left behind even if the agent crashes.
+ * @returns undefined if `sizeBytes` wouldn't fit without using the disk's reserve.
+ */
+export async function openScratchFile(folder: string, sizeBytes: number): Promise<FileHandle | undefined> {
+  if (!(await hasRoom(folder, sizeBytes).catch(() => false))) return undefined;
+  return await openUnlinkedFile('scratch', folder).catch(() => undefined);
+}
+
+async function hasRoom(folder: string, bytes: number): Promise<boolean> {
+  const leaveFreeBytes = reservedBytes(await statfs(folder));
+  return whyNoSpace(await getFreeDiskSpace(folder), { bytes, leaveFreeBytes }) === undefined;
 }

@@ -10,10 +10,9 @@ import {
   formatProbeLengthBytes,
   looksLikeBbolt,
 } from '../../../core/unpack/read-foreign.ts';
-import { readFilesystemStats } from '../../host/fs/disk.ts';
+import { readFilesystemStats, openScratchFile } from '../../host/fs/disk.ts';
 import { findLockHolderPid } from '../../host/fs/lock-holder.ts';
 import type { HostFilesystem } from '../../host/fs/root.ts';
-import { openScratchFile } from '../../host/fs/scratch-file.ts';
 import type { BackupCandidate } from './search.ts';
 
 /** The part of the free space that an unpacked file may take. */

@@ -1,7 +1,7 @@
 /** Measures how much space a need takes on this node, and on which file system. */
 import { inLines } from '../../../core/advice.ts';
 import { Failure, catchFailure } from '../../../core/failure.ts';
-import { measureLiveDataSize } from '../../../core/keyspace/live-bytes.ts';
+import { measureLiveDataSize } from '../../../core/keyspace/usage.ts';
 import type { RequirementOfKind } from '../../../core/operation/needs.ts';
 import { defragSpaceRequirement, type DiskSpaceRequirement } from '../../../core/operation/unmet-space.ts';
 import { describeLeftover, leftoverRemovalCommand } from '../../../core/protocol/defrag-leftovers.ts';

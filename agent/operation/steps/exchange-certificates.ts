@@ -1,9 +1,8 @@
-import { posix } from 'node:path';
 import { chmod, link, rename, rm, stat } from 'node:fs/promises';
+import { posix } from 'node:path';
 import { advise, Failure } from '../../../core/failure.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
 import { isSameFile, pathExists, makeFolders, renameDurably, fsyncPath } from '../../host/fs/durable.ts';
-import { stagedCertificatesFolder, oldCertificatesFolder } from './certificates-beside.ts';
 import type { StepContext, StepDriver } from './step.ts';
 
 /**
@@ -117,4 +116,21 @@ function reappeared(called: string, node: string): Failure {
     why: 'this operation had moved the file away, and someone has put another in its place',
     next: advise`on the node: keep the right one, and move the other away; then resume the operation, or roll it back`,
   });
+}
+
+/**
+ * A host path inside the file's own directory, so that a rename can reach it. Its mode is 0700 because it holds keys.
+ */
+function folderBeside(file: string, operation: string): string {
+  return posix.join(posix.dirname(file), '.kubectl-etcd', operation);
+}
+
+/** Where new certificates and keys are staged. */
+export function stagedCertificatesFolder(file: string, operation: string): string {
+  return posix.join(folderBeside(file, operation), 'new');
+}
+
+/** Where replaced certificates and keys are kept. */
+export function oldCertificatesFolder(file: string, operation: string): string {
+  return posix.join(folderBeside(file, operation), 'old');
 }

@@ -3,8 +3,9 @@ import { mkdir, readdir, rename, rmdir } from 'node:fs/promises';
 import { join, posix } from 'node:path';
 import { advise, Failure, refusalFailure, systemErrorCode, fallbackOn } from '../../../core/failure.ts';
 import type { DataDirectories } from '../../../core/operation/plan.ts';
-import { pathExists, renameDurably, fsyncPath } from '../../host/fs/durable.ts';
+import { pathExists, renameDurably, fsyncPath, hasMemberFolder } from '../../host/fs/durable.ts';
 import { findLockHolderPid } from '../../host/fs/lock-holder.ts';
+import type { HostFilesystem } from '../../host/fs/root.ts';
 import type { StepContext } from './step.ts';
 
 /** Lists only etcd's own files in a WAL directory, not `lost+found` or our directories. */
@@ -90,5 +91,15 @@ export function dataAlreadyRolledBackRefusal({ dataDir }: DataDirectories, node:
     what: `the old data of ${dataDir} has already been moved back, or is being moved`,
     node,
     next: advise`continue the rollback: $ kubectl etcd operation rollback`,
+  });
+}
+
+/** For steps that start etcd indirectly. Its disk may have gone since the plan was made. @throws {Failure} */
+export async function assertMemberDataPresent(dataDir: string | undefined, root: HostFilesystem): Promise<void> {
+  if (dataDir === undefined || (await hasMemberFolder(await root.here(dataDir)))) return;
+  throw new Failure({
+    reason: 'cluster-changed',
+    what: `there is no data in ${dataDir} any more, so etcd must not start`,
+    next: advise`roll this operation back; then diagnose again: $ kubectl etcd doctor`,
   });
 }

@@ -3,7 +3,7 @@ import { dirname } from 'node:path';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
 import { fileChangedFailure, readPreviousFileVersion, readHostFile } from '../../control-plane/working-versions.ts';
 import { removeDurably, renameDurably, writeDurably } from '../../host/fs/durable.ts';
-import { assertMemberDataPresent } from './require-data.ts';
+import { assertMemberDataPresent } from './move-data.ts';
 import type { StepContext } from './step.ts';
 
 type PutBackFiles = StepOfKind<'put-back-files'>;

@@ -3,7 +3,7 @@ import { applyAddressMappings } from '../../../core/operation/address-moves.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
 import { editFileWithBackup, restoreOriginal, type FileWithBackupPath } from '../../control/edit-file.ts';
 import type { HostFilesystem } from '../../host/fs/root.ts';
-import { oldCertificatesFolder } from './certificates-beside.ts';
+import { oldCertificatesFolder } from './exchange-certificates.ts';
 import type { StepDriver } from './step.ts';
 
 type ReplaceAddresses = StepOfKind<'replace-addresses'>;

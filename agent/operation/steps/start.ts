@@ -1,17 +1,18 @@
+import { requestText } from '../../../core/http.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
 import { type Workload, isHeldPod } from '../../../core/operation/workload.ts';
+import { keepPolling, pollUntil } from '../../../core/poll.ts';
 import { waitForApiServerReady } from '../../api-server/ask-api-server.ts';
 import { withEtcdServers } from '../../api-server/etcd-servers.ts';
 import { withLongerStartupProbe } from '../../config-files/edit-probe.ts';
 import { createEtcdFlagEditor } from '../../control/etcd-configuration.ts';
 import { holdPodWithoutRuntime } from '../../control/hold-pod.ts';
 import { findWorkloadStopBlockers } from '../../control/stop-obstacles.ts';
-import { assertMemberDataPresent } from './require-data.ts';
+import { assertMemberDataPresent } from './move-data.ts';
 import { restartAddOns, startsWithoutBackOff } from './restart-add-ons.ts';
 import { restartKubeletStep } from './restart-kubelet.ts';
 import { isOwnMemberOut } from './settle.ts';
 import type { StepDriver, StepDriverWithoutUndo, StepContext } from './step.ts';
-import { waitForHttp } from './until-serves.ts';
 import { assertEtcdAcceptsSettings, unlessItKeepsExiting, watchedApiServer } from './watch-exits.ts';
 
 /**
@@ -119,3 +120,22 @@ export const applyFinalMemberListStep: StepDriver<'list-members'> = {
   undo: ({ workloads, etcdFlags }, context) =>
     startWorkloadsStep.undo({ kind: 'start', workloads, etcdFlags }, context),
 };
+
+/** etcd may have to load a large database first. */
+const servesWithinMs = 30_000;
+const answersWithinMs = 1_000;
+const pollEveryMs = 50;
+
+/**
+ * Waits for an HTTP response, since an open port isn't enough. Returns silently on timeout: the member check reports
+ * the problem.
+ */
+async function waitForHttp(url: string, { signal, progress }: StepContext): Promise<void> {
+  progress('waiting for etcd to serve');
+  await pollUntil({ timeoutMs: servesWithinMs, intervalMs: pollEveryMs, signal }, async (hasTimedOut) => {
+    if (hasTimedOut()) return undefined;
+    const late = AbortSignal.any([signal, AbortSignal.timeout(answersWithinMs)]);
+    if ((await requestText(url, { agent: false, signal: late }).catch(() => undefined)) !== undefined) return undefined;
+    return keepPolling;
+  });
+}

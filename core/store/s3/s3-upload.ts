@@ -1,3 +1,4 @@
+import { createHash } from 'node:crypto';
 import {
   AbortMultipartUploadCommand,
   CompleteMultipartUploadCommand,
@@ -6,14 +7,13 @@ import {
   UploadPartCommand,
   type CompletedPart,
 } from '@aws-sdk/client-s3';
-import { createHash } from 'node:crypto';
 import { messageOf } from '../../failure.ts';
-import { storeFullFailure } from '../store-failure.ts';
 import { uploadInParts, type UploadPart } from '../send-in-parts.ts';
+import { storeFullFailure } from '../store-failure.ts';
+import type { WriteOptions } from '../store.ts';
 import { withAbortGracePeriod } from '../until-aborted.ts';
 import type { S3Session } from './s3-client.ts';
 import { parseS3Error } from './s3-failure.ts';
-import { maxParts } from './s3-parts.ts';
 
 const buffers = 3;
 const tidyMs = 30_000;
@@ -230,4 +230,23 @@ function saysWrongSum(thrown: unknown): boolean {
 function asksForMd5(thrown: unknown): boolean {
   const error = parseS3Error(thrown);
   return error?.status === 400 && !saysWrongSum(thrown) && /content-?md5/i.test(`${error.code} ${messageOf(thrown)}`);
+}
+
+const mebibyte = 1024 * 1024;
+/**
+ * Amazon allows 10,000 parts, and Swift 1,000 by default. Leave a tenth of Swift's limit spare, in case the file is
+ * larger than expected.
+ */
+const plannedParts = 900;
+/** Above Amazon's minimum, which applies to all parts but the last. */
+const smallestPartBytes = 8 * mebibyte;
+/** For files of unknown size: allows 16 GB on Swift and 160 GB on Amazon. */
+const unknownPartBytes = 16 * mebibyte;
+const maxParts = 10_000;
+
+/** All parts but the last have this size: some servers (R2) want them equal. */
+export function choosePartSizeBytes({ expectedBytes }: WriteOptions): number {
+  if (expectedBytes === undefined) return unknownPartBytes;
+  const bytes = Math.ceil(expectedBytes / plannedParts);
+  return Math.max(smallestPartBytes, Math.ceil(bytes / mebibyte) * mebibyte);
 }

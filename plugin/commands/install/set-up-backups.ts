@@ -3,7 +3,7 @@ import { dirname, join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { newestVerifiedRestorePoint } from '../../../core/backup/assess.ts';
 import { chooseEncoding, hasSameRecipients } from '../../../core/backup/encoding.ts';
-import { intervalToCron } from '../../../core/backup/flags/every.ts';
+import { intervalToCron } from '../../../core/backup/flags/schedule-flags.ts';
 import { schedulesReply } from '../../../core/backup/messages.ts';
 import { backupPath } from '../../../core/backup/paths.ts';
 import { omitUndefined } from '../../../core/defined.ts';

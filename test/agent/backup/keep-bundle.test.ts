@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, test } from '@jest/globals';
 import { generateIdentity, identityToRecipient } from 'age-encryption';
-import { writeRecoveryBundle } from '../../../agent/backup/keep-bundle.ts';
+import { writeRecoveryBundle } from '../../../agent/backup/take.ts';
 import { deleteSnapshot } from '../../../agent/backup/retain.ts';
 import { readBundle } from '../../../core/bundle/bundle.ts';
 import { DirectoryStore } from '../../../core/store/directory/directory-store.ts';

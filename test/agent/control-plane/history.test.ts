@@ -1,8 +1,12 @@
 import { expect, test } from '@jest/globals';
-import { findPodLoop, recentRuns, type PodHistory } from '../../../agent/control-plane/history/pod-loop.ts';
-import { findUnitLoop } from '../../../agent/control-plane/history/read-history.ts';
-import { loopsFromBelow } from '../../../agent/control-plane/untried-files.ts';
+import {
+  findPodLoop,
+  recentRuns,
+  type PodHistory,
+  findUnitLoop,
+} from '../../../agent/control-plane/history/read-history.ts';
 import { wouldFailAgain } from '../../../agent/control-plane/inspect-control-plane.ts';
+import { loopsFromBelow } from '../../../agent/control-plane/untried-files.ts';
 import type { EndedRun } from '../../../agent/runtime/container-runs.ts';
 import { componentOf } from '../../plugin/repairs/config-repair/control-planes.ts';
 import { scratchRoot } from '../host/fs/scratch-root.ts';

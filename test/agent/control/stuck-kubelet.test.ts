@@ -1,5 +1,5 @@
 import { expect, test } from '@jest/globals';
-import { isKubeletStuck } from '../../../agent/control/stuck-kubelet.ts';
+import { isKubeletStuck } from '../../../agent/control/static-pod-control.ts';
 
 const aged = (seconds: number, hasStartedPods = true) => ({ ageMs: seconds * 1000, hasStartedPods });
 

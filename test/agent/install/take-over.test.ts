@@ -6,7 +6,7 @@ import { afterEach, beforeEach, expect, test } from '@jest/globals';
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { adoptInstalledAgent, supersedeDaemonSet, whyAgentNotReplaceable } from '../../../agent/install/take-over.ts';
+import { adoptInstalledAgent, supersedeDaemonSet, whyAgentNotReplaceable } from '../../../agent/install/keep.ts';
 
 const [before, now, later] = [1, 2, 3].map((day) => `2026-11-0${day}T08:00:00.000Z`);
 let stateDirectory = '';

@@ -3,9 +3,7 @@ import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, test } from '@jest/globals';
 import { MemberClient } from '../../../agent/etcd/member-client.ts';
-import { readRevisionHistory } from '../../../agent/maintenance/history.ts';
-import { parseLoadMetrics } from '../../../agent/maintenance/load.ts';
-import { runWriteBenchmark } from '../../../agent/maintenance/write-test.ts';
+import { readRevisionHistory, parseLoadMetrics, runWriteBenchmark } from '../../../agent/maintenance/routes.ts';
 import { freePort } from '../../local/free-ports.ts';
 import { realEtcd, startEtcd } from '../etcd-tools/real-etcd.ts';
 

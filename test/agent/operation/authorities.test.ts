@@ -5,7 +5,7 @@
 import { X509Certificate } from 'node:crypto';
 import { describe, expect, test } from '@jest/globals';
 import * as v from 'valibot';
-import { readCaKeyPairsForPeer, issueKeyPairForPeer } from '../../../agent/operation/authorities.ts';
+import { readCaKeyPairsForPeer, issueKeyPairForPeer } from '../../../agent/operation/routes.ts';
 import type { IncomingRequest, Caller } from '../../../agent/serve/asked.ts';
 import type { DetectedEtcdConfig } from '../../../agent/setups/host.ts';
 import { createCertificateAuthority } from '../../../core/access/certificates.ts';

@@ -1,6 +1,6 @@
 import { expect, test } from '@jest/globals';
 import fc from 'fast-check';
-import { selectIncrementalsToKeep } from '../../../core/retention/keep-increments.ts';
+import { selectIncrementalsToKeep } from '../../../core/retention/judge.ts';
 import { BackupChains } from '../../../core/snapshot/increment/chain.ts';
 import { incrementalManifestFormat, manifestFormat, type SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 

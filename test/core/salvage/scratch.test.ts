@@ -1,7 +1,7 @@
 import { expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import { blockBytes, BlockCache } from '../../../core/salvage/block-cache.ts';
-import { KeyInternTable } from '../../../core/salvage/key-names.ts';
+import { KeyInternTable } from '../../../core/salvage/records.ts';
 import { DiskBackedNumberList } from '../../../core/salvage/numbers.ts';
 
 test('a disk-backed list of numbers sorts like an array, and keeps equal numbers in their original order', () => {

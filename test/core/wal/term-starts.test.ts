@@ -1,5 +1,5 @@
 import { expect, test } from '@jest/globals';
-import { requestChecksum, TermStarts } from '../../../core/wal/term-starts.ts';
+import { requestChecksum, TermStarts } from '../../../core/wal/outline.ts';
 
 /** `3.10` is the empty entry 10 of term 3, `3.11a` has the request "a", and `3.12+` changes the membership. */
 function entriesOf(text: string) {

@@ -5,7 +5,7 @@ import { existsSync, globSync, mkdirSync, mkdtempSync, readFileSync, rmSync, wri
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { parse } from 'yaml';
-import { inspectDistribution } from '../../../agent/distributions/inspect-distribution.ts';
+import { inspectDistribution } from '../../../agent/distributions/routes.ts';
 import { HostFilesystem } from '../../../agent/host/fs/root.ts';
 import type { EtcdSetup } from '../../../core/protocol/messages.ts';
 import type { Instructions, ControlPlaneServer } from '../../../plugin/distributions/guide.ts';

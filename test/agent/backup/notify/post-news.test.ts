@@ -2,7 +2,7 @@ import { once } from 'node:events';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { expect, test } from '@jest/globals';
-import { webhookBodyFor, postWebhook } from '../../../../agent/backup/notify/post-webhook.ts';
+import { webhookBodyFor, postWebhook } from '../../../../agent/backup/notify/send-notification.ts';
 
 const message = { text: 'prod: it fails', event: 'failed', cluster: 'prod', schedule: 'main', store: 'eu', at: 'now' };
 

@@ -2,7 +2,7 @@
 import { join } from 'node:path';
 import { expect, test } from '@jest/globals';
 import { findImage } from '../../../../agent/etcd-tools/image/find-image.ts';
-import { fullImageName } from '../../../../agent/etcd-tools/image/image-name.ts';
+import { fullImageName } from '../../../../agent/etcd-tools/image/image-store.ts';
 import { scratchRoot } from '../../host/fs/scratch-root.ts';
 import { fakeRuntime } from '../../runtime/fake-runtime.ts';
 

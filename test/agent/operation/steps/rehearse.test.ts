@@ -2,7 +2,7 @@ import { existsSync, mkdirSync, mkdtempSync, readdirSync, rmSync, symlinkSync, w
 import { dirname, join } from 'node:path';
 import { afterEach, beforeEach, expect, test } from '@jest/globals';
 import { HostFilesystem } from '../../../../agent/host/fs/root.ts';
-import { dryRunDataSwapStep } from '../../../../agent/operation/steps/rehearse.ts';
+import { dryRunDataSwapStep } from '../../../../agent/operation/steps/exchange.ts';
 import type { StepContext } from '../../../../agent/operation/steps/step.ts';
 import { catchFailure } from '../../../../core/failure.ts';
 import type { StepOfKind } from '../../../../core/operation/steps.ts';
