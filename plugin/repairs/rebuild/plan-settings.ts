@@ -123,7 +123,7 @@ export function settingsLines({ changes, handEdits }: SettingsPlan): string[] {
       }),
     ),
     ...listed(
-      'These edits are kept, but kubeadm upgrade and join drop them unless you add them to kubeadm-config or pass --patches:',
+      'These edits are kept, but kubeadm upgrade and join drop them. Pass --patches, or add those that fit every node to kubeadm-config:',
       handEdits.map(({ component, edits }) => `${component}: ${edits.join(', ')}`),
     ),
   ];
