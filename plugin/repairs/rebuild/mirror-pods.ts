@@ -58,6 +58,22 @@ const schedulingFields = ['nodeSelector', 'affinity', 'topologySpreadConstraints
 const addedAnnotation =
   /^kubernetes\.io\/(?:config\.|limit-ranger$|psp$)|^policies\.kyverno\.io\/|^cni\.projectcalico\.org\//;
 
+/**
+ * The API server's defaults, as JSON. If a manifest differed from kubeadm's only by these, `kubeadm upgrade` would replace
+ * it and wait for a restart, but the kubelet would see the same pod.
+ */
+const defaults = new Map([
+  ['annotations', '{}'],
+  ['dnsPolicy', '"ClusterFirst"'],
+  ['enableServiceLinks', 'true'],
+  ['schedulerName', '"default-scheduler"'],
+  ['securityContext', '{}'],
+  ['successThreshold', '1'],
+  ['terminationGracePeriodSeconds', '30'],
+  ['terminationMessagePath', '"/dev/termination-log"'],
+  ['terminationMessagePolicy', '"File"'],
+]);
+
 /** What the rest of the snapshot says about the original manifests. */
 interface Evidence {
   /** Whether the API servers ran AlwaysPullImages. */
@@ -90,19 +106,19 @@ export function staticPodOf(object: unknown, evidence: Evidence = {}): StaticPod
     apiVersion: 'v1',
     kind: 'Pod',
     metadata: { ...metadata, name, labels, annotations },
-    spec: original.spec,
+    // The same policy is no default for an init container.
+    spec: without(original.spec, (key) => key === 'restartPolicy' && spec[key] === 'Always'),
   };
-  const isUnknown = (key: unknown) => /^unknownField\d+$/.test(String(key));
+  function written(key: unknown, value: unknown): unknown {
+    const isOwnPort = key === 'hostPort' && spec['hostNetwork'] === true;
+    const isDefault = isOwnPort || defaults.get(String(key)) === JSON.stringify(value);
+    return isDefault || /^unknownField\d+$/.test(String(key)) ? undefined : value;
+  }
   return {
     node: spec.nodeName,
     name,
     // The kubelet reads YAML 1.1, in which a bare `yes` is not a string. The layout is kubeadm's.
-    manifest: stringify(manifest, (key, value: unknown) => (isUnknown(key) ? undefined : value), {
-      version: '1.1',
-      indentSeq: false,
-      lineWidth: 0,
-      sortMapEntries: true,
-    }),
+    manifest: stringify(manifest, written, { version: '1.1', indentSeq: false, lineWidth: 0, sortMapEntries: true }),
     wasReady: status.conditions.some((each) => each.type === 'Ready' && each.status === 'True'),
     admitted: original.admitted,
   };

@@ -20,6 +20,32 @@ test('removes from a mirror pod what the cluster has added', () => {
   });
 });
 
+test('leaves out defaults, so that kubeadm recognizes its own manifest', () => {
+  const etcd = { name: 'etcd', ports: [{ containerPort: 2381 }], livenessProbe: { periodSeconds: 10 } };
+  const own = {
+    hostNetwork: true,
+    terminationGracePeriodSeconds: 60,
+    initContainers: [{ name: 'proxy', restartPolicy: 'Always' }],
+  };
+  const defaulted = {
+    ...etcd,
+    ports: [{ containerPort: 2381, hostPort: 2381 }],
+    livenessProbe: { periodSeconds: 10, successThreshold: 1 },
+    terminationMessagePolicy: 'File',
+  };
+  const spec = {
+    ...own,
+    nodeName: 'cp-1',
+    dnsPolicy: 'ClusterFirst',
+    restartPolicy: 'Always',
+    containers: [defaulted],
+  };
+  expect(parse(staticPodOf({ ...mirror(), spec })?.manifest ?? '')).toHaveProperty('spec', {
+    ...own,
+    containers: [etcd],
+  });
+});
+
 test("removes what admission has added, but keeps the owner's limit", () => {
   const set = 'LimitRanger plugin set: cpu, memory request for container etcd; memory limit for container etcd';
   const resources = { requests: { cpu: '1', memory: '1Mi' }, limits: { cpu: '2', memory: '256Mi' } };
