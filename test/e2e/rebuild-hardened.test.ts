@@ -37,7 +37,7 @@ const policyServer = `
     headers: { authorization: 'Bearer ' + read('token'), 'content-type': 'application/strategic-merge-patch+json' },
   }, (reply) => reply.resume()).on('error', () => {}).end('{"webhooks":[{"name":"pods.policy.test","failurePolicy":"Fail"}]}'), 500);`;
 /** Installs the CNI configuration that `loseControlPlane` has held back. */
-const networkPlugin = `fs.rename('/cni/held', '/cni/net.d/10-lab.conflist', () => setInterval(() => {}, 1e6))`;
+const networkPlugin = `fs.copyFile('/cni/held', '/cni/net.d/10-lab.conflist', () => setInterval(() => {}, 1e6))`;
 
 function workload(kind: string, name: string, program: string, more: { pod: object; container: object }): string {
   const labels = { app: name };
@@ -127,6 +127,7 @@ beforeAll(async () => {
   for (const name of ['nightly.db', 'pki.tar.gz'])
     await copyFile(join(first.root, 'root', name), join(story.stage.work, name));
   await story.backUp();
+  await copyFile(story.stage.accessFile, join(story.stage.work, 'access.json'));
 }, storyMs);
 afterAll(async () => {
   registry?.[Symbol.dispose]();
@@ -140,7 +141,7 @@ async function loseControlPlane(): Promise<void> {
   const rule = 'OUTPUT -p tcp --dport 8443 -j REJECT';
   await shell(`ip address add 10.98.0.21/24 dev eth0; ${becomesAnother(1)}
     mv /etc/cni/net.d/10-lab.conflist /etc/cni/held; iptables-legacy -I ${rule}
-    systemd-run sh -c 'while [ -e /etc/cni/held ]; do sleep 1; done; iptables-legacy -w -D ${rule}'`);
+    systemd-run sh -c 'until [ -e /etc/cni/net.d/10-lab.conflist ]; do sleep 1; done; iptables-legacy -w -D ${rule}'`);
   for (const node of [first, spare]) await shell(registry?.useCommand ?? 'false', node);
 }
 
@@ -200,14 +201,16 @@ testAll(
     await copyFile(join(story.stage.work, 'nightly.db'), join(first.root, 'root/nightly.db'));
     const source = ['node://new1/root/nightly.db', '--pki', 'pki.tar.gz'];
     const containerd = (edit: string) => `sed -i '${edit}' /etc/containerd/config.toml; systemctl restart containerd`;
-    await shell(`${containerd('1i disabled_plugins = ["io.containerd.grpc.v1.cri"]')}; sysctl net.ipv4.ip_forward=0`);
+    await shell(`${containerd('1i disabled_plugins = ["io.containerd.grpc.v1.cri"]')}
+      sysctl net.ipv4.ip_forward=0; mount --bind -o ro /usr /usr`);
     const { stderr } = expectCode(await rebuild(...source), 5);
-    expect(stderr).toMatch(/does not serve CRI[^]*IP forwarding is off/);
+    expect(stderr).toMatch(/does not serve CRI[^]*IP forwarding is off[^]*static pods mount .*\/usr\/libexec/);
     expect(await shell('find /etc /var/lib -maxdepth 2 -name "kubectl-etcd*"')).toBe('');
 
-    // It also lacks an image, has a second runtime's socket, and has a read-only /usr.
+    // It also lacks an image, has a second runtime's socket, and keeps its read-only /usr.
     await shell(`${containerd('1d')}; ${/sysctl -w .*/.exec(stderr)?.[0] ?? 'false'}
-      ctr -n k8s.io images rm k8s.gcr.io/etcd:lab; mount --bind -o ro /usr /usr
+      ctr -n k8s.io images rm k8s.gcr.io/etcd:lab
+      umount -l /usr; mkdir -p /lib/modules /usr/libexec/kubernetes/kubelet-plugins/volume/exec; mount --bind -o ro /usr /usr
       ln -s containerd/containerd.sock /run/cri-dockerd.sock`);
     const ran = expectCode(await rebuild(...source), 3);
     expect(ran.stderr).toContain('has to pull k8s.gcr.io/etcd:lab');
@@ -222,6 +225,8 @@ testAll(
   'rebuilds from a recovery bundle',
   async () => {
     await loseControlPlane();
+    // A rebuild without the bundle has replaced the access file, whose CA has signed the backup.
+    await copyFile(join(story.stage.work, 'access.json'), story.stage.accessFile);
     await followAdvice(expectCode(await rebuild('./copies/', '--identity', 'key.txt'), 3).stderr);
     await expectKubeadmToGoOn();
   },

@@ -1,5 +1,6 @@
 # Reports what this machine has for running a control plane, as "FACT VALUE" lines. Changes nothing. Arguments: the host
-# of the API servers, etcd's data directory, the files to look for (one on each line), and the programs to look for.
+# of the API servers, etcd's data directory, the files to look for and the static pods' mounts (one on each line), and
+# the programs to look for.
 set -u
 export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/opt/bin LC_ALL=C
 say() { [ -z "$2" ] || printf '%s %s\n' "$1" "$2"; }
@@ -58,7 +59,12 @@ case $1 in
 esac
 [ ! -e /etc/kubernetes/kubelet.conf ] || say joined yes
 printf '%s\n' "$3" | while read -r path; do [ -n "$(ls -A "$path" 2> /dev/null)" ] || say nofile "$path"; done
-shift 3
+printf '%s\n' "$4" | while read -r path; do
+  folder=$path
+  while [ ! -e "$folder" ]; do folder=$(dirname "$folder"); done
+  [ "$folder" = "$path" ] || [ -w "$folder" ] || say uncreatable "$path"
+done
+shift 4
 for program in "$@"; do
   command -v "$program" > /dev/null && [ -x "$(command -v "$program")" ] || say absent "$program"
 done

@@ -167,6 +167,11 @@ function lacksOf(machine: Machine, wanted: MachineRequirements): Lack[] {
       next: advise`remove swap from /etc/fstab, and turn it off: $ swapoff -a`,
     });
   lacks.push(...kernelLacks(machine, wanted), ...diskLacks(machine, sizeBytes));
+  if (machine.uncreatable.length > 0)
+    lacks.push({
+      what: `static pods mount ${machine.uncreatable.join(', ')}, which the kubelet cannot create on a read-only file system`,
+      next: 'create the missing paths, or supply manifests without those volumes: --supply PATH=FILE',
+    });
   if (Math.abs(aheadMs) > mostAheadMs)
     lacks.push({
       what: `its clock is ${Math.round(Math.abs(aheadMs) / 1000)} s ${aheadMs > 0 ? 'ahead' : 'behind'}`,

@@ -55,6 +55,8 @@ export interface Machine {
   readonly missingMount?: string | undefined;
   /** Read-only folders that the rebuild needs to write to. */
   readonly readOnly?: readonly string[];
+  /** Mounts of static pods that are missing, on a read-only file system. */
+  readonly uncreatable: readonly string[];
   /** Programs that the old units run, but this machine lacks. */
   readonly absent?: readonly string[];
   /** Files that the backup lacks, and this machine too. */
@@ -90,7 +92,7 @@ export interface Machine {
 export function machineInspectionCommand(
   endpoint: string,
   { dataDir, units }: BackedUpNode,
-  files: readonly string[] = [],
+  { files, mounts }: { readonly files: readonly string[]; readonly mounts: readonly string[] },
 ): string[] {
   const programs = units.map(({ program }) => program);
   return [
@@ -101,6 +103,7 @@ export function machineInspectionCommand(
     endpoint,
     dataDir,
     files.join('\n'),
+    mounts.join('\n'),
     ...programs,
   ];
 }
@@ -172,6 +175,7 @@ export function parseMachineInspection(
       parseMountPoints(all('mount').join('\n')),
     ),
     readOnly: all('readonly'),
+    uncreatable: all('uncreatable'),
     absent: all('absent'),
     absentFiles: all('nofile'),
     hasKubeletConf: facts.has('joined'),

@@ -69,7 +69,8 @@ async function inspect(destination: string, { context, backup, old, endpoint, mi
   const { host, root } = login;
   const { nodes, authority = '' } = backup.cluster;
   const nowMs = Date.now();
-  const wanted = missing.map(({ path }) => path);
+  const mounts = listBundledStaticPods(backup.files).flatMap(({ text }) => parseBundledPod(text)?.mounts ?? []);
+  const wanted = { files: missing.map(({ path }) => path), mounts: [...new Set(mounts.map(({ path }) => path))] };
   const { stdout } = await root.run(machineInspectionCommand(hostOf(`https://${endpoint}`), old, wanted));
   const machine = parseMachineInspection(stdout, { destination, host, nodes, oldAddress: old.address, nowMs });
   if (machine.hasKubeletConf !== true || machine.begun !== undefined || machine.operation !== undefined) return machine;
