@@ -69,8 +69,7 @@ interface Shown {
 }
 
 /** A plan that the agents run and journal. */
-export interface OperationDraft
-  extends Shown, Pick<ExecuteOperationOptions, 'before' | 'needsPlugin' | 'beforeStopping'> {
+export interface OperationDraft extends Shown, Pick<ExecuteOperationOptions, 'before' | 'beforeStopping'> {
   readonly is: 'operation';
   readonly connection: ClusterConnection;
   readonly plan: Plan;

@@ -101,15 +101,11 @@ function checkedName(name: string): string {
   throw badSnapshot(name, 'use a snapshot name from snapshot list, or latest');
 }
 
-function badSnapshot(
-  given: string,
-  why: string,
-  next = advise`list the names: $ kubectl etcd snapshot list STORE`,
-): Failure {
+function badSnapshot(given: string, why: string): Failure {
   return wrongUsageFailure({
     reason: 'bad-snapshot-name',
     what: `${JSON.stringify(given)} is not a snapshot name`,
     why,
-    next,
+    next: advise`list the names: $ kubectl etcd snapshot list STORE`,
   });
 }

@@ -22,8 +22,6 @@ import { AgentConnectionRelay } from './relay.ts';
 export interface ExecuteOperationOptions extends Pick<CoordinatorContext, 'plan' | 'before'> {
   readonly connection: ClusterConnection;
   readonly context: CommandContext;
-  /** The steps for which `before` must run. A node takes over only after their phases. Default: the uploads. */
-  readonly needsPlugin?: ((step: NodeStep) => boolean) | undefined;
   /** Called right before the first phase that stops something. Throws to end the operation there. */
   readonly beforeStopping?: (() => Promise<void>) | undefined;
   /** Step states from an earlier run, when resuming or rolling back. */
@@ -131,9 +129,10 @@ function fromHere(
   };
 }
 
-function phasesForPlugin({ plan, before, needsPlugin = isUpload }: ExecuteOperationOptions): Plan['phases'] {
+/** `before` must run for the uploads, so a node takes over only after their phases. */
+function phasesForPlugin({ plan, before }: ExecuteOperationOptions): Plan['phases'] {
   if (before === undefined) return [];
-  return plan.phases.slice(0, plan.phases.findLastIndex(({ steps }) => steps.some(needsPlugin)) + 1);
+  return plan.phases.slice(0, plan.phases.findLastIndex(({ steps }) => steps.some(isUpload)) + 1);
 }
 
 function isUpload({ does }: NodeStep): boolean {
