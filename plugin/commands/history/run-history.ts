@@ -14,7 +14,6 @@ import { findObjectKeyInTimeline, keyPatternsForObject } from './named-object.ts
 import { decryptedValue } from './past-keys.ts';
 import { HistorySearch } from './search.ts';
 import type { KeyHistoryTimeline, KeyVersion } from './timeline.ts';
-import { formatVersionTable } from './version-table.ts';
 import {
   searchedSources,
   formatSearchedSources,
@@ -22,6 +21,7 @@ import {
   describeDeletions,
   describeVersions,
   type DeletionRow,
+  type VersionRow,
 } from './versions.ts';
 
 type Options = CommandInput<HistoryFlags> & {
@@ -175,4 +175,34 @@ function isRoutine(deletion: DeletionRow): boolean {
 
 function resourceOf({ object }: DeletionRow): string {
   return object.slice(0, object.indexOf('/'));
+}
+
+/** A version's first row has its details. Each further change gets a row of its own. */
+type Row = { readonly version?: VersionRow; readonly what: string };
+
+const versionColumns: Column<Row>[] = [
+  { header: 'revision', cell: ({ version }) => (version ? `${version.isEstimate ? '~' : ''}${version.revision}` : '') },
+  { header: 'when', cell: ({ version }) => version?.when ?? '' },
+  { header: 'by', cell: ({ version }) => version?.manager ?? '' },
+  { header: 'source', cell: ({ version }) => version?.source ?? '', leaves: true },
+  { header: 'what', cell: ({ what }) => what, givesWay: true },
+];
+
+/** The table of an object's versions. Controllers update the status after every change, so it is hidden by default. */
+export function formatVersionTable(
+  versions: readonly VersionRow[],
+  { showsStatus, widthColumns }: { readonly showsStatus: boolean; readonly widthColumns: number | undefined },
+): string[] {
+  const rows = versions.flatMap((version): Row[] => {
+    const changes = version.changes.filter((change) => showsStatus || !/^status[.:[]/.test(change));
+    const [what, ...more] = version.event === 'changed' ? changes : [version.event, ...changes];
+    if (what === undefined && !showsStatus) return [];
+    return [{ version, what: what ?? 'only bookkeeping changed' }, ...more.map((each) => ({ what: each }))];
+  });
+  const hidden = versions.length - rows.filter(({ version }) => version !== undefined).length;
+  const count = hidden === 1 ? '1 version' : `${hidden} versions`;
+  return [
+    ...(rows.length === 0 ? [] : renderTable(versionColumns, rows, { widthColumns })),
+    ...(hidden === 0 ? [] : [`${count} changed only the status or bookkeeping; to see all: --status`]),
+  ];
 }

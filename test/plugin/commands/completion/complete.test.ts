@@ -3,7 +3,7 @@ import { execFileSync } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { complete } from '../../../../plugin/commands/completion/run-complete.ts';
-import { completionScripts } from '../../../../plugin/commands/completion/scripts.ts';
+import { completionScripts } from '../../../../plugin/commands/completion/completion.command.ts';
 import { kubectlEtcd } from '../../../../plugin/commands/program.ts';
 import { openScreen } from '../../report/screen.ts';
 

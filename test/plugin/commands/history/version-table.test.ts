@@ -1,5 +1,5 @@
 import { expect, test } from '@jest/globals';
-import { formatVersionTable } from '../../../../plugin/commands/history/version-table.ts';
+import { formatVersionTable } from '../../../../plugin/commands/history/run-history.ts';
 import type { VersionRow } from '../../../../plugin/commands/history/versions.ts';
 
 const details = { isEstimate: false, after: null, before: null, when: 'now', source: 'etcd', manager: 'anna' };
