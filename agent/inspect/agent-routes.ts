@@ -1,4 +1,3 @@
-import { omitUndefined } from '../../core/defined.ts';
 import { Failure } from '../../core/failure.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import type { AgentReport, UnfinishedOperation } from '../../core/protocol/messages.ts';
@@ -30,14 +29,12 @@ export interface AgentState {
   readonly warnings: () => readonly string[];
   /** Why the agent itself is keeping etcd stopped, if it is. */
   readonly keptStopped: () => Failure | undefined;
-
   readonly openOperation: () => Promise<UnfinishedOperation | undefined>;
 }
 
 const nothing: AgentState = {
   warnings: () => [],
   keptStopped: () => undefined,
-
   openOperation: () => Promise.resolve(undefined),
 };
 
@@ -52,7 +49,7 @@ export function agentRoutes(etcd: LocalEtcdAccessor, node: string, own = nothing
       const listed = query.has(remoteMemberQueryParam)
         ? await listMembersFromAnyEndpoint(local, node)
         : await inspectMembers(await local.endpoint(), node);
-      return { json: { ...listed, ...(await openOf(own)) } };
+      return { json: { ...listed, openOperation: await own.openOperation() } };
     },
 
     [agentApiPath.snapshot]: async ({ query, signal }) => {
@@ -70,24 +67,17 @@ export function agentRoutes(etcd: LocalEtcdAccessor, node: string, own = nothing
   };
 }
 
-async function openOf({ openOperation }: AgentState): Promise<Pick<AgentReport, 'openOperation'>> {
-  const open = await openOperation();
-  return omitUndefined({ openOperation: open });
-}
-
 /** Reports the etcd that was found, or why none was. A node without etcd is a valid result, not an error. */
 async function report(etcd: LocalEtcdAccessor, node: string, own: AgentState): Promise<AgentReport> {
   const stopped = own.keptStopped();
-  const keptStopped = stopped === undefined ? {} : { keptStopped: failureToRecord(stopped, node) };
-  const installed = omitUndefined({ installedAt: own.installedAt });
   const who = {
     protocol: protocolVersion,
     version: programVersion,
     build: programBuild,
     node,
-    ...installed,
-    ...keptStopped,
-    ...(await openOf(own)),
+    installedAt: own.installedAt,
+    keptStopped: stopped && failureToRecord(stopped, node),
+    openOperation: await own.openOperation(),
   };
   try {
     const { etcd: found, warnings } = await etcd.find();

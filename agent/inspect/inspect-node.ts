@@ -9,7 +9,7 @@ import { operationStateOf, stallOf } from '../../core/operation/state.ts';
 import type { Workload } from '../../core/operation/workload.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import type { NodeDetails, LocalMemberInfo } from '../../core/protocol/inspection.ts';
-import type { EtcdSetup, EtcdProcess } from '../../core/protocol/messages.ts';
+import { type EtcdSetup, type EtcdProcess, type FailureRecord } from '../../core/protocol/messages.ts';
 import { settingNames, type MemberSettings } from '../../core/protocol/settings.ts';
 import { type DiskCause, diskCauseOf } from '../../core/system-errors.ts';
 import { findApiServer, type DetectedApiServerConfig } from '../api-server/api-server.ts';
@@ -199,7 +199,7 @@ async function etcdOf(etcd: LocalEtcdAccessor, parts: NodeParts) {
 async function describeMember(
   etcd: LocalEtcdAccessor,
   node: string,
-): Promise<{ readonly member: LocalMemberInfo } | { readonly silent: ReturnType<typeof failureToRecord> }> {
+): Promise<{ readonly member: LocalMemberInfo } | { readonly silent: FailureRecord }> {
   try {
     const own = await etcd.endpoint();
     const [status, members, read] = await Promise.all([

@@ -1,9 +1,9 @@
 /** Finds a kubeadm that is changing this node. Only a live process counts, never the files that one has left behind. */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type { KubeadmRun } from '../../core/protocol/kubeadm.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 import { listAllPids, readProcessStartTime, readProcStrings } from '../host/proc.ts';
+import type { KubeadmRun } from '../../core/protocol/messages.ts';
 
 const changingCommands = ['upgrade apply', 'upgrade node', 'certs renew', 'init', 'join', 'reset'];
 

@@ -1,14 +1,13 @@
 /** Requests and responses for operations. See paths.ts for the routes. */
 import * as v from 'valibot';
 import { encryptionConfiguration } from '../keyspace/decryptable.ts';
-import { kubeadmRun } from '../protocol/kubeadm.ts';
 import {
   failureRecord,
-  etcdSetup,
   memberDamage,
   memberStatus,
   type EtcdProcess,
   type FailureRecord,
+  nodeFields,
 } from '../protocol/messages.ts';
 import { nodeName } from '../protocol/names.ts';
 import type { NodeData } from '../protocol/node-data.ts';
@@ -79,15 +78,9 @@ const memberList = v.array(
 
 /** GET /v1/survey: everything that planning needs to know about this node. Read-only. */
 export const nodeStateReply = v.object({
-  node: nodeName,
-  /** Exactly one of `etcd` and `noEtcd` is set. */
-  etcd: v.optional(etcdSetup),
-  noEtcd: v.optional(failureRecord),
-  kubeadm: v.optional(kubeadmRun),
+  ...v.pick(nodeFields, ['node', 'etcd', 'noEtcd', 'silent', 'kubeadm', 'fencedBy', 'installedAt']).entries,
   /** etcd's status, if it responds. */
   status: v.optional(memberStatus),
-  /** Why etcd does not answer. */
-  silent: v.optional(failureRecord),
   /** The member list according to this member; read from its database or its log if it doesn't respond. */
   members: v.optional(memberList),
   /** The members that damaged files still name, if they give no complete list. Some may be missing, or have left. */
@@ -197,8 +190,6 @@ export const nodeStateReply = v.object({
   configuration: v.optional(v.array(v.object({ path: v.string(), sha256: v.string() }))),
   /** The operation that is open on this node. */
   openOperation: v.optional(v.string()),
-  /** The operation that fenced this node. The agent keeps etcd and the API server stopped. */
-  fencedBy: v.optional(v.string()),
   /** Set while the member is known to have a damaged database. */
   damage: v.optional(memberDamage),
   /** The safety snapshots that operations took here, each with its etcd cluster ID. */
@@ -210,8 +201,6 @@ export const nodeStateReply = v.object({
    * first revision.
    */
   succeeded: v.optional(v.array(v.object({ from: v.string(), to: v.string(), revision: v.optional(nonNegativeInt) }))),
-  /** When `kubectl etcd install` created this installation, if known. */
-  installedAt: v.optional(v.string()),
   /**
    * Why this agent runs in its pod instead of on the host. Such an agent stops with its pod, and won't come back after
    * a reboot while the API server is down.

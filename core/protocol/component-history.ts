@@ -13,7 +13,6 @@ const podProbe = v.object({
 export type PodProbe = v.InferOutput<typeof podProbe>;
 
 export const failingProbe = v.object({ ...podProbe.entries, why: v.string(), status: v.optional(v.number()) });
-export type FailingProbe = v.InferOutput<typeof failingProbe>;
 
 /** Several short runs in a row. Apart from `restarts`, it describes the last one that ended. */
 export const restartLoop = v.object({

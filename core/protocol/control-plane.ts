@@ -45,7 +45,10 @@ export type ComponentSupervisor = v.InferOutput<typeof componentSupervisor>;
 const fault = v.variant('kind', [
   v.object({ kind: v.literal('manifest-missing'), file: absolutePath, isHeldByRebuild: v.optional(v.boolean()) }),
   v.object({ kind: v.literal('manifests-not-read'), folder: absolutePath, file: absolutePath }),
-  v.object({ kind: v.literal('file-invalid'), file: absolutePath, why: quotedText }),
+  v.pipe(
+    v.object({ kind: v.literal('file-invalid'), file: absolutePath, why: quotedText }),
+    v.transform((invalid) => ({ ...invalid, ...decodeWhyInvalid(invalid.why) })),
+  ),
   v.object({ kind: v.literal('file-missing'), file: absolutePath, flag: v.string() }),
   v.object({ kind: v.literal('not-mounted'), file: absolutePath, flag: v.string() }),
   v.object({ kind: v.literal('data-not-mounted'), folder: v.string(), mountedData: v.optional(absolutePath) }),
@@ -63,6 +66,13 @@ export type ComponentFault = v.InferOutput<typeof fault>;
 
 /** The `why` of a `file-invalid` fault if nothing is left to correct. */
 export const emptyManifest = 'it is empty, or does not describe a pod';
+
+/** Agents say this only in words. */
+function decodeWhyInvalid(why: string): { isEmpty?: boolean; line?: number } {
+  if (why === emptyManifest) return { isEmpty: true };
+  const [, line] = /^line (\d+)/.exec(why) ?? [];
+  return line === undefined ? {} : { line: Number(line) };
+}
 
 /** An earlier version of a file: in the agent's state directory, or at `copy` on the host. */
 export const previousFileVersion = v.object({

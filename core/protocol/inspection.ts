@@ -3,9 +3,7 @@ import * as v from 'valibot';
 import { diskCauses } from '../system-errors.ts';
 import { defragLeftover } from './defrag-leftovers.ts';
 import { securityExposure } from './exposure.ts';
-import { kubeadmRun } from './kubeadm.ts';
-import { etcdProcess, failureRecord, etcdSetup, listedMember, memberStatus, memberDataRegression } from './messages.ts';
-import { nodeName } from './names.ts';
+import { failureRecord, listedMember, memberStatus, memberDataRegression, nodeFields } from './messages.ts';
 import { memberSettings } from './settings.ts';
 import { nonNegativeInt, hexId, isoTimeString } from './values.ts';
 
@@ -120,7 +118,7 @@ export const localMemberInfo = v.object({
 export type LocalMemberInfo = v.InferOutput<typeof localMemberInfo>;
 
 export const nodeDetails = v.object({
-  node: nodeName,
+  ...v.pick(nodeFields, ['node', 'etcd', 'noEtcd', 'process', 'silent', 'kubeadm', 'fencedBy', 'keptStopped']).entries,
   /**
    * The etcd that was requested, if it isn't the one that the API server uses. Absent from agents that can't inspect
    * any other etcd.
@@ -129,20 +127,14 @@ export const nodeDetails = v.object({
   /** When the request arrived and the response was sent, by the node's clock. */
   receivedAt: isoTimeString,
   answeredAt: isoTimeString,
-  /** Exactly one of `etcd` and `noEtcd` is set. */
-  etcd: v.optional(etcdSetup),
-  noEtcd: v.optional(failureRecord),
   /** Problems on this node that the user should fix, as sentences. */
   warnings: v.array(v.string()),
-  process: v.optional(etcdProcess),
   /** Absent from older agents. */
   settings: v.optional(memberSettings),
   exposure: v.optional(securityExposure),
   /** The names of etcd's `--experimental-*` options, which etcd 3.7 rejects. */
   experimentalFlags: v.optional(v.array(v.string())),
   member: v.optional(localMemberInfo),
-  /** Why etcd does not answer. */
-  silent: v.optional(failureRecord),
   /** The member's peer URLs according to its own data. Absent if unknown. */
   storedPeerUrls: v.optional(v.array(v.string())),
   /** Set if etcd advertises an address that the machine doesn't have. */
@@ -219,10 +211,6 @@ export const nodeDetails = v.object({
   ),
   /** Set if a `readdress` had no API server, so kubeadm's ConfigMaps still have the old addresses. */
   hasUnrecordedMoves: v.optional(v.boolean()),
-  kubeadm: v.optional(kubeadmRun),
-  fencedBy: v.optional(v.string()),
-  /** Why the agent keeps etcd from starting, if the reason isn't a fence. */
-  keptStopped: v.optional(failureRecord),
   setBack: v.optional(memberDataRegression),
   /** Snapshots that operations have left on this node. */
   snapshots: v.array(v.object({ path: v.string(), takenAt: isoTimeString, sizeBytes: nonNegativeInt })),

@@ -137,23 +137,43 @@ export type Peer = v.InferOutput<typeof peer>;
 export const peersReply = v.object({ own: v.optional(peer), others: v.array(peer) });
 export type PeersReply = v.InferOutput<typeof peersReply>;
 
-/** GET /v1/agent: the agent's identity, and what it found on its node. Exactly one of `etcd` and `noEtcd` is set. */
+/** A kubeadm process that is changing the node. */
+const kubeadmRun = v.object({
+  /** Such as `upgrade apply`. Never has the arguments, which may include tokens and keys. */
+  command: v.string(),
+  pid: nonNegativeInt,
+  ageSeconds: nonNegativeInt,
+});
+export type KubeadmRun = v.InferOutput<typeof kubeadmRun>;
+
+/** The fields that several of `agentReport`, `nodeDetails` and `nodeStateReply` have. */
+export const nodeFields = v.object({
+  node: nodeName,
+  /** When `kubectl etcd install` created this installation, if known. */
+  installedAt: v.optional(v.string()),
+  /** Exactly one of `etcd` and `noEtcd` is set. */
+  etcd: v.optional(etcdSetup),
+  noEtcd: v.optional(failureRecord),
+  process: v.optional(etcdProcess),
+  /** Why etcd does not answer. */
+  silent: v.optional(failureRecord),
+  /** Why the agent is keeping etcd stopped, or stopped it and won't restart it. */
+  keptStopped: v.optional(failureRecord),
+  /** The operation that fenced this node. The agent keeps etcd and the API server stopped. */
+  fencedBy: v.optional(v.string()),
+  kubeadm: v.optional(kubeadmRun),
+});
+
+/** GET /v1/agent: the agent's identity, and what it found on its node. */
 export const agentReport = v.object({
+  ...v.pick(nodeFields, ['node', 'installedAt', 'etcd', 'noEtcd', 'keptStopped', 'process']).entries,
   protocol: v.number(),
   version: v.string(),
   /** The agent's `programBuild`. Absent from early agents. */
   build: v.optional(v.string()),
-  node: nodeName,
-  /** When `kubectl etcd install` created this installation, if known. */
-  installedAt: v.optional(v.string()),
-  etcd: v.optional(etcdSetup),
-  noEtcd: v.optional(failureRecord),
   /** Non-fatal problems on this node that the user should fix, as sentences. */
   warnings: v.optional(v.array(v.string())),
-  /** Why the agent is keeping etcd stopped, or stopped it and won't restart it. */
-  keptStopped: v.optional(failureRecord),
   openOperation: v.optional(openOperation),
-  process: v.optional(etcdProcess),
 });
 export type AgentReport = v.InferOutput<typeof agentReport>;
 

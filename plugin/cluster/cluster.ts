@@ -102,6 +102,8 @@ interface Readings {
   readonly nodes: readonly InspectedNode[];
   /** The nodes and members that the user has declared dead. */
   readonly dead?: readonly string[];
+  /** IDs of larger clusters whose members may join another cluster anyway (`--drop-cluster`). */
+  readonly dropped?: readonly string[];
   /** A second member list from a few seconds later, taken if a member was far behind. */
   readonly later?: MembersReply | undefined;
   /** The backups that people left on the nodes. Absent if the nodes were not searched. */
@@ -148,6 +150,8 @@ export interface Cluster extends Readings {
   readonly nodeStates: readonly NodeState[];
   /** Why the agents of the other nodes don't answer. */
   readonly unreached: ReadonlyMap<string, Failure>;
+  /** The member lists that are known, by node. */
+  readonly memberLists: ReadonlyMap<string, MembersReply>;
   /** Which members form the cluster, and whether it has a quorum. */
   readonly view: ClusterView;
   /** Undefined if it is unclear which members form the cluster. */
@@ -155,6 +159,7 @@ export interface Cluster extends Readings {
   readonly members: readonly MemberObservation[];
   /** Nodes whose etcd answers and belongs to the cluster, among those whose `details` are known. */
   readonly answering: readonly ReachableNode[];
+  /** Without `main`, this and `needed` are only estimates from the number of nodes. */
   readonly voters: number;
   readonly needed: number;
   /** Voters that answer, if only to their peers. */
@@ -182,6 +187,9 @@ export function clusterOf<Read extends Readings>(read: Read): Read & Cluster {
     ...read,
     nodeStates,
     unreached,
+    memberLists: new Map(
+      nodes.flatMap(({ name, memberList }) => (memberList === undefined ? [] : [[name, memberList]])),
+    ),
     ...membershipOf(view, read, observations.length > 0 ? observations : view.observations),
   };
 }
@@ -221,7 +229,7 @@ export function clusterOfStates(identity: Cluster['identity'], states: readonly 
 }
 
 /** The cluster as it would be if some of its nodes had these states. */
-export function withStates<Seen extends Cluster>(cluster: Seen, states: readonly NodeState[]): Seen {
+export function withStates(cluster: Cluster, states: readonly NodeState[]): Cluster {
   const nodes = cluster.nodes.map((node) => {
     const state = states.find((each) => each.node === node.name);
     return state === undefined ? node : { ...node, state, unread: { ...node.unread, state: undefined } };
@@ -254,7 +262,7 @@ function membershipOf(
   view: ClusterView,
   read: Readings,
   observations: readonly NodeObservation[],
-): Omit<Cluster, keyof Readings | 'nodeStates' | 'unreached'> {
+): Omit<Cluster, keyof Readings | 'nodeStates' | 'unreached' | 'memberLists'> {
   const { cluster: main, quorum } = view;
   if (main === undefined) {
     const { state, ...counted } = quorumOf(view);

@@ -110,7 +110,7 @@ export async function findWritableMemberNode(
   signal: AbortSignal,
 ): Promise<ClusterNodeInfo> {
   const memberList = memberListOf(await inspectCluster(connection, signal));
-  const own = memberList?.members.find(({ id }) => id === memberList.memberId);
+  const own = localMemberOfAgent(memberList);
   if (memberList !== undefined && own?.status?.readMs !== undefined) return getNodeByName(connection, memberList.node);
   throw refusalFailure({
     reason: 'no-member-writes',

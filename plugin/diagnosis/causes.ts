@@ -16,8 +16,8 @@ interface Link {
 }
 
 /** Sets `causedBy`, and removes what would mislead. Keeps the order, in which `--fix` tries the remedies. */
-export function traceCauses(findings: readonly Finding[], inspection: Cluster): Finding[] {
-  const links = new Map(findings.map((effect) => [effect, findLink(effect, findings, inspection)]));
+export function traceCauses(findings: readonly Finding[], cluster: Cluster): Finding[] {
+  const links = new Map(findings.map((effect) => [effect, findLink(effect, findings, cluster)]));
   const rootOf = (finding: Finding): Finding => {
     const link = links.get(finding);
     return link === undefined ? finding : rootOf(link.cause);
@@ -33,13 +33,13 @@ export function traceCauses(findings: readonly Finding[], inspection: Cluster): 
 }
 
 /** A finding about several nodes needs a cause on each of them. Otherwise it would hide a second fault. */
-function findLink(effect: Finding, findings: readonly Finding[], inspection: Cluster): Link | undefined {
+function findLink(effect: Finding, findings: readonly Finding[], cluster: Cluster): Link | undefined {
   const fitting = explanations
     .filter(({ effects }) => effects.includes(effect.rule))
     .flatMap((row) => findings.filter(({ rule }) => row.causes.includes(rule)).map((cause) => ({ ...row, cause })))
     .flatMap(({ holds, cause, ...row }) =>
-      reachableNodes(inspection)
-        .filter((node) => cause.where.includes(node.name) && holds({ cause, effect, node, inspection }))
+      reachableNodes(cluster)
+        .filter((node) => cause.where.includes(node.name) && holds({ cause, effect, node, cluster }))
         .map(({ name }) => ({ ...row, cause, name })),
     );
   const perNode = effect.where.map((node) => fitting.find(({ name }) => name === node));
@@ -66,14 +66,14 @@ export function groupByCause<Found extends Finding>(findings: readonly Found[]):
   }));
 }
 
-// Which findings follow from which. causes.ts applies this table. Pure.
+// Which findings follow from which.
 
 /** Two findings on one node. */
 interface Pair {
   readonly cause: Finding;
   readonly effect: Finding;
   readonly node: ReachableNode;
-  readonly inspection: Cluster;
+  readonly cluster: Cluster;
 }
 
 interface Explanation {
@@ -125,7 +125,7 @@ export const explanations: readonly Explanation[] = [
   {
     causes: componentDown,
     effects: ['quorum-unknown'],
-    holds: (pair) => blockersOfEtcd(pair).length > 0 && hasNoReadyApiServer(pair.inspection),
+    holds: (pair) => blockersOfEtcd(pair).length > 0 && hasNoReadyApiServer(pair.cluster),
     misleading: 'finding',
   },
   {
@@ -149,7 +149,7 @@ export const explanations: readonly Explanation[] = [
   {
     causes: ['disk-nearly-full'],
     effects: ['restore-refused'],
-    holds: (pair) => sharesFullDataDisk(pair) && isAboutSpace(pair),
+    holds: (pair) => sharesFullDataDisk(pair) && pair.effect.refusedFor === 'no-room',
   },
   {
     causes: ['pod-disk-full'],
@@ -204,15 +204,15 @@ function componentOf({ effect, node }: Pick<Pair, 'effect' | 'node'>): Component
 }
 
 /** The cause's component, if etcd can't start without it. */
-function blockersOfEtcd({ cause, node, inspection }: Pair): Component[] {
-  const link = findBrokenEtcdDependency(node, inspection);
+function blockersOfEtcd({ cause, node, cluster }: Pair): Component[] {
+  const link = findBrokenEtcdDependency(node, cluster);
   return link !== undefined && link.name === cause.component ? [link] : [];
 }
 
-function isDownFor({ effect, node, inspection }: Pair, ...causes: StopCause[]): boolean {
-  const down = diagnoseDownMember(node, inspection);
+function isDownFor({ effect, node, cluster }: Pair, ...causes: StopCause[]): boolean {
+  const down = diagnoseDownMember(node, cluster);
   return (
-    down !== undefined && causes.includes(down.cause) && (effect.rule !== 'quorum-lost' || canRegainQuorum(inspection))
+    down !== undefined && causes.includes(down.cause) && (effect.rule !== 'quorum-lost' || canRegainQuorum(cluster))
   );
 }
 
@@ -221,32 +221,20 @@ function isDataDiskFull({ node: { details } }: Pair): boolean {
 }
 
 /** The agent lists each full file system once. */
-function fullFileSystems({ state }: ReachableNode) {
-  return state?.obstacles.filter(({ reason }) => reason === 'no-room') ?? [];
-}
-
 function sharesFullDataDisk(pair: Pair): boolean {
-  return isDataDiskFull(pair) && fullFileSystems(pair.node).length === 1;
-}
-
-function isAboutSpace({ effect, node }: Pair): boolean {
-  return fullFileSystems(node).some(({ why = '' }) => effect.evidence.includes(why));
+  return isDataDiskFull(pair) && pair.node.state?.obstacles.filter(({ reason }) => reason === 'no-room').length === 1;
 }
 
 function isAboutRuntime({ cause, effect, node }: Pair): boolean {
-  const obstacles = node.state?.obstacles.filter(({ reason }) => reason === 'runtime-unavailable') ?? [];
-  return (
-    componentOf({ effect: cause, node })?.role === 'runtime' &&
-    obstacles.some(({ why = '' }) => effect.evidence.includes(why))
-  );
+  return effect.refusedFor === 'runtime-unavailable' && componentOf({ effect: cause, node })?.role === 'runtime';
 }
 
 /** Whether the component's earlier version has every certificate that is unreadable now. */
-function putsCertificatesBack({ cause, node, inspection }: Pair): boolean {
+function putsCertificatesBack({ cause, node, cluster }: Pair): boolean {
   const earlier = componentOf({ effect: cause, node })?.earlier;
   if (earlier === undefined || earlier.barriers.length > 0) return false;
   return allCertificates(node.details)
-    .filter((report) => certificateProblems(report, inspection.nowMs).some(({ trouble }) => trouble === 'unreadable'))
+    .filter((report) => certificateProblems(report, cluster.nowMs).some(({ trouble }) => trouble === 'unreadable'))
     .every(({ file }) => earlier.changes.some(({ path }) => path === file));
 }
 
@@ -289,9 +277,9 @@ function lostLeaseToWebhook(pair: Pair): boolean {
   );
 }
 
-function isAboutCertificate({ cause, node, inspection }: Pair, ...roles: string[]): boolean {
+function isAboutCertificate({ cause, node, cluster }: Pair, ...roles: string[]): boolean {
   return allCertificates(node.details)
     .filter(({ role }) => roles.includes(role))
-    .flatMap((report) => certificateProblems(report, inspection.nowMs))
+    .flatMap((report) => certificateProblems(report, cluster.nowMs))
     .some(({ trouble }) => cause.rule === `certificate-${trouble}`);
 }

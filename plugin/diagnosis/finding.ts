@@ -24,6 +24,10 @@ export interface Finding {
   readonly causedBy?: { readonly rule: string; readonly what: string };
   /** The evidence for the finding, as sentences. */
   readonly evidence: readonly string[];
+  /** The lines of `evidence`, each about a file, that only `-o wide` shows. Not in the JSON. */
+  readonly moreFiles?: readonly string[];
+  /** The reason of the refusal that this finding predicts. Not in the JSON. */
+  readonly refusedFor?: Failure['reason'];
   /** The fix, in order: commands or manual steps. */
   readonly commands: readonly Advice[];
   /** Alternatives that `doctor --fix` may run. Absent or empty if only a person can help. */

@@ -2,7 +2,7 @@
 import { writeFile } from 'node:fs/promises';
 import { haveParted } from '../../core/cluster-view/compare-data.ts';
 import { writesMissingFromCluster } from '../../core/cluster-view/hazards.ts';
-import { memberGroupOfNode, quorumOf } from '../../core/cluster-view/view.ts';
+import { memberGroupOfNode } from '../../core/cluster-view/view.ts';
 import { advise, Failure, catchFailure, refusalFailure } from '../../core/failure.ts';
 import type { RandomAccessSource } from '../../core/files/source.ts';
 import type { NodeAssumption } from '../../core/operation/plan.ts';
@@ -63,7 +63,7 @@ export async function salvageNode(asked: Asked, parts: SalvageContext): Promise<
       ? undefined
       : whyLogMayBeIncomplete(node, { nodeStates, unreached: [...unreached.keys()] });
   const remains = { ...fetched, doubt, hasNewestLog: hasNewestLog(node, nodeStates) };
-  const assumes = quorumOf(view).state === 'kept' ? [] : stillDownAssumptions(nodeStates);
+  const assumes = view.quorum?.state === 'kept' ? [] : stillDownAssumptions(nodeStates);
   const withDonors = async (donors: readonly RandomAccessSource[]) => ({
     ...(await salvageWithProgress({ ...remains, donors: [...donors, ...(remains.donors ?? [])] }, parts)),
     assumes,
@@ -94,10 +94,9 @@ export function refuseIfServing(node: string, { nodeStates, view }: Cluster, isR
           ? advise`take a snapshot instead: $ kubectl etcd snapshot save --node ${node}; to see what is wrong: $ kubectl etcd doctor`
           : advise`$ kubectl etcd snapshot save --node ${node} --allow-damaged damaged.db; $ kubectl etcd salvage damaged.db`,
     });
-  const { state, voters } = quorumOf(view);
   const hasMore = own?.data !== undefined && writesMissingFromCluster(node, view)?.isAhead === true;
   // A member that is alone may have been wiped, and its quorum then proves nothing.
-  const hasQuorum = state === 'kept' && voters > 1;
+  const hasQuorum = view.quorum?.state === 'kept' && view.quorum.voters.length > 1;
   // If the quorum is in doubt, only a comparison justifies replacing members that have a leader.
   const members = nodeStates.filter(({ etcd }) => etcd !== undefined);
   const led = members.filter(({ status }) => status !== undefined && status.leader !== '0');

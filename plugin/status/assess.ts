@@ -183,6 +183,7 @@ function describeQuorum(view: ClusterView, members: readonly MemberRow[]): Quoru
     // A confirmed read proves a quorum, even if a firewall hides the other members from us.
     voting: Math.max(voting.length, state === 'kept' ? needed : 0),
     canLose: Math.max(0, reliable.length - needed),
+    ...(view.quorum === undefined && { isEstimate: true }),
   };
 }
 

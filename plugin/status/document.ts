@@ -81,6 +81,8 @@ export interface Quorum {
   readonly voting: number;
   /** How many more voting members can fail before writes stop. Members with a CORRUPT alarm don't count. */
   readonly canLose: number;
+  /** Set if no member list could be read, so that `members` and `needed` come from the number of nodes. */
+  readonly isEstimate?: true;
 }
 
 export interface MemberRow {

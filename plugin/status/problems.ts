@@ -78,7 +78,10 @@ function lostQuorum({ health, quorum, members }: Assessed): Problem[] {
   const [best] = answering
     .filter(({ node }) => node !== null)
     .sort((a, b) => (b.raftAppliedIndex ?? 0) - (a.raftAppliedIndex ?? 0));
-  const what = `etcd cannot accept writes: ${quorum.voting} of ${quorum.members} voting members take part, ${quorum.needed} are needed${best?.node ? '; save a snapshot before anything else' : ''}`;
+  const count = quorum.isEstimate
+    ? 'no member answers'
+    : `${quorum.voting} of ${quorum.members} voting members take part, ${quorum.needed} are needed`;
+  const what = `etcd cannot accept writes: ${count}${best?.node ? '; save a snapshot before anything else' : ''}`;
   const next = best?.node ? advise`$ kubectl etcd snapshot save --node ${best.node}` : null;
   return [
     { node: null, what, next },

@@ -57,6 +57,7 @@ function headline(
   if (apiServerView !== undefined) return `${name}   MEMBERS UNKNOWN   NO AGENTS YET`;
   if (quorum === null)
     return `${name}   ${paint('red', health === 'divided' ? 'DIVIDED INTO SEVERAL CLUSTERS' : 'MEMBERS UNKNOWN')}${backup}`;
+  if (quorum.isEstimate) return `${name}   MEMBERS UNKNOWN   ${paint('red', 'QUORUM LOST')}${backup}`;
   const learners = members.filter(({ learner }) => learner).length;
   const also = learners === 0 ? '' : ` and ${formatCount(learners, 'learner')}`;
   const lost = quorum.voting < quorum.needed;

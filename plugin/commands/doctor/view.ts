@@ -38,7 +38,7 @@ export function renderDiagnosis(
 ): Message {
   if (format === 'json' || format === 'yaml') {
     const findings = diagnosis.findings.map((each) => ({
-      ...each,
+      ...omitUndefined({ ...each, moreFiles: undefined, refusedFor: undefined }),
       advice: each.advice.map(withoutRepair),
       ...omitUndefined({ remedies: each.remedies?.map(reportRemedy) }),
     }));
@@ -84,14 +84,9 @@ function asOneFinding({ cause, effects, severity }: Group): ReportedFinding[] {
   ];
 }
 
-const mostLinesOnNodes = 9;
-
-/** A year after `kubeadm init`, a dozen certificates expire on every node. */
-function briefEvidence({ evidence, where }: ReportedFinding): string[] {
-  const each = Math.max(3, Math.floor(mostLinesOnNodes / where.length));
-  const left = where.flatMap((node) => evidence.filter((line) => line.startsWith(`${node}: /`)).slice(each));
-  if (left.length < 2) return [...evidence];
-  return [...evidence.filter((line) => !left.includes(line)), `-o wide shows ${left.length} more files`];
+function briefEvidence({ evidence, moreFiles = [] }: ReportedFinding): string[] {
+  if (moreFiles.length < 2) return [...evidence];
+  return [...evidence.filter((line) => !moreFiles.includes(line)), `-o wide shows ${moreFiles.length} more files`];
 }
 
 function ranLines(remedy: AttemptedRemedy, at: number): string[] {

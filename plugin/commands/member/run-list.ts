@@ -2,7 +2,7 @@ import { exitCode, Failure, type ExitCode, isOneOf } from '../../../core/failure
 import { membersReply, type MembersReply } from '../../../core/protocol/messages.ts';
 import { agentApiPath } from '../../../core/protocol/paths.ts';
 import { authRequiredText } from '../../../core/protocol/wants-user.ts';
-import { unaskedCluster } from '../../cluster/cluster.ts';
+import { unaskedCluster, type Cluster } from '../../cluster/cluster.ts';
 import { askAnyAgent, isForbidden } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
@@ -10,7 +10,6 @@ import {
   inspectMembers,
   readMembership,
   memberListsByNode,
-  type MembersInspection,
   type MemberOnNode,
 } from '../../repairs/member/membership.ts';
 import { formatCount } from '../../report/counted.ts';
@@ -84,7 +83,7 @@ async function listed(open: () => Promise<ClusterConnection>, { terminal, signal
   const connection = await open();
   progress.wait(`asking ${formatCount(connection.nodes.length, 'node')}`);
   const inspection = await inspectMembers(connection, { signal, keepsAllData: true }).catch(
-    async (thrown: unknown): Promise<MembersInspection> => {
+    async (thrown: unknown): Promise<Cluster> => {
       if (!isForbidden(thrown)) throw thrown;
       // Only admins may inspect the nodes, but every role may list the members.
       return { ...unaskedCluster(connection), memberLists: await memberListsByNode(connection, signal) };
@@ -103,7 +102,7 @@ async function listed(open: () => Promise<ClusterConnection>, { terminal, signal
 }
 
 /** The longest member list, which may be stale or from another cluster. @throws {Failure} if no member responds. */
-async function largestView(inspection: MembersInspection, connection: ClusterConnection, signal: AbortSignal) {
+async function largestView(inspection: Cluster, connection: ClusterConnection, signal: AbortSignal) {
   const [first] = [...inspection.memberLists.values()].sort((one, other) => other.members.length - one.members.length);
   const view: MembersReply =
     first ?? (await askAnyAgent(connection, { target: agentApiPath.members, schema: membersReply }, signal));

@@ -23,6 +23,9 @@ interface Judged extends CertificateProblem {
   readonly report: CertificateReport;
 }
 
+/** A year after `kubeadm init`, a dozen certificates expire on every node. */
+const mostFilesShown = 9;
+
 const called: readonly (readonly [CertificateProblemKind, Severity, (count: string) => string])[] = [
   ['expired', 'critical', (count) => `${count} expired, so connections are refused`],
   ['not-yet-valid', 'critical', (count) => `${count} not valid yet: is a clock wrong?`],
@@ -53,12 +56,15 @@ export const certificateTroublesRule: Rule = (inspection) => {
       // Members may never check these names, for example behind a proxy. Then a renewal only prevents trouble.
       const isHarmless =
         trouble === 'soon' || (trouble === 'names' && found.every(({ node }) => serves(node, inspection)));
+      const lineOf = ({ node, report, text }: (typeof found)[number]) => `${node}: ${report.file} ${text}`;
+      const perNode = Math.max(3, Math.floor(mostFilesShown / where.length));
       return {
         severity: trouble === 'names' && !isHarmless ? 'critical' : severity,
         rule: `${ofAuthorities ? 'authority' : 'certificate'}-${trouble}`,
         what: `on ${where.join(', ')}: ${what(found.length === 1 ? `${ofAuthorities ? '' : 'a '}${kind} is` : `${found.length} ${plural} are`)}`,
         where,
-        evidence: found.map(({ node, report, text }) => `${node}: ${report.file} ${text}`),
+        evidence: found.map(lineOf),
+        moreFiles: where.flatMap((name) => found.filter(({ node }) => node === name).slice(perNode)).map(lineOf),
         commands: ofAuthorities ? mendAuthority(trouble, found) : repairCertificate(trouble, where, found, inspection),
         remedies: (isCured ? chooseRenewalScopes(inspection, where) : []).map((scope) => ({
           kind: 'renew',

@@ -37,7 +37,7 @@ export const quorumLostRule: Rule = (inspection) => {
   const survivors = snapshotSourceNodes(inspection);
   const canMend = canRegainQuorum(inspection);
   const hasData = survivors.length > 0 || repairable.some(({ stopped }) => stopped?.cause !== 'unmounted');
-  const sound = intactDatabaseAdvice(inspection.nodes.flatMap(({ state }) => state ?? []));
+  const sound = intactDatabaseAdvice(inspection.nodeStates);
   const open = openOperations(inspection);
   // A stopped kubelet or a broken manifest has its own finding and its own cure.
   const isExplained =
@@ -71,7 +71,10 @@ export const quorumLostRule: Rule = (inspection) => {
   const finding: Finding = {
     severity: 'critical',
     rule: 'quorum-lost',
-    what: `quorum is lost: ${inspection.alive} of ${inspection.voters} voting members answer, ${inspection.needed} needed`,
+    what:
+      inspection.main === undefined
+        ? 'quorum is lost: no member answers, and the member list cannot be read'
+        : `quorum is lost: ${inspection.alive} of ${inspection.voters} voting members answer, ${inspection.needed} needed`,
     where: lost.map(({ node }) => node),
     evidence: [
       ...describeMembers(inspection),

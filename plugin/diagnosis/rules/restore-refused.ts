@@ -1,7 +1,6 @@
 /** Asks the planner of `restore` whether it would refuse, while there is still time to do something about it. */
 import { splitLines } from '../../../core/advice.ts';
 import { Failure, isOneOf } from '../../../core/failure.ts';
-import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Reason } from '../../../core/reasons.ts';
 import { reachableNodes, type Cluster } from '../../cluster/cluster.ts';
 import { detectEtcdInstaller } from '../../distributions/servers.ts';
@@ -17,8 +16,7 @@ const reportedElsewhere = (reason: Reason) =>
   isOneOf(reason, 'operation-open', 'node-fenced') || reason.startsWith('certificate-');
 
 export const restoreWouldBeRefusedRule: Rule = (inspection) => {
-  const { quorum, members } = inspection;
-  const nodeStates = inspection.nodes.flatMap(({ state }) => state ?? []);
+  const { quorum, members, nodeStates } = inspection;
   const isHealthy = quorum === 'kept' && members.every(({ status }) => status !== undefined);
   if (!isHealthy || nodeStates.length < inspection.nodes.length) return [];
   // For these, `restore` prints the installer's own commands.
@@ -27,22 +25,20 @@ export const restoreWouldBeRefusedRule: Rule = (inspection) => {
     'replace-data': nodeStates.flatMap(({ node, fencedBy }) => (fencedBy === undefined ? node : [])),
   });
   const objections = objectionsTo(effects, inspection);
-  return [
-    ...refusalsOf(inspection, nodeStates),
-    ...objections.flatMap((each) => (each.level === 'refuse' ? each.failure : [])),
-  ]
+  return [...refusalsOf(inspection), ...objections.flatMap((each) => (each.level === 'refuse' ? each.failure : []))]
     .filter(({ reason }) => !reportedElsewhere(reason))
-    .map(({ node, what, why, advice }) => ({
+    .map(({ reason, node, what, why, advice }) => ({
       severity: 'warning',
       rule: 'restore-refused',
       what: `a restore would be refused${node === undefined ? '' : ` on ${node}`}: ${what}`,
       where: node === undefined ? [] : [node],
+      refusedFor: reason,
       evidence: why?.split('\n') ?? [],
       commands: advice === undefined ? [] : splitLines(advice),
     }));
 };
 
-function refusalsOf({ nodes: known }: Cluster, nodeStates: readonly NodeState[]): Failure[] {
+function refusalsOf({ nodes: known, nodeStates }: Cluster): Failure[] {
   try {
     const roles = nodesByRole({ nodes: undefined, dead: [] }, { known, nodeStates, unreached: new Map() });
     return nodeRefusals({ ...roles, roles, part: selectNodes(roles.asked, roles) });

@@ -2,7 +2,7 @@
 import { isClusterAmbiguous } from '../../../core/cluster-view/view.ts';
 import { reachableNodes, unreachableNodesNotMarkedDead } from '../../cluster/cluster.ts';
 import type { Rule } from '../finding.ts';
-import { inexactSalvageLoss as loses } from '../new-cluster.ts';
+import { inexactSalvageLoss } from '../new-cluster.ts';
 import { repairStep } from '../../repairs/repair.ts';
 import { diagnoseDownMember } from '../why-down.ts';
 
@@ -26,8 +26,13 @@ export const salvageableRule: Rule = (inspection) => {
   // If a quorum of logs is readable, the newest has every acknowledged write. For a single member, the salvage report
   // says what is lost.
   const logs = damaged.filter(({ state }) => state?.remains?.log !== undefined);
-  const { voters, needed } = inspection;
+  const { main, voters, needed } = inspection;
   const mayBeWhole = voters === 1 || logs.length >= needed;
+  // Without a member list, the numbers are estimates. An exact salvage is still worth trying, as it checks for itself.
+  const loses =
+    mayBeWhole && main !== undefined
+      ? inexactSalvageLoss
+      : `${inexactSalvageLoss}, and any writes that only the unreadable logs had`;
   const salvage = { kind: 'salvage', dead: inspection.dead } as const;
   return {
     severity: 'critical',
@@ -38,11 +43,6 @@ export const salvageableRule: Rule = (inspection) => {
       'salvage reads the undamaged pages and the write-ahead log, and shows what is lost before it changes anything',
     ],
     commands: [repairStep(salvage)],
-    remedies: mayBeWhole
-      ? [
-          { ...salvage, exact: true },
-          { ...salvage, loses },
-        ]
-      : [{ ...salvage, loses: `${loses}, and any writes that only the unreadable logs had` }],
+    remedies: [...(mayBeWhole ? [{ ...salvage, exact: true as const }] : []), { ...salvage, loses }],
   };
 };

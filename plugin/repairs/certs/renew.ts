@@ -41,9 +41,11 @@ export interface RenewRequest extends RenewScope {
   readonly automatic?: boolean | undefined;
 }
 
-interface Inspected extends Cluster {
+interface Inspected {
   readonly connection: ClusterConnection;
-  readonly inspection: Cluster;
+  readonly cluster: Cluster;
+  /** As in `RenewPlanInput`. */
+  readonly health: Cluster;
 }
 
 /** `certs renew`: renews etcd's certificates, or all of the control plane's. */
@@ -60,19 +62,19 @@ export async function inspectForRenewal(
   sources: Pick<Sources, 'open' | 'progress' | 'signal' | 'alreadyRead'>,
 ): Promise<Inspected> {
   const connection = await connectToInspect(sources);
-  const [inspection, inspected] = await Promise.all([
+  const [health, cluster] = await Promise.all([
     inspect(connection, healthFacts, sources),
     inspect(connection, ['state'], sources),
   ]);
-  const doAllAnswer = inspected.nodeStates.every(({ etcd, status }) => etcd === undefined || status !== undefined);
-  if (doAllAnswer && inspection.quorum === 'kept') return { ...inspected, connection, inspection };
+  const doAllAnswer = cluster.nodeStates.every(({ etcd, status }) => etcd === undefined || status !== undefined);
+  if (doAllAnswer && health.quorum === 'kept') return { connection, cluster, health };
   // Only the disks can show whether members that are down still belong to the cluster.
-  return { ...(await inspect(connection, ['data'], { ...sources, addTo: inspected })), connection, inspection };
+  return { connection, health, cluster: await inspect(connection, ['data'], { ...sources, addTo: cluster }) };
 }
 
 /** Plans the renewal without changing anything on the nodes. @throws {Failure} if the renewal is refused. */
 export async function draftRenewalOf(
-  { connection, ...cluster }: Inspected,
+  { connection, cluster, health }: Inspected,
   { all = false, extendCa, only, automatic = false }: RenewRequest,
   signal: AbortSignal,
 ): Promise<OperationDraft | Refusal> {
@@ -80,7 +82,7 @@ export async function draftRenewalOf(
   const managed = installerRefusal({ does: 'renew', node: only }, { connection, nodeStates });
   if (managed !== undefined) return managed;
   const scope = { all, extendCa, only };
-  const inspection = automatic ? withoutKeyCopies(cluster.inspection) : cluster.inspection;
+  const inspection = automatic ? withoutKeyCopies(health) : health;
   const extensions = planCaValidityExtensions(inspection, scope);
   const extended = await Promise.all(extensions.map((each) => fetchExtended(each, connection, signal)));
   const origin = newPlanOrigin('certs-renew', connection);
@@ -103,7 +105,7 @@ export async function draftRenewalOf(
     if (all && hasApiServer && !automatic) await renewAndCheckWorkerCerts(connection, context);
     return exitCode.done;
   };
-  const lines = renewalPlanLines(plan, cluster.inspection, all);
+  const lines = renewalPlanLines(plan, health, all);
   return { is: 'operation', connection, plan, cluster, lines, notes, afterwards };
 }
 
@@ -111,8 +113,8 @@ export async function draftRenewalOf(
  * What an agent does if its last renewal was interrupted, or none is due. Undefined if it may start one.
  * @throws {Failure} if the cluster isn't healthy.
  */
-function insteadOfAutomaticRenewal(node: string, { connection, inspection }: Inspected): ActionDraft | undefined {
-  const nodes = reachableNodes(inspection);
+function insteadOfAutomaticRenewal(node: string, { connection, health }: Inspected): ActionDraft | undefined {
+  const nodes = reachableNodes(health);
   const by = autoRenewalRequesterName(node);
   const id = nodes.map(({ details }) => details.openOperation).find((open) => open?.by === by)?.id;
   if (id !== undefined) {
@@ -120,9 +122,9 @@ function insteadOfAutomaticRenewal(node: string, { connection, inspection }: Ins
     return { is: 'action', lines: `Continue ${id}, which was interrupted\n`, run };
   }
   const own = nodes.find(({ name }) => name === node);
-  if (own !== undefined && !isRenewalDue(own.details, inspection.nowMs))
+  if (own !== undefined && !isRenewalDue(own.details, health.nowMs))
     return nothingToDo(`No certificate on ${node} is due\n`);
-  assertClusterHealthy(inspection);
+  assertClusterHealthy(health);
   return undefined;
 }
 

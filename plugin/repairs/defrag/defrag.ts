@@ -36,8 +36,7 @@ async function draftDefrag({ nodes: named = [] }: DefragRequest, sources: Source
     return nothingToDo(advise`${nothing}\n`, { defragmented: [] });
   }
   const { plan } = planned;
-  const cluster = inspection;
-  return { is: 'operation', connection, plan, cluster, lines: planLines(planned) };
+  return { is: 'operation', connection, plan, cluster: inspection, lines: planLines(planned) };
 }
 
 async function historyIfKnown(

@@ -8,6 +8,7 @@ import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import { isEtcd } from '../../../core/operation/workload.ts';
 import { quorumSize, keepsQuorum } from '../../../core/quorum.ts';
+import type { Cluster } from '../../cluster/cluster.ts';
 import { evenMemberCountWarning } from '../../report/even-count.ts';
 import { combineRefusals, obstaclesToRefusals, openOperationRefusals } from '../../safety/refusals.ts';
 import { shouldJoinAsLearner, learnerRestartBugWarnings, canAddMember } from './by-version.ts';
@@ -16,7 +17,6 @@ import type { JoiningNode } from './inspect-joining-node.ts';
 import {
   filterMembersByNode,
   readMembership,
-  type MembersInspection,
   type Membership,
   type MemberOnNode,
   nameOf,
@@ -48,7 +48,7 @@ export interface JoinReplacementOptions {
 /** @throws {Failure} exit code 5, with every reason. */
 export function checkRejoin(
   target: string,
-  inspection: MembersInspection,
+  inspection: Cluster,
   { replaces, host }: JoinReplacementOptions = { replaces: 'own' },
 ): RejoinCheckResult {
   const unreached = inspection.unreached.get(target);
@@ -116,7 +116,7 @@ export function checkRejoin(
  * Refuses to join a node to a smaller cluster. A wiped node may run an empty cluster that looks healthy, and joining
  * that would set real data aside.
  */
-function largerCluster({ nodeStates, dropped = [] }: MembersInspection, membership: Membership): Failure[] {
+function largerCluster({ nodeStates, dropped = [] }: Cluster, membership: Membership): Failure[] {
   const { members, through } = membership;
   const mayGo = new Set([...ancestorClusterIds(membership.clusterId, nodeStates), ...dropped]);
   return nodeStates.flatMap(({ node, fencedBy, raft, data, members: known = [] }) => {
@@ -140,10 +140,7 @@ function largerCluster({ nodeStates, dropped = [] }: MembersInspection, membersh
 }
 
 /** The clusters that the user has dropped, or has replaced with one of our operations. */
-export function givenUpClusterIds(
-  { clusterId }: Membership,
-  { nodeStates, dropped = [] }: MembersInspection,
-): string[] {
+export function givenUpClusterIds({ clusterId }: Membership, { nodeStates, dropped = [] }: Cluster): string[] {
   return [...ancestorClusterIds(clusterId, nodeStates)].slice(1).concat(dropped);
 }
 
@@ -157,7 +154,7 @@ export function ancestorClusterIds(clusterId: string, nodeStates: readonly NodeS
 }
 
 /** Warns if the node has started a separate cluster, because anything written to that cluster will be set aside. */
-function ownCluster(target: string, { memberLists }: MembersInspection, { clusterId }: Membership): string[] {
+function ownCluster(target: string, { memberLists }: Cluster, { clusterId }: Membership): string[] {
   const own = memberLists.get(target)?.etcdClusterId;
   if (own === undefined || own === clusterId) return [];
   return [`${target} has its own cluster, ${own}: what was written there is moved aside too`];

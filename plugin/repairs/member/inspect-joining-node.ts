@@ -18,11 +18,11 @@ import { isEtcd } from '../../../core/operation/workload.ts';
 import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
 import type { Reason } from '../../../core/reasons.ts';
 import { hostOf, isLoopback } from '../../../core/url.ts';
-import { withStates } from '../../cluster/cluster.ts';
+import { withStates, type Cluster } from '../../cluster/cluster.ts';
 import { etcdProcessOf } from '../../cluster/inspect.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
 import { getNodeByName, type ClusterConnection } from '../../connect/agent/connection.ts';
-import { filterMembersByNode, readMembership, type MembersInspection } from './membership.ts';
+import { filterMembersByNode, readMembership } from './membership.ts';
 import { planJoiningNodeSetup, type NodeSetup } from './plan-setup.ts';
 import { currentEtcdConfigPath, etcdNotConfiguredFailure } from './rejoining-node.ts';
 
@@ -42,7 +42,7 @@ export interface JoinOptions {
 
 export interface JoiningNode {
   /** The inspection, updated with the node as it will be once set up. */
-  readonly inspection: MembersInspection;
+  readonly inspection: Cluster;
   readonly parked: MemberHostState['parked'];
   readonly setup: NodeSetup;
 }
@@ -50,7 +50,7 @@ export interface JoiningNode {
 /** @throws {Failure} if the node can't be inspected; the errors of `planJoiningNodeSetup`. */
 export async function inspectJoiningNode(
   connection: ClusterConnection,
-  inspection: MembersInspection,
+  inspection: Cluster,
   options: JoinOptions,
 ): Promise<JoiningNode> {
   const { node, signal } = options;
@@ -105,7 +105,7 @@ export async function templateWithKey(
     node,
     through,
     json,
-  }: { inspection: MembersInspection; node: string; through: string; json: MemberTemplateRequest },
+  }: { inspection: Cluster; node: string; through: string; json: MemberTemplateRequest },
   signal: AbortSignal,
 ): Promise<{ readonly template: MemberTemplate; readonly from: string }> {
   const request = { target: memberPath.template, schema: memberTemplate, send: { method: 'POST', json } as const };
@@ -154,7 +154,7 @@ export function assertUrlFlagsMatchConfig(
 /** Describes the new member and its peers, for the template request. */
 function newMember(
   connection: ClusterConnection,
-  inspection: MembersInspection,
+  inspection: Cluster,
   found: MemberHostState,
   { node, replaces, leaving, peerUrls, clientUrls }: JoinOptions,
 ): MemberTemplateRequest {

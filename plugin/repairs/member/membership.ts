@@ -15,7 +15,8 @@ import {
 import { membersReply, type MemberWithStatus, type MembersReply } from '../../../core/protocol/messages.ts';
 import { agentApiPath } from '../../../core/protocol/paths.ts';
 import { quorumSize } from '../../../core/quorum.ts';
-import type { Cluster } from '../../cluster/cluster.ts';
+import { type Cluster, withAnswers } from '../../cluster/cluster.ts';
+import { localMemberOfAgent } from '../../cluster/inspect-cluster.ts';
 import { dataFacts, inspect, type InspectOptions } from '../../cluster/inspect.ts';
 import { mapMembersToNodes } from '../../cluster/join-nodes.ts';
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
@@ -39,13 +40,6 @@ export interface Membership {
   readonly through: MembershipApiNode;
 }
 
-export interface MembersInspection extends Cluster {
-  /** Each answering member's member list, by node. */
-  readonly memberLists: ReadonlyMap<string, MembersReply>;
-  /** IDs of larger clusters whose members may join another cluster anyway (`--drop-cluster`). */
-  readonly dropped?: readonly string[];
-}
-
 /**
  * Asks every member for its member list, since the lists may differ.
  * @param wiped nodes to ignore, because they lost their data and started their own clusters.
@@ -54,7 +48,7 @@ export async function inspectMembers(
   connection: ClusterConnection,
   options: InspectOptions & { readonly keepsAllData?: boolean },
   wiped: readonly string[] = [],
-): Promise<MembersInspection> {
+): Promise<Cluster> {
   const { signal } = options;
   for (const node of wiped) getNodeByName(connection, node);
   // Hashing reads every database, which is worth it only before data is given up.
@@ -65,7 +59,8 @@ export async function inspectMembers(
     ...connection,
     nodes: connection.nodes.filter(({ name }) => answering.has(name) && !wiped.includes(name)),
   };
-  return { ...cluster, memberLists: await memberListsByNode(asked, signal) };
+  const lists = await memberListsByNode(asked, signal);
+  return withAnswers(cluster, (node) => ({ memberList: lists.get(node) }));
 }
 
 /** Each member's list of members, by node. Leaves out nodes that do not answer. */
@@ -87,9 +82,9 @@ export async function memberListsByNode(
  * The member list according to a member that has quorum and is not on the node `without`.
  * @throws {Failure} `no-quorum`, `only-member`, `two-clusters`; exit code 5.
  */
-export function readMembership(inspection: MembersInspection, without?: string): Membership {
+export function readMembership(inspection: Cluster, without?: string): Membership {
   const candidates = [...inspection.memberLists]
-    .filter(([node, list]) => node !== without && ownOf(list)?.status?.readMs !== undefined)
+    .filter(([node, list]) => node !== without && localMemberOfAgent(list)?.status?.readMs !== undefined)
     .sort(
       ([one, list], [other, otherList]) => Number(leads(otherList)) - Number(leads(list)) || (one < other ? -1 : 1),
     );
@@ -101,7 +96,7 @@ export function readMembership(inspection: MembersInspection, without?: string):
   const apart = candidates.find(([, { etcdClusterId }]) => etcdClusterId !== first[1].etcdClusterId);
   if (apart !== undefined) throw twoClusters(first, apart, without);
   const [node, list] = first;
-  const own = ownOf(list);
+  const own = localMemberOfAgent(list);
   if (own?.status === undefined) throw noQuorum(inspection, without);
   const nodeOf = mapMembersToNodes(
     list,
@@ -138,24 +133,18 @@ function isWell({ learner, status }: MemberWithStatus): boolean {
   return status !== undefined && status.leader !== '0' && (learner || status.readMs !== undefined);
 }
 
-function ownOf({ members, memberId }: MembersReply): MemberWithStatus | undefined {
-  return members.find(({ id }) => id === memberId);
-}
-
 function leads(list: MembersReply): boolean {
-  return ownOf(list)?.status?.leader === list.memberId;
+  return localMemberOfAgent(list)?.status?.leader === list.memberId;
 }
 
 /**
  * Refuses if the node has the only member of a healthy cluster. Doesn't apply if other nodes have data or are silent,
  * since this node may then have been wiped.
  */
-function onlyMember(
-  { memberLists, nodeStates, unreached }: MembersInspection,
-  node: string | undefined,
-): Failure | undefined {
+function onlyMember({ memberLists, nodeStates, unreached }: Cluster, node: string | undefined): Failure | undefined {
   const list = node === undefined ? undefined : memberLists.get(node);
-  if (node === undefined || list?.members.length !== 1 || ownOf(list)?.status?.readMs === undefined) return undefined;
+  if (node === undefined || list?.members.length !== 1 || localMemberOfAgent(list)?.status?.readMs === undefined)
+    return undefined;
   const hasData = nodeStates.some(
     (each) => each.node !== node && each.fencedBy === undefined && each.places?.hasMember,
   );
@@ -173,7 +162,7 @@ export function soleMemberAdvice(target: string): Message {
   return advise`${nothingTouched}; add another first: $ kubectl etcd member add NEW; then: $ kubectl etcd member remove ${target}`;
 }
 
-function noQuorum(inspection: MembersInspection, without: string | undefined): Failure {
+function noQuorum(inspection: Cluster, without: string | undefined): Failure {
   const otherReason = onlyMember(inspection, without) ?? etcdAuthRefusal(inspection.nodeStates);
   if (otherReason !== undefined) return otherReason;
   const { memberLists, nodeStates } = inspection;

@@ -13,13 +13,14 @@ import {
 } from '../../operation/assumptions.ts';
 import { operationDirectories, planHeader, type PlanOrigin } from '../../operation/plan-parts.ts';
 import type { RejoinCheckResult } from './check-rejoin.ts';
-import { filterMembersByNode, type MembersInspection, type MemberOnNode } from './membership.ts';
+import { filterMembersByNode, type MemberOnNode } from './membership.ts';
 import { preparationPhases, buildRejoinPhases } from './plan-rejoin.ts';
 import { retiredMachineAdvice } from './plan-remove.ts';
 import { buildReplacementPhases, type LeavingMember } from './plan-replace.ts';
 import { electionWaitPhases } from './settle-first.ts';
 import { planEtcdServersUpdate, type EtcdServersUpdate, usesOtherMember } from './update-etcd-servers.ts';
 import { initialClusterEntry, planInitialClusterUpdate, type InitialClusterUpdate } from './update-initial-cluster.ts';
+import type { Cluster } from '../../cluster/cluster.ts';
 
 export interface JoinSpec {
   readonly kind: 'rejoin' | 'member-add' | 'replace';
@@ -29,7 +30,7 @@ export interface JoinSpec {
 
 export interface JoinPlanInput extends PlanOrigin {
   readonly checked: RejoinCheckResult;
-  readonly inspection: MembersInspection;
+  readonly inspection: Cluster;
   /** Sentences describing writes that only this node has. */
   readonly apart: readonly string[];
   /** Set if the members hold different data, so that the node's API server may have cached wrong objects. */
@@ -193,7 +194,7 @@ function compareOldDataAdvice(id: string, { name, places }: RejoinCheckResult['f
 /** Whether the joining node's control plane can be left alone, because its API server also uses a healthy member. Pure. */
 export function controlPlaneKeepsServing(
   { facts: { node, stale, setup }, membership }: RejoinCheckResult,
-  { nodeStates, memberLists }: MembersInspection,
+  { nodeStates, memberLists }: Cluster,
 ): boolean {
   const nodeState = nodeStates.find((each) => each.node === node.name);
   if (nodeState === undefined) return false;

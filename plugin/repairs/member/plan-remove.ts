@@ -5,6 +5,7 @@ import type { Phase, Plan } from '../../../core/operation/plan.ts';
 import type { Step } from '../../../core/operation/steps.ts';
 import { isControlPlane, isEtcd } from '../../../core/operation/workload.ts';
 import { quorumSize, keepsQuorum } from '../../../core/quorum.ts';
+import type { Cluster } from '../../cluster/cluster.ts';
 import { withPreconditions, membershipAssumptions, nodeUnchangedAssumptions } from '../../operation/assumptions.ts';
 import {
   stopGracePeriodSeconds,
@@ -21,7 +22,6 @@ import { wouldSplitCluster } from '../../safety/start-guard.ts';
 import { learnerRestartBugWarnings } from './by-version.ts';
 import {
   filterMembersByNode,
-  type MembersInspection,
   type MemberOnNode,
   soleMemberAdvice,
   readMembership,
@@ -34,7 +34,7 @@ import { initialClusterEntry, planInitialClusterUpdate } from './update-initial-
 
 export interface RemovePlanInput extends PlanOrigin {
   readonly checked: RemoveCheckResult;
-  readonly inspection: MembersInspection;
+  readonly inspection: Cluster;
 }
 
 /** @param target the node or member ID as the user gave it. @throws {Failure} the errors of planEtcdServersUpdate. */
@@ -172,7 +172,7 @@ export interface RemoveCheckResult {
 }
 
 /** @param target a node's name, or a member ID from `member list`. @throws {Failure} exit code 2 or 5. */
-export function checkRemove(target: string, inspection: MembersInspection): RemoveCheckResult {
+export function checkRemove(target: string, inspection: Cluster): RemoveCheckResult {
   const isNode = inspection.nodes.some(({ name }) => name === target);
   const chosen = ({ members }: Membership) =>
     isNode ? filterMembersByNode(members, target) : members.filter(({ id }) => id === target);
@@ -222,7 +222,7 @@ export function checkRemove(target: string, inspection: MembersInspection): Remo
 function nodeOf(
   leaving: readonly MemberOnNode[],
   { members, clusterId }: Membership,
-  { nodeStates }: MembersInspection,
+  { nodeStates }: Cluster,
 ): string | undefined {
   const node = leaving[0]?.node;
   if (node === undefined) return undefined;

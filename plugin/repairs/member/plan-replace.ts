@@ -3,9 +3,10 @@ import { advise, refusalFailure, nothingTouched } from '../../../core/failure.ts
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Phase } from '../../../core/operation/plan.ts';
 import { wouldSplitCluster } from '../../safety/start-guard.ts';
-import { filterMembersByNode, readMembership, type MembersInspection, type MemberOnNode } from './membership.ts';
+import { filterMembersByNode, readMembership, type MemberOnNode } from './membership.ts';
 import { buildRejoinPhases, type RejoinPlanInput } from './plan-rejoin.ts';
 import { stopAndRetainDataPhases, memberRemovalPhase } from './plan-remove.ts';
+import type { Cluster } from '../../cluster/cluster.ts';
 
 /** The member being replaced, and its node. */
 export interface LeavingMember {
@@ -19,7 +20,7 @@ export interface LeavingMember {
 }
 
 /** @throws {Failure} `no-member-here`; `node-not-reached` if the node is silent and not declared dead. */
-export function findLeavingMember(node: string, inspection: MembersInspection, dead: readonly string[]): LeavingMember {
+export function findLeavingMember(node: string, inspection: Cluster, dead: readonly string[]): LeavingMember {
   const members = filterMembersByNode(readMembership(inspection, node).members, node);
   if (members.length === 0)
     throw refusalFailure({

@@ -27,7 +27,7 @@ import {
 import { findStartHazards } from '../../safety/start-guard.ts';
 import { inspectMembers } from '../member/membership.ts';
 import { listsRemovedMembers } from '../recover/method.ts';
-import { checkRecoverable, recoveryInspectionOf } from '../recover/refusals.ts';
+import { checkRecoverable } from '../recover/refusals.ts';
 import { toRestorableNode, type RestorableNode } from '../restore/ready-node.ts';
 import { hasUnusableData } from '../unusable-data.ts';
 import { completedReaddressPlans } from './earlier-moves.ts';
@@ -160,8 +160,9 @@ export async function inspectAddressChanges(
   }
   if (reasons.length > 0) throw combineRefusals(cannotStart, reasons);
   const backups = needsRecovery && !ignoreSnapshots ? await backupsOf(answering) : [];
-  const inspection = recoveryInspectionOf(seen, backups);
-  const recovery = needsRecovery ? checkRecoverable({ from: undefined, dead, ignoreSnapshots }, inspection) : undefined;
+  const recovery = needsRecovery
+    ? checkRecoverable({ from: undefined, dead, ignoreSnapshots }, seen, backups)
+    : undefined;
   if (recovery !== undefined && listsRemovedMembers(recovery.survivor)) throw cannotBeForced(recovery.survivor.name);
   return {
     seen,

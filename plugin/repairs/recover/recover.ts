@@ -5,8 +5,9 @@ import type { Plan } from '../../../core/operation/plan.ts';
 import { nodeDetailsPath, nodeDetails } from '../../../core/protocol/inspection.ts';
 import { hostOf } from '../../../core/url.ts';
 import { saveSnapshot } from '../../backups/save/save.ts';
+import type { Cluster } from '../../cluster/cluster.ts';
 import { chooseSurvivor, type SurvivorCandidate } from '../../cluster/survivors/choose-survivor.ts';
-import { type KnownSnapshot, newerSnapshotRefusals } from '../../cluster/survivors/newer-snapshot.ts';
+import { type KnownSnapshot, newerSnapshotRefusals, safetySnapshots } from '../../cluster/survivors/newer-snapshot.ts';
 import { lastCommittedEntry } from '../../cluster/survivors/rank.ts';
 import { findLogNewerThanBackup } from '../../cluster/survivors/surviving-log.ts';
 import { inspectUntilDataReadable, dataBeingWrittenRefusals } from '../../cluster/survivors/unread.ts';
@@ -49,10 +50,9 @@ import {
   adjustForRestoreMethod,
   checkRecoverable,
   type RecoveryInput,
-  type RecoveryInspection,
-  recoveryInspectionOf,
   quorumExistsRefusals,
   type RecoveryRequest,
+  reportedPeers,
 } from './refusals.ts';
 
 export interface RecoverRequest extends DecryptionKeyFlags {
@@ -78,17 +78,17 @@ async function draftRecover(
   const asked = { from, dead, ignoreSnapshots };
   const connection = await sources.open();
   if (from !== undefined) getNodeByName(connection, from);
-  const { inspection, backups } = await inspectAllNodes(connection, sources, ignoreSnapshots ? [] : known);
-  const refusal = recoveryByInstaller(asked, inspection, connection);
+  const { cluster, backups } = await inspectAllNodes(connection, sources, ignoreSnapshots ? [] : known);
+  const refusal = recoveryByInstaller(asked, cluster, backups, connection);
   if (refusal !== undefined) return refusal;
-  const log = from === undefined ? findLogNewerThanBackup(inspection.nodeStates, backups) : undefined;
+  const log = from === undefined ? findLogNewerThanBackup(cluster.nodeStates, backups) : undefined;
   if (log !== undefined) {
     sources.context.terminal.note(
       `The log on ${log.node} has writes that are newer than ${log.backup.called}: replaying it`,
     );
     return await draftSalvage({ ...request, node: log.node, exact: true }, sources);
   }
-  const recovery = checkRecoverable(asked, inspection);
+  const recovery = checkRecoverable(asked, cluster, backups);
   await assertNoPartialReaddress(connection, recovery.here, sources.signal);
   if (request.method === 'restore' || needsRestoreMethod(recovery))
     return await draftRecoveryByRestore({ recovery: adjustForRestoreMethod(recovery), dead }, sources);
@@ -134,7 +134,7 @@ async function inspectAllNodes(connection: ClusterConnection, sources: Planning,
   const answering = { ...connection, nodes: connection.nodes.filter(({ name }) => !cluster.unreached.has(name)) };
   const backups =
     known ?? (await fetchNewestBackupPerStore({ flags, context, open: () => Promise.resolve(answering) }));
-  return { inspection: recoveryInspectionOf(cluster, backups), backups };
+  return { cluster, backups };
 }
 
 /** Saves the member's data, and restores it to all nodes with new IDs and higher revisions. */
@@ -181,20 +181,25 @@ export async function draftRecoveryByRestore(
 /** If an installer manages etcd, offers its recovery commands: only if quorum is lost, as they are as destructive as ours. */
 function recoveryByInstaller(
   { from, dead, ignoreSnapshots = false }: RecoveryRequest,
-  inspection: RecoveryInspection,
+  cluster: Cluster,
+  backups: readonly KnownSnapshot[],
   connection: ClusterConnection,
 ): Refusal | undefined {
-  const { known, nodeStates, unreached, live, snapshots, now } = inspection;
+  const { nodes: known, nodeStates, unreached } = cluster;
+  const snapshots = [...safetySnapshots(nodeStates), ...backups];
   if (detectEtcdInstaller(nodeStates.map(({ etcd }) => etcd)) === undefined) return undefined;
   const here = nodeStates.filter(({ node, noEtcd }) => noEtcd === undefined && !dead.includes(node));
-  const part = selectNodes({ nodes: here.map(({ node }) => node), dead }, { known, nodeStates, live });
+  const part = selectNodes(
+    { nodes: here.map(({ node }) => node), dead },
+    { known, nodeStates, live: reportedPeers(cluster) },
+  );
   const { survivor, refusals } = chooseSurvivor(here, from, unreached);
   const reasons = [
-    ...quorumExistsRefusals(survivor, inspection),
+    ...quorumExistsRefusals(survivor, cluster),
     ...part.refusals,
     ...here.flatMap(dataBeingWrittenRefusals),
     ...refusals,
-    ...(survivor === undefined || ignoreSnapshots ? [] : newerSnapshotRefusals(survivor, snapshots, now, dead)),
+    ...(survivor === undefined || ignoreSnapshots ? [] : newerSnapshotRefusals(survivor, snapshots, new Date(), dead)),
   ];
   if (reasons.length > 0) throw combineRefusals('the recovery cannot start', reasons);
   return survivor && installerRefusal({ does: 'recover', from: survivor.node }, { connection, nodeStates });

@@ -1,5 +1,4 @@
 /** Finds every reason to refuse a recovery before anything is touched, and reports them together. Pure. */
-import type { MembersInspection } from '../member/membership.ts';
 import { buildQuorumView } from '../../../core/cluster-view/quorum.ts';
 import { memberGroupOfNode } from '../../../core/cluster-view/view.ts';
 import { advise, exitCode, refusalFailure, type Failure } from '../../../core/failure.ts';
@@ -26,24 +25,9 @@ import { selectNodes, type ExcludedNode } from '../restore/left-out.ts';
 import { toRestorableNode, type RestorableNode } from '../restore/ready-node.ts';
 import { chooseRecoveryRevisionBump, type RevisionBump } from './raise.ts';
 
-export interface RecoveryInspection extends Cluster {
-  /** The nodes of the installation. */
-  readonly known: readonly NodeAddresses[];
-  /** What the members report about their peers. This reveals an etcd whose agent is down. */
-  readonly live: readonly MemberWithStatus[];
-  readonly snapshots: readonly KnownSnapshot[];
-  readonly now: Date;
-}
-
-export function recoveryInspectionOf(
-  cluster: MembersInspection,
-  backups: readonly KnownSnapshot[],
-): RecoveryInspection {
-  const { nodes: known, nodeStates, memberLists } = cluster;
-  const live = [...memberLists.values()].flatMap(({ members, memberId }) =>
-    members.filter(({ id }) => id !== memberId),
-  );
-  return { ...cluster, known, live, snapshots: [...safetySnapshots(nodeStates), ...backups], now: new Date() };
+/** What the members report about their peers. This reveals an etcd whose agent is down. */
+export function reportedPeers({ memberLists }: Cluster): MemberWithStatus[] {
+  return [...memberLists.values()].flatMap(({ members, memberId }) => members.filter(({ id }) => id !== memberId));
 }
 
 export interface RecoveryRequest {
@@ -78,10 +62,15 @@ export interface RecoveryInput {
 }
 
 /** @throws {Failure} exit code 5, with every reason; `unknown-node`, exit code 2. */
-export function checkRecoverable(all: RecoveryRequest, inspection: RecoveryInspection): RecoveryInput {
-  const roles = nodesByRole({ nodes: undefined, dead: all.dead }, inspection);
+export function checkRecoverable(
+  all: RecoveryRequest,
+  inspection: Cluster,
+  backups: readonly KnownSnapshot[] = [],
+  now: Date = new Date(),
+): RecoveryInput {
+  const roles = nodesByRole({ nodes: undefined, dead: all.dead }, { ...inspection, known: inspection.nodes });
   const { known, nodeStates, unreached, apiServerNodes } = roles;
-  const { live } = inspection;
+  const live = reportedPeers(inspection);
   const asked = { ...all, dead: roles.asked.dead };
   const here = nodeStates.filter((nodeState) => isThere(nodeState) && !asked.dead.includes(nodeState.node));
   if (here.length === 0)
@@ -103,7 +92,7 @@ export function checkRecoverable(all: RecoveryRequest, inspection: RecoveryInspe
     ...(unread.length === 0 ? choice : []),
     ...(survivor === undefined || unread.length > 0 || asked.ignoreSnapshots === true
       ? []
-      : newerSnapshotRefusals(survivor, inspection.snapshots, inspection.now, all.dead)),
+      : newerSnapshotRefusals(survivor, [...safetySnapshots(inspection.nodeStates), ...backups], now, all.dead)),
     ...here.flatMap(openOperationRefusals),
     ...(part.leftOut.length === 0 ? [] : here.flatMap(cannotFenceRefusals)),
     ...(survivor === undefined ? [] : survivorRefusals(survivor, own)),
@@ -124,7 +113,7 @@ export function checkRecoverable(all: RecoveryRequest, inspection: RecoveryInspe
     survivor: { ...own, raft: survivor.raft },
     silent: part.silent,
     elsewhere: part.elsewhere.flatMap(({ name }) => name || []),
-    raise: chooseRecoveryRevisionBump(survivor, here, inspection.now.getTime()),
+    raise: chooseRecoveryRevisionBump(survivor, here, now.getTime()),
   };
 }
 
@@ -143,10 +132,9 @@ function leftOutOf(
 }
 
 /** Refuses while a quorum exists, since a recovery would gain nothing and could lose data. */
-export function quorumExistsRefusals(
-  survivor: SurvivorCandidate | undefined,
-  { nodeStates, view, live }: RecoveryInspection,
-): Failure[] {
+export function quorumExistsRefusals(survivor: SurvivorCandidate | undefined, cluster: Cluster): Failure[] {
+  const { nodeStates, view } = cluster;
+  const live = reportedPeers(cluster);
   const unasked = etcdAuthRefusal(nodeStates);
   if (unasked !== undefined) return [unasked];
   if (survivor === undefined) return [];

@@ -6,6 +6,7 @@ import type { NodeAddresses } from '../../../plugin/cluster/join-nodes.ts';
 interface Given {
   readonly nodeStates: readonly NodeState[];
   readonly unreached: ReadonlyMap<string, Failure>;
+  readonly memberLists?: Cluster['memberLists'];
   readonly nodes?: readonly NodeAddresses[];
 }
 
@@ -21,6 +22,7 @@ export function clusterWith<Input extends Given>(given: Input): Omit<Input, 'nod
     name,
     addresses: listed.find((each) => each.name === name)?.addresses ?? [],
     state: nodeStates.find(({ node }) => node === name),
+    memberList: given.memberLists?.get(name),
     unread: { state: unreached.get(name) },
   }));
   return clusterOf({

@@ -1,5 +1,6 @@
 import { expect, test } from '@jest/globals';
-import { emptyManifest, type ControlPlaneReport } from '../../../core/protocol/control-plane.ts';
+import * as v from 'valibot';
+import { emptyManifest, type ControlPlaneReport, controlPlaneReport } from '../../../core/protocol/control-plane.ts';
 import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
 import { reportRemedy } from '../../../plugin/diagnosis/remedy.ts';
 import { copy, node } from '../repairs/nodes-with-data.ts';
@@ -82,7 +83,8 @@ test('does not advise putting back a certificate without its key', () => {
 
 test('says how to write an emptied manifest again', () => {
   const faults = [{ kind: 'file-invalid' as const, file: '/m.yaml', why: emptyManifest }];
-  const inspection = onAll(controlPlaneOf({ 'kube-apiserver': { state: 'stopped', faults } }), apiDown);
+  const sent = controlPlaneOf({ 'kube-apiserver': { state: 'stopped', faults } });
+  const inspection = onAll(v.parse(controlPlaneReport, sent), apiDown);
   expect(found(inspection, 'api-server-not-ready').commands.join('\n')).toContain('phase control-plane apiserver');
 });
 

@@ -31,7 +31,7 @@ function restore(nodeStates: readonly NodeState[]): Plan {
 
 function recover(nodeStates: readonly NodeState[]): Plan {
   const now = new Date();
-  const inspection = { known, nodeStates, now, unreached: new Map(), live: [], snapshots: [] };
+  const inspection = { nodes: known, nodeStates, unreached: new Map() };
   const checked = checkRecoverable({ from: undefined, dead: [] }, clusterWith(inspection));
   return reviewOn(nodeStates, planRecover({ ...checked, now, id: 'v-7kq2m', by: 'anna', cluster: prod })).plan;
 }

@@ -21,7 +21,6 @@ import { controlPlaneOf, componentOf, edited } from '../repairs/config-repair/co
 import { inspectionOf as membersOf, type Standing } from '../repairs/member/inspections.ts';
 import { facts, inspectionOf, statesOf, type Node } from '../repairs/nodes-with-data.ts';
 import { connectTo } from '../repairs/readdress/agents.ts';
-import { known } from '../repairs/recover/facts.ts';
 import { factsOf, nodeStateOf } from '../repairs/restore/facts.ts';
 
 export interface Operation {
@@ -38,10 +37,12 @@ function inputOf(nodes: readonly Node[]) {
   return { ...facts, ...clusterWith({ nodeStates, unreached: new Map() }), own, inspection: inspectionOf(nodes) };
 }
 
-const membersInspection = (nodes: readonly Node[], cp3: Standing) => ({
-  ...membersOf({ standings: { cp3 } }),
-  ...clusterWith({ nodeStates: statesOf(nodes), unreached: new Map() }),
-});
+const membersInspection = (nodes: readonly Node[], cp3: Standing) =>
+  clusterWith({
+    nodeStates: statesOf(nodes),
+    unreached: new Map(),
+    memberLists: membersOf({ standings: { cp3 } }).memberLists,
+  });
 
 function join(kind: JoinSpec['kind']): Operation {
   const isNew = kind === 'member-add';
@@ -72,8 +73,11 @@ export const operations: Readonly<Record<Exclude<Plan['kind'], 'certs-publish'> 
     stopped: 3,
     repair: { kind: 'recover' },
     plan: (nodes) => {
-      const inspection = { ...inputOf(nodes), known, live: [], snapshots: [] };
-      return planRecover({ ...facts, ...checkRecoverable({ from: undefined, dead: [] }, inspection) });
+      const inspection = inputOf(nodes);
+      return planRecover({
+        ...facts,
+        ...checkRecoverable({ from: undefined, dead: [] }, inspection, [], inspection.now),
+      });
     },
   },
   rejoin: join('rejoin'),

@@ -41,6 +41,16 @@ test('suggests a first command when quorum is lost', () => {
   );
 });
 
+test('prints no number of voters if no member list is known', () => {
+  const silent = new Failure({ reason: 'etcd-silent', what: 'etcd does not answer' });
+  const reports = three.map(({ name }) => [name, reportOf(name, 'crashed')] as const);
+  const { document } = assessStatus(inspected(silent, three, reports));
+  const text = String(renderStatus(document, { format: 'table' }));
+  expect(text).toContain('MEMBERS UNKNOWN   QUORUM LOST');
+  expect(text).not.toContain('of 3');
+  expect(document.quorum).toMatchObject({ members: 3, needed: 2, isEstimate: true });
+});
+
 test('shows an alarm and a learner that never started', () => {
   const reply = membersOf(['cp1 leader', 'cp2 follower NOSPACE', '? learner unstarted']);
   expect(String(renderStatus(assessStatus(inspected(reply, three)).document, { format: 'table' }))).toBe(

@@ -1,12 +1,7 @@
 /** What a person can do about a broken component. Pure. */
 import { posix } from 'node:path';
 import type { Advice } from '../../../../core/advice.ts';
-import {
-  emptyManifest,
-  isUnstable,
-  type Component,
-  type ComponentFault,
-} from '../../../../core/protocol/control-plane.ts';
+import { isUnstable, type Component, type ComponentFault } from '../../../../core/protocol/control-plane.ts';
 import { quotedCommand } from '../../../../core/shell.ts';
 import { diskAdvice } from '../../../../core/system-advice.ts';
 import { isStarting } from '../../../cluster/control-plane.ts';
@@ -126,9 +121,9 @@ function stepsForFault(
       return [
         {
           on,
-          note: `correct ${/^line \d+/.exec(fault.why)?.[0].concat(' of ') ?? ''}${fault.file}; etcd's data is not affected`,
+          note: `correct ${fault.line === undefined ? '' : `line ${fault.line} of `}${fault.file}; etcd's data is not affected`,
         },
-        ...(role.startsWith('kube-') && fault.why === emptyManifest
+        ...(role.startsWith('kube-') && fault.isEmpty === true
           ? [{ when: 'if you have no copy', ...writeManifest }]
           : []),
       ];

@@ -24,7 +24,7 @@ async function dry(format: 'table' | 'json'): Promise<string> {
   const nodeStates = [leftOver('cp1', '5000/7.5003'), wiped('cp2'), unread('cp3', 'wal-damaged')];
   const recovery = checkRecoverable(
     { from: undefined, dead: [] },
-    clusterWith({ known, nodeStates, unreached: new Map(), live: [], snapshots: [], now: new Date() }),
+    clusterWith({ nodes: known, nodeStates, unreached: new Map() }),
   );
   const context = {
     terminal,

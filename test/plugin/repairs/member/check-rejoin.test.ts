@@ -6,11 +6,11 @@ import type { PeerProbe } from '../../../../core/protocol/node-data.ts';
 import { checkRejoin } from '../../../../plugin/repairs/member/check-rejoin.ts';
 import { buildRejoinPhases } from '../../../../plugin/repairs/member/plan-rejoin.ts';
 import { nodeStateOf, readyOf } from '../restore/facts.ts';
-import { inspectionOf, memberOf, raftOf, type Cluster } from './inspections.ts';
+import { inspectionOf, memberOf, raftOf, type ClusterSetup } from './inspections.ts';
 
 const gib = 1024 ** 3;
 
-function outcome(cluster: Cluster, target = 'cp3'): string {
+function outcome(cluster: ClusterSetup, target = 'cp3'): string {
   try {
     const { facts } = checkRejoin(target, inspectionOf(cluster));
     const phases = buildRejoinPhases({ ...facts, id: 'j-23456', by: 'anna@laptop' });
@@ -29,7 +29,7 @@ const usual = `stop@cp3 set-aside@cp3 remove@cp1 add@cp1 ${back}`;
 const notListed = `stop@cp3 set-aside@cp3 add@cp1 ${back}`;
 
 describe('rejoining a node', () => {
-  test.each<[what: string, cluster: Cluster, phases: string]>([
+  test.each<[what: string, cluster: ClusterSetup, phases: string]>([
     ['removes and re-adds the member if its etcd is down', { standings: { cp3: 'down' } }, usual],
     ['removes and re-adds a running member whose data is suspect', {}, usual],
     ['changes the membership through another node if the member is the leader', { leader: 'cp3' }, usual],
@@ -60,7 +60,7 @@ describe('rejoining a node', () => {
     expect(outcome(cluster, cluster.nodes === 2 ? 'cp2' : 'cp3')).toBe(phases);
   });
 
-  test.each<[what: string, cluster: Cluster, reason: string]>([
+  test.each<[what: string, cluster: ClusterSetup, reason: string]>([
     ['another member is down too, so there is no quorum', { standings: { cp2: 'down', cp3: 'down' } }, 'no-quorum'],
     [
       'another of five members is down, and the etcd version would refuse to add a member',
@@ -95,7 +95,7 @@ describe('rejoining a node', () => {
     expect(outcome(cluster, cluster.nodes === 2 ? 'cp2' : 'cp3')).toBe(reason);
   });
 
-  test.each<[what: string, cluster: Cluster, next: string]>([
+  test.each<[what: string, cluster: ClusterSetup, next: string]>([
     [
       'another of five members was wiped and started its own cluster',
       { nodes: 5, memberLists: { cp5: { etcdClusterId: 'dead', members: [memberOf('cp5')] } } },
@@ -128,7 +128,10 @@ describe('a voter that serves, but whose listed peer URL is dead', () => {
   const refused = { url: listed, result: 'closed', why: 'the connection is refused' } as const;
 
   /** cp3 is down, cp1 leads, and `from` can't dial cp2. */
-  function cutOff(from: string, { hasMoved = false, ...cluster }: Cluster & { hasMoved?: boolean } = {}): Cluster {
+  function cutOff(
+    from: string,
+    { hasMoved = false, ...cluster }: ClusterSetup & { hasMoved?: boolean } = {},
+  ): ClusterSetup {
     const members = Array.from({ length: cluster.nodes ?? 3 }, (_, at) => memberOf(`cp${at + 1}`));
     const stateOf = (node: string, peers: PeerProbe[]): Partial<NodeState> => ({
       members,
@@ -143,7 +146,7 @@ describe('a voter that serves, but whose listed peer URL is dead', () => {
     return { standings: { cp3: 'down' }, nodeStates, ...cluster };
   }
 
-  test.each<[what: string, cluster: Cluster, result: string]>([
+  test.each<[what: string, cluster: ClusterSetup, result: string]>([
     ['blocks a rejoin', cutOff('cp1'), 'peer-unreachable'],
     ['blocks a new member', cutOff('cp1', { standings: { cp3: 'unlisted' } }), 'peer-unreachable'],
     ['blocks a rejoin among five on an older etcd', cutOff('cp1', { nodes: 5 }), 'peer-unreachable'],
@@ -213,7 +216,7 @@ describe('the phases of a rejoin', () => {
 });
 
 test('says that a running member seems healthy, unless its database is known to be damaged', () => {
-  const warningsOf = (cluster: Cluster) => checkRejoin('cp3', inspectionOf(cluster)).warnings.join('\n');
+  const warningsOf = (cluster: ClusterSetup) => checkRejoin('cp3', inspectionOf(cluster)).warnings.join('\n');
   const damage = { foundAt: '2026-11-21T10:15:00Z', why: 'page 7' };
   expect(warningsOf({})).toContain('seems healthy');
   expect(warningsOf({ nodeStates: { cp3: { damage } } })).not.toContain('seems healthy');

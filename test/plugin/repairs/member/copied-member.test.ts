@@ -3,7 +3,6 @@ import { expect, test } from '@jest/globals';
 import type { NodeState } from '../../../../core/operation/messages.ts';
 import { allSteps } from '../../../../core/operation/plan.ts';
 import { checkRejoin } from '../../../../plugin/repairs/member/check-rejoin.ts';
-import type { MembersInspection } from '../../../../plugin/repairs/member/membership.ts';
 import { planJoin } from '../../../../plugin/repairs/member/plan-join.ts';
 import { asText } from '../../../local/as-text.ts';
 import { clusterWith } from '../../cluster/clusters.ts';
@@ -11,6 +10,7 @@ import { reviewJoin } from '../../safety/reviewed.ts';
 import { nodeStateOf, without } from '../restore/facts.ts';
 import { inspectionOf, memberOf, raftOf } from './inspections.ts';
 import { common, on, shown } from './join-plans.ts';
+import type { Cluster } from '../../../../plugin/cluster/cluster.ts';
 
 interface Twins {
   /** The nodes whose etcd serves as cp2's member. */
@@ -19,7 +19,7 @@ interface Twins {
   readonly down?: readonly string[];
 }
 
-function twins({ serving, nodes = 3, down = [] }: Twins): MembersInspection {
+function twins({ serving, nodes = 3, down = [] }: Twins): Cluster {
   const inspection = inspectionOf({ nodes });
   const names = inspection.nodes.map(({ name }) => name);
   // The member is asked at the client URL that the copy has published.
@@ -40,7 +40,7 @@ function twins({ serving, nodes = 3, down = [] }: Twins): MembersInspection {
   return clusterWith({ ...inspection, nodeStates: names.map(stateOf), memberLists: new Map([['cp1', view]]) });
 }
 
-function rejoined(inspection: MembersInspection) {
+function rejoined(inspection: Cluster) {
   const checked = checkRejoin('cp3', inspection);
   return planJoin({ kind: 'rejoin', leaving: undefined }, { ...common, checked, inspection });
 }

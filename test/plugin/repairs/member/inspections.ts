@@ -2,9 +2,9 @@
 import { Failure } from '../../../../core/failure.ts';
 import type { NodeState } from '../../../../core/operation/messages.ts';
 import type { MemberWithStatus, MembersReply } from '../../../../core/protocol/messages.ts';
-import type { MembersInspection } from '../../../../plugin/repairs/member/membership.ts';
 import { clusterWith } from '../../cluster/clusters.ts';
 import { nodeStateOf, without } from '../restore/facts.ts';
+import type { Cluster } from '../../../../plugin/cluster/cluster.ts';
 
 const names = (count: number) => Array.from({ length: count }, (_, at) => `cp${at + 1}`);
 const addressOf = (name: string) => `10.0.0.${name.slice(2)}`;
@@ -15,7 +15,7 @@ const addressOf = (name: string) => `10.0.0.${name.slice(2)}`;
  */
 export type Standing = 'well' | 'down' | 'off' | 'learner' | 'unstarted' | 'unlisted';
 
-export interface Cluster {
+export interface ClusterSetup {
   /** The members' states, by node name. Nodes that are omitted are healthy. */
   readonly standings?: Readonly<Record<string, Standing>>;
   readonly nodes?: number;
@@ -75,7 +75,7 @@ export function inspectionOf({
   leader = 'cp1',
   version,
   ...rest
-}: Cluster = {}): MembersInspection {
+}: ClusterSetup = {}): Cluster {
   const standingOf = (name: string) => standings[name] ?? 'well';
   const listed = [
     ...names(nodes)

@@ -4,12 +4,12 @@ import { Failure } from '../../../../core/failure.ts';
 import type { MemberHostState } from '../../../../core/operation/member-host.ts';
 import type { Plan } from '../../../../core/operation/plan.ts';
 import { checkRejoin } from '../../../../plugin/repairs/member/check-rejoin.ts';
-import type { MembersInspection } from '../../../../plugin/repairs/member/membership.ts';
 import { planJoin } from '../../../../plugin/repairs/member/plan-join.ts';
 import { findLeavingMember } from '../../../../plugin/repairs/member/plan-replace.ts';
 import type { NodeSetup } from '../../../../plugin/repairs/member/plan-setup.ts';
 import { clusterWith } from '../../cluster/clusters.ts';
-import { inspectionOf, type Cluster } from './inspections.ts';
+import { inspectionOf, type ClusterSetup } from './inspections.ts';
+import type { Cluster } from '../../../../plugin/cluster/cluster.ts';
 
 export const complete: NodeSetup = { pairs: [], exchanged: [] };
 const files = { certFile: '/etc/kubernetes/pki/etcd/peer.crt', keyFile: '/etc/kubernetes/pki/etcd/peer.key' };
@@ -21,13 +21,13 @@ export const bare: NodeSetup = {
   exchanged: [{ ...files, hadCert: false, hadKey: false }],
 };
 
-export interface Case extends Cluster {
+export interface Case extends ClusterSetup {
   readonly setup?: NodeSetup;
   readonly parked?: MemberHostState['parked'];
 }
 
 /** An inspection in which every manifest lists `count` members. */
-export function truthful(cluster: Cluster, count: number, initial = { state: 'existing' }): MembersInspection {
+export function truthful(cluster: ClusterSetup, count: number, initial = { state: 'existing' }): Cluster {
   const inspection = inspectionOf(cluster);
   const cluster_ = Array.from({ length: count }, (_, at) => `cp${at + 1}=https://10.0.0.${at + 1}:2380`).join();
   const nodeStates = inspection.nodeStates.map((nodeState) =>
@@ -47,7 +47,7 @@ export function added({ setup = complete, parked = [], ...cluster }: Case, targe
   return planJoin({ kind: 'member-add', leaving: undefined }, { ...common, checked, inspection });
 }
 
-export function replaced(cluster: Cluster, dead: readonly string[] = []): Plan {
+export function replaced(cluster: ClusterSetup, dead: readonly string[] = []): Plan {
   const inspection = truthful(cluster, 3);
   const leaving = findLeavingMember('cp3', inspection, dead);
   const checked = checkRejoin('cp4', inspection, { replaces: leaving, host: { setup: complete, parked: [] } });
@@ -74,6 +74,6 @@ export function shown(make: () => Plan): string {
   }
 }
 
-export const unlisted: Cluster = { standings: { cp3: 'unlisted' } };
+export const unlisted: ClusterSetup = { standings: { cp3: 'unlisted' } };
 export const on = (node: string, through = 'cp1') =>
   `add@${through} start-etcd@${node} catch-up@${node} promote@${through} start-control-plane@${node}`;

@@ -5,14 +5,14 @@ import { Failure } from '../../../../core/failure.ts';
 import type { MemberHostState } from '../../../../core/operation/member-host.ts';
 import { plan as planSchema, type Plan } from '../../../../core/operation/plan.ts';
 import { checkRejoin } from '../../../../plugin/repairs/member/check-rejoin.ts';
-import type { MembersInspection } from '../../../../plugin/repairs/member/membership.ts';
 import { planJoin } from '../../../../plugin/repairs/member/plan-join.ts';
 import { findLeavingMember } from '../../../../plugin/repairs/member/plan-replace.ts';
 import { asText } from '../../../local/as-text.ts';
 import { clusterWith } from '../../cluster/clusters.ts';
 import { podOf, nodeStateOf } from '../restore/facts.ts';
-import { inspectionOf, memberOf, type Cluster } from './inspections.ts';
+import { inspectionOf, memberOf, type ClusterSetup } from './inspections.ts';
 import { complete, bare, type Case, truthful, added, replaced, common, shown, unlisted, on } from './join-plans.ts';
+import type { Cluster } from '../../../../plugin/cluster/cluster.ts';
 
 describe('adding a member', () => {
   test.each<[what: string, cluster: Case, phases: string]>([
@@ -170,7 +170,7 @@ describe('adding a member', () => {
 
 describe("the other nodes' manifests", () => {
   const say = (count: number, initial?: { state: string }) => truthful(unlisted, count, initial);
-  const manifests = (inspection: MembersInspection) => {
+  const manifests = (inspection: Cluster) => {
     const checked = checkRejoin('cp3', inspection, { replaces: 'none' });
     const { phases, aftermath } = planJoin(
       { kind: 'member-add', leaving: undefined },
@@ -253,7 +253,7 @@ describe("the other nodes' manifests", () => {
 });
 
 describe('replacing a member with another node', () => {
-  const four = (standing: 'well' | 'down' | 'off', more: Cluster = {}): Cluster => ({
+  const four = (standing: 'well' | 'down' | 'off', more: ClusterSetup = {}): ClusterSetup => ({
     nodes: 4,
     ...more,
     standings: { cp4: 'unlisted', cp3: standing },
@@ -263,7 +263,7 @@ describe('replacing a member with another node', () => {
   // The manifests on cp1 and cp2 must be updated.
   const heard = 'manifest-cp2@cp2 manifest-cp1@cp1';
 
-  test.each<[what: string, cluster: Cluster, dead: string[], phases: string]>([
+  test.each<[what: string, cluster: ClusterSetup, dead: string[], phases: string]>([
     [
       'keeps a healthy old member until the new member is a voter',
       four('well'),
@@ -316,7 +316,7 @@ describe('replacing a member with another node', () => {
 });
 
 describe('stopping the member that runs on the joining node', () => {
-  const rejoined = (cluster: Cluster, nodes: number) => {
+  const rejoined = (cluster: ClusterSetup, nodes: number) => {
     const inspection = truthful(cluster, nodes);
     const checked = checkRejoin('cp2', inspection, { replaces: 'own', host: { setup: complete, parked: [] } });
     return planJoin({ kind: 'rejoin', leaving: undefined }, { ...common, checked, inspection });

@@ -3,9 +3,9 @@ import { describe, expect, test } from '@jest/globals';
 import { Failure } from '../../../../core/failure.ts';
 import { checkRemove, planRemove, buildRemovalPhases } from '../../../../plugin/repairs/member/plan-remove.ts';
 import { nodeStateOf } from '../restore/facts.ts';
-import { inspectionOf, memberOf, type Cluster } from './inspections.ts';
+import { inspectionOf, memberOf, type ClusterSetup } from './inspections.ts';
 
-function outcome(cluster: Cluster, target: string): string {
+function outcome(cluster: ClusterSetup, target: string): string {
   try {
     const checked = checkRemove(target, inspectionOf(cluster));
     return buildRemovalPhases('m-23456', checked)
@@ -18,7 +18,7 @@ function outcome(cluster: Cluster, target: string): string {
 }
 
 /** A one-member cluster, plus a node that may have data. */
-function alone(hasMember: boolean): Cluster {
+function alone(hasMember: boolean): ClusterSetup {
   const { places } = nodeStateOf('cp2');
   if (places === undefined) throw new Error('no places');
   return { nodes: 2, standings: { cp2: 'unlisted' }, nodeStates: { cp2: { places: { ...places, hasMember } } } };
@@ -33,7 +33,7 @@ test('explains how to replace the only member', () => {
 });
 
 describe('removing a member', () => {
-  test.each<[what: string, target: string, cluster: Cluster, outcome: string]>([
+  test.each<[what: string, target: string, cluster: ClusterSetup, outcome: string]>([
     ['removes one of three healthy members', 'cp3', {}, 'settle@cp1 stop@cp3 set-aside@cp3 remove@cp1'],
     ['accepts a member ID', 'a003', {}, 'settle@cp1 stop@cp3 set-aside@cp3 remove@cp1'],
     ['removes the leader through another node', 'cp1', {}, 'settle@cp2 stop@cp1 set-aside@cp1 remove@cp2'],
@@ -90,10 +90,10 @@ describe('removing a member', () => {
 
   describe('when two members are listed for the same node', () => {
     const raft = { clusterId: 'c0ffee', memberId: 'a003', revision: 1, source: 'live' as const };
-    const runs: Cluster = { nodeStates: { cp3: { raft: { ...raft, commitIndex: 1, appliedIndex: 1 } } } };
+    const runs: ClusterSetup = { nodeStates: { cp3: { raft: { ...raft, commitIndex: 1, appliedIndex: 1 } } } };
     const byHand = { ...memberOf('cp3', 'unstarted'), id: 'a009', peerUrls: ['http://10.0.0.3:2380'] };
     const before = { ...memberOf('cp3', 'down'), id: 'a009', peerUrls: ['https://10.0.0.33:2380'], clientUrls: [] };
-    test.each<[what: string, target: string, cluster: Cluster, outcome: string]>([
+    test.each<[what: string, target: string, cluster: ClusterSetup, outcome: string]>([
       [
         "removes a learner with a wrong address without stopping the node's running etcd",
         'a009',
@@ -140,7 +140,7 @@ describe('removing a member', () => {
   });
 
   test('checks again that the remaining voters are healthy before stopping anything', () => {
-    const five: Cluster = { nodes: 5, standings: { cp5: 'off' } };
+    const five: ClusterSetup = { nodes: 5, standings: { cp5: 'off' } };
     const phases = buildRemovalPhases('m-23456', checkRemove('cp4', inspectionOf(five)));
     expect(phases.map(({ name, touches }) => [name, touches])).toEqual([
       ['settle', undefined],
@@ -151,7 +151,7 @@ describe('removing a member', () => {
   });
 
   test('requires an unchanged member list and healthy remaining voters until the removal', () => {
-    const five: Cluster = { nodes: 5, standings: { cp5: 'off' } };
+    const five: ClusterSetup = { nodes: 5, standings: { cp5: 'off' } };
     const inspection = inspectionOf(five);
     const facts = { id: 'm-23456', by: 'anna', cluster: { name: 'prod' }, now: new Date(), inspection };
     const { phases } = planRemove('cp4', { ...facts, checked: checkRemove('cp4', inspection) });

@@ -10,7 +10,7 @@ import { findLeavingMember } from '../../../../plugin/repairs/member/plan-replac
 import { updatedEtcdServers } from '../../../../plugin/repairs/member/update-etcd-servers.ts';
 import { asText } from '../../../local/as-text.ts';
 import { podOf, nodeStateOf } from '../restore/facts.ts';
-import { inspectionOf, memberOf, raftOf, type Cluster } from './inspections.ts';
+import { inspectionOf, memberOf, raftOf, type ClusterSetup } from './inspections.ts';
 
 const own = 'https://127.0.0.1:2379';
 const url = (at: number) => `https://10.0.0.${at}:2379`;
@@ -53,7 +53,7 @@ describe('the --etcd-servers list of an API server', () => {
 });
 
 const common = { id: 'a-23456', by: 'anna', cluster: { name: 'prod' }, now: new Date(0), apart: [] };
-const explicit = (servers: string, nodes: number): Cluster['nodeStates'] =>
+const explicit = (servers: string, nodes: number): ClusterSetup['nodeStates'] =>
   Object.fromEntries(Array.from({ length: nodes }, (_, at) => [`cp${at + 1}`, told(`cp${at + 1}`, servers)]));
 /** The names of the phases whose order matters here. */
 const order = (plan: Plan) =>
@@ -68,7 +68,7 @@ const lists = (plan: Plan) =>
   );
 
 describe("updating the API servers' --etcd-servers", () => {
-  const remove = (nodeStates: Cluster['nodeStates']) => {
+  const remove = (nodeStates: ClusterSetup['nodeStates']) => {
     const inspection = inspectionOf({ nodeStates: nodeStates ?? {} });
     return planRemove('cp3', { ...common, inspection, checked: checkRemove('cp3', inspection) });
   };

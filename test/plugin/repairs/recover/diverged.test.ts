@@ -37,7 +37,7 @@ function endingAt(
 }
 
 function planned(...nodeStates: NodeState[]) {
-  const inspection = { known, nodeStates, unreached: new Map(), live: [], snapshots: [], now: new Date() };
+  const inspection = { nodes: known, nodeStates, unreached: new Map() };
   const dead = known.slice(nodeStates.length).map(({ name }) => name);
   const may = checkRecoverable({ from: undefined, dead }, clusterWith(inspection));
   const plan = planRecover({ ...may, id: 'v-7kq2m', now: new Date(), by: 'root@laptop', cluster: prod });

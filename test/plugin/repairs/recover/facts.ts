@@ -69,3 +69,7 @@ export const answering = (node: string): MemberWithStatus => ({
   learner: false,
   ...(healthy(node).status === undefined ? {} : { status: healthy(node).status }),
 });
+
+/** The member lists if cp1 reports these peers. */
+export const listing = (peers: readonly MemberWithStatus[]) =>
+  new Map([['cp1', { node: 'cp1', etcdClusterId: 'c1', memberId: '0', members: [...peers], alarms: [] }]]);

@@ -4,7 +4,7 @@ import type { MemberWithStatus } from '../../../../core/protocol/messages.ts';
 import { quorumExistsRefusals } from '../../../../plugin/repairs/recover/refusals.ts';
 import { clusterWith } from '../../cluster/clusters.ts';
 import { without } from '../restore/facts.ts';
-import { answering, healthy, known, leftOver, raftOf, wiped } from './facts.ts';
+import { answering, healthy, known, leftOver, raftOf, wiped, listing } from './facts.ts';
 
 describe("if the survivor's files could not be assigned to a cluster", () => {
   const data = { setAside: [], listenPeerUrls: [], peers: [] };
@@ -18,12 +18,10 @@ describe("if the survivor's files could not be assigned to a cluster", () => {
     quorumExistsRefusals(
       { node: 'cp1', raft: raftOf('cp1', '5001/7.5001'), nodeState: survivor },
       clusterWith({
-        known,
+        nodes: known,
         nodeStates: [survivor, ...others],
         unreached: new Map(),
-        live: seen,
-        snapshots: [],
-        now: new Date(),
+        memberLists: listing(seen),
       }),
     ).map(({ what }) => what);
   const refused = ['quorum is not lost: cp2, cp3 are healthy, 2 of 3 members'];

@@ -12,7 +12,7 @@ import {
 } from '../../../../plugin/repairs/recover/refusals.ts';
 import { clusterWith } from '../../cluster/clusters.ts';
 import { without } from '../restore/facts.ts';
-import { answering, healthy, known, learner, leftOver, raftOf, unread, wiped } from './facts.ts';
+import { answering, healthy, known, learner, leftOver, raftOf, unread, wiped, listing } from './facts.ts';
 
 const nobody: RecoveryRequest = { from: undefined, dead: [] };
 const dead = (...names: string[]): RecoveryRequest => ({ from: undefined, dead: names });
@@ -35,14 +35,9 @@ function inspection(
   try {
     const { survivor, others, leftOut, held } = checkRecoverable(
       asked,
-      clusterWith({
-        known,
-        nodeStates,
-        unreached: new Map(),
-        live: seen,
-        snapshots: safetySnapshots(nodeStates),
-        now: new Date('2026-11-21T10:00:00.000Z'),
-      }),
+      { ...clusterWith({ nodes: known, nodeStates, unreached: new Map() }), memberLists: listing(seen) },
+      [],
+      new Date('2026-11-21T10:00:00.000Z'),
     );
     const words = (label: string, names: readonly string[]) =>
       names.length === 0 ? '' : ` ${label} ${names.join(' ')}`;
@@ -164,10 +159,7 @@ describe('choosing the survivor', () => {
 test('with --method restore, rejoins a node with a mounted WAL directory, but not one with other obstacles', () => {
   const obstacles = [{ reason: 'certificate-expired' as const, what: 'it has expired', next: 'mend it', exit: 1 }];
   const nodeStates = [live('cp1'), withMountedLog('cp2'), { ...withMountedLog('cp3'), obstacles }];
-  const may = checkRecoverable(
-    nobody,
-    clusterWith({ known, nodeStates, unreached: new Map(), live: [], snapshots: [], now: new Date() }),
-  );
+  const may = checkRecoverable(nobody, clusterWith({ nodes: known, nodeStates, unreached: new Map() }));
   expect([...may.held.keys()]).toEqual(['cp2', 'cp3']);
   expect(may.held.get('cp2')?.[0]?.what).toMatch(/as that is a mount point; --method restore provides one$/);
   expect([...adjustForRestoreMethod(may).held.keys()]).toEqual(['cp3']);
@@ -302,10 +294,7 @@ describe('obstacles on the survivor', () => {
       obstacles: [{ reason: 'certificate-expired', what: 'an old certificate', next: 'mend it', exit: 1 }],
     });
     try {
-      checkRecoverable(
-        nobody,
-        clusterWith({ known, nodeStates: [bad], unreached: new Map(), live: [], snapshots: [], now: new Date() }),
-      );
+      checkRecoverable(nobody, clusterWith({ nodes: known, nodeStates: [bad], unreached: new Map() }));
       throw new Error('it is not refused');
     } catch (thrown) {
       expect(thrown).toMatchObject({
@@ -322,14 +311,7 @@ describe('obstacles on the survivor', () => {
     expect(() =>
       checkRecoverable(
         nobody,
-        clusterWith({
-          known,
-          nodeStates: [wiped('cp1'), healthy('cp2'), healthy('cp3')],
-          unreached: new Map(),
-          live: [],
-          snapshots: [],
-          now: new Date(),
-        }),
+        clusterWith({ nodes: known, nodeStates: [wiped('cp1'), healthy('cp2'), healthy('cp3')], unreached: new Map() }),
       ),
     ).toThrow(/quorum is not lost: cp2, cp3 are healthy, 2 of 3 members/);
   });

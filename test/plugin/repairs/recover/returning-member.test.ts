@@ -7,10 +7,9 @@ import type { MemberDataCopy } from '../../../../core/protocol/node-data.ts';
 import { planRecover } from '../../../../plugin/repairs/recover/plan-recover.ts';
 import { checkRecoverable } from '../../../../plugin/repairs/recover/refusals.ts';
 import { copy, facts, inspectionOf, node } from '../nodes-with-data.ts';
-import { known } from './facts.ts';
 
 const seen = inspectionOf([0, 1, 2].map((at) => node(at, 'stopped', copy(at, { 2: 100 }))));
-const input = checkRecoverable({ from: 'cp1', dead: [] }, { ...seen, known, live: [], snapshots: [], now: facts.now });
+const input = checkRecoverable({ from: 'cp1', dead: [] }, seen, [], facts.now);
 const recovery = v.parse(plan, planRecover({ ...facts, ...input, raise: { by: 1000, why: '' } }));
 const [clusterId] = allSteps(recovery).flatMap(({ does }) => (does.kind === 'check' ? does.identity.clusterId : []));
 const recovered: MemberDataCopy = {

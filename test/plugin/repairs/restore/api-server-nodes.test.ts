@@ -133,8 +133,8 @@ test('a recovery points every API server at the survivor, and fences only the lo
   const survivor = onlyEtcd(leftOver('cp1', raftOf('cp1', '5000/7.5003', { source: 'live' })));
   const nodeStates = [survivor, onlyApiServer('api8'), onlyApiServer('api9')];
   const now = new Date('2026-11-21T08:00:00.000Z');
-  const looked = { known: all, nodeStates, unreached: silent('cp2', 'cp3'), live: [], snapshots: [], now };
-  const may = checkRecoverable({ from: undefined, dead: ['cp2', 'cp3'] }, clusterWith(looked));
+  const looked = { nodes: all, nodeStates, unreached: silent('cp2', 'cp3') };
+  const may = checkRecoverable({ from: undefined, dead: ['cp2', 'cp3'] }, clusterWith(looked), [], now);
   const plan = planRecover({ ...may, id: 'v-7kq2m', now, by: 'anna@laptop', cluster: prod });
   expect(order(plan).slice(0, 2)).toEqual(['stop-control-plane: api8 api9', 'stop-etcd: cp1']);
   expect(newServers(plan)).toEqual(['api8 https://10.0.0.1:2379', 'api9 https://10.0.0.1:2379']);
