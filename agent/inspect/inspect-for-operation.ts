@@ -1,6 +1,7 @@
 import { posix, join } from 'node:path';
 import { omitUndefined } from '../../core/defined.ts';
 import { Failure, catchFailure, messageOf } from '../../core/failure.ts';
+import { yamlLimitBytes } from '../../core/files/bounded-yaml.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
 import type { EtcdFlags } from '../../core/operation/plan.ts';
 import type { Workload } from '../../core/operation/workload.ts';
@@ -8,6 +9,7 @@ import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import type { EtcdSetup } from '../../core/protocol/messages.ts';
 import { findApiServer } from '../api-server/api-server.ts';
 import { readEncryptionConfiguration } from '../api-server/encryption-config.ts';
+import { etcdServersFileOf, withEtcdServers } from '../api-server/etcd-servers.ts';
 import type { TlsFiles } from '../config-files/options.ts';
 import { createEtcdFlagEditor, dryRunFlagEdit } from '../control/etcd-configuration.ts';
 import { findWorkloadStopBlockers } from '../control/stop-obstacles.ts';
@@ -19,7 +21,7 @@ import type { MemberEndpoint } from '../etcd/member-client.ts';
 import type { StatusReply } from '../etcd/messages.ts';
 import { memberNotRespondingFailure } from '../etcd/silent-member.ts';
 import { readFilesystemStats } from '../host/fs/disk.ts';
-import { hasMemberFolder, pathSizeBytes } from '../host/fs/durable.ts';
+import { hasMemberFolder, pathSizeBytes, pathExists } from '../host/fs/durable.ts';
 import { findFullDisks } from '../host/fs/full-disks.ts';
 import { fileHash, type HostNode, type HostFilesystem } from '../host/fs/root.ts';
 import type { HostCommandRunner } from '../host/host-commands.ts';
@@ -31,7 +33,6 @@ import { openEtcdInstanceCache } from '../setups/other-etcds.ts';
 import { filterEtcdManifests, readEtcdManifest } from '../setups/static-pod.ts';
 import { listAddOns } from './add-ons.ts';
 import { findInvalidCertificates } from './check-certificates.ts';
-import { etcdServersOf } from './etcd-servers.ts';
 import { etcdVersionOf, type VersionSources } from './etcd-version.ts';
 import { readRaftState } from './inspect-raft.ts';
 import { mountPoints, validateSeparateWalDir } from './mounts.ts';
@@ -334,4 +335,36 @@ async function whyFlagsNotEditable(workloads: readonly Workload[], root: HostFil
 
 function unitOf(workload: Workload): string {
   return workload.by === 'systemd' ? workload.unit : workload.component;
+}
+
+/** A sample list, with a comma, for testing whether the flag can be edited. */
+const anyServers = 'https://10.0.0.1:2379,https://10.0.0.2:2379';
+
+/** The API server's --etcd-servers, and whether it can be edited. @param stopped workloads whose manifests were moved aside. */
+export async function etcdServersOf(
+  manifests: StaticPodManifests | undefined,
+  stopped: readonly Workload[],
+  parts: HostNode,
+): Promise<NodeState['etcdServers']> {
+  const list = (await findApiServer(manifests, parts))?.etcdServers ?? '';
+  const found = (await listControlPlaneWorkloads(manifests, parts)).find(
+    ({ component }) => component === 'kube-apiserver',
+  );
+  if (list === '' || found === undefined) return undefined;
+  const workload = stopped.find((each) => isSamePod(each, found)) ?? found;
+  const fixed = await whyFixed(list, workload, parts);
+  return { list, workload, ...omitUndefined({ fixed }) };
+}
+
+async function whyFixed(list: string, workload: Workload, { root }: { readonly root: HostFilesystem }) {
+  const file = etcdServersFileOf(workload);
+  if (file === undefined) return 'no file below /etc contains the whole list';
+  const aside = workload.by === 'static-pod' ? workload.aside : file;
+  try {
+    const text = await root.readYaml((await pathExists(await root.here(file))) ? file : aside, yamlLimitBytes);
+    withEtcdServers(text, { from: list, to: anyServers }, workload);
+    return undefined;
+  } catch (thrown) {
+    return messageOf(thrown);
+  }
 }

@@ -2,7 +2,6 @@
 import * as v from 'valibot';
 import { diskCauses } from '../system-errors.ts';
 import { defragLeftover } from './defrag-leftovers.ts';
-import { securityExposure } from './exposure.ts';
 import { failureRecord, listedMember, memberStatus, memberDataRegression, nodeFields } from './messages.ts';
 import { memberSettings } from './settings.ts';
 import { nonNegativeInt, hexId, isoTimeString } from './values.ts';
@@ -116,6 +115,16 @@ export const localMemberInfo = v.object({
   members: v.array(listedMember),
 });
 export type LocalMemberInfo = v.InferOutput<typeof localMemberInfo>;
+
+/** An agent's report on the security of its etcd. */
+const securityExposure = v.object({
+  /** URLs that other machines can connect to without a certificate. */
+  listeners: v.array(
+    v.object({ url: v.string(), serves: v.picklist(['clients', 'peers']), lacks: v.picklist(['tls', 'certificate']) }),
+  ),
+  /** Private keys and data that other users can read: the members of `group`, or else every user of the node. */
+  readable: v.array(v.object({ path: v.string(), holds: v.picklist(['key', 'data']), group: v.optional(v.string()) })),
+});
 
 export const nodeDetails = v.object({
   ...v.pick(nodeFields, ['node', 'etcd', 'noEtcd', 'process', 'silent', 'kubeadm', 'fencedBy', 'keptStopped']).entries,

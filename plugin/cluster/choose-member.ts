@@ -33,9 +33,9 @@ export async function resolveSnapshotSourceNode(
   withPki = false,
 ): Promise<ClusterNodeInfo> {
   if (from !== undefined) return getNodeByName(connection, from);
-  const inspection = await inspectCluster(preferDirectConnection(connection), signal);
-  const memberList = memberListOf(inspection);
-  if (memberList === undefined) throw unclear(inspection.view);
+  const cluster = await inspectCluster(preferDirectConnection(connection), signal);
+  const memberList = memberListOf(cluster);
+  if (memberList === undefined) throw unclear(cluster.view);
   const client = withPki ? await apiServerNode(connection, memberList, without, signal) : undefined;
   return client ?? pickBestSnapshotNode(memberList, connection.nodes, without);
 }

@@ -247,6 +247,10 @@ export function reachableNodes({ nodes }: Pick<Cluster, 'nodes'>): ReachableNode
   return nodes.filter((node): node is ReachableNode => node.details !== undefined);
 }
 
+export function reachableNode(cluster: Cluster, name: string | undefined): ReachableNode | undefined {
+  return reachableNodes(cluster).find((node) => node.name === name);
+}
+
 /** As much of each node's state as is known. Only administrators get `state`, but other facts tell a part of it. */
 export function partialStates({ nodes }: Cluster): PartialNodeState[] {
   return nodes.flatMap((node): PartialNodeState | [] => {
@@ -389,9 +393,9 @@ export function faultToleranceText({ voting: seen, voters, needed }: Cluster): s
  * The machines that don't answer, and that the user hasn't declared dead. A machine that was off when the agents were
  * installed is known only by its member's name.
  */
-export function unreachableNodesNotMarkedDead(inspection: Cluster): string[] {
-  const { nodes, dead = [] } = inspection;
-  const withoutNode = inspection.members.filter(
+export function unreachableNodesNotMarkedDead(cluster: Cluster): string[] {
+  const { nodes, dead = [] } = cluster;
+  const withoutNode = cluster.members.filter(
     ({ node, name, status, learner }) => node === undefined && name !== '' && status === undefined && !learner,
   );
   return [...nodes.filter(({ details }) => details === undefined), ...withoutNode]

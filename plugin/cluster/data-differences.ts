@@ -10,8 +10,8 @@ export interface DataDifference {
 }
 
 /** Hashes are comparable only at the same revision and compaction point. */
-export function findHashDifferences(inspection: Cluster): DataDifference[] {
-  const hashes = inspection.answering.flatMap(({ name, hash }) => (hash === undefined ? [] : [{ name, ...hash }]));
+export function findHashDifferences(cluster: Cluster): DataDifference[] {
+  const hashes = cluster.answering.flatMap(({ name, hash }) => (hash === undefined ? [] : [{ name, ...hash }]));
   const groups = Map.groupBy(hashes, ({ revision, compactRevision }) => `${revision} ${compactRevision}`);
   return [...groups.values()].flatMap((group) =>
     unlessEqual({
@@ -26,15 +26,15 @@ export function findHashDifferences(inspection: Cluster): DataDifference[] {
 }
 
 /** Members at the same raft index but different revisions, as after restoring each from a different snapshot. */
-export function findRevisionDifferences(inspection: Cluster): DataDifference[] {
-  const seen = inspection.answering.flatMap(({ details: { member }, memberList }) => [
+export function findRevisionDifferences(cluster: Cluster): DataDifference[] {
+  const seen = cluster.answering.flatMap(({ details: { member }, memberList }) => [
     ...(member === undefined ? [] : [{ id: member.memberId, status: member.status }]),
     ...(memberList?.members ?? []).flatMap(({ id, status }) => (status === undefined ? [] : [{ id, status }])),
   ]);
   const found = findRevisionMismatch(seen);
   if (found === undefined) return [];
   const held = found.members.flatMap(({ id, revision }) => {
-    const member = inspection.members.find((each) => each.id === id);
+    const member = cluster.members.find((each) => each.id === id);
     return member === undefined ? [] : [{ name: memberDisplayName(member), value: revision }];
   });
   return unlessEqual({

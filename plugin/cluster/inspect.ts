@@ -196,9 +196,9 @@ export function etcdProcessOf({ report }: Pick<InspectedNode, 'report'> = {}): E
  * Fails if no member answers, since nothing can then be said about alarms or data.
  * @throws {Failure} `etcd-silent`, `etcd-wants-user`.
  */
-export function assertAnyMemberAnswers(inspection: Cluster): void {
-  if (inspection.answering.some(({ details }) => details.member !== undefined)) return;
-  for (const { name, details } of reachableNodes(inspection))
+export function assertAnyMemberAnswers(cluster: Cluster): void {
+  if (cluster.answering.some(({ details }) => details.member !== undefined)) return;
+  for (const { name, details } of reachableNodes(cluster))
     if (details.silent?.reason === 'etcd-wants-user') throw failureFromRecord(details.silent, name);
   throw new Failure({
     reason: 'etcd-silent',

@@ -32,13 +32,13 @@ export function isFixedByRenewal(role: Parameters<typeof isCaRole>[0], trouble: 
  * @param lostKeys the nodes to which the renewal must also copy lost keys.
  */
 export function minimalRenewalScope(
-  inspection: Cluster,
+  cluster: Cluster,
   lostKeys: readonly { readonly node: string; readonly isOfEtcd: boolean }[] = [],
 ): RenewScope | undefined {
-  const found = reachableNodes(inspection).flatMap(({ name: node, details }) =>
+  const found = reachableNodes(cluster).flatMap(({ name: node, details }) =>
     // A fenced node gets new certificates when it rejoins.
     (details.fencedBy === undefined ? allCertificates(details) : []).flatMap((report) =>
-      certificateProblems(report, inspection.nowMs)
+      certificateProblems(report, cluster.nowMs)
         .filter(({ trouble }) => isFixedByRenewal(report.role, trouble))
         .map(({ trouble }) => ({ node, role: report.role, trouble })),
     ),
@@ -52,7 +52,7 @@ export function minimalRenewalScope(
   return {
     all,
     extendCa: authorities.some(({ trouble }) => trouble === 'soon'),
-    only: isLocal && !(all && inspection.nodes.length === 1) ? first.node : undefined,
+    only: isLocal && !(all && cluster.nodes.length === 1) ? first.node : undefined,
   };
 }
 

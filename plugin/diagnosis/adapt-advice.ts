@@ -18,25 +18,25 @@ import { brokenDisksInTheWay } from './disk-trouble.ts';
 import { type ReportedFinding, withAdvice, type Finding } from './finding.ts';
 import { joinFlags, needsChoiceOfData, joinEffects } from './weigh-remedy.ts';
 
-export function adaptAdviceToCluster(findings: readonly Finding[], inspection: Cluster): ReportedFinding[] {
-  const installer = detectEtcdInstaller(reachableNodes(inspection).map(({ details }) => details.etcd));
+export function adaptAdviceToCluster(findings: readonly Finding[], cluster: Cluster): ReportedFinding[] {
+  const installer = detectEtcdInstaller(reachableNodes(cluster).map(({ details }) => details.etcd));
   // If certificates other than etcd's need renewal too, a single renewal covers everything.
-  const renewal = installer === undefined ? broaderRenewalAdvice(inspection)?.map(toAdviceStep) : undefined;
-  const hasQuorum = inspection.quorum === 'kept';
+  const renewal = installer === undefined ? broaderRenewalAdvice(cluster)?.map(toAdviceStep) : undefined;
+  const hasQuorum = cluster.quorum === 'kept';
   return findings
     .filter(({ rule }) => installer === undefined || !rulesAboutFiles.has(rule))
     .map((finding) => {
       const steps = finding.commands
         .map(toAdviceStep)
-        .flatMap((step) => joinStep(step, inspection))
-        .map((step) => afterDiskRepair(step, inspection))
+        .flatMap((step) => joinStep(step, cluster))
+        .map((step) => afterDiskRepair(step, cluster))
         .flatMap((step) =>
           step.when === undefined && stepRunsAnyCommand(step, 'certs renew') ? (renewal ?? step) : step,
         )
         .map((step) => (installer === undefined ? step : adaptAdviceToInstaller(installer, step)))
         .map((step) => (hasQuorum || !needsQuorum(step) ? step : withCondition('once quorum is back', step)))
-        .flatMap((step) => duringOperation(step, inspection))
-        .map((step) => forOtherEtcd(step, inspection.etcd));
+        .flatMap((step) => duringOperation(step, cluster))
+        .map((step) => forOtherEtcd(step, cluster.etcd));
       return withAdvice(finding, steps);
     });
 }
@@ -52,21 +52,21 @@ const rulesAboutFiles = new Set([
 const operations = ['member add', 'member rejoin', 'member remove', 'member replace', 'defrag'];
 
 /** Says what a join loses. Drops it if that data is the better one: another finding then offers the choice. */
-function joinStep(step: RepairStep, inspection: Cluster): RepairStep[] {
+function joinStep(step: RepairStep, cluster: Cluster): RepairStep[] {
   const { repair } = step;
   if (repair?.kind !== 'rejoin' && repair?.kind !== 'add') return [step];
   const { node } = repair;
-  const objections = objectionsTo(joinEffects(node, inspection), inspection);
+  const objections = objectionsTo(joinEffects(node, cluster), cluster);
   const isAccepted = repair.allowDataLoss === true;
   const loses = !isAccepted && objections.some((each) => 'loses' in each);
-  const command = repairStep({ ...repair, ...joinFlags(node, inspection) });
-  if (!isAccepted && (objections.some(({ level }) => level === 'consent') || needsChoiceOfData(repair, inspection)))
+  const command = repairStep({ ...repair, ...joinFlags(node, cluster) });
+  if (!isAccepted && (objections.some(({ level }) => level === 'consent') || needsChoiceOfData(repair, cluster)))
     return [];
   return [{ ...step, ...command, ...(loses && { note: `give up the writes that only ${node} has` }) }];
 }
 
-function afterDiskRepair(step: AdviceStep, inspection: Cluster): AdviceStep {
-  const nodes = brokenDisksInTheWay(step, inspection);
+function afterDiskRepair(step: AdviceStep, cluster: Cluster): AdviceStep {
+  const nodes = brokenDisksInTheWay(step, cluster);
   return nodes.length === 0 ? step : { when: `once the disk on ${nodes.join(', ')} works again`, args: ['doctor'] };
 }
 
@@ -75,8 +75,8 @@ function needsQuorum(step: AdviceStep): boolean {
 }
 
 /** Drops the advice to roll back once that is too late, and postpones what an open operation would block. */
-function duringOperation(step: AdviceStep, inspection: Cluster): AdviceStep[] {
-  const open = reachableNodes(inspection).flatMap(({ details }) => details.openOperation ?? []);
+function duringOperation(step: AdviceStep, cluster: Cluster): AdviceStep[] {
+  const open = reachableNodes(cluster).flatMap(({ details }) => details.openOperation ?? []);
   const [first] = open;
   if (first === undefined) return [step];
   // Only the node that ran the irreversible step knows about it.

@@ -222,20 +222,20 @@ const notWorking = new Set([
 ]);
 
 /** Applies all rules to an inspection. Pure. */
-export function diagnose(inspection: Cluster): { readonly diagnosis: Diagnosis; readonly exit: ExitCode } {
-  const { main, quorum, voters, needed, voting } = inspection;
+export function diagnose(cluster: Cluster): { readonly diagnosis: Diagnosis; readonly exit: ExitCode } {
+  const { main, quorum, voters, needed, voting } = cluster;
   // The other rules would mistake the missing agents for machines that are down.
-  const found = (inspection.apiServerView === undefined ? rules : [notInstalledRule])
-    .flatMap((rule) => rule(inspection))
-    .filter((each) => !isCausedByKubeadm(each, inspection) && !isCausedByBlockedExec(each, inspection));
-  const findings = adaptAdviceToCluster(sortBySeverity(traceCauses(found, inspection)), inspection);
+  const found = (cluster.apiServerView === undefined ? rules : [notInstalledRule])
+    .flatMap((rule) => rule(cluster))
+    .filter((each) => !isCausedByKubeadm(each, cluster) && !isCausedByBlockedExec(each, cluster));
+  const findings = adaptAdviceToCluster(sortBySeverity(traceCauses(found, cluster)), cluster);
   const count = (severity: Finding['severity']) => findings.filter((each) => each.severity === severity).length;
-  const { name, uid } = inspection.identity;
+  const { name, uid } = cluster.identity;
   return {
     diagnosis: {
       cluster: { name, uid: uid ?? null, etcdClusterId: main?.clusterId ?? null },
       quorum: { state: quorum, voters, needed, voting },
-      ...(isControlPlaneHealthy(inspection) && !found.some(({ rule }) => notWorking.has(rule))
+      ...(isControlPlaneHealthy(cluster) && !found.some(({ rule }) => notWorking.has(rule))
         ? { controlPlaneWorks: true }
         : {}),
       critical: count('critical'),
@@ -248,6 +248,6 @@ export function diagnose(inspection: Cluster): { readonly diagnosis: Diagnosis; 
 }
 
 /** Whether the nodes are worth searching for backups: no member has usable data, or the cluster may have started empty. */
-export function needsBackupSearch(inspection: Cluster): boolean {
-  return hasNoUsableData(inspection) || findDataOfNewCluster(inspection) !== undefined;
+export function needsBackupSearch(cluster: Cluster): boolean {
+  return hasNoUsableData(cluster) || findDataOfNewCluster(cluster) !== undefined;
 }

@@ -68,12 +68,12 @@ export function diskTroubleAdvice(node: string, details: NodeDetails): Advice[] 
 }
 
 /** The nodes on which this step would write new data to a read-only or failing disk. */
-export function brokenDisksInTheWay(step: AdviceStep, inspection: Cluster): string[] {
+export function brokenDisksInTheWay(step: AdviceStep, cluster: Cluster): string[] {
   const isOnAll = stepRunsAnyCommand(step, 'recover', 'restore') || step.args?.includes('--restore') === true;
-  return reachableNodes(inspection)
+  return reachableNodes(cluster)
     .filter(({ name }) =>
       isOnAll
-        ? inspection.dead?.includes(name) !== true
+        ? cluster.dead?.includes(name) !== true
         : stepRunsAnyCommand(step, `member rejoin ${name}`, `member add ${name}`),
     )
     .filter(({ details }) => ['read-only', 'failing'].includes(findDiskTrouble(details)?.cause ?? ''))

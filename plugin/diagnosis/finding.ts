@@ -56,7 +56,7 @@ export function withAdvice(finding: Finding, steps: readonly Advice[]): Reported
 export type Findings = Finding | readonly Finding[];
 
 /** Rules are pure: they make no requests. */
-export type Rule = (inspection: Cluster) => Findings;
+export type Rule = (cluster: Cluster) => Findings;
 
 const order: readonly Severity[] = ['critical', 'warning', 'info'];
 

@@ -43,8 +43,8 @@ export function rejoinIfStuckAdvice(nodes: readonly string[], { members, needed 
   }));
 }
 
-export function powerOnAdvice(nodes: readonly string[], inspection: Cluster): Advice[] {
-  const up = inspection.nodes.filter(({ name, sshToTry }) => nodes.includes(name) && sshToTry !== undefined);
+export function powerOnAdvice(nodes: readonly string[], cluster: Cluster): Advice[] {
+  const up = cluster.nodes.filter(({ name, sshToTry }) => nodes.includes(name) && sshToTry !== undefined);
   const off = nodes.filter((node) => !up.some(({ name }) => name === node));
   const ssh = up[0]?.sshToTry;
   const note = `SSH answers on ${up.map(({ name }) => name).join(', ')}, so name a user who can log in and use sudo`;
@@ -61,7 +61,7 @@ export function deadNodeArguments(dead: readonly string[]): string[] {
   return dead.flatMap((node) => ['--dead', node]);
 }
 
-export function powerOnOrMarkDeadAdvice(nodes: readonly string[], inspection: Cluster): Advice[] {
+export function powerOnOrMarkDeadAdvice(nodes: readonly string[], cluster: Cluster): Advice[] {
   const when = 'only if they are off for good, which cannot be seen from here';
-  return [...powerOnAdvice(nodes, inspection), { when, args: ['doctor', '--fix', '--dead', nodes.join(',')] }];
+  return [...powerOnAdvice(nodes, cluster), { when, args: ['doctor', '--fix', '--dead', nodes.join(',')] }];
 }

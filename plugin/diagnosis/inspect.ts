@@ -170,12 +170,12 @@ async function onceLeasesSettle(
 
 /** Adds the backups that the agents find on their nodes, and the searches that failed. */
 async function withFoundBackups(
-  inspection: Cluster,
+  cluster: Cluster,
   connection: ClusterConnection,
   signal: AbortSignal,
 ): Promise<Cluster> {
-  const names = reachableNodes(inspection).map(({ name }) => name);
-  const { uid } = inspection.identity;
+  const names = reachableNodes(cluster).map(({ name }) => name);
+  const { uid } = cluster.identity;
   const query = new URLSearchParams({ [scopeQueryParam]: 'everywhere', [clusterQueryParam]: uid ?? '' });
   const target = `${foundBackupsPath.search}?${query.toString()}`;
   const request = { target, schema: foundBackupsReply, withinMs: answersWithinMs };
@@ -195,7 +195,7 @@ async function withFoundBackups(
   const marks = needsMarks ? await fetchClusterIdentifiers(connection, names, signal) : [];
   const clusterUids = uid === undefined ? marks.flatMap((each) => each.uid ?? []) : [uid];
   return {
-    ...inspection,
+    ...cluster,
     foundBackups: { nodes, unsearched, clusterUids, authorities: marks.flatMap((each) => each.authorities) },
   };
 }

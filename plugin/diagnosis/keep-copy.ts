@@ -17,19 +17,19 @@ export function findMovedMemberDirectories({ nodes }: Cluster): NodeDataCopy[] {
     .sort((one, other) => other.newestRevision - one.newestRevision);
 }
 
-export function keepCopyAdvice(copy: NodeDataCopy, inspection: Cluster, when?: string): Advice[] {
+export function keepCopyAdvice(copy: NodeDataCopy, cluster: Cluster, when?: string): Advice[] {
   when ??= `if you want only the data of ${copy.node}`;
-  return repairsFromDataCopy(copy, inspection).map((repair) => ({ when, ...repairStep(repair) }));
+  return repairsFromDataCopy(copy, cluster).map((repair) => ({ when, ...repairStep(repair) }));
 }
 
-export function repairsFromDataCopy({ node, folder, uid }: NodeDataCopy, inspection: Cluster): Repair[] {
-  const { view, quorum } = inspection;
+export function repairsFromDataCopy({ node, folder, uid }: NodeDataCopy, cluster: Cluster): Repair[] {
+  const { view, quorum } = cluster;
   const { data, etcd } = findNodeObservation(node, view) ?? {};
-  const { dead } = inspection;
-  const flags = { differentCluster: differentClusterUid(uid, inspection), dead };
+  const { dead } = cluster;
+  const flags = { differentCluster: differentClusterUid(uid, cluster), dead };
   if (data?.own?.folder !== folder) return [{ kind: 'salvage', source: formatNodeFileUrl(node, folder), ...flags }];
   const group = memberGroupOfNode(node, view);
-  const states = unfencedNodeStates(inspection);
+  const states = unfencedNodeStates(cluster);
   const [survivor] = chooseSurvivor(states, node).candidates;
   const canStart = states.some((state) => state.node === node && state.raft !== undefined);
   if (
@@ -41,7 +41,7 @@ export function repairsFromDataCopy({ node, folder, uid }: NodeDataCopy, inspect
   )
     return [{ kind: 'recover', node: survivor.node, dead }];
   if (etcd?.state !== 'answering') return [{ kind: 'salvage', node, ...flags }];
-  const file = `${node}-${formatFileTimestamp(new Date(inspection.nowMs))}.db`;
+  const file = `${node}-${formatFileTimestamp(new Date(cluster.nowMs))}.db`;
   return [
     { kind: 'save', node, file },
     { kind: 'restore', snapshot: file, ...flags },
@@ -49,9 +49,7 @@ export function repairsFromDataCopy({ node, folder, uid }: NodeDataCopy, inspect
 }
 
 /** The --different-cluster that `restore` needs for data with this UID, if the cluster is known by another. */
-export function differentClusterUid(uid: string | undefined, inspection: Cluster): string | undefined {
-  const known = [
-    inspection.identity.uid ?? listMemberDataCopies(inspection.view).flatMap((copy) => copy.uid ?? []),
-  ].flat();
+export function differentClusterUid(uid: string | undefined, cluster: Cluster): string | undefined {
+  const known = [cluster.identity.uid ?? listMemberDataCopies(cluster.view).flatMap((copy) => copy.uid ?? [])].flat();
   return uid === undefined || known.includes(uid) ? undefined : uid;
 }

@@ -7,7 +7,7 @@ import { omitUndefined } from '../../core/defined.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
 import type { MemberDataCopy } from '../../core/protocol/node-data.ts';
 import { quorumSize } from '../../core/quorum.ts';
-import { reachableNodes, type Cluster } from '../cluster/cluster.ts';
+import { type Cluster, reachableNode } from '../cluster/cluster.ts';
 import { chooseSurvivor, type SurvivorCandidate } from '../cluster/survivors/choose-survivor.ts';
 import { lastRaftLogEntry } from '../cluster/survivors/rank.ts';
 import { bestNodeToSalvage } from '../cluster/survivors/surviving-log.ts';
@@ -15,18 +15,18 @@ import type { Remedy } from './remedy.ts';
 
 export const inexactSalvageLoss = 'the objects that its report lists as uncertain or lost';
 
-export function clusterRecreationRemedies(inspection: Cluster, dead: readonly string[]): Remedy[] {
-  const states = unfencedNodeStates(inspection);
+export function clusterRecreationRemedies(cluster: Cluster, dead: readonly string[]): Remedy[] {
+  const states = unfencedNodeStates(cluster);
   const { survivor } = chooseSurvivor(states, undefined);
-  const backup = newestVerifiedRestorePoint(inspection.nodes.flatMap(({ backups }) => backups ?? []));
+  const backup = newestVerifiedRestorePoint(cluster.nodes.flatMap(({ backups }) => backups ?? []));
   const remedies: Remedy[] = [];
   if (survivor !== undefined) {
     const { raft } = survivor;
-    const loses = describeRecoveryLoss(inspection);
-    if (loses !== undefined) remedies.push(...byNewerFiles(survivor, bestNodeToSalvage(states), inspection, dead));
+    const loses = describeRecoveryLoss(cluster);
+    if (loses !== undefined) remedies.push(...byNewerFiles(survivor, bestNodeToSalvage(states), cluster, dead));
     remedies.push(...byCorrectingValues(survivor, loses, dead));
     const kept = { keepsRevision: raft.revision, ...omitUndefined({ loses }) };
-    if (backupAheadOfSurvivor(inspection) === undefined) remedies.push({ kind: 'recover', dead, ...kept });
+    if (backupAheadOfSurvivor(cluster) === undefined) remedies.push({ kind: 'recover', dead, ...kept });
     // A database above its quota can't be recovered as it is, but a restore compacts it.
     if (survivor.nodeState.status?.errors.some((error) => error.includes('NOSPACE')) === true)
       remedies.push({ kind: 'recover', method: 'restore', dead, ...kept });
@@ -50,21 +50,21 @@ export function backupAheadOf(copy: MemberDataCopy | undefined, { nodes }: Clust
   return backup.etcdClusterId === copy.clusterId && backup.revision > copy.newestRevision ? backup : undefined;
 }
 
-export function backupAheadOfSurvivor(inspection: Cluster): RestorePoint | undefined {
-  const { survivor } = chooseSurvivor(unfencedNodeStates(inspection), undefined);
-  return backupAheadOf(survivor?.nodeState.data?.own, inspection);
+export function backupAheadOfSurvivor(cluster: Cluster): RestorePoint | undefined {
+  const { survivor } = chooseSurvivor(unfencedNodeStates(cluster), undefined);
+  return backupAheadOf(survivor?.nodeState.data?.own, cluster);
 }
 
 /** The writes that a recovery may lose because the members that had them are gone or unreadable. */
-export function describeRecoveryLoss(inspection: Cluster): string | undefined {
-  const { survivor } = chooseSurvivor(unfencedNodeStates(inspection), undefined);
+export function describeRecoveryLoss(cluster: Cluster): string | undefined {
+  const { survivor } = chooseSurvivor(unfencedNodeStates(cluster), undefined);
   if (survivor === undefined) return 'writes that only the members without readable data had';
   const { node, raft } = survivor;
-  return lostBy(survivor, { node, last: lastRaftLogEntry(raft), end: `revision ${raft.revision}` }, inspection);
+  return lostBy(survivor, { node, last: lastRaftLogEntry(raft), end: `revision ${raft.revision}` }, cluster);
 }
 
-export function unfencedNodeStates({ nodes }: Cluster): NodeState[] {
-  return nodes.flatMap(({ state }) => state ?? []).filter(({ fencedBy }) => fencedBy === undefined);
+export function unfencedNodeStates({ nodeStates }: Cluster): NodeState[] {
+  return nodeStates.filter(({ fencedBy }) => fencedBy === undefined);
 }
 
 /** A salvage corrects the survivor's corrupt values from its log. @param loses what a recovery loses besides them. */
@@ -85,7 +85,7 @@ function byCorrectingValues(
 function byNewerFiles(
   survivor: SurvivorCandidate,
   best: NodeState | undefined,
-  inspection: Cluster,
+  cluster: Cluster,
   dead: readonly string[],
 ): Remedy[] {
   const log = best?.remains?.log;
@@ -96,7 +96,7 @@ function byNewerFiles(
   }
   if (best === undefined || log?.clusterId !== survivor.raft.clusterId) return [];
   if (log.last.index <= lastRaftLogEntry(survivor.raft).index) return [];
-  const loses = lostBy(survivor, { node: best.node, last: log.last, end: `log entry ${log.last.index}` }, inspection);
+  const loses = lostBy(survivor, { node: best.node, last: log.last, end: `log entry ${log.last.index}` }, cluster);
   const keepsRevision = survivor.raft.revision + 1;
   return [{ kind: 'salvage', node: best.node, exact: true, dead, keepsRevision, ...omitUndefined({ loses }) }];
 }
@@ -116,17 +116,13 @@ interface Source {
 function lostBy(
   { raft, nodeState }: SurvivorCandidate,
   { node, last: own, end }: Source,
-  inspection: Cluster,
+  cluster: Cluster,
 ): string | undefined {
-  const { view } = inspection;
+  const { view } = cluster;
   const group = memberGroupOfNode(node, view);
   const voters = (nodeState.members ?? []).filter(({ learner }) => learner !== true);
   const mayBeAhead = voters.filter((voter) => {
-    const {
-      name = '',
-      state,
-      details,
-    } = reachableNodes(inspection).find((each) => each.name === nodeOfMember(voter, view.observations)) ?? {};
+    const { name = '', state, details } = reachableNode(cluster, nodeOfMember(voter, view.observations)) ?? {};
     // A member that has lost its data, or part of it, can't tell what it once acknowledged.
     const hasForgotten =
       (state?.raft?.lastEntry?.term ?? 2) < 2 || (details?.setBack?.missing ?? 'nothing') !== 'nothing';

@@ -29,53 +29,53 @@ export interface PreviousClusterEvidence {
 }
 
 /** The data of the running cluster, if it is so young that its log goes back to its empty beginning. */
-export function findDataOfNewCluster(inspection: Cluster): NodeDataCopy | undefined {
-  const { view, quorum } = inspection;
+export function findDataOfNewCluster(cluster: Cluster): NodeDataCopy | undefined {
+  const { view, quorum } = cluster;
   return quorum === 'kept' ? dataOfServingMembers(view).find(logStartsFromEmptyCluster) : undefined;
 }
 
 /** The signs, with the one that offers the most data first. */
-export function findPreviousClusterEvidence(inspection: Cluster): PreviousClusterEvidence[] {
-  const young = findDataOfNewCluster(inspection);
+export function findPreviousClusterEvidence(cluster: Cluster): PreviousClusterEvidence[] {
+  const young = findDataOfNewCluster(cluster);
   if (young === undefined) return [];
-  return [...inCopies(young, inspection), ...inBackups(young, inspection), ...onNodes(young, inspection)].sort(
+  return [...inCopies(young, cluster), ...inBackups(young, cluster), ...onNodes(young, cluster)].sort(
     (one, other) => (other.wayBack?.revision ?? 0) - (one.wayBack?.revision ?? 0),
   );
 }
 
-function inCopies(young: NodeDataCopy, inspection: Cluster): PreviousClusterEvidence[] {
-  const own = listMemberDataCopies(inspection.view);
-  return [...own, ...findMovedMemberDirectories(inspection)]
+function inCopies(young: NodeDataCopy, cluster: Cluster): PreviousClusterEvidence[] {
+  const own = listMemberDataCopies(cluster.view);
+  return [...own, ...findMovedMemberDirectories(cluster)]
     .filter((copy) => isFromNewerCluster(young, copy))
     .map((copy) => {
       const isPrivate =
         own.includes(copy) ||
-        backupsOnNodes(inspection).some(
+        backupsOnNodes(cluster).some(
           ({ node, path, isOpenToOthers }) => node === copy.node && path === copy.folder && !isOpenToOthers,
         );
-      const isTrusted = isPrivate && differentClusterUid(copy.uid, inspection) === undefined;
+      const isTrusted = isPrivate && differentClusterUid(copy.uid, cluster) === undefined;
       return {
         text: `${copy.folder} on ${copy.node} has the data of an older cluster, at ${describeRevision(copy)}`,
         wayBack: {
           revision: copy.newestRevision,
           isEstimate: copy.newestRevision !== copy.revision,
-          repairs: repairsFromDataCopy(copy, inspection),
+          repairs: repairsFromDataCopy(copy, cluster),
           isTrusted,
         },
       };
     });
 }
 
-function inBackups(young: NodeDataCopy, inspection: Cluster): PreviousClusterEvidence[] {
-  const restore = { kind: 'restore', dead: inspection.dead } as const;
-  const stored = [newestVerifiedRestorePoint(inspection.nodes.flatMap(({ backups }) => backups ?? [])) ?? []]
+function inBackups(young: NodeDataCopy, cluster: Cluster): PreviousClusterEvidence[] {
+  const restore = { kind: 'restore', dead: cluster.dead } as const;
+  const stored = [newestVerifiedRestorePoint(cluster.nodes.flatMap(({ backups }) => backups ?? [])) ?? []]
     .flat()
     .map(({ name, store, time, revision }) => ({
       text: `the backup of ${time} in ${store} is at revision ${revision}`,
       wayBack: { revision, repairs: [{ ...restore, snapshot: name, store }], isTrusted: true },
     }));
-  const known = findMovedMemberDirectories(inspection).map(({ node, folder }) => formatNodeFileUrl(node, folder));
-  const found = choosePerCluster(backupsOnNodes(inspection)).flatMap(({ best, rivals }) => {
+  const known = findMovedMemberDirectories(cluster).map(({ node, folder }) => formatNodeFileUrl(node, folder));
+  const found = choosePerCluster(backupsOnNodes(cluster)).flatMap(({ best, rivals }) => {
     const { node, path, url, verdict, isOpenToOthers } = best;
     if (
       verdict.state !== 'intact' ||
@@ -85,7 +85,7 @@ function inBackups(young: NodeDataCopy, inspection: Cluster): PreviousClusterEvi
     )
       return [];
     const { revision, clusterUid } = verdict;
-    const differentCluster = differentClusterUid(clusterUid, inspection);
+    const differentCluster = differentClusterUid(clusterUid, cluster);
     return {
       text: [
         `${path} on ${node} is a backup of another cluster, at revision ${revision}`,
@@ -101,11 +101,11 @@ function inBackups(young: NodeDataCopy, inspection: Cluster): PreviousClusterEvi
   return [...stored, ...found].filter(({ wayBack }) => wayBack.revision > young.newestRevision);
 }
 
-function onNodes(young: NodeDataCopy, inspection: Cluster): PreviousClusterEvidence[] {
-  const { uid = young.uid } = inspection.identity;
-  const { members } = inspection;
+function onNodes(young: NodeDataCopy, cluster: Cluster): PreviousClusterEvidence[] {
+  const { uid = young.uid } = cluster.identity;
+  const { members } = cluster;
   const wasAlwaysAlone = members.length === 1 && young.removed.length === 0;
-  const texts = reachableNodes(inspection).flatMap(({ name, data, controlPlane, details: { etcd, setBack } }) => [
+  const texts = reachableNodes(cluster).flatMap(({ name, data, controlPlane, details: { etcd, setBack } }) => [
     // An API server creates kube-system only when it starts.
     ...(young.uid === undefined ? (controlPlane?.components ?? []) : [])
       .flatMap(({ faults }) => faults)

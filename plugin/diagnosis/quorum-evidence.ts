@@ -22,17 +22,17 @@ export interface UnresponsiveVoter {
 }
 
 /** The voters that don't respond, or all control-plane nodes if there is no member list. */
-export function findUnresponsiveVoters(inspection: Cluster): UnresponsiveVoter[] {
+export function findUnresponsiveVoters(cluster: Cluster): UnresponsiveVoter[] {
   const names =
-    inspection.main === undefined
-      ? inspection.nodes
-          .filter(({ details }) => inspection.voters === 0 || details?.noEtcd?.reason !== 'etcd-external')
+    cluster.main === undefined
+      ? cluster.nodes
+          .filter(({ details }) => cluster.voters === 0 || details?.noEtcd?.reason !== 'etcd-external')
           .map(({ name }) => name)
-      : inspection.members.filter(({ learner, status }) => !learner && status === undefined).map(memberDisplayName);
+      : cluster.members.filter(({ learner, status }) => !learner && status === undefined).map(memberDisplayName);
   return names.map((node) => {
-    const found = inspection.nodes.find(({ name }) => name === node);
+    const found = cluster.nodes.find(({ name }) => name === node);
     const details = found?.details ?? found?.unread.details;
-    if (inspection.members.some(({ id, started }) => id === node && !started))
+    if (cluster.members.some(({ id, started }) => id === node && !started))
       return {
         node,
         stopped: { cause: 'data-missing', text: '' },
@@ -54,7 +54,7 @@ export function findUnresponsiveVoters(inspection: Cluster): UnresponsiveVoter[]
       };
     }
     // A member that responds but belongs to another cluster has left this one.
-    const stopped = diagnoseDownMember({ ...found, details }, inspection) ?? {
+    const stopped = diagnoseDownMember({ ...found, details }, cluster) ?? {
       repairs: [repairStep({ kind: 'rejoin', node })],
       cause: 'not-a-member' as const,
       text: `its etcd is in a cluster of its own, ${details.member?.etcdClusterId ?? ''}`,
@@ -73,8 +73,8 @@ export function describeMembers({ answering }: Cluster): string[] {
 }
 
 /** A ready API server suggests that the data is intact and needs no restore. */
-export function apiServerEvidenceLines(inspection: Cluster): string[] {
-  const ready = reachableNodes(inspection).filter(({ details }) => details.apiServer?.state === 'ready');
+export function apiServerEvidenceLines(cluster: Cluster): string[] {
+  const ready = reachableNodes(cluster).filter(({ details }) => details.apiServer?.state === 'ready');
   return ready.length === 0
     ? []
     : [`the API server on ${ready.map(({ name }) => name).join(', ')} still reports that it is ready`];
@@ -84,17 +84,17 @@ export function apiServerEvidenceLines(inspection: Cluster): string[] {
  * Whether the quorum returns once the members that have their data run again. Not so if they lack writes that another
  * node has, or if they would become a second cluster beside one that serves.
  */
-export function canRegainQuorum(inspection: Cluster): boolean {
-  const { view, members, needed, main } = inspection;
+export function canRegainQuorum(cluster: Cluster): boolean {
+  const { view, members, needed, main } = cluster;
   const returning = [
     ...members.filter(({ learner, status }) => !learner && status !== undefined).map(memberDisplayName),
-    ...findUnresponsiveVoters(inspection).flatMap(({ node, stopped }) =>
+    ...findUnresponsiveVoters(cluster).flatMap(({ node, stopped }) =>
       stopped !== undefined && canRestartWithData(stopped.cause) ? node : [],
     ),
   ];
   const outlined = main?.copies.filter(({ log }) => log !== undefined) ?? [];
   const kept = outlined.filter(({ node }) => returning.includes(node));
-  const isBehind = kept.length === returning.length && findCopyAheadOf(kept, inspection) !== undefined;
+  const isBehind = kept.length === returning.length && findCopyAheadOf(kept, cluster) !== undefined;
   const hasDiverged = outlined.some((copy) => kept.some((other) => wouldOverwrite(other, copy)));
   return returning.length >= needed && !isBehind && !hasDiverged && !view.others.some(hasMajority);
 }

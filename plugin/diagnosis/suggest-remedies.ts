@@ -22,7 +22,7 @@ import { joinFlags, needsChoiceOfData } from './weigh-remedy.ts';
 import { diagnoseDownMember } from './why-down.ts';
 
 /** @param dead the nodes that the user has declared dead. */
-type Proposer = (finding: ReportedFinding, inspection: Cluster, dead: readonly string[]) => readonly Remedy[];
+type Proposer = (finding: ReportedFinding, cluster: Cluster, dead: readonly string[]) => readonly Remedy[];
 
 const disarm: Remedy = { kind: 'disarm' };
 
@@ -55,12 +55,12 @@ const rejoinFenced: Proposer = (finding) =>
  * Proposes removing dead members. They still count towards quorum, and so block every repair that pauses another
  * member.
  */
-const removeDead: Proposer = ({ where }, inspection, dead) => {
-  const silent = inspection.nodes
+const removeDead: Proposer = ({ where }, cluster, dead) => {
+  const silent = cluster.nodes
     .filter(({ name, details }) => where.includes(name) && dead.includes(name) && details === undefined)
     .map(({ name }) => name);
   // A machine that died before the agents were installed is known only as a member, so its finding names no node.
-  const withoutNode = (where.length === 0 ? inspection.members : [])
+  const withoutNode = (where.length === 0 ? cluster.members : [])
     .filter(({ name, node, status }) => node === undefined && status === undefined && dead.includes(name))
     .map(({ id }) => id);
   return [...silent, ...withoutNode].map((member) => ({ kind: 'remove', member }));
@@ -70,66 +70,64 @@ const removeDead: Proposer = ({ where }, inspection, dead) => {
 const proposers: Readonly<Record<string, Proposer>> = {
   'quorum-lost': forQuorum,
   'quorum-unseen': forQuorum,
-  'backups-found': (_, inspection, dead) => remediesFromBackups(inspection, dead),
+  'backups-found': (_, cluster, dead) => remediesFromBackups(cluster, dead),
   'quorum-unknown': forQuorum,
-  'no-leader': (_, inspection) =>
+  'no-leader': (_, cluster) =>
     start(
-      inspection.nodes.map(({ name }) => name),
-      inspection,
+      cluster.nodes.map(({ name }) => name),
+      cluster,
     ),
-  'member-down': (finding, inspection, dead) => [
-    ...start(finding.where, inspection),
+  'member-down': (finding, cluster, dead) => [
+    ...start(finding.where, cluster),
     ...rejoinAsAdvised(finding),
-    ...removeDead(finding, inspection, dead),
+    ...removeDead(finding, cluster, dead),
   ],
-  'member-damaged': (finding, inspection) => [...rejoinAsAdvised(finding), ...moveLeaderAway(finding, inspection)],
+  'member-damaged': (finding, cluster) => [...rejoinAsAdvised(finding), ...moveLeaderAway(finding, cluster)],
   'member-stays-behind': rejoinAsAdvised,
   'hashes-differ': rejoinOutvoted,
   'revisions-differ': rejoinOutvoted,
   fenced: rejoinFenced,
-  'cluster-of-its-own': (finding, inspection) =>
+  'cluster-of-its-own': (finding, cluster) =>
     rejoinAsAdvised(finding).map((remedy) => {
-      const [node] = nodesAt([remedy.node], inspection);
+      const [node] = nodesAt([remedy.node], cluster);
       // Without the node's data there is nothing to compare.
       const isKnown = node?.data !== undefined || node?.details.member?.status.revision === 1;
       return isKnown ? remedy : { ...remedy, loses: `what was written to the separate cluster on ${node?.name ?? ''}` };
     }),
   // The member that raised the alarm may not be the corrupt one. If the hashes differ, the finding about the hashes
   // carries the remedy.
-  'alarm-corrupt': (_, inspection) => (dataHashMismatchRule(inspection).length > 0 ? [] : [disarm]),
+  'alarm-corrupt': (_, cluster) => (dataHashMismatchRule(cluster).length > 0 ? [] : [disarm]),
   'alarm-nospace': () => [{ kind: 'defrag' }, disarm],
 
   // `--dead` is accepted only for nodes that take part in the operation, so propose the command with and without it.
-  'operation-open': (finding, inspection, dead) =>
-    forOperation(finding, inspection).flatMap((remedy) =>
-      dead.length === 0 ? [remedy] : [remedy, { ...remedy, dead }],
-    ),
+  'operation-open': (finding, cluster, dead) =>
+    forOperation(finding, cluster).flatMap((remedy) => (dead.length === 0 ? [remedy] : [remedy, { ...remedy, dead }])),
 };
 
 /** Adds remedies to a finding if its rule didn't provide any. */
-export function withRemedies(finding: ReportedFinding, inspection: Cluster): ReportedFinding {
+export function withRemedies(finding: ReportedFinding, cluster: Cluster): ReportedFinding {
   // We never modify an etcd that an installer manages, or one that the API server doesn't use.
-  const installer = detectEtcdInstaller(reachableNodes(inspection).map(({ details }) => details.etcd));
-  if (installer !== undefined || inspection.etcd !== undefined) return { ...finding, remedies: [] };
-  const remedies = finding.remedies ?? proposers[finding.rule]?.(finding, inspection, inspection.dead ?? []) ?? [];
+  const installer = detectEtcdInstaller(reachableNodes(cluster).map(({ details }) => details.etcd));
+  if (installer !== undefined || cluster.etcd !== undefined) return { ...finding, remedies: [] };
+  const remedies = finding.remedies ?? proposers[finding.rule]?.(finding, cluster, cluster.dead ?? []) ?? [];
   const possible = remedies
-    .filter((remedy) => brokenDisksInTheWay(repairStep(remedy), inspection).length === 0)
-    .filter((remedy) => !needsChoiceOfData(remedy, inspection))
-    .map((remedy) => (remedy.kind === 'rejoin' ? { ...remedy, ...joinFlags(remedy.node, inspection) } : remedy));
+    .filter((remedy) => brokenDisksInTheWay(repairStep(remedy), cluster).length === 0)
+    .filter((remedy) => !needsChoiceOfData(remedy, cluster))
+    .map((remedy) => (remedy.kind === 'rejoin' ? { ...remedy, ...joinFlags(remedy.node, cluster) } : remedy));
   // Some objections hold for every plan, such as a kubeadm that is still running.
-  return { ...finding, remedies: objectionsTo([], inspection).length === 0 ? possible : [] };
+  return { ...finding, remedies: objectionsTo([], cluster).length === 0 ? possible : [] };
 }
 
-function nodesAt(where: readonly string[], inspection: Cluster): ReachableNode[] {
-  return reachableNodes(inspection).filter(({ name }) => where.includes(name));
+function nodesAt(where: readonly string[], cluster: Cluster): ReachableNode[] {
+  return reachableNodes(cluster).filter(({ name }) => where.includes(name));
 }
 
 /** One remedy for each node, so that an obstacle on one doesn't hold up the others. The newest data goes first, and so wins the election. */
-function start(where: readonly string[], inspection: Cluster): Remedy[] {
-  return nodesAt(where, inspection)
+function start(where: readonly string[], cluster: Cluster): Remedy[] {
+  return nodesAt(where, cluster)
     .filter(
       (node) =>
-        diagnoseDownMember(node, inspection)?.mayStart === true && node.details.lostAddresses?.isListenedOn !== true,
+        diagnoseDownMember(node, cluster)?.mayStart === true && node.details.lostAddresses?.isListenedOn !== true,
     )
     .toSorted(
       (one, other) =>
@@ -140,8 +138,8 @@ function start(where: readonly string[], inspection: Cluster): Remedy[] {
 }
 
 /** No member may join while a damaged one leads. That one can't rejoin first if another member is damaged or down. */
-function moveLeaderAway({ where }: Finding, inspection: Cluster): Remedy[] {
-  const { answering, voters } = inspection;
+function moveLeaderAway({ where }: Finding, cluster: Cluster): Remedy[] {
+  const { answering, voters } = cluster;
   const leader = answering.find(({ details: { member } }) => member?.status.leader === member?.memberId);
   const sound = answering.filter(
     ({ backups, details }) => backups?.damage === undefined && details.member?.status.readMs !== undefined,
@@ -154,29 +152,27 @@ function isRunning({ details }: ReachableNode): boolean {
   return details.process?.state === 'running';
 }
 
-function forQuorum({ where }: Finding, inspection: Cluster, dead: readonly string[]): readonly Remedy[] {
-  const { quorum, view, members } = inspection;
+function forQuorum({ where }: Finding, cluster: Cluster, dead: readonly string[]): readonly Remedy[] {
+  const { quorum, view, members } = cluster;
   const isSilent = ({ node, name, standing }: MemberObservation) =>
     standing === 'unknown' && !dead.includes(node ?? name);
   const isInDoubt = quorum !== 'lost' && (members.length === 0 || members.some(isSilent));
   // A member that lists only itself may have been forced, and would make the silent ones exit.
   if (view.verdict === 'unknown' && view.stopped.length > 0) return [];
-  if (canRegainQuorum(inspection) || (quorum === 'unknown' && isInDoubt && view.others.length === 0))
-    return start(where, inspection);
-  return isInDoubt || unreachableNodesNotMarkedDead(inspection).length > 0
-    ? []
-    : clusterRecreationRemedies(inspection, dead);
+  if (canRegainQuorum(cluster) || (quorum === 'unknown' && isInDoubt && view.others.length === 0))
+    return start(where, cluster);
+  return isInDoubt || unreachableNodesNotMarkedDead(cluster).length > 0 ? [] : clusterRecreationRemedies(cluster, dead);
 }
 
-function forOperation({ where }: Finding, inspection: Cluster): readonly Remedy[] {
-  const open = nodesAt(where, inspection).flatMap(({ details }) => details.openOperation ?? []);
+function forOperation({ where }: Finding, cluster: Cluster): readonly Remedy[] {
+  const open = nodesAt(where, cluster).flatMap(({ details }) => details.openOperation ?? []);
   const [first] = open;
   if (first === undefined) return [];
   const resume = { kind: 'resume', id: first.id } as const;
   const rollback = { kind: 'rollback', id: first.id } as const;
   if (open.some(({ undoing }) => undoing)) return [rollback];
   // Resuming would fail in the same way until the component's files are corrected.
-  const isBlocked = nodesAt(where, inspection).some(
+  const isBlocked = nodesAt(where, cluster).some(
     ({ controlPlane }) =>
       controlPlane?.stalledOperation !== undefined &&
       controlPlane.components.some((each) => ['etcd', 'kube-apiserver'].includes(each.role) && isMisconfigured(each)),
@@ -190,8 +186,8 @@ function forOperation({ where }: Finding, inspection: Cluster): readonly Remedy[
     return [{ ...resume, loses: `everything newer than the snapshot: ${first.title}` }];
   // Without a quorum, `readdress` recovers the cluster from one survivor. In that case either no member is serving yet,
   // or only the survivor is.
-  const { quorum, voters } = inspection;
-  const isFromSurvivor = inspection.nodes.length > 1 && (quorum !== 'kept' || voters === 1);
+  const { quorum, voters } = cluster;
+  const isFromSurvivor = cluster.nodes.length > 1 && (quorum !== 'kept' || voters === 1);
   // The recovery may have begun from a member that is behind, so prefer a rollback. Doctor can then work out what a
   // recovery would lose.
   if (isOperationIdOfKind('recover', first.id) || (isOperationIdOfKind('readdress', first.id) && isFromSurvivor))

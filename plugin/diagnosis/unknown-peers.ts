@@ -3,23 +3,23 @@ import type { Advice } from '../../core/advice.ts';
 import { reachableNodes, type ReachableNode, type Cluster } from '../cluster/cluster.ts';
 
 /** The names in this node's --initial-cluster that belong to no member and no known node. */
-export function unknownPeersOf({ details: { etcd } }: ReachableNode, inspection: Cluster): string[] {
+export function unknownPeersOf({ details: { etcd } }: ReachableNode, cluster: Cluster): string[] {
   const known = new Set([
-    ...inspection.members.map(({ name }) => name),
-    ...inspection.nodes.map(({ name }) => name),
-    ...reachableNodes(inspection).flatMap(({ details }) => details.etcd?.name ?? []),
+    ...cluster.members.map(({ name }) => name),
+    ...cluster.nodes.map(({ name }) => name),
+    ...reachableNodes(cluster).flatMap(({ details }) => details.etcd?.name ?? []),
   ]);
   const listed = (etcd?.initial?.cluster ?? '').split(',').flatMap((each) => /^(.+)=/.exec(each)?.[1] ?? []);
   return [...new Set(listed)].filter((name) => !known.has(name));
 }
 
 /** Once the member list is lost with the data, nothing else points to a machine that is off. */
-export function checkUnknownPeersAdvice(inspection: Cluster): Advice[] {
-  const nodes = reachableNodes(inspection);
-  const names = [...new Set(nodes.flatMap((node) => unknownPeersOf(node, inspection)))].join(', ');
+export function checkUnknownPeersAdvice(cluster: Cluster): Advice[] {
+  const nodes = reachableNodes(cluster);
+  const names = [...new Set(nodes.flatMap((node) => unknownPeersOf(node, cluster)))].join(', ');
   if (names === '') return [];
   const care =
-    inspection.quorum === 'kept'
+    cluster.quorum === 'kept'
       ? ' while clients are kept away, because a second cluster may start there. Then'
       : ', and';
   return [

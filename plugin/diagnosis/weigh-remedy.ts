@@ -13,11 +13,11 @@ import type { Repair } from '../repairs/repair.ts';
 import { wouldCopyDoubtfulData } from './rules/same-data.ts';
 
 /** Whether the remedy stops every member, and starts a new cluster from one copy of the data. */
-export function recreatesCluster(remedy: Repair, inspection: Cluster): boolean {
-  const { quorum } = inspection;
+export function recreatesCluster(remedy: Repair, cluster: Cluster): boolean {
+  const { quorum } = cluster;
   return (
     ['recover', 'salvage', 'restore'].includes(remedy.kind) ||
-    (remedy.kind === 'readdress' && quorum !== 'kept' && inspection.nodes.length > 1)
+    (remedy.kind === 'readdress' && quorum !== 'kept' && cluster.nodes.length > 1)
   );
 }
 
@@ -53,10 +53,10 @@ export function weighRemedy(
 }
 
 /** Whether the user must first say which data is right. Typing the command is how they say it. */
-export function needsChoiceOfData(repair: Repair, inspection: Cluster): boolean {
+export function needsChoiceOfData(repair: Repair, cluster: Cluster): boolean {
   if (repair.kind === 'rejoin' || repair.kind === 'add')
-    return findPreviousClusterEvidence(inspection).length > 0 || wouldCopyDoubtfulData(repair.node, inspection);
-  return recreatesCluster(repair, inspection) && isClusterAmbiguous(inspection.view);
+    return findPreviousClusterEvidence(cluster).length > 0 || wouldCopyDoubtfulData(repair.node, cluster);
+  return recreatesCluster(repair, cluster) && isClusterAmbiguous(cluster.view);
 }
 
 /** What a join does. Advice needs this before there can be a plan, as in "once quorum is back, rejoin cp3". */
@@ -81,9 +81,9 @@ export function joinFlags(node: string, cluster: Cluster): { wiped?: string[]; a
 }
 
 /** The members that a remedy stops were down when it was chosen, and must still be down when it begins. */
-export function remedyAssumptions(remedy: Remedy, inspection: Cluster): NodeAssumption[] {
+export function remedyAssumptions(remedy: Remedy, cluster: Cluster): NodeAssumption[] {
   const stops = (node: string) =>
     ((remedy.kind === 'rejoin' || remedy.kind === 'start') && remedy.node === node) ||
-    (recreatesCluster(remedy, inspection) && inspection.quorum !== 'kept');
-  return stillDownAssumptions(partialStates(inspection).filter(({ node }) => stops(node)));
+    (recreatesCluster(remedy, cluster) && cluster.quorum !== 'kept');
+  return stillDownAssumptions(partialStates(cluster).filter(({ node }) => stops(node)));
 }

@@ -22,9 +22,9 @@ export interface DownMember extends StoppedMember {
 const inconclusive = new Set<StopCause>(['stopped', 'silent', 'disk-full', 'disk-faulty']);
 
 /** Returns undefined if the member responds, and isn't known to be outside the cluster. */
-export function diagnoseDownMember(node: ReachableNode, inspection: Cluster): DownMember | undefined {
+export function diagnoseDownMember(node: ReachableNode, cluster: Cluster): DownMember | undefined {
   const { name, details, state, data } = node;
-  const { view } = inspection;
+  const { view } = cluster;
   const without = ({ cause, text }: StoppedMember): DownMember => ({
     cause,
     text,
@@ -47,8 +47,8 @@ export function diagnoseDownMember(node: ReachableNode, inspection: Cluster): Do
   const { cause, text } = stopped;
   // These causes have findings of their own, with the steps.
   if (node.controlPlane?.wasReset === true) return { cause, text: 'the node was reset', repairs: [], mayStart: false };
-  const link = findBrokenEtcdDependency(node, inspection);
-  const hasUnusableData = (faultOfFiles(node) ?? lagBehindCluster(node, inspection)) !== undefined;
+  const link = findBrokenEtcdDependency(node, cluster);
+  const hasUnusableData = (faultOfFiles(node) ?? lagBehindCluster(node, cluster)) !== undefined;
   if (link !== undefined && (!hasUnusableData || lacksDataMount(link)))
     return {
       cause: details.etcd === undefined ? cause : 'stopped',
@@ -59,7 +59,7 @@ export function diagnoseDownMember(node: ReachableNode, inspection: Cluster): Do
   const isInconclusive = inconclusive.has(cause);
   // New certificates don't help a member whose data is unusable.
   const mayBeData = isInconclusive || (cause === 'certificates' && details.process?.state !== 'running');
-  const fault = mayBeData ? (faultOfFiles(node) ?? lagBehindCluster(node, inspection)) : undefined;
+  const fault = mayBeData ? (faultOfFiles(node) ?? lagBehindCluster(node, cluster)) : undefined;
   if (fault !== undefined) return without({ ...fault, text: `${text}; ${fault.text}` });
   if (cause === 'silent' && !isStuck(name, view))
     return without({ cause: 'waiting', text: 'etcd is running, and waits for the other members' });
@@ -108,9 +108,9 @@ function faultOfFiles({ state, data, details }: ReachableNode): StoppedMember | 
 }
 
 /** Finds sound files that don't fit the cluster, as on a disk that was copied, forced or reset to an earlier state. */
-function lagBehindCluster(node: ReachableNode, inspection: Cluster): StoppedMember | undefined {
+function lagBehindCluster(node: ReachableNode, cluster: Cluster): StoppedMember | undefined {
   const { details, state } = node;
-  const { quorum, view } = inspection;
+  const { quorum, view } = cluster;
   const hazard = whyUnsafeToStart(node.name, view);
   if (hazard !== undefined) return { cause: 'not-a-member', text: hazard };
   // Without a quorum, these files may be the best that are left.

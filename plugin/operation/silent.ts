@@ -15,8 +15,8 @@ export async function listKnownMembers(
 ): Promise<readonly MemberWithStatus[]> {
   const answering = { ...connection, nodes: connection.nodes.filter(({ name }) => !silent.includes(name)) };
   try {
-    const inspected = await inspectCluster(answering, signal);
-    const seen = inspected.nodes.flatMap(({ memberList }) => memberList?.members ?? []);
+    const cluster = await inspectCluster(answering, signal);
+    const seen = cluster.nodes.flatMap(({ memberList }) => memberList?.members ?? []);
     const answered = seen.filter(({ status }) => status !== undefined);
     return [...new Map([...seen, ...answered].map((member) => [member.id, member])).values()];
   } catch (thrown) {

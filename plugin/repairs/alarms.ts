@@ -64,9 +64,9 @@ async function draftDisarm(_: object, sources: Sources): Promise<Draft> {
 async function inspectAlarms({ open, progress, signal }: Pick<Sources, 'open' | 'progress' | 'signal'>) {
   const connection = await open();
   progress.wait('looking for alarms');
-  const inspection = await inspect(connection, healthFacts, { signal });
-  assertAnyMemberAnswers(inspection);
-  const alarms = assessAlarms(inspection);
+  const cluster = await inspect(connection, healthFacts, { signal });
+  assertAnyMemberAnswers(cluster);
+  const alarms = assessAlarms(cluster);
   const isUnclear = alarms.some(({ alarm, isOver }) => alarm === 'CORRUPT' && !isOver);
   if (isUnclear) progress.wait("comparing the members' data");
   const judged = isUnclear ? assessAlarms(await inspect(connection, [...healthFacts, 'fullHash'], { signal })) : alarms;
@@ -134,24 +134,22 @@ interface AlarmAssessment extends RaisedAlarm {
   readonly next: Message | null;
 }
 
-export function assessAlarms(inspection: Cluster): AlarmAssessment[] {
-  return parseAlarms(inspection.members.flatMap(({ status }) => status?.errors ?? [])).map(
-    (raised): AlarmAssessment => {
-      const member = inspection.members.find(({ id }) => id === raised.memberId);
-      const node = member === undefined ? null : memberDisplayName(member);
-      return { ...raised, node, ...judge(raised, member, inspection) };
-    },
-  );
+export function assessAlarms(cluster: Cluster): AlarmAssessment[] {
+  return parseAlarms(cluster.members.flatMap(({ status }) => status?.errors ?? [])).map((raised): AlarmAssessment => {
+    const member = cluster.members.find(({ id }) => id === raised.memberId);
+    const node = member === undefined ? null : memberDisplayName(member);
+    return { ...raised, node, ...judge(raised, member, cluster) };
+  });
 }
 
 type Judgement = Pick<AlarmAssessment, 'why' | 'isOver' | 'next'>;
 
-function judge({ alarm }: RaisedAlarm, member: MemberObservation | undefined, seen: Cluster): Judgement {
+function judge({ alarm }: RaisedAlarm, member: MemberObservation | undefined, cluster: Cluster): Judgement {
   switch (alarm) {
     case 'NOSPACE':
-      return member === undefined ? over('its member has left the cluster') : noSpace(member, seen);
+      return member === undefined ? over('its member has left the cluster') : noSpace(member, cluster);
     case 'CORRUPT':
-      return corrupt(member, seen);
+      return corrupt(member, cluster);
     default:
       return { why: 'this version does not know this alarm', isOver: false, next: advise`$ etcdctl alarm list` };
   }
@@ -173,11 +171,11 @@ function noSpace(member: MemberObservation, { answering }: Cluster): Judgement {
 }
 
 /** Judges a CORRUPT alarm. The data is proven identical only if all members have the same hash at the same revision. */
-function corrupt(member: MemberObservation | undefined, inspection: Cluster): Judgement {
-  const { members, answering } = inspection;
+function corrupt(member: MemberObservation | undefined, cluster: Cluster): Judgement {
+  const { members, answering } = cluster;
   if (members.length === 1) return over('there is no other member to compare it with');
   const hashes = answering.flatMap(({ hash }) => (hash === undefined ? [] : [hash]));
-  const different = findHashDifferences(inspection).length > 0;
+  const different = findHashDifferences(cluster).length > 0;
   const compared = new Set(hashes.map(({ revision, compactRevision }) => `${revision} ${compactRevision}`));
   if (!different && hashes.length === members.length && compared.size === 1)
     return over(`all members hold the same data at revision ${hashes[0]?.revision ?? ''}`);

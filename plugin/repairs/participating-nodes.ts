@@ -7,8 +7,8 @@ import { reachableNodes, type ReachableNode, type Cluster } from '../cluster/clu
  * stopped.
  * @throws {Failure} `operation-open`, exit code 5.
  */
-export function participatingNodes(inspection: Pick<Cluster, 'nodes'>): string[] {
-  const nodes = reachableNodes(inspection).filter(({ details }) => details.fencedBy === undefined);
+export function participatingNodes(cluster: Pick<Cluster, 'nodes'>): string[] {
+  const nodes = reachableNodes(cluster).filter(({ details }) => details.fencedBy === undefined);
   const [open] = nodes.flatMap(openOn);
   if (open !== undefined) throw open;
   return nodes.map(({ name }) => name).sort();

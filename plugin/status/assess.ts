@@ -61,9 +61,9 @@ export interface StatusAssessment {
 }
 
 /** Turns the inspection into the status document and its exit code. Pure; never throws. */
-export function assessStatus(inspected: Cluster & Relayed): StatusAssessment {
-  const { identity, nodes, reply, view, pluginVersion } = inspected;
-  const inspectedAccess = inspected.access ?? { state: undefined, file: undefined };
+export function assessStatus(cluster: Cluster & Relayed): StatusAssessment {
+  const { identity, nodes, reply, view, pluginVersion } = cluster;
+  const inspectedAccess = cluster.access ?? { state: undefined, file: undefined };
   const agentOf = new Map(nodes.map((node) => [node.name, nodeAgent(node)]));
   const agentReports = new Map<string, AgentReport>();
   for (const { name, report } of nodes) if (report !== undefined) agentReports.set(name, report);
@@ -75,9 +75,9 @@ export function assessStatus(inspected: Cluster & Relayed): StatusAssessment {
       : reply instanceof Failure
         ? rowsFromAgentReports(reply, { agentOf, agentReports })
         : memberRows(reply, { nodeOf, agentOf, agentReports });
-  const damaged = damagedDatabaseProblems(inspected.backups);
-  const dropping = droppedWriteProblems(inspected.droppingWrites);
-  const restarting = restartLoopProblems(inspected.restarting);
+  const damaged = damagedDatabaseProblems(cluster.backups);
+  const dropping = droppedWriteProblems(cluster.droppingWrites);
+  const restarting = restartLoopProblems(cluster.restarting);
   const withData = markUnhealthy(markUnhealthy(rows, dropping, 'drops writes'), damaged, 'database damaged');
   const members = markUnhealthy(withData, restarting, 'keeps restarting');
   const quorum = undecided === undefined ? describeQuorum(view, members) : null;
@@ -90,13 +90,13 @@ export function assessStatus(inspected: Cluster & Relayed): StatusAssessment {
   const otherBuilds = agents.flatMap(({ name, agent }) => {
     // A pod's label has no build, so it tells us something only if the version differs.
     const ofPod = agent?.version === programVersion ? undefined : agent?.version;
-    const build = ofPod ?? inspected.agentBuilds?.get(name) ?? pluginVersion;
+    const build = ofPod ?? cluster.agentBuilds?.get(name) ?? pluginVersion;
     const order = compareBuilds(build, pluginVersion);
     return order === 'same' ? [] : [{ node: name, build, order }];
   });
   const named: Omit<StatusDocument, 'problems'> = {
     health:
-      undecided?.verdict ?? healthOf(members, quorum, reply, inspected.differing !== undefined || damaged.length > 0),
+      undecided?.verdict ?? healthOf(members, quorum, reply, cluster.differing !== undefined || damaged.length > 0),
     cluster: {
       name: identity.name,
       uid: identity.uid ?? null,
@@ -120,7 +120,7 @@ export function assessStatus(inspected: Cluster & Relayed): StatusAssessment {
       otherVersion: otherBuilds.map(({ node }) => node),
     },
     access: summarizeDirectAccess(inspectedAccess, controlPlane),
-    backups: summarizeBackups(inspected.backups, inspected.nowMs),
+    backups: summarizeBackups(cluster.backups, cluster.nowMs),
   };
   const fenced = fencedNodeProblems(inspectedAccess.state, agentReports);
   const isFenced = (name: string) => fenced.some(({ node }) => node === name);
@@ -129,7 +129,7 @@ export function assessStatus(inspected: Cluster & Relayed): StatusAssessment {
     ...findNoAgentRunningProblems(nodes.map(({ unread }) => unread.report)),
     ...openOperationProblems(reply, agentReports),
     ...(undecided === undefined ? [] : ambiguousClusterProblems(undecided)),
-    ...dataMismatchProblems(inspected.differing, members),
+    ...dataMismatchProblems(cluster.differing, members),
     // Damage has its own entry below.
     ...findProblems(
       { ...named, members: rows, nodesWithoutMember },
@@ -141,11 +141,8 @@ export function assessStatus(inspected: Cluster & Relayed): StatusAssessment {
     ...damaged,
     ...dropping,
     ...restarting,
-    ...dataRegressionProblems(inspected.setBacks),
-    ...findDirectAccessProblems(named.access, inspectedAccess, {
-      nowMs: inspected.nowMs,
-      silent: named.agents.notReady,
-    }),
+    ...dataRegressionProblems(cluster.setBacks),
+    ...findDirectAccessProblems(named.access, inspectedAccess, { nowMs: cluster.nowMs, silent: named.agents.notReady }),
     ...backupProblems(named.backups),
   ];
   const document = { ...named, problems };

@@ -25,12 +25,12 @@ export async function runCheck({
   using progress = new Progress(terminal, 'connecting to the nodes');
   const connection = await open();
   progress.wait(`checking ${connection.nodes.length} ${connection.nodes.length === 1 ? 'node' : 'nodes'}`);
-  const inspection = await inspect(connection, healthFacts, { signal, connectWithinMs: quickConnectMs(connection) });
+  const cluster = await inspect(connection, healthFacts, { signal, connectWithinMs: quickConnectMs(connection) });
   progress.end();
-  const document = buildCertificatesDocument(inspection);
+  const document = buildCertificatesDocument(cluster);
   const { widthColumns, paint } = terminal;
   // We don't renew the certificates of an etcd that the API server doesn't use.
-  const renewal = flags.etcd === undefined ? minimalRenewalScope(inspection) : undefined;
+  const renewal = flags.etcd === undefined ? minimalRenewalScope(cluster) : undefined;
   terminal.printAdvice(
     renderCertificates(document, { format, next: renewal && renewCommand(renewal), widthColumns, paint }),
     format,

@@ -68,8 +68,8 @@ async function testWrites(connection: ClusterConnection, signal: AbortSignal) {
 }
 
 /** The test writes two megabytes, which is too much for a database near its quota. */
-function whyNotWrite(inspection: Cluster): Failure | undefined {
-  const full = inspection.answering.filter(isDatabaseNearQuota);
+function whyNotWrite(cluster: Cluster): Failure | undefined {
+  const full = cluster.answering.filter(isDatabaseNearQuota);
   if (full.length === 0) return undefined;
   const why = `the database is close to its quota on ${full.map(({ name }) => name).join(', ')}`;
   return new Failure({ reason: 'database-full', what: 'not tested', why });
@@ -144,10 +144,10 @@ export function exitCodeOfChecks(checks: readonly ClusterCheckResult[]): ExitCod
   return checks.every(({ result }) => result === 'passed') ? exitCode.done : exitCode.degraded;
 }
 
-function sameData(inspection: Cluster): ClusterCheckResult {
+function sameData(cluster: Cluster): ClusterCheckResult {
   const common = { check: 'same-data', recommended: 'equal hashes', milliseconds: {} } as const;
-  const { answering, members } = inspection;
-  const [differing] = dataHashMismatchRule(inspection);
+  const { answering, members } = cluster;
+  const [differing] = dataHashMismatchRule(cluster);
   if (differing !== undefined) return { ...common, result: 'failed', measured: differing.what };
   const hashes = answering.flatMap(({ hash }) => (hash === undefined ? [] : [hash]));
   const alike = new Set(hashes.map(({ revision, compactRevision }) => `${revision} ${compactRevision}`)).size === 1;

@@ -7,17 +7,17 @@ import type { CommandContext, ConnectionFlags } from '../../connect/context.ts';
 
 /** Checks the certificate in the user's kubeconfig. Undefined if it is valid, or if the kubeconfig is for another cluster. */
 export async function findExpiredLogin(
-  inspection: Cluster,
+  cluster: Cluster,
   flags: ConnectionFlags,
   context: Pick<CommandContext, 'environment'>,
 ): Promise<ExpiredKubeconfigCredential | undefined> {
-  if (authoritiesIn(inspection).length === 0) return undefined;
+  if (authoritiesIn(cluster).length === 0) return undefined;
   const { loadKubeConfig, singleClusterKubeconfigPath } = await import('../../connect/kubeconfig/connection.ts');
   try {
     const config = loadKubeConfig(flags, context);
     const [client] = decoded(config.getCurrentUser()?.certData);
-    const isOurs = isThisClustersCa(config.getCurrentCluster()?.caData, inspection);
-    if (!isOurs || client === undefined || client.validToDate.getTime() > inspection.nowMs) return undefined;
+    const isOurs = isThisClustersCa(config.getCurrentCluster()?.caData, cluster);
+    if (!isOurs || client === undefined || client.validToDate.getTime() > cluster.nowMs) return undefined;
     return {
       subject: client.subject.replaceAll('\n', ', '),
       expiredAt: client.validToDate.toISOString(),
@@ -31,12 +31,12 @@ export async function findExpiredLogin(
 }
 
 /** Whether a kubeconfig's embedded CA is that of the inspected cluster. */
-export function isThisClustersCa(caData: string | undefined, inspection: Cluster): boolean {
-  return decoded(caData).some((each) => authoritiesIn(inspection).includes(caIdentityOf(each)));
+export function isThisClustersCa(caData: string | undefined, cluster: Cluster): boolean {
+  return decoded(caData).some((each) => authoritiesIn(cluster).includes(caIdentityOf(each)));
 }
 
-function authoritiesIn(inspection: Cluster): string[] {
-  return reachableNodes(inspection)
+function authoritiesIn(cluster: Cluster): string[] {
+  return reachableNodes(cluster)
     .flatMap(({ details }) => details.controlPlane ?? [])
     .flatMap(({ role, facts }) => (role === 'kubernetes-ca' ? (facts?.identity ?? []) : []));
 }

@@ -207,10 +207,10 @@ async function nextRemedy(
  * Saves a snapshot from the first member that can provide one. A failure is only a warning, because operations keep the
  * old data on the nodes anyway.
  */
-async function saveWhatAnswers(inspection: Cluster, fixing: FixContext): Promise<void> {
-  const file = `${inspection.identity.name.replaceAll('/', '-')}-before-fix-${formatFileTimestamp(new Date())}.db`;
-  for (const node of snapshotSourceNodes(inspection)) {
-    const saved = await catchFailure(fixing.repairer.run({ kind: 'save', node, file }, inspection, {}));
+async function saveWhatAnswers(cluster: Cluster, fixing: FixContext): Promise<void> {
+  const file = `${cluster.identity.name.replaceAll('/', '-')}-before-fix-${formatFileTimestamp(new Date())}.db`;
+  for (const node of snapshotSourceNodes(cluster)) {
+    const saved = await catchFailure(fixing.repairer.run({ kind: 'save', node, file }, cluster, {}));
     fixing.context.signal.throwIfAborted();
     if (!(saved instanceof Failure)) return;
     fixing.terminal.note(`warning: no snapshot was saved from ${node}: ${saved.message}`);
@@ -257,8 +257,8 @@ async function assertStillBest(
   const isProposed = runnableRemedies(findings)
     .flatMap((each) => (isSameRepair(each, remedy) ? (weighRemedy(each, effects, inspection) ?? []) : []))
     .some(({ loses }) => loses === undefined || remedy.loses !== undefined);
-  const withData = (seen: Cluster) =>
-    listMemberDataCopies(seen.view).flatMap((copy) => (isEmptyCopy(copy) ? [] : copy.node));
+  const withData = (cluster: Cluster) =>
+    listMemberDataCopies(cluster.view).flatMap((copy) => (isEmptyCopy(copy) ? [] : copy.node));
   const gained = withData(inspection).filter((node) => !withData(before).includes(node));
   if (isProposed && gained.length === 0) return;
   throw refusalFailure({

@@ -115,9 +115,9 @@ async function inspect({ flags, context, open }: Input): Promise<Cluster> {
 }
 
 /** Accepts members as well as nodes, because a member that died before the agents were installed has no known node. */
-function isKnown(name: string, inspection: Cluster): boolean {
-  const withoutNode = inspection.members.filter(({ node }) => node === undefined);
-  return [...inspection.nodes, ...withoutNode].some((each) => each.name === name);
+function isKnown(name: string, cluster: Cluster): boolean {
+  const withoutNode = cluster.members.filter(({ node }) => node === undefined);
+  return [...cluster.nodes, ...withoutNode].some((each) => each.name === name);
 }
 
 async function fixUntilInterrupted(fixing: FixContext): Promise<FixResult> {
@@ -179,13 +179,13 @@ async function findKubeconfigProblem(
 // Agents check for corrupt values only without a quorum, so doctor has to remember them across a remedy. Pure.
 
 /** Copies the earlier findings to the members that still have the same data. A rejoin or a restore changes the IDs. */
-export function withEarlierCorruption(inspection: Cluster, earlier: Cluster | undefined): Cluster {
-  const nodes = inspection.nodes.map((node) => {
+export function withEarlierCorruption(cluster: Cluster, earlier: Cluster | undefined): Cluster {
+  const nodes = cluster.nodes.map((node) => {
     const { data } = node;
     const before = earlier?.nodes.find(({ name }) => name === node.name)?.data?.own;
     if (data?.own === undefined || before?.alteredCount === undefined) return node;
     const isSame = before.clusterId === data.own.clusterId && before.memberId === data.own.memberId;
     return isSame ? { ...node, data: { ...data, own: { alteredCount: before.alteredCount, ...data.own } } } : node;
   });
-  return clusterOf({ ...inspection, nodes });
+  return clusterOf({ ...cluster, nodes });
 }

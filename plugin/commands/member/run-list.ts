@@ -82,7 +82,7 @@ async function listed(open: () => Promise<ClusterConnection>, { terminal, signal
   using progress = new Progress(terminal, 'connecting to the nodes');
   const connection = await open();
   progress.wait(`asking ${formatCount(connection.nodes.length, 'node')}`);
-  const inspection = await inspectMembers(connection, { signal, keepsAllData: true }).catch(
+  const cluster = await inspectMembers(connection, { signal, keepsAllData: true }).catch(
     async (thrown: unknown): Promise<Cluster> => {
       if (!isForbidden(thrown)) throw thrown;
       // Only admins may inspect the nodes, but every role may list the members.
@@ -90,20 +90,20 @@ async function listed(open: () => Promise<ClusterConnection>, { terminal, signal
     },
   );
   try {
-    return readMembership(inspection);
+    return readMembership(cluster);
   } catch (thrown) {
     if (!(thrown instanceof Failure) || !isOneOf(thrown.reason, 'no-quorum', 'two-clusters', 'etcd-wants-user'))
       throw thrown;
     terminal.note(`warning: ${thrown.message}`);
-    const view = await largestView(inspection, connection, signal);
+    const view = await largestView(cluster, connection, signal);
     terminal.note('warning: this list comes from one member and may be out of date');
     return view;
   }
 }
 
 /** The longest member list, which may be stale or from another cluster. @throws {Failure} if no member responds. */
-async function largestView(inspection: Cluster, connection: ClusterConnection, signal: AbortSignal) {
-  const [first] = [...inspection.memberLists.values()].sort((one, other) => other.members.length - one.members.length);
+async function largestView(cluster: Cluster, connection: ClusterConnection, signal: AbortSignal) {
+  const [first] = [...cluster.memberLists.values()].sort((one, other) => other.members.length - one.members.length);
   const view: MembersReply =
     first ?? (await askAnyAgent(connection, { target: agentApiPath.members, schema: membersReply }, signal));
   const members: MemberOnNode[] = view.members.map((member) => ({ ...member, isWell: false }));

@@ -8,8 +8,8 @@ import type { Rule } from '../finding.ts';
 import { repairStep } from '../../repairs/repair.ts';
 
 /** etcd is configured for an address that is on none of its machine's interfaces. */
-export const addressLostRule: Rule = (inspection) => {
-  const moved = reachableNodes(inspection).filter(({ details }) => hasAddressChanged(details));
+export const addressLostRule: Rule = (cluster) => {
+  const moved = reachableNodes(cluster).filter(({ details }) => hasAddressChanged(details));
   if (moved.length === 0) return [];
   const where = moved.map(({ name }) => name);
   const addresses = moved.map(({ name, details }) => [name, proposeAddressChange(details)?.to ?? 'ADDRESS'] as const);
@@ -37,11 +37,11 @@ export const addressLostRule: Rule = (inspection) => {
  * The stored member list has outdated addresses. Members use that list to find each other, so changing the flags is not
  * enough.
  */
-export const memberListOutdatedRule: Rule = (inspection) => {
+export const memberListOutdatedRule: Rule = (cluster) => {
   // With a quorum, `peer-urls-differ` reads the list from the members.
-  const { quorum, view } = inspection;
+  const { quorum, view } = cluster;
   if (quorum === 'kept' || isClusterAmbiguous(view)) return [];
-  const outdated = reachableNodes(inspection).filter(
+  const outdated = reachableNodes(cluster).filter(
     ({ name, details: { etcd, storedPeerUrls } }: ReachableNode) =>
       staleAdvertisedUrls(name, view) === undefined &&
       whyUnsafeToStart(name, view) === undefined &&
@@ -66,8 +66,8 @@ export const memberListOutdatedRule: Rule = (inspection) => {
 };
 
 /** The nodes were moved while etcd had no usable data, so the restored objects still have the old addresses. */
-export const addressesUnrecordedRule: Rule = (inspection) => {
-  if (!reachableNodes(inspection).some(({ details }) => details.hasUnrecordedMoves)) return [];
+export const addressesUnrecordedRule: Rule = (cluster) => {
+  if (!reachableNodes(cluster).some(({ details }) => details.hasUnrecordedMoves)) return [];
   return {
     severity: 'warning',
     rule: 'addresses-unrecorded',

@@ -8,8 +8,8 @@ import { hasReadyApiServer } from '../../cluster/control-plane.ts';
 import { describeApiServerView, waysToRun } from '../../cluster/not-installed.ts';
 import type { Finding, Rule } from '../finding.ts';
 
-export const agentVersionMismatchRule: Rule = (inspection) => {
-  const { nodes, pluginVersion, unsupported = [] } = inspection;
+export const agentVersionMismatchRule: Rule = (cluster) => {
+  const { nodes, pluginVersion, unsupported = [] } = cluster;
   const compared = nodes.map(({ name, unread, agentVersion = pluginVersion }) => {
     const ofFacts = factNames.flatMap((fact) =>
       unread[fact]?.reason === 'unknown-request' ? (facts[fact].checks ?? []) : [],
@@ -20,7 +20,7 @@ export const agentVersionMismatchRule: Rule = (inspection) => {
     // A missing request shows that the agent is older, even if its build doesn't.
     return { name, agentVersion, skipped, order: skipped.length > 0 && order !== 'newer' ? 'older' : order };
   });
-  const upgrade = upgradeAgentsSteps(inspection);
+  const upgrade = upgradeAgentsSteps(cluster);
   const hasNewer = compared.some(({ order }) => order === 'newer');
   return (['older', 'different', 'newer'] as const).flatMap((order): Finding[] => {
     const found = compared.filter((each) => each.order === order);
@@ -47,12 +47,12 @@ export const agentVersionMismatchRule: Rule = (inspection) => {
 };
 
 /** `install` needs an API server that can write, unless it logs in to the nodes. */
-export function upgradeAgentsSteps(inspection: Cluster): Advice[] {
-  const reached = reachableNodes(inspection);
+export function upgradeAgentsSteps(cluster: Cluster): Advice[] {
+  const reached = reachableNodes(cluster);
   const note = 'upgrade the agents';
-  if (inspection.quorum === 'kept' && reached.some(hasReadyApiServer)) return [{ note, args: ['install'] }];
+  if (cluster.quorum === 'kept' && reached.some(hasReadyApiServer)) return [{ note, args: ['install'] }];
   const logins = reached.map(({ name, addresses }) => `root@${addresses[0] ?? name}`);
-  return [{ note: `${note} without the API server`, ...upgradeOverSshStep(inspection.sshLogins ?? logins) }];
+  return [{ note: `${note} without the API server`, ...upgradeOverSshStep(cluster.sshLogins ?? logins) }];
 }
 
 /** Without this finding, a failed search would look as if there were no backups. */

@@ -14,19 +14,19 @@ import { evidenceOf } from '../restorable-text.ts';
 const dayMs = 24 * 3_600_000;
 
 /** Covers only snapshots that the agents know about, not files that users save themselves. */
-export const noRecentSnapshotRule: Rule = (inspection) => {
+export const noRecentSnapshotRule: Rule = (cluster) => {
   // Without quorum, another finding already advises saving a snapshot.
-  if (inspection.quorum !== 'kept') return [];
-  if (hasRecentSnapshot(inspection)) return [];
-  const { newest, ageMs, backup, backupAgeMs } = newestSnapshots(inspection);
-  const isUnscheduled = newestScheduleRecords(backupsOf(inspection)).every(({ paused }) => paused === true);
+  if (cluster.quorum !== 'kept') return [];
+  if (hasRecentSnapshot(cluster)) return [];
+  const { newest, ageMs, backup, backupAgeMs } = newestSnapshots(cluster);
+  const isUnscheduled = newestScheduleRecords(backupsOf(cluster)).every(({ paused }) => paused === true);
   return {
     severity: 'info',
     rule: 'no-recent-snapshot',
     what: 'no known snapshot in the last 24 hours',
     where: [],
     evidence: [
-      ...(isUnscheduled && backupsOf(inspection).length > 0 ? ['no schedule takes backups'] : []),
+      ...(isUnscheduled && backupsOf(cluster).length > 0 ? ['no schedule takes backups'] : []),
       ...(backup === undefined
         ? []
         : [`the newest verified backup is ${formatAge(backupAgeMs)} old: ${backup.name} in ${backup.store}`]),
@@ -35,55 +35,55 @@ export const noRecentSnapshotRule: Rule = (inspection) => {
         : `the newest one the agents know of is ${formatAge(ageMs)} old: ${newest.path} on ${newest.name}`,
       'agents know their own backups and what operations left on the nodes, but not files on your machine',
     ],
-    commands: [oneThatAgentsKnow(inspection)],
+    commands: [oneThatAgentsKnow(cluster)],
   };
 };
 
-function hasRecentSnapshot(inspection: Cluster): boolean {
-  const { ageMs, backupAgeMs } = newestSnapshots(inspection);
+function hasRecentSnapshot(cluster: Cluster): boolean {
+  const { ageMs, backupAgeMs } = newestSnapshots(cluster);
   return Math.min(ageMs, backupAgeMs) < dayMs;
 }
 
 /** The newest snapshot that an operation has left on a node, and the newest backup in a store. */
-function newestSnapshots(inspection: Cluster) {
-  const known = reachableNodes(inspection).flatMap(({ name, details }) =>
+function newestSnapshots(cluster: Cluster) {
+  const known = reachableNodes(cluster).flatMap(({ name, details }) =>
     details.snapshots.map((snapshot) => ({ name, ...snapshot })),
   );
   const [newest] = known.toSorted((one, other) => (one.takenAt < other.takenAt ? 1 : -1));
-  const ageMs = newest === undefined ? Infinity : inspection.nowMs - Date.parse(newest.takenAt);
-  const backup = newestVerifiedRestorePoint(backupsOf(inspection));
-  const backupAgeMs = backup === undefined ? Infinity : inspection.nowMs - Date.parse(backup.time);
+  const ageMs = newest === undefined ? Infinity : cluster.nowMs - Date.parse(newest.takenAt);
+  const backup = newestVerifiedRestorePoint(backupsOf(cluster));
+  const backupAgeMs = backup === undefined ? Infinity : cluster.nowMs - Date.parse(backup.time);
   return { newest, ageMs, backup, backupAgeMs };
 }
 
 /** A command that saves a snapshot where the agents can see it. A local file wouldn't clear the finding. */
-function oneThatAgentsKnow(inspection: Cluster): Advice {
-  const schedule = newestScheduleRecords(backupsOf(inspection)).find(({ paused }) => paused !== true);
+function oneThatAgentsKnow(cluster: Cluster): Advice {
+  const schedule = newestScheduleRecords(backupsOf(cluster)).find(({ paused }) => paused !== true);
   if (schedule !== undefined) return { args: ['schedule', 'run', schedule.name] };
-  const [store] = inspection.nodes.flatMap(({ stores = [] }) => stores);
+  const [store] = cluster.nodes.flatMap(({ stores = [] }) => stores);
   return store === undefined
     ? { args: ['install', '--backup-to', 's3://BUCKET/PREFIX', '--every', '2h'] }
     : { args: ['snapshot', 'save', '--store', store.name] };
 }
 
 /** Reports the problems of the backups' verdict. */
-export const backupProblemsRule: Rule = (inspection) => {
-  const { main, quorum } = inspection;
-  const states = backupsOf(inspection);
+export const backupProblemsRule: Rule = (cluster) => {
+  const { main, quorum } = cluster;
+  const states = backupsOf(cluster);
   if (states.length === 0) return [];
-  const judged = judgeBackups(states, inspection.nowMs, { inCluster: main?.nodes ?? [] });
+  const judged = judgeBackups(states, cluster.nowMs, { inCluster: main?.nodes ?? [] });
   return judged.problems.flatMap((problem): Findings => {
     const { kind, schedule: name, nodes, what, next } = problem;
     const isUnscheduled = kind === 'no-backup-schedule';
     // During an outage, or beside `no-recent-snapshot`, this would only be noise.
-    if (isUnscheduled && (quorum !== 'kept' || !hasRecentSnapshot(inspection))) return [];
+    if (isUnscheduled && (quorum !== 'kept' || !hasRecentSnapshot(cluster))) return [];
     return {
       // Other tools may take the backups. And every restore is followed by a moment without a current backup.
       severity: isUnscheduled || (kind === 'backup-outdated' && problem.isSettling === true) ? 'info' : 'warning',
       rule: kind,
       where: nodes,
       what,
-      evidence: evidenceOf(problem, judged, inspection.nowMs),
+      evidence: evidenceOf(problem, judged, cluster.nowMs),
       commands: [...(kind === 'backup-overdue' ? [{ args: ['schedule', 'status', name ?? ''] }] : []), ...next],
     };
   });
@@ -99,17 +99,17 @@ const lostForGood =
   'if all control-plane machines were lost, the scheduled backups alone could not rebuild this cluster';
 
 /** No schedule saves the PKI. This is only a note, because users may save it by other means. */
-export const pkiNotSavedRule: Rule = (inspection) => {
-  const states = inspection.nodes.flatMap(({ backups }) => backups ?? []);
+export const pkiNotSavedRule: Rule = (cluster) => {
+  const states = cluster.nodes.flatMap(({ backups }) => backups ?? []);
   // A schedule that this version can't read may save the PKI.
   if (states.some(({ unreadable }) => unreadable.length > 0)) return [];
   // --with-pki would fail without a control plane, or if an installer keeps the PKI elsewhere.
-  const nodes = reachableNodes(inspection).map(({ details }) => details);
+  const nodes = reachableNodes(cluster).map(({ details }) => details);
   if (nodes.every(({ apiServer }) => apiServer === undefined) || detectEtcdInstaller(nodes.map(({ etcd }) => etcd)))
     return [];
   const schedules = newestScheduleRecords(states)
     .filter(({ paused }) => paused !== true)
-    .map((schedule) => ({ ...schedule, encrypts: encrypts(schedule, inspection) }));
+    .map((schedule) => ({ ...schedule, encrypts: encrypts(schedule, cluster) }));
   if (schedules.some(({ encrypts }) => encrypts === undefined)) return [];
   const saving = schedules.filter((each) => each.encrypts === true && each.withPki === true);
   if (saving.length > 0) return incomplete(saving, states);

@@ -42,8 +42,8 @@ const called: readonly (readonly [CertificateProblemKind, Severity, (count: stri
  * One finding per kind of problem across all nodes, because a year after `kubeadm init` every node has the same
  * problem.
  */
-export const certificateTroublesRule: Rule = (inspection) => {
-  const all = judgeAll(inspection);
+export const certificateTroublesRule: Rule = (cluster) => {
+  const all = judgeAll(cluster);
   return [false, true].flatMap((ofAuthorities) =>
     called.flatMap(([trouble, severity, what]): Findings => {
       const found = all.filter((each) => each.trouble === trouble && isCaRole(each.report.role) === ofAuthorities);
@@ -55,7 +55,7 @@ export const certificateTroublesRule: Rule = (inspection) => {
       const plural = ofAuthorities ? `${ofEtcd ? 'etcd ' : ''}CA files` : 'certificates';
       // Members may never check these names, for example behind a proxy. Then a renewal only prevents trouble.
       const isHarmless =
-        trouble === 'soon' || (trouble === 'names' && found.every(({ node }) => serves(node, inspection)));
+        trouble === 'soon' || (trouble === 'names' && found.every(({ node }) => serves(node, cluster)));
       const lineOf = ({ node, report, text }: (typeof found)[number]) => `${node}: ${report.file} ${text}`;
       const perNode = Math.max(3, Math.floor(mostFilesShown / where.length));
       return {
@@ -65,8 +65,8 @@ export const certificateTroublesRule: Rule = (inspection) => {
         where,
         evidence: found.map(lineOf),
         moreFiles: where.flatMap((name) => found.filter(({ node }) => node === name).slice(perNode)).map(lineOf),
-        commands: ofAuthorities ? mendAuthority(trouble, found) : repairCertificate(trouble, where, found, inspection),
-        remedies: (isCured ? chooseRenewalScopes(inspection, where) : []).map((scope) => ({
+        commands: ofAuthorities ? mendAuthority(trouble, found) : repairCertificate(trouble, where, found, cluster),
+        remedies: (isCured ? chooseRenewalScopes(cluster, where) : []).map((scope) => ({
           kind: 'renew',
           ...scope,
           ...(isHarmless ? { prevents: true as const } : {}),
@@ -77,13 +77,13 @@ export const certificateTroublesRule: Rule = (inspection) => {
 };
 
 /** A node has lost keys that all control-plane nodes share. */
-export const sharedKeysLostRule: Rule = (inspection) =>
-  reachableNodes(inspection).flatMap((node): Findings => {
+export const sharedKeysLostRule: Rule = (cluster) =>
+  reachableNodes(cluster).flatMap((node): Findings => {
     const { name, details } = node;
-    const lost = details.fencedBy === undefined ? findLostKeys(node, inspection) : [];
+    const lost = details.fencedBy === undefined ? findLostKeys(node, cluster) : [];
     if (lost.length === 0) return [];
-    const copy = planKeyCopy(node, lost, inspection);
-    const scopes = typeof copy === 'string' ? [] : chooseRenewalScopes(inspection, [name]);
+    const copy = planKeyCopy(node, lost, cluster);
+    const scopes = typeof copy === 'string' ? [] : chooseRenewalScopes(cluster, [name]);
     const remedies = scopes.map((scope) => ({ kind: 'renew', ...scope }) as const);
     const isNeededToStart = lost.some(
       (each) => each.missing.includes(each.certFile) || ['service-account', 'kubernetes-ca'].includes(each.role),
@@ -137,18 +137,18 @@ function commonFolder(files: readonly string[]): string {
   return folder;
 }
 
-function serves(node: string, inspection: Cluster): boolean {
-  return reachableNodes(inspection).some(
+function serves(node: string, cluster: Cluster): boolean {
+  return reachableNodes(cluster).some(
     ({ name, details }) => name === node && (details.member?.status.leader ?? '0') !== '0',
   );
 }
 
 /** Leaves out the CAs that `sharedKeysLostRule` can copy. */
-function judgeAll(inspection: Cluster): Judged[] {
-  const nodes = reachableNodes(inspection).map((node) => withCopiedKeys(node, inspection, true));
+function judgeAll(cluster: Cluster): Judged[] {
+  const nodes = reachableNodes(cluster).map((node) => withCopiedKeys(node, cluster, true));
   return nodes.flatMap(({ name, details }) =>
     allCertificates(details).flatMap((report) =>
-      certificateProblems(report, inspection.nowMs).map((judgement) => ({ node: name, report, ...judgement })),
+      certificateProblems(report, cluster.nowMs).map((judgement) => ({ node: name, report, ...judgement })),
     ),
   );
 }
@@ -157,11 +157,11 @@ function repairCertificate(
   trouble: CertificateProblemKind,
   all: readonly string[],
   found: readonly Judged[],
-  inspection: Cluster,
+  cluster: Cluster,
 ): Advice[] {
-  const { nodes } = inspection;
+  const { nodes } = cluster;
   // Renewal is refused on a fenced node. It gets new certificates when it rejoins.
-  const fenced = reachableNodes(inspection).filter(({ details }) => details.fencedBy !== undefined);
+  const fenced = reachableNodes(cluster).filter(({ details }) => details.fencedBy !== undefined);
   const where = all.filter((node) => !fenced.some(({ name }) => name === node));
   if (where.length === 0) return all.map((node) => repairStep({ kind: 'rejoin', node }));
   if (trouble === 'not-yet-valid') return where.map((node) => ({ on: node, run: 'timedatectl' }));
@@ -177,7 +177,7 @@ function repairCertificate(
         .filter(({ report }) => isEtcdCertificate(report.role))
         .map(({ node }) => ({ when: 'once the files are moved', ...repairStep({ kind: 'renew', only: node }) })),
     ];
-  const isChoice = fenced.length === 0 && where.some((node) => wouldChooseSide(node, inspection));
+  const isChoice = fenced.length === 0 && where.some((node) => wouldChooseSide(node, cluster));
   return isChoice || (where.length > 1 && where.length === nodes.length)
     ? [repairStep({ kind: 'renew', only: undefined })]
     : where.map((node) => repairStep({ kind: 'renew', only: node }));
@@ -191,8 +191,8 @@ function mendAuthority(trouble: CertificateProblemKind, found: readonly Judged[]
 }
 
 /** Members that share no CA reject each other. */
-export const memberCaMismatchRule: Rule = (inspection) => {
-  const known = reachableNodes(inspection).flatMap(({ name, details: { certificates } }) => {
+export const memberCaMismatchRule: Rule = (cluster) => {
+  const known = reachableNodes(cluster).flatMap(({ name, details: { certificates } }) => {
     const facts = certificates.find(({ role }) => role === 'etcd-ca')?.facts;
     return facts === undefined ? [] : [{ name, prints: printsOf(facts), subject: facts.subject }];
   });
@@ -215,8 +215,8 @@ export const memberCaMismatchRule: Rule = (inspection) => {
 };
 
 /** The API server has its own CA file for etcd, which must contain etcd's CA. */
-export const apiServerEtcdCaRule: Rule = (inspection) =>
-  reachableNodes(inspection).flatMap(({ name, details: { certificates } }): Findings => {
+export const apiServerEtcdCaRule: Rule = (cluster) =>
+  reachableNodes(cluster).flatMap(({ name, details: { certificates } }): Findings => {
     const [own, etcds] = ['apiserver-etcd-ca', 'etcd-ca'].map((role) => {
       const facts = certificates.find((each) => each.role === role)?.facts;
       return facts && printsOf(facts);

@@ -27,37 +27,37 @@ const diskWarningShare = 0.1;
 const diskCriticalShare = 0.03;
 
 /** Reads alarms from each member's status. The alarm list API goes through raft, and hangs without quorum. */
-export const alarmsRule: Rule = (inspection) => {
-  const raised = parseAlarms(inspection.members.flatMap(({ status }) => status?.errors ?? []));
+export const alarmsRule: Rule = (cluster) => {
+  const raised = parseAlarms(cluster.members.flatMap(({ status }) => status?.errors ?? []));
   const by = (wanted: string) => raised.filter(({ alarm }) => alarm === wanted).map(({ memberId: id }) => ({ id }));
-  return [noSpace(by('NOSPACE'), inspection), corrupt(by('CORRUPT'), inspection)].flat();
+  return [noSpace(by('NOSPACE'), cluster), corrupt(by('CORRUPT'), cluster)].flat();
 };
 
 type Raised = readonly { readonly id: string }[];
 
-function noSpace(raised: Raised, inspection: Cluster): Findings {
+function noSpace(raised: Raised, cluster: Cluster): Findings {
   if (raised.length === 0) return [];
   return {
     severity: 'critical',
     rule: 'alarm-nospace',
     what: 'alarm NOSPACE: a database has reached its quota, and the whole cluster refuses writes',
-    where: nodesOfAlarm(raised, inspection),
+    where: nodesOfAlarm(raised, cluster),
     evidence: [
-      ...inspection.members.flatMap((member) =>
+      ...cluster.members.flatMap((member) =>
         member.status === undefined
           ? []
           : [
               `${memberDisplayName(member)}: ${formatSize(member.status.dbSizeBytes)}, ${formatSize(member.status.dbInUseBytes)} in use`,
             ],
       ),
-      ...defragDoubleApplyWarnings(versionsOf(inspection)),
+      ...defragDoubleApplyWarnings(versionsOf(cluster)),
     ],
     commands: [
-      ...safetySnapshotAdvice(snapshotSourceNodes(inspection).slice(0, 1)),
-      ...promoteFirst(inspection),
+      ...safetySnapshotAdvice(snapshotSourceNodes(cluster).slice(0, 1)),
+      ...promoteFirst(cluster),
       // Each member pauses while it is defragmented, which would break quorum if another is down.
-      ...(inspection.voters > 2 && inspection.alive - 1 < inspection.needed
-        ? votersDownAdvice(inspection.members, inspection.view.others)
+      ...(cluster.voters > 2 && cluster.alive - 1 < cluster.needed
+        ? votersDownAdvice(cluster.members, cluster.view.others)
         : []),
       repairStep({ kind: 'defrag' }),
     ],
@@ -79,12 +79,12 @@ function versionsOf({ members }: Cluster) {
   );
 }
 
-function corrupt(raised: Raised, inspection: Cluster): Findings {
+function corrupt(raised: Raised, cluster: Cluster): Findings {
   if (raised.length === 0) return [];
-  const where = nodesOfAlarm(raised, inspection);
+  const where = nodesOfAlarm(raised, cluster);
   // Save snapshots of the healthy members first, then of the corrupt member, which may hold data that no other member
   // has.
-  const all = snapshotSourceNodes(inspection);
+  const all = snapshotSourceNodes(cluster);
   const first = [...all.filter((node) => !where.includes(node)), ...all.filter((node) => where.includes(node))];
   return {
     severity: 'critical',
@@ -96,7 +96,7 @@ function corrupt(raised: Raised, inspection: Cluster): Findings {
       ...safetySnapshotAdvice(first),
       ...where.map((node) => repairStep({ kind: 'rejoin', node })),
       // An alarm for a removed member, or for member `0` (etcd before 3.5.5), stays until it is disarmed.
-      ...(raised.every(({ id }) => inspection.members.some((member) => member.id === id))
+      ...(raised.every(({ id }) => cluster.members.some((member) => member.id === id))
         ? []
         : [
             {
@@ -112,8 +112,8 @@ function nodesOfAlarm(raised: Raised, { members }: Cluster): string[] {
   return raised.flatMap(({ id }) => members.find((member) => member.id === id)?.node ?? []);
 }
 
-export const quotaNearlyFullRule: Rule = (inspection) => {
-  const { answering, members } = inspection;
+export const quotaNearlyFullRule: Rule = (cluster) => {
+  const { answering, members } = cluster;
   const alarmed = parseAlarms(members.flatMap(({ status }) => status?.errors ?? [])).some(
     ({ alarm }) => alarm === 'NOSPACE',
   );
@@ -130,7 +130,7 @@ export const quotaNearlyFullRule: Rule = (inspection) => {
   if (alarmed && !inUse) return [];
   // etcd raises the alarm only at the next write.
   const refusesWrites = alarmed || full.some(({ dbSizeBytes, quotaBytes }) => dbSizeBytes >= quotaBytes);
-  const raised = raiseQuotaRemedies(inspection);
+  const raised = raiseQuotaRemedies(cluster);
   return {
     severity: inUse ? 'warning' : 'info',
     rule: 'quota-nearly-full',
@@ -160,8 +160,8 @@ export const quotaNearlyFullRule: Rule = (inspection) => {
   };
 };
 
-export const diskNearlyFullRule: Rule = (inspection) =>
-  reachableNodes(inspection).flatMap(({ name, details: { disk } }: ReachableNode): Findings => {
+export const diskNearlyFullRule: Rule = (cluster) =>
+  reachableNodes(cluster).flatMap(({ name, details: { disk } }: ReachableNode): Findings => {
     if (disk === undefined || disk.totalBytes === 0) return [];
     const share = disk.freeBytes / disk.totalBytes;
     if (share >= diskWarningShare) return [];
@@ -182,8 +182,8 @@ export const diskNearlyFullRule: Rule = (inspection) =>
 const inodeWarningShare = 0.05;
 
 /** `df` shows free space on such a disk, and etcd works until it needs a new log file. */
-export const inodesLowRule: Rule = (inspection) =>
-  reachableNodes(inspection).flatMap(({ name, inodes, details: { disk, diskFault } }): Findings => {
+export const inodesLowRule: Rule = (cluster) =>
+  reachableNodes(cluster).flatMap(({ name, inodes, details: { disk, diskFault } }): Findings => {
     if (inodes === undefined || inodes.free >= inodeWarningShare * inodes.total) return [];
     // Other rules report a disk that has failed or is full. XFS and ZFS make inodes out of free space.
     if (disk === undefined || diskFault !== undefined || disk.freeBytes < diskWarningShare * disk.totalBytes) return [];
@@ -199,8 +199,8 @@ export const inodesLowRule: Rule = (inspection) =>
     };
   });
 
-export const defragLeftoversRule: Rule = (inspection) =>
-  reachableNodes(inspection).flatMap(({ name, details: { disk } }: ReachableNode): Findings => {
+export const defragLeftoversRule: Rule = (cluster) =>
+  reachableNodes(cluster).flatMap(({ name, details: { disk } }: ReachableNode): Findings => {
     const leftovers = disk?.leftovers ?? [];
     if (leftovers.length === 0) return [];
     return {
@@ -233,12 +233,12 @@ function raiseQuotaRemedies({ answering }: Cluster): Remedy[] {
 }
 
 /** etcd is down, and its disk is read-only, failing or full. */
-export const diskUnwritableRule: Rule = (inspection) =>
-  reachableNodes(inspection).flatMap(({ name, details }): Findings => {
+export const diskUnwritableRule: Rule = (cluster) =>
+  reachableNodes(cluster).flatMap(({ name, details }): Findings => {
     const trouble = findDiskTrouble(details);
     if (trouble === undefined) return [];
     const { cause, path, isConfirmed } = trouble;
-    const { voting, needed } = inspection;
+    const { voting, needed } = cluster;
     const { state, lastError } = details.process ?? {};
     return {
       severity: voting > needed ? 'warning' : 'critical',

@@ -28,23 +28,23 @@ interface Way {
 const mostListed = 8;
 
 /** Whether the data of every member that we can see is damaged or gone. Only then are the nodes searched. */
-export function hasNoUsableData(inspection: Cluster): boolean {
-  const nodes = reachableNodes(inspection).filter(({ details }) => details.noEtcd?.reason !== 'etcd-external');
+export function hasNoUsableData(cluster: Cluster): boolean {
+  const nodes = reachableNodes(cluster).filter(({ details }) => details.noEtcd?.reason !== 'etcd-external');
   return (
     nodes.length > 0 &&
     nodes.every((node) => {
-      const down = diagnoseDownMember(node, inspection);
+      const down = diagnoseDownMember(node, cluster);
       return down === undefined ? node.backups?.damage !== undefined : !canRestartWithData(down.cause);
     })
   );
 }
 
-export const backupsFoundRule: Rule = (inspection) => {
-  if (!hasNoUsableData(inspection)) return [];
-  const { backups, choice } = surveyOf(inspection);
+export const backupsFoundRule: Rule = (cluster) => {
+  if (!hasNoUsableData(cluster)) return [];
+  const { backups, choice } = surveyOf(cluster);
   if (backups.length === 0) return [];
-  const silent = silentNodes(inspection);
-  const ways = waysBack(inspection, silent);
+  const silent = silentNodes(cluster);
+  const ways = waysBack(cluster, silent);
   const off = silent.length === 0 ? [] : [`only if ${silent.join(', ')} cannot be brought back`];
   return {
     severity: ways.length === 0 ? 'info' : 'critical',
@@ -57,7 +57,7 @@ export const backupsFoundRule: Rule = (inspection) => {
             ...caveats(backups, choice),
           ].join('; '),
     where: [...new Set(backups.map(({ node }) => node))],
-    evidence: describeAll(inspection),
+    evidence: describeAll(cluster),
     commands: ways.map(({ remedy, isContested }) => {
       const when = [...off, ...(isContested ? ['only if this is the backup that you want'] : [])].join(', and ');
       return { ...(when === '' ? {} : { when }), ...repairStep(remedy) };
@@ -81,19 +81,19 @@ function caveats(backups: readonly Backup[], choice: BackupChoice<Backup> | unde
 }
 
 /** Whether `backups-found` has a command to offer. */
-export function canSuggestBackupRestore(inspection: Cluster): boolean {
-  return hasNoUsableData(inspection) && waysBack(inspection, []).length > 0;
+export function canSuggestBackupRestore(cluster: Cluster): boolean {
+  return hasNoUsableData(cluster) && waysBack(cluster, []).length > 0;
 }
 
 /**
  * The ways that `--fix` may take. It leaves a backup to the user if it could be forged, is of unknown origin, or if
  * another one may be better.
  */
-export function remediesFromBackups(inspection: Cluster, dead: readonly string[]): Remedy[] {
-  const isServing = reachableNodes(inspection).some(({ details }) => details.member !== undefined);
-  if (isServing || silentNodes(inspection).some((node) => !dead.includes(node))) return [];
+export function remediesFromBackups(cluster: Cluster, dead: readonly string[]): Remedy[] {
+  const isServing = reachableNodes(cluster).some(({ details }) => details.member !== undefined);
+  if (isServing || silentNodes(cluster).some((node) => !dead.includes(node))) return [];
 
-  const ways = waysBack(inspection, dead).filter(
+  const ways = waysBack(cluster, dead).filter(
     ({ backup, isContested }) => !backup.isOpenToOthers && backup.whose !== 'unnamed' && !isContested,
   );
   return ways.map(({ remedy }) => remedy);
@@ -104,14 +104,14 @@ function silentNodes({ nodes }: Cluster): string[] {
 }
 
 /** The backups, newest first, and the choice among those that may be this cluster's. */
-function surveyOf(inspection: Cluster): { backups: Backup[]; choice: BackupChoice<Backup> | undefined } {
-  const { clusterUids: uids = [], authorities = [] } = inspection.foundBackups ?? {};
+function surveyOf(cluster: Cluster): { backups: Backup[]; choice: BackupChoice<Backup> | undefined } {
+  const { clusterUids: uids = [], authorities = [] } = cluster.foundBackups ?? {};
   const whose = ({ identity, verdict }: NodeBackup): Backup['whose'] => {
     const uid = identity?.clusterUid ?? (verdict.state === 'unverified' ? undefined : verdict.clusterUid);
     if (uid === undefined) return 'unnamed';
     return uids.length === 0 ? 'possibly' : uids.includes(uid) ? 'ours' : 'another';
   };
-  const backups = backupsOnNodes(inspection).map((backup) => ({ ...backup, whose: whose(backup) }));
+  const backups = backupsOnNodes(cluster).map((backup) => ({ ...backup, whose: whose(backup) }));
   const isKubernetes = uids.length + authorities.length > 0;
   const fitting = backups.filter(
     ({ identity }) => !isKubernetes || !['events', 'other'].includes(identity?.contents ?? ''),
@@ -123,8 +123,8 @@ function surveyOf(inspection: Cluster): { backups: Backup[]; choice: BackupChoic
 }
 
 /** The ways back, with the one that keeps the most first. */
-function waysBack(inspection: Cluster, dead: readonly string[]): Way[] {
-  const { backups, choice } = surveyOf(inspection);
+function waysBack(cluster: Cluster, dead: readonly string[]): Way[] {
+  const { backups, choice } = surveyOf(cluster);
   const { best, rivals = [] } = choice ?? {};
   const newer = backups.slice(0, best && backups.indexOf(best)).filter(({ whose }) => whose !== 'another');
   // A cron job's file that is newer, but damaged, is usually just cut short. A data directory also has its log.
@@ -135,13 +135,13 @@ function waysBack(inspection: Cluster, dead: readonly string[]): Way[] {
   const intact = isSettled
     ? undefined
     : backups.find((each) => each !== best && each.whose !== 'another' && each.verdict.state === 'intact');
-  const canSalvage = [salvageableRule(inspection)].flat().length > 0;
+  const canSalvage = [salvageableRule(cluster)].flat().length > 0;
   const way = (backup: Backup | undefined, remedy: (url: string, since: string) => Remedy): Way[] =>
     backup === undefined
       ? []
       : [{ backup, remedy: remedy(backup.url, lossOf(backup)), isContested: rivals.length > 0 || !isSettled }];
   // Remedies without a revision keep their order, so a salvage of the member's own, newer files comes first.
-  const salvageFirst = canSalvage && best !== undefined && mayHaveLaterWrites(inspection, best.identity.revision);
+  const salvageFirst = canSalvage && best !== undefined && mayHaveLaterWrites(cluster, best.identity.revision);
   const kept =
     best === undefined || salvageFirst || damaged !== undefined ? {} : { keepsRevision: best.identity.revision };
   return [
@@ -173,16 +173,16 @@ function lossOf({ identity }: Backup): string {
 }
 
 /** Whether a member's damaged files may hold writes after this revision. They may be just a bad copy of a backup. */
-function mayHaveLaterWrites(inspection: Cluster, revision: number): boolean {
-  return reachableNodes(inspection).some(
+function mayHaveLaterWrites(cluster: Cluster, revision: number): boolean {
+  return reachableNodes(cluster).some(
     ({ state }) => state?.remains?.log !== undefined || (state?.remains?.database?.revision ?? 0) > revision,
   );
 }
 
 /** Starts with the backups that decide the choice, and counts those that aren't listed. */
-function describeAll(inspection: Cluster): string[] {
-  const { backups, choice } = surveyOf(inspection);
-  const nodes = inspection.foundBackups?.nodes ?? [];
+function describeAll(cluster: Cluster): string[] {
+  const { backups, choice } = surveyOf(cluster);
+  const nodes = cluster.foundBackups?.nodes ?? [];
   const decisive = choice
     ? [choice.best, ...choice.rivals.map(({ backup }) => backup), ...choice.abandoned.slice(0, 1)]
     : [];
@@ -191,7 +191,7 @@ function describeAll(inspection: Cluster): string[] {
   const more = nodes.reduce((sum, { notListed = 0 }) => sum + notListed, rest.length);
   const isPartial = rest.some(({ identity, verdict }) => identity === undefined && verdict.state === 'unverified');
   return [
-    ...all.map((backup) => describe(backup, choice, inspection.nowMs)),
+    ...all.map((backup) => describe(backup, choice, cluster.nowMs)),
     ...(more === 0 ? [] : [`and ${more} more${isPartial ? ', some of which were not examined' : ''}`]),
     ...nodes.flatMap(({ node, stoppedAt }) =>
       stoppedAt === undefined ? [] : `the search on ${node} gave up at ${stoppedAt}, so there may be more`,

@@ -7,15 +7,15 @@ import type { Finding, Rule } from '../finding.ts';
 /** kubeadm waits at most five minutes for each of four components. After that, it may be sitting at a prompt. */
 const stuckAfterSeconds = 30 * 60;
 
-function kubeadmRuns(inspection: Cluster) {
-  return reachableNodes(inspection).flatMap(({ name: node, details, state }) => {
+function kubeadmRuns(cluster: Cluster) {
+  return reachableNodes(cluster).flatMap(({ name: node, details, state }) => {
     const run = details.kubeadm ?? state?.kubeadm;
     return run === undefined ? [] : { ...run, node, isStuck: run.ageSeconds > stuckAfterSeconds };
   });
 }
 
-export const kubeadmRunningRule: Rule = (inspection) =>
-  kubeadmRuns(inspection).map(({ node, command, pid, ageSeconds, isStuck }): Finding => ({
+export const kubeadmRunningRule: Rule = (cluster) =>
+  kubeadmRuns(cluster).map(({ node, command, pid, ageSeconds, isStuck }): Finding => ({
     severity: 'warning',
     rule: 'kubeadm-running',
     what: `kubeadm ${command} has been running on ${node} for ${formatAge(ageSeconds * 1000)}`,
@@ -40,15 +40,15 @@ const ofCluster =
   /^(?:quorum-|endpoint-|writes-unconfirmed|kubernetes-|no-leader|reads-unconfirmed|peers-unreachable|member-lists-differ|even-number|kubeconfig-server-down|kubelet-silent|lease-expired|salvageable|backups-found)/;
 
 /** Whether a finding may only describe a step of kubeadm's work. */
-export function isCausedByKubeadm({ rule, where }: Finding, inspection: Cluster): boolean {
-  const busy = kubeadmRuns(inspection).flatMap(({ node, isStuck }) => (isStuck ? [] : node));
+export function isCausedByKubeadm({ rule, where }: Finding, cluster: Cluster): boolean {
+  const busy = kubeadmRuns(cluster).flatMap(({ node, isStuck }) => (isStuck ? [] : node));
   if (busy.length === 0 || independent.test(rule)) return false;
   if (rule === 'restore-refused') return true;
   if (!ofCluster.test(rule)) return where.length > 0 && where.every((node) => busy.includes(node));
-  const { members, quorum } = inspection;
+  const { members, quorum } = cluster;
   const down =
     members.length > 0
       ? members.filter(({ status }) => status === undefined).map(({ node }) => node ?? '')
-      : inspection.nodes.map(({ name }) => name);
+      : cluster.nodes.map(({ name }) => name);
   return quorum === 'kept' || down.every((node) => busy.includes(node));
 }

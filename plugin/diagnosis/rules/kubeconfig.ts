@@ -6,9 +6,9 @@ import { repairStep } from '../../repairs/repair.ts';
  * The user's kubeconfig is usually a copy of admin.conf, so it expires with the cluster's certificates, and renewing those
  * doesn't make kubectl work. Only such a copy is replaced automatically.
  */
-export const kubeconfigExpiredRule: Rule = (inspection) => {
-  const { expiredLogin, nowMs } = inspection;
-  const admins = reachableNodes(inspection)
+export const kubeconfigExpiredRule: Rule = (cluster) => {
+  const { expiredLogin, nowMs } = cluster;
+  const admins = reachableNodes(cluster)
     .flatMap(({ details }) => details.controlPlane ?? [])
     .flatMap(({ role, facts }) => (role === 'admin.conf' ? (facts ?? []) : []));
   // The nodes' certificates come first, and another rule reports them.

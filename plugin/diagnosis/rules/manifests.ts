@@ -13,8 +13,8 @@ const setExisting: Remedy = { kind: 'config-set', setting: 'initial-cluster-stat
  * A backup copy of a manifest was left in the kubelet's manifest folder. The kubelet runs it, whatever its extension
  * (k8s#129364).
  */
-export const strayManifestCopyRule: Rule = (inspection) =>
-  reachableNodes(inspection).flatMap(({ name: node, details: { manifests, noEtcd, etcd } }): Findings => {
+export const strayManifestCopyRule: Rule = (cluster) =>
+  reachableNodes(cluster).flatMap(({ name: node, details: { manifests, noEtcd, etcd } }): Findings => {
     // The manifest of a separate etcd instance isn't a copy.
     const others = etcd?.others?.map(({ source }) => source) ?? [];
     const pods = manifests?.pods.filter(({ file }) => !others.includes(file)) ?? [];
@@ -52,8 +52,8 @@ export const strayManifestCopyRule: Rule = (inspection) =>
     });
   });
 
-export const unreadableManifestRule: Rule = (inspection) =>
-  reachableNodes(inspection).flatMap(({ name, controlPlane, details: { manifests } }): Findings =>
+export const unreadableManifestRule: Rule = (cluster) =>
+  reachableNodes(cluster).flatMap(({ name, controlPlane, details: { manifests } }): Findings =>
     // A component's own manifest has a finding of its own.
     (manifests?.unreadable ?? []).every((text) =>
       controlPlane?.components.some(({ source }) => text.includes(`${source}:`)),
@@ -112,8 +112,8 @@ export const wouldStartNewClusterRule: Rule = (inspection) => {
  * --force-new-cluster was left in place after a manual recovery. At its next start, the member would leave the other
  * members and split the cluster.
  */
-export const forceNewClusterLeftSetRule: Rule = (inspection) => {
-  const forcing = reachableNodes(inspection).filter(
+export const forceNewClusterLeftSetRule: Rule = (cluster) => {
+  const forcing = reachableNodes(cluster).filter(
     ({ details: { etcd, openOperation } }) => etcd?.initial?.forcesNewCluster === true && openOperation === undefined,
   );
   if (forcing.length === 0) return [];

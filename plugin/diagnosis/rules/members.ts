@@ -22,30 +22,28 @@ import { canRestartWithData, type StoppedMember } from '../why-stopped.ts';
 import { unexplainedExitLines } from './control-plane/links.ts';
 
 /** A member that has run before but doesn't respond. */
-export const memberDownRule: Rule = (inspection) => {
+export const memberDownRule: Rule = (cluster) => {
   // If the quorum has lost its data, the member that is down may be the right one.
-  if (inspection.quorum !== 'kept' || findPreviousClusterEvidence(inspection).length > 0) return [];
+  if (cluster.quorum !== 'kept' || findPreviousClusterEvidence(cluster).length > 0) return [];
   // A member that formed its own cluster gets a separate finding.
-  const apart = new Set(
-    inspection.view.verdict === 'found' ? inspection.view.others.flatMap(({ nodes }) => nodes) : [],
-  );
-  return inspection.members
+  const apart = new Set(cluster.view.verdict === 'found' ? cluster.view.others.flatMap(({ nodes }) => nodes) : []);
+  return cluster.members
     .filter(({ started, status, node }) => started && status === undefined && !apart.has(node ?? ''))
-    .map((member) => ofMember(member, inspection));
+    .map((member) => ofMember(member, cluster));
 };
 
-function ofMember(member: MemberObservation, inspection: Cluster): Finding {
+function ofMember(member: MemberObservation, cluster: Cluster): Finding {
   const name = memberDisplayName(member);
-  const node = inspection.nodes.find((each) => each.name === member.node);
-  const mayLose = inspection.voting - inspection.needed;
+  const node = cluster.nodes.find((each) => each.name === member.node);
+  const mayLose = cluster.voting - cluster.needed;
   const common = {
     severity: mayLose <= 0 && !member.learner ? ('critical' as const) : ('warning' as const),
     rule: 'member-down',
     where: member.node === undefined ? [] : [member.node],
   };
-  const quorum = faultToleranceText(inspection);
+  const quorum = faultToleranceText(cluster);
   // If one more failure would lose quorum, save a snapshot first.
-  const first = mayLose <= 0 ? safetySnapshotAdvice(snapshotSourceNodes(inspection).slice(0, 1)) : [];
+  const first = mayLose <= 0 ? safetySnapshotAdvice(snapshotSourceNodes(cluster).slice(0, 1)) : [];
   if (node === undefined)
     return {
       ...common,
@@ -63,7 +61,7 @@ function ofMember(member: MemberObservation, inspection: Cluster): Finding {
       ...common,
       what: `etcd on ${name} does not answer, and no pod starts there to find out why`,
       evidence: [why.message, "the machine may be up: a kubelet often depends on its own node's etcd", quorum],
-      commands: [...first, { args: ['doctor', '--ssh', guessSshDestinations(inspection.nodes)] }],
+      commands: [...first, { args: ['doctor', '--ssh', guessSshDestinations(cluster.nodes)] }],
     };
   if (node.details === undefined)
     return {
@@ -72,9 +70,9 @@ function ofMember(member: MemberObservation, inspection: Cluster): Finding {
       evidence: [...(why === undefined ? [] : [why.message]), quorum],
       commands: [
         ...first,
-        ...powerOnAdvice([name], inspection),
+        ...powerOnAdvice([name], cluster),
         // Perhaps only the agent is down. Suggest replacement only if other nodes can't reach its etcd either.
-        ...(wasAsked(member, inspection)
+        ...(wasAsked(member, cluster)
           ? [
               {
                 when: 'if it is gone for good',
@@ -85,10 +83,10 @@ function ofMember(member: MemberObservation, inspection: Cluster): Finding {
           : []),
       ],
     };
-  const stopped = diagnoseDownMember({ ...node, details: node.details }, inspection);
+  const stopped = diagnoseDownMember({ ...node, details: node.details }, cluster);
   const own = node.details.member;
   // The node reuses the name or address of a dead member, and runs a healthy member itself.
-  if (stopped === undefined && own !== undefined && inspection.main?.nodes.includes(node.name) === true)
+  if (stopped === undefined && own !== undefined && cluster.main?.nodes.includes(node.name) === true)
     return {
       ...common,
       what: `member ${member.id} does not answer, and ${name} now runs a different member`,
@@ -103,7 +101,7 @@ function ofMember(member: MemberObservation, inspection: Cluster): Finding {
       ...common,
       what: `etcd on ${name} is no longer a member of this cluster`,
       evidence: [
-        `it is in a cluster of its own, ${own?.etcdClusterId ?? ''}; the others are in ${inspection.main?.clusterId ?? ''}`,
+        `it is in a cluster of its own, ${own?.etcdClusterId ?? ''}; the others are in ${cluster.main?.clusterId ?? ''}`,
         quorum,
       ],
       commands: [...first, repairStep({ kind: 'rejoin', node: name })],
@@ -120,10 +118,10 @@ function ofMember(member: MemberObservation, inspection: Cluster): Finding {
   return {
     ...common,
     what: `the member on ${name} is down${loops}: ${stopped.text}`,
-    evidence: [...(stopped.cause === 'stopped' ? unexplainedExitLines(node.name, inspection) : []), quorum],
+    evidence: [...(stopped.cause === 'stopped' ? unexplainedExitLines(node.name, cluster) : []), quorum],
     commands: [
       ...first,
-      ...othersFirst(member, stopped, inspection),
+      ...othersFirst(member, stopped, cluster),
       ...stopped.repairs,
       ...(stopped.cause === 'waiting'
         ? [{ when: 'if it keeps waiting although the network is sound', ...repairStep({ kind: 'rejoin', node: name }) }]
@@ -133,8 +131,8 @@ function ofMember(member: MemberObservation, inspection: Cluster): Finding {
 }
 
 /** Whether another node's agent tried to reach the member and failed. */
-function wasAsked({ id }: MemberObservation, inspection: Cluster): boolean {
-  return reachableNodes(inspection).some(
+function wasAsked({ id }: MemberObservation, cluster: Cluster): boolean {
+  return reachableNodes(cluster).some(
     ({ memberList }) => memberList?.members.some((member) => member.id === id && member.error !== undefined) === true,
   );
 }
@@ -151,8 +149,8 @@ function othersFirst(member: MemberObservation, { cause }: StoppedMember, { memb
 }
 
 /** A member that was added but never started, as left by a failed join. */
-export const neverStartedRule: Rule = (inspection) => {
-  return inspection.members
+export const neverStartedRule: Rule = (cluster) => {
+  return cluster.members
     .filter(({ started }) => !started)
     .map((member) => ({
       severity: member.learner ? ('warning' as const) : ('critical' as const),
@@ -163,7 +161,7 @@ export const neverStartedRule: Rule = (inspection) => {
       where: [],
       evidence: [
         `member ${member.id} at ${member.peerUrls.join(', ')}, unnamed: a failed join leaves one behind`,
-        ...(member.learner ? [] : [`${inspection.voting} of ${inspection.voters} vote, ${inspection.needed} needed`]),
+        ...(member.learner ? [] : [`${cluster.voting} of ${cluster.voters} vote, ${cluster.needed} needed`]),
       ],
       commands: [
         { when: 'unless this member is still being added', ...repairStep({ kind: 'remove', member: member.id }) },
@@ -172,8 +170,8 @@ export const neverStartedRule: Rule = (inspection) => {
 };
 
 /** A running learner that needs to be promoted. */
-export const stillLearnerRule: Rule = (inspection) =>
-  inspection.members
+export const stillLearnerRule: Rule = (cluster) =>
+  cluster.members
     .filter(({ learner, status }) => learner && status !== undefined)
     .map((member) => ({
       severity: 'warning',
@@ -190,10 +188,10 @@ export const stillLearnerRule: Rule = (inspection) =>
     }));
 
 /** An even number of voters adds a member that can fail, but no fault tolerance. */
-export const evenVoterCountRule: Rule = (inspection) => {
-  const { voters, main } = inspection;
+export const evenVoterCountRule: Rule = (cluster) => {
+  const { voters, main } = cluster;
   if (main === undefined || main.nodes.length === 0 || voters % 2 === 1) return [];
-  const isExternal = reachableNodes(inspection).some(({ details }) => details.noEtcd?.reason === 'etcd-external');
+  const isExternal = reachableNodes(cluster).some(({ details }) => details.noEtcd?.reason === 'etcd-external');
   return {
     severity: voters === 2 ? 'warning' : 'info',
     rule: 'even-number',
@@ -210,11 +208,11 @@ export const evenVoterCountRule: Rule = (inspection) => {
 };
 
 /** etcd's authentication rejects the agents. The setting is cluster-wide, so there is one finding. */
-export const authRequiredRule: Rule = (inspection) => {
-  const refusing = inspection.members.flatMap((member) =>
+export const authRequiredRule: Rule = (cluster) => {
+  const refusing = cluster.members.flatMap((member) =>
     member.status?.wantsUser === undefined ? [] : [{ name: memberDisplayName(member), words: member.status.wantsUser }],
   );
-  const refused = reachableNodes(inspection).flatMap(({ name, details: { silent } }) =>
+  const refused = reachableNodes(cluster).flatMap(({ name, details: { silent } }) =>
     silent?.reason === 'etcd-wants-user' ? [{ name, words: silent.why ?? silent.what }] : [],
   );
   const [first] = [...refusing, ...refused];

@@ -13,8 +13,8 @@ import { checkUnknownPeersAdvice, unknownPeersOf } from '../unknown-peers.ts';
 /**
  * Members disagree on the member list: one is stale, or a removal reached only one of etcd's two stores (etcd#20967).
  */
-export const memberListsDifferRule: Rule = (inspection) => {
-  const { main, answering } = inspection;
+export const memberListsDifferRule: Rule = (cluster) => {
+  const { main, answering } = cluster;
   const told = answering.filter(({ details }) => (details.member?.members.length ?? 0) > 0);
   const lists = told.map(({ name, details }) => ({
     name,
@@ -45,8 +45,8 @@ export const memberListsDifferRule: Rule = (inspection) => {
 };
 
 /** A running member that isn't on any node known to Kubernetes. It votes, but nothing manages it. */
-export const memberWithoutNodeRule: Rule = (inspection) =>
-  inspection.members
+export const memberWithoutNodeRule: Rule = (cluster) =>
+  cluster.members
     .filter(({ node, started, status }) => node === undefined && started && status !== undefined)
     .map((member) => ({
       severity: 'warning',
@@ -55,7 +55,7 @@ export const memberWithoutNodeRule: Rule = (inspection) =>
       where: [],
       evidence: [`member ${member.id} at ${member.clientUrls.join(', ')}`],
       commands: [
-        reachableNodes(inspection).some(({ details }) => mayHaveEtcdMachines(details))
+        reachableNodes(cluster).some(({ details }) => mayHaveEtcdMachines(details))
           ? {
               note: 'install an agent on its machine',
               args: ['install', '--ssh', `root@${member.peerUrls.map(hostOf)[0] ?? 'HOST'}`],
@@ -66,12 +66,12 @@ export const memberWithoutNodeRule: Rule = (inspection) =>
     }));
 
 /** A control-plane node that should have a member but isn't in the member list. */
-export const nodeWithoutMemberRule: Rule = (inspection) => {
+export const nodeWithoutMemberRule: Rule = (cluster) => {
   // Joining a cluster that has lost its data would only spread the loss.
-  if (inspection.main === undefined || findPreviousClusterEvidence(inspection).length > 0) return [];
-  return reachableNodes(inspection).flatMap(({ name, details }): Findings => {
+  if (cluster.main === undefined || findPreviousClusterEvidence(cluster).length > 0) return [];
+  return reachableNodes(cluster).flatMap(({ name, details }): Findings => {
     const { member, etcd, noEtcd, fencedBy } = details;
-    const isMember = inspection.members.some(({ node }) => node === name);
+    const isMember = cluster.members.some(({ node }) => node === name);
     // Fenced nodes and members of another cluster get their own findings. An external etcd isn't on these nodes.
     if (isMember || member !== undefined || fencedBy !== undefined) return [];
     // The node may run etcd in a way that we couldn't parse.
@@ -87,7 +87,7 @@ export const nodeWithoutMemberRule: Rule = (inspection) => {
           ? (noEtcd?.what ?? '')
           : `${etcd.source} runs etcd as ${etcd.name}, which is in no member list`,
         ...(error === undefined ? [] : [`etcd exits: "${error}"`]),
-        `members: ${inspection.members.map(memberDisplayName).join(', ')}`,
+        `members: ${cluster.members.map(memberDisplayName).join(', ')}`,
       ],
       commands: [
         ...(error === undefined ? [] : [correctSettingAdvice(name, etcd)]),
@@ -98,13 +98,13 @@ export const nodeWithoutMemberRule: Rule = (inspection) => {
 };
 
 /** Compares a member's listed peer URLs with those in its manifest. */
-export const peerUrlMismatchRule: Rule = (inspection) => {
-  return inspection.answering.flatMap(({ name, details: { etcd, member } }): Findings => {
-    const listed = inspection.members.find(({ id }) => id === member?.memberId);
+export const peerUrlMismatchRule: Rule = (cluster) => {
+  return cluster.answering.flatMap(({ name, details: { etcd, member } }): Findings => {
+    const listed = cluster.members.find(({ id }) => id === member?.memberId);
     if (etcd === undefined || listed === undefined) return [];
     const wanted = etcd.peerUrls.toSorted().join(', ');
     const known = listed.peerUrls.toSorted().join(', ');
-    if (wanted === known || staleAdvertisedUrls(name, inspection.view) !== undefined) return [];
+    if (wanted === known || staleAdvertisedUrls(name, cluster.view) !== undefined) return [];
     return {
       severity: 'warning',
       rule: 'peer-urls-differ',
@@ -112,7 +112,7 @@ export const peerUrlMismatchRule: Rule = (inspection) => {
       where: [name],
       evidence: [`listed: ${known}`, `${etcd.source}: ${wanted}`],
       commands: [{ args: ['logs', name] }, repairStep({ kind: 'readdress' })],
-      remedies: listensAsAdvertised(name, inspection.view) ? [{ kind: 'readdress' }] : [],
+      remedies: listensAsAdvertised(name, cluster.view) ? [{ kind: 'readdress' }] : [],
     };
   });
 };
@@ -121,19 +121,19 @@ export const peerUrlMismatchRule: Rule = (inspection) => {
  * --initial-cluster names members that no longer exist. etcd ignores the flag while it has data, but would try to
  * contact them if it lost its data.
  */
-export const initialClusterStaleRule: Rule = (inspection) => {
-  if (inspection.main === undefined || inspection.quorum !== 'kept') return [];
+export const initialClusterStaleRule: Rule = (cluster) => {
+  if (cluster.main === undefined || cluster.quorum !== 'kept') return [];
   // A member whose node still exists may return. Other rules cover that node.
-  const stale = reachableNodes(inspection).flatMap((node) => {
+  const stale = reachableNodes(cluster).flatMap((node) => {
     const [{ name }, { etcd, openOperation }] = [node, node.details];
-    const gone = unknownPeersOf(node, inspection);
+    const gone = unknownPeersOf(node, cluster);
     return gone.length === 0 || openOperation !== undefined ? [] : [{ name, gone, source: etcd?.source ?? '' }];
   });
   if (stale.length === 0) return [];
   // Members that were left out of a repair by hand aren't fenced, and may come back as a second cluster.
   const mayReturn =
-    inspection.main.copies.some(({ log }) => log?.forcedAt !== undefined || log?.origin === 'restored') &&
-    stale.some(({ gone }) => gone.length >= inspection.voters);
+    cluster.main.copies.some(({ log }) => log?.forcedAt !== undefined || log?.origin === 'restored') &&
+    stale.some(({ gone }) => gone.length >= cluster.voters);
   const which = mayReturn ? 'that a restore or --force-new-cluster has left out' : 'that no longer exist';
   const edit = 'remove those members from --initial-cluster at a quiet time, because the edit restarts etcd';
   return {
@@ -143,10 +143,10 @@ export const initialClusterStaleRule: Rule = (inspection) => {
     where: stale.map(({ name }) => name),
     evidence: [
       ...stale.map(({ name, gone, source }) => `${name}: ${gone.join(', ')} in --initial-cluster of ${source}`),
-      `members: ${inspection.members.map(({ name, id }) => name || id).join(', ')}; etcd reads --initial-cluster only when it starts without data`,
+      `members: ${cluster.members.map(({ name, id }) => name || id).join(', ')}; etcd reads --initial-cluster only when it starts without data`,
     ],
     commands: mayReturn
-      ? [...checkUnknownPeersAdvice(inspection), { when: 'if they are gone for good', note: edit }]
+      ? [...checkUnknownPeersAdvice(cluster), { when: 'if they are gone for good', note: edit }]
       : [edit],
   };
 };
@@ -155,13 +155,13 @@ export const initialClusterStaleRule: Rule = (inspection) => {
  * API servers that still list removed members. They waste time trying those endpoints, and lose etcd entirely once the
  * remaining endpoints are gone.
  */
-export const staleEtcdServersRule: Rule = (inspection) => {
+export const staleEtcdServersRule: Rule = (cluster) => {
   // A member list from the disks has no client URLs.
-  if (inspection.answering.length === 0) return [];
+  if (cluster.answering.length === 0) return [];
   const known = new Set(
-    [...inspection.members.flatMap(({ clientUrls }) => clientUrls), ...ownUrls(inspection)].map(hostAndPort),
+    [...cluster.members.flatMap(({ clientUrls }) => clientUrls), ...ownUrls(cluster)].map(hostAndPort),
   );
-  return reachableNodes(inspection).flatMap(({ name, details }): Findings => {
+  return reachableNodes(cluster).flatMap(({ name, details }): Findings => {
     const servers = details.apiServer?.etcdServers ?? [];
     const gone = servers.filter((url) => isAddress(url) && !isLoopback(url) && !known.has(hostAndPort(url)));
     // If the API server works although its endpoints match no member, it is using a load balancer.

@@ -22,8 +22,8 @@ import { checkUnknownPeersAdvice } from '../unknown-peers.ts';
 /** After this long, a folder that was moved aside is only a leftover. */
 const recentMs = 7 * 24 * 3_600_000;
 
-export const mountMissingRule: Rule = (inspection) => {
-  const nodes = reachableNodes(inspection).flatMap((node) =>
+export const mountMissingRule: Rule = (cluster) => {
+  const nodes = reachableNodes(cluster).flatMap((node) =>
     node.data?.missingMount === undefined ? [] : { ...node, point: node.data.missingMount },
   );
   if (nodes.length === 0) return [];
@@ -65,24 +65,25 @@ export const mountMissingRule: Rule = (inspection) => {
           },
         ];
       }),
-      ...(inspection.quorum === 'kept' && findPreviousClusterEvidence(inspection).length === 0 ? where : []).map(
-        (node) => ({ when: 'if the disk is lost', ...repairStep({ kind: 'rejoin', node }) }),
-      ),
+      ...(cluster.quorum === 'kept' && findPreviousClusterEvidence(cluster).length === 0 ? where : []).map((node) => ({
+        when: 'if the disk is lost',
+        ...repairStep({ kind: 'rejoin', node }),
+      })),
     ],
   };
 };
 
-export const clusterStartedEmptyRule: Rule = (inspection) => {
-  const [young, signs] = [findDataOfNewCluster(inspection), findPreviousClusterEvidence(inspection)];
+export const clusterStartedEmptyRule: Rule = (cluster) => {
+  const [young, signs] = [findDataOfNewCluster(cluster), findPreviousClusterEvidence(cluster)];
   if (young === undefined || signs.length === 0) return [];
-  const { answering, members } = inspection;
+  const { answering, members } = cluster;
   const where = answering.map(({ name }) => name);
   const ways = signs.flatMap(({ wayBack }) => wayBack ?? []);
   const [best] = ways;
   const [repair, second] = best?.repairs ?? [];
   const loses = `what was written to the new cluster on ${where.join(', ')}, and any writes of the old one after ${best?.isEstimate === true ? 'about ' : ''}revision ${best?.revision ?? 0}`;
-  const isMounted = inspection.nodes.every(({ data }) => data?.missingMount === undefined);
-  const outside = reachableNodes(inspection).filter(
+  const isMounted = cluster.nodes.every(({ data }) => data?.missingMount === undefined);
+  const outside = reachableNodes(cluster).filter(
     ({ name, data }) => data !== undefined && members.every(({ node }) => node !== name),
   );
   return {
@@ -94,7 +95,7 @@ export const clusterStartedEmptyRule: Rule = (inspection) => {
     commands: !isMounted
       ? ['mount the disks first, as shown above']
       : [
-          ...checkUnknownPeersAdvice(inspection),
+          ...checkUnknownPeersAdvice(cluster),
           ...ways
             .slice(0, 3)
             .flatMap(({ revision, isEstimate, repairs }, at) =>
@@ -107,7 +108,7 @@ export const clusterStartedEmptyRule: Rule = (inspection) => {
             ? [
                 {
                   note: 'restore your newest snapshot',
-                  args: ['restore', 'SNAPSHOT', ...deadNodeArguments(inspection.dead ?? [])],
+                  args: ['restore', 'SNAPSHOT', ...deadNodeArguments(cluster.dead ?? [])],
                 },
               ]
             : []),
@@ -124,9 +125,9 @@ export const clusterStartedEmptyRule: Rule = (inspection) => {
 };
 
 /** A quorum was restored or reset to older data. That may have been on purpose, so there is no remedy. */
-export const memberAheadOfClusterRule: Rule = (inspection) => {
-  const { view, quorum } = inspection;
-  if (quorum !== 'kept' || findPreviousClusterEvidence(inspection).length > 0) return [];
+export const memberAheadOfClusterRule: Rule = (cluster) => {
+  const { view, quorum } = cluster;
+  if (quorum !== 'kept' || findPreviousClusterEvidence(cluster).length > 0) return [];
   const ahead = listMemberDataCopies(view)
     .flatMap(({ node }) => writesMissingFromCluster(node, view) ?? [])
     .filter(({ isAhead }) => isAhead);
@@ -143,8 +144,8 @@ export const memberAheadOfClusterRule: Rule = (inspection) => {
       'possible causes: only some nodes were restored, disks were reverted to an older state, or --force-new-cluster was used',
     ],
     commands: [
-      ...safetySnapshotAdvice(snapshotSourceNodes(inspection).slice(0, 1)),
-      ...keepCopyAdvice(best.copy, inspection),
+      ...safetySnapshotAdvice(snapshotSourceNodes(cluster).slice(0, 1)),
+      ...keepCopyAdvice(best.copy, cluster),
       ...where.map((node) => ({
         when: "if you want only the running cluster's data",
         ...repairStep({ kind: 'rejoin', node, allowDataLoss: true }),
@@ -153,17 +154,17 @@ export const memberAheadOfClusterRule: Rule = (inspection) => {
   };
 };
 
-export const movedMemberDirectoryRule: Rule = (inspection) => {
-  const { view, quorum } = inspection;
-  if (quorum !== 'kept' || findPreviousClusterEvidence(inspection).length > 0) return [];
+export const movedMemberDirectoryRule: Rule = (cluster) => {
+  const { view, quorum } = cluster;
+  if (quorum !== 'kept' || findPreviousClusterEvidence(cluster).length > 0) return [];
   const served = dataOfServingMembers(view);
-  const copies = findMovedMemberDirectories(inspection).filter(
+  const copies = findMovedMemberDirectories(cluster).filter(
     (copy) => copy.newestRevision > 1 && findUnreplicatedWrites(copy, served) !== undefined,
   );
   const [best] = copies;
   if (best === undefined) return [];
   return {
-    severity: copies.some(({ writtenAt = '' }) => inspection.nowMs - Date.parse(writtenAt) < recentMs)
+    severity: copies.some(({ writtenAt = '' }) => cluster.nowMs - Date.parse(writtenAt) < recentMs)
       ? 'warning'
       : 'info',
     rule: 'data-set-aside',
@@ -188,10 +189,10 @@ export const movedMemberDirectoryRule: Rule = (inspection) => {
 };
 
 /** The cluster has gone back in time under its old ID, as when all its disks are reset. */
-export const clusterOlderThanBackupRule: Rule = (inspection) => {
-  const [served] = dataOfServingMembers(inspection.view);
-  const backup = backupAheadOf(served, inspection);
-  if (served === undefined || backup === undefined || findPreviousClusterEvidence(inspection).length > 0) return [];
+export const clusterOlderThanBackupRule: Rule = (cluster) => {
+  const [served] = dataOfServingMembers(cluster.view);
+  const backup = backupAheadOf(served, cluster);
+  if (served === undefined || backup === undefined || findPreviousClusterEvidence(cluster).length > 0) return [];
   return {
     severity: 'warning',
     rule: 'behind-backup',
@@ -205,8 +206,8 @@ export const clusterOlderThanBackupRule: Rule = (inspection) => {
 };
 
 /** Without a node's data the rules above are blind, so "no problems" would be a guess. */
-export const dataNotInspectedRule: Rule = (inspection) =>
-  reachableNodes(inspection).flatMap((node): Findings => {
+export const dataNotInspectedRule: Rule = (cluster) =>
+  reachableNodes(cluster).flatMap((node): Findings => {
     const { name, details } = node;
     const why = whyFailed(node, 'data');
     if (why === undefined || details.etcd === undefined) return [];

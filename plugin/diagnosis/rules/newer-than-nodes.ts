@@ -15,14 +15,14 @@ const recentMs = 7 * dayMs;
  * Installers create the cluster right after they write etcd's certificate and manifest. A cluster that is much newer
  * than those was probably started on an emptied disk. It may also have been set up slowly, so this is only a warning.
  */
-export const clusterNewerThanNodesRule: Rule = (inspection) => {
-  const { view, quorum } = inspection;
+export const clusterNewerThanNodesRule: Rule = (cluster) => {
+  const { view, quorum } = cluster;
   const served = dataOfServingMembers(view);
-  if (quorum !== 'kept' || served.length === 0 || findPreviousClusterEvidence(inspection).length > 0) return [];
-  const { nowMs } = inspection;
+  if (quorum !== 'kept' || served.length === 0 || findPreviousClusterEvidence(cluster).length > 0) return [];
+  const { nowMs } = cluster;
   const isEmpty = served.every(isEmptyCopy);
   const createdMs = isEmpty ? nowMs : Date.parse(served.find(({ createdAt }) => createdAt)?.createdAt ?? '');
-  const older = reachableNodes(inspection)
+  const older = reachableNodes(cluster)
     .map(({ name, data }) => ({ name, setUpMs: Date.parse(data?.setUpAt ?? '') }))
     .filter(({ name, setUpMs }) => served.some(({ node }) => node === name) && createdMs - setUpMs > dayMs);
   if (older.length === 0 || nowMs - createdMs > recentMs) return [];
@@ -44,7 +44,7 @@ export const clusterNewerThanNodesRule: Rule = (inspection) => {
       {
         when: 'if the old data is gone from all nodes',
         note: 'restore your newest snapshot, with --different-cluster if it asks for that',
-        args: ['restore', 'SNAPSHOT', ...deadNodeArguments(inspection.dead ?? [])],
+        args: ['restore', 'SNAPSHOT', ...deadNodeArguments(cluster.dead ?? [])],
       },
       {
         when: 'if the cluster is new on purpose',

@@ -11,12 +11,12 @@ import { rejoinIfStuckAdvice, votersDownAdvice } from '../first-steps.ts';
 import type { Remedy } from '../remedy.ts';
 
 /** Members that respond to the agent on their node, but not to other nodes. */
-export const memberIsolatedRule: Rule = (inspection) => {
-  return inspection.members.flatMap((member): Findings => {
+export const memberIsolatedRule: Rule = (cluster) => {
+  return cluster.members.flatMap((member): Findings => {
     // A member that formed its own cluster isn't a network problem.
-    const own = inspection.answering.find(({ details }) => details.member?.memberId === member.id);
+    const own = cluster.answering.find(({ details }) => details.member?.memberId === member.id);
     if (own === undefined) return [];
-    const blind = reachableNodes(inspection).flatMap(({ name, memberList }) => {
+    const blind = reachableNodes(cluster).flatMap(({ name, memberList }) => {
       if (name === own.name || memberList === undefined) return [];
       const error = memberList.members.find(({ id }) => id === member.id)?.error;
       return error === undefined ? [] : [{ name, error }];
@@ -41,10 +41,10 @@ export const memberIsolatedRule: Rule = (inspection) => {
 };
 
 /** A follower that responds but never catches up with the leader. */
-export const memberLaggingRule: Rule = (inspection) => {
-  if (inspection.quorum !== 'kept') return [];
-  return stuckMembers(inspection).flatMap(({ id, entries, entriesLater }): Findings => {
-    const member = inspection.members.find((each) => each.id === id);
+export const memberLaggingRule: Rule = (cluster) => {
+  if (cluster.quorum !== 'kept') return [];
+  return stuckMembers(cluster).flatMap(({ id, entries, entriesLater }): Findings => {
+    const member = cluster.members.find((each) => each.id === id);
     if (member?.node === undefined) return [];
     return {
       severity: 'warning',
@@ -53,18 +53,18 @@ export const memberLaggingRule: Rule = (inspection) => {
       where: [member.node],
       evidence: [
         `${entries} log entries behind the leader, and ${entriesLater} some seconds later; the leader is not sending it a snapshot to catch up`,
-        faultToleranceText(inspection),
+        faultToleranceText(cluster),
       ],
-      commands: [...votersDownAdvice(inspection.members), repairStep({ kind: 'rejoin', node: member.node })],
+      commands: [...votersDownAdvice(cluster.members), repairStep({ kind: 'rejoin', node: member.node })],
     };
   });
 };
 
 /** A member that responds but can't serve linearizable reads: its disk is stuck, or its peers can't hear it. */
-export const linearizableReadsFailRule: Rule = (inspection) => {
-  if (inspection.quorum !== 'kept') return [];
-  const behind = new Set(stuckMembers(inspection).map(({ id }) => id));
-  const stuck = inspection.members.filter(
+export const linearizableReadsFailRule: Rule = (cluster) => {
+  if (cluster.quorum !== 'kept') return [];
+  const behind = new Set(stuckMembers(cluster).map(({ id }) => id));
+  const stuck = cluster.members.filter(
     ({ id, learner, status }) =>
       !learner &&
       !behind.has(id) &&
@@ -86,7 +86,7 @@ export const linearizableReadsFailRule: Rule = (inspection) => {
     commands: [
       { note: 'a leader election may be in progress, so check again in a few seconds', args: ['doctor'] },
       ...where.map((node) => ({ args: ['logs', node] })),
-      ...rejoinIfStuckAdvice(where, inspection),
+      ...rejoinIfStuckAdvice(where, cluster),
     ],
   };
 };
@@ -94,15 +94,15 @@ export const linearizableReadsFailRule: Rule = (inspection) => {
 // Rules for members that serve reads, but don't apply writes.
 
 /** etcd has begun a new log under its old database, and skips every entry that the database seems to have. */
-export const writesDroppedRule: Rule = (inspection) => {
-  const { answering, needed, voting } = inspection;
+export const writesDroppedRule: Rule = (cluster) => {
+  const { answering, needed, voting } = cluster;
   const dropping = answering.filter(({ data }) => data?.writes === 'dropped');
   if (dropping.length === 0) return [];
   const where = dropping.map(({ name }) => name);
   const remedies: Remedy[] =
     voting - dropping.length >= needed
       ? where.map((node) => ({ kind: 'rejoin', node }))
-      : [{ kind: 'recover', dead: inspection.dead, loses: 'any writes that were only in the lost log' }];
+      : [{ kind: 'recover', dead: cluster.dead, loses: 'any writes that were only in the lost log' }];
   return {
     severity: 'critical',
     rule: 'writes-dropped',
@@ -120,8 +120,8 @@ export const writesDroppedRule: Rule = (inspection) => {
   };
 };
 
-export const writesUnconfirmedRule: Rule = (inspection) => {
-  const { answering, quorum } = inspection;
+export const writesUnconfirmedRule: Rule = (cluster) => {
+  const { answering, quorum } = cluster;
   const isUntried =
     quorum === 'kept' &&
     answering.every(
@@ -141,14 +141,14 @@ export const writesUnconfirmedRule: Rule = (inspection) => {
     what: `etcd on ${where.join(', ')} serves consistent reads, but did not apply a test request in time`,
     where,
     evidence: ['the request changes nothing, and takes the same path as a write'],
-    commands: [...where.map((node) => ({ args: ['logs', node] })), ...rejoinIfStuckAdvice(where, inspection)],
+    commands: [...where.map((node) => ({ args: ['logs', node] })), ...rejoinIfStuckAdvice(where, cluster)],
   };
 };
 
 // Rules for the URLs at which the members reach each other.
 
-export const peersUnreachableRule: Rule = (inspection) => {
-  const { view, quorum } = inspection;
+export const peersUnreachableRule: Rule = (cluster) => {
+  const { view, quorum } = cluster;
   const links = unreachablePeerUrls(view);
   const targets = [...new Map(links.map(({ to, probe }) => [to, probe]))].sort(([one], [other]) =>
     one.localeCompare(other),
@@ -178,9 +178,9 @@ export const peersUnreachableRule: Rule = (inspection) => {
 };
 
 /** The member list is right and the flag is wrong, so `readdress` would break the cluster at its next restart. */
-export const advertisedUrlsStaleRule: Rule = (inspection) =>
-  reachableNodes(inspection).flatMap(({ name, details: { etcd } }): Findings => {
-    const urls = staleAdvertisedUrls(name, inspection.view);
+export const advertisedUrlsStaleRule: Rule = (cluster) =>
+  reachableNodes(cluster).flatMap(({ name, details: { etcd } }): Findings => {
+    const urls = staleAdvertisedUrls(name, cluster.view);
     if (urls === undefined || etcd === undefined) return [];
     return {
       severity: 'warning',

@@ -20,29 +20,29 @@ import { canRestartWithData } from '../why-stopped.ts';
 /**
  * Enough members respond, but there is no leader. That points to the network or overload, and recovery wouldn't help.
  */
-export const noLeaderRule: Rule = (inspection) => {
-  if (inspection.quorum !== 'leaderless') return [];
-  const peers = [...new Set(inspection.members.flatMap(({ peerUrls }) => peerUrls))].join(', ');
-  const silent = findUnresponsiveVoters(inspection);
+export const noLeaderRule: Rule = (cluster) => {
+  if (cluster.quorum !== 'leaderless') return [];
+  const peers = [...new Set(cluster.members.flatMap(({ peerUrls }) => peerUrls))].join(', ');
+  const silent = findUnresponsiveVoters(cluster);
   const isNetworkSound =
-    inspection.nodes.every(({ data }) => data !== undefined) && unreachablePeerUrls(inspection.view).length === 0;
+    cluster.nodes.every(({ data }) => data !== undefined) && unreachablePeerUrls(cluster.view).length === 0;
   return {
     severity: 'critical',
     rule: 'no-leader',
-    what: `etcd cannot accept writes: ${inspection.alive} of ${inspection.voters} voting members answer, but too few know a leader`,
+    what: `etcd cannot accept writes: ${cluster.alive} of ${cluster.voters} voting members answer, but too few know a leader`,
     where: [],
     evidence: [
-      ...describeMembers(inspection),
+      ...describeMembers(cluster),
       ...silent.map(({ node, text }) => `${node}: ${text}`),
       'they cannot reach each other at their peer URLs, or an election is in progress, which takes seconds',
       'no recovery or restore is needed: enough members are up, with their data',
     ],
     commands: [
-      ...safetySnapshotAdvice(snapshotSourceNodes(inspection)),
+      ...safetySnapshotAdvice(snapshotSourceNodes(cluster)),
       { note: 'a leader election may be in progress, so check again in a few seconds', args: ['doctor'] },
       `on each control-plane node: can the others be reached? ${peers}`,
-      ...inspection.answering.slice(0, 1).map(({ name }) => ({ args: ['logs', name] })),
-      ...inspectAgain(silent, inspection),
+      ...cluster.answering.slice(0, 1).map(({ name }) => ({ args: ['logs', name] })),
+      ...inspectAgain(silent, cluster),
       ...(isNetworkSound
         ? [{ when: 'if they still elect no leader after a minute', ...repairStep({ kind: 'recover' }) }]
         : []),
@@ -54,10 +54,10 @@ export const noLeaderRule: Rule = (inspection) => {
  * The members we can reach have no quorum, but the unreachable members might: from here, a machine that is off looks
  * the same as one behind a network partition.
  */
-export const noReachableQuorumRule: Rule = (inspection) => {
-  if (inspection.quorum !== 'unseen') return [];
-  const others = findUnresponsiveVoters(inspection).filter(({ stopped }) => stopped?.cause !== 'waiting');
-  const here = inspection.members
+export const noReachableQuorumRule: Rule = (cluster) => {
+  if (cluster.quorum !== 'unseen') return [];
+  const others = findUnresponsiveVoters(cluster).filter(({ stopped }) => stopped?.cause !== 'waiting');
+  const here = cluster.members
     .filter(({ status, standing }) => status !== undefined || standing === 'leaderless')
     .map(memberDisplayName);
   return {
@@ -66,23 +66,23 @@ export const noReachableQuorumRule: Rule = (inspection) => {
     what: `etcd cannot accept writes on ${here.join(', ')}; cannot tell whether ${others.map(({ node }) => node).join(', ')} ${others.length === 1 ? 'still has' : 'still have'} quorum`,
     where: others.map(({ node }) => node),
     evidence: [
-      `${inspection.alive} of ${inspection.voters} voting members answer, ${inspection.needed} needed`,
-      ...describeMembers(inspection),
+      `${cluster.alive} of ${cluster.voters} voting members answer, ${cluster.needed} needed`,
+      ...describeMembers(cluster),
       ...others.map(({ node, text }) => `${node}: ${text}`),
-      ...apiServerEvidenceLines(inspection),
+      ...apiServerEvidenceLines(cluster),
     ],
-    commands: [...safetySnapshotAdvice(snapshotSourceNodes(inspection)), ...inspectAgain(others, inspection)],
+    commands: [...safetySnapshotAdvice(snapshotSourceNodes(cluster)), ...inspectAgain(others, cluster)],
   };
 };
 
 /** Quorum is unknown: too few agents respond, or they can't read how etcd is run. */
-export const quorumUnknownRule: Rule = (inspection) => {
+export const quorumUnknownRule: Rule = (cluster) => {
   // `ambiguousClusterRule` covers the case where the responding members may not be the real cluster.
-  if (inspection.quorum !== 'unknown' || isClusterAmbiguous(inspection.view)) return [];
+  if (cluster.quorum !== 'unknown' || isClusterAmbiguous(cluster.view)) return [];
   // `noAgentRunningRule` explains why nothing is known.
-  if (findNoAgentRunningProblems(inspection.nodes.map(({ unread }) => unread.details)).length > 0) return [];
-  const unknown = findUnresponsiveVoters(inspection);
-  const elsewhere = inspection.voters === 0;
+  if (findNoAgentRunningProblems(cluster.nodes.map(({ unread }) => unread.details)).length > 0) return [];
+  const unknown = findUnresponsiveVoters(cluster);
+  const elsewhere = cluster.voters === 0;
   return {
     severity: 'critical',
     rule: 'quorum-unknown',
@@ -90,7 +90,7 @@ export const quorumUnknownRule: Rule = (inspection) => {
       ? 'cannot tell whether etcd works: it runs on other machines, which have no agent'
       : `cannot tell whether etcd works: its state on ${unknown.map(({ node }) => node).join(', ')} is unknown`,
     where: elsewhere ? [] : unknown.map(({ node }) => node),
-    evidence: [...unknown.map(({ node, text }) => `${node}: ${text}`), ...apiServerEvidenceLines(inspection)],
+    evidence: [...unknown.map(({ node, text }) => `${node}: ${text}`), ...apiServerEvidenceLines(cluster)],
     commands: elsewhere
       ? [
           { args: ['status'] },
@@ -99,7 +99,7 @@ export const quorumUnknownRule: Rule = (inspection) => {
             args: ['install', '--ssh', guessSshDestination('HOST,...')],
           },
         ]
-      : (whenAllAreGone(inspection) ?? inspectAgain(unknown, inspection)),
+      : (whenAllAreGone(cluster) ?? inspectAgain(unknown, cluster)),
   };
 };
 
@@ -135,13 +135,13 @@ function whenAllAreGone({ nodes }: Cluster): Advice[] | undefined {
 }
 
 /** Advice that gathers more information without risking data. */
-function inspectAgain(nodes: readonly UnresponsiveVoter[], inspection: Cluster): Advice[] {
+function inspectAgain(nodes: readonly UnresponsiveVoter[], cluster: Cluster): Advice[] {
   const silent = nodes.filter(({ mayBeOff }) => mayBeOff).map(({ node }) => node);
   return [
     // Skip repairs that would set a member's data aside.
     ...nodes
       .filter(({ stopped }) => stopped === undefined || canRestartWithData(stopped.cause))
       .flatMap(({ repairs }) => repairs),
-    ...(silent.length === 0 ? [] : powerOnOrMarkDeadAdvice(silent, inspection)),
+    ...(silent.length === 0 ? [] : powerOnOrMarkDeadAdvice(silent, cluster)),
   ];
 }

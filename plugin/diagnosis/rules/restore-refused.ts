@@ -15,17 +15,17 @@ import type { Rule } from '../finding.ts';
 const reportedElsewhere = (reason: Reason) =>
   isOneOf(reason, 'operation-open', 'node-fenced') || reason.startsWith('certificate-');
 
-export const restoreWouldBeRefusedRule: Rule = (inspection) => {
-  const { quorum, members, nodeStates } = inspection;
+export const restoreWouldBeRefusedRule: Rule = (cluster) => {
+  const { quorum, members, nodeStates } = cluster;
   const isHealthy = quorum === 'kept' && members.every(({ status }) => status !== undefined);
-  if (!isHealthy || nodeStates.length < inspection.nodes.length) return [];
+  if (!isHealthy || nodeStates.length < cluster.nodes.length) return [];
   // For these, `restore` prints the installer's own commands.
-  if (detectEtcdInstaller(reachableNodes(inspection).map(({ details }) => details.etcd)) !== undefined) return [];
+  if (detectEtcdInstaller(reachableNodes(cluster).map(({ details }) => details.etcd)) !== undefined) return [];
   const effects = expectedEffects({
     'replace-data': nodeStates.flatMap(({ node, fencedBy }) => (fencedBy === undefined ? node : [])),
   });
-  const objections = objectionsTo(effects, inspection);
-  return [...refusalsOf(inspection), ...objections.flatMap((each) => (each.level === 'refuse' ? each.failure : []))]
+  const objections = objectionsTo(effects, cluster);
+  return [...refusalsOf(cluster), ...objections.flatMap((each) => (each.level === 'refuse' ? each.failure : []))]
     .filter(({ reason }) => !reportedElsewhere(reason))
     .map(({ reason, node, what, why, advice }) => ({
       severity: 'warning',

@@ -6,34 +6,34 @@ import { inexactSalvageLoss } from '../new-cluster.ts';
 import { repairStep } from '../../repairs/repair.ts';
 import { diagnoseDownMember } from '../why-down.ts';
 
-export const salvageableRule: Rule = (inspection) => {
-  const nodes = reachableNodes(inspection).filter(({ details }) => details.noEtcd?.reason !== 'etcd-external');
+export const salvageableRule: Rule = (cluster) => {
+  const nodes = reachableNodes(cluster).filter(({ details }) => details.noEtcd?.reason !== 'etcd-external');
   // Don't advise a salvage while a node is unreachable, because its member may be intact.
   if (
-    unreachableNodesNotMarkedDead(inspection).length > 0 ||
-    inspection.etcd !== undefined ||
-    isClusterAmbiguous(inspection.view)
+    unreachableNodesNotMarkedDead(cluster).length > 0 ||
+    cluster.etcd !== undefined ||
+    isClusterAmbiguous(cluster.view)
   )
     return [];
   const damaged = nodes.filter(
-    (node) => node.details.disk?.hasMember && diagnoseDownMember(node, inspection)?.cause === 'data-damaged',
+    (node) => node.details.disk?.hasMember && diagnoseDownMember(node, cluster)?.cause === 'data-damaged',
   );
   const emptied = nodes.filter((node) =>
-    ['data-missing', 'not-a-member'].includes(diagnoseDownMember(node, inspection)?.cause ?? ''),
+    ['data-missing', 'not-a-member'].includes(diagnoseDownMember(node, cluster)?.cause ?? ''),
   );
   if (damaged.length === 0 || damaged.length + emptied.length < nodes.length) return [];
   const where = damaged.map(({ name }) => name);
   // If a quorum of logs is readable, the newest has every acknowledged write. For a single member, the salvage report
   // says what is lost.
   const logs = damaged.filter(({ state }) => state?.remains?.log !== undefined);
-  const { main, voters, needed } = inspection;
+  const { main, voters, needed } = cluster;
   const mayBeWhole = voters === 1 || logs.length >= needed;
   // Without a member list, the numbers are estimates. An exact salvage is still worth trying, as it checks for itself.
   const loses =
     mayBeWhole && main !== undefined
       ? inexactSalvageLoss
       : `${inexactSalvageLoss}, and any writes that only the unreadable logs had`;
-  const salvage = { kind: 'salvage', dead: inspection.dead } as const;
+  const salvage = { kind: 'salvage', dead: cluster.dead } as const;
   return {
     severity: 'critical',
     rule: 'salvageable',

@@ -3,30 +3,30 @@ import type { Advice } from '../../../core/advice.ts';
 import { listMemberDataCopies, describeAlteredValues } from '../../../core/cluster-view/hazards.ts';
 import { formatNodeFileUrl } from '../../../core/protocol/found-backups.ts';
 import { quotedCommand } from '../../../core/shell.ts';
-import { snapshotSourceNodes, type Cluster, reachableNodes } from '../../cluster/cluster.ts';
+import { snapshotSourceNodes, type Cluster, reachableNode } from '../../cluster/cluster.ts';
 import { findHashDifferences, findRevisionDifferences, type DataDifference } from '../../cluster/data-differences.ts';
 import { toFlags, repairStep } from '../../repairs/repair.ts';
 import type { Finding, Findings, Rule } from '../finding.ts';
 import { safetySnapshotAdvice } from '../first-steps.ts';
 import { keepCopyAdvice } from '../keep-copy.ts';
 
-export const dataHashMismatchRule = (inspection: Cluster): readonly Finding[] =>
-  findHashDifferences(inspection).flatMap((found) => differ('hashes-differ', found, inspection));
+export const dataHashMismatchRule = (cluster: Cluster): readonly Finding[] =>
+  findHashDifferences(cluster).flatMap((found) => differ('hashes-differ', found, cluster));
 
-export const revisionsDifferRule: Rule = (inspection) =>
-  findHashDifferences(inspection).length > 0
+export const revisionsDifferRule: Rule = (cluster) =>
+  findHashDifferences(cluster).length > 0
     ? []
-    : findRevisionDifferences(inspection).flatMap((found) => differ('revisions-differ', found, inspection));
+    : findRevisionDifferences(cluster).flatMap((found) => differ('revisions-differ', found, cluster));
 
 /** Whether a joining node would copy the leader's suspect data, which could then outvote the correct data. */
-export function wouldCopyDoubtfulData(node: string, inspection: Cluster): boolean {
-  const leader = inspection.members.find(({ id, status }) => status?.leader === id)?.node ?? '';
-  return [dataHashMismatchRule(inspection), revisionsDifferRule(inspection)]
+export function wouldCopyDoubtfulData(node: string, cluster: Cluster): boolean {
+  const leader = cluster.members.find(({ id, status }) => status?.leader === id)?.node ?? '';
+  return [dataHashMismatchRule(cluster), revisionsDifferRule(cluster)]
     .flat()
     .some(({ where }) => where.includes(leader) && !where.includes(node));
 }
 
-function differ(rule: string, { held, evidence, revision }: DataDifference, inspection: Cluster): Findings {
+function differ(rule: string, { held, evidence, revision }: DataDifference, cluster: Cluster): Findings {
   const alike = [...Map.groupBy(held, ({ value }) => value).values()].sort((one, other) => other.length - one.length);
   const [most = [], ...others] = alike;
   const odd = others.flat().map(({ name }) => name);
@@ -46,14 +46,14 @@ function differ(rule: string, { held, evidence, revision }: DataDifference, insp
           'why you must choose: no majority agrees, and a repair would copy one version to all members, even a corrupt one',
         ],
     commands: [
-      ...safetySnapshotAdvice(snapshotSourceNodes(inspection)),
+      ...safetySnapshotAdvice(snapshotSourceNodes(cluster)),
       ...(sure
         ? odd.map((node) => repairStep({ kind: 'rejoin', node }))
         : [
-            ...others.map(([other]) => compareValues(most[0]?.name ?? '', other?.name ?? '', revision, inspection)),
+            ...others.map(([other]) => compareValues(most[0]?.name ?? '', other?.name ?? '', revision, cluster)),
             ...chooseData(
               alike.flatMap(([first]) => first?.name ?? []),
-              inspection,
+              cluster,
             ),
           ]),
     ],
@@ -71,22 +71,22 @@ function compareValues(one: string, other: string, revision: number | undefined,
 }
 
 /** A rejoin would copy the leader's data, which may be the wrong one. A restore puts the chosen data everywhere. */
-function chooseData(nodes: readonly string[], inspection: Cluster): Advice[] {
-  return listMemberDataCopies(inspection.view)
+function chooseData(nodes: readonly string[], cluster: Cluster): Advice[] {
+  return listMemberDataCopies(cluster.view)
     .filter(({ node }) => nodes.includes(node))
-    .flatMap((copy) => keepCopyAdvice(copy, inspection));
+    .flatMap((copy) => keepCopyAdvice(copy, cluster));
 }
 
 // The rule for a member whose database has values that differ from its write-ahead log.
 
-export const corruptValuesRule: Rule = (inspection) => {
+export const corruptValuesRule: Rule = (cluster) => {
   // Data that isn't the cluster's must not be salvaged over it. Other findings say what to do with that data.
-  const { main, members } = inspection;
+  const { main, members } = cluster;
   const altered = (main?.copies ?? []).filter(
     ({ node, alteredCount }) => alteredCount !== undefined && members.some((member) => member.node === node),
   );
   return altered.flatMap((copy): Findings => {
-    const { commands, remedies = [] } = cure(copy.node, inspection);
+    const { commands, remedies = [] } = cure(copy.node, cluster);
     return {
       severity: 'critical',
       rule: 'values-corrupt',
@@ -100,8 +100,8 @@ export const corruptValuesRule: Rule = (inspection) => {
   });
 };
 
-function cure(node: string, inspection: Cluster): Pick<Finding, 'commands' | 'remedies'> {
-  const { quorum, voters } = inspection;
+function cure(node: string, cluster: Cluster): Pick<Finding, 'commands' | 'remedies'> {
+  const { quorum, voters } = cluster;
   const rejoin = { kind: 'rejoin', node } as const;
   const salvage = repairStep({ kind: 'salvage', node });
   if (voters > 1)
@@ -109,7 +109,7 @@ function cure(node: string, inspection: Cluster): Pick<Finding, 'commands' | 're
       ? { commands: [repairStep(rejoin)], remedies: [rejoin] }
       : { commands: ['repair the quorum as shown below; salvage corrects such values, but recover keeps them'] };
   if (quorum !== 'kept') return { commands: [salvage], remedies: [{ kind: 'salvage', node, exact: true }] };
-  const { etcd } = reachableNodes(inspection).find(({ name }) => name === node)?.details ?? {};
+  const { etcd } = reachableNode(cluster, node)?.details ?? {};
   if (etcd?.managedBy !== undefined)
     return { commands: [{ note: 'restore a backup from before the damage', args: ['restore', 'SNAPSHOT'] }] };
   if (etcd?.host !== 'static-pod') return { commands: [{ on: node, note: 'stop etcd' }, salvage] };
@@ -127,13 +127,13 @@ function cure(node: string, inspection: Cluster): Pick<Finding, 'commands' | 're
 
 // A member whose database failed the page check. Its etcd looks healthy until it reads the bad page.
 
-export const memberDamagedRule: Rule = (inspection) =>
-  inspection.nodes.flatMap(({ name, backups }): Findings => {
+export const memberDamagedRule: Rule = (cluster) =>
+  cluster.nodes.flatMap(({ name, backups }): Findings => {
     if (backups?.damage === undefined) return [];
     const { foundAt, why } = backups.damage;
-    const damaged = inspection.nodes.filter((node) => node.backups?.damage !== undefined).map((node) => node.name);
-    const isSoundLeft = inspection.members.some(({ node, learner }) => !learner && !damaged.includes(node ?? ''));
-    const sound = snapshotSourceNodes(inspection).filter((node) => !damaged.includes(node));
+    const damaged = cluster.nodes.filter((node) => node.backups?.damage !== undefined).map((node) => node.name);
+    const isSoundLeft = cluster.members.some(({ node, learner }) => !learner && !damaged.includes(node ?? ''));
+    const sound = snapshotSourceNodes(cluster).filter((node) => !damaged.includes(node));
     const finding = {
       severity: 'critical',
       rule: 'member-damaged',
@@ -142,7 +142,7 @@ export const memberDamagedRule: Rule = (inspection) =>
     const evidence = [`found at ${foundAt}: ${why}`, 'etcd may crash or return wrong data when it reads that page'];
     const disk = { on: name, note: 'check the disk', run: 'journalctl -k -p err' };
     // Without a member list we can't tell whether a restore is needed. The quorum findings give that advice.
-    if (inspection.answering.length === 0) return { ...finding, where: [name], evidence, commands: [disk] };
+    if (cluster.answering.length === 0) return { ...finding, where: [name], evidence, commands: [disk] };
     return {
       ...finding,
       where: [name],

@@ -24,9 +24,9 @@ const gaps = [
   },
 ] as const;
 
-export const insecureListenersRule: Rule = (inspection) =>
+export const insecureListenersRule: Rule = (cluster) =>
   gaps.flatMap(({ rule, lacks, what, commands }): Findings => {
-    const open = reachableNodes(inspection).flatMap(({ name, details }) =>
+    const open = reachableNodes(cluster).flatMap(({ name, details }) =>
       (details.exposure?.listeners ?? []).filter((each) => each.lacks === lacks).map((each) => ({ name, ...each })),
     );
     if (open.length === 0) return [];
@@ -35,8 +35,8 @@ export const insecureListenersRule: Rule = (inspection) =>
     return { severity: 'warning', rule, what, where, evidence, commands };
   });
 
-export const looseFilePermissionsRule: Rule = (inspection) =>
-  reachableNodes(inspection).flatMap(({ name, details: { exposure } }) =>
+export const looseFilePermissionsRule: Rule = (cluster) =>
+  reachableNodes(cluster).flatMap(({ name, details: { exposure } }) =>
     [...Map.groupBy(exposure?.readable ?? [], ({ group }) => group)].flatMap(([group, readable]): Findings => {
       const paths = readable.map(({ path }) => path);
       const held = new Set(readable.map(({ holds }) => (holds === 'key' ? 'private keys' : 'data')));

@@ -19,13 +19,13 @@ const consequences: Readonly<Record<MemberDataRegression['missing'], string>> = 
   unknown: "acknowledged writes may be lost: the cluster's log does not go back that far",
 };
 
-export const memberDataRegressedRule: Rule = (inspection) =>
-  reachableNodes(inspection).flatMap(({ name, details: { setBack, disk } }): Findings => {
+export const memberDataRegressedRule: Rule = (cluster) =>
+  reachableNodes(cluster).flatMap(({ name, details: { setBack, disk } }): Findings => {
     // `clusterStartedEmptyRule` reports a whole cluster that has lost its data.
-    if (setBack === undefined || findPreviousClusterEvidence(inspection).length > 0) return [];
+    if (setBack === undefined || findPreviousClusterEvidence(cluster).length > 0) return [];
     const { had, foundAt } = setBack;
     // An only member has nobody to catch up from, so a log of the same length has other entries.
-    const isAlone = memberGroupOfNode(name, inspection.view)?.members.length === 1;
+    const isAlone = memberGroupOfNode(name, cluster.view)?.members.length === 1;
     const missing = isAlone ? 'something' : setBack.missing;
     const revision = had.revision === undefined ? '' : `, and revision ${had.revision} or later`;
     return {
@@ -48,7 +48,7 @@ export const memberDataRegressedRule: Rule = (inspection) =>
               },
             ]
           : [
-              ...safetySnapshotAdvice(snapshotSourceNodes(inspection)),
+              ...safetySnapshotAdvice(snapshotSourceNodes(cluster)),
               { note: 'compare the cluster with an earlier backup', args: ['snapshot', 'diff', 'SNAPSHOT'] },
               isAlone
                 ? { when: 'if the backup has what you need', args: ['restore', 'SNAPSHOT'] }

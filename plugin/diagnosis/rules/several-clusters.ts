@@ -46,15 +46,15 @@ export const accidentalNewClusterRule: Rule = (inspection) => {
  * Several clusters each have something that the others lack, or a lone member runs beside nodes that we can't read.
  * Only a person can tell which is the real cluster, so there is no remedy.
  */
-export const ambiguousClusterRule: Rule = (inspection) => {
-  const { view } = inspection;
+export const ambiguousClusterRule: Rule = (cluster) => {
+  const { view } = cluster;
   if (!isClusterAmbiguous(view)) return [];
   const groups = [...view.others, ...view.stopped].sort((one, other) => other.revision - one.revision);
   const running = view.others.flatMap(({ nodes }) => nodes);
   const unknown = view.unknown.map(({ node }) => node);
-  const silent = unreachableNodesNotMarkedDead(inspection);
+  const silent = unreachableNodesNotMarkedDead(cluster);
   const choices =
-    unknown.length > 0 || view.verdict !== 'divided' ? [] : groups.flatMap((group) => keepGroup(group, inspection));
+    unknown.length > 0 || view.verdict !== 'divided' ? [] : groups.flatMap((group) => keepGroup(group, cluster));
   return {
     severity: 'critical',
     rule: 'cluster-unclear',
@@ -62,19 +62,19 @@ export const ambiguousClusterRule: Rule = (inspection) => {
     where: groups.flatMap(({ holders }) => holders).sort(),
     evidence: [
       ...groups.map((group) => describeGroup(group, view)),
-      ...reachableNodes(inspection).flatMap((node) => {
-        const down = diagnoseDownMember(node, inspection);
+      ...reachableNodes(cluster).flatMap((node) => {
+        const down = diagnoseDownMember(node, cluster);
         return down === undefined ? [] : `${node.name}: ${down.text}`;
       }),
       ...view.unknown.map(({ node, why }) => `${node}: ${why}`),
-      ...whyFounded(inspection, running),
+      ...whyFounded(cluster, running),
     ],
     commands: [
       ...safetySnapshotAdvice(running),
       ...(unknown.length > silent.length
         ? [`${unknown.join(', ')}: bring the agents back, or change etcd's configuration to a form they can read`]
         : []),
-      ...(silent.length === 0 ? [] : powerOnOrMarkDeadAdvice(silent, inspection)),
+      ...(silent.length === 0 ? [] : powerOnOrMarkDeadAdvice(silent, cluster)),
       { note: 'see which snapshot has your objects', args: ['snapshot', 'usage', 'SNAPSHOT'] },
       ...choices,
     ],
@@ -94,14 +94,14 @@ function describeGroup(group: MemberGroup, view: ClusterView): string {
   ].join('; ');
 }
 
-function keepGroup({ holders, copies, nodes }: MemberGroup, inspection: Cluster): Advice[] {
+function keepGroup({ holders, copies, nodes }: MemberGroup, cluster: Cluster): Advice[] {
   const best = copies.find(({ node }) => nodes.includes(node)) ?? copies[0];
   const when = `if you want only the data of ${holders.join(', ')}`;
-  return best === undefined ? [] : keepCopyAdvice(best, inspection, when);
+  return best === undefined ? [] : keepCopyAdvice(best, cluster, when);
 }
 
-function whyFounded(inspection: Cluster, nodes: readonly string[]): string[] {
-  return reachableNodes(inspection).flatMap(({ name, details: { etcd, apiServer } }) => [
+function whyFounded(cluster: Cluster, nodes: readonly string[]): string[] {
+  return reachableNodes(cluster).flatMap(({ name, details: { etcd, apiServer } }) => [
     ...(nodes.includes(name) && etcd?.initial?.cluster !== undefined
       ? [`${name}: --initial-cluster=${etcd.initial.cluster}, state ${etcd.initial.state ?? 'new (the default)'}`]
       : []),

@@ -13,8 +13,8 @@ const limits = {
 const fewestSamples = 500;
 
 /** etcd's histograms cover its whole uptime, so the slow period may be long over. */
-export const slowDiskRule: Rule = (inspection) => {
-  const slow = reachableNodes(inspection).flatMap(({ name, details: { durations } }) =>
+export const slowDiskRule: Rule = (cluster) => {
+  const slow = reachableNodes(cluster).flatMap(({ name, details: { durations } }) =>
     (['walFsync', 'backendCommit'] as const).flatMap((kind) => {
       const seconds = percentileAtLeast(durations?.[kind], 0.99);
       const { wantedSeconds, heartbeatSeconds, called } = limits[kind];
@@ -54,8 +54,8 @@ function percentileAtLeast(histogram: Histogram | undefined, share: number): num
 /** etcd's own threshold for clock warnings (rafthttp). Certificates and leases depend on clocks. */
 const skewMs = 1_000;
 
-export const clocksDifferRule: Rule = (inspection) => {
-  const clocks = inspection.nodes.flatMap(({ name, clock }) => (clock === undefined ? [] : [{ name, ...clock }]));
+export const clocksDifferRule: Rule = (cluster) => {
+  const clocks = cluster.nodes.flatMap(({ name, clock }) => (clock === undefined ? [] : [{ name, ...clock }]));
   if (clocks.length < 2) return [];
   const sorted = clocks.toSorted((one, other) => one.aheadMs - other.aheadMs);
   const middle = sorted[Math.floor((sorted.length - 1) / 2)];

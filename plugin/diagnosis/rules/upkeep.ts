@@ -24,17 +24,17 @@ export const noAgentRunningRule: Rule = ({ nodes }) =>
   }));
 
 /** Nodes whose agent is missing, unresponsive or too old. */
-export const agentUnavailableRule: Rule = (inspection) => {
-  if (inspection.quorum === 'unknown' || inspection.quorum === 'unseen') return [];
-  const isDown = (name: string) => inspection.members.some(({ node, status }) => node === name && status === undefined);
-  return inspection.nodes.flatMap(({ name, unread: { details: why } }): Findings => {
+export const agentUnavailableRule: Rule = (cluster) => {
+  if (cluster.quorum === 'unknown' || cluster.quorum === 'unseen') return [];
+  const isDown = (name: string) => cluster.members.some(({ node, status }) => node === name && status === undefined);
+  return cluster.nodes.flatMap(({ name, unread: { details: why } }): Findings => {
     // If etcd is down too, the member or quorum finding covers the node.
-    if (why === undefined || isDown(name) || inspection.main === undefined) return [];
+    if (why === undefined || isDown(name) || cluster.main === undefined) return [];
     const old = why.reason === 'unknown-request';
     const isMissing = isAgentMissing(why);
     // An unreachable node without a member, such as one left out of a recovery. We can't tell whether anything runs
     // there.
-    if (!old && !isMissing && !inspection.members.some(({ node }) => node === name)) return [withoutMember(name, why)];
+    if (!old && !isMissing && !cluster.members.some(({ node }) => node === name)) return [withoutMember(name, why)];
     return {
       severity: 'warning',
       rule: 'agent-silent',
@@ -46,7 +46,7 @@ export const agentUnavailableRule: Rule = (inspection) => {
       where: [name],
       evidence: [why.message],
       commands: old
-        ? upgradeAgentsSteps(inspection)
+        ? upgradeAgentsSteps(cluster)
         : isMissing
           ? [why.advice ?? { args: ['install'] }]
           : [{ on: name, run: 'systemctl status kubectl-etcd-agent' }],
@@ -70,8 +70,8 @@ function withoutMember(name: string, { message }: Failure): Finding {
 }
 
 /** Checks the direct route to the agents, which is needed when the API server is down. Same checks as `status`. */
-export const directAccessRule: Rule = (inspection) => {
-  const { nodes, nowMs, accessFile: file, expectsEnrolment: expected } = inspection;
+export const directAccessRule: Rule = (cluster) => {
+  const { nodes, nowMs, accessFile: file, expectsEnrolment: expected } = cluster;
   // Only an enrolled agent knows which nodes are enrolled.
   const [first, ...others] = nodes
     .flatMap(({ access: state }) => state ?? [])
@@ -93,8 +93,8 @@ export const directAccessRule: Rule = (inspection) => {
   );
 };
 
-export const fencedRule: Rule = (inspection) => {
-  const found = reachableNodes(inspection).flatMap(({ name, details: { fencedBy } }) =>
+export const fencedRule: Rule = (cluster) => {
+  const found = reachableNodes(cluster).flatMap(({ name, details: { fencedBy } }) =>
     fencedBy === undefined ? [] : [{ name, fencedBy }],
   );
   return found.map(({ name, fencedBy }) => ({
@@ -108,8 +108,8 @@ export const fencedRule: Rule = (inspection) => {
 };
 
 /** An open operation blocks all others. */
-export const unfinishedOperationRule: Rule = (inspection) => {
-  const open = reachableNodes(inspection).flatMap(({ name, details: { openOperation } }) =>
+export const unfinishedOperationRule: Rule = (cluster) => {
+  const open = reachableNodes(cluster).flatMap(({ name, details: { openOperation } }) =>
     openOperation === undefined ? [] : [{ name, ...openOperation }],
   );
   return [...Map.groupBy(open, ({ id }) => id).values()].flatMap((on): Findings => {
@@ -137,8 +137,8 @@ export const unfinishedOperationRule: Rule = (inspection) => {
 };
 
 /** Passes on the agents' warnings, except those that other rules cover. */
-export const agentWarningsRule: Rule = (inspection) =>
-  reachableNodes(inspection).flatMap(({ name, details: { warnings } }) =>
+export const agentWarningsRule: Rule = (cluster) =>
+  reachableNodes(cluster).flatMap(({ name, details: { warnings } }) =>
     warnings
       .filter((text) => !isWarningOf(text, 'secondManifest', 'unreadableManifest'))
       .map((text) => ({

@@ -10,9 +10,9 @@ function versionsOf({ answering }: Cluster): { readonly name: string; readonly v
 /**
  * Upgrades from 3.5 to 3.6 must go through 3.5.32 (etcd#20967). Otherwise learners and removed members may reappear.
  */
-export const unsafeUpgradeRule: Rule = (inspection) => {
-  if (inspection.quorum !== 'kept') return [];
-  const versions = versionsOf(inspection);
+export const unsafeUpgradeRule: Rule = (cluster) => {
+  if (cluster.quorum !== 'kept') return [];
+  const versions = versionsOf(cluster);
   const old = versions.filter(({ version }) => etcdVersionHasBehavior(version, 'needsPatchBefore36'));
   if (old.length === 0) return [];
   const has = (trait: EtcdVersionBehavior) => versions.some(({ version }) => etcdVersionHasBehavior(version, trait));
@@ -38,10 +38,8 @@ export const unsafeUpgradeRule: Rule = (inspection) => {
  * etcd 3.6.0 to 3.6.3 may fail to restart after the removal of a member that joined as a learner (etcd#20340). kubeadm
  * joins all but the first that way.
  */
-export const learnerRestartBugRule: Rule = (inspection) => {
-  const affected = versionsOf(inspection).filter(({ version }) =>
-    etcdVersionHasBehavior(version, 'failsAfterPromotion'),
-  );
+export const learnerRestartBugRule: Rule = (cluster) => {
+  const affected = versionsOf(cluster).filter(({ version }) => etcdVersionHasBehavior(version, 'failsAfterPromotion'));
   if (affected.length === 0) return [];
   return {
     severity: 'warning',
@@ -57,8 +55,8 @@ export const learnerRestartBugRule: Rule = (inspection) => {
 };
 
 /** etcd 3.7 needs 3.6.11 on all members first, and refuses to start with an `--experimental-*` flag. */
-export const etcd37PrerequisiteRule: Rule = (inspection) => {
-  const obstacles = inspection.answering.flatMap(({ name, details: { member, experimentalFlags = [] } }) => {
+export const etcd37PrerequisiteRule: Rule = (cluster) => {
+  const obstacles = cluster.answering.flatMap(({ name, details: { member, experimentalFlags = [] } }) => {
     const version = member?.status.version ?? '';
     const flags = etcdVersionHasBehavior(version, 'deprecatesExperimentalFlags') ? experimentalFlags : [];
     return [

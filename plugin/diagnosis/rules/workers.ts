@@ -7,8 +7,8 @@ import { type Repair, repairStep } from '../../repairs/repair.ts';
 import { cutOffWorkers, guessWorkerLogins } from '../../workers/reconnect.ts';
 import type { Finding, Rule } from '../finding.ts';
 
-export const workersDisconnectedRule: Rule = (inspection) => {
-  const { ssh, nowMs } = inspection;
+export const workersDisconnectedRule: Rule = (cluster) => {
+  const { ssh, nowMs } = cluster;
   if (ssh === undefined) return [];
   const workers = ssh.workers.map((worker) => {
     const { machine, node = machine, expiresAtMs } = worker;

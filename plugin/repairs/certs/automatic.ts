@@ -37,15 +37,15 @@ export function isRenewalDue(details: NodeDetails, nowMs: number): boolean {
 }
 
 /** @throws {Failure} `cluster-not-healthy`, exit code 5. */
-export function assertClusterHealthy(inspection: Cluster): void {
-  const { members, quorum } = inspection;
+export function assertClusterHealthy(cluster: Cluster): void {
+  const { members, quorum } = cluster;
   const troubles = [
     ...(quorum === 'kept' ? [] : ['there is no quorum']),
     ...members
       .filter(({ learner, status }) => (learner ? status === undefined : status?.readMs === undefined))
       .map(({ name, id }) => `member ${name || id} does not serve`),
-    ...inspection.nodes.flatMap((node) => {
-      const trouble = troubleOn(node, inspection.nowMs);
+    ...cluster.nodes.flatMap((node) => {
+      const trouble = troubleOn(node, cluster.nowMs);
       return trouble === undefined ? [] : [`${node.name}: ${trouble}`];
     }),
   ];
@@ -59,12 +59,12 @@ export function assertClusterHealthy(inspection: Cluster): void {
 }
 
 /** Hides lost keys from the planner, because a private key moves between nodes only if a person confirms that. */
-export function withoutKeyCopies(inspection: Cluster): Cluster {
+export function withoutKeyCopies(cluster: Cluster): Cluster {
   const hide = (details: NodeDetails): NodeDetails => ({ ...details, sharedKeys: [] });
-  const nodes = inspection.nodes.map((node) =>
+  const nodes = cluster.nodes.map((node) =>
     node.details === undefined ? node : { ...node, details: hide(node.details) },
   );
-  return clusterOf({ ...inspection, nodes });
+  return clusterOf({ ...cluster, nodes });
 }
 
 function troubleOn({ details, memberList, backups, clock }: InspectedNode, nowMs: number): string | undefined {

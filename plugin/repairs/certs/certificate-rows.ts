@@ -38,8 +38,8 @@ export interface CertificatesDocument {
 
 const agentsCaSoonDays = 180;
 
-export function buildCertificatesDocument(inspection: Cluster): CertificatesDocument {
-  const { identity, nodes, nowMs } = inspection;
+export function buildCertificatesDocument(cluster: Cluster): CertificatesDocument {
+  const { identity, nodes, nowMs } = cluster;
   return {
     cluster: { name: identity.name, uid: identity.uid ?? null },
     soonDays: expiryWarningDays,

@@ -34,13 +34,10 @@ const recentMs = 9 * 365 * 24 * 3_600_000;
  * `extendCa`.
  * @throws {Failure} `authority-unusable`, `protocol-mismatch`; exit code 5.
  */
-export function planCaValidityExtensions(
-  inspection: Cluster,
-  { all, extendCa, only }: RenewScope,
-): CaValidityExtension[] {
-  const nodes = reachableNodes(inspection);
+export function planCaValidityExtensions(cluster: Cluster, { all, extendCa, only }: RenewScope): CaValidityExtension[] {
+  const nodes = reachableNodes(cluster);
   // The nodes that have their own keys come first, because only they can sign before the plan runs.
-  const restored = nodes.map((node) => withCopiedKeys(node, inspection, all === true));
+  const restored = nodes.map((node) => withCopiedKeys(node, cluster, all === true));
   const copies = [...new Set([...nodes, ...restored])].flatMap(({ name: node, details }) =>
     allCertificates(details).flatMap(({ facts, ...report }): Copy[] =>
       facts !== undefined && isCaRole(report.role) && (all === true || isEtcdCertificate(report.role))
@@ -48,7 +45,7 @@ export function planCaValidityExtensions(
         : [],
     ),
   );
-  const leftMs = ({ facts }: Copy) => Date.parse(facts.notAfter) - inspection.nowMs;
+  const leftMs = ({ facts }: Copy) => Date.parse(facts.notAfter) - cluster.nowMs;
   const byIdentity = Map.groupBy(copies, ({ facts }) => facts.identity ?? facts.fingerprint);
   return [...byIdentity.values()].flatMap((same): CaValidityExtension[] => {
     const older = same.filter((each) => (only ?? each.node) === each.node && leftMs(each) < recentMs);

@@ -7,9 +7,9 @@ import { reachableNodes, type Cluster } from '../../cluster/cluster.ts';
 import { findCaForRole, type KeyPairToIssue } from '../new-pair.ts';
 
 /** The nodes that run only the API server of an external etcd. */
-export function apiServerNodes(inspection: Cluster): string[] {
-  const { members } = inspection;
-  return reachableNodes(inspection)
+export function apiServerNodes(cluster: Cluster): string[] {
+  const { members } = cluster;
+  return reachableNodes(cluster)
     .filter(({ details }) => details.noEtcd?.reason === 'etcd-external')
     .flatMap(({ name }) => (members.some(({ node }) => node === name) ? [] : [name]));
 }
@@ -23,11 +23,11 @@ export function apiServerNodes(inspection: Cluster): string[] {
 export function findIssuingEtcdNode(
   role: CertificateReport['role'],
   trusted: CertificateReport | undefined,
-  inspection: Cluster,
+  cluster: Cluster,
 ): Pick<KeyPairToIssue, 'authority' | 'issuedOn'> | undefined {
-  if (apiServerNodes(inspection).length === 0) return undefined;
+  if (apiServerNodes(cluster).length === 0) return undefined;
   const isClient = role === 'apiserver-etcd-client' && trusted === undefined;
-  for (const { name, details } of reachableNodes(inspection)) {
+  for (const { name, details } of reachableNodes(cluster)) {
     const { file, keyFile, facts } = findCaForRole(role, details.certificates) ?? {};
     if (file === undefined || keyFile === undefined || facts?.key !== 'matches' || details.fencedBy !== undefined)
       continue;

@@ -4,15 +4,15 @@ import type { CertificateProfile } from '../../../core/operation/certificate-pro
 import type { StepOfKind } from '../../../core/operation/plan.ts';
 import type { CertificateReport, NodeDetails, SharedKey } from '../../../core/protocol/inspection.ts';
 import { hostOf } from '../../../core/url.ts';
-import { reachableNodes, type ReachableNode, type Cluster } from '../../cluster/cluster.ts';
+import { reachableNodes, type ReachableNode, type Cluster, reachableNode } from '../../cluster/cluster.ts';
 import { allCertificates } from '../../cluster/judge-certificates.ts';
 
 /**
  * A CA's key counts as lost only if the other nodes show that this one should have it. Some owners keep it on a single
  * node, or on none.
  */
-export function findLostKeys(node: ReachableNode, inspection: Cluster): SharedKey[] {
-  const intact = otherNodes(node, inspection).filter(({ details }) => !lacksFiles(details));
+export function findLostKeys(node: ReachableNode, cluster: Cluster): SharedKey[] {
+  const intact = otherNodes(node, cluster).filter(({ details }) => !lacksFiles(details));
   return (node.details.sharedKeys ?? []).filter(({ role, certFile, missing }) => {
     if (missing.length === 0) return false;
     if (role === 'service-account' || missing.includes(certFile)) return true;
@@ -25,9 +25,9 @@ export function findLostKeys(node: ReachableNode, inspection: Cluster): SharedKe
 export function planKeyCopy(
   node: ReachableNode,
   lost: readonly SharedKey[],
-  inspection: Cluster,
+  cluster: Cluster,
 ): StepOfKind<'fetch-authority'> | string {
-  const others = otherNodes(node, inspection);
+  const others = otherNodes(node, cluster);
   const holders = others.filter(({ details }) => lost.every(({ role }) => isComplete(keyOf(role, details))));
   if (holders.length === 0) return 'no other node that answers has all of these keys';
   const [source, ...more] = holders.filter(({ details }) => isSameCluster(node.details, details));
@@ -52,11 +52,11 @@ export function planKeyCopy(
 /** The copy that a renewal begins with, if any. @param all false if only etcd's certificates are renewed. */
 export function keyCopyFor(
   node: ReachableNode,
-  inspection: Cluster,
+  cluster: Cluster,
   all: boolean,
 ): StepOfKind<'fetch-authority'> | undefined {
-  const lost = findLostKeys(node, inspection).filter((key) => all || isKeyOfEtcd(key));
-  const copy = lost.length === 0 ? undefined : planKeyCopy(node, lost, inspection);
+  const lost = findLostKeys(node, cluster).filter((key) => all || isKeyOfEtcd(key));
+  const copy = lost.length === 0 ? undefined : planKeyCopy(node, lost, cluster);
   return typeof copy === 'string' ? undefined : copy;
 }
 
@@ -65,9 +65,9 @@ export function isKeyOfEtcd({ role }: SharedKey): boolean {
 }
 
 /** The node as it will be once its lost keys are copied. */
-export function withCopiedKeys(node: ReachableNode, inspection: Cluster, all: boolean): ReachableNode {
-  const copy = keyCopyFor(node, inspection, all);
-  const from = reachableNodes(inspection).find(({ name }) => name === copy?.from);
+export function withCopiedKeys(node: ReachableNode, cluster: Cluster, all: boolean): ReachableNode {
+  const copy = keyCopyFor(node, cluster, all);
+  const from = reachableNode(cluster, copy?.from);
   if (copy === undefined || from === undefined) return node;
   const copied = (report: CertificateReport): CertificateReport => {
     const pair = copy.authorities.find(({ certFile }) => certFile === report.file);
@@ -89,13 +89,13 @@ export function withCopiedKeys(node: ReachableNode, inspection: Cluster, all: bo
 export function profileFromOtherNode(
   { role }: CertificateReport,
   node: ReachableNode,
-  inspection: Cluster,
+  cluster: Cluster,
 ): CertificateProfile | undefined {
   const namesOf = ({ name, details: { apiServer } }: ReachableNode) => [
     name,
     ...(apiServer ? [hostOf(apiServer.url)] : []),
   ];
-  for (const other of otherNodes(node, inspection)) {
+  for (const other of otherNodes(node, cluster)) {
     const facts = other.details.controlPlane?.find((each) => each.role === role)?.facts;
     if (facts?.signed !== true || !isSameCluster(node.details, other.details)) continue;
     const valuesOf = (key: string) =>
@@ -145,8 +145,8 @@ function lacksFiles(details: NodeDetails): boolean {
   );
 }
 
-function otherNodes({ name }: ReachableNode, inspection: Cluster): ReachableNode[] {
-  return reachableNodes(inspection).filter((each) => each.name !== name && each.details.fencedBy === undefined);
+function otherNodes({ name }: ReachableNode, cluster: Cluster): ReachableNode[] {
+  return reachableNodes(cluster).filter((each) => each.name !== name && each.details.fencedBy === undefined);
 }
 
 function keyOf(role: string, { sharedKeys = [] }: NodeDetails): SharedKey | undefined {

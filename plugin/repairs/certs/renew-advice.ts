@@ -1,7 +1,7 @@
 /** Recommends a renewal, but only if the planner would be able to renew the certificates involved. Pure. */
 import type { Advice } from '../../../core/advice.ts';
 import { Failure } from '../../../core/failure.ts';
-import { reachableNodes, type Cluster } from '../../cluster/cluster.ts';
+import { reachableNodes, type Cluster, reachableNode } from '../../cluster/cluster.ts';
 import { minimalRenewalScope, type RenewScope } from '../../cluster/renew-command.ts';
 import { repairStep } from '../repair.ts';
 import { planCaValidityExtensions } from './extended-authorities.ts';
@@ -12,21 +12,21 @@ import { controlPlaneRenewalFiles } from './renewed-control-plane.ts';
  * The commands for a cluster that needs more than new etcd certificates: one renewal that covers everything, or what
  * has to be done by hand first. Undefined if a plain `certs renew` is enough.
  */
-export function broaderRenewalAdvice(inspection: Cluster): Advice[] | undefined {
-  const scope = neededRenewalScope(inspection);
+export function broaderRenewalAdvice(cluster: Cluster): Advice[] | undefined {
+  const scope = neededRenewalScope(cluster);
   if (scope === undefined) return undefined;
-  const nodes = reachableNodes(inspection).filter(
+  const nodes = reachableNodes(cluster).filter(
     ({ name, details }) => details.fencedBy === undefined && name === (scope.only ?? name),
   );
   try {
-    if (planCaValidityExtensions(inspection, scope).length === 0 && scope.all !== true) return undefined;
-    if (scope.all === true) for (const node of nodes) controlPlaneRenewalFiles(node, inspection);
+    if (planCaValidityExtensions(cluster, scope).length === 0 && scope.all !== true) return undefined;
+    if (scope.all === true) for (const node of nodes) controlPlaneRenewalFiles(node, cluster);
   } catch (thrown) {
     if (!(thrown instanceof Failure)) throw thrown;
     return [thrown.message, ...thrown.steps];
   }
   return chooseRenewalScopes(
-    inspection,
+    cluster,
     nodes.map(({ name }) => name),
   ).map((each) => repairStep({ kind: 'renew', ...each }));
 }
@@ -35,31 +35,31 @@ export function broaderRenewalAdvice(inspection: Cluster): Advice[] | undefined 
  * The single renewal that the cluster needs or, if the planner would refuse that, a separate renewal for each of these
  * nodes.
  */
-export function chooseRenewalScopes(inspection: Cluster, nodes: readonly string[]): RenewScope[] {
-  const scope = neededRenewalScope(inspection);
+export function chooseRenewalScopes(cluster: Cluster, nodes: readonly string[]): RenewScope[] {
+  const scope = neededRenewalScope(cluster);
   if (scope === undefined) return [];
-  const isChoice = scope.only !== undefined && wouldChooseSide(scope.only, inspection);
-  if (takesAllNodes(inspection)) return [isChoice ? { ...scope, only: undefined } : scope];
-  return nodes.filter((node) => !wouldChooseSide(node, inspection)).map((only) => ({ ...scope, only }));
+  const isChoice = scope.only !== undefined && wouldChooseSide(scope.only, cluster);
+  if (takesAllNodes(cluster)) return [isChoice ? { ...scope, only: undefined } : scope];
+  return nodes.filter((node) => !wouldChooseSide(node, cluster)).map((only) => ({ ...scope, only }));
 }
 
 /** Whether renewing only this node would start one of several clusters. That choice is the user's. */
-export function wouldChooseSide(node: string, inspection: Cluster): boolean {
-  const details = reachableNodes(inspection).find(({ name }) => name === node)?.details;
+export function wouldChooseSide(node: string, cluster: Cluster): boolean {
+  const details = reachableNode(cluster, node)?.details;
   const isStopped = details?.etcd !== undefined && details.member === undefined && details.process?.state !== 'running';
-  return isStopped && inspection.view.verdict === 'divided';
+  return isStopped && cluster.view.verdict === 'divided';
 }
 
 /** Renewing all nodes is refused if a node is fenced, or if a node is unreachable while the cluster has a quorum. */
-function takesAllNodes(inspection: Cluster): boolean {
-  const reached = reachableNodes(inspection);
+function takesAllNodes(cluster: Cluster): boolean {
+  const reached = reachableNodes(cluster);
   if (reached.some(({ details }) => details.fencedBy !== undefined)) return false;
-  return reached.length === inspection.nodes.length || inspection.quorum !== 'kept';
+  return reached.length === cluster.nodes.length || cluster.quorum !== 'kept';
 }
 
-function neededRenewalScope(inspection: Cluster): RenewScope | undefined {
-  const copied = reachableNodes(inspection)
-    .filter((node) => node.details.fencedBy === undefined && keyCopyFor(node, inspection, true) !== undefined)
-    .map((node) => ({ node: node.name, isOfEtcd: findLostKeys(node, inspection).every(isKeyOfEtcd) }));
-  return minimalRenewalScope(inspection, copied);
+function neededRenewalScope(cluster: Cluster): RenewScope | undefined {
+  const copied = reachableNodes(cluster)
+    .filter((node) => node.details.fencedBy === undefined && keyCopyFor(node, cluster, true) !== undefined)
+    .map((node) => ({ node: node.name, isOfEtcd: findLostKeys(node, cluster).every(isKeyOfEtcd) }));
+  return minimalRenewalScope(cluster, copied);
 }

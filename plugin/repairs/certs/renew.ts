@@ -207,8 +207,8 @@ function lifeMsOf(row: CertificateRow | undefined): number | undefined {
 }
 
 /** The plan as shown before confirmation. */
-export function renewalPlanLines(plan: Plan, inspection: Cluster, all: boolean): Message {
-  const issued = issuedCertificates(plan, buildCertificatesDocument(inspection));
+export function renewalPlanLines(plan: Plan, cluster: Cluster, all: boolean): Message {
+  const issued = issuedCertificates(plan, buildCertificatesDocument(cluster));
   const nodes = [...new Set(issued.map(({ node }) => node))].sort();
   const days = [...Map.groupBy(issued, ({ expiryMs }) => dayOf(expiryMs))];
   const [usualDay = ''] = days.toSorted(([, one], [, other]) => other.length - one.length)[0] ?? [];
@@ -231,7 +231,7 @@ export function renewalPlanLines(plan: Plan, inspection: Cluster, all: boolean):
     ...[...new Set(issued.flatMap(({ limitedBy }) => limitedBy ?? []))].map(
       (file) => `  the CA ${file} expires first, and cuts its certificates short; --extend-ca extends it`,
     ),
-    rolling && inspection.voters > 2
+    rolling && cluster.voters > 2
       ? '  one node at a time: etcd keeps its quorum, and each API server is down for a few seconds'
       : '  etcd and the API servers are down for a few seconds; the new certificates are ready before anything stops',
     '',

@@ -22,8 +22,8 @@ export interface ControlPlaneRenewalFiles {
 }
 
 /** @throws {Failure} `certificate-not-renewable` if one is broken and can't be renewed; `protocol-mismatch`. */
-export function controlPlaneRenewalFiles(node: ReachableNode, inspection: Cluster): ControlPlaneRenewalFiles {
-  const { name, details } = withCopiedKeys(node, inspection, true);
+export function controlPlaneRenewalFiles(node: ReachableNode, cluster: Cluster): ControlPlaneRenewalFiles {
+  const { name, details } = withCopiedKeys(node, cluster, true);
   const reports = details.controlPlane;
   if (reports === undefined) throw agentTooOldRefusal(name);
   const renewed: ControlPlaneRenewalFiles = { pairs: [], kubeconfigs: [], kubeletFiles: [], otherFiles: [], left: [] };
@@ -32,10 +32,10 @@ export function controlPlaneRenewalFiles(node: ReachableNode, inspection: Cluste
     // A pair that serves several roles is renewed only once.
     if (renewed.pairs.some(({ certFile }) => certFile === file)) continue;
     // A certificate that can't be read is issued from a profile.
-    const profile = role === 'kubelet-client' ? kubeletProfile(name) : profileFromOtherNode(report, node, inspection);
+    const profile = role === 'kubelet-client' ? kubeletProfile(name) : profileFromOtherNode(report, node, cluster);
     const authority = findRenewalCa(report, reports, profile);
     if (typeof authority === 'string') {
-      const broken = certificateProblems(report, inspection.nowMs).find(({ trouble }) =>
+      const broken = certificateProblems(report, cluster.nowMs).find(({ trouble }) =>
         isFatalCertificateProblem(trouble),
       );
       if (broken !== undefined) throw notRenewable(name, report, `it ${broken.text}, and ${authority}`);

@@ -4,7 +4,7 @@ import type { NodeState } from '../../../core/operation/messages.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
 import { failureFromRecord, adviceToRecord } from '../../../core/protocol/failure-record.ts';
 import type { CertificateReport } from '../../../core/protocol/inspection.ts';
-import { type Cluster, reachableNodes, type ReachableNode } from '../../cluster/cluster.ts';
+import { type Cluster, type ReachableNode, reachableNode } from '../../cluster/cluster.ts';
 import { isFatalCertificateProblem, certificateProblems, isCaRole } from '../../cluster/judge-certificates.ts';
 import type { RenewScope } from '../../cluster/renew-command.ts';
 import type { PlanOrigin } from '../../operation/plan-parts.ts';
@@ -54,7 +54,7 @@ export function planNodeRenewals(facts: RenewPlanInput): NodeRenewal[] {
       next: `use one of: ${inspection.nodes.map(({ name }) => name).join(', ')}`,
     });
   const found = wanted.flatMap(({ name }): NodeRenewal[] => {
-    const node = reachableNodes(inspection).find((each) => each.name === name);
+    const node = reachableNode(inspection, name);
     const nodeState = nodeStates.find((each) => each.node === name);
     if (node === undefined || nodeState === undefined) {
       // Without a quorum, renew the reachable nodes now and the others when they come back.

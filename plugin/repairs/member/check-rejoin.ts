@@ -48,41 +48,41 @@ export interface JoinReplacementOptions {
 /** @throws {Failure} exit code 5, with every reason. */
 export function checkRejoin(
   target: string,
-  inspection: Cluster,
+  cluster: Cluster,
   { replaces, host }: JoinReplacementOptions = { replaces: 'own' },
 ): RejoinCheckResult {
-  const unreached = inspection.unreached.get(target);
+  const unreached = cluster.unreached.get(target);
   if (unreached !== undefined) throw notReached(target, unreached);
-  const nodeState = inspection.nodeStates.find(({ node }) => node === target);
+  const nodeState = cluster.nodeStates.find(({ node }) => node === target);
   if (nodeState === undefined) throw notReached(target, undefined);
   const leavingNode = typeof replaces === 'string' ? target : replaces.node;
-  const membership = readMembership(inspection, leavingNode);
+  const membership = readMembership(cluster, leavingNode);
   const { members, through } = membership;
   // A member that leaves only after the new one has joined still counts for now.
   const leavesLater = typeof replaces !== 'string' && replaces.whenAdded;
-  const copied = findCopiedMember(nodeState, members, inspection.nodeStates);
+  const copied = findCopiedMember(nodeState, members, cluster.nodeStates);
   if (copied !== undefined && !(copied.isTakenOver && replaces === 'own')) throw staleNameRefusal(target, copied);
   const listed = leavesLater ? [] : filterMembersByNode(members, leavingNode);
   // A member that was taken over leaves last, because the other removal may need its vote.
   const stale = copied === undefined ? listed : [...listed.filter((each) => each !== copied.member), copied.member];
   const others = members.filter((member) => !stale.includes(member));
-  const node = toRejoiningNode(nodeState, inspection.view, host?.parked);
+  const node = toRejoiningNode(nodeState, cluster.view, host?.parked);
   const reasons = [
-    ...largerCluster(inspection, membership),
+    ...largerCluster(cluster, membership),
     ...(replaces === 'own' ? [] : memberExists(target, members)),
     ...nameTaken(node, others),
     ...urlTaken(node, others, host?.setup.draft !== undefined),
-    ...inspection.nodeStates.flatMap(openOperationRefusals),
+    ...cluster.nodeStates.flatMap(openOperationRefusals),
     ...obstaclesToRefusals(target, nodeState.obstacles),
     ...(hasUneditableFlags(node) ? [uneditableFlagsRefusal(target)] : []),
     ...walMountPointRefusals(nodeState),
     ...(replaces === 'none' || leavesLater ? [] : quorumReasons(leavingNode, members, stale)),
-    ...additionReasons({ others, stale, through, view: inspection.view }),
+    ...additionReasons({ others, stale, through, view: cluster.view }),
   ];
   if (reasons.length > 0) throw combineRefusals('the node cannot be brought back', reasons);
   const voters = members.filter(({ learner }) => !learner);
   const well = others.filter(({ learner, isWell }) => !learner && isWell).length;
-  const isDamaged = inspection.nodeStates.some((each) => each.node === leavingNode && each.damage !== undefined);
+  const isDamaged = cluster.nodeStates.some((each) => each.node === leavingNode && each.damage !== undefined);
   const aftermath = copied === undefined ? [] : [takeoverNotice(target, copied)];
   return {
     facts: {
@@ -103,7 +103,7 @@ export function checkRejoin(
     warnings: [
       ...aftermath.map(({ what }) => what),
       ...evenNumber(voters, stale, leavesLater),
-      ...ownCluster(target, inspection, membership),
+      ...ownCluster(target, cluster, membership),
       ...(stale.length === 0 ? [] : learnerRestartBugWarnings(others)),
       ...listed
         .filter(({ isWell, learner, status }) => isWell && !isDamaged && !learner && status?.errors.length === 0)

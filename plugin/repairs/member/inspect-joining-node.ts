@@ -154,14 +154,14 @@ export function assertUrlFlagsMatchConfig(
 /** Describes the new member and its peers, for the template request. */
 function newMember(
   connection: ClusterConnection,
-  inspection: Cluster,
+  cluster: Cluster,
   found: MemberHostState,
   { node, replaces, leaving, peerUrls, clientUrls }: JoinOptions,
 ): MemberTemplateRequest {
   // If the node's configuration is gone, only the member list still has its name and URLs.
-  const own = filterMembersByNode(readMembership(inspection, node).members, node);
+  const own = filterMembersByNode(readMembership(cluster, node).members, node);
   const [listed] = own;
-  const { members } = readMembership(inspection, replaces ?? node);
+  const { members } = readMembership(cluster, replaces ?? node);
   const others = members.filter(({ id }) => !leaving.includes(id) && !own.some((each) => each.id === id));
   return {
     member: listed?.name === undefined || listed.name === '' ? node : listed.name,

@@ -82,27 +82,23 @@ export async function memberListsByNode(
  * The member list according to a member that has quorum and is not on the node `without`.
  * @throws {Failure} `no-quorum`, `only-member`, `two-clusters`; exit code 5.
  */
-export function readMembership(inspection: Cluster, without?: string): Membership {
-  const candidates = [...inspection.memberLists]
+export function readMembership(cluster: Cluster, without?: string): Membership {
+  const candidates = [...cluster.memberLists]
     .filter(([node, list]) => node !== without && localMemberOfAgent(list)?.status?.readMs !== undefined)
     .sort(
       ([one, list], [other, otherList]) => Number(leads(otherList)) - Number(leads(list)) || (one < other ? -1 : 1),
     );
   // A node that started over or was forced keeps the cluster's ID, and leads itself.
-  const { others, likeliest } = inspection.view;
+  const { others, likeliest } = cluster.view;
   const apartFromCluster = others.flatMap((group) => (group === likeliest ? [] : group.nodes));
   const first = candidates.find(([node]) => !apartFromCluster.includes(node)) ?? candidates[0];
-  if (first === undefined) throw noQuorum(inspection, without);
+  if (first === undefined) throw noQuorum(cluster, without);
   const apart = candidates.find(([, { etcdClusterId }]) => etcdClusterId !== first[1].etcdClusterId);
   if (apart !== undefined) throw twoClusters(first, apart, without);
   const [node, list] = first;
   const own = localMemberOfAgent(list);
-  if (own?.status === undefined) throw noQuorum(inspection, without);
-  const nodeOf = mapMembersToNodes(
-    list,
-    inspection.nodes,
-    new Map(inspection.nodeStates.map((each) => [each.node, each])),
-  );
+  if (own?.status === undefined) throw noQuorum(cluster, without);
+  const nodeOf = mapMembersToNodes(list, cluster.nodes, new Map(cluster.nodeStates.map((each) => [each.node, each])));
   return {
     clusterId: list.etcdClusterId,
     leader: own.status.leader,
@@ -162,10 +158,10 @@ export function soleMemberAdvice(target: string): Message {
   return advise`${nothingTouched}; add another first: $ kubectl etcd member add NEW; then: $ kubectl etcd member remove ${target}`;
 }
 
-function noQuorum(inspection: Cluster, without: string | undefined): Failure {
-  const otherReason = onlyMember(inspection, without) ?? etcdAuthRefusal(inspection.nodeStates);
+function noQuorum(cluster: Cluster, without: string | undefined): Failure {
+  const otherReason = onlyMember(cluster, without) ?? etcdAuthRefusal(cluster.nodeStates);
   if (otherReason !== undefined) return otherReason;
-  const { memberLists, nodeStates } = inspection;
+  const { memberLists, nodeStates } = cluster;
   const others = nodeStates.filter(({ node }) => node !== without);
   return refusalFailure({
     reason: 'no-quorum',

@@ -172,22 +172,22 @@ export interface RemoveCheckResult {
 }
 
 /** @param target a node's name, or a member ID from `member list`. @throws {Failure} exit code 2 or 5. */
-export function checkRemove(target: string, inspection: Cluster): RemoveCheckResult {
-  const isNode = inspection.nodes.some(({ name }) => name === target);
+export function checkRemove(target: string, cluster: Cluster): RemoveCheckResult {
+  const isNode = cluster.nodes.some(({ name }) => name === target);
   const chosen = ({ members }: Membership) =>
     isNode ? filterMembersByNode(members, target) : members.filter(({ id }) => id === target);
-  const first = readMembership(inspection, target);
-  const node = nodeOf(chosen(first), first, inspection);
+  const first = readMembership(cluster, target);
+  const node = nodeOf(chosen(first), first, cluster);
   // Don't take the member list from the member that is leaving.
-  const membership = node === undefined || isNode ? first : readMembership(inspection, node);
+  const membership = node === undefined || isNode ? first : readMembership(cluster, node);
   const { members } = membership;
   const leaving = chosen(membership);
   if (leaving.length === 0) throw unknownMember(target, members);
   const voters = members.filter(({ learner }) => !learner);
   const staying = voters.filter(({ id }) => !leaving.some((member) => member.id === id));
-  const obstacles = inspection.nodeStates.find((each) => each.node === node)?.obstacles ?? [];
+  const obstacles = cluster.nodeStates.find((each) => each.node === node)?.obstacles ?? [];
   const reasons = [
-    ...inspection.nodeStates.flatMap(openOperationRefusals),
+    ...cluster.nodeStates.flatMap(openOperationRefusals),
     ...obstaclesToRefusals(
       node ?? target,
       obstacles.filter(({ reason }) => reason === 'managed-elsewhere'),
@@ -198,7 +198,7 @@ export function checkRemove(target: string, inspection: Cluster): RemoveCheckRes
       .map(({ name, id, node }) => quorumLossRefusal(name || id, staying, { node, way: 'bring back or remove' })),
   ];
   if (reasons.length > 0) throw combineRefusals('the member cannot be removed', reasons);
-  const nodeState = inspection.nodeStates.find(
+  const nodeState = cluster.nodeStates.find(
     (each) => each.node === node && each.etcd !== undefined && each.fencedBy === undefined,
   );
   const well = staying.filter(({ isWell }) => isWell).length;
@@ -206,7 +206,7 @@ export function checkRemove(target: string, inspection: Cluster): RemoveCheckRes
     members: leaving,
     membership,
     nodeState,
-    wouldSplit: nodeState !== undefined && wouldSplitCluster(nodeState, inspection.view),
+    wouldSplit: nodeState !== undefined && wouldSplitCluster(nodeState, cluster.view),
     removeFirst: leaving.some(({ learner }) => !learner) && well < quorumSize(voters.length),
     warnings: [
       ...learnerRestartBugWarnings(staying),

@@ -20,8 +20,8 @@ export interface LeavingMember {
 }
 
 /** @throws {Failure} `no-member-here`; `node-not-reached` if the node is silent and not declared dead. */
-export function findLeavingMember(node: string, inspection: Cluster, dead: readonly string[]): LeavingMember {
-  const members = filterMembersByNode(readMembership(inspection, node).members, node);
+export function findLeavingMember(node: string, cluster: Cluster, dead: readonly string[]): LeavingMember {
+  const members = filterMembersByNode(readMembership(cluster, node).members, node);
   if (members.length === 0)
     throw refusalFailure({
       reason: 'no-member-here',
@@ -29,17 +29,17 @@ export function findLeavingMember(node: string, inspection: Cluster, dead: reado
       node,
       next: advise`${nothingTouched}; to add one: $ kubectl etcd member add NODE`,
     });
-  const found = inspection.nodeStates.find((each) => each.node === node);
+  const found = cluster.nodeStates.find((each) => each.node === node);
   if (found === undefined && !dead.includes(node))
     throw refusalFailure({
       reason: 'node-not-reached',
       what: 'its agent does not answer, so etcd on this node cannot be stopped',
       node,
-      why: inspection.unreached.get(node)?.message,
+      why: cluster.unreached.get(node)?.message,
       next: advise`${nothingTouched}; make sure that the node is off and stays off; then add --dead ${node}`,
     });
   const nodeState = found?.etcd === undefined || found.fencedBy !== undefined ? undefined : found;
-  const wouldSplit = nodeState !== undefined && wouldSplitCluster(nodeState, inspection.view);
+  const wouldSplit = nodeState !== undefined && wouldSplitCluster(nodeState, cluster.view);
   return {
     node,
     members,

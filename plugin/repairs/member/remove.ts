@@ -23,16 +23,16 @@ export const proposeRemove: Propose<RemoveRequest> = proposing(draftRemove);
 async function draftRemove(request: RemoveRequest, sources: Sources): Promise<Draft> {
   const { member, wiped } = request;
   const connection = await connectToInspect(sources);
-  const inspection = await inspectMembers(connection, sources, wiped);
-  const { nodeStates } = inspection;
+  const cluster = await inspectMembers(connection, sources, wiped);
+  const { nodeStates } = cluster;
   const node = nodeOfMemberId(member, nodeStates) ?? member;
   const managed = installerRefusal({ does: 'remove', node }, { connection, nodeStates });
   if (managed !== undefined) return managed;
-  const checked = checkRemove(member, inspection);
-  const plan = planRemove(member, { checked, inspection, ...newPlanOrigin('member-remove', connection) });
+  const checked = checkRemove(member, cluster);
+  const plan = planRemove(member, { checked, inspection: cluster, ...newPlanOrigin('member-remove', connection) });
   const lines = joinAdvice([planLines(plan, checked), await clusterApiPauseAdvice(connection, sources.signal)], '');
   const planAgain = () => draftRemove(request, sources);
-  return { is: 'operation', connection, plan, cluster: inspection, lines, planAgain };
+  return { is: 'operation', connection, plan, cluster, lines, planAgain };
 }
 
 function planLines(plan: Plan, { members, membership, warnings }: RemoveCheckResult): Message {

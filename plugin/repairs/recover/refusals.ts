@@ -64,13 +64,13 @@ export interface RecoveryInput {
 /** @throws {Failure} exit code 5, with every reason; `unknown-node`, exit code 2. */
 export function checkRecoverable(
   all: RecoveryRequest,
-  inspection: Cluster,
+  cluster: Cluster,
   backups: readonly KnownSnapshot[] = [],
   now: Date = new Date(),
 ): RecoveryInput {
-  const roles = nodesByRole({ nodes: undefined, dead: all.dead }, { ...inspection, known: inspection.nodes });
+  const roles = nodesByRole({ nodes: undefined, dead: all.dead }, { ...cluster, known: cluster.nodes });
   const { known, nodeStates, unreached, apiServerNodes } = roles;
-  const live = reportedPeers(inspection);
+  const live = reportedPeers(cluster);
   const asked = { ...all, dead: roles.asked.dead };
   const here = nodeStates.filter((nodeState) => isThere(nodeState) && !asked.dead.includes(nodeState.node));
   if (here.length === 0)
@@ -82,7 +82,7 @@ export function checkRecoverable(
   const ready = here.flatMap((nodeState) => toRestorableNode(nodeState) ?? []);
   const own = ready.find(({ name }) => name === survivor?.node);
   const reasons = [
-    ...quorumExistsRefusals(survivor, inspection),
+    ...quorumExistsRefusals(survivor, cluster),
     ...roles.refusals,
     ...part.refusals.filter(({ node, reason }) => reason !== 'left-out-node-answers' || !notMadeOut.has(node ?? '')),
     ...notMadeOut.values(),
@@ -92,7 +92,7 @@ export function checkRecoverable(
     ...(unread.length === 0 ? choice : []),
     ...(survivor === undefined || unread.length > 0 || asked.ignoreSnapshots === true
       ? []
-      : newerSnapshotRefusals(survivor, [...safetySnapshots(inspection.nodeStates), ...backups], now, all.dead)),
+      : newerSnapshotRefusals(survivor, [...safetySnapshots(cluster.nodeStates), ...backups], now, all.dead)),
     ...here.flatMap(openOperationRefusals),
     ...(part.leftOut.length === 0 ? [] : here.flatMap(cannotFenceRefusals)),
     ...(survivor === undefined ? [] : survivorRefusals(survivor, own)),
@@ -102,7 +102,7 @@ export function checkRecoverable(
     throw new Error('no surviving member was chosen, and no reason was given');
   const others = ready.filter(({ name }) => name !== own.name);
   return {
-    seen: inspection,
+    seen: cluster,
     candidates,
     others,
     here,

@@ -2,7 +2,7 @@
 import { describe, expect, test } from '@jest/globals';
 import { findApiServer } from '../../../agent/api-server/api-server.ts';
 import { withEtcdServers } from '../../../agent/api-server/etcd-servers.ts';
-import { etcdServersOf } from '../../../agent/inspect/etcd-servers.ts';
+import { etcdServersOf } from '../../../agent/inspect/inspect-for-operation.ts';
 import { readManifests } from '../../../agent/runtime/manifest-directory.ts';
 import type { Workload } from '../../../core/operation/workload.ts';
 import { scratchRoot } from '../host/fs/scratch-root.ts';

@@ -6,8 +6,8 @@ import { hasReadyApiServer } from '../../../cluster/control-plane.ts';
 import type { Rule } from '../../finding.ts';
 import { findBrokenComponents } from './links.ts';
 
-export const apiEndpointDownRule: Rule = (inspection) => {
-  const nodes = reachableNodes(inspection);
+export const apiEndpointDownRule: Rule = (cluster) => {
+  const nodes = reachableNodes(cluster);
   const ready = nodes.filter(hasReadyApiServer);
   const { url, why } = ready[0]?.controlPlane?.endpoint ?? {};
   if (
@@ -16,13 +16,13 @@ export const apiEndpointDownRule: Rule = (inspection) => {
     ready.some(({ controlPlane }) => controlPlane?.endpoint?.why === undefined)
   )
     return [];
-  const isOfNode = inspection.nodes.some(
+  const isOfNode = cluster.nodes.some(
     ({ addresses }) => addresses.includes(URL.parse(url)?.hostname ?? '') && url.endsWith(':6443'),
   );
   const isExplained = nodes.some(
     (node) =>
       node.details.apiServer?.url === url ||
-      findBrokenComponents(node, inspection).some(({ role }) => role === 'load-balancer'),
+      findBrokenComponents(node, cluster).some(({ role }) => role === 'load-balancer'),
   );
   if (isOfNode || isExplained) return [];
   const servers = ready.map(({ details }) => hostAndPort(details.apiServer?.url ?? '')).join(', ');

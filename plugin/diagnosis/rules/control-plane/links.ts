@@ -8,7 +8,7 @@ import {
   isMisconfigured,
 } from '../../../../core/protocol/control-plane.ts';
 import { quotedCommand } from '../../../../core/shell.ts';
-import { reachableNodes, type ReachableNode, type Cluster } from '../../../cluster/cluster.ts';
+import { reachableNodes, type ReachableNode, type Cluster, reachableNode } from '../../../cluster/cluster.ts';
 import {
   rootCauseComponents,
   hasReadyApiServer,
@@ -30,10 +30,10 @@ import { hintFromLog } from '../../log-hints.ts';
 import { componentRepairAdvice, componentRepair } from './steps.ts';
 
 /** Leaves out what follows from a lost address, bad certificates or damaged data, because other rules have the cure for those. */
-export function findBrokenComponents(node: ReachableNode, inspection: Cluster): Component[] {
+export function findBrokenComponents(node: ReachableNode, cluster: Cluster): Component[] {
   const { controlPlane, details } = node;
   if (controlPlane === undefined) return [];
-  const { quorum, main } = inspection;
+  const { quorum, main } = cluster;
   const isMember = details.member !== undefined && main?.nodes.includes(details.node) === true;
   const hasEtcd = quorum === 'kept' && (isMember || details.noEtcd?.reason === 'etcd-external');
   // Skip held pods: repairing the member puts their manifests back.
@@ -46,15 +46,15 @@ export function findBrokenComponents(node: ReachableNode, inspection: Cluster): 
   return rootCauseComponents(controlPlane, hasEtcd)
     .filter((component) => !waitsForEtcd(component))
     .filter(({ role }) => !(held.includes('etcd') && held.includes(role)))
-    .filter((component) => !hasOtherCause(component, node, inspection));
+    .filter((component) => !hasOtherCause(component, node, cluster));
 }
 
-function hasOtherCause(component: Component, node: ReachableNode, inspection: Cluster): boolean {
+function hasOtherCause(component: Component, node: ReachableNode, cluster: Cluster): boolean {
   const { role, state, faults } = component;
   const { details } = node;
   if (role === 'runtime' || isMisconfigured(component) || faults.some(({ kind }) => kind !== 'file-missing'))
     return false;
-  if (keyCopyFor(node, inspection, true) !== undefined) return true;
+  if (keyCopyFor(node, cluster, true) !== undefined) return true;
   if (faults.length > 0 || component.cgroupMismatch !== undefined) return false;
   // It would wait for the lock however long its probe allowed.
   if (role === 'etcd' && details.lockedBy !== undefined) return true;
@@ -68,27 +68,27 @@ function hasOtherCause(component: Component, node: ReachableNode, inspection: Cl
 }
 
 /** The link that keeps this node's etcd from starting. */
-export function findBrokenEtcdDependency(node: ReachableNode, inspection: Cluster): Component | undefined {
+export function findBrokenEtcdDependency(node: ReachableNode, cluster: Cluster): Component | undefined {
   const needed = node.details.etcd?.host === 'systemd' ? ['etcd'] : ['runtime', 'kubelet', 'etcd'];
   // An etcd in a restart loop may run without ever answering.
   const isUp = (each: Component) => isComponentUp(each) && (each.role !== 'etcd' || node.details.member !== undefined);
-  return findBrokenComponents(node, inspection).find(
+  return findBrokenComponents(node, cluster).find(
     (each) => needed.includes(each.role) && !isStarting(each) && !isUp(each),
   );
 }
 
 /** The end of etcd's log, if etcd has exited without naming a reason and no other finding explains that. */
-export function unexplainedExitLines(name: string, inspection: Cluster): string[] {
-  const node = reachableNodes(inspection).find((each) => each.name === name);
+export function unexplainedExitLines(name: string, cluster: Cluster): string[] {
+  const node = reachableNode(cluster, name);
   const etcd = node?.controlPlane?.components.find(({ role }) => role === 'etcd');
-  if (node === undefined || etcd === undefined || findBrokenEtcdDependency(node, inspection) !== undefined) return [];
+  if (node === undefined || etcd === undefined || findBrokenEtcdDependency(node, cluster) !== undefined) return [];
   return describeLastLines(etcd).map((line, at) => (at === 0 ? `${name}: ${line}` : line));
 }
 
 /** Whether every node was inspected, and none has an API server that is ready. */
-export function hasNoReadyApiServer(inspection: Cluster): boolean {
-  const reached = reachableNodes(inspection);
-  return reached.length === inspection.nodes.length && !reached.some(hasReadyApiServer);
+export function hasNoReadyApiServer(cluster: Cluster): boolean {
+  const reached = reachableNodes(cluster);
+  return reached.length === cluster.nodes.length && !reached.some(hasReadyApiServer);
 }
 
 export function lacksDataMount({ faults }: Component): boolean {
@@ -127,37 +127,37 @@ export function describeComponentState(component: Component): string {
   return state === 'starting' ? 'is starting' : state === 'stopped' ? 'is stopped' : 'runs, but is not ready';
 }
 
-export const componentBrokenRule: Rule = (inspection) =>
-  reachableNodes(inspection).flatMap((node) =>
-    findBrokenComponents(node, inspection)
+export const componentBrokenRule: Rule = (cluster) =>
+  reachableNodes(cluster).flatMap((node) =>
+    findBrokenComponents(node, cluster)
       // An etcd with damaged files only looks as if it were starting, between two crashes.
       .filter((each) => !isStarting(each) || each.role !== 'etcd' || node.state?.remains === undefined)
       // Nobody has to wait for the others.
-      .filter((each) => !isStarting(each) || each.role === 'kube-apiserver' || hasNoReadyApiServer(inspection))
-      .map((component) => findingFor(component, node, inspection)),
+      .filter((each) => !isStarting(each) || each.role === 'kube-apiserver' || hasNoReadyApiServer(cluster))
+      .map((component) => findingFor(component, node, cluster)),
   );
 
 /** Whether `kubectl` fails each time that this component goes down. */
-function lacksStandIn({ role }: Component, inspection: Cluster): boolean {
-  const { voting, needed } = inspection;
-  const same = inspection.nodes.flatMap(
+function lacksStandIn({ role }: Component, cluster: Cluster): boolean {
+  const { voting, needed } = cluster;
+  const same = cluster.nodes.flatMap(
     ({ controlPlane }) => controlPlane?.components.filter((each) => each.role === role) ?? [],
   );
   if (role === 'etcd') return voting - same.filter((each) => isComponentUp(each) && isUnstable(each)).length < needed;
   return role === 'kube-apiserver' && !same.some(isComponentHealthy);
 }
 
-function findingFor(component: Component, reached: ReachableNode, inspection: Cluster): Finding {
+function findingFor(component: Component, reached: ReachableNode, cluster: Cluster): Finding {
   const { name: node, controlPlane } = reached;
   const { role, earlier, isDisabled } = component;
-  const isDown = hasNoReadyApiServer(inspection);
+  const isDown = hasNoReadyApiServer(cluster);
   const servesWrongData = component.faults.some(({ kind }) => kind === 'cache-ahead' || kind === 'empty-prefix');
   const isCritical =
     isDown ||
     servesWrongData ||
     role === 'load-balancer' ||
     lacksDataMount(component) ||
-    (isUnstable(component) && lacksStandIn(component, inspection));
+    (isUnstable(component) && lacksStandIn(component, cluster));
   const isApiServer = role === 'kube-apiserver';
   const ruleIfDown = isApiServer ? 'api-server-not-ready' : 'component-down';
   const hint = role === 'etcd' && component.restartLoop?.endedBy === 'itself' ? hintFromLog(reached) : undefined;
@@ -166,7 +166,7 @@ function findingFor(component: Component, reached: ReachableNode, inspection: Cl
     severity: isCritical ? 'critical' : 'warning',
     rule: isStarting(component) ? 'component-starting' : isComponentUp(component) ? 'component-unstable' : ruleIfDown,
     what:
-      isDown && isApiServer && inspection.quorum === 'kept'
+      isDown && isApiServer && cluster.quorum === 'kept'
         ? `no API server works, although etcd does: the one on ${node} ${describeComponentState(component)}`
         : own,
     where: [node],
@@ -175,7 +175,7 @@ function findingFor(component: Component, reached: ReachableNode, inspection: Cl
       ...(role === 'load-balancer' ? [`${controlPlane?.endpoint?.url ?? ''} does not answer`] : []),
       ...describeFailureCauses(component),
       ...(isDisabled === true ? ['it is not enabled, so it does not start at boot'] : []),
-      ...(earlier === undefined ? comparedWithOthers(component, inspection) : describeConfigChanges(earlier)),
+      ...(earlier === undefined ? comparedWithOthers(component, cluster) : describeConfigChanges(earlier)),
       ...(earlier?.barriers ?? []).map((each) => `--fix does not go back: ${revertBlockerTexts[each]}`),
     ],
     commands: [...(hint === undefined ? [] : [hint]), ...componentRepairAdvice(node, component)],
@@ -183,8 +183,8 @@ function findingFor(component: Component, reached: ReachableNode, inspection: Cl
   };
 }
 
-function comparedWithOthers({ name, flags }: Component, inspection: Cluster): string[] {
-  const [healthy] = reachableNodes(inspection).flatMap(({ name: node, controlPlane }) =>
+function comparedWithOthers({ name, flags }: Component, cluster: Cluster): string[] {
+  const [healthy] = reachableNodes(cluster).flatMap(({ name: node, controlPlane }) =>
     (controlPlane?.components ?? [])
       .filter((each) => each.name === name && isComponentHealthy(each))
       .map((each) => ({ ...each, node })),
@@ -198,10 +198,10 @@ function comparedWithOthers({ name, flags }: Component, inspection: Cluster): st
   return [...only('without', flags, healthy.flags), ...only('with', healthy.flags, flags)];
 }
 
-export const podDiskFullRule: Rule = (inspection) =>
-  reachableNodes(inspection).flatMap(({ name, controlPlane }) =>
+export const podDiskFullRule: Rule = (cluster) =>
+  reachableNodes(cluster).flatMap(({ name, controlPlane }) =>
     (controlPlane?.fullDisks ?? []).map(({ folder, why }): Finding => ({
-      severity: hasNoReadyApiServer(inspection) ? 'critical' : 'warning',
+      severity: hasNoReadyApiServer(cluster) ? 'critical' : 'warning',
       rule: 'pod-disk-full',
       what: `the file system of ${folder} on ${name} is full, so the kubelet cannot start pods`,
       where: [name],
@@ -211,17 +211,17 @@ export const podDiskFullRule: Rule = (inspection) =>
   );
 
 /** For nodes that gave no report on their control plane: the agent is older, the caller is no administrator, or an installer runs it. */
-export const apiServerNotReadyRule: Rule = (inspection): Findings => {
-  if (inspection.quorum !== 'kept') return [];
-  const down = reachableNodes(inspection).filter((node) => {
+export const apiServerNotReadyRule: Rule = (cluster): Findings => {
+  if (cluster.quorum !== 'kept') return [];
+  const down = reachableNodes(cluster).filter((node) => {
     const { apiServer, member } = node.details;
-    const isExplained = hasReadyApiServer(node) || findBrokenComponents(node, inspection).length > 0;
+    const isExplained = hasReadyApiServer(node) || findBrokenComponents(node, cluster).length > 0;
     return apiServer !== undefined && apiServer.state !== 'ready' && member !== undefined && !isExplained;
   });
   if (down.length === 0) return [];
   const where = down.map(({ name }) => name);
   return {
-    severity: hasNoReadyApiServer(inspection) ? 'critical' : 'warning',
+    severity: hasNoReadyApiServer(cluster) ? 'critical' : 'warning',
     rule: 'api-server-not-ready',
     what: `etcd works, but the API server on ${where.join(', ')} does not`,
     where,

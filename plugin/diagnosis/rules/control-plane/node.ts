@@ -6,8 +6,8 @@ import { hasReadyApiServer } from '../../../cluster/control-plane.ts';
 import { repairStep } from '../../../repairs/repair.ts';
 import type { Findings, Rule } from '../../finding.ts';
 
-export const nodeRenamedRule: Rule = (inspection) =>
-  reachableNodes(inspection).flatMap(({ name, controlPlane }): Findings =>
+export const nodeRenamedRule: Rule = (cluster) =>
+  reachableNodes(cluster).flatMap(({ name, controlPlane }): Findings =>
     controlPlane?.renamedTo === undefined
       ? []
       : {
@@ -29,9 +29,9 @@ export const nodeRenamedRule: Rule = (inspection) =>
   );
 
 /** Has no remedy, because someone may have meant to retire the node. */
-export const nodeResetRule: Rule = (inspection) => {
-  const { quorum, members } = inspection;
-  const nodes = reachableNodes(inspection);
+export const nodeResetRule: Rule = (cluster) => {
+  const { quorum, members } = cluster;
+  const nodes = reachableNodes(cluster);
   const healthy = nodes.find(hasReadyApiServer) ?? nodes.find(({ details }) => details.member);
   // Without a quorum there is nothing to join, and the rules about quorum say what to do.
   if (quorum !== 'kept' || healthy === undefined) return [];

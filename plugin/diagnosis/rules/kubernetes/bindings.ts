@@ -4,8 +4,8 @@ import type { Rule } from '../../finding.ts';
 import { healthReports } from './reports.ts';
 
 /** Has no remedy, because only a person decides to grant permissions. */
-export const roleBindingMissingRule: Rule = (inspection) =>
-  [...new Set(healthReports(inspection).flatMap(({ lostBindings = [] }) => lostBindings))].map((role) => {
+export const roleBindingMissingRule: Rule = (cluster) =>
+  [...new Set(healthReports(cluster).flatMap(({ lostBindings = [] }) => lostBindings))].map((role) => {
     const name = `system:${role}`;
     return {
       severity: 'warning',

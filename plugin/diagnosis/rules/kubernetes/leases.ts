@@ -21,9 +21,9 @@ const mostNamed = 5;
 
 type ExpiredLeader = Leader & { readonly nodes: readonly string[]; readonly isStarting: boolean };
 
-export const leasesRule: Rule = (inspection) => {
-  const { leaders, kubelets, starting } = findExpiredLeases(inspection);
-  const denial = leaseWrites(inspection).find(({ verb, result }) => verb === 'update' && result === 'denied')?.why;
+export const leasesRule: Rule = (cluster) => {
+  const { leaders, kubelets, starting } = findExpiredLeases(cluster);
+  const denial = leaseWrites(cluster).find(({ verb, result }) => verb === 'update' && result === 'denied')?.why;
   const findings = [...leaders.map(ofLeader), ...(kubelets.length === 0 ? [] : [ofKubelets(kubelets)])].map((each) =>
     denial === undefined
       ? each
@@ -46,27 +46,27 @@ export const leasesRule: Rule = (inspection) => {
 };
 
 /** Whether an expired lease may be renewed in a moment: a standby is about to take over, or an outage has just ended. */
-export function mayLeasesRecover(inspection: Cluster): boolean {
-  const { leaders, kubelets } = findExpiredLeases(inspection);
+export function mayLeasesRecover(cluster: Cluster): boolean {
+  const { leaders, kubelets } = findExpiredLeases(cluster);
   if (leaders.some(({ silentSeconds = Infinity }) => silentSeconds < takeoverSeconds)) return true;
   // A leader gives up after ten seconds without a renewal, so a long term proves that writes have been passing.
-  const isSteady = healthReports(inspection).some((report) =>
+  const isSteady = healthReports(cluster).some((report) =>
     report.leaders.some(({ state, heldSeconds = 0 }) => state === 'renewed' && heldSeconds > takeoverSeconds),
   );
   return leaders.length + kubelets.length > 0 && !isSteady;
 }
 
-function leaseWrites(inspection: Cluster) {
-  return healthReports(inspection).flatMap(({ writes }) => writes.filter(({ resource }) => resource === 'leases'));
+function leaseWrites(cluster: Cluster) {
+  return healthReports(cluster).flatMap(({ writes }) => writes.filter(({ resource }) => resource === 'leases'));
 }
 
 /** Leaves out those for which another rule has the cause. */
-function findExpiredLeases(inspection: Cluster) {
+function findExpiredLeases(cluster: Cluster) {
   const isExplained =
-    leaseWrites(inspection).some(({ result }) => result === 'failed' || result === 'slow') ||
-    reachableNodes(inspection).some(({ controlPlane }) => controlPlane?.endpoint?.why !== undefined);
-  const leaders = isExplained ? [] : leaderRoles.flatMap((role) => expiredLeader(role, inspection));
-  const kubelets = isExplained ? [] : silentKubelets(inspection);
+    leaseWrites(cluster).some(({ result }) => result === 'failed' || result === 'slow') ||
+    reachableNodes(cluster).some(({ controlPlane }) => controlPlane?.endpoint?.why !== undefined);
+  const leaders = isExplained ? [] : leaderRoles.flatMap((role) => expiredLeader(role, cluster));
+  const kubelets = isExplained ? [] : silentKubelets(cluster);
   return {
     leaders: leaders.filter(({ isStarting }) => !isStarting),
     kubelets: kubelets.filter(({ isStarting }) => !isStarting),
@@ -77,12 +77,12 @@ function findExpiredLeases(inspection: Cluster) {
   };
 }
 
-function expiredLeader(role: Leader['role'], inspection: Cluster): ExpiredLeader[] {
-  const seen = healthReports(inspection).flatMap(({ node, leaders }) =>
+function expiredLeader(role: Leader['role'], cluster: Cluster): ExpiredLeader[] {
+  const seen = healthReports(cluster).flatMap(({ node, leaders }) =>
     leaders.filter((each) => each.role === role).map((each) => ({ ...each, node })),
   );
   const [leader] = seen;
-  const nodes = reachableNodes(inspection).filter(
+  const nodes = reachableNodes(cluster).filter(
     (each) => seen.some(({ node }) => node === each.name) && !isKnownBroken(each, role),
   );
   if (leader === undefined || nodes.length === 0 || seen.some(({ state }) => state !== 'expired')) return [];
@@ -93,11 +93,11 @@ function expiredLeader(role: Leader['role'], inspection: Cluster): ExpiredLeader
   return [{ ...leader, nodes: nodes.map(({ name }) => name), isStarting }];
 }
 
-function silentKubelets(inspection: Cluster): (SilentKubelet & { readonly isStarting: boolean })[] {
-  const lists = healthReports(inspection).flatMap(({ silentKubelets: list }) => (list === undefined ? [] : [list]));
+function silentKubelets(cluster: Cluster): (SilentKubelet & { readonly isStarting: boolean })[] {
+  const lists = healthReports(cluster).flatMap(({ silentKubelets: list }) => (list === undefined ? [] : [list]));
   const names = lists.map((list) => new Set(list.map(({ node }) => node)));
-  const causes = [formerControlPlaneRule(inspection), workersDisconnectedRule(inspection)].flat();
-  const reached = reachableNodes(inspection);
+  const causes = [formerControlPlaneRule(cluster), workersDisconnectedRule(cluster)].flat();
+  const reached = reachableNodes(cluster);
   return (lists[0] ?? []).flatMap((kubelet) => {
     const { node, isControlPlane, silentSeconds } = kubelet;
     const own = reached.find(({ name }) => name === node);

@@ -2,10 +2,10 @@ import type { KubernetesHealth } from '../../../../core/protocol/kubernetes-heal
 import { reachableNodes, type Cluster } from '../../../cluster/cluster.ts';
 
 /** Whether etcd accepts writes, and no operation is restarting things. Otherwise, other rules have the cause. */
-export function shouldKubernetesWork(inspection: Cluster): boolean {
+export function shouldKubernetesWork(cluster: Cluster): boolean {
   return (
-    inspection.quorum === 'kept' &&
-    reachableNodes(inspection).every(
+    cluster.quorum === 'kept' &&
+    reachableNodes(cluster).every(
       ({ details, data }) =>
         details.openOperation === undefined &&
         data?.writes !== 'dropped' &&
@@ -15,10 +15,10 @@ export function shouldKubernetesWork(inspection: Cluster): boolean {
 }
 
 /** What the cluster's API servers say. Leaves out any that serves another etcd cluster. */
-export function healthReports(inspection: Cluster): (KubernetesHealth & { readonly node: string })[] {
-  if (!shouldKubernetesWork(inspection)) return [];
-  const { main } = inspection;
-  return reachableNodes(inspection).flatMap(({ name: node, details, kubernetes, unread }) => {
+export function healthReports(cluster: Cluster): (KubernetesHealth & { readonly node: string })[] {
+  if (!shouldKubernetesWork(cluster)) return [];
+  const { main } = cluster;
+  return reachableNodes(cluster).flatMap(({ name: node, details, kubernetes, unread }) => {
     const report = kubernetes ?? (unread.kubernetes && { writes: [], leaders: [], unchecked: unread.kubernetes.what });
     const isApart = details.member !== undefined && main?.nodes.includes(node) !== true;
     return report === undefined || isApart ? [] : { ...report, node };

@@ -9,8 +9,8 @@ import { healthReports } from './reports.ts';
 
 type Write = TestWrite & { readonly node: string };
 
-export const kubernetesWritesRule: Rule = (inspection) => {
-  const troubled = healthReports(inspection).flatMap(({ node, writes }) =>
+export const kubernetesWritesRule: Rule = (cluster) => {
+  const troubled = healthReports(cluster).flatMap(({ node, writes }) =>
     writes.filter(({ result }) => result === 'failed' || result === 'slow').map((write) => ({ ...write, node })),
   );
   const byBackend = Map.groupBy(troubled, ({ webhooks }) => distinct(webhooks.map(({ backend }) => backend)).join());
@@ -18,9 +18,9 @@ export const kubernetesWritesRule: Rule = (inspection) => {
 };
 
 /** A webhook for all subresources also blocks our exec into the agents' pods, so only its name is known. */
-export const webhookBlocksExecRule: Rule = (inspection) => {
-  const [failure] = inspection.nodes.flatMap((node) => blockedExec(node) ?? []);
-  if (failure === undefined || healthReports(inspection).length > 0) return [];
+export const webhookBlocksExecRule: Rule = (cluster) => {
+  const [failure] = cluster.nodes.flatMap((node) => blockedExec(node) ?? []);
+  if (failure === undefined || healthReports(cluster).length > 0) return [];
   const { name, cause } = failure;
   const template = `go-template={{range $c := .items}}{{range .webhooks}}{{if eq .name "${name}"}}{{$c.kind}}/{{$c.metadata.name}} {{end}}{{end}}{{end}}`;
   const patch = JSON.stringify({ webhooks: [{ name, ...webhookBypass }] });
@@ -51,8 +51,8 @@ function blockedExec({ unread }: InspectedNode): ReturnType<typeof parseWebhookF
   return unread.details && parseWebhookFailure(unread.details.message);
 }
 
-export const kubernetesUncheckedRule: Rule = (inspection) => {
-  const reports = healthReports(inspection);
+export const kubernetesUncheckedRule: Rule = (cluster) => {
+  const reports = healthReports(cluster);
   if (reports.length === 0 || reports.some(({ unchecked }) => unchecked === undefined)) return [];
   return {
     severity: 'info',
