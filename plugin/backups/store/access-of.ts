@@ -3,7 +3,7 @@
  * settings. Rejects combinations that cannot work.
  */
 import * as v from 'valibot';
-import { wrongUsage, Failure, advise, wrongUsageFailure } from '../../../core/failure.ts';
+import { wrongUsage, type Failure, advise, wrongUsageFailure } from '../../../core/failure.ts';
 import {
   readCredentialFileSource,
   readCaBundle,

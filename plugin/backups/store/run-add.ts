@@ -11,7 +11,14 @@ import { parseBackupEncodingFlags, type BackupEncodingSpec } from '../../../core
 import { schedulesReply } from '../../../core/backup/messages.ts';
 import { backupPath, storePath } from '../../../core/backup/paths.ts';
 import { storeReply } from '../../../core/backup/store-messages.ts';
-import { wrongUsageFailure, advise, exitCode, Failure, refusalFailure, type ExitCode } from '../../../core/failure.ts';
+import {
+  wrongUsageFailure,
+  advise,
+  exitCode,
+  type Failure,
+  refusalFailure,
+  type ExitCode,
+} from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
 import type { StoreDefinition } from '../../../core/store/definition.ts';
 import { parseStoreUrl } from '../../../core/store/parse-store-url.ts';

@@ -1,5 +1,12 @@
 /** Chooses the nodes to renew and their order, or refuses. */
-import { advise, exitCode, Failure, refusalFailure, wrongUsageFailure, nothingTouched } from '../../../core/failure.ts';
+import {
+  advise,
+  exitCode,
+  type Failure,
+  refusalFailure,
+  wrongUsageFailure,
+  nothingTouched,
+} from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
 import { failureFromRecord, adviceToRecord } from '../../../core/protocol/failure-record.ts';
