@@ -1,5 +1,5 @@
 /** Stores the last few sets of files with which each component worked. Only root can read them. */
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import { readdir, readFile, rm, stat, utimes } from 'node:fs/promises';
 import { join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
@@ -59,12 +59,12 @@ export class KnownGoodConfigStore {
   /** Undefined if the content is missing or damaged. */
   async read(sha256: string): Promise<Buffer | undefined> {
     const bytes = await readFile(this.pathOf(sha256)).catch(() => undefined);
-    return bytes !== undefined && hashOf(bytes) === sha256 ? bytes : undefined;
+    return bytes !== undefined && hash('sha256', bytes) === sha256 ? bytes : undefined;
   }
 
   /** Stores a file's content, at least until the next version is saved. @returns its sha256. */
   async keep(bytes: Buffer): Promise<string> {
-    const sha256 = hashOf(bytes);
+    const sha256 = hash('sha256', bytes);
     await writes.run(async () => {
       if ((await this.read(sha256)) === undefined) await writeDurably(this.pathOf(sha256), bytes);
     });
@@ -97,10 +97,6 @@ export class KnownGoodConfigStore {
   }
 }
 
-function hashOf(bytes: Buffer): string {
-  return createHash('sha256').update(bytes).digest('hex');
-}
-
 export interface HostFile {
   readonly path: string;
   readonly bytes: Buffer;
@@ -116,7 +112,7 @@ export async function readHostFile(path: string, root: HostFilesystem): Promise<
     const bytes = await root.readFile(path);
     // Read the times last, so that an edit in between makes the file look newer rather than older.
     const { mode, uid, gid, ctimeMs, mtimeMs } = await stat(await root.here(path));
-    const content = { sha256: hashOf(bytes), mode: mode & 0o777, uid, gid };
+    const content = { sha256: hash('sha256', bytes), mode: mode & 0o777, uid, gid };
     return { path, bytes, content, changedMs: ctimeMs, writtenMs: mtimeMs };
   } catch (thrown) {
     if (systemErrorCode(thrown) === 'ENOENT' || (thrown instanceof Failure && thrown.reason === 'host-file-missing'))
@@ -142,10 +138,10 @@ export async function readPreviousFileVersion(
 ): Promise<Buffer> {
   const versions = new KnownGoodConfigStore(stateDirectory, component);
   const bytes = copy === undefined ? await versions.read(sha256) : (await readHostFile(copy, root))?.bytes;
-  if (bytes !== undefined && hashOf(bytes) === sha256) return bytes;
+  if (bytes !== undefined && hash('sha256', bytes) === sha256) return bytes;
   // A temporary agent may have proposed the edit, and its store is gone. The hash proves that this is the same text.
   const edited = now && withLongerStart(now);
-  if (edited !== undefined && hashOf(edited) === sha256) return edited;
+  if (edited !== undefined && hash('sha256', edited) === sha256) return edited;
   throw fileChangedFailure(copy ?? versions.pathOf(sha256));
 }
 

@@ -1,4 +1,4 @@
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import { open, readFile, rename, rm, rmdir } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import * as v from 'valibot';
@@ -95,7 +95,7 @@ async function keepList(
 ): Promise<void> {
   const list = new Map((await readList(context)).map((each) => [each.file, each]));
   for (const { file, text } of files)
-    if (!(await pathExists(await context.root.here(file)))) list.set(file, { file, sha256: hashOf(text) });
+    if (!(await pathExists(await context.root.here(file)))) list.set(file, { file, sha256: hash('sha256', text) });
   await writeDurably(join(context.folder, listFile), JSON.stringify([...list.values()]));
 }
 
@@ -119,14 +119,10 @@ export async function copiedCaKeyFiles(
   return found;
 }
 
-function hashOf(bytes: string | Buffer): string {
-  return createHash('sha256').update(bytes).digest('hex');
-}
-
 /** Undefined if the file is missing or can't be ours (too large, or a directory). */
 async function sha256Of(file: string, root: StepContext['root']): Promise<string | undefined> {
   const bytes = await catchFailure(root.readFile(file));
-  return bytes instanceof Failure ? undefined : hashOf(bytes);
+  return bytes instanceof Failure ? undefined : hash('sha256', bytes);
 }
 
 async function write(file: string, text: string, mode: number, { root }: StepContext): Promise<void> {
