@@ -13,7 +13,6 @@ import { forceNewClusterStep } from './force-new-cluster.ts';
 import { issueCertificatesStep, issueKubeconfigsStep, stageCaCertificatesStep } from './issue-certificates.ts';
 import { waitForMemberCatchUpStep, memberAddStep, memberPromoteStep, memberUpdateStep } from './member-add.ts';
 import { memberRemoveStep } from './member-remove.ts';
-import { updateConfigMapAddressesStep } from './move-records.ts';
 import { fixOwnershipStep } from './own-data.ts';
 import { publishControlPlaneStep } from './publish-control-plane.ts';
 import { revertFilesStep } from './put-back-files.ts';
@@ -27,7 +26,12 @@ import { moveOldMemberDataStep } from './set-aside.ts';
 import { needsOwnMember, waitForMembersStep } from './settle.ts';
 import { applyFinalMemberListStep, startComponentStep, startWorkloadsStep, stopWorkloadsStep } from './start.ts';
 import type { StepDriverWithoutUndo, StepContext, StepDriver } from './step.ts';
-import { publishRenewedCaStep, recordClusterUidStep, updateClusterObjectsStep } from './update-records.ts';
+import {
+  updateConfigMapAddressesStep,
+  publishRenewedCaStep,
+  recordClusterUidStep,
+  updateClusterObjectsStep,
+} from './update-records.ts';
 import { whileEtcdRuns } from './watch-exits.ts';
 import { etcdWriteTestStep } from './write.ts';
 

@@ -3,6 +3,7 @@ import { withRenewedCa } from '../../../core/certificates/authority.ts';
 import { editKubeconfig, readKubeconfig } from '../../../core/certificates/kubeconfig.ts';
 import { advise, Failure } from '../../../core/failure.ts';
 import type { NodeMarks } from '../../../core/kubernetes/node.ts';
+import { applyAddressMappings } from '../../../core/operation/address-moves.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
 import { keepPolling, pollUntil } from '../../../core/poll.ts';
 import type { EndpointChange } from '../../../core/protocol/certificates.ts';
@@ -210,3 +211,39 @@ async function updateClusterInfo(
   const kubeconfig = editKubeconfig(old, 'cluster-info', { authority: withRenewedCa(authority, certificate) });
   await api.patch(clusterInfoPath, { data: { kubeconfig } });
 }
+
+const configMaps = [
+  'kube-system/configmaps/kubeadm-config',
+  'kube-public/configmaps/cluster-info',
+  'kube-system/configmaps/kube-proxy',
+];
+/**
+ * Marks a ConfigMap with the operation that edited it. If two nodes swap addresses, applying the edit twice would swap
+ * them back.
+ */
+const mark = 'kubectl-etcd/readdressed-by';
+
+const strings = v.nullish(v.record(v.string(), v.string()));
+const annotatedConfigMap = v.object({ metadata: v.object({ annotations: strings }), data: strings });
+
+/** Replaces addresses in kubeadm's ConfigMaps. The API servers update the `kubernetes` endpoints themselves. */
+export const updateConfigMapAddressesStep: StepDriverWithoutUndo<'move-records'> = {
+  apply: async (step, context) => {
+    const api = createStepKubernetesClient(step, context);
+    for (const place of configMaps) {
+      const path = `/api/v1/namespaces/${place}`;
+      const found = v.safeParse(annotatedConfigMap, await api.get(path));
+      if (!found.success) continue;
+      const before = found.output.data ?? {};
+      if (found.output.metadata.annotations?.[mark] !== context.operation) {
+        const data = Object.fromEntries(
+          Object.entries(before).map(([name, text]) => [name, applyAddressMappings(text, step.moves)]),
+        );
+        if (JSON.stringify(data) === JSON.stringify(before)) continue;
+        await api.patch(path, { metadata: { annotations: { [mark]: context.operation } }, data });
+      }
+    }
+    // Restart kube-proxy even if its ConfigMap names a host, because each pod has a copy of its node's old /etc/hosts.
+    await restartKubeProxy(api, context.operation);
+  },
+};
