@@ -15,7 +15,7 @@ export async function listAdmissionConfigPaths(
   for (const file of found) {
     const text = (await textOf(file)) ?? '';
     for (const path of filePathsInConfig(text, file)) found.add(path);
-    folders.push(...pathsInFields('staticManifestsDir', text, file));
+    folders.push(...folderPathsInConfig(text, file));
   }
   return { files: [...found].slice(1), folders };
 }
@@ -40,6 +40,11 @@ const fileFields =
  */
 export function filePathsInConfig(text: string, file: string): string[] {
   return pathsInFields(fileFields, text, file);
+}
+
+/** The folders of admission rules that a configuration names. */
+export function folderPathsInConfig(text: string, file: string): string[] {
+  return pathsInFields('staticManifestsDir', text, file);
 }
 
 function pathsInFields(names: string, text: string, file: string): string[] {

@@ -57,8 +57,12 @@ const tokenIdentity = /^(?:serviceaccountissuer|(?:serviceaccount)?apiaudiences)
 /** These name the cluster, or a service that is not copied to another machine with the control plane's files. */
 const notCopied = /image(?:repository)?$|^(?:oidcissuerurl|clustername|initialclustertoken|https?proxy)$/;
 
+/** These name something in another system, such as a KMS key that was called after the node. */
+const foreignName = /(?:key|keyring|client|user|secret|bucket)(?:name|id)?$|namespace$|prefix$/;
+
 /** Whether a setting keeps its value on another machine, even if the value names the original machine. */
 export function belongsToCluster({ key, value }: Setting): boolean {
+  if (foreignName.test(key) && !/[:/]|^[\d.]+$/.test(value)) return true;
   // Files keep their paths.
   return tokenIdentity.test(key) || notCopied.test(key) || /^\/[^:]*$/.test(value);
 }

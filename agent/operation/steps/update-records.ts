@@ -2,6 +2,7 @@ import * as v from 'valibot';
 import { withRenewedCa } from '../../../core/certificates/authority.ts';
 import { editKubeconfig, readKubeconfig } from '../../../core/certificates/kubeconfig.ts';
 import { advise, Failure } from '../../../core/failure.ts';
+import { getStringAtPath } from '../../../core/kubernetes/fields.ts';
 import type { NodeMarks } from '../../../core/kubernetes/node.ts';
 import { applyAddressMappings } from '../../../core/operation/address-moves.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
@@ -45,9 +46,7 @@ export const updateClusterObjectsStep: StepDriverWithoutUndo<'update-records'> =
     for (const name of gone) await removeNode(api, name, context);
     for (const { name, criSocket, marks = { labels, taints } } of step.nodes) {
       if (joined.includes(name)) await markControlPlaneNode(api, { name, ...marks }, context);
-      // `kubeadm upgrade` reads the runtime's socket from this annotation. A Node that stays may have a new runtime too.
-      const annotations = { 'kubeadm.alpha.kubernetes.io/cri-socket': criSocket };
-      if (criSocket !== undefined) await api.patch(`/api/v1/nodes/${name}`, { metadata: { annotations } });
+      if (criSocket !== undefined) await recordRuntime(api, { name, criSocket, isNew: joined.includes(name) });
     }
     for (const { name, data } of step.configMaps ?? [])
       await editConfigMap(api, `kube-system/configmaps/${name}`, (text, key) => data[key] ?? text);
@@ -76,6 +75,18 @@ export const updateClusterObjectsStep: StepDriverWithoutUndo<'update-records'> =
     };
   },
 };
+
+/** `kubeadm upgrade` reads the runtime's socket from an annotation. A webhook that is down would refuse even a needless patch. */
+async function recordRuntime(
+  api: KubernetesClient,
+  { name, criSocket, isNew }: { readonly name: string; readonly criSocket: string; readonly isNew: boolean },
+): Promise<void> {
+  const [path, annotation] = [`/api/v1/nodes/${name}`, 'kubeadm.alpha.kubernetes.io/cri-socket'];
+  const recorded = getStringAtPath(await api.get(path), 'metadata', 'annotations', annotation);
+  const plain = (socket: string) => socket.replace(/^(?:unix:\/\/)?(?:\/var)?/, '');
+  if (recorded === undefined ? isNew : plain(recorded) !== plain(criSocket))
+    await api.patch(path, { metadata: { annotations: { [annotation]: criSocket } } });
+}
 
 export async function removeNode(api: KubernetesClient, name: string, { progress }: StepContext): Promise<void> {
   progress(`removing node ${name}`);

@@ -107,6 +107,7 @@ export function findHandEdits(
     ...own.env
       .filter(({ name }) => !/_proxy$/i.test(name) && !extraEnvs.some((each) => each.name === name))
       .map(({ name }) => `variable ${name}`),
+    ...(/\b(?:runAs\w+|capabilities|readOnlyRootFilesystem|seLinuxOptions)"?:/.test(text) ? ['security context'] : []),
     ...(hasOwnResources ? ['resources'] : []),
     ...containers.filter((each) => each !== own).map(({ name }) => `container ${name}`),
   ];

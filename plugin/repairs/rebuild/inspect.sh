@@ -9,6 +9,7 @@ each() { while read -r line; do say "$1" "$line"; done; }
 say name "$(hostname | tr '[:upper:]' '[:lower:]')"
 say time "$(date +%s)"
 ip -o address show scope global 2> /dev/null | awk '!/ (temporary|dadfailed) / { print $4, $2 }' | each address
+ip -o link show 2> /dev/null | awk '{ sub("[@:].*", "", $2); print $2 }' | each link
 { ip route show default; ip -6 route show default; } 2> /dev/null | sed -n 's/.* dev \([^ ]*\).*/\1/p' | each gateway
 # sudo hides SSH_CONNECTION, but a parent process still has it.
 pid=$$

@@ -15,7 +15,7 @@ import {
   type MachineSettings,
   type SettingChange,
 } from './machine-settings.ts';
-import { counterpartOf, hostMovesOf, listLostNodes } from './successors.ts';
+import { counterpartOf, criSocketOf, hostMovesOf, listLostNodes } from './successors.ts';
 import type { RebuildTarget } from './target.ts';
 
 export const kubeletFlagsPath = '/var/lib/kubelet/kubeadm-flags.env';
@@ -53,8 +53,17 @@ export function storedClusterConfiguration(target: Omit<RebuildTarget, 'files'>)
   const flagValue = (name: string, value: string): string | null => {
     const setting = { name, key: name.toLowerCase().replace(/[-_]/g, ''), form: 'flag', value } as const;
     if (name === 'etcd-servers') return etcdServersFor(value, target);
-    if (name === 'name' || (perNodeFlag.test(name) && hostsIn(setting, hosts).length > 0)) {
-      record({ action: 'dropped', what: `--${name}` });
+    if (
+      name === 'name' ||
+      (perNodeFlag.test(
+        name
+          .toLowerCase()
+          .replace(/^etcd_/, '')
+          .replaceAll('_', '-'),
+      ) &&
+        hostsIn(setting, hosts).length > 0)
+    ) {
+      record({ action: 'dropped', what: name });
       return null;
     }
     if (belongsToCluster(setting)) return value;
@@ -62,7 +71,7 @@ export function storedClusterConfiguration(target: Omit<RebuildTarget, 'files'>)
   };
   const certificateNames = (name: string): string[] => {
     const node = lost.find((each) => each.hosts.includes(name));
-    if (node === undefined || name === hostOf(`https://${endpoint}`)) return [name];
+    if (node === undefined || [hostOf(`https://${endpoint}`), ...old.virtualAddresses].includes(name)) return [name];
     const names = machines.map((machine) => counterpartOf(name, machine, target, node));
     // If a machine has taken the node's address, the node's public address and DNS names probably lead there too.
     if (machines.some(({ address }) => node.hosts.includes(address))) names.unshift(name);
@@ -75,6 +84,13 @@ export function storedClusterConfiguration(target: Omit<RebuildTarget, 'files'>)
       for (const list of ['extraArgs', 'extraEnvs']) editArguments(document.getIn([...section, list]), flagValue);
     for (const path of [['apiServer', 'certSANs'], ...etcdNameLists])
       editNames(document, path, (names) => names.flatMap(certificateNames));
+    // To kubeadm, etcd is external if it runs as a unit on the same machines.
+    editNames(document, ['etcd', 'external', 'endpoints'], (urls) => {
+      const to = etcdServersFor(urls.join(), target);
+      if (to === urls.join()) return urls;
+      record({ action: 'moved', what: urls.join(), to });
+      return to.split(',');
+    });
     // kubeadm adds no control-plane node to a cluster that has no endpoint.
     const isMissing = cluster.kubeadm?.controlPlaneEndpoint === undefined && !isLoopback(`https://${endpoint}`);
     if (endpoint === old.endpoint && !isMissing) return;
@@ -95,6 +111,11 @@ export function storedKubeletConfiguration(target: Omit<RebuildTarget, 'files'>)
       (key.endsWith('address') && hosts.includes(value)) ||
       (value === systemdResolvConf && lacksResolved);
     if (isOfMachine) changes.push({ action: 'dropped', what: `${name} ${value}`, where: 'kubelet-config' });
+    // The workers need this setting, but the new machines don't get the file.
+    if (key === 'tlscertfile' && /^\/var\/lib\/kubelet\/pki\/(?!kubelet\.crt$)/.test(value)) {
+      const what = `${name} ${value}: put this certificate and its key on the new machines before kubeadm upgrade`;
+      changes.push({ action: 'kept', what, where: 'kubelet-config' });
+    }
     return isOfMachine ? null : value;
   });
   return { text, changes };
@@ -103,7 +124,7 @@ export function storedKubeletConfiguration(target: Omit<RebuildTarget, 'files'>)
 /** The input of `kubeadm init`'s phases on one machine. */
 export function kubeadmConfiguration(settings: MachineSettings): string {
   const { machine, target } = settings;
-  const { name, address, runtimes: [criSocket] = [] } = machine;
+  const { name, address } = machine;
   const { text } = storedClusterConfiguration(target);
   const apiVersion = /^apiVersion: (\S+)$/m.exec(text)?.[1] ?? '';
   // kubeadm rewrites the file of flags, and generates these for each machine and version.
@@ -116,7 +137,7 @@ export function kubeadmConfiguration(settings: MachineSettings): string {
     `apiVersion: ${apiVersion}`,
     'kind: InitConfiguration',
     `localAPIEndpoint: {advertiseAddress: ${JSON.stringify(address)}, bindPort: ${target.old.port}}`,
-    `nodeRegistration: ${JSON.stringify({ name, criSocket: criSocket && `unix://${criSocket}`, kubeletExtraArgs })}`,
+    `nodeRegistration: ${JSON.stringify({ name, criSocket: criSocketOf(machine), kubeletExtraArgs })}`,
   ];
   // kubeadm knows only the API server's address, but etcd may have a network of its own.
   const ofEtcd = target.old.member.hosts

@@ -332,7 +332,9 @@ function endpointLacks(machines: readonly Machine[], { cluster, old, endpoint }:
   return [...where].flatMap(([destination, addresses]) => {
     if (addresses.length === 0)
       return [lackOf(destination, { what: `this machine cannot resolve ${endpoint}, the API servers' address`, next })];
-    const lost = addresses.filter((address) => gone.has(address) && !own.has(address));
+    const lost = addresses.filter(
+      (address) => gone.has(address) && !own.has(address) && !old.virtualAddresses.includes(address),
+    );
     if (lost.length === 0) return [];
     const why = `${lost.join(', ')} belonged to the old control plane`;
     return [

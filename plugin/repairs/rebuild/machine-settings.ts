@@ -6,7 +6,14 @@ import { belongsToCluster, moveHosts, type HostMove } from '../../../core/operat
 import { formatInitialClusterFlag } from '../../../core/operation/identity.ts';
 import { hostOf, isLoopback } from '../../../core/url.ts';
 import { bracketIfIpv6 } from './old-node.ts';
-import { counterpartOf, hostMovesOf, listLostNodes, lostNodesSeenFrom, mainInterfaceOf } from './successors.ts';
+import {
+  counterpartOf,
+  criSocketOf,
+  hostMovesOf,
+  interfaceFor,
+  listLostNodes,
+  lostNodesSeenFrom,
+} from './successors.ts';
 import type { MachineAddress, RebuildTarget } from './target.ts';
 
 /** What happens to one value of a lost machine. */
@@ -42,7 +49,10 @@ export class MachineSettings {
 
   /** @param component the program that the file configures, if known. */
   adapt(where: string, text: string, component?: string): string {
+    // The URLs and audiences in this file must match those in the users' tokens.
+    const isOfCluster = /kind\W+AuthenticationConfiguration/.test(text);
     return editSettings(text, (setting) => {
+      if (isOfCluster) return this.#kept(setting, where);
       const { name, value } = setting;
       if (dependsOnMachine.test(setting.key)) this.changes.push({ action: 'kept', what: `${name} ${value}`, where });
       // A value that comes from a variable is adapted where the variable is set.
@@ -91,7 +101,7 @@ export class MachineSettings {
         return [systemdResolvConf, '/etc/resolv.conf'].includes(value) ? machine.resolvConf : value;
       case 'containerruntimeendpoint':
       case 'crisocket':
-        return socket === undefined || value.endsWith(socket) ? value : `unix://${socket}`;
+        return socket === undefined || value.endsWith(socket) ? value : criSocketOf(machine);
       case 'tlscertfile':
       case 'tlsprivatekeyfile':
         // The old kubelet's own certificate isn't copied. Without these settings, the new one generates another.
@@ -103,8 +113,8 @@ export class MachineSettings {
       case 'dev':
       case 'vipinterface':
       case 'vipservicesinterface': {
-        const isMissing = machine.networks?.every((each) => each.interface !== value) === true;
-        return isMissing && /^[a-z][\w.-]*\d\w*$/i.test(value) ? mainInterfaceOf(machine) : undefined;
+        const held = key === 'vipservicesinterface' ? [] : target.old.virtualAddresses;
+        return /^[a-z][\w.-]*\d\w*$/i.test(value) ? interfaceFor(value, machine, held) : undefined;
       }
       default:
         return undefined;
@@ -130,23 +140,28 @@ export class MachineSettings {
     return formatInitialClusterFlag([{ name, peerUrls: urlsFor(member.peerUrls).split(',') }]);
   }
 
+  #kept(setting: Setting, where: string): string {
+    const { moves, orphans } = this.#own;
+    const changing = moves.filter(({ from, to }) => from !== to).map(({ from }) => from);
+    for (const host of hostsIn(setting, [...changing, ...orphans]))
+      this.changes.push({ action: 'kept', what: `${setting.name} ${host}`, where });
+    return setting.value;
+  }
+
   #withNewHosts(setting: Setting, where: string, component: string | undefined): string | null {
     const { name, key, form, value } = setting;
     const isBackend = form === 'directive' && key === 'server';
-    const { moves, orphans, virtualAddress } = isBackend ? this.#shared : this.#own;
-    const record = (action: SettingChange['action'], hosts: readonly string[]) =>
-      this.changes.push(...hosts.map((host) => ({ action, what: `${name} ${host}`.trim(), where })));
-    const changing = moves.filter(({ from, to }) => from !== to).map(({ from }) => from);
-    if (belongsToCluster(setting)) {
-      record('kept', hostsIn(setting, [...changing, ...orphans]));
-      return value;
-    }
+    const { moves, orphans } = isBackend ? this.#shared : this.#own;
+    if (belongsToCluster(setting)) return this.#kept(setting, where);
     const gone = hostsIn(setting, orphans);
     const isListed = isBackend || /^unicastpeer$|sans$/.test(key);
     const isDropped = isListed && gone.length > 0 && !/,|^\[.*[^\d]$|\]$/.test(value);
-    record(isDropped ? 'dropped' : 'kept', gone);
+    for (const host of gone)
+      this.changes.push({ action: isDropped ? 'dropped' : 'kept', what: `${name} ${host}`.trim(), where });
     if (isDropped) return null;
-    const fitting = moves.filter(({ from }) => from !== virtualAddress || component === 'kube-apiserver');
+    // The control plane may have advertised a virtual address as its own.
+    const isOwn = component === 'kube-apiserver' || component === 'etcd';
+    const fitting = moves.filter(({ from }) => isOwn || !this.target.old.virtualAddresses.includes(from));
     return moveHosts(setting, fitting, ({ from, to }) => {
       if (from !== to) this.changes.push({ action: 'moved', what: from, to, where });
     });
@@ -157,20 +172,13 @@ interface Hosts {
   readonly moves: readonly HostMove[];
   /** The hosts of the nodes that have no successor. */
   readonly orphans: readonly string[];
-  /** The API servers' shared address. A Node may have listed it as its own while kube-vip held it there. */
-  readonly virtualAddress: string | undefined;
 }
 
 function hostsOf(nodes: ReturnType<typeof listLostNodes>, target: RebuildTarget): Hosts {
   const { old, endpoint } = target;
   const moves = [{ from: `https://${old.endpoint}`, to: `https://${endpoint}` }, ...hostMovesOf(nodes, target)];
-  const host = hostOf(`https://${old.endpoint}`);
-  const isOfNode = [...old.member.hosts, ...nodes.slice(1).map(({ address }) => address)].includes(host);
-  const virtualAddress = isIP(host) === 0 || isOfNode || endpoint !== old.endpoint ? undefined : host;
-  const orphans = nodes
-    .flatMap(({ hosts }) => hosts)
-    .filter((each) => each !== virtualAddress && !moves.some(({ from }) => from === each));
-  return { moves, orphans, virtualAddress };
+  const orphans = nodes.flatMap(({ hosts }) => hosts).filter((each) => !moves.some(({ from }) => from === each));
+  return { moves, orphans };
 }
 
 /** Those of `hosts` that a setting refers to. */

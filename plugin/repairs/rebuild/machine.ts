@@ -25,6 +25,8 @@ export interface Machine {
   readonly addresses: readonly string[];
   /** The same addresses, with their subnets and interfaces. */
   readonly networks: readonly InterfaceAddress[];
+  /** All its interfaces, including those without an address. */
+  readonly links: readonly string[];
   /** The machine's end of our SSH connection. */
   readonly sshAddress: string | undefined;
   /** The file that kubeadm would give its kubelet: systemd-resolved's if that runs, and otherwise /etc/resolv.conf. */
@@ -155,6 +157,7 @@ export function parseMachineInspection(
     addresses: networks.map((each) => each.address),
     networks,
     sshAddress,
+    links: all('link'),
     resolvConf: all('resolvconf')[0] ?? '/etc/resolv.conf',
     address,
     kubelet: all('kubelet')[0],

@@ -55,6 +55,8 @@ const ofControlPlane = /^(?:etcd|kube-(?:apiserver|controller-manager|scheduler)
 const addedFields = ['nodeName', 'tolerations', 'preemptionPolicy'];
 /** A static pod has no use for these, and a new Node that doesn't match them would refuse it. */
 const schedulingFields = ['nodeSelector', 'affinity', 'topologySpreadConstraints', 'imagePullSecrets'];
+/** Policies add these. On a new machine, the control plane could neither start with them nor read its keys. */
+const confinement = /^(?:runAs(?:User|Group|NonRoot)|runtimeClassName|overhead)$/;
 const addedAnnotation =
   /^kubernetes\.io\/(?:config\.|limit-ranger$|psp$)|^policies\.kyverno\.io\/|^cni\.projectcalico\.org\//;
 
@@ -78,7 +80,7 @@ const defaults = new Map([
 interface Evidence {
   /** Whether the API servers ran AlwaysPullImages. */
   readonly forcesPulls?: boolean;
-  /** The registry in kubeadm's configuration. */
+  /** The registry in kubeadm's configuration. Set only if a webhook could have redirected images from there. */
   readonly imageRepository?: string | undefined;
 }
 
@@ -109,7 +111,12 @@ export function staticPodOf(object: unknown, evidence: Evidence = {}): StaticPod
     // The same policy is no default for an init container.
     spec: without(original.spec, (key) => key === 'restartPolicy' && spec[key] === 'Always'),
   };
+  const admitted = new Set(original.admitted);
   function written(key: unknown, value: unknown): unknown {
+    if (isOfKubeadm && confinement.test(String(key))) {
+      admitted.add(String(key));
+      return undefined;
+    }
     const isOwnPort = key === 'hostPort' && spec['hostNetwork'] === true;
     const isDefault = isOwnPort || defaults.get(String(key)) === JSON.stringify(value);
     return isDefault || /^unknownField\d+$/.test(String(key)) ? undefined : value;
@@ -120,7 +127,7 @@ export function staticPodOf(object: unknown, evidence: Evidence = {}): StaticPod
     // The kubelet reads YAML 1.1, in which a bare `yes` is not a string. The layout is kubeadm's.
     manifest: stringify(manifest, written, { version: '1.1', indentSeq: false, lineWidth: 0, sortMapEntries: true }),
     wasReady: status.conditions.some((each) => each.type === 'Ready' && each.status === 'True'),
-    admitted: original.admitted,
+    admitted: [...admitted],
   };
 }
 

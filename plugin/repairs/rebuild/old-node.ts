@@ -18,6 +18,8 @@ export interface BackedUpNode {
   readonly member: { readonly name: string; readonly peerUrls: string; readonly hosts: readonly string[] };
   /** The addresses that the other nodes' static pods used, by node. Their Nodes may list different ones. */
   readonly peerHosts: ReadonlyMap<string, readonly string[]>;
+  /** The addresses of kube-vip or keepalived. They are the cluster's, even if a Node listed one while it held it. */
+  readonly virtualAddresses: readonly string[];
   /** The API server's port. */
   readonly port: number;
   /** Where kubeadm keeps the PKI. */
@@ -77,13 +79,15 @@ export function readBackedUpNode(files: BundleFiles, cluster: ClusterInSnapshot)
     .flatMap(([, bytes]) => findSettings(bytes.toString('utf8')))
     .map(({ name: setting, value }) => [setting, value] as const);
   const recorded = cluster.nodes.find((each) => each.name === name)?.addresses ?? [];
+  const virtualAddresses = findVirtualAddresses(files);
   const apiServersFirst = listeners.flatMap((each) => (cluster.staticPods ?? []).filter((pod) => pod.name === each));
   return {
     name,
     address,
     hosts: [...new Set([name, address, ...listeners.flatMap(hostsOf), ...ownHosts(ofKubelet), ...recorded])].filter(
-      isOfOneMachine,
+      (host) => isOfOneMachine(host) && (host === address || !virtualAddresses.includes(host)),
     ),
+    virtualAddresses,
     member: { name: flagOf('etcd', 'name') ?? name, peerUrls, hosts: hostsOf('etcd') },
     peerHosts: new Map(
       [...Map.groupBy(apiServersFirst, (pod) => pod.node)].map(([peer, pods]) => [
@@ -116,4 +120,17 @@ function ownHosts(settings: readonly (readonly [name: string, value: string])[])
     .flatMap(([, value]) => value.split(','))
     .flatMap((each) => (each.startsWith('http') && URL.canParse(each) ? hostOf(each) : isIP(each) === 0 ? [] : each));
   return [...new Set(hosts)].filter(isOfOneMachine);
+}
+
+function findVirtualAddresses(files: BundleFiles): string[] {
+  const words = [...files].flatMap(([path, bytes]) => {
+    const text = bytes.toString('utf8');
+    if (path.includes('/manifests/') && text.includes('kube-vip'))
+      return findSettings(text).flatMap(({ key, value }) =>
+        /^(?:vip|(?:vip)?address)$/.test(key) ? value.split(',') : [],
+      );
+    const blocks = [...text.replace(/[#!].*/g, '').matchAll(/virtual_ipaddress\w*\s*\{([^}]*)/g)];
+    return blocks.flatMap(([, block = '']) => block.split(/[\s/]+/));
+  });
+  return [...new Set(words)].filter((word) => isIP(word) !== 0);
 }

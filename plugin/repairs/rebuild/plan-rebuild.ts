@@ -13,7 +13,7 @@ import { storedClusterConfiguration, storedKubeletConfiguration } from './kubead
 import type { Machine } from './machine.ts';
 import { bracketIfIpv6, type BackedUpNode } from './old-node.ts';
 import type { ClusterInSnapshot } from './recorded-cluster.ts';
-import { listLostNodes } from './successors.ts';
+import { criSocketOf, listLostNodes } from './successors.ts';
 import type { MachineAddress } from './target.ts';
 
 export interface RebuildPlanInput extends RestorePlanInput {
@@ -190,12 +190,12 @@ function updateRecords(
   return {
     kind: 'update-records',
     apiServer,
-    nodes: machines.map(({ name, address, runtimes: [socket] = [] }) => ({
-      name,
-      address,
+    nodes: machines.map((machine) => ({
+      name: machine.name,
+      address: machine.address,
       port: old.port,
-      marks: marksOf(before.filter((node) => node.name === replaced.get(name))),
-      ...(socket === undefined ? {} : { criSocket: `unix://${socket}` }),
+      marks: marksOf(before.filter(({ name }) => name === replaced.get(machine.name))),
+      criSocket: criSocketOf(machine),
     })),
     joined: old.kubeletConf === undefined ? [] : names.filter((name) => isNew(name) || isRecreated(name)),
     ...marksOf(before),

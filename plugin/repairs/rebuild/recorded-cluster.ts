@@ -52,6 +52,7 @@ const prefix = {
   clientCa: `${configMaps}extension-apiserver-authentication`,
   agents: agentDaemonSetKeyPrefix,
   nodes: '/registry/minions/',
+  mutators: '/registry/mutatingwebhookconfigurations/',
   pods: '/registry/pods/',
 };
 
@@ -94,6 +95,7 @@ export async function readClusterFromSnapshot(
   const boundSubjects: string[] = [];
   const daemonSets: unknown[] = [];
   const kubelets = new Map<string, string | undefined>();
+  let mutatesPods = false;
   let kubeadm: string | undefined;
   let authority: string | undefined;
   // The keys are sorted, so the nodes come before their pods.
@@ -110,6 +112,7 @@ export async function readClusterFromSnapshot(
     // Up to Kubernetes 1.23 the name ends in the version, and the last is the newest. A name without it is newer still.
     else if (/kubelet-config(?:-[\d.]+)?$/.test(key) && key.startsWith(configMaps)) kubelets.set(key, entry('kubelet'));
     else if (key.startsWith(prefix.agents)) daemonSets.push(object);
+    else if (key.startsWith(prefix.mutators)) mutatesPods ||= JSON.stringify(object).includes('"pods"');
     else if (key.startsWith(prefix.pods)) pods.push(object);
     else if (v.is(binding, object)) boundSubjects.push(...object.subjects.map(({ name }) => name));
     else if (key.startsWith(prefix.nodes)) {
@@ -128,7 +131,7 @@ export async function readClusterFromSnapshot(
     network,
     installedName: daemonSets.map(installedNameOf).find(Boolean),
     agentVariables: Object.fromEntries(daemonSets.flatMap((each) => Object.entries(extractAgentEnvVars(each)))),
-    staticPods: staticPodsOf(pods, configured.kubeadm?.imageRepository),
+    staticPods: staticPodsOf(pods, mutatesPods ? configured.kubeadm?.imageRepository : undefined),
     authority,
     boundSubjects,
   };

@@ -20,8 +20,10 @@ export function listLostNodes({ cluster, old, machines }: Target): LostNode[] {
   const others = cluster.nodes
     .filter(({ isControlPlane, name }) => isControlPlane && name !== old.name)
     .map(({ name, addresses }) => {
-      const hosts = [...new Set([...addresses, ...(old.peerHosts.get(name) ?? []), name])];
-      return { name, address: old.peerHosts.get(name)?.[0] ?? addresses[0] ?? '', hosts };
+      const hosts = [...new Set([...addresses, ...(old.peerHosts.get(name) ?? []), name])].filter(
+        (host) => !old.virtualAddresses.includes(host),
+      );
+      return { name, address: old.peerHosts.get(name)?.[0] ?? hosts[0] ?? '', hosts };
     });
   const nodes = [old, ...others];
   const byName = (one: { name: string }, other: { name: string }) => (one.name < other.name ? -1 : 1);
@@ -67,8 +69,11 @@ export function counterpartOf(
   if (isIP(host) === 0) return machine.name === node.name && machine.address === node.address ? host : machine.address;
   const usable = (each: MachineAddress) => usableInterfaces(each, machines, isIP(host));
   const inNetwork = (each: MachineAddress) => usable(each).filter((network) => isInSubnet(host, network));
+  const inPrivate = (each: MachineAddress) =>
+    usable(each).filter(({ address }) => isPrivate(host) && isPrivate(address));
   // The members can use a second network only if all of them are in it.
-  const candidates = machines.every((each) => inNetwork(each).length > 0) ? inNetwork(machine) : usable(machine);
+  const shared = [inNetwork, inPrivate].find((among) => machines.every((each) => among(each).length > 0));
+  const candidates = (shared ?? usable)(machine);
   const chosen =
     candidates.find(({ address }) => address === host && machine.address === node.address) ??
     candidates.find(({ address }) => address === machine.address) ??
@@ -77,7 +82,27 @@ export function counterpartOf(
   return chosen?.address ?? machine.address;
 }
 
-export function mainInterfaceOf({ networks = [], address }: MachineAddress): string | undefined {
+function isPrivate(address: string): boolean {
+  return /^(?:10\.|192\.168\.|172\.(?:1[6-9]|2\d|3[01])\.|f[cd]\w\w:)/.test(address);
+}
+
+/** The interface for a virtual address: one in its subnet, or else the old one if the machine has it, or else the main one. */
+export function interfaceFor(before: string, machine: MachineAddress, virtualAddresses: readonly string[]): string {
+  const networks = machine.networks ?? [];
+  const links = machine.links ?? networks.map((each) => each.interface);
+  const fitting = networks
+    .filter((each) => virtualAddresses.some((address) => isInSubnet(address, each)))
+    .map((each) => each.interface);
+  if ((fitting.length > 0 ? fitting : links).includes(before)) return before;
+  return fitting[0] ?? mainInterfaceOf(machine) ?? before;
+}
+
+/** The runtime's socket for kubeadm, which recognizes dockershim only by its bare path. */
+export function criSocketOf({ runtimes: [socket] = [] }: MachineAddress): string | undefined {
+  return socket === undefined || socket.endsWith('/dockershim.sock') ? socket : `unix://${socket}`;
+}
+
+function mainInterfaceOf({ networks = [], address }: MachineAddress): string | undefined {
   return networks.find((each) => each.address === address)?.interface;
 }
 

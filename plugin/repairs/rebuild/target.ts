@@ -5,7 +5,7 @@ import type { BackedUpNode } from './old-node.ts';
 import type { ClusterInSnapshot } from './recorded-cluster.ts';
 
 export type MachineAddress = Pick<Machine, 'name' | 'address'> &
-  Partial<Pick<Machine, 'networks' | 'resolvConf' | 'runtimes'>>;
+  Partial<Pick<Machine, 'networks' | 'links' | 'resolvConf' | 'runtimes'>>;
 
 /** What the files of the new machines are derived from. */
 export interface RebuildTarget {

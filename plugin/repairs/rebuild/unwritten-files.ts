@@ -1,8 +1,9 @@
 /** Checks the files that a rebuild would write against those that the manifests and units need. Pure. */
+import { posix } from 'node:path';
 import { parseBundledPod } from '../../../core/bundle/bundled-pod.ts';
-import type { BundledSystemdUnit } from '../../../core/bundle/contents.ts';
+import { readBundleIndex, type BundledSystemdUnit } from '../../../core/bundle/contents.ts';
 import { kubeadmIssuedFiles, copyFileManuallyAdvice, type BundleFiles } from '../../../core/bundle/lacks.ts';
-import { filePathsInFlagValue, filePathsInConfig } from '../../../core/bundle/other-files.ts';
+import { filePathsInFlagValue, filePathsInConfig, folderPathsInConfig } from '../../../core/bundle/other-files.ts';
 import { controlPlaneComponents, filesForMachine, listBundledStaticPods } from './files-for.ts';
 import { readBackedUpNode, type BackedUpNode } from './old-node.ts';
 import type { ClusterInSnapshot } from './recorded-cluster.ts';
@@ -19,6 +20,8 @@ export function missingReferencedFiles(files: BundleFiles, cluster: ClusterInSna
   const copied = new Map(made.map(({ path, bytes }) => [path, bytes]));
   const written = new Set([
     ...copied.keys(),
+    ...[...copied.keys()].map((path) => posix.dirname(path)),
+    ...readBundleIndex(files).folders.map(({ path }) => path),
     ...listBundledStaticPods(files).map(({ path }) => path),
     ...issuedPaths(old),
   ]);
@@ -81,7 +84,9 @@ function unitNeeds(unit: BundledSystemdUnit, files: BundleFiles, copied: BundleF
 /** The given paths, and those that their files refer to, directly or indirectly. */
 function withReferenced(paths: readonly string[], bytesOf: (path: string) => Buffer | undefined): string[] {
   const found = new Set(paths);
-  for (const file of found)
-    for (const path of filePathsInConfig(bytesOf(file)?.toString('utf8') ?? '', file)) found.add(path);
+  for (const file of found) {
+    const text = bytesOf(file)?.toString('utf8') ?? '';
+    for (const path of [...filePathsInConfig(text, file), ...folderPathsInConfig(text, file)]) found.add(path);
+  }
   return [...found];
 }

@@ -102,3 +102,15 @@ test('changes only the nodes if the API server endpoint stays the same', async (
   expect(objects.get(proxy)).toEqual(before[proxy]);
   expect(JSON.stringify(objects.get(kubeadm))).toContain('controlPlaneEndpoint: old:6443');
 });
+
+test.each([
+  ['/var/run/containerd/containerd.sock', false],
+  [undefined, false],
+  ['unix:///run/crio/crio.sock', true],
+])('a Node that stays, and has the socket %s, is patched: %s', async (socket, isPatched) => {
+  const node = { metadata: { annotations: { 'kubeadm.alpha.kubernetes.io/cri-socket': socket } } };
+  objects.set(endpoints, before[endpoints]).set(`${nodes}/new1`, node);
+  const criSocket = 'unix:///run/containerd/containerd.sock';
+  await apply({ joined: [], nodes: [{ name: 'new1', address: '10.1.0.1', port: 6443, criSocket }] });
+  expect(objects.get(`${nodes}/new1`) !== node).toBe(isPatched);
+});

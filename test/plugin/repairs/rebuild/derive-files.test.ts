@@ -56,6 +56,7 @@ test("removes what admission has added, but keeps the owner's limit", () => {
       nodeName: 'cp-1',
       nodeSelector: { a: 'b' },
       priorityClassName: 'low',
+      runtimeClassName: 'gvisor',
       containers: [etcd, { name: 'sidecar' }],
     },
     status: { containerStatuses: [{ name: 'etcd', image: 'registry.example/etcd:3' }] },
@@ -125,4 +126,10 @@ test.each<[string, string[], Record<string, string>, string[]]>([
   const derived = deriveFiles(cluster, { pods, given: new Map(), saved, keyFolder: '/b/etc/kubernetes/pki' });
   expect(Object.fromEntries(derived.origins)).toEqual(origins);
   expect(derived.missing.map(({ path }) => path)).toEqual(missing);
+});
+
+test('names a folder of admission rules that nobody has saved', () => {
+  const given = new Map([[keys, Buffer.from('staticManifestsDir: /enc/rules/')]]);
+  const { missing } = deriveFiles(cluster, { pods: podsOf('cp1'), given, saved: new Map(), keyFolder: undefined });
+  expect(missing).toEqual([{ path: '/srv/enc/rules', pod: 'kube-apiserver' }]);
 });

@@ -6,6 +6,7 @@ import { memberProfile } from '../../../../core/operation/certificate-profile.ts
 import { hasKubeadm, issuePkiFiles, findMissingPkiInput } from '../../../../plugin/repairs/rebuild/issue-files.ts';
 import { readBackedUpNode } from '../../../../plugin/repairs/rebuild/old-node.ts';
 import { bundleFiles } from '../../../core/bundle/bundle-files.ts';
+import { lostCluster, newMachine } from './lost-cluster.ts';
 
 const pki = '/etc/kubernetes/pki';
 const files = new Map(bundleFiles());
@@ -85,3 +86,17 @@ test('ignores a kubeadm of another minor version, and names the file that the bu
     '/etc/kubernetes/admin.conf',
   );
 });
+
+test("leaves no value of a lost machine in the certificates or the kubelet's files", () => {
+  const { target, lostValues } = lostCluster();
+  const authority = { certificate: String(files.get(`${pki}/ca.crt`)), key: String(files.get(`${pki}/ca.key`)) };
+  const hosts = [...target.old.hosts, ...target.cluster.nodes.flatMap(({ addresses }) => addresses)];
+  const model = Buffer.from(issueKeyPair({ authority, profile: memberProfile(target.old.name, hosts) }).certificate);
+  const all = new Map([...files, ...target.files, ...kubeadmIssuedFiles(pki).map((path) => [path, model] as const)]);
+  const text = issuePkiFiles(newMachine(1), { ...target, files: all })
+    .filter(({ path }) => /\.(?:crt|yaml|env)$/.test(path))
+    .map(({ path, bytes }) => (path.endsWith('.crt') ? new X509Certificate(bytes).subjectAltName : String(bytes)))
+    .join('\n');
+  expect([...lostValues, 'FD00:'].filter((value) => text.includes(value))).toEqual([]);
+  expect(text).toContain('172.20.0.51');
+}, 60_000);

@@ -121,7 +121,7 @@ export function lostCluster(changes: Partial<Shape> = {}): { target: RebuildTarg
         addresses: [
           ...node.ips.map((each) => ({ type: 'InternalIP', address: each })),
           // A cloud controller also lists the virtual address, on the node that holds it.
-          ...[node.outside, ...(shape.hasEndpoint && node.name === name ? [virtualAddress] : [])].map((each) => ({
+          ...[node.outside, ...(node === nodes.at(-1) ? [virtualAddress] : [])].map((each) => ({
             type: 'ExternalIP',
             address: each,
           })),

@@ -28,6 +28,7 @@ const old = {
   hosts: [],
   member: { name: 'cp1', peerUrls: '', hosts: [] },
   peerHosts: new Map(),
+  virtualAddresses: [],
   port: 6443,
   pki: '/etc/kubernetes/pki',
   dataDir: '/var/lib/etcd',

@@ -1,14 +1,17 @@
 import { expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import { parseAllDocuments } from 'yaml';
+import { findFlags } from '../../../../core/files/settings.ts';
 import { draftEtcdManifest, filesForMachine } from '../../../../plugin/repairs/rebuild/files-for.ts';
 import {
+  kubeadmConfiguration,
   kubeletFlags,
   storedClusterConfiguration,
   storedKubeletConfiguration,
 } from '../../../../plugin/repairs/rebuild/kubeadm-configuration.ts';
 import { MachineSettings } from '../../../../plugin/repairs/rebuild/machine-settings.ts';
 import { planSettings, settingsLines, settingsRefusals } from '../../../../plugin/repairs/rebuild/plan-settings.ts';
+import type { MachineAddress, RebuildTarget } from '../../../../plugin/repairs/rebuild/target.ts';
 import { lostCluster, newMachine, usualShape, virtualAddress, type Shape } from './lost-cluster.ts';
 
 const shapes = fc.record<Shape>({
@@ -25,6 +28,17 @@ const shapes = fc.record<Shape>({
   style: fc.constantFrom('PLAIN', 'QUOTE_DOUBLE', 'QUOTE_SINGLE', 'JSON'),
 });
 
+/** etcd's flags as a unit has them, adapted to the machine. */
+function etcdUnitFor(machine: MachineAddress, lost: RebuildTarget): string {
+  const flags = [...findFlags(String(lost.files.get('/etc/kubernetes/manifests/etcd.yaml')))];
+  const variables = flags.map(
+    ([name, value]) => `Environment="ETCD_${name.toUpperCase().replaceAll('-', '_')}=${value}"\n`,
+  );
+  const text = `${variables.join('')}ExecStart=/usr/bin/etcd${flags.map((flag) => ` \\\n  --${flag.join(' ')}`).join('')}\n`;
+  const units = [{ component: 'etcd', name: 'etcd.service', program: '/usr/bin/etcd', flags: {}, files: [] }];
+  return new MachineSettings(machine, { ...lost, old: { ...lost.old, units } }).adapt('', text, 'etcd');
+}
+
 test("no value of a lost machine remains in any generated file, and the cluster's values all do", () => {
   fc.assert(
     fc.property(shapes, fc.nat(), (shape, pick) => {
@@ -33,6 +47,7 @@ test("no value of a lost machine remains in any generated file, and the cluster'
       const made = new Map([
         ...filesForMachine(machine, target).files.map(({ path, bytes }) => [path, bytes.toString()] as const),
         ['etcd.yaml', draftEtcdManifest(machine, target)?.text ?? ''],
+        ['etcd.service', etcdUnitFor(machine, target)],
         ['kubeadm-config.yaml', storedClusterConfiguration(target).text],
         ['kubelet-config.yaml', storedKubeletConfiguration(target).text],
       ]);
@@ -88,6 +103,8 @@ test.each([
   '- --data-dir=/data/lost-1',
   'ARGS=--node-ip=${ADDRESS}',
   'vip_interface: lo',
+  'KEY_NAME=lost-1 --oidc-client-id=lost-1',
+  'kind: AuthenticationConfiguration\nurl: https://lost-1:32000',
 ])('keeps %s', (text) => expect(new MachineSettings(newMachine(1), target).adapt('', text)).toBe(text));
 
 test('renames a node called master only where the word means the node', () => {
@@ -117,4 +134,35 @@ test("refuses a machine whose address is not in the Service range's family", () 
 test("keeps a node's public address in certSANs if a machine has taken its private one", () => {
   const { text } = storedClusterConfiguration({ ...target, machines: [{ name: 'new1', address: '10.0.0.21' }] });
   expect(text.match(/203\.0\.113\.\d+/g)).toEqual(['203.0.113.21']);
+});
+
+const exposed = {
+  name: 'new1',
+  address: '198.51.100.7',
+  links: ['eth0', 'eth1', 'vlan7'],
+  networks: [
+    { interface: 'eth0', address: '198.51.100.7', prefixLength: 24 },
+    { interface: 'eth1', address: '10.0.0.7', prefixLength: 24 },
+  ],
+};
+
+test.each([
+  ['--listen-peer-urls=https://172.20.0.21:2380', '--listen-peer-urls=https://10.0.0.7:2380'],
+  ['interface eth0', 'interface eth1'],
+  ['vip_servicesinterface: vlan7', 'vip_servicesinterface: vlan7'],
+])('on a machine whose main address is public, %s becomes %s', (before, after) => {
+  expect(new MachineSettings(exposed, { ...target, machines: [exposed] }).adapt('', before)).toBe(after);
+});
+
+test("gives kubeadm dockershim's socket as a bare path", () => {
+  const settings = new MachineSettings({ ...exposed, runtimes: ['/var/run/dockershim.sock'] }, target);
+  expect(kubeadmConfiguration(settings)).toContain('"criSocket":"/var/run/dockershim.sock"');
+});
+
+test.each([
+  ['external: {endpoints: ["https://10.0.0.21:2379"]}', /10\.1\.0\.1:2379[^]*10\.1\.0\.2:2379/],
+  ['local: {extraEnvs: [{name: ETCD_LISTEN_CLIENT_HTTP_URLS, value: "https://10.0.0.21:2382"}]}', /extraEnvs: \[\]/],
+])("updates etcd's stored setting %s", (etcd, after) => {
+  const kubeadm = { text: `etcd:\n  ${etcd}\n`, kubernetesVersion: 'v1.34.0', controlPlaneEndpoint: undefined };
+  expect(storedClusterConfiguration({ ...target, cluster: { ...target.cluster, kubeadm } }).text).toMatch(after);
 });

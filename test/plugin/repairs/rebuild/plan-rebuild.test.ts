@@ -20,6 +20,7 @@ const old = {
   hosts: ['cp1', '10.0.0.1'],
   member: { name: 'cp1', peerUrls: 'https://10.0.0.1:2380', hosts: ['10.0.0.1'] },
   peerHosts: new Map(),
+  virtualAddresses: [],
   port: 6443,
   pki: '/etc/kubernetes/pki',
   dataDir: '/var/lib/etcd',
