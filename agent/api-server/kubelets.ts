@@ -37,7 +37,11 @@ const signingRequest = v.object({
 });
 
 /** @throws {Failure} `api-server-not-ready`. */
-export async function listNodeReadiness(host: HostNode, signal: AbortSignal): Promise<NodeReadiness[]> {
+export async function listNodeReadiness(
+  host: HostNode,
+  withPods: readonly string[],
+  signal: AbortSignal,
+): Promise<NodeReadiness[]> {
   const api = await connect(host, signal);
   const [nodes, leases, requests] = await Promise.all([
     api.list('/api/v1/nodes', nodeWithCondition),
@@ -47,11 +51,35 @@ export async function listNodeReadiness(host: HostNode, signal: AbortSignal): Pr
   requests.sort((one, other) => one.metadata.creationTimestamp.localeCompare(other.metadata.creationTimestamp));
   const newestRequests = new Map(requests.map((each) => [each.spec.username, each]));
   const renewTimes = new Map(leases.map(({ metadata, spec }) => [metadata.name, spec.renewTime]));
+  const pods = await Promise.all(withPods.map((node) => listUnreadyPods(api, node)));
   return nodes.map((node) => {
     const request = newestRequests.get(`system:node:${node.name}`);
     const pendingRequest = request?.status.conditions.length === 0 ? request.metadata.name : undefined;
-    return { ...node, renewTime: renewTimes.get(node.name), pendingRequest };
+    return {
+      ...node,
+      renewTime: renewTimes.get(node.name),
+      pendingRequest,
+      unreadyPods: pods[withPods.indexOf(node.name)],
+    };
   });
+}
+
+const ownedPod = v.object({
+  metadata: v.object({
+    namespace: v.string(),
+    name: v.string(),
+    ownerReferences: v.nullish(v.array(v.object({ kind: v.string(), name: v.string() })), []),
+  }),
+  status: v.object({ conditions: v.nullish(v.array(v.object({ type: v.string(), status: v.string() })), []) }),
+});
+
+async function listUnreadyPods(api: KubernetesClient, node: string): Promise<NodeReadiness['unreadyPods']> {
+  const pods = await api.list(`/api/v1/pods?fieldSelector=spec.nodeName=${encodeURIComponent(node)}`, ownedPod);
+  return pods
+    .filter((pod) => !pod.status.conditions.some(({ type, status }) => type === 'Ready' && status === 'True'))
+    .flatMap(({ metadata: { ownerReferences, ...pod } }) =>
+      ownerReferences.map(({ kind, name }) => ({ ...pod, owner: `${kind.toLowerCase()}/${name}` })),
+    );
 }
 
 /** The kubelets whose leases have run out. A Node that is merely NotReady still renews its lease. */

@@ -102,7 +102,9 @@ function newMachineRoutes(host: HostNode): Routes {
       return { json: {} };
     },
 
-    [newMachinePath.nodes]: async ({ signal }) => ({ json: { nodes: await listNodeReadiness(host, signal) } }),
+    [newMachinePath.nodes]: async ({ query, signal }) => ({
+      json: { nodes: await listNodeReadiness(host, query.getAll('node'), signal) },
+    }),
   };
 }
 
@@ -118,6 +120,7 @@ async function inspectRuntime(
   const ids = await Promise.all(wanted.map((image) => runtime.imageId(image)));
   return {
     name: runtimeName,
+    criVersion: await runtime.criVersion(),
     cgroupDriver: announced ?? driverOfContainerd(configuration),
     announcesDriver: announced !== undefined,
     hasCgroupV2: await hasCgroupV2(root),

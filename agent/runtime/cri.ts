@@ -57,6 +57,10 @@ export class ContainerRuntime implements Disposable {
     return this.#call(versionReply, 'Version', {});
   }
 
+  criVersion(): Promise<CriVersion> {
+    return (this.#spoken ??= this.#findVersion());
+  }
+
   /** Containers that have all these labels, including exited ones, newest first. */
   async containers(labelSelector: Readonly<Record<string, string>>): Promise<readonly RuntimeContainer[]> {
     const { containers } = await this.#call(listContainersReply, 'ListContainers', { filter: { labelSelector } });
@@ -139,7 +143,7 @@ export class ContainerRuntime implements Disposable {
   ): Promise<v.InferOutput<Schema>> {
     let reply: unknown;
     try {
-      const version = await (this.#spoken ??= this.#findVersion());
+      const version = await this.criVersion();
       const service = criServiceName(method.includes('Image') ? 'ImageService' : 'RuntimeService', version);
       reply = await this.#endpoint.call(service, method, request, timeoutMs);
     } catch (cause) {

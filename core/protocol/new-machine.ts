@@ -6,7 +6,7 @@ export const newMachinePath = {
   runtime: '/v1/runtime/inspect',
   /** POST pullRequest: an empty object. */
   pull: '/v1/runtime/pull',
-  /** GET: nodeReadinessReply. */
+  /** GET: nodeReadinessReply. Each `node=NAME` adds that node's `unreadyPods`. */
   nodes: '/v1/node-readiness',
 } as const;
 
@@ -14,6 +14,7 @@ export const runtimeRequest = v.object({ socket: v.string(), images: v.array(v.s
 export const runtimeReply = v.object({
   /** `containerd`, `cri-o` or `docker`. */
   name: v.string(),
+  criVersion: v.string(),
   cgroupDriver: v.optional(v.picklist(['systemd', 'cgroupfs'])),
   /** Whether it tells the kubelet which driver to use. */
   announcesDriver: v.boolean(),
@@ -32,16 +33,21 @@ const readyCondition = v.object({
   lastHeartbeatTime: v.nullish(v.string(), ''),
 });
 
+/** Keeps most pods off a Node until a cloud controller has removed it. */
+export const uninitializedTaint = 'node.cloudprovider.kubernetes.io/uninitialized';
+
 /** Reads the Ready condition of a Node object. */
 export const nodeWithCondition = v.pipe(
   v.object({
     metadata: v.object({ name: v.string() }),
+    spec: v.nullish(v.object({ taints: v.nullish(v.array(v.object({ key: v.string() }))) })),
     status: v.nullish(
       v.object({ conditions: v.nullish(v.array(v.object({ type: v.string(), ...readyCondition.entries }))) }),
     ),
   }),
-  v.transform(({ metadata: { name }, status }) => ({
+  v.transform(({ metadata: { name }, spec, status }) => ({
     name,
+    isUninitialized: spec?.taints?.some(({ key }) => key === uninitializedTaint),
     ready: status?.conditions?.find(({ type }) => type === 'Ready'),
   })),
 );
@@ -49,6 +55,9 @@ export const nodeWithCondition = v.pipe(
 const nodeReadiness = v.object({
   name: v.string(),
   ready: v.optional(readyCondition),
+  isUninitialized: v.optional(v.boolean()),
+  /** Its pods that aren't Ready, each with an owner such as `daemonset/kube-proxy`. */
+  unreadyPods: v.optional(v.array(v.object({ namespace: v.string(), name: v.string(), owner: v.string() }))),
   /** When its kubelet last renewed its lease, by the node's clock. */
   renewTime: v.nullish(v.string()),
   /** Its kubelet's newest request for a serving certificate, if that awaits approval. */

@@ -10,8 +10,10 @@ import { world } from './stage.ts';
 const nameLabel = 'io.kubernetes.container.name';
 const podLabel = 'io.kubernetes.pod.name';
 
-/** Only a rebuild pulls images, and no story has one. */
-type Runtime = { readonly [Name in Exclude<keyof ContainerRuntime, 'pullImage'>]: ContainerRuntime[Name] };
+/** Only a rebuild needs the other two, and no story has one. */
+type Runtime = {
+  readonly [Name in Exclude<keyof ContainerRuntime, 'pullImage' | 'criVersion'>]: ContainerRuntime[Name];
+};
 
 export class SimulatedRuntime implements Runtime {
   readonly socketPath = '';

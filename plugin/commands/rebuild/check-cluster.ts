@@ -2,7 +2,12 @@
 import { adviceLines, type Advice } from '../../../core/advice.ts';
 import { catchFailure, Failure, formatFailureSummary } from '../../../core/failure.ts';
 import { keepPolling, pollUntil } from '../../../core/poll.ts';
-import { newMachinePath, nodeReadinessReply, type NodeReadiness } from '../../../core/protocol/new-machine.ts';
+import {
+  newMachinePath,
+  nodeReadinessReply,
+  uninitializedTaint,
+  type NodeReadiness,
+} from '../../../core/protocol/new-machine.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
@@ -56,15 +61,11 @@ export async function checkCluster(
     needsNetwork: !isRehearsal && !hadNoPodNetwork(network),
   };
   using progress = new Progress(terminal, 'waiting for the nodes to be Ready');
+  const target = `${newMachinePath.nodes}?${expected.machines.map((name) => `node=${encodeURIComponent(name)}`).join('&')}`;
   let seen: readonly NodeReadiness[] = [];
   const readNodes = async () =>
-    (seen = (
-      await askAnyAgent(
-        connection,
-        { target: newMachinePath.nodes, schema: nodeReadinessReply, withinMs: reportsWithinMs },
-        signal,
-      )
-    ).nodes);
+    (seen = (await askAnyAgent(connection, { target, schema: nodeReadinessReply, withinMs: reportsWithinMs }, signal))
+      .nodes);
   const problems = await onceSettled(async () => findNodeProblems(await readNodes(), expected), signal);
   const isOffline = seen.some((node) => expected.machines.includes(node.name) && lacksNetworkPlugin(node));
   progress.wait('checking the cluster');
@@ -175,6 +176,8 @@ export function findNodeProblems(now: readonly NodeReadiness[], expected: Expect
       },
     ];
   });
+  const ready = now.filter(({ name }) => machines.includes(name) && stateOf(name) === 'ready');
+  if (expected.needsNetwork) problems.push(...ready.flatMap((node) => problemsOfReadyNode(node, network)));
   const lost = workers.filter(
     (name) =>
       before.get(name)?.ready?.status === 'True' &&
@@ -199,6 +202,30 @@ export function findNodeProblems(now: readonly NodeReadiness[], expected: Expect
     if (node.ready?.status === 'True') return 'ready';
     return lacksNetworkPlugin(node) ? 'no-network' : 'not-ready';
   }
+}
+
+/** A Node is Ready as soon as it has a CNI configuration, even if the plugin then crashes. */
+function problemsOfReadyNode(
+  { name: node, isUninitialized, unreadyPods = [] }: NodeReadiness,
+  { daemonSets }: PodNetwork,
+): Problem[] {
+  const problems = unreadyPods
+    .filter(({ namespace, owner }) => daemonSets.some((each) => each.namespace === namespace && each.name === owner))
+    .map(({ namespace, name }): Problem => ({
+      what: `the network's pod ${namespace}/${name} on ${node} is not Ready`,
+      advice: [{ run: quotedCommand`kubectl -n ${namespace} describe pod ${name}` }],
+      waitMs: networkWithinMs,
+    }));
+  if (isUninitialized === true)
+    problems.push({
+      what: `no cloud controller has initialized ${node}, so most pods cannot run there`,
+      advice: [
+        "check the cloud controller's log",
+        { when: 'if the cluster has none', run: quotedCommand`kubectl taint node ${node} ${`${uninitializedTaint}-`}` },
+      ],
+      waitMs: networkWithinMs,
+    });
+  return problems;
 }
 
 /** With serverTLSBootstrap, Kubernetes itself never approves these requests. A controller in the cluster may. */

@@ -99,7 +99,7 @@ function notRoot(socketPath: string, cause: Failure): Failure {
     reason: 'not-root',
     what: `only root can use this node's agent, on ${socketPath}`,
     why: cause.why,
-    next: advise`run it again as root: $ sudo /usr/local/bin/kubectl-etcd ...`,
+    next: advise`run it again as root: $ sudo /var/lib/kubectl-etcd/program/current/kubectl-etcd ...`,
     cause,
   });
 }

@@ -29,6 +29,12 @@ for file in /var/lib/kubelet/config.json /root/.docker/config.json /.docker/conf
 done
 say forwarding4 "$(cat /proc/sys/net/ipv4/ip_forward 2> /dev/null)"
 say forwarding6 "$(cat /proc/sys/net/ipv6/conf/all/forwarding 2> /dev/null)"
+# The values that a kubelet with protectKernelDefaults insists on.
+for wanted in vm.overcommit_memory=1 vm.panic_on_oom=0 kernel.panic=10 kernel.panic_on_oops=1 \
+  kernel.keys.root_maxkeys=1000000 kernel.keys.root_maxbytes=25000000; do
+  actual=$(cat "/proc/sys/$(echo "${wanted%=*}" | tr . /)" 2> /dev/null) || continue
+  [ "$actual" = "${wanted#*=}" ] || say sysctl $wanted
+done
 say bridgefilter "$(cat /proc/sys/net/bridge/bridge-nf-call-iptables 2> /dev/null)"
 # Listening sockets, by their port in hexadecimal.
 cat /proc/net/tcp /proc/net/tcp6 2> /dev/null | awk '$4 == "0A" { sub(".*:", "", $2); print $2 }' | sort -u | each port

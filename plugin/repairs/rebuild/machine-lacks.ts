@@ -167,6 +167,12 @@ function lacksOf(machine: Machine, wanted: MachineRequirements): Lack[] {
       next: advise`remove swap from /etc/fstab, and turn it off: $ swapoff -a`,
     });
   lacks.push(...kernelLacks(machine, wanted), ...diskLacks(machine, sizeBytes));
+  const protectsKernel = kubeletSetting(wanted, { flag: 'protect-kernel-defaults', field: 'protectKernelDefaults' });
+  if (protectsKernel === 'true' && machine.unsetSysctls.length > 0)
+    lacks.push({
+      what: 'the kubelet has protectKernelDefaults, and would not start with these kernel settings',
+      next: advise`correct them: $ sysctl -w ${machine.unsetSysctls} >> /etc/sysctl.d/kubernetes.conf`,
+    });
   if (machine.uncreatable.length > 0)
     lacks.push({
       what: `static pods mount ${machine.uncreatable.join(', ')}, which the kubelet cannot create on a read-only file system`,
@@ -180,7 +186,8 @@ function lacksOf(machine: Machine, wanted: MachineRequirements): Lack[] {
   return lacks;
 }
 
-function runtimeLacks({ runtimes, runtime, kubelet = '' }: Machine, wanted: MachineRequirements): Lack[] {
+function runtimeLacks(machine: Machine, wanted: MachineRequirements): Lack[] {
+  const { runtimes, runtime, kubelet = '' } = machine;
   if (runtimes.length === 0)
     return [{ what: 'no container runtime is running on this machine', next: 'install and start containerd or CRI-O' }];
   if (runtime instanceof Failure && runtime.reason === 'runtime-unavailable')
@@ -195,12 +202,27 @@ function runtimeLacks({ runtimes, runtime, kubelet = '' }: Machine, wanted: Mach
       },
     ];
   if (runtime === undefined || runtime instanceof Failure) return [];
-  const { name, cgroupDriver, announcesDriver, hasCgroupV2 } = runtime;
-  const expected = kubeletSetting(wanted, { flag: 'cgroup-driver', field: 'cgroupDriver' });
-  if (expected === undefined || cgroupDriver === undefined || expected === cgroupDriver) return [];
+  const { name, criVersion, cgroupDriver, announcesDriver, hasCgroupV2 } = runtime;
+  const isAfter = (minor: string) => isNewerMinor(kubelet.slice(1), `${minor}.0`);
+  if (criVersion !== 'v1' && isAfter('1.25'))
+    return [
+      { what: `${name} serves only CRI ${criVersion}, which kubelet ${kubelet} cannot use`, next: `upgrade ${name}` },
+    ];
+  const failsOnV1 = kubeletSetting(wanted, { flag: 'fail-cgroupv1', field: 'failCgroupV1' }) ?? String(isAfter('1.34'));
+  if (!hasCgroupV2 && failsOnV1 === 'true')
+    return [
+      {
+        what: `this machine has cgroup v1, on which kubelet ${kubelet} does not start (failCgroupV1)`,
+        next: 'boot it with systemd.unified_cgroup_hierarchy=1',
+      },
+    ];
+  // Since 1.22, kubeadm overrides the kubelet's default.
+  const usual =
+    wanted.old.units.length === 0 && hasKubeadm(machine, wanted.cluster) && isAfter('1.21') ? 'systemd' : 'cgroupfs';
+  const expected = kubeletSetting(wanted, { flag: 'cgroup-driver', field: 'cgroupDriver' }) ?? usual;
+  if (cgroupDriver === undefined || expected === cgroupDriver) return [];
   // Since 1.31, the kubelet follows a runtime that announces its driver. On cgroup v1, a runtime on cgroupfs does no harm.
-  if ((announcesDriver && isNewerMinor(kubelet.slice(1), '1.30.0')) || (!hasCgroupV2 && cgroupDriver === 'cgroupfs'))
-    return [];
+  if ((announcesDriver && isAfter('1.30')) || (!hasCgroupV2 && cgroupDriver === 'cgroupfs')) return [];
   return [
     {
       what: `${name} uses the cgroup driver ${cgroupDriver}, but the cluster's kubelets use ${expected}`,
@@ -355,6 +377,8 @@ export function machineWarnings(machines: readonly Machine[], { files, endpoint 
       const { destination, runtime } = machine;
       if (runtime instanceof Failure)
         return `the container runtime on ${destination} was not checked: ${formatFailureSummary(runtime)}`;
+      if (machine.runtimes[0]?.endsWith('dockershim.sock') === true)
+        return `Docker's cgroup driver and images on ${destination} were not checked`;
       const missing = missingImagesOf(machine);
       return missing.length === 0 ? [] : [`${destination} has to pull ${missing.join(', ')}`];
     }),

@@ -8,6 +8,8 @@ import script from './inspect.sh';
 import type { BackedUpNode } from './old-node.ts';
 import type { ClusterInSnapshot } from './recorded-cluster.ts';
 
+export const containerBridge = /^(?:docker|br-[\da-f]{12}|virbr|cni|flannel|cilium|tunl|vxlan|kube-|nodelocal)/;
+
 export interface InterfaceAddress {
   readonly address: string;
   readonly prefixLength: number;
@@ -43,6 +45,8 @@ export interface Machine {
   readonly hasRegistryLogin: boolean;
   /** The sysctl that keeps it from forwarding packets, if any. */
   readonly forwardingOff: string | undefined;
+  /** The kubelet's kernel settings that it lacks, as NAME=VALUE. */
+  readonly unsetSysctls: readonly string[];
   /** Whether iptables sees bridged packets. */
   readonly hasBridgeFilter: boolean;
   /** Ports in use. */
@@ -141,6 +145,7 @@ export function parseMachineInspection(
   const [sshAddress] = all('login');
   // The old network comes first: the workers are there, and the login may have come in on a public interface.
   const preferences: ((each: InterfaceAddress) => boolean)[] = [
+    (each) => each.address === host || each.address === sshAddress || !containerBridge.test(each.interface),
     (each) => isInSubnet(oldAddress ?? '', each),
     (each) => isIP(each.address) === isIP(oldAddress ?? ''),
     (each) => each.address === host,
@@ -166,6 +171,7 @@ export function parseMachineInspection(
     hasDocker: facts.has('docker'),
     hasRegistryLogin: facts.has('registrylogin'),
     forwardingOff: all(`forwarding${isIP(address)}`)[0] === '0' ? forwarding : undefined,
+    unsetSysctls: all('sysctl'),
     hasBridgeFilter: all('bridgefilter')[0] === '1',
     ports: new Set(all('port').map((port) => Number.parseInt(port, 16))),
     swap: all('swap'),

@@ -1,7 +1,7 @@
 /** Decides which new machine replaces which lost node, and which of its addresses replaces which. Pure. */
 import { isIP } from 'node:net';
 import type { HostMove } from '../../../core/operation/address-moves.ts';
-import { isInSubnet, type InterfaceAddress } from './machine.ts';
+import { containerBridge, isInSubnet, type InterfaceAddress } from './machine.ts';
 import type { MachineAddress, RebuildTarget } from './target.ts';
 
 type Target = Pick<RebuildTarget, 'cluster' | 'old' | 'machines'>;
@@ -105,8 +105,6 @@ export function criSocketOf({ runtimes: [socket] = [] }: MachineAddress): string
 function mainInterfaceOf({ networks = [], address }: MachineAddress): string | undefined {
   return networks.find((each) => each.address === address)?.interface;
 }
-
-const containerBridge = /^(?:docker|br-[\da-f]{12}|virbr|cni|flannel|cilium|tunl|vxlan|kube-|nodelocal)/;
 
 /** Leaves out addresses that other machines can't reach, such as Vagrant's, which is the same on all of them. */
 function usableInterfaces(

@@ -9,7 +9,9 @@ const node = (name: string, lastHeartbeatTime: string, renewTime: string, proble
   ready: { status: problem === undefined ? 'True' : 'False', message: problem ?? '', lastHeartbeatTime },
 });
 const stored = [node('cp1', then, then), node('w1', then, then), node('w2', then, then, 'down')];
-const network = { nodes: stored, daemonSets: [], blockers: [], needsBridgeFilter: undefined };
+const daemonSets = [{ namespace: 'net', name: 'daemonset/flannel', replicas: 0, podLabels: {} }];
+const unreadyPods = ['flannel', 'exporter'].map((name) => ({ namespace: 'net', name, owner: `daemonset/${name}` }));
+const network = { nodes: stored, daemonSets, blockers: [], needsBridgeFilter: undefined };
 const offline = node('cp1', now, now, 'NetworkPluginNotReady');
 
 test.each<[string, NodeReadiness[], boolean, RegExp[]]>([
@@ -17,6 +19,8 @@ test.each<[string, NodeReadiness[], boolean, RegExp[]]>([
   ["does not take a new machine's lease for its condition", [node('cp1', then, now)], true, [/not Ready: cp1/]],
   ["accepts a worker's renewed lease", [node('cp1', now, now), node('w1', then, now)], true, []],
   ['reports a machine without a Node', [], true, [/not Ready: cp1/]],
+  ['reports a network plugin that crashes', [{ ...node('cp1', now, now), unreadyPods }], true, [/net\/flannel/]],
+  ['reports an uninitialized Node', [{ ...node('cp1', now, now), isUninitialized: true }], true, [/cloud controller/]],
   ['reports a missing network plugin', [offline], true, [/not Ready: cp1/]],
   ['accepts that in a cluster that had none', [offline], false, []],
   ['reports other causes even there', [node('cp1', now, now, 'PLEG is not healthy')], false, [/not Ready: cp1/]],

@@ -40,6 +40,7 @@ const old = {
 };
 const containerd: RuntimeReport = {
   name: 'containerd',
+  criVersion: 'v1',
   cgroupDriver: 'cgroupfs',
   announcesDriver: false,
   hasCgroupV2: true,
@@ -177,6 +178,7 @@ test.each([
   ["the old node's subnet, whatever the login", '192.168.56.11', 'login 10.0.2.15', '192.168.56.21'],
   ['the address that a host name has led to', '172.16.0.1', 'login 192.168.56.21\ngateway eth0', '192.168.56.21'],
   ["the default route's interface, behind a proxy", '172.16.0.1', 'login 127.0.0.1\ngateway eth1', '192.168.56.21'],
+  ['no container bridge', '172.17.0.40', 'address 172.17.0.1/16 docker0', '10.0.2.15'],
   ["the old node's address family", 'fd01::11', 'login 10.0.2.15', 'fd02::21'],
 ])('of several addresses, chooses %s', (_, oldAddress, facts, expected) => {
   const text = `address 10.0.2.15/24 eth0\naddress 192.168.56.21/24 eth1\naddress fd02::21/64 eth1\n${facts}`;
@@ -193,6 +195,17 @@ test.each<[string, Partial<Machine>, RegExp[]]>([
   ['accepts a runtime that could not be asked', { runtime: new Failure({ reason: 'unknown-request', what: '' }) }, []],
   ['refuses cgroupfs on cgroup v2', { runtime: containerd }, [/cgroup driver cgroupfs/]],
   ['accepts cgroupfs on cgroup v1', { runtime: { ...containerd, hasCgroupV2: false } }, []],
+  ['refuses an outdated CRI', { runtime: { ...containerd, criVersion: 'v1alpha2' } }, [/only CRI v1alpha2/]],
+  [
+    'refuses cgroup v1 since 1.35',
+    { kubelet: 'v1.35.0', runtime: { ...containerd, hasCgroupV2: false } },
+    [/is newer/, /cgroup v1/],
+  ],
+  [
+    'refuses kernel settings that the kubelet may not change',
+    { unsetSysctls: ['kernel.panic=10'] },
+    [/protectKernelDefaults/],
+  ],
   ['accepts the same driver', { runtime: { ...containerd, cgroupDriver: 'systemd' } }, []],
   [
     'refuses a driver that the kubelet is too old to follow',
@@ -202,7 +215,7 @@ test.each<[string, Partial<Machine>, RegExp[]]>([
 ])('for kubelets on the systemd driver, %s', (_, facts, lacks) => {
   const found = machineBlockers([{ ...bare, ...facts }], {
     ...wanted,
-    cluster: { ...cluster, kubelet: 'cgroupDriver: systemd' },
+    cluster: { ...cluster, kubelet: 'cgroupDriver: systemd\nprotectKernelDefaults: true' },
   });
   expect(found.map(({ what }) => what)).toEqual(lacks.map((each) => expect.stringMatching(each)));
 });
