@@ -1,5 +1,5 @@
 import { createSecureContext, type SecureContext, type SecureVersion } from 'node:tls';
-import { memoize } from './memoize.ts';
+import { memoize } from './once.ts';
 
 type Pem = Buffer | string | undefined;
 

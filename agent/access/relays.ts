@@ -3,12 +3,12 @@ import { EventEmitter, once } from 'node:events';
 import { connect } from 'node:net';
 import { addAbortSignal, duplexPair, PassThrough, type Duplex } from 'node:stream';
 import { pipeline } from 'node:stream/promises';
-import { relayPath, type RelayConnectRequest } from '../../core/access/relay.ts';
+import { relayPath, type RelayConnectRequest } from '../../core/access/paths.ts';
 import { Failure } from '../../core/failure.ts';
 import type { IncomingRequest } from '../serve/asked.ts';
 import { jsonLinesReply, type Reply, type Routes } from '../serve/server.ts';
 
-/** Connections to other agents through a plugin; see core/access/relay.ts. */
+/** Connections to other agents through a plugin; see core/access/paths.ts. */
 export class RelayConnections {
   readonly #offers = new Set<PassThrough>();
   /** Emits each call's stream under the call's ID. */

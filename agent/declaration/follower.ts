@@ -119,7 +119,7 @@ export class DeclarationFollower {
       say(applied);
       await post('Normal', 'DeclarationApplied', applied);
     }
-    const text = problem === undefined ? '' : `${formatFailureSummary(problem)}; ${String(problem.next ?? '')}`;
+    const text = problem === undefined ? '' : `${formatFailureSummary(problem)}; ${problem.next ?? ''}`;
     if (text !== this.#told.text || performance.now() - this.#told.atMs > repeatEventAfterMs) {
       this.#told = { text, atMs: performance.now() };
       const reason = problem?.reason === 'bad-declaration' ? 'DeclarationRejected' : 'DeclarationOutdated';

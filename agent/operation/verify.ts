@@ -1,12 +1,15 @@
 /** Checks from this node that a plan's assumptions still hold. Runs right before a stop or an irreversible step. */
-import { refusalFailure, type Failure } from '../../core/failure.ts';
+import { once } from 'node:events';
+import { connect } from 'node:net';
+import { connect as connectTls } from 'node:tls';
+import { refusalFailure, Failure } from '../../core/failure.ts';
 import { anyMemberId, type PlanAssumption, type AssumptionOfKind } from '../../core/operation/plan.ts';
 import { keepPolling, pollUntil } from '../../core/poll.ts';
+import type { Reason } from '../../core/reasons.ts';
 import { isReadConfirmedByQuorum, MemberClient } from '../etcd/member-client.ts';
 import type { StatusReply } from '../etcd/messages.ts';
 import { fileHash } from '../host/fs/root.ts';
 import { readRaftLogPosition } from '../inspect/inspect-raft.ts';
-import { findRespondingNodes, type AgentProbeFn } from './find-answering.ts';
 import { listMembersWithRetry } from './steps/membership.ts';
 import { waitUntilMembersServe } from './steps/settle.ts';
 import type { StepContext } from './steps/step.ts';
@@ -171,4 +174,70 @@ function clusterChanged(why: string, node: string): Failure {
     why,
     next: 'run the command again: it makes a new plan',
   });
+}
+
+// Checks whether nodes that were declared dead still respond to this node, through their agent or their etcd.
+
+/** The timeout for a check. A machine that is off never responds, so checking it always takes this long. */
+const probeWithinMs = 1_500;
+
+/** Sends any request to another node's agent. @throws {Failure} that agent's error, or why it is unreachable. */
+type AgentProbeFn = (node: string, signal: AbortSignal) => Promise<unknown>;
+
+const unreached = new Set<Reason>(['agent-unreachable', 'agent-silent', 'unknown-node', 'not-enrolled']);
+
+/** @returns a description of which nodes respond and where; undefined if none does. */
+async function findRespondingNodes(
+  nodes: AssumptionOfKind<'silent'>['nodes'],
+  { node: from, askAgent }: { readonly node: string; readonly askAgent: AgentProbeFn },
+): Promise<string | undefined> {
+  const answers = await Promise.all(
+    nodes.map(async ({ node, urls }) => {
+      const [agent, ...etcd] = await Promise.all([
+        agentAnswers(node, askAgent),
+        ...urls.map(async (url) => ((await respondsAt(url)) ? url : undefined)),
+      ]);
+      const url = etcd.find((each) => each !== undefined);
+      if (url !== undefined) return `${node} is considered dead, but its etcd answers ${from} at ${url}`;
+      return agent ? `${node} is considered dead, but its agent answers ${from}` : undefined;
+    }),
+  );
+  const found = answers.filter((answer) => answer !== undefined);
+  return found.length === 0 ? undefined : found.join('\n');
+}
+
+async function agentAnswers(node: string, askAgent: AgentProbeFn): Promise<boolean> {
+  try {
+    await askAgent(node, AbortSignal.timeout(probeWithinMs));
+    return true;
+  } catch (thrown) {
+    // A refusal is a response too.
+    return thrown instanceof Failure && !unreached.has(thrown.reason);
+  }
+}
+
+/** Whether anything responds there, even with a refusal. A connection alone proves nothing: the kernel also accepts it for a frozen process. */
+async function respondsAt(url: string): Promise<boolean> {
+  if (!URL.canParse(url)) return false;
+  const { hostname, port, protocol } = new URL(url);
+  const isTls = protocol === 'https:';
+  const host = hostname.replace(/^\[|\]$/g, '');
+  const at = { host, port: port === '' ? (isTls ? 443 : 80) : Number(port) };
+  const socket = isTls ? connectTls({ ...at, rejectUnauthorized: false }) : connect(at);
+  const signal = AbortSignal.timeout(probeWithinMs);
+  let connected = false as boolean;
+  socket.once('connect', () => {
+    connected = true;
+    if (!isTls) socket.write('GET /version HTTP/1.0\r\n\r\n');
+  });
+  try {
+    await Promise.race([once(socket, isTls ? 'secureConnect' : 'data', { signal }), once(socket, 'close', { signal })]);
+    return connected;
+  } catch {
+    // An error after connecting, such as a TLS alert, counts as a response. A refused connection doesn't.
+    return connected && !signal.aborted;
+  } finally {
+    socket.on('error', () => undefined);
+    socket.destroy();
+  }
 }

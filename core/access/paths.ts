@@ -1,3 +1,4 @@
+import * as v from 'valibot';
 /**
  * The access requests. All are served on the node's socket, and some, as noted, also on the agent's port. On the port,
  * the certificate identifies the caller: another agent, or a user with an access file.
@@ -31,3 +32,18 @@ export const allNodesPathPrefix = '/v1/all/';
 export function forwardedPath(node: string, target: string): string {
   return `${nodeForwardingPathPrefix}${encodeURIComponent(node)}${target}`;
 }
+
+// Where a firewall separates the agents, the plugin carries their connections to each other. It sees only TLS between
+// the two agents. Only administrators may relay.
+
+export const relayPath = {
+  /** POST: offers to relay for as long as the response lasts, which streams a relayConnectRequest for each new connection. */
+  offer: '/v1/relay',
+  /** POST with `?call=ID`: the calling end of a connection. The two bodies carry its bytes. */
+  caller: '/v1/relay/caller',
+  /** POST: the other end, which leads to this agent's own port and nowhere else. */
+  callee: '/v1/relay/callee',
+} as const;
+
+export const relayConnectRequest = v.object({ id: v.string(), node: v.string() });
+export type RelayConnectRequest = v.InferOutput<typeof relayConnectRequest>;

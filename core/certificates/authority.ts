@@ -1,5 +1,5 @@
 /** Creates a CA, finds one in a PEM file, and extends its validity by re-signing it. */
-import { memoize } from '../memoize.ts';
+import { memoize } from '../once.ts';
 import { createPrivateKey, X509Certificate } from 'node:crypto';
 import { AsnConvert } from '@peculiar/asn1-schema';
 import {

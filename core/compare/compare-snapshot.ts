@@ -1,12 +1,12 @@
 /** Works out what a restore would change. Runs wherever the snapshot is: in the plugin or on a node. */
 import type { SnapshotSummary } from '../database/summary.ts';
+import { omitUndefined } from '../defined.ts';
 import { Failure } from '../failure.ts';
 import { failureToRecord } from '../protocol/failure-record.ts';
 import type { LiveKey } from '../protocol/key-records.ts';
 import type { FailureRecord, KeyListingSource } from '../protocol/messages.ts';
 import type { SnapshotManifest } from '../snapshot/manifest.ts';
-import { type KeyComparison, compareKeys } from './compare-keys.ts';
-import type { KeyDiffSummary } from './difference.ts';
+import { type KeyDiffSummary, KeyDiffCounter } from './difference.ts';
 
 /** For `-o json`. Counts are complete, but the lists `namespaces`, `groups` and `examples` are capped. */
 export type DataLossDocument = LiveComparison | SkippedComparison;
@@ -128,4 +128,151 @@ function documentOf(of: {
     setBack: unknown === undefined ? compared.changed : null,
     ...(unknown === undefined ? {} : { setBackUnknown: unknown }),
   };
+}
+
+/** A key's state in etcd or in a snapshot. `key` has one character per byte. */
+export interface KeyState extends KeyWriteRevisions {
+  readonly key: string;
+}
+
+export interface KeyComparison {
+  readonly liveKeys: number;
+  readonly snapshotKeys: number;
+  readonly inBoth: number;
+  /** Keys that exist now but not in the snapshot. A restore would lose them. */
+  readonly onlyLive: KeyDiffSummary;
+  /** Keys that are in the snapshot but don't exist now. A restore would bring them back. */
+  readonly onlySnapshot: KeyDiffSummary;
+  /**
+   * Keys in both, with different mod revisions. A restore would revert them. Valid only if `whyUnknown` returns
+   * undefined.
+   */
+  readonly changed: KeyDiffSummary;
+  /** Why `changed` is meaningless, given the running etcd's revision; undefined if it is valid. */
+  readonly whyUnknown: (liveRevision: number) => string | undefined;
+}
+
+/**
+ * Merge-joins the sorted keys of a running etcd and a snapshot, holding one key from each in memory. Reads from the
+ * snapshot first, since that may start with a long scan.
+ * @throws either source's error.
+ */
+export async function compareKeys(options: {
+  readonly live: AsyncIterable<KeyState>;
+  readonly snapshot: AsyncIterable<KeyState>;
+  /** The last revision of the snapshot's history, compacted or not. */
+  readonly snapshotRevision: number;
+  readonly etcdPrefix?: string | undefined;
+}): Promise<KeyComparison> {
+  const { etcdPrefix } = options;
+  const counter = () => new KeyDiffCounter(omitUndefined({ etcdPrefix }));
+  const [onlyLive, onlySnapshot, changed] = [counter(), counter(), counter()];
+  const history = new SharedHistoryCheck(options.snapshotRevision);
+  const keys = { live: 0, snapshot: 0, both: 0 };
+  await using snapshot = ofSomebody(options.snapshot);
+  await using live = ofSomebody(options.live);
+
+  let then = (await snapshot.next()).value;
+  let now = (await live.next()).value;
+  for (;;) {
+    if (then !== undefined && (now === undefined || then.key < now.key)) {
+      keys.snapshot += 1;
+      onlySnapshot.add(then.key);
+      then = (await snapshot.next()).value;
+    } else if (now !== undefined && (then === undefined || now.key < then.key)) {
+      keys.live += 1;
+      onlyLive.add(now.key);
+      history.onlyLive(now);
+      now = (await live.next()).value;
+    } else if (now !== undefined && then !== undefined) {
+      keys.both += 1;
+      history.both(now, then);
+      if (now.modRevision !== then.modRevision) changed.add(now.key);
+      [then, now] = [(await snapshot.next()).value, (await live.next()).value];
+    } else break;
+  }
+  return {
+    liveKeys: keys.live + keys.both,
+    snapshotKeys: keys.snapshot + keys.both,
+    inBoth: keys.both,
+    onlyLive: onlyLive.finish(),
+    onlySnapshot: onlySnapshot.finish(),
+    changed: changed.finish(),
+    whyUnknown: (liveRevision) => history.whyNot(liveRevision),
+  };
+}
+
+/** Skips the empty key, which etcdutl writes when it restores with a bumped revision, and which no request can name. */
+async function* ofSomebody(keys: AsyncIterable<KeyState>): AsyncGenerator<KeyState, undefined, undefined> {
+  for await (const state of keys) if (state.key !== '') yield state;
+}
+
+/**
+ * Decides whether a revision number means the same write in a snapshot and in a running etcd. Only then does an equal
+ * revision mean "unchanged" and a different one "changed". Cluster ids can't tell: the id changes with a restore, and
+ * two restores with the same token give the same id. So we compare the keys that both sides have.
+ *
+ * **When it holds.** The running etcd continued from the snapshot. Or both share a common past, and the running etcd
+ * was restored with a revision bump, so that its later writes use revisions that the snapshot's history never reached.
+ *
+ * **The test.** Let S be the snapshot's last revision. In both cases, every create or mod revision up to S in the
+ * running etcd belongs to the common past; call the newest P. The snapshot either agrees on such a revision, or rewrote
+ * the key after the fork, at a revision above P. So we require that etcd is at S or later, that some key agrees on an
+ * old revision, and that no disagreeing key has a revision up to P in the snapshot.
+ *
+ * **What it rejects.** A cluster restored without a bump reuses revisions of the snapshot's history: P is one of them,
+ * and the snapshot disagrees there. An unrelated cluster disagrees on its early objects. A false positive needs
+ * agreement wherever both sides show the same revision, so "unchanged" can be wrong only for keys that two histories
+ * happened to write at the same revision.
+ */
+interface KeyWriteRevisions {
+  readonly createRevision: number;
+  readonly modRevision: number;
+}
+
+class SharedHistoryCheck {
+  readonly #snapshotRevision: number;
+  #inBoth = 0;
+  #agreeing = 0;
+  /** P in the comment above. */
+  #newestOld = 0;
+  #earliestDisagreeing = Infinity;
+
+  constructor(snapshotRevision: number) {
+    this.#snapshotRevision = snapshotRevision;
+  }
+
+  /** Records a key that exists in etcd but not in the snapshot. */
+  onlyLive(live: KeyWriteRevisions): void {
+    this.#note(live.createRevision);
+    this.#note(live.modRevision);
+  }
+
+  both(live: KeyWriteRevisions, snapshot: KeyWriteRevisions): void {
+    this.#inBoth += 1;
+    this.#compare(live.createRevision, snapshot.createRevision);
+    this.#compare(live.modRevision, snapshot.modRevision);
+  }
+
+  #compare(live: number, snapshot: number): void {
+    this.#note(live);
+    if (live > this.#snapshotRevision) return;
+    if (live === snapshot) this.#agreeing += 1;
+    else this.#earliestDisagreeing = Math.min(this.#earliestDisagreeing, snapshot);
+  }
+
+  #note(live: number): void {
+    if (live <= this.#snapshotRevision) this.#newestOld = Math.max(this.#newestOld, live);
+  }
+
+  /** Call after all keys. Returns why revisions can't be compared, or undefined if they can. */
+  whyNot(liveRevision: number): string | undefined {
+    if (liveRevision < this.#snapshotRevision)
+      return `etcd is at revision ${liveRevision}, but the snapshot is at ${this.#snapshotRevision}: etcd did not continue from it`;
+    if (this.#earliestDisagreeing <= this.#newestOld)
+      return 'snapshot and etcd have different writes at the same revisions: they are from different clusters, or one was restored without a revision bump';
+    if (this.#inBoth > 0 && this.#agreeing === 0)
+      return 'no key in both was last written before the snapshot: nothing shows that they are from the same cluster';
+    return undefined;
+  }
 }

@@ -1,4 +1,4 @@
-import { advise, Failure } from '../failure.ts';
+import { advise, Failure, refusalFailure } from '../failure.ts';
 
 const reason = 'member-damaged';
 
@@ -15,4 +15,14 @@ export function memberDamagedFailure(node: string, damage: string): Failure {
 
 export function isMemberDamaged(thrown: unknown): thrown is Failure {
   return thrown instanceof Failure && thrown.reason === reason;
+}
+
+/** The failure for downloaded data that doesn't match its manifest. */
+export function snapshotModifiedFailure(name: string, why: string): Failure {
+  return refusalFailure({
+    reason: 'snapshot-altered',
+    what: `${name} has changed since it was saved under that name`,
+    why,
+    next: advise`the download was discarded; choose another snapshot: $ kubectl etcd snapshot list STORE`,
+  });
 }

@@ -1,7 +1,7 @@
 import { open, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Database } from '../bbolt/database.ts';
-import { snapshotModifiedFailure } from '../database/altered.ts';
+import { snapshotModifiedFailure } from '../database/member-damaged.ts';
 import { SnapshotHasher } from '../database/checksum.ts';
 import { openDatabase } from '../database/open-database.ts';
 import { inMemorySource, openFile } from '../files/source.ts';

@@ -1,7 +1,7 @@
 import { access } from 'node:fs/promises';
 import { basename } from 'node:path';
 import { Readable } from 'node:stream';
-import { snapshotModifiedFailure } from '../../core/database/altered.ts';
+import { snapshotModifiedFailure } from '../../core/database/member-damaged.ts';
 import { refusalFailure } from '../../core/failure.ts';
 import { streamFileChunks } from '../../core/files/file-bytes.ts';
 import { SizeAndSha256Hasher } from '../../core/seal/seal.ts';

@@ -1,18 +1,39 @@
 /** Reads the facts that a command needs from all nodes, in parallel. */
 import { setTimeout as sleep } from 'node:timers/promises';
+import { chainCheckQueryParam } from '../../core/backup/paths.ts';
 import { isMemberDamaged } from '../../core/database/member-damaged.ts';
-import { type FactName, facts, isFactName } from '../../core/facts/facts.ts';
+import {
+  type FactName,
+  facts,
+  isFactName,
+  factLine,
+  factQueryParam,
+  factsPath,
+  timeoutMsOf,
+} from '../../core/facts/facts.ts';
 import { advise, Failure } from '../../core/failure.ts';
+import { decode } from '../../core/protocol/decode.ts';
 import { failureFromRecord } from '../../core/protocol/failure-record.ts';
-import { keySpaceHashPath, keySpaceHash, type KeySpaceHash } from '../../core/protocol/inspection.ts';
+import { keySpaceHashPath, keySpaceHash, type KeySpaceHash, type NodeDetails } from '../../core/protocol/inspection.ts';
+import { parseJsonLines, truncatedResponseFailure } from '../../core/protocol/json-lines.ts';
 import type { MembersReply, EtcdProcess } from '../../core/protocol/messages.ts';
+import { testWriteQueryParam } from '../../core/protocol/node-data.ts';
+import { upgradeAgentsAdvice } from '../../core/upgrade-advice.ts';
 import { programVersion } from '../../core/version.ts';
 import type { AgentSession } from '../connect/agent/agent-session.ts';
 import { isForbidden } from '../connect/agent/ask-agents.ts';
 import { openShortRequestSession, type ClusterConnection, getNodeByName } from '../connect/agent/connection.ts';
 import { noAnswerFailure } from './ask-agent.ts';
-import { agentTooOld, type Answers, askFacts, type AskOptions } from './ask-facts.ts';
-import { type Cluster, clusterOf, type InspectedNode, reachableNodes, whyFailed, unaskedCluster } from './cluster.ts';
+import { checkStoresWithinMs } from './backup-states.ts';
+import {
+  type Cluster,
+  clusterOf,
+  type InspectedNode,
+  reachableNodes,
+  whyFailed,
+  unaskedCluster,
+  type ClockOffset,
+} from './cluster.ts';
 import { laggingMembers } from './lag.ts';
 import { dataBeingWrittenRefusals } from './survivors/unread.ts';
 
@@ -278,4 +299,83 @@ async function hashesOf(
     });
   });
   return new Map((await Promise.all(asked)).flat());
+}
+
+// Asks one agent for a set of facts.
+
+type Answers = Pick<InspectedNode, FactName | 'unread' | 'clock'>;
+
+interface AskOptions {
+  readonly signal: AbortSignal;
+  /** Makes `data` also test whether the member applies writes. */
+  readonly tryWrite?: boolean;
+}
+
+/** Every fact in `names` comes back as known or as unread. What has arrived is kept if the connection breaks. */
+async function askFacts(session: AgentSession, names: readonly FactName[], options: AskOptions): Promise<Answers> {
+  const { node } = session;
+  const { signal } = options;
+  const query = `${chainCheckQueryParam}=${checkStoresWithinMs}${options.tryWrite === true ? `&${testWriteQueryParam}` : ''}`;
+  const pending = new Set(names);
+  let answers: Answers = { unread: {} };
+  let sentMs = Date.now();
+  const record = async (name: FactName, read: () => unknown) => {
+    pending.delete(name);
+    try {
+      const value = await read();
+      answers = { ...answers, [name]: value };
+      if (name === 'details')
+        answers = { ...answers, clock: answers.details && clockOffsetOf(answers.details, sentMs, Date.now()) };
+    } catch (thrown) {
+      answers = { ...answers, unread: { ...answers.unread, [name]: noAnswerFailure(thrown, node, timeoutMsOf(name)) } };
+    }
+  };
+  try {
+    const within = AbortSignal.any([signal, AbortSignal.timeout(Math.max(...names.map(timeoutMsOf)))]);
+    const target = `${factsPath}?${[...names.map((name) => `${factQueryParam}=${name}`), query].join('&')}`;
+    const from = { what: "the agent's reply", node };
+    for await (const { fact, value, why } of parseJsonLines(
+      (await session.stream(target, within)).bytes,
+      factLine,
+      from,
+    )) {
+      const name = names.find((each) => each === fact);
+      if (name === undefined) continue;
+      await record(name, () =>
+        why === undefined ? decode(facts[name].schema, value, from) : Promise.reject(failureFromRecord(why, node)),
+      );
+    }
+    if (pending.size > 0) throw truncatedResponseFailure(from.what, node);
+  } catch (thrown) {
+    signal.throwIfAborted();
+    // An older agent forbids every request that it doesn't know, unless the caller is an administrator.
+    const isOlder =
+      thrown instanceof Failure && (thrown.reason === 'unknown-request' || thrown.reason === 'role-forbids');
+    const fromOwnRoute = (name: FactName) => {
+      if (!isOlder) throw thrown;
+      const { route, schema } = facts[name];
+      if (route === undefined) throw agentTooOld(node, `to report ${name}`);
+      return session.get(`${route}?${query}`, schema, { timeoutMs: timeoutMsOf(name), signal });
+    };
+    sentMs = Date.now();
+    await Promise.all([...pending].map((name) => record(name, () => fromOwnRoute(name))));
+  }
+  return answers;
+}
+
+function agentTooOld(node: string, forWhat: string): Failure {
+  const what = `this agent is too old ${forWhat}`;
+  return new Failure({ reason: 'unknown-request', what, node, next: upgradeAgentsAdvice });
+}
+
+/** Estimates the clock offset as NTP does, excluding the agent's processing time from the round trip. */
+export function clockOffsetOf(
+  { receivedAt, answeredAt }: Pick<NodeDetails, 'receivedAt' | 'answeredAt'>,
+  sentMs: number,
+  gotMs: number,
+): ClockOffset {
+  const receivedMs = Date.parse(receivedAt);
+  const answeredMs = Date.parse(answeredAt);
+  const onTheWayMs = Math.max(0, gotMs - sentMs - (answeredMs - receivedMs));
+  return { aheadMs: (receivedMs - sentMs + (answeredMs - gotMs)) / 2, withinMs: onTheWayMs / 2 };
 }

@@ -13,7 +13,11 @@ import {
   certificateTroublesRule,
   sharedKeysLostRule,
 } from './rules/certificates.ts';
-import { apiEndpointDownRule, kubeconfigMisdirectedRule } from './rules/control-plane/address.ts';
+import {
+  apiEndpointDownRule,
+  kubeconfigMisdirectedRule,
+  kubeconfigExpiredRule,
+} from './rules/control-plane/address.ts';
 import {
   apiServerNotReadyRule,
   isControlPlaneHealthy,
@@ -30,10 +34,7 @@ import {
   diskUnwritableRule,
 } from './rules/data.ts';
 import { backupsFoundRule, hasNoUsableData } from './rules/found-backups.ts';
-import { isCausedByKubeadm, kubeadmRunningRule } from './rules/kubeadm.ts';
-import { kubeconfigExpiredRule } from './rules/kubeconfig.ts';
-import { roleBindingMissingRule } from './rules/kubernetes/bindings.ts';
-import { leasesRule } from './rules/kubernetes/leases.ts';
+import { roleBindingMissingRule, leasesRule } from './rules/kubernetes/leases.ts';
 import {
   isCausedByBlockedExec,
   kubernetesUncheckedRule,
@@ -68,6 +69,7 @@ import {
   clusterOlderThanBackupRule,
   mountMissingRule,
   dataNotInspectedRule,
+  memberDataRegressedRule,
 } from './rules/missing-data.ts';
 import { clusterNewerThanNodesRule } from './rules/newer-than-nodes.ts';
 import { objectsUnreadableRule } from './rules/objects.ts';
@@ -82,14 +84,15 @@ import {
 } from './rules/out-of-step.ts';
 import { noLeaderRule, quorumUnknownRule, noReachableQuorumRule } from './rules/quorum-in-doubt.ts';
 import { quorumLostRule } from './rules/quorum-lost.ts';
-import { restoreWouldBeRefusedRule } from './rules/restore-refused.ts';
 import { salvageableRule } from './rules/salvage.ts';
 import { memberDamagedRule, corruptValuesRule, dataHashMismatchRule, revisionsDifferRule } from './rules/same-data.ts';
 import { insecureListenersRule, looseFilePermissionsRule } from './rules/security.ts';
-import { memberDataRegressedRule } from './rules/set-back.ts';
 import { ambiguousClusterRule, accidentalNewClusterRule } from './rules/several-clusters.ts';
 import { clocksDifferRule, slowDiskRule } from './rules/speed.ts';
 import {
+  restoreWouldBeRefusedRule,
+  isCausedByKubeadm,
+  kubeadmRunningRule,
   directAccessRule,
   agentUnavailableRule,
   agentWarningsRule,

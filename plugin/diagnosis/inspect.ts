@@ -23,7 +23,7 @@ import { inspectUntilDataReadable } from '../cluster/survivors/unread.ts';
 import { askAgent } from '../connect/agent/ask-agents.ts';
 import { type ClusterConnection, getNodeByName, shareConnections } from '../connect/agent/connection.ts';
 import { lostControlPlaneNodes } from '../repairs/certs/plan-publish.ts';
-import { completedReaddressPlans } from '../repairs/readdress/earlier-moves.ts';
+import { completedReaddressPlans } from '../repairs/readdress/moves.ts';
 import { mapOldAddressesToNew } from '../repairs/readdress/worker-moves.ts';
 import type { Progress } from '../report/progress.ts';
 import { fetchPublicationReport } from '../workers/reconnect.ts';

@@ -4,6 +4,7 @@ import { omitUndefined } from '../../core/defined.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
 import type { DataDirectories, EtcdFlags, Phase, Plan, NodeStep, Step } from '../../core/operation/plan.ts';
 import { type Workload, isEtcd } from '../../core/operation/workload.ts';
+import { renderTable } from '../report/table.ts';
 
 /**
  * A short grace period is enough, because all acknowledged writes are in etcd's write-ahead log. With a longer period,
@@ -89,4 +90,21 @@ export function operationDirectories(
     besideData: posix.join(besideData, id),
     ...(besideWal === undefined ? {} : { besideWal: posix.join(besideWal, id) }),
   };
+}
+
+/** One line per phase, shown before the confirmation prompt. */
+export function renderPhaseTable({ phases }: Pick<Plan, 'phases'>): string[] {
+  const rows = phases.map(({ name, what, steps }, at) => ({
+    phase: `${at + 1} ${name}`,
+    on: [...new Set(steps.map(({ node }) => node))].join(' '),
+    what,
+  }));
+  return renderTable(
+    [
+      { header: 'phase', cell: (row: (typeof rows)[number]) => row.phase },
+      { header: 'on', cell: (row) => row.on },
+      { header: 'what', cell: (row) => row.what },
+    ],
+    rows,
+  );
 }

@@ -1,4 +1,4 @@
-import { snapshotModifiedFailure } from '../../core/database/altered.ts';
+import { snapshotModifiedFailure } from '../../core/database/member-damaged.ts';
 import { SnapshotHasher, type FileHashes } from '../../core/database/checksum.ts';
 import type { DecryptionKeys } from '../../core/seal/unseal.ts';
 import { writeManifest, type SnapshotManifest } from '../../core/snapshot/manifest.ts';

@@ -11,7 +11,7 @@ import { askAnyAgent } from '../../plugin/connect/agent/ask-agents.ts';
 import type { CommandContext } from '../../plugin/connect/context.ts';
 import { assertNoOtherInstallation } from '../../plugin/deliver/bring-agents.ts';
 import { enrollNodesAndSaveAccessFile, chooseAccessFilePath } from '../../plugin/deliver/enroll/enroll-and-save.ts';
-import { findOldNodesThatAnswer } from '../../plugin/repairs/rebuild/running-original.ts';
+import { findOldNodesThatAnswer } from '../../plugin/repairs/rebuild/prepare-rebuild.ts';
 import { LoneAgent } from '../local/lone-agent.ts';
 import { manifestOf } from '../plugin/repairs/restore/facts.ts';
 

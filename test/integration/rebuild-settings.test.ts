@@ -9,7 +9,7 @@ import { createStepKubernetesClient } from '../../agent/operation/steps/cluster-
 import { findPodsCalling } from '../../agent/operation/steps/publish-control-plane.ts';
 import type { StepContext } from '../../agent/operation/steps/step.ts';
 import { markControlPlaneNode, moveEndpoint } from '../../agent/operation/steps/update-records.ts';
-import { findHandEdits } from '../../plugin/repairs/rebuild/hand-edits.ts';
+import { findHandEdits } from '../../plugin/repairs/rebuild/plan-settings.ts';
 import {
   kubeadmConfiguration,
   kubeadmSections,

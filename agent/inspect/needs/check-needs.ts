@@ -1,9 +1,11 @@
 import { stat } from 'node:fs/promises';
 import { posix } from 'node:path';
+import { inLines } from '../../../core/advice.ts';
 import { readSummary } from '../../../core/database/summary.ts';
-import { Failure, messageOf, advise, refusalFailure } from '../../../core/failure.ts';
+import { Failure, messageOf, advise, refusalFailure, catchFailure } from '../../../core/failure.ts';
 import { formatSize } from '../../../core/files/format-size.ts';
 import { openFile } from '../../../core/files/source.ts';
+import { measureLiveDataSize } from '../../../core/keyspace/usage.ts';
 import type {
   NodeRequirement,
   PreflightReply,
@@ -11,21 +13,24 @@ import type {
   PlannedEtcdConfig,
   RequirementOfKind,
 } from '../../../core/operation/needs.ts';
-import { insufficientSpaceFailures, type DiskSpaceRequirement } from '../../../core/operation/unmet-space.ts';
+import {
+  insufficientSpaceFailures,
+  type DiskSpaceRequirement,
+  defragSpaceRequirement,
+} from '../../../core/operation/unmet-space.ts';
+import { describeLeftover, leftoverRemovalCommand } from '../../../core/protocol/defrag-leftovers.ts';
 import { failureToRecord } from '../../../core/protocol/failure-record.ts';
+import { PinnedDatabaseReader } from '../../etcd/held-database.ts';
+import { MemberClient } from '../../etcd/member-client.ts';
 import { createPeerMemberClient } from '../../etcd/other-member.ts';
-import { isFolder } from '../../host/fs/durable.ts';
+import { findDefragLeftovers } from '../../host/defrag-leftovers.ts';
+import { readFilesystemStats } from '../../host/fs/disk.ts';
+import { isFolder, pathSizeBytes } from '../../host/fs/durable.ts';
 import { findFullDisks } from '../../host/fs/full-disks.ts';
 import { checkListeners } from './listeners.ts';
 import { checkMemory } from './memory.ts';
 import { readPlannedEtcdStartConfig, type PlannedEtcdStartConfig } from './next-start.ts';
 import type { NodePreflightContext } from './node.ts';
-import {
-  compactionSpaceRequirements,
-  defragSpaceRequirements,
-  folderSpaceRequirement,
-  localMemberStatus,
-} from './space.ts';
 import { checkFileReplaceable, checkWritable } from './writable.ts';
 
 /** An unmet need, a warning, or space that has yet to be added up. */
@@ -182,4 +187,66 @@ async function sizeOfDatabase(
 async function onDisk(dataDir: string, { root }: NodePreflightContext): Promise<number> {
   await using source = await openFile(await root.here(`${dataDir}/member/snap/db`));
   return (await readSummary(source)).databaseBytes;
+}
+
+// Measures how much space a need takes on this node, and on which file system.
+
+const statusWithinMs = 2_000;
+/** The pages that one batch of a compaction rewrites. */
+const compactionBytes = 2 * 1024 ** 2;
+
+async function folderSpaceRequirement(
+  { folder, bytes, copyOf }: RequirementOfKind<'space'>,
+  on: NodePreflightContext,
+): Promise<DiskSpaceRequirement> {
+  const { root, stateDirectory } = on;
+  const copyBytes = copyOf === undefined ? 0 : await pathSizeBytes(await root.here(copyOf));
+  const disk = await readFilesystemStats(folder === undefined ? stateDirectory : await root.here(folder));
+  return { folder, bytes: bytes + copyBytes, disk };
+}
+
+async function defragSpaceRequirements(
+  { members, compactsFirst }: RequirementOfKind<'space-to-defragment'>,
+  on: NodePreflightContext,
+): Promise<DiskSpaceRequirement[]> {
+  const found = await catchFailure(on.etcd.find());
+  if (found instanceof Failure || !members.includes(found.etcd.name)) return [];
+  const { dataDir } = found.etcd;
+  const disk = await databaseDisk(dataDir, on);
+  const { dbSize, dbSizeInUse } = await localMemberStatus(on);
+  // etcd 3.3 doesn't report the size in use.
+  const asItIs = defragSpaceRequirement(dbSizeInUse || dbSize);
+  // Reading the whole database takes a while, so do it only if the answer depends on it.
+  const { bytes, explain } =
+    compactsFirst && asItIs.bytes > disk.freeBytes ? defragSpaceRequirement(await liveBytes(on)) : asItIs;
+  const leftovers = await findDefragLeftovers(dataDir, on.root);
+  const why = [explain?.why, ...leftovers.map(describeLeftover)].join('\n');
+  const next = inLines(leftovers.map((each) => leftoverRemovalCommand(each, on.node)));
+  return [{ folder: dataDir, bytes, disk, explain: { why, next } }];
+}
+
+/** The space that a compaction needs on this node. A member that is down does not compact now, so it needs none. */
+async function compactionSpaceRequirements(on: NodePreflightContext): Promise<DiskSpaceRequirement[]> {
+  const status = await localMemberStatus(on).catch(() => undefined);
+  const bytes = status === undefined ? 0 : compactionBytes - (status.dbSize - status.dbSizeInUse);
+  if (bytes <= 0) return [];
+  const { dataDir } = (await on.etcd.find()).etcd;
+  const explain = { why: 'etcd writes new pages before it frees the old ones, and exits if the disk fills up' };
+  return [{ folder: dataDir, bytes, disk: await databaseDisk(dataDir, on), explain }];
+}
+
+async function localMemberStatus({ etcd }: NodePreflightContext) {
+  using client = new MemberClient(await etcd.endpoint());
+  return await client.status(statusWithinMs);
+}
+
+/** The disk that holds the database. `member` or `snap` may be a link to another disk. */
+async function databaseDisk(dataDir: string, { root }: NodePreflightContext) {
+  return await readFilesystemStats(await root.here(`${dataDir}/member/snap`));
+}
+
+/** Returns 0 if the file can't be read. The check right before the step will then get the exact figure. */
+async function liveBytes({ etcd, signal }: NodePreflightContext): Promise<number> {
+  await using held = await PinnedDatabaseReader.of(await etcd.endpoint(), signal);
+  return held === undefined ? 0 : await measureLiveDataSize(held.source(), signal);
 }

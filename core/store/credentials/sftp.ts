@@ -1,6 +1,6 @@
 import { omitUndefined } from '../../defined.ts';
 import { badCredentialsFailure, findPlaceholder, type SettingValues } from '../settings/setting.ts';
-import { describeUnsupportedKey } from '../sftp/other-key-material.ts';
+import { describeUnsupportedKey } from '../sftp/private-key.ts';
 import type { CredentialInputs, ParsedCredentials } from './source.ts';
 
 type Login = Partial<Record<'privateKey' | 'passphrase' | 'password', string>>;

@@ -12,7 +12,6 @@ import { RetryPolicy } from '../retry-policy.ts';
 import type { UploadPart, MultipartResult } from '../send-in-parts.ts';
 import { unclassifiedStoreFailure, storeInterruptedFailure } from '../store-failure.ts';
 import type { NameRange, StoredFile } from '../store.ts';
-import { GoogleErrorResponse, writeIdMetadataKey, type GoogleApi } from './google-api.ts';
 import { sendGoogleRequest, type GoogleRequest, type GoogleSession } from './google-session.ts';
 
 const size = v.pipe(v.string(), v.digits(), v.transform(Number));
@@ -288,4 +287,27 @@ class ResumableUpload implements ObjectUpload {
   #lost(why: string): Error {
     return storeInterruptedFailure(this.#objects.url, `writing ${this.#key} to`, why);
   }
+}
+
+/** The metadata key that holds an object's write id. */
+const writeIdMetadataKey = 'kubectl-etcd-write';
+
+/** An error response from Google. */
+class GoogleErrorResponse extends Error {
+  readonly status: number;
+
+  constructor(status: number, message: string) {
+    super(message);
+    this.status = status;
+  }
+}
+
+/** Sends requests to the JSON API of one bucket. */
+interface GoogleApi {
+  readonly url: string;
+  readonly bucketPath: string;
+  /** Retries while Google is unavailable. @throws {Refused} for status 400 and above. */
+  readonly ask: (asked: GoogleRequest, signal: AbortSignal) => Promise<IncomingMessage>;
+  readonly askOnce: (asked: GoogleRequest, signal: AbortSignal) => Promise<IncomingMessage>;
+  readonly persistently: <Result>(request: () => Promise<Result>, signal: AbortSignal) => Promise<Result>;
 }

@@ -9,8 +9,7 @@ import type { StoreUrl } from '../parse-store-url.ts';
 import { resolveUnderHostRoot } from '../path-here.ts';
 import { credentialsMissingFailure } from '../store-failure.ts';
 import { parseKnownHosts, parsePinnedHostKeys, type KnownHostKey } from './host-keys.ts';
-import { describeUnsupportedKey } from './other-key-material.ts';
-import { findPrivateKeyProblem } from './private-key.ts';
+import { describeUnsupportedKey, findPrivateKeyProblem } from './private-key.ts';
 
 type Place = Extract<StoreUrl, { kind: 'sftp' }>;
 /** Enough for a known_hosts with thousands of servers. */

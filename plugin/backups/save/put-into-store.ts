@@ -4,7 +4,7 @@ import { accessApiPaths } from '../../../core/access/paths.ts';
 import { readCertificate } from '../../../core/access/read-certificate.ts';
 import { accessRoleOf } from '../../../core/access/roles.ts';
 import { publishSnapshot, type PublishedSnapshot } from '../../../core/backup/publish.ts';
-import { snapshotModifiedFailure } from '../../../core/database/altered.ts';
+import { snapshotModifiedFailure } from '../../../core/database/member-damaged.ts';
 import { streamFileChunks } from '../../../core/files/file-bytes.ts';
 import { observeChunks, encodedFileExtension, type BackupEncodingOptions } from '../../../core/seal/seal.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';

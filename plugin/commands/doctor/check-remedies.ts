@@ -106,3 +106,8 @@ function adviceOf({ advice = '', overrule }: Failure, repair: Repair): AdviceSte
         : step,
     );
 }
+
+export interface DiagnosisResult {
+  readonly inspection: Cluster;
+  readonly findings: readonly ReportedFinding[];
+}

@@ -7,7 +7,7 @@ import { reachableNodes } from '../../cluster/cluster.ts';
 import type { Finding } from '../../diagnosis/finding.ts';
 import type { Remedy } from '../../diagnosis/remedy.ts';
 import { isRenewalDue } from '../../repairs/certs/automatic.ts';
-import type { DiagnosisResult } from './diagnosis-result.ts';
+import type { DiagnosisResult } from './check-remedies.ts';
 
 const expiring = new Set(['certificate-soon', 'authority-soon']);
 /** Notes that leave it open whether Kubernetes works. */

@@ -18,8 +18,7 @@ import { assertCanConfirm, confirmDestructiveAction, type ConfirmationFlags } fr
 import type { Terminal } from '../../report/terminal.ts';
 import { formatFileTimestamp } from '../../report/units.ts';
 import type { Effect } from '../../safety/effects.ts';
-import { runnableRemedies, askPlanner, checkRemedies } from './check-remedies.ts';
-import type { DiagnosisResult } from './diagnosis-result.ts';
+import { runnableRemedies, askPlanner, checkRemedies, type DiagnosisResult } from './check-remedies.ts';
 import { earlyRenewals, assertRenewalStillAllowed, postponedRenewalNote } from './early-renewal.ts';
 import type { Repairer } from './repairer.ts';
 

@@ -1,23 +1,33 @@
+import type { X509Certificate } from 'node:crypto';
 import type { Message } from '../../../core/advice.ts';
-import { advise, Failure, wrongUsageFailure, type ExitCode } from '../../../core/failure.ts';
+import { parseCertificates } from '../../../core/certificates/authority.ts';
+import { caIdentityOf } from '../../../core/certificates/identity.ts';
+import { advise, Failure, wrongUsageFailure, type ExitCode, catchFailure } from '../../../core/failure.ts';
+import { nodeDetails, nodeDetailsPath, type NodeDetails } from '../../../core/protocol/inspection.ts';
 import { isLoopback } from '../../../core/url.ts';
-import { type Cluster, clusterOf, reachableNodes, type KubeconfigProblem } from '../../cluster/cluster.ts';
+import {
+  type Cluster,
+  clusterOf,
+  reachableNodes,
+  type KubeconfigProblem,
+  type ExpiredKubeconfigCredential,
+} from '../../cluster/cluster.ts';
 import { hasReadyApiServer } from '../../cluster/control-plane.ts';
-import { getNodeByName } from '../../connect/agent/connection.ts';
+import { busyAgentTimeoutMs } from '../../cluster/inspect.ts';
+import { askAgent } from '../../connect/agent/ask-agents.ts';
+import { getNodeByName, type ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandInput, ClusterAccessFlags, CommandContext, ConnectionFlags } from '../../connect/context.ts';
 import { diagnose } from '../../diagnosis/diagnose.ts';
+import { withAdvice, type ReportedFinding } from '../../diagnosis/finding.ts';
 import { inspectForDiagnosis } from '../../diagnosis/inspect.ts';
 import { withRemedies } from '../../diagnosis/suggest-remedies.ts';
 import { validateConfirmationFlags } from '../../report/ask.ts';
 import { parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
-import { checkRemedies } from './check-remedies.ts';
-import type { DiagnosisResult } from './diagnosis-result.ts';
-import { findExpiredLogin, isThisClustersCa } from './expired-login.ts';
+import { checkRemedies, type DiagnosisResult } from './check-remedies.ts';
 import { type FixContext, type FixResult, applyRemedies } from './fix.ts';
 import type { DoctorFlags } from './flags.ts';
 import { capturingTerminal, createRepairer } from './repairer.ts';
-import { findChangedNodes, steadyReport } from './steady-report.ts';
 import { renderDiagnosis } from './view.ts';
 
 type Input = CommandInput<ClusterAccessFlags & DoctorFlags>;
@@ -188,4 +198,118 @@ export function withEarlierCorruption(cluster: Cluster, earlier: Cluster | undef
     return isSame ? { ...node, data: { ...data, own: { alteredCount: before.alteredCount, ...data.own } } } : node;
   });
   return clusterOf({ ...cluster, nodes });
+}
+
+/** Checks the certificate in the user's kubeconfig. Undefined if it is valid, or if the kubeconfig is for another cluster. */
+async function findExpiredLogin(
+  cluster: Cluster,
+  flags: ConnectionFlags,
+  context: Pick<CommandContext, 'environment'>,
+): Promise<ExpiredKubeconfigCredential | undefined> {
+  if (authoritiesIn(cluster).length === 0) return undefined;
+  const { loadKubeConfig, singleClusterKubeconfigPath } = await import('../../connect/kubeconfig/connection.ts');
+  try {
+    const config = loadKubeConfig(flags, context);
+    const [client] = decoded(config.getCurrentUser()?.certData);
+    const isOurs = isThisClustersCa(config.getCurrentCluster()?.caData, cluster);
+    if (!isOurs || client === undefined || client.validToDate.getTime() > cluster.nowMs) return undefined;
+    return {
+      subject: client.subject.replaceAll('\n', ', '),
+      expiredAt: client.validToDate.toISOString(),
+      soleFile: singleClusterKubeconfigPath(flags, context.environment),
+    };
+  } catch (thrown) {
+    // The cluster was reached without a usable kubeconfig.
+    if (thrown instanceof Failure) return undefined;
+    throw thrown;
+  }
+}
+
+/** Whether a kubeconfig's embedded CA is that of the inspected cluster. */
+function isThisClustersCa(caData: string | undefined, cluster: Cluster): boolean {
+  return decoded(caData).some((each) => authoritiesIn(cluster).includes(caIdentityOf(each)));
+}
+
+function authoritiesIn(cluster: Cluster): string[] {
+  return reachableNodes(cluster)
+    .flatMap(({ details }) => details.controlPlane ?? [])
+    .flatMap(({ role, facts }) => (role === 'kubernetes-ca' ? (facts?.identity ?? []) : []));
+}
+
+/** Empty if the data is damaged: kubectl reports that itself, and it must not keep doctor from checking the cluster. */
+function decoded(base64 = ''): X509Certificate[] {
+  try {
+    return parseCertificates(Buffer.from(base64, 'base64').toString());
+  } catch {
+    return [];
+  }
+}
+
+// Inspecting and planning take seconds. If the cluster changes meanwhile, they contradict each other.
+
+const mostLooks = 3;
+/** A node that has recovered answers at once. One without a quorum would make us wait for its timeouts again. */
+const recoveredWithinMs = 700;
+
+interface Observer {
+  /** Inspects, diagnoses, and checks the advice with the planners. */
+  readonly look: () => Promise<DiagnosisResult>;
+  readonly changedNodes: (since: DiagnosisResult) => Promise<readonly string[]>;
+}
+
+/** Looks again until a result has no problems, or still holds at its end. Otherwise, marks what is in doubt. */
+export async function steadyReport(first: DiagnosisResult, { look, changedNodes }: Observer): Promise<DiagnosisResult> {
+  for (let looks = 1, result = first; ; looks += 1, result = await look()) {
+    const { inspection, findings } = result;
+    if (findings.every(({ severity }) => severity === 'info')) return result;
+    const changed = await changedNodes(result);
+    if (changed.length === 0 && !findings.some(isContradicted)) return result;
+    if (looks === mostLooks) return { inspection, findings: findings.map((each) => markIfOutdated(each, changed)) };
+  }
+}
+
+/** The nodes on which etcd, the API server or kubeadm has started or stopped working. */
+async function findChangedNodes(
+  { inspection, findings }: DiagnosisResult,
+  connection: ClusterConnection,
+  signal: AbortSignal,
+): Promise<string[]> {
+  const withinMs = findings.some(({ refusals }) => refusals !== undefined) ? busyAgentTimeoutMs : recoveredWithinMs;
+  const request = { target: nodeDetailsPath, schema: nodeDetails, withinMs };
+  const changed = connection.nodes.map(async (node) => {
+    const before = reachableNodes(inspection).find(({ name }) => name === node.name);
+    if (before === undefined) return [];
+    const now = await catchFailure(askAgent(connection, node, request, signal));
+    return now instanceof Failure || summaryOf(now) === summaryOf(before.details) ? [] : [node.name];
+  });
+  return (await Promise.all(changed)).flat();
+}
+
+function summaryOf({ member, apiServer, kubeadm }: NodeDetails): string {
+  return [(member?.status.leader ?? '0') !== '0', apiServer?.state === 'ready', kubeadm !== undefined].join();
+}
+
+/** The quorum may have come back only while the recovery was planned. */
+function isContradicted({ rule, refusals = [] }: ReportedFinding): boolean {
+  return (
+    rule.startsWith('quorum-') &&
+    refusals.some(({ args, reason }) => args[0] === 'recover' && reason === 'quorum-exists')
+  );
+}
+
+/** Keeps the advice about causes, which is what a crash loop needs, but not the advice to rebuild the cluster. */
+function markIfOutdated(finding: ReportedFinding, changed: readonly string[]): ReportedFinding {
+  const isOfQuorum = finding.rule.startsWith('quorum-');
+  if (finding.severity === 'info' || (!isOfQuorum && !finding.where.some((node) => changed.includes(node))))
+    return finding;
+  const { refusals = [], ...rest } = finding;
+  const evidence = [
+    ...finding.evidence.filter((line) => !refusals.some((refusal) => refusal.evidence === line)),
+    `this may no longer be true: the cluster changed during each of ${mostLooks} inspections`,
+  ];
+  if (!isOfQuorum) return { ...rest, evidence };
+  return withAdvice({ ...rest, evidence, remedies: [] }, [
+    ...finding.where.map((node) => ({ args: ['logs', node, '--tail', '30'] })),
+    { note: 'check again in half a minute', args: ['doctor'] },
+  ]);
 }

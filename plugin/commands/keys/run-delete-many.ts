@@ -12,7 +12,6 @@ import { formatSize } from '../../../core/files/format-size.ts';
 import { readCreationTimeSeconds } from '../../../core/kubernetes/created-seconds.ts';
 import { resourceKeyPrefixes, parseObjectKey } from '../../../core/kubernetes/key-name.ts';
 import { rangeDeletionReply, deleteRangesPath } from '../../../core/protocol/key-changes.ts';
-import { quotedCommand } from '../../../core/shell.ts';
 import { parseDurationFlag } from '../../../core/time-flag.ts';
 import { saveFromUndamagedMember } from '../../backups/save/from-sound-member.ts';
 import { saveSnapshot } from '../../backups/save/save.ts';
@@ -89,7 +88,7 @@ export async function runDeleteMany(options: Options): Promise<ExitCode> {
     joinMessageLines([
       `Deleted ${formatCount(deleted, 'key')}. The snapshot ${file} still has them.`,
       advise`  to get one back: $ kubectl etcd snapshot put-back RESOURCE/NAME -n NAMESPACE --snapshot ${file}`,
-      `  to get all back: ${quotedCommand`kubectl etcd restore ${file}`} (this also undoes every later write)`,
+      advise`  to get all back, which also undoes every later write: $ kubectl etcd restore ${file}`,
     ]),
   );
   const left = found.keys - deleted;

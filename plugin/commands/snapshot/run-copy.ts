@@ -12,7 +12,7 @@ import {
 import { verifyByReadingBack } from '../../../core/backup/read-back.ts';
 import { ensureReadme } from '../../../core/backup/readme.ts';
 import type { StoreReference } from '../../../core/backup/store-messages.ts';
-import { snapshotModifiedFailure } from '../../../core/database/altered.ts';
+import { snapshotModifiedFailure } from '../../../core/database/member-damaged.ts';
 import { checkPages } from '../../../core/database/check-pages.ts';
 import { advise, exitCode, Failure, refusalFailure, wrongUsageFailure, type ExitCode } from '../../../core/failure.ts';
 import { streamFileChunks } from '../../../core/files/file-bytes.ts';

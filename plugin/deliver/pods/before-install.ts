@@ -19,7 +19,8 @@ import { askLine } from '../../report/ask.ts';
 import type { Machine } from '../machines/machine.ts';
 import { MachineConnections } from '../machines/machines.ts';
 import type { MachineLogin } from '../machines/temporary-agent.ts';
-import { podNamespace, graceSeconds, ownerJob, temporaryPod, hostMountPath, scratchFolders } from './pod-objects.ts';
+import { hasLib64 } from './lib64.ts';
+import { chooseImageCommonToNodes } from './shared-image.ts';
 
 /** `none` only reads what the API server shows. */
 export type PodUse = WantedNodes | 'none';
@@ -169,6 +170,8 @@ function notInstalled(): Failure {
 const startsWithinMs = 30_000;
 const execWithinMs = 10_000;
 const pollEveryMs = 200;
+/** How long the pods outlive a plugin that was killed. */
+const graceSeconds = 60;
 const renewEveryMs = (graceSeconds * 1000) / 4;
 const withUid = v.object({ metadata: v.object({ name: v.string(), uid: v.string() }) });
 type Created = ReturnType<typeof ownerJob | typeof temporaryPod>;
@@ -288,4 +291,93 @@ export async function keepPodRunning(
   ]);
   stream.on('error', () => undefined);
   return { [Symbol.asyncDispose]: () => Promise.resolve(void stream.destroy()) };
+}
+
+// The Kubernetes objects behind temporary pods. Pure.
+
+/** It always exists, so there is no namespace to clean up, and it usually allows privileged pods. */
+const podNamespace = 'kube-system';
+const hostMountPath = '/host';
+/**
+ * The pod sees its own volumes at these paths of the node: one on disk, and one in memory in case the disk is nearly
+ * full. The kubelet deletes both with the pod, even after a power cut.
+ */
+const scratchFolders = ['/tmp', '/dev/shm'] as const;
+const labels = { 'app.kubernetes.io/name': 'kubectl-etcd-temporary' };
+
+/** Ends once the agent's folder is gone, so that the pod stops even if no controller deletes it. */
+export const waitForAgent = `trap 'exit 0' TERM
+while sleep "$1" & wait; do
+  ls "$2" "$3" | grep -q kubectl-etcd-temporary || exit 0
+done`;
+
+/**
+ * A Job that starts no pods, and serves as their timer: at its deadline, Kubernetes deletes it with everything it owns.
+ * That also happens if a restore brings it back. We create the pods ourselves, because that works while the controllers
+ * are down, and returns the reason if a policy rejects them.
+ */
+function ownerJob(name: string, anyNode: NodePlatform) {
+  return {
+    apiVersion: 'batch/v1',
+    kind: 'Job',
+    metadata: { name, namespace: podNamespace, labels },
+    spec: {
+      parallelism: 0,
+      completions: 1,
+      activeDeadlineSeconds: graceSeconds,
+      ttlSecondsAfterFinished: 0,
+      template: { spec: podSpec(anyNode) },
+    },
+  };
+}
+
+function temporaryPod(name: string, node: NodePlatform, job: { readonly name: string; readonly uid: string }) {
+  const ownerReferences = [{ apiVersion: 'batch/v1', kind: 'Job', ...job }];
+  return {
+    apiVersion: 'v1',
+    kind: 'Pod',
+    metadata: { name, namespace: podNamespace, labels, ownerReferences },
+    spec: podSpec(node),
+  };
+}
+
+/** Like the pods of `install`, it starts from any image that the node has, and runs only the node's own programs. */
+function podSpec(node: NodePlatform) {
+  const programs = ['usr', 'bin', 'lib', ...(hasLib64(node) ? ['lib64'] : [])];
+  const [onDisk, inMemory] = scratchFolders;
+  const container = {
+    name: 'agent',
+    image: chooseImageCommonToNodes([node], undefined),
+    imagePullPolicy: 'IfNotPresent',
+    command: ['/bin/sh', '-c', waitForAgent, 'sh', `${graceSeconds}`, hostMountPath + onDisk, hostMountPath + inMemory],
+    env: [
+      { name: 'NODE_NAME', value: node.name },
+      { name: 'PATH', value: '/usr/sbin:/usr/bin:/sbin:/bin:/usr/local/sbin:/usr/local/bin' },
+    ],
+    securityContext: { privileged: true, runAsUser: 0, runAsGroup: 0 },
+    volumeMounts: [
+      ...programs.map((name) => ({ name, mountPath: `/${name}`, readOnly: true })),
+      { name: 'host', mountPath: hostMountPath, mountPropagation: 'HostToContainer' },
+      { name: 'disk', mountPath: hostMountPath + onDisk },
+      { name: 'memory', mountPath: hostMountPath + inMemory },
+    ],
+  };
+  // No priority and no requests: this pod must never push out another, and should be the first to go if memory runs out.
+  return {
+    nodeName: node.name,
+    restartPolicy: 'Never',
+    terminationGracePeriodSeconds: 2,
+    automountServiceAccountToken: false,
+    enableServiceLinks: false,
+    hostNetwork: true,
+    hostPID: true,
+    tolerations: [{ operator: 'Exists' }],
+    containers: [container],
+    volumes: [
+      ...programs.map((name) => ({ name, hostPath: { path: `/${name}`, type: 'Directory' } })),
+      { name: 'host', hostPath: { path: '/', type: 'Directory' } },
+      { name: 'disk', emptyDir: {} },
+      { name: 'memory', emptyDir: { medium: 'Memory' } },
+    ],
+  };
 }

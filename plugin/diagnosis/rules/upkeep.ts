@@ -1,12 +1,21 @@
 /** Rules for what recovery depends on: agents, enrolment, fences and operations. */
 import { activeNodeRecords } from '../../../core/access/register.ts';
-import { type Failure, formatFailureSummary } from '../../../core/failure.ts';
+import { splitLines } from '../../../core/advice.ts';
+import { Failure, formatFailureSummary, isOneOf } from '../../../core/failure.ts';
 import { recordedAdvice } from '../../../core/protocol/failure-record.ts';
 import { isWarningOf } from '../../../core/protocol/node-warnings.ts';
+import type { Reason } from '../../../core/reasons.ts';
 import { quotedCommand } from '../../../core/shell.ts';
-import { reachableNodes } from '../../cluster/cluster.ts';
+import { reachableNodes, type Cluster } from '../../cluster/cluster.ts';
 import { isAgentMissing } from '../../connect/agent/link-failure.ts';
+import { detectEtcdInstaller } from '../../distributions/servers.ts';
 import { repairStep } from '../../repairs/repair.ts';
+import { nodesByRole } from '../../repairs/restore/api-server-nodes.ts';
+import { selectNodes } from '../../repairs/restore/left-out.ts';
+import { nodeRefusals } from '../../repairs/restore/refusals.ts';
+import { formatAge } from '../../report/units.ts';
+import { expectedEffects } from '../../safety/effects.ts';
+import { objectionsTo } from '../../safety/review.ts';
 import { findDirectAccessProblems, summarizeDirectAccess, findNoAgentRunningProblems } from '../access.ts';
 import type { Finding, Rule, Findings } from '../finding.ts';
 import { resumeOrRollbackAdvice } from '../why-stopped.ts';
@@ -151,3 +160,93 @@ export const agentWarningsRule: Rule = (cluster) =>
         commands: [],
       })),
   );
+
+// While kubeadm works on a node, its components are expected to come and go.
+
+/** kubeadm waits at most five minutes for each of four components. After that, it may be sitting at a prompt. */
+const stuckAfterSeconds = 30 * 60;
+
+function kubeadmRuns(cluster: Cluster) {
+  return reachableNodes(cluster).flatMap(({ name: node, details, state }) => {
+    const run = details.kubeadm ?? state?.kubeadm;
+    return run === undefined ? [] : { ...run, node, isStuck: run.ageSeconds > stuckAfterSeconds };
+  });
+}
+
+export const kubeadmRunningRule: Rule = (cluster) =>
+  kubeadmRuns(cluster).map(({ node, command, pid, ageSeconds, isStuck }): Finding => ({
+    severity: 'warning',
+    rule: 'kubeadm-running',
+    what: `kubeadm ${command} has been running on ${node} for ${formatAge(ageSeconds * 1000)}`,
+    where: [node],
+    evidence: [
+      isStuck
+        ? 'it should have finished by now, and may be waiting for an answer'
+        : 'etcd and the control plane there may be down meanwhile, so they were not judged',
+      'no repair runs until it has ended',
+    ],
+    commands: [
+      { when: 'once it has finished', args: ['doctor'] },
+      { when: 'only if it is stuck', on: node, run: quotedCommand`kill ${pid}` },
+    ],
+  }));
+
+/** kubeadm causes none of these, and they may be what it is stuck on. */
+const independent =
+  /^(?:kubeadm-|alarm-|backup-|drill-|clocks-|quota-|webhook-|mount-|hashes-|values-|operation-|member-damaged|agent-version|files-readable|pki-not-saved|no-recent-snapshot|no-backup-schedule)|disk/;
+/** Seen on other nodes too when one member or API server restarts. */
+const ofCluster =
+  /^(?:quorum-|endpoint-|writes-unconfirmed|kubernetes-|no-leader|reads-unconfirmed|peers-unreachable|member-lists-differ|even-number|kubeconfig-server-down|kubelet-silent|lease-expired|salvageable|backups-found)/;
+
+/** Whether a finding may only describe a step of kubeadm's work. */
+export function isCausedByKubeadm({ rule, where }: Finding, cluster: Cluster): boolean {
+  const busy = kubeadmRuns(cluster).flatMap(({ node, isStuck }) => (isStuck ? [] : node));
+  if (busy.length === 0 || independent.test(rule)) return false;
+  if (rule === 'restore-refused') return true;
+  if (!ofCluster.test(rule)) return where.length > 0 && where.every((node) => busy.includes(node));
+  const { members, quorum } = cluster;
+  const down =
+    members.length > 0
+      ? members.filter(({ status }) => status === undefined).map(({ node }) => node ?? '')
+      : cluster.nodes.map(({ name }) => name);
+  return quorum === 'kept' || down.every((node) => busy.includes(node));
+}
+
+// Asks the planner of `restore` whether it would refuse, while there is still time to do something about it.
+
+/** Other rules report these. */
+const reportedElsewhere = (reason: Reason) =>
+  isOneOf(reason, 'operation-open', 'node-fenced') || reason.startsWith('certificate-');
+
+export const restoreWouldBeRefusedRule: Rule = (cluster) => {
+  const { quorum, members, nodeStates } = cluster;
+  const isHealthy = quorum === 'kept' && members.every(({ status }) => status !== undefined);
+  if (!isHealthy || nodeStates.length < cluster.nodes.length) return [];
+  // For these, `restore` prints the installer's own commands.
+  if (detectEtcdInstaller(reachableNodes(cluster).map(({ details }) => details.etcd)) !== undefined) return [];
+  const effects = expectedEffects({
+    'replace-data': nodeStates.flatMap(({ node, fencedBy }) => (fencedBy === undefined ? node : [])),
+  });
+  const objections = objectionsTo(effects, cluster);
+  return [...refusalsOf(cluster), ...objections.flatMap((each) => (each.level === 'refuse' ? each.failure : []))]
+    .filter(({ reason }) => !reportedElsewhere(reason))
+    .map(({ reason, node, what, why, advice }) => ({
+      severity: 'warning',
+      rule: 'restore-refused',
+      what: `a restore would be refused${node === undefined ? '' : ` on ${node}`}: ${what}`,
+      where: node === undefined ? [] : [node],
+      refusedFor: reason,
+      evidence: why?.split('\n') ?? [],
+      commands: advice === undefined ? [] : splitLines(advice),
+    }));
+};
+
+function refusalsOf({ nodes: known, nodeStates }: Cluster): Failure[] {
+  try {
+    const roles = nodesByRole({ nodes: undefined, dead: [] }, { known, nodeStates, unreached: new Map() });
+    return nodeRefusals({ ...roles, roles, part: selectNodes(roles.asked, roles) });
+  } catch (thrown) {
+    if (thrown instanceof Failure) return [thrown];
+    throw thrown;
+  }
+}

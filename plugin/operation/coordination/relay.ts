@@ -1,5 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { relayConnectRequest, relayPath, type RelayConnectRequest } from '../../../core/access/relay.ts';
+import { relayConnectRequest, relayPath, type RelayConnectRequest } from '../../../core/access/paths.ts';
 import { parseJsonLines } from '../../../core/protocol/json-lines.ts';
 import type { AgentSession } from '../../connect/agent/agent-session.ts';
 import { getNodeByName, openSession, type ClusterConnection } from '../../connect/agent/connection.ts';
@@ -7,7 +7,7 @@ import { getNodeByName, openSession, type ClusterConnection } from '../../connec
 const againAfterMs = 1_000;
 
 /**
- * Carries the agents' connections to each other, until it is disposed of; see core/access/relay.ts. It reports no
+ * Carries the agents' connections to each other, until it is disposed of; see core/access/paths.ts. It reports no
  * errors: an agent that needs a connection says so in the step that fails.
  */
 export class AgentConnectionRelay implements Disposable {

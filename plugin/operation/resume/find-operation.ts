@@ -70,7 +70,7 @@ export function isPastPreparation({ plan, state }: Pick<MergedOperation, 'plan' 
 
 export interface RequiredNodes {
   readonly dead: readonly string[];
-  /** The silent nodes that the operation needs; see needed-nodes.ts. */
+  /** The silent nodes that the operation needs; see gather.ts. */
   readonly needed: ReadonlySet<string>;
   /** Returns the advice to show if these nodes are permanently lost. */
   readonly nextWithout: (nodes: readonly string[]) => Message;

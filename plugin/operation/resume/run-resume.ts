@@ -19,8 +19,7 @@ import {
   readOperation,
   isSafetySnapshotCurrent,
 } from './find-operation.ts';
-import type { MergedOperation } from './gather.ts';
-import { skippableUnreachableNodes, nodesNeededToResume } from './needed-nodes.ts';
+import { type MergedOperation, skippableUnreachableNodes, nodesNeededToResume } from './gather.ts';
 import { assertSafeToContinue } from './review-again.ts';
 import { planWithoutDeadNodes, deadNodeAdvice } from './without-dead.ts';
 

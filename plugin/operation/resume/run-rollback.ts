@@ -30,8 +30,7 @@ import {
   type OperationCommandInput,
   readOperation,
 } from './find-operation.ts';
-import type { MergedOperation } from './gather.ts';
-import { skippableUnreachableNodes, nodesNeededToRollBack } from './needed-nodes.ts';
+import { type MergedOperation, skippableUnreachableNodes, nodesNeededToRollBack } from './gather.ts';
 import { assertSafeToContinue } from './review-again.ts';
 import { mayHaveServedNewData, restrictPlanToNodes } from './without-dead.ts';
 

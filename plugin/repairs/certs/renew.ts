@@ -12,7 +12,7 @@ import type { RenewScope } from '../../cluster/renew-command.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
 import { getNodeByName, type ClusterConnection } from '../../connect/agent/connection.ts';
 import { installerRefusal } from '../../distributions/hand-over.ts';
-import { renderPhaseTable } from '../../operation/phase-table.ts';
+import { renderPhaseTable } from '../../operation/plan-parts.ts';
 import {
   type Propose,
   proposing,

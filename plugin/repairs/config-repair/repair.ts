@@ -22,7 +22,7 @@ import { inspect, type InspectOptions } from '../../cluster/inspect.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
 import { getNodeByName, type ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandContext } from '../../connect/context.ts';
-import { renderPhaseTable } from '../../operation/phase-table.ts';
+import { renderPhaseTable } from '../../operation/plan-parts.ts';
 import { type Propose, proposing, type Sources, type Draft, type RunContext } from '../../operation/propose.ts';
 import { Progress } from '../../report/progress.ts';
 import { joinWithNewlines, toSingleLine } from '../../report/text.ts';

@@ -2,7 +2,7 @@ import { exitCode, Failure, advise } from '../../../core/failure.ts';
 import { operationStateOf } from '../../../core/operation/state.ts';
 import type { Reason } from '../../../core/reasons.ts';
 import { healthFacts, inspect } from '../../cluster/inspect.ts';
-import { renderPhaseTable } from '../../operation/phase-table.ts';
+import { renderPhaseTable } from '../../operation/plan-parts.ts';
 import { type Propose, proposing, type Sources, type Draft, type RunContext } from '../../operation/propose.ts';
 import { rollBackAndCloseOperation, type RunOperationOptions } from '../../operation/run-operation.ts';
 import { fetchOperationRecords, startRollback } from '../../operation/session.ts';

@@ -6,7 +6,7 @@ import { healthFacts, inspect } from '../../cluster/inspect.ts';
 import { findWritableMemberNode } from '../../cluster/inspect-cluster.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
-import { renderPhaseTable } from '../../operation/phase-table.ts';
+import { renderPhaseTable } from '../../operation/plan-parts.ts';
 import { type Propose, proposing, type Sources, type Draft } from '../../operation/propose.ts';
 import { renderTable } from '../../report/table.ts';
 import { connectToInspect, newPlanOrigin, nothingToDo } from '../drafts.ts';

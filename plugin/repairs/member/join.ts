@@ -9,7 +9,7 @@ import { findHashDifferences, findRevisionDifferences } from '../../cluster/data
 import { healthFacts, inspect, quickConnectMs } from '../../cluster/inspect.ts';
 import { getNodeByName, type ClusterConnection } from '../../connect/agent/connection.ts';
 import { installerRefusal } from '../../distributions/hand-over.ts';
-import { renderPhaseTable } from '../../operation/phase-table.ts';
+import { renderPhaseTable } from '../../operation/plan-parts.ts';
 import { type Propose, proposing, type Sources, type Draft } from '../../operation/propose.ts';
 import { fetchOperationRecords } from '../../operation/session.ts';
 import { connectToInspect, newPlanOrigin } from '../drafts.ts';

@@ -3,7 +3,7 @@ import { advise } from '../../../core/failure.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import { installerRefusal } from '../../distributions/hand-over.ts';
 import { nodeOfMemberId } from '../../distributions/servers.ts';
-import { renderPhaseTable } from '../../operation/phase-table.ts';
+import { renderPhaseTable } from '../../operation/plan-parts.ts';
 import { type Propose, proposing, type Sources, type Draft } from '../../operation/propose.ts';
 import { connectToInspect, newPlanOrigin } from '../drafts.ts';
 import { clusterApiPauseAdvice } from './cluster-api.ts';

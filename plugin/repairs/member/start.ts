@@ -5,7 +5,7 @@ import { clusterOf } from '../../cluster/cluster.ts';
 import { dataFacts, inspect } from '../../cluster/inspect.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
 import { getNodeByName, type ClusterConnection } from '../../connect/agent/connection.ts';
-import { renderPhaseTable } from '../../operation/phase-table.ts';
+import { renderPhaseTable } from '../../operation/plan-parts.ts';
 import { type Propose, proposing, type Sources, type Draft, type RunContext } from '../../operation/propose.ts';
 import { joinWithNewlines } from '../../report/text.ts';
 import { connectToInspect, newPlanOrigin } from '../drafts.ts';

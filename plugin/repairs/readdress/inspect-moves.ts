@@ -30,9 +30,8 @@ import { listsRemovedMembers } from '../recover/method.ts';
 import { checkRecoverable } from '../recover/refusals.ts';
 import { toRestorableNode, type RestorableNode } from '../restore/ready-node.ts';
 import { hasUnusableData } from '../unusable-data.ts';
-import { completedReaddressPlans } from './earlier-moves.ts';
 import { findMemberOfNode, memberUpdateSteps } from './in-turn.ts';
-import { resolveAddressChange, type NodeAddressChange } from './moves.ts';
+import { completedReaddressPlans, resolveAddressChange, type NodeAddressChange } from './moves.ts';
 import { planNodeReaddress } from './node-change.ts';
 import type { ReaddressPlanInput } from './plan-readdress.ts';
 

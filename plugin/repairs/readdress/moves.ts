@@ -1,9 +1,12 @@
 /** Works out which nodes have moved, and where to. Pure; shared by `readdress` and `doctor`. */
 import { isIP } from 'node:net';
-import { wrongUsage, advise, refusalFailure, type Failure } from '../../../core/failure.ts';
+import { wrongUsage, advise, refusalFailure, Failure } from '../../../core/failure.ts';
+import type { Plan } from '../../../core/operation/plan.ts';
 import type { NodeDetails } from '../../../core/protocol/inspection.ts';
 import type { EtcdSetup } from '../../../core/protocol/messages.ts';
 import { hostOf, isLoopback } from '../../../core/url.ts';
+import type { ClusterConnection } from '../../connect/agent/connection.ts';
+import { fetchAllOperations } from '../../operation/session.ts';
 
 export interface NodeAddressChange {
   readonly node: string;
@@ -98,4 +101,13 @@ function unclear({ node, lostAddresses }: NodeDetails): Failure {
     why: unused.length === 0 ? undefined : `it has ${unused.join(', ')}`,
     next: advise`name the address: $ kubectl etcd readdress ${node}=ADDRESS`,
   });
+}
+
+/** The plans of the completed `readdress` operations. A worker may have missed any of them. */
+export async function completedReaddressPlans(connection: ClusterConnection, signal: AbortSignal): Promise<Plan[]> {
+  const plans = [...(await fetchAllOperations(connection, signal)).values()]
+    .flatMap((kept) => (kept instanceof Failure ? [] : kept))
+    .filter(({ journal }) => journal.some((record) => record.event === 'closed' && record.outcome === 'done'))
+    .flatMap(({ plan }) => (plan.kind === 'readdress' ? [[plan.id, plan] as const] : []));
+  return [...new Map(plans).values()];
 }

@@ -14,7 +14,7 @@ import { getNodeByName, type ClusterConnection } from '../../connect/agent/conne
 import { replaceAccessFile } from '../../connect/agent/replace-access-file.ts';
 import type { CommandContext } from '../../connect/context.ts';
 import { runRemoteScript } from '../../connect/ssh/send-script.ts';
-import { renderPhaseTable } from '../../operation/phase-table.ts';
+import { renderPhaseTable } from '../../operation/plan-parts.ts';
 import {
   type Propose,
   proposing,
@@ -27,11 +27,10 @@ import { resumeOpenOperation } from '../../operation/resume/resume-open.ts';
 import { confirmDestructiveAction } from '../../report/ask.ts';
 import { fetchNewestBackupPerStore } from '../../snapshot-source/stored-backups.ts';
 import { newPlanOrigin, nothingToDo, printOutcome } from '../drafts.ts';
-import { recoveryLossWarnings } from '../recover/losses.ts';
+import { recoveryLossWarnings } from '../recover/method.ts';
 import { hasUnusableData } from '../unusable-data.ts';
-import { completedReaddressPlans } from './earlier-moves.ts';
 import { inspectAddressChanges, type ReaddressInspection } from './inspect-moves.ts';
-import type { NodeAddressChange } from './moves.ts';
+import { completedReaddressPlans, type NodeAddressChange } from './moves.ts';
 import { planReaddress } from './plan-readdress.ts';
 import {
   mapOldAddressesToNew,

@@ -1,29 +1,44 @@
 /** Reads the backup and inspects the machines, and refuses or describes the rebuild. Changes nothing. */
+import { readdir } from 'node:fs/promises';
+import { dirname, resolve } from 'node:path';
+import { adviceLines } from '../../../core/advice.ts';
 import { missingItemBlocksRebuild } from '../../../core/bundle/lacks.ts';
-import { advise, refusalFailure, type Failure, nothingTouched } from '../../../core/failure.ts';
+import {
+  advise,
+  refusalFailure,
+  Failure,
+  nothingTouched,
+  catchFailure,
+  formatFailureSummary,
+} from '../../../core/failure.ts';
+import { bundleSuffix } from '../../../core/snapshot/store-names.ts';
+import { loadAccessFiles, accessDirectory } from '../../connect/agent/access-directory.ts';
+import { dialAddress } from '../../connect/agent/dial-place.ts';
 import type { CommandContext, ClusterAccessFlags } from '../../connect/context.ts';
-import { withOnlyRecipients } from './agent-settings.ts';
-import { describeNeededFile, machineWarnings, machineBlockers } from './machine-lacks.ts';
-import { readBackedUpNode } from './old-node.ts';
-import { planSettings, settingsRefusals } from './plan-settings.ts';
-import { readBackup, type RebuildBackup } from './read-backup.ts';
-import { readCurrentAgentSettings } from './read-later-sources.ts';
-import type { RebuildInputs } from './rebuild.ts';
-import { asRehearsal, rehearsalAccessDirectory, rehearsalBlockers } from './rehearsal.ts';
-import { findOldNodesThatAnswer, oldNodesWarning } from './running-original.ts';
-import { newCaWarning, renderRebuildPlan } from './show-plan.ts';
-import { describeAgentSettings } from './show-settings.ts';
-import { filesNeededOnMachines, surveyMachines } from './survey.ts';
-import type { SavedFileFlags } from './without-bundle.ts';
+import { resolveAccessFile } from '../../connect/find-access.ts';
+import type { ActionDraft, Sources } from '../../operation/propose.ts';
 import type { ConfirmationFlags } from '../../report/ask.ts';
 import { assertDisksMounted } from '../../safety/new-data-guards.ts';
 import { combineRefusals } from '../../safety/refusals.ts';
 import type { SnapshotSourceFlags } from '../../snapshot-source/local-snapshot.ts';
-import { adviceLines } from '../../../core/advice.ts';
-import type { ActionDraft, Sources } from '../../operation/propose.ts';
+import { readCatalog } from '../../stores/catalog/stored-snapshot.ts';
+import { parseStoreLocation, type SnapshotLocation, type StoreLocation } from '../../stores/place.ts';
+import { connectToStore, findStore, type StoreContext } from '../../stores/store-connections.ts';
+import { withOnlyRecipients, readBundledRegister, updateAgentSettings, type AgentSettings } from './agent-settings.ts';
 import { listBundledStaticPods } from './files-for.ts';
+import { describeNeededFile, machineWarnings, machineBlockers } from './machine-lacks.ts';
 import { imagesOf, withRuntime } from './machine-runtime.ts';
+import type { Machine } from './machine.ts';
+import { readBackedUpNode } from './old-node.ts';
+import { planSettings, settingsRefusals } from './plan-settings.ts';
 import { stepsPastWebhooks, webhookWarnings } from './pod-network.ts';
+import { readBackup, type RebuildBackup } from './read-backup.ts';
+import type { RebuildInputs } from './rebuild.ts';
+import { asRehearsal, rehearsalAccessDirectory, rehearsalBlockers } from './rehearsal.ts';
+import { newCaWarning, renderRebuildPlan } from './show-plan.ts';
+import { describeAgentSettings } from './show-settings.ts';
+import { filesNeededOnMachines, surveyMachines } from './survey.ts';
+import type { SavedFileFlags } from './without-bundle.ts';
 
 export interface RebuildRequest {
   /** The snapshot: a name in `flags.store`, a URL or a path. */
@@ -180,4 +195,75 @@ function refuseIncomplete({ snapshot, files, lacks, derived }: RebuildBackup): v
     why: [...missing, ...needed.map((file) => describeNeededFile(file).what)].join('\n'),
     next: advise`${nothingTouched}; ${next}`,
   });
+}
+
+/** The bundle's agent settings, updated from the user's access files and the later backups beside it. Only reads. */
+async function readCurrentAgentSettings(
+  { files, snapshot, bundlePlace, identities }: RebuildBackup,
+  parts: StoreContext,
+): Promise<AgentSettings | undefined> {
+  if (readBundledRegister(files) === undefined) return undefined;
+  const { signal, environment } = parts.context;
+  const named = await catchFailure(resolveAccessFile(parts.flags.access, parts.flags, environment));
+  const found = [...(await loadAccessFiles()).found, ...(named instanceof Failure ? [] : [named])];
+  const sources = { manifest: snapshot.manifest, accessFiles: found.map(({ access }) => access), identities, signal };
+  const withStore = async (place: StoreLocation) => {
+    await using stores = await connectToStore(await findStore(place, parts), parts);
+    return await updateAgentSettings(files, { ...sources, entries: (await readCatalog(stores, signal)).entries });
+  };
+  const place = await storeOf(bundlePlace);
+  const updated = place && (await catchFailure(withStore(place)));
+  signal.throwIfAborted();
+  if (updated !== undefined && !(updated instanceof Failure)) return updated;
+  const settings = await updateAgentSettings(files, { ...sources, entries: [] });
+  if (settings === undefined || updated === undefined) return settings;
+  const doubt = `cannot look for newer settings in the store: ${formatFailureSummary(updated)}`;
+  return { ...settings, doubts: [doubt, ...settings.doubts] };
+}
+
+/** A local folder counts as a store if it has other bundles too. */
+async function storeOf(bundle: SnapshotLocation | undefined): Promise<StoreLocation | undefined> {
+  if (bundle?.kind === 'stored') return bundle.place;
+  if (bundle?.kind !== 'file') return undefined;
+  const folder = resolve(dirname(bundle.file));
+  const names = await readdir(folder).catch(() => []);
+  return names.filter((name) => name.endsWith(bundleSuffix)).length > 1 ? parseStoreLocation(folder) : undefined;
+}
+
+// Notices that the cluster which is being rebuilt may still be running.
+
+/**
+ * Names the cluster's nodes whose agents still accept one of the user's access files, leaving out the new machines.
+ * Takes up to 2.5 s. An empty result proves nothing: a firewall may block the agents' port.
+ */
+export async function findOldNodesThatAnswer(
+  {
+    clusterUid,
+    machines,
+  }: { readonly clusterUid: string | undefined; readonly machines: readonly Pick<Machine, 'addresses'>[] },
+  signal: AbortSignal,
+  directory = accessDirectory(),
+): Promise<string[]> {
+  if (clusterUid === undefined) return [];
+  const own = new Set(machines.flatMap(({ addresses }) => addresses));
+  const { found } = await loadAccessFiles(directory);
+  const dials = found
+    .filter(({ access }) => access.cluster.uid === clusterUid)
+    .flatMap(({ access }) =>
+      access.nodes
+        .filter(({ addresses }) => !addresses.some((address) => own.has(address)))
+        .map(async (node) => {
+          const socket = await catchFailure(dialAddress(node, access, signal));
+          if (socket instanceof Failure) return [];
+          socket.destroy();
+          return [node.name];
+        }),
+    );
+  const names = (await Promise.all(dials)).flat();
+  signal.throwIfAborted();
+  return [...new Set(names)].sort();
+}
+
+function oldNodesWarning(nodes: readonly string[], separateDirectory: string): string {
+  return `the cluster's ${nodes.length === 1 ? `agent on ${nodes.join()} still answers` : `agents on ${nodes.join(', ')} still answer`}. Switch the old machines off first, or add --rehearse. If you continue, your commands keep reaching the old machines; to reach the new ones, pass --access with the file that is saved in ${separateDirectory}`;
 }

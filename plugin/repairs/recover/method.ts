@@ -1,5 +1,7 @@
 /** The recovery methods, and which of them can work on the data that is left. Pure. */
 import { wrongUsage } from '../../../core/failure.ts';
+import { lastRaftLogEntry } from '../../cluster/survivors/rank.ts';
+import { unreadableDataWarnings } from '../../cluster/survivors/unread.ts';
 import type { RecoveryInput } from './refusals.ts';
 
 const recoveryMethods = ['force-new-cluster', 'restore'] as const;
@@ -28,4 +30,20 @@ export function dropsWrites({ here }: RecoveryInput): boolean {
 /** --force-new-cluster removes only the members that are in the log, and the database may list more. */
 export function listsRemovedMembers({ nodeState }: RecoveryInput['survivor']): boolean {
   return nodeState.data?.own?.hasGhostMembers === true;
+}
+
+// Names the data that a recovery can't compare with the survivor's. The review names the losses that it can see. Pure.
+
+export function recoveryLossWarnings({ here, survivor, seen }: RecoveryInput): string[] {
+  // If a disk wasn't read, only a later term shows that the histories have parted.
+  const uncompared = here.filter(
+    ({ raft, data }) =>
+      raft !== undefined &&
+      (survivor.nodeState.data?.own === undefined || data?.own === undefined) &&
+      lastRaftLogEntry(raft).term > lastRaftLogEntry(survivor.raft).term,
+  );
+  return [
+    ...unreadableDataWarnings(here, seen.view),
+    ...uncompared.map(({ node }) => `this loses any writes that ${node} took in a later term than ${survivor.name}`),
+  ];
 }

@@ -18,7 +18,7 @@ import { installerRefusal } from '../../distributions/hand-over.ts';
 import { detectEtcdInstaller } from '../../distributions/servers.ts';
 import { newOperationId } from '../../operation/kinds.ts';
 import { buildPreflightRequests, assertPreflightPasses, runPreflightChecks } from '../../operation/needs.ts';
-import { renderPhaseTable } from '../../operation/phase-table.ts';
+import { renderPhaseTable } from '../../operation/plan-parts.ts';
 import {
   type Draft,
   type Planning,
@@ -43,8 +43,7 @@ import { selectNodes, describeLeftOut } from '../restore/left-out.ts';
 import { planRestore } from '../restore/plan-restore.ts';
 import { draftRestore, newClusterConsent } from '../restore/restore.ts';
 import { draftSalvage } from '../salvage/salvage.ts';
-import { recoveryLossWarnings } from './losses.ts';
-import { dropsWrites, needsRestoreMethod, type RecoveryMethod } from './method.ts';
+import { recoveryLossWarnings, dropsWrites, needsRestoreMethod, type RecoveryMethod } from './method.ts';
 import { noQuorumAssumptions, planRecover } from './plan-recover.ts';
 import {
   adjustForRestoreMethod,

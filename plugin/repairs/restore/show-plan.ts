@@ -12,7 +12,7 @@ import { dataOverheadBytes } from '../../../core/operation/needs-of.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import { dataLossLines } from '../../compare/lost-lines.ts';
-import { renderPhaseTable } from '../../operation/phase-table.ts';
+import { renderPhaseTable } from '../../operation/plan-parts.ts';
 import { formatCount } from '../../report/counted.ts';
 import { joinMessageLines } from '../../report/text.ts';
 import { formatAge, formatSize } from '../../report/units.ts';

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { afterEach, beforeEach, expect, test } from '@jest/globals';
 import { AgentIdentity } from '../../../agent/access/access.ts';
 import { AccessStateStore } from '../../../agent/access/store.ts';
-import { issueUserCertificate, revokeCertificates, type Requester } from '../../../agent/access/user-certificates.ts';
+import { issueUserCertificate, revokeCertificates, type Requester } from '../../../agent/access/routes.ts';
 import { dayMs, createCertificateAuthority, generatePemKeyPair } from '../../../core/access/certificates.ts';
 import { emptyRegistry, type CertificateRecord, type RevocationRecord } from '../../../core/access/register.ts';
 

@@ -1,6 +1,6 @@
 import { describe, expect, test } from '@jest/globals';
 import fc from 'fast-check';
-import { compareKeys, type KeyComparison, type KeyState } from '../../../core/compare/compare-keys.ts';
+import { compareKeys, type KeyComparison, type KeyState } from '../../../core/compare/compare-snapshot.ts';
 import { KeyDiffCounter, type KeyDiffSummary } from '../../../core/compare/difference.ts';
 
 /** Models etcd's revisions: each write adds one, and a recreated key gets a new create revision. */

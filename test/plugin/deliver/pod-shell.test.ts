@@ -6,8 +6,7 @@ import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, test } from '@jest/globals';
 import { createLocalShell } from '../../../plugin/deliver/machines/this-machine.ts';
-import { waitForAgent } from '../../../plugin/deliver/pods/pod-objects.ts';
-import { keepPodRunning } from '../../../plugin/deliver/pods/before-install.ts';
+import { waitForAgent, keepPodRunning } from '../../../plugin/deliver/pods/before-install.ts';
 
 test('a pod without a temporary agent runs for as long as the command needs it', async () => {
   await using folder = await mkdtempDisposable(join(tmpdir(), 'pod-'));

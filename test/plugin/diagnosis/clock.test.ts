@@ -1,6 +1,6 @@
 import { expect, test } from '@jest/globals';
 import fc from 'fast-check';
-import { clockOffsetOf } from '../../../plugin/cluster/ask-facts.ts';
+import { clockOffsetOf } from '../../../plugin/cluster/inspect.ts';
 
 test('the true clock offset is within the reported error for any delays', () => {
   const ms = fc.integer({ min: 0, max: 5_000 });

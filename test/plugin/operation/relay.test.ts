@@ -12,7 +12,7 @@ import { TlsListener } from '../../../agent/serve/tls-listener.ts';
 import { issueCertificate, createCertificateAuthority, generatePemKeyPair } from '../../../core/access/certificates.ts';
 import { dialAgent } from '../../../core/access/dial.ts';
 import { agentServerName } from '../../../core/access/names.ts';
-import { relayPath } from '../../../core/access/relay.ts';
+import { relayPath } from '../../../core/access/paths.ts';
 import { freeChunksAfterUse, joinChunks } from '../../../core/protocol/block-buffers.ts';
 import type { ClusterConnection } from '../../../plugin/connect/agent/connection.ts';
 import { AgentConnectionRelay } from '../../../plugin/operation/coordination/relay.ts';

@@ -9,7 +9,7 @@ import { openStore } from '../../../core/store/open-store.ts';
 import { Progress } from '../../../plugin/report/progress.ts';
 import type { Terminal } from '../../../plugin/report/terminal.ts';
 import { openFolder, openPath } from '../../../plugin/snapshot-source/choose/from-path.ts';
-import { findLatestForeign } from '../../../plugin/snapshot-source/choose/from-store.ts';
+import { findLatestForeign } from '../../../plugin/snapshot-source/local-snapshot.ts';
 import type { LocalSnapshot, Opening } from '../../../plugin/snapshot-source/opening.ts';
 import { DirectStore, StoreConnections } from '../../../plugin/stores/store-connections.ts';
 import { zipOf } from '../../core/files/archive/zip-of.ts';

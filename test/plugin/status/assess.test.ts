@@ -5,7 +5,7 @@ import { Failure } from '../../../core/failure.ts';
 import type { AgentReport } from '../../../core/protocol/messages.ts';
 import { upgradeAgentsAdvice } from '../../../core/upgrade-advice.ts';
 import { assessStatus } from '../../../plugin/status/assess.ts';
-import { renderStatus } from '../../../plugin/status/view.ts';
+import { renderStatus } from '../../../plugin/status/show.ts';
 import { observations } from '../../core/cluster-view/observations.ts';
 import { asText } from '../../local/as-text.ts';
 import { membersOf, nodesNamed, inspected, pluginVersion, reportOf } from './cluster.ts';

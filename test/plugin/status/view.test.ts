@@ -2,7 +2,7 @@ import { expect, test } from '@jest/globals';
 import { parse } from 'yaml';
 import { Failure } from '../../../core/failure.ts';
 import { assessStatus } from '../../../plugin/status/assess.ts';
-import { renderStatus } from '../../../plugin/status/view.ts';
+import { renderStatus } from '../../../plugin/status/show.ts';
 import { membersOf, nodesNamed, inspected, reportOf } from './cluster.ts';
 
 const three = nodesNamed(['cp1', 'cp2', 'cp3']);

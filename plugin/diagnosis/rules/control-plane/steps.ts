@@ -1,15 +1,15 @@
 /** What a person can do about a broken component. Pure. */
 import { posix } from 'node:path';
 import type { Advice } from '../../../../core/advice.ts';
+import type { CgroupMismatch } from '../../../../core/protocol/component-history.ts';
 import { isUnstable, type Component, type ComponentFault } from '../../../../core/protocol/control-plane.ts';
 import { quotedCommand } from '../../../../core/shell.ts';
 import { diskAdvice } from '../../../../core/system-advice.ts';
 import { isStarting } from '../../../cluster/control-plane.ts';
 import { rejectsAnonymousProbes } from '../../../repairs/config-repair/explain-history.ts';
 import { whyNotRepairable } from '../../../repairs/config-repair/plan-repair.ts';
-import { diskTroubleInMessage } from '../../disk-trouble.ts';
 import { type Repair, repairStep } from '../../../repairs/repair.ts';
-import { keepAnonymousOff, stepsToStayUp } from './history-steps.ts';
+import { diskTroubleInMessage } from '../../disk-trouble.ts';
 
 export function componentRepair(node: string, { name }: Component): Repair {
   return { kind: 'config-repair', node, component: name };
@@ -232,5 +232,100 @@ function regenerate(file: string, on: string): Advice[] {
       on,
       note: 'copy the file from another node, since kubeadm gives all nodes the same one',
     },
+  ];
+}
+
+// What a person can do about a component that does not stay up. Pure.
+
+function stepsToStayUp(on: string, component: Component): Advice[] {
+  const { name, runsAs, source = 'its manifest', restartLoop: loop, failingProbes, cgroupMismatch } = component;
+  if (cgroupMismatch !== undefined) return alignCgroupDrivers(on, cgroupMismatch);
+  if (rejectsAnonymousProbes(component)) return allowProbes(on, component);
+  const isPod = runsAs.by === 'static-pod';
+  const log = { args: ['logs', on, name, ...(isPod && loop !== undefined ? ['--previous'] : []), '--tail', '50'] };
+  if (failingProbes?.some(({ status = 0 }) => status >= 500) === true)
+    return [{ note: 'find the health check that fails', ...log }];
+  const flags = component.role === 'etcd' ? '--listen-metrics-urls' : '--bind-address and --secure-port';
+  const correctProbe = {
+    on,
+    note: `in ${source}, correct the probe: check its path, and compare its host, port and scheme with ${flags}`,
+  };
+  if (failingProbes !== undefined) return [correctProbe];
+  const restart = {
+    when: 'once the cause is gone',
+    on,
+    run: quotedCommand`systemctl restart ${isPod ? 'kubelet' : name}`,
+  };
+  switch (loop?.endedBy) {
+    case 'probe': {
+      const allowMore = { on, note: `in ${source}, raise the failureThreshold of ${loop.probe?.kind ?? ''}Probe` };
+      if (loop.startsSlowly === true) return [allowMore];
+      return [correctProbe, { when: 'if the probe is right, and the node is only slow', ...allowMore }, log];
+    }
+    case 'memory':
+      if (loop.memoryLimit !== undefined)
+        return [{ on, note: `in ${source}, raise or remove resources.limits.memory` }];
+      return [
+        ...(isPod ? [] : [{ on, note: 'look for a limit', run: quotedCommand`systemctl show -p MemoryMax ${name}` }]),
+        { on, note: 'find what uses the memory', run: 'free -m; journalctl -k | grep -i oom' },
+        restart,
+      ];
+    case 'sandbox':
+    case 'signal':
+      return [
+        {
+          on,
+          note: 'look for what stops it, such as a timer, a cron job or a second kubelet',
+          run: journalAround(loop.endedAt),
+        },
+        restart,
+      ];
+    case 'itself':
+    case 'unknown':
+    case undefined:
+      return [log, restart];
+  }
+}
+
+function journalAround(time = ''): string {
+  const seconds = Math.round(Date.parse(time) / 1000);
+  return `journalctl --since @${seconds - 40} --until @${seconds + 5}`;
+}
+
+function allowProbes(on: string, { flags, source = 'its manifest' }: Component): Advice[] {
+  return [
+    {
+      on,
+      note: flags.includes('anonymous-auth')
+        ? `remove --anonymous-auth=false from ${source}`
+        : 'in the file that --authentication-config names, allow anonymous requests to /livez and /readyz; then restart the API server',
+    },
+    keepAnonymousOff(on, source),
+  ];
+}
+
+function keepAnonymousOff(on: string, source = 'its manifest'): Advice {
+  return {
+    when: 'or, to keep anonymous requests off',
+    on,
+    note: `in each probe in ${source}, replace httpGet by tcpSocket, and remove path and scheme`,
+  };
+}
+
+/** Changes the runtime, because kubeadm overwrites the kubelet's configuration at every upgrade. */
+function alignCgroupDrivers(on: string, { kubelet, runtimeName }: CgroupMismatch): Advice[] {
+  if (runtimeName !== 'containerd')
+    return [{ on, note: `set ${runtimeName}'s cgroup manager to ${kubelet}, and reboot the node` }];
+  return [
+    {
+      when: 'if /etc/containerd/config.toml is missing',
+      on,
+      run: 'mkdir -p /etc/containerd && containerd config default > /etc/containerd/config.toml',
+    },
+    {
+      on,
+      note: `in that file, set SystemdCgroup = ${kubelet === 'systemd'} in the table that ends in runtimes.runc.options`,
+    },
+    { on, run: 'systemctl restart containerd kubelet' },
   ];
 }

@@ -2,7 +2,7 @@ import { expect, test } from '@jest/globals';
 import ssh2 from 'ssh2';
 import { hostKeyFingerprint } from '../../../../core/store/sftp/host-keys.ts';
 import { findPrivateKeyProblem } from '../../../../core/store/sftp/private-key.ts';
-import { resolveSftpHostKeys } from '../../../../plugin/backups/store/access-of.ts';
+import { resolveSftpHostKeys } from '../../../../plugin/backups/store/run-add.ts';
 import { refused, secret, taken, type Input } from './read.ts';
 
 const url = 'sftp://etcd@host/backups';

@@ -1,6 +1,6 @@
 /** Tests how the bucket flags of `store add` become the options sent to the nodes. */
 import { expect, test } from '@jest/globals';
-import { storeAccessFromFlags } from '../../../../plugin/backups/store/access-of.ts';
+import { storeAccessFromFlags } from '../../../../plugin/backups/store/run-add.ts';
 import type { AddFlags } from '../../../../plugin/backups/store/flags.ts';
 import type { CommandContext } from '../../../../plugin/connect/context.ts';
 

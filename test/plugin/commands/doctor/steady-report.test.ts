@@ -1,6 +1,6 @@
 import { expect, test } from '@jest/globals';
-import type { DiagnosisResult } from '../../../../plugin/commands/doctor/diagnosis-result.ts';
-import { steadyReport } from '../../../../plugin/commands/doctor/steady-report.ts';
+import type { DiagnosisResult } from '../../../../plugin/commands/doctor/check-remedies.ts';
+import { steadyReport } from '../../../../plugin/commands/doctor/run-doctor.ts';
 import { withAdvice } from '../../../../plugin/diagnosis/finding.ts';
 import { inspected } from '../../diagnosis/inspections.ts';
 

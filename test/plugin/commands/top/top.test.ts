@@ -2,8 +2,7 @@ import { PassThrough } from 'node:stream';
 import { expect, test } from '@jest/globals';
 import { Failure } from '../../../../core/failure.ts';
 import type { MemberLoad } from '../../../../core/protocol/maintenance.ts';
-import { memberRates } from '../../../../plugin/commands/top/measure.ts';
-import { parseSlowRequest, formatTopScreen } from '../../../../plugin/commands/top/run-top.ts';
+import { memberRates, parseSlowRequest, formatTopScreen } from '../../../../plugin/commands/top/run-top.ts';
 import { FullScreenDisplay } from '../../../../plugin/report/screen.ts';
 import { member } from '../../diagnosis/inspections.ts';
 

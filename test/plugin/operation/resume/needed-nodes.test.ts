@@ -8,7 +8,7 @@ import {
   skippableUnreachableNodes,
   nodesNeededToRollBack,
   nodesNeededToResume,
-} from '../../../../plugin/operation/resume/needed-nodes.ts';
+} from '../../../../plugin/operation/resume/gather.ts';
 import { planWithoutDeadNodes } from '../../../../plugin/operation/resume/without-dead.ts';
 import { journalsOf, planOf } from '../../../core/operation/plans.ts';
 
