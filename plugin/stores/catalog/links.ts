@@ -51,8 +51,8 @@ export function findBackupWithChain({ entries }: Catalog, name: string): StoredS
 /** How many remaining increments would become unrestorable if these entries were deleted. */
 export function countOrphanedIncrementals({ entries }: Catalog, doomed: Catalog['entries']): number {
   const stay = entries.filter((each) => !doomed.includes(each));
-  const [before, after] = [entries, stay].map(createBackupChainLookup);
-  return linksAmong(stay).filter((one) => typeof before?.(one) !== 'string' && typeof after?.(one) === 'string').length;
+  const [before, after] = [createBackupChainLookup(entries), createBackupChainLookup(stay)];
+  return linksAmong(stay).filter((one) => !('why' in before(one)) && 'why' in after(one)).length;
 }
 
 function linksAmong(entries: Catalog['entries']): StoredBackupChainFile[] {
