@@ -103,11 +103,7 @@ function show(
   ];
   const nexts = alarms.map(({ next, isOver }) => (isOver ? advise`$ kubectl etcd alarm disarm` : next));
   const table = alarms.length === 0 ? [] : ['', ...renderTable(columns, alarms, terminal), ''];
-  const lines = [
-    `${name}: ${headline}`,
-    ...table,
-    ...[...distinctMessages(nexts)].map((next) => advise`Next: ${next ?? ''}`),
-  ];
+  const lines = [`${name}: ${headline}`, ...table, ...distinctMessages(nexts).map((next) => advise`Next: ${next}`)];
   terminal.printAdvice(
     joinAdvice(
       lines.map((line) => advise`${line}\n`),

@@ -43,6 +43,7 @@ let work: string;
 let home: string;
 let cluster: LocalCluster;
 const signal = () => AbortSignal.timeout(15_000);
+const asLocal = () => ({ clusterName: 'local', apiServer: undefined, signal: signal() });
 const plugin = (argv: readonly string[], environment: NodeJS.ProcessEnv = cluster.environment) =>
   runPlugin(argv, { environment: { ...environment, HOME: home }, cwd: work });
 
@@ -363,12 +364,7 @@ describe('enrolling', () => {
   test('changes nothing when repeated', async () => {
     const connection = await reachByAccessFile(cluster.socketAccessFile, signal());
     const before = await register('n1');
-    const { added, failures } = await enrol({
-      reach: connection,
-      clusterName: 'local',
-      apiServer: undefined,
-      signal: signal(),
-    });
+    const { added, failures } = await enrol({ ...asLocal(), reach: connection });
     expect(added).toEqual([]);
     expect([...failures]).toEqual([]);
     expect(await register('n1')).toEqual(before);
@@ -387,12 +383,7 @@ describe('enrolling', () => {
     const n2 = getNodeByName(connection, 'n2');
     const seen = await askAgent(connection, n2, { target: accessApiPaths.state, schema: accessState }, signal());
     expect(seen).toMatchObject({ listening: false, problem: { reason: 'access-state-unreadable', node: 'n2' } });
-    const { failures } = await enrol({
-      reach: connection,
-      clusterName: 'local',
-      apiServer: undefined,
-      signal: signal(),
-    });
+    const { failures } = await enrol({ ...asLocal(), reach: connection });
     expect([...failures]).toEqual([]);
     expectCode(await plugin(['access', 'show', cluster.accessFile]), 0);
     expect((await register('n2')).revocations).toEqual((await register('n1')).revocations);

@@ -25,7 +25,7 @@ export async function runRebuildCheck(
   const needed = (derived?.missing ?? [])
     .filter(({ path }) => !backup.lacks.some((each) => each.includes(path)))
     .map(describeNeededFile);
-  const blockers = [...backup.lacks, ...needed.map(({ what, next }) => `${what}; ${next}`)];
+  const blockers = [...backup.lacks, ...needed.map(({ what, next }) => `${what}; ${String(next)}`)];
   const lacks = [...blockers, ...(derived === undefined || files.size === 0 ? [] : lostKeys(derived))];
   progress.end();
   const name = snapshot.manifest?.stored?.name ?? snapshot.file;

@@ -163,6 +163,13 @@ export const steps: readonly Step[] = [...reading, ...keys, ...snapshots, ...sto
 
 /** Lazily loaded modules that no step can reach, each with the reason. The test only checks that they load. */
 export const onlyLoaded: Readonly<Record<string, string>> = {
+  'plugin/repairs/restore/restore.ts':
+    'is imported lazily only by doctor; test/integration/disasters.test.ts covers it',
+  'plugin/repairs/salvage/salvage.ts':
+    'is imported lazily only by doctor; test/integration/disasters.test.ts covers it',
+  'plugin/repairs/recover/recover.ts':
+    'is imported lazily only by doctor; test/integration/disasters.test.ts covers it',
+  'plugin/cluster/inspect.ts': 'is imported lazily only by a status that no member answers',
   'agent/backup/open/relay.ts': 'needs a kube-apiserver; test/integration/snapshot-open.test.ts covers it',
   'plugin/connect/agent/exec-stream.ts': 'needs agents in pods; test/e2e/restore.test.ts covers it',
   'core/access/certificates.ts': 'is imported lazily only on a node; test/integration/from-node.test.ts covers it',

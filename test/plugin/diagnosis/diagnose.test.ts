@@ -1,5 +1,6 @@
 /** Tests the findings and suggested commands for each disaster. */
 import { describe, expect, test } from '@jest/globals';
+import fc from 'fast-check';
 import { Failure } from '../../../core/failure.ts';
 import type { Reason } from '../../../core/reasons.ts';
 import { clusterOf } from '../../../plugin/cluster/cluster.ts';
@@ -19,7 +20,6 @@ import {
   withDamagedLog,
   type Change,
 } from './inspections.ts';
-import fc from 'fast-check';
 
 const gone = undefined as never;
 const leaderless = (at: number) => ({ member: member(at, undefined, { leader: '0', readMs: gone }) });
@@ -397,9 +397,8 @@ describe('unreadable nodes count as unknown, not broken', () => {
         const { diagnosis, exit } = diagnose(inspected(own, { ofNodes }));
         const said = diagnosis.findings.map(({ what }) => what).join('\n');
         expect(said).not.toMatch(/quorum is lost/);
-        expect(diagnosis.findings.flatMap(({ commands }) => commands).filter((each) => destroys.test(each))).toEqual(
-          [],
-        );
+        const advised = diagnosis.findings.flatMap(({ commands }) => commands);
+        expect(advised.filter((each) => destroys.test(each))).toEqual([]);
         expect(exit).not.toBe(4);
         // Don't report a healthy cluster when nothing is known.
         if (changes.every((change) => change !== undefined)) expect(exit).toBe(1);
@@ -416,9 +415,8 @@ describe('unreadable nodes count as unknown, not broken', () => {
         // A member that doesn't respond to its own agent does count as down.
         if (others.some(isSilent)) return;
         expect(diagnosis.findings[0]?.what).not.toMatch(/quorum is lost/);
-        expect(diagnosis.findings.flatMap(({ commands }) => commands).filter((each) => destroys.test(each))).toEqual(
-          [],
-        );
+        const advised = diagnosis.findings.flatMap(({ commands }) => commands);
+        expect(advised.filter((each) => destroys.test(each))).toEqual([]);
       }),
     );
   });

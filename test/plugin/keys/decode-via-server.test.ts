@@ -1,6 +1,6 @@
 /**
- * Uses a recording from Kubernetes 1.20 (fixtures/unknown-kind.json): the stored bytes of a PodSecurityPolicy, a kind
- * that we don't know, and the object that the API server returned.
+ * Uses a recording from Kubernetes 1.20 (fixtures/unknown-kind.json): the stored bytes of a PodSecurityPolicy, and the
+ * object that the API server returned. Its version is changed to one that we don't know.
  */
 import { once } from 'node:events';
 import { createServer } from 'node:http';
@@ -19,6 +19,7 @@ const { stored, served } = JSON.parse(await readFile(fixture, 'utf8')) as {
   served: { metadata: Record<string, unknown>; spec: Record<string, unknown> };
 };
 const value = Buffer.from(stored, 'base64');
+value.write('policy/v9', value.indexOf('policy/v1'));
 const name = { resource: 'podsecuritypolicies', namespace: undefined, name: 'strict' };
 const statusOf = (code: number, message: string) => ({ kind: 'Status', code, message });
 
@@ -83,7 +84,7 @@ test('takes unknown fields from the server and metadata from the stored value', 
   expect(server.asked).toEqual([
     {
       method: 'POST',
-      url: '/apis/policy/v1beta1/podsecuritypolicies?dryRun=All',
+      url: '/apis/policy/v9beta1/podsecuritypolicies?dryRun=All',
       type: 'application/vnd.kubernetes.protobuf',
       name: 'strict',
     },

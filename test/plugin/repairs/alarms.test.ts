@@ -1,6 +1,7 @@
 import { expect, test } from '@jest/globals';
 import { clusterOf } from '../../../plugin/cluster/cluster.ts';
 import { assessAlarms } from '../../../plugin/repairs/alarms.ts';
+import { asText } from '../../local/as-text.ts';
 import { member, inspected, type Change } from '../diagnosis/inspections.ts';
 
 const names = ['cp1', 'cp2', 'cp3'];
@@ -37,7 +38,7 @@ test.each<[string, Change, Partial<ReturnType<typeof assessAlarms>[number]>]>([
   ],
   ['an alarm of an unknown type cannot be cleared', raised('memberID:40961 alarm:TIRED'), { isOver: false }],
 ])('%s', (_, change, expected) => {
-  expect(assessAlarms(inspected([change]))).toEqual([expect.objectContaining(expected)]);
+  expect(asText(assessAlarms(inspected([change])))).toEqual([expect.objectContaining(expected)]);
 });
 
 test.each([
