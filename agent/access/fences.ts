@@ -1,8 +1,6 @@
 import type { BroadcastReply } from '../../core/access/messages.ts';
 import { emptyRegistry, activeFences, upsertClusterRecord, type FenceRecord } from '../../core/access/register.ts';
-import type { AgentIdentity } from './access.ts';
-import type { PeerAgentClient } from './peers.ts';
-import { syncRegisterWithPeers } from './shared-register.ts';
+import { syncRegisterWithPeers, type PeerAccess } from './shared-register.ts';
 
 /** The list of nodes that must no longer run etcd, shared by all agents. */
 export interface FencedNodeRegistry {
@@ -20,13 +18,7 @@ export interface FencedNodeRegistry {
   readonly onChange: (listener: () => void) => void;
 }
 
-export function createFencedNodeRegistry({
-  access,
-  peers,
-}: {
-  readonly access: AgentIdentity;
-  readonly peers: PeerAgentClient;
-}): FencedNodeRegistry {
+export function createFencedNodeRegistry({ access, peers }: PeerAccess): FencedNodeRegistry {
   return {
     isEnrolled: () => access.isEnrolled,
     all: () => access.register.fences ?? [],
@@ -44,7 +36,7 @@ export function createFencedNodeRegistry({
  * the register has no cluster.
  */
 export async function broadcastClusterUid(
-  { access, peers }: { readonly access: AgentIdentity; readonly peers: PeerAgentClient },
+  { access, peers }: PeerAccess,
   uid: string,
   signal: AbortSignal,
 ): Promise<void> {

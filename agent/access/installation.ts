@@ -13,9 +13,8 @@ import {
 } from '../../core/access/register.ts';
 import { advise, refusalFailure, type Failure } from '../../core/failure.ts';
 import { failureFromRecord } from '../../core/protocol/failure-record.ts';
-import type { AgentIdentity } from './access.ts';
-import type { PeerRequest, PeerAgentClient } from './peers.ts';
-import { syncRegisterWithPeers } from './shared-register.ts';
+import type { PeerRequest } from './peers.ts';
+import { syncRegisterWithPeers, type PeerAccess } from './shared-register.ts';
 
 type Definition = Readonly<Record<string, unknown>> & { readonly name: string };
 
@@ -54,10 +53,7 @@ export interface InstallationClient {
   readonly onChange: (listener: () => void) => void;
 }
 
-export function createInstallationClient(parts: {
-  readonly access: AgentIdentity;
-  readonly peers: PeerAgentClient;
-}): InstallationClient {
+export function createInstallationClient(parts: PeerAccess): InstallationClient {
   const { access, peers } = parts;
   const nodes = () => {
     const fenced = new Set(activeFences(access.register).map(({ node }) => node));

@@ -186,14 +186,13 @@ interface PeerReply {
  * Sends one request to another node's agent, over a new connection.
  * @throws {Failure} errors from dialAgent; `agent-unreachable` if the connection breaks; the signal's reason.
  */
-export async function sendPeerRequest(options: {
-  readonly target: DialTarget;
-  readonly credentials: DialCredentials;
-  readonly method: string;
-  readonly path: string;
-  readonly body?: Buffer | AsyncIterable<Buffer> | undefined;
-  readonly signal: AbortSignal;
-}): Promise<PeerReply> {
+export async function sendPeerRequest(
+  options: PeerRequest & {
+    readonly target: DialTarget;
+    readonly credentials: DialCredentials;
+    readonly signal: AbortSignal;
+  },
+): Promise<PeerReply> {
   const { target, credentials, method, path, body, signal } = options;
   const socket = await dialAgent(target, credentials, signal);
   const session = sessionOver(socket);

@@ -38,13 +38,11 @@ import type { Reply, Routes } from '../serve/server.ts';
 import type { AgentIdentity } from './access.ts';
 import type { RevocationSyncTracker } from './missed-revocations.ts';
 import type { PeerAgentClient } from './peers.ts';
-import { syncRegisterWithPeers } from './shared-register.ts';
+import { syncRegisterWithPeers, type PeerAccess } from './shared-register.ts';
 
 const answerArrivesWithinMs = 1_000;
 
-export interface AccessDependencies {
-  readonly access: AgentIdentity;
-  readonly peers: PeerAgentClient;
+export interface AccessDependencies extends PeerAccess {
   /** Adds this node to the register. */
   readonly announce: () => Promise<boolean>;
   readonly missed: RevocationSyncTracker;

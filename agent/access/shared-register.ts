@@ -16,10 +16,13 @@ export interface SharedRegister {
   readonly replace: (base: AgentRegistry, changed: AgentRegistry, signal: AbortSignal) => Promise<boolean>;
 }
 
-export function createSharedRegister(parts: {
+/** This agent's identity, and its client for the other agents. */
+export interface PeerAccess {
   readonly access: AgentIdentity;
   readonly peers: PeerAgentClient;
-}): SharedRegister {
+}
+
+export function createSharedRegister(parts: PeerAccess): SharedRegister {
   const { access } = parts;
   const settingsOf = ({ cluster, stores, schedules, declaration }: AgentRegistry) =>
     JSON.stringify([cluster, stores, schedules, declaration]);
@@ -37,7 +40,7 @@ export function createSharedRegister(parts: {
 
 /** Exchanges registers with all other agents, or just those in `only`, and merges their replies. */
 export async function syncRegisterWithPeers(
-  { access, peers }: { readonly access: AgentIdentity; readonly peers: PeerAgentClient },
+  { access, peers }: PeerAccess,
   signal: AbortSignal,
   only?: readonly string[],
 ): Promise<BroadcastReply> {

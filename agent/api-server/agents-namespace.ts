@@ -53,6 +53,13 @@ export interface ObjectVersion {
   readonly content: string;
 }
 
+/** An Event, as shown by `kubectl describe` and `kubectl get events`. */
+export interface KubernetesEvent {
+  readonly type: 'Normal' | 'Warning';
+  readonly reason: string;
+  readonly message: string;
+}
+
 export interface AgentsDaemonSet extends ObjectVersion {
   /** The declaration; empty if the DaemonSet has none. */
   readonly content: string;
@@ -128,11 +135,7 @@ export class AgentsNamespace {
   }
 
   /** Posts an Event on the DaemonSet. */
-  async postEvent(
-    event: { readonly type: 'Normal' | 'Warning'; readonly reason: string; readonly message: string },
-    daemonSetUid: string | undefined,
-    signal: AbortSignal,
-  ): Promise<void> {
+  async postEvent(event: KubernetesEvent, daemonSetUid: string | undefined, signal: AbortSignal): Promise<void> {
     const time = `${new Date().toISOString().slice(0, 19)}Z`;
     const json = {
       ...event,

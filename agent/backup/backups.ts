@@ -45,16 +45,13 @@ export interface BackupDependencies {
 }
 
 /** A request to take a backup now. */
-export interface BackupSpec extends BackupEncodingSettings {
+export interface BackupSpec extends BackupEncodingSettings, Pick<TakeBackupOptions, 'cluster' | 'outside' | 'onPlain'> {
   readonly store: StoreReference;
-  readonly cluster: { readonly name: string; readonly uid?: string | undefined };
   readonly schedule?: SnapshotManifest['schedule'];
   readonly withPki?: boolean | undefined;
-  readonly outside?: string | undefined;
   readonly by?: string | undefined;
   /** For an increment: opens the data to read from the member. */
   readonly open?: TakeBackupOptions['open'];
-  readonly onPlain?: TakeBackupOptions['onPlain'];
 }
 
 const answerWithinMs = 1_000;

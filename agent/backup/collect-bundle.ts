@@ -11,6 +11,7 @@ import { accessStateFolder } from '../../core/bundle/lacks.ts';
 import { listAdmissionConfigPaths, filePathsInFlagValue } from '../../core/bundle/other-files.ts';
 import { advise, Failure, messageOf } from '../../core/failure.ts';
 import { systemdNoStartDropIn } from '../../core/operation/workload.ts';
+import type { Digest } from '../../core/protocol/values.ts';
 import { findFlags } from '../config-files/flags.ts';
 import { containersOf } from '../config-files/static-manifest.ts';
 import {
@@ -59,12 +60,8 @@ export async function* collectRecoveryBundleFiles({
   root,
   node,
   signal,
-}: {
-  readonly root: HostFilesystem;
-  readonly node: string;
-  readonly signal: AbortSignal;
-}): AsyncGenerator<BundleFile, void, undefined> {
-  const collected: (BundleEntry & { sizeBytes: number; sha256: string })[] = [];
+}: HostNode & { readonly signal: AbortSignal }): AsyncGenerator<BundleFile, void, undefined> {
+  const collected: (BundleEntry & Digest)[] = [];
   const omitted: { path: string; why: string }[] = [];
   let totalBytes = 0;
   const describe = await createPathMetadataReader(root);

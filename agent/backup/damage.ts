@@ -1,6 +1,6 @@
 import { Readable } from 'node:stream';
 import { SizeAndSha256Hasher } from '../../core/seal/seal.ts';
-import type { SnapshotManifest } from '../../core/snapshot/manifest.ts';
+import type { NamedBackup } from '../../core/snapshot/manifest.ts';
 import { damageMarkerSuffix } from '../../core/snapshot/store-names.ts';
 import type { Store } from '../../core/store/store.ts';
 
@@ -18,7 +18,7 @@ export async function hashStoredFile(store: Store, name: string, signal: AbortSi
  */
 export async function markBackupIfDamaged(
   store: Store,
-  { name, manifest }: { readonly name: string; readonly manifest: SnapshotManifest },
+  { name, manifest }: NamedBackup,
   signal: AbortSignal,
 ): Promise<boolean> {
   const { sha256 } = manifest.stored ?? manifest;

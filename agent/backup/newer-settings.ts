@@ -4,12 +4,7 @@
  */
 import { hasSameRecipients } from '../../core/backup/encoding.ts';
 import { refusalFailure, type Failure } from '../../core/failure.ts';
-import type { SnapshotManifest } from '../../core/snapshot/manifest.ts';
-
-interface Backup {
-  readonly name: string;
-  readonly manifest: SnapshotManifest;
-}
+import type { NamedBackup } from '../../core/snapshot/manifest.ts';
 
 /** Grows with every change of the schedule or its store. */
 export function settingsVersionOf(schedule: { readonly version: number }, store: object): number {
@@ -17,17 +12,17 @@ export function settingsVersionOf(schedule: { readonly version: number }, store:
 }
 
 /** The backups that were taken with later settings than `version`. */
-export function withNewerSettings<Entry extends Backup>(backups: readonly Entry[], version: number): Entry[] {
+export function withNewerSettings<Entry extends NamedBackup>(backups: readonly Entry[], version: number): Entry[] {
   return backups.filter(({ manifest }) => (manifest.schedule?.settings ?? 0) > version);
 }
 
 /** Whether a backup with these recipients would undo a change of keys that `newer` shows. */
-export function undoesNewKey({ manifest }: Backup, recipients: readonly string[]): boolean {
+export function undoesNewKey({ manifest }: NamedBackup, recipients: readonly string[]): boolean {
   const newer = manifest.stored?.encryptTo ?? [];
   return newer.length > 0 && !hasSameRecipients(newer, recipients);
 }
 
-export function outdatedSettingsFailure(node: string, { name, manifest }: Backup): Failure {
+export function outdatedSettingsFailure(node: string, { name, manifest }: NamedBackup): Failure {
   return refusalFailure({
     reason: 'settings-outdated',
     what: 'this node has missed a change of the encryption keys, so it takes no backup',

@@ -333,14 +333,12 @@ interface KnownBackups {
  * returned too, as the first item. The warning therefore persists until a snapshot is as large again, or someone
  * deletes the larger snapshot. Returns nothing after a restore: the user has chosen that data.
  */
-async function findEarlierSnapshots(options: {
-  readonly store: Store;
-  readonly own: SnapshotOwner;
-  readonly begun: Date;
-  readonly known: KnownBackups;
-  readonly onRead?: (manifest: SnapshotManifest) => void;
-  readonly signal: AbortSignal;
-}): Promise<readonly StoredSnapshot[]> {
+async function findEarlierSnapshots(
+  options: Pick<TakeBackupOptions, 'store' | 'own' | 'known' | 'signal'> & {
+    readonly begun: Date;
+    readonly onRead?: (manifest: SnapshotManifest) => void;
+  },
+): Promise<readonly StoredSnapshot[]> {
   const { store, own, begun, signal } = options;
   const prefix = sanitizeClusterName(own.cluster.name);
   // Increments have no key counts.

@@ -1,3 +1,4 @@
+import type { KeyPairFiles } from '../../core/certificates/kubeconfig.ts';
 import { omitUndefined } from '../../core/defined.ts';
 import { Failure } from '../../core/failure.ts';
 import type { EtcdSetup } from '../../core/protocol/messages.ts';
@@ -5,15 +6,11 @@ import { sortLoopbackLast, isLoopback } from '../../core/url.ts';
 import type { EtcdOptions } from './flags.ts';
 
 /** etcd's TLS files, as host paths. */
-export interface TlsFiles {
-  readonly certFile: string;
-  readonly keyFile: string;
+export interface TlsFiles extends KeyPairFiles {
   /** The CA for client certificates. etcd requires a client certificate if this or `--client-cert-auth` is set. */
   readonly trustedCaFile: string | undefined;
   readonly clientCertAuth: boolean;
-  readonly peer:
-    | { readonly certFile: string; readonly keyFile: string; readonly trustedCaFile?: string | undefined }
-    | undefined;
+  readonly peer: (KeyPairFiles & { readonly trustedCaFile?: string | undefined }) | undefined;
 }
 
 export interface MemberConfiguration {

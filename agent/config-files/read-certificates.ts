@@ -3,6 +3,7 @@ import { posix } from 'node:path';
 import type { CertificateAndKey } from '../../core/access/certificates.ts';
 import { parseCertificates, findCertificateForKey } from '../../core/certificates/authority.ts';
 import { caIdentityOf } from '../../core/certificates/identity.ts';
+import type { KeyPairFiles } from '../../core/certificates/kubeconfig.ts';
 import { omitUndefined } from '../../core/defined.ts';
 import { advise, Failure, messageOf, catchFailure } from '../../core/failure.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
@@ -14,9 +15,7 @@ import type { HostNode, HostFilesystem } from '../host/fs/root.ts';
 import type { TlsFiles } from './options.ts';
 
 /** The TLS files that a node's API server uses to connect to etcd. */
-export interface ApiServerTls {
-  readonly certFile: string;
-  readonly keyFile: string;
+export interface ApiServerTls extends KeyPairFiles {
   readonly caFile: string | undefined;
 }
 

@@ -3,15 +3,10 @@ import { join } from 'node:path';
 import * as v from 'valibot';
 import { crc32c } from '../../core/crc32c.ts';
 import { readFields, wireType, WireReader } from '../../core/protobuf.ts';
+import type { WalMember } from '../../core/wal/membership.ts';
 import { HostFilesystem } from '../host/fs/root.ts';
 
-export interface RaftMember {
-  /** Hexadecimal. */
-  readonly id: string;
-  /** Empty if the member has never started. */
-  readonly name: string;
-  readonly peerUrls: readonly string[];
-}
+export type RaftMember = Omit<WalMember, 'learner'>;
 
 /** Size limit for the file. Kubernetes doesn't use the v2 store, so a raft snapshot is only a few KB. */
 const limitBytes = 16 * 1024 * 1024;

@@ -10,13 +10,13 @@ import type { RaftMember } from '../data-dir/raft-snapshot.ts';
 import { fsyncPath, fsyncTree } from '../host/fs/durable.ts';
 import { raiseOomScore, lowerPriority } from '../host/lower-priority.ts';
 import { toolEnvironment } from './ask-version.ts';
-import { runBuiltInRestore } from './built-in/restore.ts';
+import { runBuiltInRestore, type MemberOptions } from './built-in/restore.ts';
 import { nameOfTool, type EtcdRestoreTool } from './find-tool.ts';
 import { failureReasonFromOutput } from './last-words.ts';
 import { readRestoredData, type RestoredData } from './new-data.ts';
 import { type DatabasePatch, applyPatch, writeSnapshotWithoutKeys } from './patch.ts';
 
-export interface DataDirBuildOptions {
+export interface DataDirBuildOptions extends MemberOptions {
   readonly tool: EtcdRestoreTool;
   /** The database file, with or without etcd's trailing checksum. All paths are as this process sees them. */
   readonly snapshot: string;
@@ -24,13 +24,6 @@ export interface DataDirBuildOptions {
   readonly into: string;
   /** The new WAL directory, if not `into`/member/wal. The same naming rule applies. */
   readonly walInto?: string | undefined;
-  /** The member's own name, one of those in `initialCluster`. */
-  readonly name: string;
-  /** In the format of etcd's flag: `a=https://10.0.0.1:2380,b=…`. */
-  readonly initialCluster: string;
-  readonly token: string;
-  /** This member's peer URLs, as in `initialCluster`. */
-  readonly peerUrls: readonly string[];
   /** How much to add to the snapshot's revision. The skipped revisions are marked as compacted. Defaults to 0. */
   readonly bumpRevision?: number | undefined;
   /** For a member's own database file, which has no checksum. */

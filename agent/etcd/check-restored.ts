@@ -2,6 +2,7 @@
 import { messageOf, type Failure } from '../../core/failure.ts';
 import type { StepOfKind } from '../../core/operation/plan.ts';
 import { keepPolling, pollUntil } from '../../core/poll.ts';
+import type { KeySpaceHash } from '../../core/protocol/inspection.ts';
 import { GrpcError, grpcStatus } from '../grpc/session.ts';
 import type { MemberClient } from './member-client.ts';
 
@@ -22,10 +23,7 @@ export interface RestoredClusterCheck extends Pick<StepOfKind<'check'>, 'identit
   readonly signal: AbortSignal;
 }
 
-export interface RestoredContent {
-  readonly revision: number;
-  readonly hash: number;
-  readonly compactRevision: number;
+export interface RestoredContent extends Readonly<KeySpaceHash> {
   /** Undefined if etcd has already compacted the restored revision. */
   readonly keys: number | undefined;
 }

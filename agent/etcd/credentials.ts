@@ -1,5 +1,6 @@
 import { createPrivateKey, type X509Certificate } from 'node:crypto';
 import { posix } from 'node:path';
+import type { KeyPairFiles } from '../../core/certificates/kubeconfig.ts';
 import { omitUndefined } from '../../core/defined.ts';
 import { advise, Failure, messageOf } from '../../core/failure.ts';
 import type { TlsFiles } from '../config-files/options.ts';
@@ -16,10 +17,6 @@ export interface EtcdCredentials extends TlsCredentials {
   readonly certificateFile?: string;
 }
 
-interface Pair {
-  readonly certFile: string;
-  readonly keyFile: string;
-}
 const clientAuth = '1.3.6.1.5.5.7.3.2';
 const anyUse = '2.5.29.37.0';
 
@@ -67,9 +64,9 @@ export async function chooseCredentials(options: {
 }
 
 /** kubeadm's client pairs, then etcd's own pairs, which kubeadm issues for both server and client use. */
-function candidates(tls: TlsFiles): readonly Pair[] {
+function candidates(tls: TlsFiles): readonly KeyPairFiles[] {
   const folder = posix.dirname(tls.trustedCaFile ?? tls.certFile);
-  const named = (stem: string): Pair => ({ certFile: `${stem}.crt`, keyFile: `${stem}.key` });
+  const named = (stem: string): KeyPairFiles => ({ certFile: `${stem}.crt`, keyFile: `${stem}.key` });
   return [
     named(posix.join(folder, 'healthcheck-client')),
     named(posix.join(posix.dirname(folder), 'apiserver-etcd-client')),
@@ -80,7 +77,7 @@ function candidates(tls: TlsFiles): readonly Pair[] {
 
 /** @returns the pair, a Failure if it is unusable, or undefined if it doesn't exist. */
 async function readUsable(
-  { certFile, keyFile }: Pair,
+  { certFile, keyFile }: KeyPairFiles,
   options: {
     readonly root: HostFilesystem;
     readonly authority: readonly X509Certificate[] | undefined;

@@ -9,18 +9,12 @@ import {
   wasRaftLogReset,
 } from '../../core/snapshot/increment/fingerprint.ts';
 import { createIncrementalBackupStream } from '../../core/snapshot/increment/increment.ts';
-import type { SnapshotManifest } from '../../core/snapshot/manifest.ts';
+import type { SnapshotManifest, NamedBackup } from '../../core/snapshot/manifest.ts';
 import { ByteCounter } from './counted-bytes.ts';
 import { describeSnapshotSource } from './describe-source.ts';
 import { openLiveDatabase, type LiveDatabase } from './live-database.ts';
 import type { MemberEndpoint } from './member-client.ts';
 import type { SnapshotStream } from './snapshot.ts';
-
-/** A backup that an increment may build on. */
-export interface IncrementalBackupBase {
-  readonly name: string;
-  readonly manifest: SnapshotManifest;
-}
 
 /**
  * Opens the changes that this node's member has written since a backup. Reads only the pages with those changes,
@@ -35,9 +29,9 @@ export interface IncrementalBackupBase {
 export async function openIncrementalBackupStream(
   own: MemberEndpoint,
   node: string,
-  before: IncrementalBackupBase | string,
+  before: NamedBackup | string,
   signal: AbortSignal,
-  merge?: { readonly since: IncrementalBackupBase | undefined },
+  merge?: { readonly since: NamedBackup | undefined },
 ): Promise<SnapshotStream> {
   const source = await describeSnapshotSource(own, node);
   if (source.confirmedRevision === undefined) throw mayLackWrites(node, source.unconfirmed);
@@ -47,7 +41,7 @@ export async function openIncrementalBackupStream(
   undo.use(live);
   const database = await openDatabase(live.source());
   const summary = await summarizeDatabase(database);
-  const whyNot = async ({ manifest }: IncrementalBackupBase) =>
+  const whyNot = async ({ manifest }: NamedBackup) =>
     source.etcdClusterId === manifest.cluster.etcdClusterId
       ? await whyNotAfter(database, summary, manifest)
       : 'etcd was restored, and is now another cluster';
@@ -102,7 +96,7 @@ export async function continuesBackup(
   return (await whyNotAfter(database, await summarizeDatabase(database), manifest)) === undefined;
 }
 
-function linkTo({ name, manifest: { sha256, time, lineage } }: IncrementalBackupBase) {
+function linkTo({ name, manifest: { sha256, time, lineage } }: NamedBackup) {
   return { name, sha256, time, ...(lineage && { number: lineage.number }) };
 }
 

@@ -1,6 +1,7 @@
 import { randomUUID } from 'node:crypto';
 import type { RunRecord } from '../../core/backup/node-state.ts';
 import { formatFailureSummary } from '../../core/failure.ts';
+import type { KubernetesEvent } from '../api-server/agents-namespace.ts';
 import { findApiServer } from '../api-server/api-server.ts';
 import { sendApiServerRequest } from '../api-server/ask-api-server.ts';
 import type { HostNode, HostFilesystem } from '../host/fs/root.ts';
@@ -78,13 +79,6 @@ function eventObject(
   };
 }
 
-/** A run as shown by `kubectl describe node` and `kubectl get events`. */
-interface KubernetesRunEvent {
-  readonly type: 'Normal' | 'Warning';
-  readonly reason: string;
-  readonly message: string;
-}
-
 /** Kubernetes limits the length of a message. */
 const longestMessage = 1000;
 
@@ -92,7 +86,7 @@ const longestMessage = 1000;
  * The event to post for a run. Undefined for successful prunes and increments, and for another node's runs, which that
  * node reports.
  */
-export function kubernetesEventForRun(record: RunRecord): KubernetesRunEvent | undefined {
+export function kubernetesEventForRun(record: RunRecord): KubernetesEvent | undefined {
   const { kind, result, store, schedule, name, failure, drill } = record;
   if (result === 'settled' || (kind !== 'backup' && kind !== 'drill' && result === 'done')) return undefined;
   const what = { backup: 'Backup', drill: 'Drill', prune: 'Prune', increment: 'Increment' }[kind];

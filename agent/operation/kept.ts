@@ -6,7 +6,7 @@ import { advise, refusalFailure, type Failure } from '../../core/failure.ts';
 import { isOperationIdOfKind } from '../../core/operation/kinds.ts';
 import { openFile } from '../../core/files/source.ts';
 import type { OperationOutcome } from '../../core/operation/journal.ts';
-import type { RetainedDataReply, NodeState } from '../../core/operation/messages.ts';
+import type { RetainedDataReply, NodeState, LiveClusterSummary } from '../../core/operation/messages.ts';
 import type { Plan } from '../../core/operation/plan.ts';
 import { pathExists, pathSizeBytes } from '../host/fs/durable.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
@@ -14,18 +14,6 @@ import { outcomeOf, retainedDataPathsOf } from './kept-places.ts';
 import type { NodeOperationContext } from './node-operations.ts';
 
 type Kept = RetainedDataReply['kept'][number];
-
-/** What the cluster's quorum currently serves, according to the caller. */
-export interface LiveClusterSummary {
-  /** 0 if there is no quorum. */
-  readonly revision: number;
-  readonly members: number;
-  /**
-   * The current cluster ID, and the IDs of the earlier clusters that it replaced through operations. Empty for older
-   * plugins.
-   */
-  readonly clusters: readonly string[];
-}
 
 /** Lists the files that operations and fences moved aside or saved on this node, and that still exist. */
 export async function listRetainedData(operations: NodeOperationContext): Promise<Kept[]> {

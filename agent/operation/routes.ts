@@ -10,6 +10,7 @@ import {
   type RetainedDataReply,
   type OperationsReply,
   type SetRunDirectionRequest,
+  type LiveClusterSummary,
 } from '../../core/operation/messages.ts';
 import { preflightPath, preflightRequest } from '../../core/operation/needs.ts';
 import { operationPath, operationsPrefix, includeRepairsQueryParam } from '../../core/operation/paths.ts';
@@ -31,7 +32,7 @@ import { snapshotReply } from '../serve/stream-replies.ts';
 import type { DetectedEtcdConfig } from '../setups/host.ts';
 import { closeOperation } from './close.ts';
 import { OperationCoordinator } from './coordinator/coordinator.ts';
-import { deleteRetainedData, listRetainedData, type LiveClusterSummary } from './kept.ts';
+import { deleteRetainedData, listRetainedData } from './kept.ts';
 import type { NodeOperationService } from './operations.ts';
 import { streamDatabasePatchWhenReady, databasePatchPath } from './sharing.ts';
 import { issueKeyPairLocally } from './steps/issue-certificates.ts';

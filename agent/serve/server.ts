@@ -76,14 +76,16 @@ export async function listenOnSocket(server: Http2Server, socketPath: string, no
   await chmod(socketPath, 0o600);
 }
 
-async function answer(asked: {
+interface Received {
   readonly stream: ServerHttp2Stream;
   readonly routes: Routes;
   readonly node: string;
   readonly headers: IncomingHttpHeaders;
   readonly method: string | undefined;
   readonly target: string | undefined;
-}): Promise<void> {
+}
+
+async function answer(asked: Received): Promise<void> {
   const { stream, node } = asked;
   const gone = new AbortController();
   stream.once('close', () => gone.abort(new Error('the caller disconnected')));
@@ -126,15 +128,7 @@ async function sendAll(bytes: AsyncIterable<Buffer | string>, stream: ServerHttp
   stream.end();
 }
 
-function routeOf({
-  routes,
-  method,
-  target,
-}: {
-  routes: Routes;
-  method: string | undefined;
-  target: string | undefined;
-}) {
+function routeOf({ routes, method, target }: Pick<Received, 'routes' | 'method' | 'target'>) {
   const { pathname, search, searchParams: query } = new URL(target ?? '/', 'http://agent');
   const key = method === 'GET' ? pathname : `${method ?? ''} ${pathname}`;
   const exact = Object.hasOwn(routes, key) ? routes[key] : undefined;

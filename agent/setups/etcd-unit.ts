@@ -11,7 +11,7 @@ import { unknownShellValue } from '../config-files/shell-words.ts';
 import type { HostNode, HostFilesystem } from '../host/fs/root.ts';
 import { readSystemdService, type SystemdService } from '../runtime/service.ts';
 import type { DetectedEtcdConfig } from './host.ts';
-import { readConfigFromInvocation } from './read-invocation.ts';
+import { readConfigFromInvocation, type EtcdInvocationContext } from './read-invocation.ts';
 import { findEtcdProcessInPids } from './running.ts';
 
 export interface SystemdUnitRef extends HostNode {
@@ -189,9 +189,7 @@ async function sourcedFiles(script: string, root: HostFilesystem): Promise<Reado
   return new Map(names.flatMap((name, at) => (texts[at] === undefined ? [] : [[name, texts[at]]])));
 }
 
-interface ContainerizedEtcd {
-  readonly invocation: Extract<EtcdInvocation, { readonly kind: 'etcd' | 'script' }>;
-  readonly hostPath: (path: string) => string | undefined;
+interface ContainerizedEtcd extends Pick<EtcdInvocationContext, 'invocation' | 'hostPath'> {
   /** The container's environment files and their variables. */
   readonly files: readonly { readonly path: string; readonly variables: Readonly<Record<string, string>> }[];
 }

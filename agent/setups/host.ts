@@ -1,6 +1,7 @@
 import type { Readable } from 'node:stream';
 import type { Failure } from '../../core/failure.ts';
 import type { EtcdProcess, EtcdSetup } from '../../core/protocol/messages.ts';
+import type { LogsQuery } from '../../core/protocol/paths.ts';
 import type { EtcdOptions } from '../config-files/flags.ts';
 import type { TlsFiles } from '../config-files/options.ts';
 
@@ -30,13 +31,7 @@ export interface ConfiguredEtcd {
   readonly isIdle?: boolean;
 }
 
-export interface LogOptions {
-  /** Read the log of the last container that exited, instead of the newest. */
-  readonly previous: boolean;
-  /** Defaults to all lines. */
-  readonly tailLines: number | undefined;
-  /** Keep streaming new lines, across container restarts, until the signal aborts. */
-  readonly follow: boolean;
+export interface LogOptions extends LogsQuery {
   /** Ends the stream without an error. */
   readonly signal: AbortSignal;
 }

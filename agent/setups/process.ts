@@ -34,14 +34,13 @@ export const etcdProcessSpecSchema = v.object({
 });
 export type EtcdProcessSpec = v.InferInput<typeof etcdProcessSpecSchema>;
 
-/** An etcd that runs as a plain process, in local mode. */
-export function createPlainProcessDriver({
-  root,
-  folder,
-}: {
+interface ProcessFolder {
   readonly root: HostFilesystem;
   readonly folder: string;
-}): EtcdRuntimeDriver {
+}
+
+/** An etcd that runs as a plain process, in local mode. */
+export function createPlainProcessDriver({ root, folder }: ProcessFolder): EtcdRuntimeDriver {
   const file = join(folder, 'etcd.json');
   const read = async () => {
     const text = await root.readTextIfThere(file);
@@ -81,7 +80,7 @@ export function createPlainProcessDriver({
 /** The etcd that this description would run in `folder`. @throws {Failure} `process-description-unreadable`. */
 export async function etcdConfigFromProcessSpec(
   { command, env, workingDirectory }: v.InferOutput<typeof etcdProcessSpecSchema>,
-  { root, folder }: { readonly root: HostFilesystem; readonly folder: string },
+  { root, folder }: ProcessFolder,
 ): Promise<DetectedEtcdConfig> {
   const source = join(folder, 'etcd.json');
   const invocation = parseEtcdInvocation(command, env);

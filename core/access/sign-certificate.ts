@@ -23,6 +23,7 @@ import {
   Validity,
   Version,
 } from '@peculiar/asn1-x509';
+import type { AccessCertificateInfo } from './read-certificate.ts';
 
 /** A certificate and its key, as PEM. The key is a secret: it goes into files of mode 0600 and nowhere else. */
 export interface CertificateAndKey {
@@ -30,12 +31,8 @@ export interface CertificateAndKey {
   readonly key: string;
 }
 
-export interface SignedCertificate {
+export interface SignedCertificate extends Pick<AccessCertificateInfo, 'serial' | 'notBefore' | 'notAfter'> {
   readonly certificate: string;
-  /** Lower-case hexadecimal. */
-  readonly serial: string;
-  readonly notBefore: Date;
-  readonly notAfter: Date;
 }
 
 export interface CertificateTemplate {

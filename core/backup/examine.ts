@@ -13,6 +13,7 @@ import { EncryptionCounter, type EncryptionKeyUsage } from '../keyspace/stored-e
 import { kubeadmConfigKey, kubernetesVersionInEtcdValue, newestVersion } from '../kubernetes/release.ts';
 import type { DatabaseContents } from '../protocol/found-backups.ts';
 import type { LiveKey } from '../protocol/key-records.ts';
+import type { Digest } from '../protocol/values.ts';
 import type { SnapshotManifest } from '../snapshot/manifest.ts';
 import { adviceForSoundPages, type VerifyOptions, verifySnapshot } from '../snapshot/verify.ts';
 import { contentsWithKey } from '../survey/contents.ts';
@@ -20,11 +21,9 @@ import { readTakenTime } from '../survey/taken-time.ts';
 import { snapshotEtcdVersion } from './newer-etcd.ts';
 
 /** What a plan needs to know about a snapshot, read after every page was verified. */
-export interface SnapshotFacts {
+export interface SnapshotFacts extends Digest {
   /** The name shown to the user. For a fetched snapshot, its name in the store. */
   readonly file: string;
-  readonly sizeBytes: number;
-  readonly sha256: string;
   /** Absent if the file was hashed earlier, while it was unpacked or fetched. */
   readonly gmac?: FileGmac;
   /** Copied from a data directory, so it lacks etcd's checksum. */

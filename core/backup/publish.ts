@@ -6,14 +6,12 @@ import { Failure, isOneOf } from '../failure.ts';
 import { compressAndEncrypt, type BackupEncodingOptions } from '../seal/seal.ts';
 import { maybeEncryptField } from '../seal/sealed-field.ts';
 import { signManifest } from '../seal/sign.ts';
-import { manifestPath, serializeManifest, type SnapshotManifest } from '../snapshot/manifest.ts';
+import { manifestPath, serializeManifest, type SnapshotManifest, type NamedBackup } from '../snapshot/manifest.ts';
 import { isVerifiedByStore, type WriteOptions } from '../store/store.ts';
 import type { BackupIndex } from './backup-index.ts';
-import { verifyByReadingBack, type CorruptionReason, type WritableStore } from './read-back.ts';
+import { verifyByReadingBack, type WritableStore, type ReadBackOptions } from './read-back.ts';
 
-export interface PublishOptions {
-  readonly store: WritableStore;
-  readonly name: string;
+export interface PublishOptions extends Pick<ReadBackOptions, 'store' | 'name' | 'alteredReason' | 'signal'> {
   readonly writing: WriteOptions;
   /** The snapshot or increment. The caller must have checked its pages before this stream ends. */
   readonly plain: AsyncIterable<Buffer>;
@@ -37,13 +35,9 @@ export interface PublishOptions {
   readonly onTakenBack?: (() => Promise<void>) | undefined;
   /** Undefined leaves the manifest unsigned. */
   readonly signer: Parameters<typeof signManifest>[1] | undefined;
-  readonly alteredReason: CorruptionReason;
-  readonly signal: AbortSignal;
 }
 
-export interface PublishedSnapshot {
-  readonly name: string;
-  readonly manifest: SnapshotManifest;
+export interface PublishedSnapshot extends NamedBackup {
   readonly storedBytes: number;
   readonly verifyMs: number;
 }

@@ -1,11 +1,12 @@
 import { advise, Failure } from '../failure.ts';
 import { freeBuffer } from '../protocol/block-buffers.ts';
-import { SizeAndSha256Hasher, type Digest } from '../seal/seal.ts';
+import type { Digest } from '../protocol/values.ts';
+import { SizeAndSha256Hasher } from '../seal/seal.ts';
 import type { Store } from '../store/store.ts';
 
 /** The part of a store that publishing needs. The store may be reached through an agent. */
 export type WritableStore = Pick<Store, 'url' | 'read' | 'write' | 'delete'> & {
-  /** Hashes a file remotely instead of downloading it. */
+  /** Hashes a file remotely instead of downloading it. Absent if the store is opened from this machine. */
   readonly digest?: (name: string, signal: AbortSignal) => Promise<{ readonly sha256: string }>;
 };
 

@@ -30,6 +30,11 @@ const schema = v.object({
   ),
 });
 
+export interface KeyPairFiles {
+  readonly certFile: string;
+  readonly keyFile: string;
+}
+
 /** The cluster and user of the current context. */
 export interface Kubeconfig {
   readonly server: string;
@@ -38,7 +43,7 @@ export interface Kubeconfig {
   /** The embedded client certificate and key. */
   readonly client: CertificateAndKey | undefined;
   /** The certificate and key paths as written in the kubeconfig, if the client certificate isn't embedded. */
-  readonly clientFiles: { readonly certFile: string; readonly keyFile: string } | undefined;
+  readonly clientFiles: KeyPairFiles | undefined;
 }
 
 /** @param file the name to show in errors. @throws {Failure} `certificate-unreadable`. */

@@ -225,10 +225,7 @@ async function* ofSomebody(keys: AsyncIterable<KeyState>): AsyncGenerator<KeySta
  * agreement wherever both sides show the same revision, so "unchanged" can be wrong only for keys that two histories
  * happened to write at the same revision.
  */
-interface KeyWriteRevisions {
-  readonly createRevision: number;
-  readonly modRevision: number;
-}
+type KeyWriteRevisions = Pick<LiveKey, 'createRevision' | 'modRevision'>;
 
 class SharedHistoryCheck {
   readonly #snapshotRevision: number;

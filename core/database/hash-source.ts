@@ -5,19 +5,16 @@
 import { on } from 'node:events';
 import { Worker } from 'node:worker_threads';
 import { omitUndefined } from '../defined.ts';
-import type { RandomAccessSource } from '../files/source.ts';
+import type { RandomAccessSource, ProgressOptions } from '../files/source.ts';
 import { fileHashes, SnapshotHasher, checksumTrailerBytes, type FileHashes } from './checksum.ts';
 import { gmacCipher, GmacHasher, gmacNonceBytes } from './gmac.ts';
 
 const chunkBytes = 1024 * 1024;
 
 /** Hashes a source from end to end, reading ahead by one chunk. @throws as `source.read`; the signal's reason. */
-export async function hashSource(options: {
-  readonly source: RandomAccessSource;
-  readonly gmacKey?: string | undefined;
-  readonly onProgress?: ((doneBytes: number, totalBytes: number) => void) | undefined;
-  readonly signal?: AbortSignal | undefined;
-}): Promise<FileHashes> {
+export async function hashSource(
+  options: ProgressOptions & { readonly source: RandomAccessSource; readonly gmacKey?: string | undefined },
+): Promise<FileHashes> {
   const { source, gmacKey, onProgress, signal } = options;
   const hash = new SnapshotHasher();
   const gmac = gmacKey === undefined ? undefined : new GmacHasher(gmacKey);

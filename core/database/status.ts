@@ -2,7 +2,7 @@
 import { checkDatabase, type DatabaseCheckResult } from '../bbolt/check.ts';
 import type { Page } from '../bbolt/page.ts';
 import { crc32c } from '../crc32c.ts';
-import type { RandomAccessSource } from '../files/source.ts';
+import type { RandomAccessSource, ProgressOptions } from '../files/source.ts';
 import { parseEncryptedValueHeader, isEncrypted } from '../kubernetes/encryption.ts';
 import { KeySet } from './key-set.ts';
 import { KeyValueParser } from './key-value.ts';
@@ -31,16 +31,11 @@ export interface SnapshotStatus {
   }[];
 }
 
-export interface StatusOptions {
-  readonly onProgress?: ((doneBytes: number, totalBytes: number) => void) | undefined;
-  readonly signal?: AbortSignal | undefined;
-}
-
 /**
  * Scans the database.
  * @throws {Failure} `not-a-database`, `snapshot-damaged` at the first invalid page, `snapshot-changed`.
  */
-export async function readStatus(source: RandomAccessSource, options: StatusOptions = {}): Promise<SnapshotStatus> {
+export async function readStatus(source: RandomAccessSource, options: ProgressOptions = {}): Promise<SnapshotStatus> {
   const database = await openDatabase(source);
   const summary = await summarizeDatabase(database);
   const tally = new Tally();

@@ -5,6 +5,7 @@ import { Database } from '../bbolt/database.ts';
 import type { Page } from '../bbolt/page.ts';
 import type { RandomAccessSource } from '../files/source.ts';
 import { tryDecodeProtobuf, readFields } from '../protobuf.ts';
+import type { RaisedAlarm } from '../protocol/alarm-text.ts';
 import { parseRevision } from './revision.ts';
 
 export interface ConfState {
@@ -23,12 +24,6 @@ export interface StoredMember {
   readonly learner: boolean;
   readonly peerUrls: readonly string[];
   readonly clientUrls: readonly string[];
-}
-
-export interface StoredAlarm {
-  readonly memberId: string;
-  /** `NOSPACE`, `CORRUPT`, or the number of an unknown alarm. */
-  readonly alarm: string;
 }
 
 export interface SnapshotSummary {
@@ -53,7 +48,7 @@ export interface SnapshotSummary {
   readonly clusterVersion: string | undefined;
   readonly members: readonly StoredMember[];
   readonly removedMembers: readonly string[];
-  readonly alarms: readonly StoredAlarm[];
+  readonly alarms: readonly RaisedAlarm[];
   readonly authEnabled: boolean;
   /** bbolt's page size. */
   readonly pageBytes: number;
@@ -221,7 +216,7 @@ function withVote(member: StoredMember, confState: ConfState | undefined): Store
 }
 
 /** etcd stores an alarm as a key without a value: the marshalled AlarmMember. */
-function alarmOf(page: Page, index: number): StoredAlarm | undefined {
+function alarmOf(page: Page, index: number): RaisedAlarm | undefined {
   const fields = tryDecodeProtobuf(
     () => new Map([...readFields(page.key(index))].map(({ number, value }) => [number, value])),
   );

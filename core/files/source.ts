@@ -5,6 +5,12 @@ import { dirname } from 'node:path';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { advise, asFailure, Failure, systemErrorCode } from '../failure.ts';
 
+/** How to follow and cancel a pass over a whole file. */
+export interface ProgressOptions {
+  readonly onProgress?: ((doneBytes: number, totalBytes: number) => void) | undefined;
+  readonly signal?: AbortSignal | undefined;
+}
+
 export interface RandomAccessSource {
   /** A path or address, for messages. */
   readonly name: string;

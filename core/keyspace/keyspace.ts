@@ -10,6 +10,7 @@ import { KeyValueParser } from '../database/key-value.ts';
 import { revisionKey } from '../database/revision.ts';
 import { summarizeDatabase } from '../database/summary.ts';
 import { exitCode, Failure } from '../failure.ts';
+import type { ProgressOptions } from '../files/source.ts';
 import { flatten } from '../flatten.ts';
 import { KeySortBuffer } from './key-run.ts';
 import { RevisionFilter, type KeyRecord } from './revision-match.ts';
@@ -18,14 +19,12 @@ import { ExternalSortFile } from './spilled-runs.ts';
 
 export type { KeyRecord } from './revision-match.ts';
 
-export interface KeyspaceOptions {
+export interface KeyspaceOptions extends ProgressOptions {
   readonly database: Database;
   /** Keys that begin with one of these. */
   readonly prefixes: readonly string[];
   /** Read the state right after this revision. Default: the last. */
   readonly revision?: number | undefined;
-  readonly signal?: AbortSignal | undefined;
-  readonly onProgress?: ((doneBytes: number, totalBytes: number) => void) | undefined;
   /** Bytes of keys to buffer before spilling to disk; tests lower it. */
   readonly runBytes?: number | undefined;
 }
@@ -74,13 +73,9 @@ export async function* readSortedKeyRuns(options: KeyspaceOptions): AsyncGenerat
 }
 
 /** Returns whichever of these keys exists at a revision; if several do, the one changed last. @throws as `readKeys`. */
-export async function readKey(options: {
-  readonly database: Database;
-  readonly keys: readonly string[];
-  readonly revision?: number | undefined;
-  readonly signal?: AbortSignal | undefined;
-  readonly onProgress?: KeyspaceOptions['onProgress'];
-}): Promise<KeyRecord | undefined> {
+export async function readKey(
+  options: Omit<KeyspaceOptions, 'prefixes' | 'runBytes'> & { readonly keys: readonly string[] },
+): Promise<KeyRecord | undefined> {
   const { database } = options;
   // Keys not yet known to be deleted. Once a deletion is seen, the key's older revisions are ignored.
   const open = new Set(options.keys);

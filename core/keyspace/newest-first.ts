@@ -6,12 +6,11 @@ import { KeySet } from '../database/key-set.ts';
 import { KeyValueParser } from '../database/key-value.ts';
 import { revisionKeyBytes } from '../database/revision.ts';
 import { summarizeDatabase } from '../database/summary.ts';
+import type { ProgressOptions } from '../files/source.ts';
 
-export interface ObjectScanOptions {
+export interface ObjectScanOptions extends ProgressOptions {
   /** The API server's prefix in etcd; default: `/registry`. */
   readonly etcdPrefix?: string | undefined;
-  readonly signal?: AbortSignal | undefined;
-  readonly onProgress?: ((doneBytes: number, totalBytes: number) => void) | undefined;
 }
 
 /** A revision and its location. */

@@ -3,12 +3,9 @@ import type { KeySet } from '../database/key-set.ts';
 import { KeyValueParser } from '../database/key-value.ts';
 import { parseRevision, type Revision } from '../database/revision.ts';
 import { readCreationTimeSeconds } from '../kubernetes/created-seconds.ts';
+import type { LiveKey } from '../protocol/key-records.ts';
 
-export interface KeyRecord {
-  /** The key's bytes, one character each (latin1): etcd's keys are bytes, Kubernetes' are ASCII. */
-  readonly key: string;
-  readonly createRevision: number;
-  readonly modRevision: number;
+export interface KeyRecord extends LiveKey {
   /** The number of changes to the key since it was created; 0 if this revision deletes it. */
   readonly version: number;
   /** Hexadecimal, as etcdctl prints it. */

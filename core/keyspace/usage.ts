@@ -126,14 +126,11 @@ function entryOf(entries: Map<string, MutableEntry>, key: string, etcdPrefix: st
 /** How many names to keep. The usage map can't show more. */
 const mostKept = 1_000;
 
-interface KeySize {
+interface KeySize extends Pick<UsageEntry, 'oldRevisions' | 'oldBytes'> {
   /** latin1, a character for each byte. */
   readonly key: string;
   /** Size of the key's last revision; 0 if that is a deletion. */
   readonly liveBytes: number;
-  /** Revisions that were overwritten or deleted since, deletions included. */
-  readonly oldRevisions: number;
-  readonly oldBytes: number;
 }
 
 /** Finds the largest keys, history included. Stores 24 bytes per key, and names only for the largest. */

@@ -104,13 +104,14 @@ function mayBeOfGroup(resource: string, typed: readonly string[]): boolean {
   return group === undefined || group.startsWith(wanted) || ['extensions', 'events.k8s.io'].includes(wanted);
 }
 
-/** All keys that the named object could be stored under: one for each possible plural, with and without a namespace. */
-export function candidateObjectKeys(of: {
+interface KeyScope {
   readonly typed: string;
-  readonly name: string;
   readonly namespace: string | undefined;
   readonly prefix: string;
-}): readonly string[] {
+}
+
+/** All keys that the named object could be stored under: one for each possible plural, with and without a namespace. */
+export function candidateObjectKeys(of: KeyScope & { readonly name: string }): readonly string[] {
   const { typed, name, namespace, prefix } = of;
   return pathsOf(typed, prefix).flatMap((path) => [
     inBytes(`${path}${namespace ?? 'default'}/${name}`),
@@ -120,11 +121,7 @@ export function candidateObjectKeys(of: {
 }
 
 /** The key prefixes of a resource, in one namespace or in all. */
-export function resourceKeyPrefixes(of: {
-  readonly typed: string;
-  readonly namespace: string | undefined;
-  readonly prefix: string;
-}): readonly string[] {
+export function resourceKeyPrefixes(of: KeyScope): readonly string[] {
   const { typed, namespace, prefix } = of;
   return pathsOf(typed, prefix).map((path) => inBytes(namespace === undefined ? path : `${path}${namespace}/`));
 }

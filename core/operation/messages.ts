@@ -264,3 +264,15 @@ export const retainedDataReply = v.object({
   needed: v.optional(v.array(failureRecord)),
 });
 export type RetainedDataReply = v.InferOutput<typeof retainedDataReply>;
+
+/** What the cluster's quorum currently serves, according to the plugin. */
+export interface LiveClusterSummary {
+  /** 0 if there is no quorum. */
+  readonly revision: number;
+  readonly members: number;
+  /**
+   * The current cluster ID, and the IDs of the earlier clusters that it replaced through operations. Empty for older
+   * plugins.
+   */
+  readonly clusters: readonly string[];
+}

@@ -5,7 +5,7 @@
 import * as v from 'valibot';
 import { installer } from './messages.ts';
 import { nodeName } from './names.ts';
-import { nonNegativeInt, sha256 } from './values.ts';
+import { nonNegativeInt, sha256, type Digest } from './values.ts';
 
 /** GET: a DistributionNode; PUT with `encodeFileInfoQuery`: a snapshot, in blocks. */
 export const installerRestorePath = '/v1/handover';
@@ -39,11 +39,9 @@ export type InstallerNodeSetup = v.InferOutput<typeof installerNodeSetup>;
 /** The response once a snapshot has been received, verified and put in place. */
 export const snapshotUploadReply = v.object({ path: v.string() });
 
-export interface UploadedFileInfo {
+export interface UploadedFileInfo extends Digest {
   /** A plain name, ending in `.db`. */
   readonly name: string;
-  readonly sizeBytes: number;
-  readonly sha256: string;
 }
 
 export function encodeFileInfoQuery({ name, sizeBytes, sha256 }: UploadedFileInfo): string {

@@ -1,6 +1,7 @@
 import { readFileWithReusedBuffer } from './block-buffers.ts';
 import { writeBlocks } from './block-writer.ts';
 import { failureToRecord } from './failure-record.ts';
+import type { Digest } from './values.ts';
 
 /** Encodes a local file for upload to an agent: compressed blocks, followed by its length and sha256. */
 export function encodeFileAsBlocks({
@@ -8,12 +9,7 @@ export function encodeFileAsBlocks({
   sizeBytes,
   sha256,
   onBytes,
-}: {
-  readonly path: string;
-  readonly sizeBytes: number;
-  readonly sha256: string;
-  readonly onBytes: (doneBytes: number) => void;
-}): AsyncIterable<Buffer> {
+}: Digest & { readonly path: string; readonly onBytes: (doneBytes: number) => void }): AsyncIterable<Buffer> {
   async function* read(): AsyncGenerator<Buffer, void, undefined> {
     let doneBytes = 0;
     for await (const chunk of readFileWithReusedBuffer(path)) {

@@ -1,14 +1,10 @@
 /** How an agent reports that a call to etcd has timed out. */
-import type { Reason } from '../reasons.ts';
+import type { FailureDetails } from '../failure.ts';
 
 /** Older agents and plugins know a timeout only by these words, so they must never change. */
 const marker = 'no answer within';
 
-interface Reported {
-  readonly reason: Reason;
-  readonly why?: string | undefined;
-  readonly timedOut?: boolean | undefined;
-}
+type Reported = Pick<FailureDetails, 'reason' | 'why' | 'timedOut'>;
 
 export function noAnswerError(timeoutMs: number): Error {
   return Object.assign(new Error(`${marker} ${timeoutMs / 1000} s`), { code: 'ETIMEDOUT' });

@@ -48,6 +48,7 @@ export const defaultSocketPath = '/run/kubectl-etcd/agent.sock';
 export interface LogsQuery {
   /** Read the log of the last container that exited, instead of the newest one. */
   readonly previous: boolean;
+  /** Keep streaming new lines, across container restarts. */
   readonly follow: boolean;
   /** Undefined means all lines. */
   readonly tailLines: number | undefined;

@@ -22,3 +22,9 @@ export const absolutePath = v.pipe(v.string(), v.startsWith('/'), v.maxLength(40
 
 /** Another program's words. Redacted on arrival, because older agents hide less. */
 export const quotedText = v.pipe(v.string(), v.transform(redactMessage));
+
+export interface Digest {
+  readonly sizeBytes: number;
+  /** Hexadecimal. */
+  readonly sha256: string;
+}

@@ -14,7 +14,7 @@ import {
   type BackupHistory,
   type ListedBackup,
 } from '../snapshot/lineage.ts';
-import type { SnapshotManifest } from '../snapshot/manifest.ts';
+import type { SnapshotManifest, NamedBackup } from '../snapshot/manifest.ts';
 import { isInFuture, snapshotTimestampMs } from '../snapshot/taken-at.ts';
 import type { RetentionCandidate } from './candidate.ts';
 import {
@@ -29,12 +29,9 @@ import { whyForeignSnapshot, writtenByCopy, type SnapshotOwner } from './own.ts'
 import { describeSizeExcess, type RetentionRules } from './rules.ts';
 
 /** A complete snapshot, as a catalog lists it. */
-export interface CatalogSnapshot {
-  readonly name: string;
+export interface CatalogSnapshot extends ListedBackup {
   /** The size in the store. */
   readonly sizeBytes: number;
-  readonly modifiedAt: Date | string;
-  readonly manifest: SnapshotManifest;
 }
 
 export interface CatalogCandidate<Entry extends CatalogSnapshot> extends RetentionCandidate {
@@ -248,9 +245,7 @@ function newerFirst(one: RetentionDecision<RetentionCandidate>, other: Retention
 
 const keptMs = 2 * 24 * 3_600_000;
 
-interface Increment {
-  readonly name: string;
-  readonly manifest: SnapshotManifest;
+interface Increment extends NamedBackup {
   readonly timeMs: number;
 }
 

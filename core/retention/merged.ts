@@ -1,23 +1,18 @@
 /** Finds the increments that a later, merged increment has made redundant. Pure. */
 import { BackupChains } from '../snapshot/increment/chain.ts';
-import type { SnapshotManifest } from '../snapshot/manifest.ts';
+import type { SnapshotManifest, NamedBackup } from '../snapshot/manifest.ts';
 
 /**
  * How long replaced increments stay after a merge, so that a restore that has already chosen them can still fetch them.
  */
 const graceMs = 15 * 60_000;
 
-interface Stored {
-  readonly name: string;
-  readonly manifest: SnapshotManifest;
-}
-
 /**
  * @param stored one schedule's verified backups in one store, without those that are in doubt.
  * @param isInUse whether somebody is reading that file.
  * @returns the increments to delete, newest first, so that an interruption leaves no increment without its chain.
  */
-export function findSupersededIncrementals<Entry extends Stored>(
+export function findSupersededIncrementals<Entry extends NamedBackup>(
   stored: readonly Entry[],
   { nowMs, isInUse }: { readonly nowMs: number; readonly isInUse: (name: string) => boolean },
 ): readonly Entry[] {

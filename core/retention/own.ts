@@ -1,7 +1,7 @@
 import { Failure } from '../failure.ts';
 import { checkSignature } from '../seal/sign.ts';
 import { isInHistory, type BackupHistory } from '../snapshot/lineage.ts';
-import type { SnapshotManifest } from '../snapshot/manifest.ts';
+import type { SnapshotManifest, NamedBackup } from '../snapshot/manifest.ts';
 import { isSameCluster, type RetentionCandidate } from './candidate.ts';
 
 /** How an installation recognises its own snapshots in a shared store. Otherwise forged manifests could make retention delete the real ones. */
@@ -18,10 +18,7 @@ export interface SnapshotOwner {
 export const writtenByCopy = "this cluster's agents did not write it; it may be from a clone or a rehearsal";
 
 /** Why retention must ignore this snapshot. Undefined if this cluster's agents took it, or the cluster descends from it. */
-export function whyForeignSnapshot(
-  { name, manifest }: { readonly name: string; readonly manifest: SnapshotManifest },
-  own: SnapshotOwner,
-): string | undefined {
+export function whyForeignSnapshot({ name, manifest }: NamedBackup, own: SnapshotOwner): string | undefined {
   if (!isSameCluster(manifest.cluster, own.cluster)) return `from another cluster, ${manifest.cluster.name}`;
   if (manifest.outside !== undefined) return `from a member that may not belong to the cluster: ${manifest.outside}`;
   return whyNotSigned(name, manifest, own) ?? (isInHistory(manifest, own.history) ? undefined : writtenByCopy);

@@ -4,13 +4,12 @@
  * signed manifest has the hash of the appendix, so the signature covers every part that is read.
  */
 import { createHash } from 'node:crypto';
+import type { Digest } from '../protocol/values.ts';
 import { zstdSkippableFrameMagic } from './magic.ts';
 
 /** The offset counts compressed bytes, before encryption. */
-export interface IndexTrailerLocation {
+export interface IndexTrailerLocation extends Digest {
   readonly offset: number;
-  readonly sizeBytes: number;
-  readonly sha256: string;
 }
 
 /** The magic number, the length of the rest, and the number of frames. */

@@ -5,7 +5,8 @@
 import { createHash, hash } from 'node:crypto';
 import { SnapshotHasher, type FileHashes } from '../database/checksum.ts';
 import { omitUndefined } from '../defined.ts';
-import { newAgeKey } from './age-header.ts';
+import type { Digest } from '../protocol/values.ts';
+import { newAgeKey, type AgeKey } from './age-header.ts';
 import { encryptPayload } from './age-payload.ts';
 import { type IndexTrailerLocation, IndexTrailerWriter } from './appendix.ts';
 import { compress } from './compress.ts';
@@ -16,12 +17,6 @@ export interface BackupEncodingOptions {
   readonly compress: Compression;
   /** age public keys. Empty means no encryption. */
   readonly encryptTo: readonly string[];
-}
-
-export interface Digest {
-  readonly sizeBytes: number;
-  /** Hexadecimal. */
-  readonly sha256: string;
 }
 
 export interface EncodedBackupDigests {
@@ -86,7 +81,7 @@ export function compressAndEncrypt(
 
 async function* encryptWith(
   plain: AsyncIterable<Buffer>,
-  { header, fileKey }: { readonly header: Buffer; readonly fileKey: Uint8Array },
+  { header, fileKey }: AgeKey,
 ): AsyncGenerator<Buffer, void, undefined> {
   yield header;
   yield* encryptPayload(plain, fileKey);

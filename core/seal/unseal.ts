@@ -1,12 +1,13 @@
 /** Decrypts and decompresses stored bytes. Formats are detected from the content, never from the name. */
 import { advise, Failure } from '../failure.ts';
+import type { Digest } from '../protocol/values.ts';
 import { decryptAgeFileKey, readAgeHeader } from './age-header.ts';
 import { decryptPayload } from './age-payload.ts';
 import { ByteReader } from './byte-reader.ts';
 import { decompress } from './compress.ts';
 import { corruptEncodingFailure } from './damage.ts';
 import { detectEncodingLayer, magicProbeLengthBytes, type EncodingLayer } from './magic.ts';
-import { SizeAndSha256Hasher, observeChunks, type Digest } from './seal.ts';
+import { SizeAndSha256Hasher, observeChunks } from './seal.ts';
 
 export type { EncodingLayer } from './magic.ts';
 

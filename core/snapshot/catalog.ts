@@ -16,19 +16,15 @@ export interface ListableStore {
 }
 
 export type CatalogEntry =
-  | {
+  | (StoredFile & {
       readonly kind: 'snapshot';
-      readonly name: string;
-      /** The size in the store. */
-      readonly sizeBytes: number;
-      readonly modifiedAt: Date;
       readonly manifest: SnapshotManifest;
       /**
        * Set if the file is newer than its manifest. The manifest is written last, so the file must have been copied or
        * modified.
        */
       readonly isTouched?: true;
-    }
+    })
   | (Incomplete & {
       readonly kind: 'incomplete';
       /**

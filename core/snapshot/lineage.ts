@@ -4,7 +4,7 @@
  */
 import * as v from 'valibot';
 import { isoTimeString, nonNegativeInt } from '../protocol/values.ts';
-import { lastNumbers, type BackupLineage, type SnapshotManifest } from './manifest.ts';
+import { lastNumbers, type BackupLineage, type SnapshotManifest, type NamedBackup } from './manifest.ts';
 import { clocksMayDifferMs, maxSnapshotTimestampMs, snapshotTimestampMs } from './taken-at.ts';
 
 type LastNumbers = BackupLineage['ancestors'];
@@ -142,9 +142,7 @@ export function areRelated({ lineage: one }: SnapshotManifest, { lineage: other 
   return one === undefined || other === undefined || descendsFrom(one, other) || descendsFrom(other, one);
 }
 
-export interface ListedBackup {
-  readonly name: string;
-  readonly manifest: SnapshotManifest;
+export interface ListedBackup extends NamedBackup {
   readonly modifiedAt: Date | string;
 }
 

@@ -268,3 +268,9 @@ export async function writeManifest(snapshotPath: string, manifest: SnapshotMani
     throw asFailure(thrown, { reason: 'manifest-unwritable', what: `cannot write the manifest ${file}` });
   }
 }
+
+/** A stored snapshot or increment. */
+export interface NamedBackup {
+  readonly name: string;
+  readonly manifest: SnapshotManifest;
+}

@@ -13,6 +13,7 @@ import { summarizeDatabase, type SnapshotSummary } from '../database/summary.ts'
 import { omitUndefined } from '../defined.ts';
 import { advise, Failure } from '../failure.ts';
 import type { RandomAccessSource } from '../files/source.ts';
+import type { Digest } from '../protocol/values.ts';
 import type { SnapshotManifest } from './manifest.ts';
 
 export interface SnapshotProblem {
@@ -33,7 +34,7 @@ export interface SnapshotProblem {
   readonly offset?: number;
 }
 
-export interface SnapshotVerificationResult {
+export interface SnapshotVerificationResult extends Digest {
   readonly name: string;
   /** No problem was found. A file without etcd's checksum can still be sound; see `trailer`. */
   readonly sound: boolean;
@@ -43,8 +44,6 @@ export interface SnapshotVerificationResult {
   readonly problemsNotListed: number;
   /** Whether etcd's checksum is present and matches. A member's own database file has none. */
   readonly trailer: FileHashes['trailer'];
-  readonly sizeBytes: number;
-  readonly sha256: string;
   /** Set if `gmacKey` was given, and the file was hashed here. */
   readonly gmacTag?: string;
   readonly manifest: 'agrees' | 'differs' | 'absent';

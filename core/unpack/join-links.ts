@@ -7,14 +7,8 @@ import { openDatabase } from '../database/open-database.ts';
 import { inMemorySource, openFile } from '../files/source.ts';
 import { decryptAndDecompress, type DecryptionKeys, type FileKey } from '../seal/unseal.ts';
 import { skipIncrementalHeader, mergeSnapshotAndIncrementals } from '../snapshot/increment/join.ts';
-import type { SnapshotManifest } from '../snapshot/manifest.ts';
+import type { SnapshotManifest, NamedBackup } from '../snapshot/manifest.ts';
 import { chainReadFailure } from './unreadable-link.ts';
-
-/** A stored snapshot or increment. */
-export interface BackupChainFile {
-  readonly name: string;
-  readonly manifest: SnapshotManifest;
-}
 
 /** The least that is needed to fetch and check a link. */
 interface WantedLink {
@@ -38,11 +32,9 @@ export const maxParallelFetches = 8;
  */
 export async function* mergeBackupChain<Each extends WantedLink>(
   links: readonly Each[],
-  how: {
+  how: Unsealing & {
     readonly read: (link: Each) => AsyncIterable<Buffer>;
-    readonly identities: DecryptionKeys;
     readonly folder: string;
-    readonly signal: AbortSignal;
     /** Receives every byte of the joined snapshot. */
     readonly hash?: SnapshotHasher;
     /** Called with the bytes fetched so far, unsealed. */
@@ -91,7 +83,7 @@ export async function* mergeBackupChain<Each extends WantedLink>(
  * @param to.file where it is kept while it is open; without one it is kept in memory.
  */
 export async function openDecodedChainFile(
-  link: BackupChainFile,
+  link: NamedBackup,
   stored: AsyncIterable<Buffer>,
   { file, ...how }: Unsealing & { readonly file: string | undefined },
 ): Promise<AsyncDisposable & { readonly database: Database }> {
@@ -105,14 +97,14 @@ export async function openDecodedChainFile(
   return { database, [Symbol.asyncDispose]: () => kept.disposeAsync() };
 }
 
-interface Unsealing {
+export interface Unsealing {
   readonly identities: DecryptionKeys;
   readonly signal: AbortSignal;
 }
 
 /** Checks only the hash of the stored bytes: it is signed too, and there are several times fewer of them. */
 async function wholeOf(
-  { name, manifest }: BackupChainFile,
+  { name, manifest }: NamedBackup,
   stored: AsyncIterable<Buffer>,
   how: Unsealing,
 ): Promise<Buffer> {

@@ -4,15 +4,11 @@
 import { ByteReader } from '../seal/byte-reader.ts';
 import { corruptEncodingFailure } from '../seal/damage.ts';
 import { detectEncodingLayer } from '../seal/magic.ts';
-import type { Digest } from '../seal/seal.ts';
-import { decryptAndDecompress, type DecryptionKeys } from '../seal/unseal.ts';
+import { decryptAndDecompress, type DecryptionKeys, type DecodedBackupStream } from '../seal/unseal.ts';
 
-export interface AutoDecodedStream {
-  readonly bytes: AsyncIterable<Buffer>;
+export interface AutoDecodedStream extends Omit<DecodedBackupStream, 'layers'> {
   /** The layers that were removed, outermost first. Call only after the first bytes have been read. */
   layers(): readonly string[];
-  /** The digest of the original file. Call only after `bytes` is fully consumed. */
-  stored(): Digest;
 }
 
 const magicBytes = 6;

@@ -3,7 +3,7 @@
  * writing.
  */
 import { scanRecordHeaders, type WalRecordPreview } from './hop.ts';
-import type { WalFolder } from './read-wal.ts';
+import type { WalFolder, WalBookmark, WalReadResult } from './read-wal.ts';
 import {
   parseEntryHeader,
   parseHardState,
@@ -14,21 +14,7 @@ import {
 } from './record.ts';
 import { sortedSegments } from './segments.ts';
 
-/**
- * Identifies a record by position and checksum. The checksum covers all earlier records, so no other log has the same
- * mark.
- */
-export interface WalBookmark {
-  readonly file: string;
-  readonly offset: number;
-  readonly crc: number;
-}
-
-export interface WalEndState {
-  readonly memberId: string;
-  readonly clusterId: string;
-  /** The newest entry, or the raft snapshot that replaced it; 0 in an empty log. */
-  readonly last: LogPosition;
+export interface WalEndState extends Pick<WalReadResult, 'memberId' | 'clusterId' | 'last'> {
   readonly commit: number;
   readonly mark: WalBookmark;
 }

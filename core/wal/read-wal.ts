@@ -28,6 +28,16 @@ export interface WalFolder {
   readonly open: (file: string) => Promise<RandomAccessSource>;
 }
 
+/**
+ * Identifies a record by position and checksum. The checksum covers all earlier records, so no other log has the same
+ * mark.
+ */
+export interface WalBookmark {
+  readonly file: string;
+  readonly offset: number;
+  readonly crc: number;
+}
+
 export interface WalReadResult {
   readonly memberId: string;
   readonly clusterId: string;
@@ -36,7 +46,7 @@ export interface WalReadResult {
   /** The newest entry, or the raft snapshot that replaced all entries. Zero in an empty log. */
   readonly last: LogPosition;
   /** Where the next record goes, and the running checksum at that point. */
-  readonly end: { readonly file: string; readonly offset: number; readonly crc: number };
+  readonly end: WalBookmark;
   /** Whether the log ends in a half-written record, which etcd truncates on startup. */
   readonly torn: boolean;
 }

@@ -13,7 +13,7 @@ import { backupPath, storePath } from '../../core/backup/paths.ts';
 import { storesReply } from '../../core/backup/store-messages.ts';
 import { catchFailure, exitCode, Failure, refusalFailure } from '../../core/failure.ts';
 import type { BackupEncodingOptions } from '../../core/seal/seal.ts';
-import type { SnapshotManifest } from '../../core/snapshot/manifest.ts';
+import type { SnapshotManifest, NamedBackup } from '../../core/snapshot/manifest.ts';
 import { parseBackupFileName } from '../../core/snapshot/store-names.ts';
 import { storeDefinition } from '../../core/store/definition.ts';
 import { parseStoreUrl } from '../../core/store/parse-store-url.ts';
@@ -174,11 +174,9 @@ async function listRecentInTime({ all }: StoreConnections, signal: AbortSignal):
   return mergeLists(await Promise.all(all.map((store) => catchFailure(listOne(store)))));
 }
 
-export interface RecentBackup {
+export interface RecentBackup extends NamedBackup {
   readonly store: StoreConnection;
-  readonly name: string;
   readonly modifiedAt: string;
-  readonly manifest: SnapshotManifest;
 }
 
 /** More than one, so that a single unencrypted snapshot doesn't hide that the store encrypts. */

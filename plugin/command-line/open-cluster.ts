@@ -1,7 +1,7 @@
 import { inLines } from '../../core/advice.ts';
 import { exitCode, Failure, catchFailure, type ExitCode } from '../../core/failure.ts';
 import type { ClusterConnection } from '../connect/agent/connection.ts';
-import type { CommandContext, ClusterAccessFlags } from '../connect/context.ts';
+import type { CommandContext, ClusterAccessFlags, UnconnectedInput } from '../connect/context.ts';
 import { connectToCluster, withSelectedEtcd } from '../connect/connect.ts';
 import type { PodUse } from '../deliver/pods/before-install.ts';
 
@@ -15,14 +15,12 @@ import type { PodUse } from '../deliver/pods/before-install.ts';
  */
 export type ConnectMode = 'direct' | 'coordinated' | 'prefer-direct' | 'quickly' | 'inspecting';
 
-interface Opening {
+interface Opening extends UnconnectedInput<ClusterAccessFlags> {
   readonly connect?: ConnectMode | undefined;
   /** The machines named in --ssh. */
   readonly machines?: readonly string[];
   /** Set for commands that work before `install`. */
   readonly pods?: PodUse | undefined;
-  readonly flags: ClusterAccessFlags;
-  readonly context: CommandContext;
 }
 
 /** Set once this machine had to stand in, so that later connections don't wait for the API server again. */

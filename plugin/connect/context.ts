@@ -39,10 +39,14 @@ export interface ReadContext extends Pick<CommandContext, 'environment' | 'signa
 
 export type ClusterAccessFlags = ConnectionFlags & { readonly access?: string; readonly etcd?: string };
 
-/** What a command's implementation receives, in addition to its arguments. */
-export interface CommandInput<Flags extends object = { readonly output?: string }> {
+/** What a command receives if it makes its own connections. */
+export interface UnconnectedInput<Flags extends object> {
   readonly flags: Flags;
   readonly context: CommandContext;
+}
+
+/** What a command's implementation receives, in addition to its arguments. */
+export interface CommandInput<Flags extends object = { readonly output?: string }> extends UnconnectedInput<Flags> {
   /** Connects to the agents. */
   readonly open: () => Promise<ClusterConnection>;
 }

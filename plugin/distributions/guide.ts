@@ -1,5 +1,6 @@
 /** Types for an installer's own procedures: plain data, built by pure functions. Each installer has its own file. */
 import type { Message } from '../../core/advice.ts';
+import type { NodeAddresses } from '../../core/cluster-view/node-of-member.ts';
 import type { InstallerNodeSetup } from '../../core/protocol/distributions.ts';
 import { quotedCommand } from '../../core/shell.ts';
 
@@ -26,9 +27,7 @@ export interface Instructions {
 }
 
 /** A control-plane node. */
-export interface ControlPlaneServer {
-  readonly name: string;
-  readonly addresses: readonly string[];
+export interface ControlPlaneServer extends NodeAddresses {
   /** The ID of the node's member, from the member list. */
   readonly memberId?: string;
   /** The host part of the member's peer URL. */

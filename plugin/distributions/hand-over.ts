@@ -3,6 +3,7 @@
  * the installer's procedure instead; otherwise returns immediately.
  */
 import type { Message } from '../../core/advice.ts';
+import type { SnapshotFacts } from '../../core/backup/examine.ts';
 import { omitUndefined } from '../../core/defined.ts';
 import { minorOf } from '../../core/etcd-versions.ts';
 import { advise, Failure, refusalFailure, nothingTouched } from '../../core/failure.ts';
@@ -14,6 +15,7 @@ import {
   type InstallerNodeSetup,
 } from '../../core/protocol/distributions.ts';
 import type { Installer } from '../../core/protocol/messages.ts';
+import type { Digest } from '../../core/protocol/values.ts';
 import { getNodeByName, openSession, type ClusterConnection } from '../connect/agent/connection.ts';
 import { formatValue } from '../report/output.ts';
 import { Progress } from '../report/progress.ts';
@@ -33,15 +35,9 @@ import { distributionGuides } from './guides.ts';
 import { chooseFirstServer, detectEtcdInstaller, toControlPlaneServers } from './servers.ts';
 
 /** A verified snapshot. */
-export interface HandoverSnapshot {
-  /** The name shown to the user. */
-  readonly file: string;
+export interface HandoverSnapshot extends Pick<SnapshotFacts, 'file' | 'etcdVersion' | 'tokenHashes'>, Digest {
   /** Provides the plain file on this machine. */
   readonly localFile: () => Promise<string>;
-  readonly sizeBytes: number;
-  readonly sha256: string;
-  readonly etcdVersion: string | undefined;
-  readonly tokenHashes: readonly string[];
   readonly takenAt: string | undefined;
   /** @throws {Failure} if the snapshot is from another cluster and the user hasn't allowed that. */
   readonly assertOurs: () => void;

@@ -14,9 +14,7 @@ export interface WriterStats {
   readonly busiest: string;
 }
 
-interface Sum {
-  resource: string;
-  writer: string | null;
+interface Sum extends Pick<WriterStats, 'resource' | 'writer'> {
   writes: number;
   bytes: number;
   readonly objects: Map<string, number>;

@@ -2,6 +2,7 @@
 import { omitUndefined } from '../../core/defined.ts';
 import { isObject } from '../../core/kubernetes/decode-message.ts';
 import { getStringAtPath, getValueAtPath } from '../../core/kubernetes/fields.ts';
+import type { ObjectToRestore } from './old-object.ts';
 import { groupQualifiedKind, type ObjectToApply } from './put-back-form.ts';
 
 export const crdResource = 'customresourcedefinitions.apiextensions.k8s.io';
@@ -9,11 +10,7 @@ export const crdResource = 'customresourcedefinitions.apiextensions.k8s.io';
 /** The reason for leaving out an object that nobody will miss. Such objects are counted, but not listed. */
 export const recreatedByKubernetesNote = 'Kubernetes recreates it if needed';
 
-interface Candidate {
-  readonly resource: string;
-  readonly object: ObjectToApply;
-  readonly leftOut?: string;
-}
+type Candidate = Pick<ObjectToRestore, 'resource' | 'object' | 'leftOut'>;
 
 /**
  * Restored first, because other objects refer to them. Claims must come before any controller that would create empty

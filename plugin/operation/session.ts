@@ -183,15 +183,16 @@ export async function closeOperationOnAgents(
   return await closeOperationOnNodes(agentConnectionsOf(connection), { plan, nodes, outcome, by });
 }
 
-/** Sends the file that a `receive` step waits for. */
-export async function sendFile(options: {
+export interface FileUpload {
   readonly connection: ClusterConnection;
   readonly plan: Plan;
   readonly node: string;
   readonly file: string;
-  readonly bytes: AsyncIterable<Buffer>;
   readonly signal: AbortSignal;
-}): Promise<void> {
+}
+
+/** Sends the file that a `receive` step waits for. */
+export async function sendFile(options: FileUpload & { readonly bytes: AsyncIterable<Buffer> }): Promise<void> {
   const { connection, plan, node, file, bytes, signal } = options;
   using session = await openSession(connection, getNodeByName(connection, node), signal);
   const reply = await session.stream(operationFilePath(plan.id, file), signal, { method: 'PUT', bytes });

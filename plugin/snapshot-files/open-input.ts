@@ -3,26 +3,18 @@ import { open, realpath, stat } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
 import { Failure } from '../../core/failure.ts';
 import { streamFileChunks } from '../../core/files/file-bytes.ts';
-import type { DecryptionKeys } from '../../core/seal/unseal.ts';
 import { readManifest } from '../../core/snapshot/manifest.ts';
 import { isArchive, formatProbeLengthBytes } from '../../core/unpack/read-foreign.ts';
 import { isCompressedOrEncrypted } from '../../core/unpack/unwrap.ts';
-import type { Progress } from '../report/progress.ts';
-import type { Dialog } from '../report/terminal.ts';
 import { inputUnreadableFailure, type SnapshotInput } from './find-input.ts';
 import { copyLiveDatabase, isLocked, wasWrittenLately } from './live-database.ts';
 import { PrivateTempDirectory } from './private-folder.ts';
 import { replayWalIfNeeded } from './salvaged.ts';
-import { type PlainSnapshot, unpackSnapshotStream } from './unpack.ts';
+import { type PlainSnapshot, unpackSnapshotStream, type UnpackOptions } from './unpack.ts';
 
-export interface InputOptions {
-  readonly identities: DecryptionKeys;
-  readonly progress: Progress;
-  readonly terminal: Dialog;
+export interface InputOptions extends UnpackOptions {
   readonly signal: AbortSignal;
   readonly warn: (text: string) => void;
-  /** Leave a member's database as it is, without replaying its log. */
-  readonly asStored?: boolean | undefined;
 }
 
 /** @throws {Failure} `snapshot-changed` for the data of a busy etcd; the errors of `unpack`. */

@@ -12,24 +12,30 @@ import { WalSegmentCollector } from './ignored-log.ts';
 import { PrivateTempDirectory } from './private-folder.ts';
 import { replayWalIfNeeded } from './salvaged.ts';
 
+export interface UnpackOptions {
+  readonly identities: DecryptionKeys;
+  readonly progress: Progress;
+  readonly terminal: Dialog;
+  /** Leave a member's database as it is, without replaying its log. */
+  readonly asStored?: boolean | undefined;
+}
+
 /**
  * Decrypts, decompresses and unpacks a stream into a private folder, and checks it against its manifest.
  * @throws {Failure} `disk-full`, `snapshot-altered`; the errors of `extractThirdPartySnapshot`.
  */
-export async function unpackSnapshotStream(options: {
-  readonly bytes: AsyncIterable<Buffer>;
-  readonly name: string;
-  readonly title: string;
-  /** Selects one database in an archive. */
-  readonly entry?: string | undefined;
-  readonly warn?: (text: string) => void;
-  readonly manifest: SnapshotManifest | undefined;
-  readonly identities: DecryptionKeys;
-  readonly progress: Progress;
-  readonly terminal: Dialog;
-  readonly signal?: AbortSignal;
-  readonly asStored?: boolean | undefined;
-}): Promise<PlainSnapshot> {
+export async function unpackSnapshotStream(
+  options: UnpackOptions & {
+    readonly bytes: AsyncIterable<Buffer>;
+    readonly name: string;
+    readonly title: string;
+    /** Selects one database in an archive. */
+    readonly entry?: string | undefined;
+    readonly warn?: (text: string) => void;
+    readonly manifest: SnapshotManifest | undefined;
+    readonly signal?: AbortSignal;
+  },
+): Promise<PlainSnapshot> {
   const { bytes, name, entry, manifest, identities, progress, terminal, warn } = options;
   const title = entry === undefined ? options.title : backupName({ path: options.title, entry });
   const stored = manifest?.stored;

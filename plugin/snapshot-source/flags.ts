@@ -1,13 +1,6 @@
 import type { ClusterAccessFlags } from '../connect/context.ts';
 import type { ConfirmationFlags } from '../report/ask.ts';
 
-export interface EncryptAndCompressFlags {
-  readonly encryptTo?: readonly string[];
-  /** False with --no-encryption. */
-  readonly encryption?: boolean;
-  readonly compress?: string;
-}
-
 export interface DecryptionKeyFlags {
   readonly identity?: readonly string[];
 }

@@ -10,8 +10,8 @@ import { describeDeltasAfter, isNamedLikeSnapshot } from '../../core/survey/name
 import { mergeBackupChain } from '../../core/unpack/join-links.ts';
 import { chainReadFailure, UnreadableChainFileFailure } from '../../core/unpack/unreadable-link.ts';
 import type { Progress } from '../report/progress.ts';
-import type { Dialog } from '../report/terminal.ts';
 import { createPartFile } from '../snapshot-files/create-part-file.ts';
+import type { InputOptions } from '../snapshot-files/open-input.ts';
 import { PrivateTempDirectory } from '../snapshot-files/private-folder.ts';
 import { unpackSnapshotStream } from '../snapshot-files/unpack.ts';
 import type { StoredBackupChainFile, StoredSnapshot } from '../stores/catalog/catalog.ts';
@@ -193,13 +193,10 @@ export async function downloadSnapshot(
  */
 export async function toPlainSnapshotFile(
   file: string,
-  options: {
+  options: Pick<InputOptions, 'progress' | 'terminal' | 'signal'> & {
     readonly identity?: readonly string[] | undefined;
     /** Asked which cluster is meant, if a folder has backups of several. */
     readonly parts?: StoreContext;
-    readonly progress: Progress;
-    readonly terminal: Dialog;
-    readonly signal: AbortSignal;
   },
 ): Promise<LocalSnapshot> {
   const identities = await loadDecryptionKeys(options.identity, options);
@@ -209,12 +206,9 @@ export async function toPlainSnapshotFile(
 /** Builds a full snapshot from an increment's chain. */
 async function joinedOf(
   links: readonly StoredBackupChainFile[],
-  options: {
+  options: Pick<InputOptions, 'identities' | 'progress' | 'signal'> & {
     readonly manifest: SnapshotManifest;
     readonly title: string;
-    readonly identities: DecryptionKeys;
-    readonly progress: Progress;
-    readonly signal: AbortSignal;
   },
 ): Promise<LocalSnapshot> {
   const { manifest, title, progress } = options;

@@ -2,7 +2,7 @@
 import { Failure } from '../../core/failure.ts';
 import { quotedCommand } from '../../core/shell.ts';
 import { findHeads } from '../../core/snapshot/lineage.ts';
-import type { SnapshotManifest } from '../../core/snapshot/manifest.ts';
+import type { NamedBackup } from '../../core/snapshot/manifest.ts';
 import type { StoreDefinition } from '../../core/store/definition.ts';
 import { fetchBackupStates } from '../cluster/backup-states.ts';
 import type { KnownSnapshot } from '../cluster/survivors/newer-snapshot.ts';
@@ -107,8 +107,8 @@ async function newestIn(
 export function newestBackupsIn(
   catalog: Catalog,
   wanted: { readonly cluster: ClusterSelector; readonly trust: SignatureChecker },
-): { readonly name: string; readonly manifest: SnapshotManifest }[] {
-  let head: { readonly name: string; readonly manifest: SnapshotManifest } | undefined;
+): NamedBackup[] {
+  let head: NamedBackup | undefined;
   try {
     const { name, manifest } = latestSnapshotOf(catalog, { ...wanted, terminal: { note: () => undefined } });
     head = manifest && { name, manifest };

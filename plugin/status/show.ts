@@ -13,7 +13,7 @@ import { formatCount } from '../report/counted.ts';
 import { adaptGlyphsToLocale } from '../report/glyphs.ts';
 import { parseOutputFormat, type OutputFormat, formatNames, formatValue } from '../report/output.ts';
 import { Progress } from '../report/progress.ts';
-import { renderTable, type Cell, type Column } from '../report/table.ts';
+import { renderTable, type Cell, type Column, type TableOptions } from '../report/table.ts';
 import { toSingleLine, noColors, type Colorizer, joinMessageLines, toSingleLineMessage } from '../report/text.ts';
 import { formatAge, formatPercent, formatSize } from '../report/units.ts';
 import { assessStatus, type StatusAssessment } from './assess.ts';
@@ -158,11 +158,8 @@ function withApiServerView(assessed: StatusAssessment, connection: ClusterConnec
   return { ...assessed, document: { ...assessed.document, apiServerView, problems } };
 }
 
-interface StatusRenderOptions {
+interface StatusRenderOptions extends TableOptions {
   readonly format: OutputFormat;
-  /** The terminal's width; undefined if the output is not a terminal. */
-  readonly widthColumns?: number | undefined;
-  readonly paint?: Colorizer;
 }
 
 /** Renders the document for standard output in the requested format. */

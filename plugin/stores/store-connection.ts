@@ -1,5 +1,5 @@
+import type { WritableStore } from '../../core/backup/read-back.ts';
 import type { SnapshotManifest } from '../../core/snapshot/manifest.ts';
-import type { Store } from '../../core/store/store.ts';
 
 /** A snapshot with its manifest, or an incomplete or foreign file. */
 export type CatalogEntry =
@@ -21,12 +21,6 @@ export type CatalogEntry =
       readonly lacksManifest?: boolean | undefined;
     };
 
-/** The file operations of core's `Store`, plus one that is faster through an agent. */
-export type StoreFiles = Pick<Store, 'url' | 'read' | 'write' | 'delete'> & {
-  /** Hashes a file on the agent, without transferring it. Absent if the store is opened from this machine. */
-  readonly digest?: (name: string, signal: AbortSignal) => Promise<{ readonly sha256: string }>;
-};
-
 export interface StoreReader extends Disposable {
   read(name: string): AsyncIterable<Buffer>;
 }
@@ -39,7 +33,7 @@ export interface StoreConnection extends AsyncDisposable {
   /** The node whose agent relays requests; undefined for direct access. */
   readonly via: string | undefined;
   /** Access to individual files, for writing snapshots. */
-  readonly files: StoreFiles;
+  readonly files: WritableStore;
   /** Lists the newest first (by time stored or taken). Stopping early avoids reading the rest. */
   list(signal: AbortSignal): AsyncIterable<CatalogEntry>;
   /** See `Store`. */

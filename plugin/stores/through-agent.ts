@@ -1,4 +1,5 @@
 import { storePath } from '../../core/backup/paths.ts';
+import type { WritableStore } from '../../core/backup/read-back.ts';
 import {
   catalogLine,
   deleteReply,
@@ -20,7 +21,7 @@ import {
   type ClusterConnection,
   openBulkTransferSession,
 } from '../connect/agent/connection.ts';
-import type { CatalogEntry, StoreConnection, StoreReader, StoreFiles } from './store-connection.ts';
+import type { CatalogEntry, StoreConnection, StoreReader } from './store-connection.ts';
 
 /** A store accessed through an agent: either this machine can't reach it, or it is a directory on that agent's node. */
 export class AgentProxiedStore implements StoreConnection {
@@ -107,7 +108,7 @@ interface Parts {
 /**
  * Accesses a store's files through an agent. There is no timeout, because the session detects a dead agent by itself.
  */
-class AgentProxiedStoreFiles implements StoreFiles {
+class AgentProxiedStoreFiles implements WritableStore {
   readonly url: string;
   readonly #parts: Parts;
 

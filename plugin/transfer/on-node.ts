@@ -12,10 +12,10 @@ import type { StoreReference } from '../../core/backup/store-messages.ts';
 import { Failure, isOneOf } from '../../core/failure.ts';
 import { failureFromRecord } from '../../core/protocol/failure-record.ts';
 import { truncatedResponseFailure, parseJsonLines } from '../../core/protocol/json-lines.ts';
-import { type DecryptionKeys, resolveAgeFileKey } from '../../core/seal/unseal.ts';
+import { resolveAgeFileKey } from '../../core/seal/unseal.ts';
 import { buildMergedManifest } from '../../core/snapshot/increment/chain.ts';
-import type { SnapshotManifest } from '../../core/snapshot/manifest.ts';
-import type { BackupChainFile } from '../../core/unpack/join-links.ts';
+import type { SnapshotManifest, NamedBackup } from '../../core/snapshot/manifest.ts';
+import type { Unsealing } from '../../core/unpack/join-links.ts';
 import { UnreadableChainFileFailure, chainReadFailure } from '../../core/unpack/unreadable-link.ts';
 import type { AgentSession } from '../connect/agent/agent-session.ts';
 import { type ClusterNodeInfo, type ClusterConnection, openSession } from '../connect/agent/connection.ts';
@@ -42,13 +42,8 @@ const headersInARequest = 200;
  * node's error.
  */
 export async function decryptBackupFileKeys(
-  links: readonly BackupChainFile[],
-  how: {
-    readonly session: Pick<AgentSession, 'get'>;
-    readonly store: StoreReference;
-    readonly identities: DecryptionKeys;
-    readonly signal: AbortSignal;
-  },
+  links: readonly NamedBackup[],
+  how: Unsealing & { readonly session: Pick<AgentSession, 'get'>; readonly store: StoreReference },
 ): Promise<BackupFileWithKey[]> {
   const { session, store, identities, signal } = how;
   const older = links.find(({ manifest }) => isEncrypted(manifest) && manifest.stored?.headerSha256 === undefined);
@@ -82,7 +77,7 @@ function isEncrypted({ stored }: SnapshotManifest): boolean {
 }
 
 /** Either the node or the file may be at fault for a mismatch. Fetching the file to this machine shows which. */
-function checkedHeader({ name, manifest }: BackupChainFile, base64: string): Buffer {
+function checkedHeader({ name, manifest }: NamedBackup, base64: string): Buffer {
   const header = Buffer.from(base64, 'base64');
   if (hash('sha256', header) === manifest.stored?.headerSha256) return header;
   throw new Failure({
@@ -99,16 +94,18 @@ export function isUnusableBackupFailure(failure: Failure): boolean {
   );
 }
 
+/** A long request to one node's agent, whose progress is shown. */
+export interface NodeCall {
+  readonly connection: ClusterConnection;
+  readonly node: ClusterNodeInfo;
+  readonly progress: Progress;
+  readonly signal: AbortSignal;
+}
+
 /** @throws {Failure} see `isUnusableBackupFailure`; any other failure only means that this node can't do it. */
 export async function downloadBackupToNode(
   backup: TrustedBackup & { readonly manifest: SnapshotManifest; readonly choice: StoreReference },
-  how: {
-    readonly connection: ClusterConnection;
-    readonly node: ClusterNodeInfo;
-    readonly moreCopies: number;
-    readonly progress: Progress;
-    readonly signal: AbortSignal;
-  },
+  how: NodeCall & { readonly moreCopies: number },
 ): Promise<BackupOnNode> {
   const { name, manifest, choice: store, identities } = backup;
   const { connection, node, moreCopies, progress } = how;

@@ -3,13 +3,13 @@
  */
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { openIncrementalBackupStream, type IncrementalBackupBase } from '../../agent/etcd/increment.ts';
+import { openIncrementalBackupStream } from '../../agent/etcd/increment.ts';
 import { openSnapshot } from '../../agent/etcd/snapshot.ts';
 import type { CertificateAndKey } from '../../core/access/certificates.ts';
 import { BackupIndex } from '../../core/backup/backup-index.ts';
 import { publishSnapshot } from '../../core/backup/publish.ts';
 import type { FileHashes } from '../../core/database/checksum.ts';
-import { incrementalManifestFormat, type SnapshotManifest } from '../../core/snapshot/manifest.ts';
+import { incrementalManifestFormat, type SnapshotManifest, type NamedBackup } from '../../core/snapshot/manifest.ts';
 import { formatBackupFileName } from '../../core/snapshot/store-names.ts';
 import { buildSnapshotManifest } from '../../core/snapshot/taken.ts';
 import { openStore } from '../../core/store/open-store.ts';
@@ -48,7 +48,7 @@ export async function writeIncrements(
   const signer = JSON.parse(await readFile(cluster.accessFile, 'utf8')) as CertificateAndKey;
   using etcd = new RawEtcd(endpoint);
   const revisions = new Map<string, number>();
-  const newest = new Map<string, IncrementalBackupBase>();
+  const newest = new Map<string, NamedBackup>();
   const busy = kubernetesHistory({ seed: 'history', prefix: '/registry' });
   const startMs = Date.now() - minutes * 60_000;
   for (let minute = 0; minute <= minutes; minute += 1) {
@@ -98,11 +98,7 @@ export async function writeIncrements(
     return revision;
   }
 
-  async function take(
-    store: Store,
-    time: Date,
-    after: IncrementalBackupBase | undefined,
-  ): Promise<IncrementalBackupBase> {
+  async function take(store: Store, time: Date, after: NamedBackup | undefined): Promise<NamedBackup> {
     const index = new BackupIndex();
     const opened = await (after
       ? openIncrementalBackupStream(endpoint, 'n1', after, signal)

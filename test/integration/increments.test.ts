@@ -5,11 +5,11 @@ import { join } from 'node:path';
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { buildDataDirFromSnapshot } from '../../agent/etcd-tools/build-data.ts';
 import { findRestoreTool } from '../../agent/etcd-tools/find-tool.ts';
-import type { IncrementalBackupBase as Taken } from '../../agent/etcd/increment.ts';
 import { MemberClient } from '../../agent/etcd/member-client.ts';
 import { HostFilesystem } from '../../agent/host/fs/root.ts';
 import { openFile } from '../../core/files/source.ts';
 import { mergeSnapshotAndIncrementals } from '../../core/snapshot/increment/join.ts';
+import type { NamedBackup } from '../../core/snapshot/manifest.ts';
 import { verifySnapshot } from '../../core/snapshot/verify.ts';
 import { realEtcd, startEtcd, type RunningEtcd } from '../agent/etcd-tools/real-etcd.ts';
 import { fillEtcd } from '../bench/fill.ts';
@@ -79,7 +79,7 @@ describeEach(['3.4', 'testing'], ['testing'])('etcd %s', (suite) => {
     await using live = await start(join(work, 'live'), `http://127.0.0.1:${await freePort()}`);
     await fillEtcd({ etcd: { url: live.clientUrl, credentials: {} }, filling: 'realistic', databaseBytes: 6e6 });
     const take = backupTaker(work);
-    const links: Taken[] = [];
+    const links: NamedBackup[] = [];
     for (let count = 0; count < 3; count += 1) {
       await write(live, `${count}`);
       const before = links.at(-1);
@@ -151,7 +151,7 @@ describeEach(['3.4', 'testing'], ['testing'])('etcd %s', (suite) => {
       for (const write of writes.split(' '))
         await call(etcd, write.startsWith('+') ? 'kv/put' : 'kv/deleterange', { key: base64(write.slice(1)) });
     };
-    const ofOlderVersion = ({ name, manifest }: Taken) => ({
+    const ofOlderVersion = ({ name, manifest }: NamedBackup) => ({
       name,
       manifest: { ...manifest, recentWrites: undefined },
     });
@@ -163,13 +163,13 @@ describeEach(['3.4', 'testing'], ['testing'])('etcd %s', (suite) => {
     cpSync(join(work, 'undone'), join(work, 'copy'), { recursive: true });
     await using undone = await start('undone');
     const early = await take(undone, 'undone', undefined);
-    const backups: Taken[] = [];
+    const backups: NamedBackup[] = [];
     for (const writes of ['-a', '+same', '-c']) {
       await play(undone, writes);
       backups.push(await take(undone, 'undone', undefined));
     }
     const [endsInDeletion = early, endsInPut = early, last = early] = backups;
-    const whyAnew = async (etcd: RunningEtcd, data: string, before: Taken) =>
+    const whyAnew = async (etcd: RunningEtcd, data: string, before: NamedBackup) =>
       (await take(etcd, data, before)).manifest.increment?.anew;
     expect(await whyAnew(undone, 'undone', ofOlderVersion(last))).toBeUndefined();
     await play(undone, '+z');

@@ -1,10 +1,11 @@
 import { readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { openIncrementalBackupStream, type IncrementalBackupBase } from '../../agent/etcd/increment.ts';
+import { openIncrementalBackupStream } from '../../agent/etcd/increment.ts';
 import { openSnapshot } from '../../agent/etcd/snapshot.ts';
 import { SnapshotHasher } from '../../core/database/checksum.ts';
 import { readSummary } from '../../core/database/summary.ts';
 import { inMemorySource } from '../../core/files/source.ts';
+import type { NamedBackup } from '../../core/snapshot/manifest.ts';
 import { buildSnapshotManifest } from '../../core/snapshot/taken.ts';
 
 const { signal } = new AbortController();
@@ -17,9 +18,9 @@ export function backupTaker(folder: string) {
   return async (
     etcd: { readonly clientUrl: string },
     data: string,
-    before: IncrementalBackupBase | undefined,
-    merge?: { readonly since: IncrementalBackupBase | undefined },
-  ): Promise<IncrementalBackupBase> => {
+    before: NamedBackup | undefined,
+    merge?: { readonly since: NamedBackup | undefined },
+  ): Promise<NamedBackup> => {
     const findDatabase = () => Promise.resolve(join(folder, data, 'member/snap/db'));
     const endpoint = { url: etcd.clientUrl, credentials: {}, findDatabase };
     const time = new Date();

@@ -17,21 +17,19 @@ import { scaledDelayMs } from '../../../core/time-scale.ts';
 import { isReadConfirmedByQuorum, type MemberClient } from '../../etcd/member-client.ts';
 import { localOrRemoteMemberEndpoint, type LocalEtcdAccessor } from '../../setups/local-etcd.ts';
 import type { AgentIdentity } from '../access.ts';
-import type { PeerAgentClient } from '../peers.ts';
+import type { PeerAccess } from '../shared-register.ts';
 import type { Founder } from './founder.ts';
 import { EnrollmentMailbox, type EnrollmentReply, type EnrollmentRequest, enrollmentTimeoutMs } from './mailbox.ts';
 
 /** Short, because Cluster API deletes the old machine a minute or two after the new one has joined. */
 const checkEveryMs = scaledDelayMs(5_000);
 
-export interface EnrollmentDependencies {
+export interface EnrollmentDependencies extends PeerAccess {
   /** The name given at install. */
   readonly cluster: string;
   /** Set if the agents create their own CA, because nobody runs `install`. */
   readonly founder?: Founder | undefined;
   readonly etcd: LocalEtcdAccessor;
-  readonly access: AgentIdentity;
-  readonly peers: PeerAgentClient;
   readonly say: (line: string) => void;
   /** Called after each round, with the reason if it failed. */
   readonly onAttempt: (problem: Failure | undefined) => void;
@@ -125,11 +123,7 @@ function whyFenced(node: string, { register }: AgentIdentity): Failure | undefin
  */
 async function removeDepartedNodes(
   client: MemberClient,
-  {
-    access,
-    peers,
-    say,
-  }: { readonly access: AgentIdentity; readonly peers: PeerAgentClient; readonly say: (line: string) => void },
+  { access, peers, say }: PeerAccess & { readonly say: (line: string) => void },
   signal: AbortSignal,
 ): Promise<void> {
   const { members } = await client.members(enrollmentTimeoutMs);

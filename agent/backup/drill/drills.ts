@@ -11,13 +11,13 @@ import type { Reason } from '../../../core/reasons.ts';
 import { decryptAndDecompress } from '../../../core/seal/unseal.ts';
 import { listSnapshots, readStoredManifest } from '../../../core/snapshot/catalog.ts';
 import { BackupChains } from '../../../core/snapshot/increment/chain.ts';
-import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
+import type { SnapshotManifest, NamedBackup } from '../../../core/snapshot/manifest.ts';
 import type { Store } from '../../../core/store/store.ts';
-import { mergeBackupChain, type BackupChainFile } from '../../../core/unpack/join-links.ts';
+import { mergeBackupChain } from '../../../core/unpack/join-links.ts';
 import type { HostFilesystem } from '../../host/fs/root.ts';
 import { isScheduleEncrypted, type BackupService } from '../backups.ts';
 import { findLocalApiServerProgram } from '../open/scratch-workspace.ts';
-import { drillFolder, runRestoreDrill, cleanUpDrill, type DrillHost } from './drill.ts';
+import { drillFolder, runRestoreDrill, cleanUpDrill, type DrillHost, type RestoreDrillOptions } from './drill.ts';
 import { findBackupToDrill } from './newest.ts';
 
 export interface DrillSpec {
@@ -30,12 +30,10 @@ export interface DrillSpec {
 }
 
 /** A snapshot that the plugin has uploaded, or has had this node fetch. The private key never leaves the user's machine. */
-export interface UploadedSnapshot {
+export interface UploadedSnapshot extends Pick<DrillSpec, 'by' | 'withApiServer'> {
   readonly from?: 'stored' | 'uploaded';
   readonly manifest: SnapshotManifest | undefined;
   readonly plain: AsyncIterable<Buffer>;
-  readonly by?: string | undefined;
-  readonly withApiServer?: boolean;
 }
 
 type Tell = (event: DrillEvent) => void;
@@ -149,17 +147,14 @@ export class DrillService {
     });
   }
 
-  async #run(drill: {
-    readonly snapshot: string;
-    readonly from: DrillReport['from'];
-    readonly plain: AsyncIterable<Buffer>;
-    /** Undefined for an increment, whose manifest doesn't describe the database assembled from the chain. */
-    readonly manifest: SnapshotManifest | undefined;
-    readonly expectedBytes?: number;
-    readonly withApiServer?: boolean | undefined;
-    readonly signal: AbortSignal;
-    readonly onEvent: Tell;
-  }): Promise<DrillReport> {
+  async #run(
+    drill: Pick<RestoreDrillOptions, 'snapshot' | 'from' | 'plain' | 'signal' | 'onEvent'> & {
+      /** Undefined for an increment, whose manifest doesn't describe the database assembled from the chain. */
+      readonly manifest: SnapshotManifest | undefined;
+      readonly expectedBytes?: number;
+      readonly withApiServer?: boolean | undefined;
+    },
+  ): Promise<DrillReport> {
     const { operations } = this.#backups.parts;
     const nodeState = await operations.nodeState();
     // A restore runs the node's etcd, whichever version wrote the snapshot.
@@ -269,11 +264,11 @@ function drilledOf(chosen: Chosen | undefined): RunRecord['drilled'] {
   return { schedule: chosen.schedule.name, tick: chosen.schedule.tick, ...omitUndefined({ time: chosen.time }) };
 }
 
-async function linksOf(store: Store, link: BackupChainFile, signal: AbortSignal): Promise<readonly BackupChainFile[]> {
+async function linksOf(store: Store, link: NamedBackup, signal: AbortSignal): Promise<readonly NamedBackup[]> {
   if (link.manifest.increment === undefined) return [link];
   const entries = await listSnapshots(store, { signal });
   const usable = entries.filter((entry) => entry.kind === 'snapshot');
-  const links = new BackupChains<BackupChainFile>(
+  const links = new BackupChains<NamedBackup>(
     usable,
     entries.filter((entry) => entry.kind !== 'snapshot'),
   ).of(link);

@@ -12,7 +12,7 @@ import { revisionKey } from '../../../core/database/revision.ts';
 import { lastRevisionOf } from '../../../core/database/summary.ts';
 import { etcdVersionHasBehavior } from '../../../core/etcd-versions.ts';
 import { SequentialFileWriter } from '../../../core/files/growing-file.ts';
-import { openFile, type RandomAccessSource } from '../../../core/files/source.ts';
+import { openFile, type RandomAccessSource, type ProgressOptions } from '../../../core/files/source.ts';
 import { restoredClusterIdentity } from '../../../core/operation/identity.ts';
 import { writeFields } from '../../../core/protobuf.ts';
 import { hardStateRecord, recordType, encodeWalRecords, type WalRecordInput } from '../../../core/wal/record.ts';
@@ -57,10 +57,8 @@ async function assertChecksum(source: RandomAccessSource, signal: AbortSignal | 
   if (trailer !== 'matches') throw new Error(trailer === 'absent' ? missingChecksumText : checksumMismatchText);
 }
 
-interface DatabaseOptions {
+interface DatabaseOptions extends ProgressOptions {
   readonly bumpRevision?: number | undefined;
-  readonly onProgress?: ((doneBytes: number, totalBytes: number) => void) | undefined;
-  readonly signal?: AbortSignal | undefined;
 }
 
 /** These list the old cluster's members, so their contents are dropped. */
@@ -248,13 +246,20 @@ function node(path: string, index: number, content: string | Readonly<Record<str
   };
 }
 
-interface NewClusterOptions {
-  /** The version of the etcd that will run on the data. */
-  readonly etcdVersion: string;
+/** The member that the data is for, and its cluster. */
+export interface MemberOptions {
+  /** The member's own name, one of those in `initialCluster`. */
   readonly name: string;
-  readonly peerUrls: readonly string[];
+  /** In the format of etcd's flag: `a=https://10.0.0.1:2380,b=…`. */
   readonly initialCluster: string;
   readonly token: string;
+  /** This member's peer URLs, as in `initialCluster`. */
+  readonly peerUrls: readonly string[];
+}
+
+interface NewClusterOptions extends MemberOptions {
+  /** The version of the etcd that will run on the data. */
+  readonly etcdVersion: string;
 }
 
 interface NewMember {

@@ -4,16 +4,12 @@ import { join } from 'node:path';
 import { type FileGmac, GmacHasher } from '../../../core/database/gmac.ts';
 import { Failure } from '../../../core/failure.ts';
 import { SequentialFileWriter } from '../../../core/files/growing-file.ts';
+import type { Digest } from '../../../core/protocol/values.ts';
 import { fsyncPath } from './durable.ts';
 
 /** Stores an incoming file. It gets its final name only if its length and its GMAC, or else its sha256, are as announced. */
 export async function receiveFile(
-  step: {
-    readonly file: string;
-    readonly sizeBytes: number;
-    readonly sha256: string;
-    readonly gmac?: FileGmac | undefined;
-  },
+  step: Digest & { readonly file: string; readonly gmac?: FileGmac | undefined },
   bytes: AsyncIterable<Buffer>,
   { folder, node }: { readonly folder: string; readonly node: string },
   onBytes: (doneBytes: number) => void,

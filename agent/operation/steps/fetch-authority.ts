@@ -2,6 +2,7 @@ import { hash } from 'node:crypto';
 import { open, readFile, rename, rm, rmdir } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import * as v from 'valibot';
+import type { CertificateAndKey } from '../../../core/access/sign-certificate.ts';
 import { advise, Failure, catchFailure, refusalFailure } from '../../../core/failure.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
 import { decodeJson } from '../../../core/protocol/decode.ts';
@@ -81,10 +82,7 @@ async function assertKeyIsOf(certificate: string, authority: Authority, { root, 
     throw foreignAuthority(authority.keyFile, node);
 }
 
-function isAuthority(
-  { certificate, key }: { readonly certificate: string; readonly key: string },
-  { fingerprint }: Authority,
-): boolean {
+function isAuthority({ certificate, key }: CertificateAndKey, { fingerprint }: Authority): boolean {
   return fingerprintOf(certificate) === fingerprint && publicKeyHashOf(key) === publicKeyHashOf(certificate);
 }
 

@@ -4,7 +4,7 @@ import { posix, dirname, join } from 'node:path';
 import type { CertificateAndKey } from '../../../core/access/certificates.ts';
 import { parseCertificates, withRenewedCa } from '../../../core/certificates/authority.ts';
 import { issueKeyPair } from '../../../core/certificates/issue-pair.ts';
-import { editKubeconfig, readKubeconfig } from '../../../core/certificates/kubeconfig.ts';
+import { editKubeconfig, readKubeconfig, type KeyPairFiles } from '../../../core/certificates/kubeconfig.ts';
 import { Failure } from '../../../core/failure.ts';
 import type { KeyPairReply } from '../../../core/operation/member-host.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
@@ -194,7 +194,7 @@ async function discardStagedFiles(files: readonly string[], context: Staging): P
 
 /** The CA as it will be after this operation, which may extend it. @throws {Failure} `authority-unusable`. */
 async function readStagedOrCurrentCa(
-  { certFile, keyFile }: { readonly certFile: string; readonly keyFile: string },
+  { certFile, keyFile }: KeyPairFiles,
   context: Staging & Pick<StepContext, 'node'>,
 ): Promise<CertificateAndKey & { readonly isExtended: boolean }> {
   const { root, node } = context;

@@ -1,3 +1,4 @@
+import type { CertificateAndKey } from '../../../core/access/sign-certificate.ts';
 import type { KeyPairReply, KeyPairRequest } from '../../../core/operation/member-host.ts';
 import type { DataDirectories, Step, StepKind, StepOfKind } from '../../../core/operation/plan.ts';
 import type { Workload } from '../../../core/operation/workload.ts';
@@ -42,9 +43,7 @@ export interface StepContext extends HostNode {
   readonly fetchPatch?: (node: string, file: string) => Promise<DatabasePatch | undefined>;
   readonly arrivals: ReceivedFileHashes;
   /** Downloads the CAs that this operation copies from another node, with their private keys. */
-  readonly fetchAuthorities: (
-    node: string,
-  ) => Promise<readonly { readonly certificate: string; readonly key: string }[]>;
+  readonly fetchAuthorities: (node: string) => Promise<readonly CertificateAndKey[]>;
   /** Asks the node that has the CA's key to issue one of this operation's certificates. */
   readonly fetchPair: (node: string, request: KeyPairRequest) => Promise<KeyPairReply>;
   /** Reports progress. Cheap enough to call in a tight loop. */

@@ -10,9 +10,9 @@ import { CronSchedule } from '../cron.ts';
 import { isNotifyUrl } from '../notify-url.ts';
 import { incrementalIntervalsSeconds, longestWaitSeconds, scheduleSpec, type ScheduleSpec } from '../schedule.ts';
 import { parseRetentionFlags, type RetentionFlags } from './retention-flags.ts';
-import { parseBackupEncodingFlags } from './seal-flags.ts';
+import { parseBackupEncodingFlags, type BackupEncodingFlagValues } from './seal-flags.ts';
 
-export interface SetFlags extends RetentionFlags {
+export interface SetFlags extends RetentionFlags, BackupEncodingFlagValues {
   /** Required for a new schedule. For an existing one, any omitted flag keeps its value. */
   readonly cron?: string;
   /** A simpler way to give `cron`. */
@@ -27,11 +27,7 @@ export interface SetFlags extends RetentionFlags {
   readonly defrag?: string | false;
   readonly jitter?: string;
   readonly timeout?: string;
-  readonly encryptTo?: readonly string[];
-  /** False with --no-encryption. */
-  readonly encryption?: boolean;
   readonly keepAll?: boolean;
-  readonly compress?: string;
   readonly withPki?: boolean;
   readonly suspend?: boolean;
   /** False with --no-notify. */

@@ -1,12 +1,7 @@
 import { wrongUsageFailure } from '../../failure.ts';
 import { checkRecipients } from '../../seal/age-header.ts';
 import type { Compression } from '../../seal/seal.ts';
-
-/** The compression and encryption that the user asked for. Absent fields default to the store's settings. */
-export interface BackupEncodingSpec {
-  readonly compress?: Compression | undefined;
-  readonly encryptTo?: string[] | undefined;
-}
+import type { EncodingSettings } from '../encoding.ts';
 
 export interface BackupEncodingFlagValues {
   readonly encryptTo?: readonly string[];
@@ -25,7 +20,7 @@ export async function parseBackupEncodingFlags({
   encryptTo,
   encryption,
   compress,
-}: BackupEncodingFlagValues): Promise<BackupEncodingSpec> {
+}: BackupEncodingFlagValues): Promise<EncodingSettings> {
   const how = compressions.find((known) => known === compress);
   if (compress !== undefined && how === undefined)
     throw wrongUsageFailure({

@@ -2,13 +2,8 @@
 import type { FileHashes } from '../../database/checksum.ts';
 import { isQuorumConfirmed } from '../confirmed.ts';
 import { areRelated, descendsFrom } from '../lineage.ts';
-import { manifestFormat, type SnapshotManifest } from '../manifest.ts';
+import { manifestFormat, type SnapshotManifest, type NamedBackup } from '../manifest.ts';
 import { compareFingerprints, wasRaftLogReset } from './fingerprint.ts';
-
-interface Link {
-  readonly name: string;
-  readonly manifest: SnapshotManifest;
-}
 
 /** The allowed clock skew between two nodes. */
 const clocksDifferMs = 60_000;
@@ -27,7 +22,7 @@ export interface ChainBreak {
  * Finds chains among a set of backups. Taking a full snapshot doesn't interrupt the increments: each one follows the
  * previous increment, and any full snapshot that the same schedule took along the way can serve as the base.
  */
-export class BackupChains<Entry extends Link> {
+export class BackupChains<Entry extends NamedBackup> {
   readonly #named: ReadonlyMap<string, Entry>;
   readonly #whole: readonly Entry[];
   readonly #unusable: ReadonlyMap<string, string>;

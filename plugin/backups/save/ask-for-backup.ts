@@ -5,8 +5,8 @@ import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
 import { truncatedResponseFailure, parseJsonLines } from '../../../core/protocol/json-lines.ts';
 import type { BackupEncodingOptions } from '../../../core/seal/seal.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
-import { openSession, type ClusterNodeInfo, type ClusterConnection } from '../../connect/agent/connection.ts';
-import type { Progress } from '../../report/progress.ts';
+import { openSession } from '../../connect/agent/connection.ts';
+import type { NodeCall } from '../../transfer/on-node.ts';
 import { formatSaveHeading } from './save.ts';
 
 export type StoreSaveResult = Extract<BackupEvent, { event: 'done' }>;
@@ -16,17 +16,15 @@ export type StoreSaveResult = Extract<BackupEvent, { event: 'done' }>;
  * the backup and leaves nothing behind.
  * @throws {Failure} the agent's failures; `link-lost`.
  */
-export async function requestBackup(options: {
-  readonly connection: ClusterConnection;
-  readonly node: ClusterNodeInfo;
-  readonly choice: StoreReference;
-  readonly seal: BackupEncodingOptions;
-  readonly withPki: boolean;
-  /** Why the member may not belong to the cluster; undefined if it is known to. */
-  readonly outside?: string | undefined;
-  readonly progress: Progress;
-  readonly signal: AbortSignal;
-}): Promise<StoreSaveResult> {
+export async function requestBackup(
+  options: NodeCall & {
+    readonly choice: StoreReference;
+    readonly seal: BackupEncodingOptions;
+    readonly withPki: boolean;
+    /** Why the member may not belong to the cluster; undefined if it is known to. */
+    readonly outside?: string | undefined;
+  },
+): Promise<StoreSaveResult> {
   const { connection, node, choice, seal, withPki, outside, progress, signal } = options;
   const { name, uid } = connection.cluster;
   const json = {
@@ -44,14 +42,9 @@ export async function requestBackup(options: {
 /**
  * Requests a backup and shows its progress. Stays connected through cleanup, which the agent would abort on disconnect.
  */
-export async function requestBackupWithProgress(options: {
-  readonly connection: ClusterConnection;
-  readonly node: ClusterNodeInfo;
-  readonly target: string;
-  readonly json: object;
-  readonly progress: Progress;
-  readonly signal: AbortSignal;
-}): Promise<StoreSaveResult> {
+export async function requestBackupWithProgress(
+  options: NodeCall & { readonly target: string; readonly json: object },
+): Promise<StoreSaveResult> {
   const { connection, node, target, json, progress, signal } = options;
   using session = await openSession(connection, node, signal);
   const { bytes } = await session.stream(target, signal, { method: 'POST', json });

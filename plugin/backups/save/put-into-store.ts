@@ -3,7 +3,9 @@ import { temporaryCertificateReply } from '../../../core/access/messages.ts';
 import { accessApiPaths } from '../../../core/access/paths.ts';
 import { readCertificate } from '../../../core/access/read-certificate.ts';
 import { accessRoleOf } from '../../../core/access/roles.ts';
+import type { CertificateAndKey } from '../../../core/access/sign-certificate.ts';
 import { publishSnapshot, type PublishedSnapshot } from '../../../core/backup/publish.ts';
+import type { WritableStore } from '../../../core/backup/read-back.ts';
 import { snapshotModifiedFailure } from '../../../core/database/member-damaged.ts';
 import { streamFileChunks } from '../../../core/files/file-bytes.ts';
 import { observeChunks, encodedFileExtension, type BackupEncodingOptions } from '../../../core/seal/seal.ts';
@@ -11,17 +13,10 @@ import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import { formatBackupFileName } from '../../../core/snapshot/store-names.ts';
 import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
 import { resolveAccessFile } from '../../connect/find-access.ts';
-import type { StoreFiles } from '../../stores/store-connection.ts';
 import type { StoreContext } from '../../stores/store-connections.ts';
 
-/** The certificate and key of an access file, which sign a manifest. */
-export interface SigningCredentials {
-  readonly certificate: string;
-  readonly key: string;
-}
-
 export interface StoreUploadOptions {
-  readonly store: StoreFiles;
+  readonly store: WritableStore;
   /** A plain snapshot on this machine whose pages have been checked. */
   readonly file: string;
   readonly manifest: SnapshotManifest;
@@ -30,7 +25,7 @@ export interface StoreUploadOptions {
   readonly replace?: boolean;
   readonly seal: BackupEncodingOptions;
   /** Undefined without an access file: the manifest is then unsigned. */
-  readonly signer: SigningCredentials | undefined;
+  readonly signer: CertificateAndKey | undefined;
   readonly signal: AbortSignal;
   readonly onBytes: (doneBytes: number) => void;
   readonly onVerify: () => void;
@@ -74,7 +69,7 @@ export async function loadSigningCredentials({
   flags,
   context,
   open,
-}: StoreContext): Promise<SigningCredentials | undefined> {
+}: StoreContext): Promise<CertificateAndKey | undefined> {
   const { environment, signal } = context;
   try {
     const { access } = await resolveAccessFile(flags.access, flags, environment);
@@ -91,7 +86,7 @@ export async function loadSigningCredentials({
  * Requests a short-lived certificate from an agent. Anyone who can exec into an agent's pod may request one, since they
  * are already root there.
  */
-async function passFrom(open: StoreContext['open'], signal: AbortSignal): Promise<SigningCredentials> {
+async function passFrom(open: StoreContext['open'], signal: AbortSignal): Promise<CertificateAndKey> {
   const { key, publicKey } = generatePemKeyPair();
   const send = { method: 'POST', json: { publicKey } } as const;
   const request = { target: accessApiPaths.pass, schema: temporaryCertificateReply, send };

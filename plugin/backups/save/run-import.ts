@@ -1,6 +1,6 @@
 import { stat } from 'node:fs/promises';
 import type { SnapshotFacts } from '../../../core/backup/examine.ts';
-import { parseBackupEncodingFlags } from '../../../core/backup/flags/seal-flags.ts';
+import { parseBackupEncodingFlags, type BackupEncodingFlagValues } from '../../../core/backup/flags/seal-flags.ts';
 import { readSummary, type SnapshotSummary } from '../../../core/database/summary.ts';
 import { exitCode, type ExitCode } from '../../../core/failure.ts';
 import { openFile } from '../../../core/files/source.ts';
@@ -11,7 +11,7 @@ import type { CommandInput, ClusterAccessFlags } from '../../connect/context.ts'
 import { formatNames, formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { formatDuration, formatSize } from '../../report/units.ts';
-import type { DecryptionKeyFlags, EncryptAndCompressFlags } from '../../snapshot-source/flags.ts';
+import type { DecryptionKeyFlags } from '../../snapshot-source/flags.ts';
 import { buildImportedManifest } from '../../snapshot-source/imported-manifest.ts';
 import { resolveLocalSnapshot } from '../../snapshot-source/local-snapshot.ts';
 import { readSnapshotFacts } from '../../snapshot-source/snapshot-facts.ts';
@@ -26,7 +26,7 @@ import { uploadSnapshotToStore, loadSigningCredentials } from './put-into-store.
 export async function runSnapshotImport(
   options: CommandInput<
     ClusterAccessFlags &
-      EncryptAndCompressFlags &
+      BackupEncodingFlagValues &
       DecryptionKeyFlags & { readonly node?: string; readonly output?: string }
   > & { readonly file: string; readonly to: string | undefined },
 ): Promise<ExitCode> {

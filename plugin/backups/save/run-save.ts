@@ -11,13 +11,13 @@ import { openFile } from '../../../core/files/source.ts';
 import { once } from '../../../core/once.ts';
 import type { Reason } from '../../../core/reasons.ts';
 import type { BackupEncodingOptions } from '../../../core/seal/seal.ts';
-import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
+import type { SnapshotManifest, NamedBackup } from '../../../core/snapshot/manifest.ts';
 import { parseStoreUrl } from '../../../core/store/parse-store-url.ts';
 import { isUrl, storeNamePattern } from '../../../core/store/store-name.ts';
 import { whyMemberOutsideCluster } from '../../cluster/choose-member.ts';
 import { describeApiServerView } from '../../cluster/not-installed.ts';
 import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
-import type { ClusterConnection, ClusterNodeInfo } from '../../connect/agent/connection.ts';
+import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
 import { glyphs } from '../../report/glyphs.ts';
 import { formatNames, formatValue, parseOutputFormat } from '../../report/output.ts';
@@ -29,6 +29,7 @@ import { requireExactSalvage, writeSalvagedSnapshot } from '../../salvage/write-
 import { PrivateTempDirectory } from '../../snapshot-files/private-folder.ts';
 import { parseStoreLocation, type StoreLocation } from '../../stores/place.ts';
 import { findStore, type ResolvedStore, openStoreDirectly } from '../../stores/store-connections.ts';
+import type { NodeCall } from '../../transfer/on-node.ts';
 import { chooseEncodingFor } from '../destination.ts';
 import { requestBackup } from './ask-for-backup.ts';
 import type { SaveFlags } from './flags.ts';
@@ -79,17 +80,18 @@ function requireAgents(connection: ClusterConnection): ClusterConnection {
   });
 }
 
+interface SaveCommand {
+  readonly parts: CommandInput<ClusterAccessFlags>;
+  readonly flags: SaveFlags;
+  readonly format: 'table' | 'json' | 'yaml' | 'name';
+}
+
 async function saveIntoFile({
   target,
   parts,
   flags,
   format,
-}: {
-  readonly target: Exclude<SaveTarget, { kind: 'store' }>;
-  readonly parts: CommandInput<ClusterAccessFlags>;
-  readonly flags: SaveFlags;
-  readonly format: 'table' | 'json' | 'yaml' | 'name';
-}): Promise<ExitCode> {
+}: SaveCommand & { readonly target: Exclude<SaveTarget, { kind: 'store' }> }): Promise<ExitCode> {
   const { terminal, signal } = parts.context;
   const begunMs = performance.now();
   using progress = new Progress(terminal, 'connecting to the cluster');
@@ -154,12 +156,7 @@ async function saveSnapshotFromDataDir(
 
 type SaveTarget =
   /** `fileName` is the user's choice. Without it, the name is generated. */
-  | {
-      readonly kind: 'store';
-      readonly found: ResolvedStore;
-      readonly seal: BackupEncodingOptions;
-      readonly fileName?: string;
-    }
+  | ({ readonly kind: 'store' } & Pick<SaveIntoStore, 'found' | 'seal' | 'fileName'>)
   /** A plain file, as etcd writes it. */
   | { readonly kind: 'file'; readonly file: string }
   /** A plain file in this folder; undefined means the current one. */
@@ -236,19 +233,14 @@ async function isFolder(path: string): Promise<boolean> {
   return path.endsWith('/') || path.endsWith(sep);
 }
 
-interface SaveIntoStore {
+interface SaveIntoStore extends SaveCommand {
   readonly found: ResolvedStore;
   /** A user-chosen name in a local directory. */
   readonly fileName?: string;
   readonly seal: BackupEncodingOptions;
-  readonly parts: CommandInput<ClusterAccessFlags>;
-  readonly flags: SaveFlags;
-  readonly format: 'table' | 'json' | 'yaml' | 'name';
 }
 
-interface SavedInStore {
-  readonly name: string;
-  readonly manifest: SnapshotManifest;
+interface SavedInStore extends NamedBackup {
   readonly storedBytes: number;
 }
 
@@ -288,11 +280,8 @@ async function saveSnapshotToStore(save: SaveIntoStore): Promise<ExitCode> {
   return exitCode.done;
 }
 
-interface Parts {
-  readonly connection: ClusterConnection;
-  readonly node: ClusterNodeInfo;
+interface Parts extends Omit<NodeCall, 'signal'> {
   readonly outside: Promise<string | undefined>;
-  readonly progress: Progress;
 }
 
 /** Failures specific to the node's route or credentials, where saving through this machine may work. */

@@ -29,10 +29,9 @@ import {
 } from '../../connect/agent/connection.ts';
 import type { Progress } from '../../report/progress.ts';
 import { createPartFile } from '../../snapshot-files/create-part-file.ts';
+import type { NodeCall } from '../../transfer/on-node.ts';
 
-export interface SaveOptions {
-  readonly connection: ClusterConnection;
-  readonly node: ClusterNodeInfo;
+export interface SaveOptions extends Omit<NodeCall, 'progress'> {
   /** The destination. The manifest is written next to it. */
   readonly file: string;
   readonly replace: boolean;
@@ -45,7 +44,6 @@ export interface SaveOptions {
   readonly allowDamaged?: boolean;
   /** Why the member may not belong to the cluster, if there is any doubt. Recorded in the manifest. */
   readonly outside?: Promise<string | undefined> | undefined;
-  readonly signal: AbortSignal;
   readonly progress: Pick<Progress, 'state' | 'bytes'>;
 }
 

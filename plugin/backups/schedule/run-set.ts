@@ -1,5 +1,5 @@
 import type { Message } from '../../../core/advice.ts';
-import { CronSchedule } from '../../../core/backup/cron.ts';
+import { CronSchedule, type CronSpec } from '../../../core/backup/cron.ts';
 import {
   chooseEncoding,
   describeDestination,
@@ -208,7 +208,7 @@ export function frequentCronWarning(
   { cron, timeZone, drill }: ScheduleSpec,
   typed: Pick<SetFlags, 'cron' | 'drill'>,
 ): string[] {
-  const warning = (what: string, when: { readonly cron: string; readonly timeZone?: string | undefined }) => {
+  const warning = (what: string, when: CronSpec) => {
     const most = new CronSchedule(when).mostInAnHour(Date.now());
     if (most < oftenInAnHour) return [];
     const once = when.cron.trim().replace(/^\S+/, '0');

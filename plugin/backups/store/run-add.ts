@@ -7,8 +7,9 @@ import {
   isEncrypted,
   keyHolders,
   type KeyHolder,
+  type EncodingSettings,
 } from '../../../core/backup/encoding.ts';
-import { parseBackupEncodingFlags, type BackupEncodingSpec } from '../../../core/backup/flags/seal-flags.ts';
+import { parseBackupEncodingFlags } from '../../../core/backup/flags/seal-flags.ts';
 import { schedulesReply } from '../../../core/backup/messages.ts';
 import { backupPath, storePath } from '../../../core/backup/paths.ts';
 import { storeReply } from '../../../core/backup/store-messages.ts';
@@ -41,7 +42,7 @@ import { validateStoreName } from '../../../core/store/store-name.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
-import type { CommandInput, CommandContext } from '../../connect/context.ts';
+import type { CommandInput, CommandContext, UnconnectedInput } from '../../connect/context.ts';
 import { askSecret } from '../../report/ask-secret.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
@@ -183,9 +184,9 @@ export function inheritStoreAccess(
  * @param others the stores that encrypt at the same place. A second name must not be a way around their key.
  */
 export function inheritEncodingSettings(
-  asked: BackupEncodingSpec,
+  asked: EncodingSettings,
   { before, others }: { readonly before: StoreDefinition | undefined; readonly others: readonly KeyHolder[] },
-): { readonly seal: BackupEncodingSpec; readonly notes: readonly Message[] } {
+): { readonly seal: EncodingSettings; readonly notes: readonly Message[] } {
   const { compress, encryptTo } = chooseEncoding(asked, before, others);
   const wasEncrypted = isEncrypted({}, before);
   const notes: Message[] = [];
@@ -206,7 +207,7 @@ export function inheritEncodingSettings(
   else if (before?.encryptTo?.some((each) => !encryptTo.includes(each)) === true)
     notes.push('The backups that are already in the store keep their key, so keep the old key until they have expired');
   // Record only what somebody chose, and leave the defaults out.
-  const isChosen = (field: keyof BackupEncodingSpec) => asked[field] !== undefined || before?.[field] !== undefined;
+  const isChosen = (field: keyof EncodingSettings) => asked[field] !== undefined || before?.[field] !== undefined;
   return {
     seal: {
       ...(isChosen('compress') ? { compress } : {}),
@@ -219,10 +220,8 @@ export function inheritEncodingSettings(
 // Works out the credentials and options that the nodes need for a new store, from the flags and this machine's
 // settings. Rejects combinations that cannot work.
 
-interface Asked {
+interface Asked extends UnconnectedInput<StoreFlags<AddFlags>> {
   readonly url: string;
-  readonly flags: StoreFlags<AddFlags>;
-  readonly context: CommandContext;
 }
 
 interface StoreAccess {

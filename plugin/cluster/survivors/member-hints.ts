@@ -1,12 +1,8 @@
 /** Evidence of who belongs to the cluster, for when no member's data gives a complete list. Pure. */
+import type { KnownMember } from '../../../core/cluster-view/observation.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 
-export interface UnverifiedMember {
-  readonly id: string;
-  readonly name: string;
-  readonly peerUrls: readonly string[];
-  readonly learner?: boolean | undefined;
-}
+export type UnverifiedMember = Pick<KnownMember, 'id' | 'name' | 'peerUrls' | 'learner'>;
 
 /** A member list that may be incomplete or outdated. */
 export interface UnverifiedMemberList {

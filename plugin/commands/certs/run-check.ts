@@ -12,8 +12,8 @@ import {
 } from '../../repairs/certs/certificate-rows.ts';
 import { parseOutputFormat, formatValue, type OutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
-import { renderTable, type Column } from '../../report/table.ts';
-import { toSingleLine, type Colorizer, joinMessageLines } from '../../report/text.ts';
+import { renderTable, type Column, type TableOptions } from '../../report/table.ts';
+import { toSingleLine, joinMessageLines } from '../../report/text.ts';
 
 /** `certs check`: every certificate on every node; the exit code says whether one needs attention. */
 export async function runCheck({
@@ -38,12 +38,10 @@ export async function runCheck({
   return exitCodeOfCertificates(document);
 }
 
-interface CertificatesRenderOptions {
+interface CertificatesRenderOptions extends TableOptions {
   /** The command that fixes the problems, if there is one. */
   readonly next?: Message | undefined;
   readonly format: OutputFormat;
-  readonly widthColumns?: number | undefined;
-  readonly paint?: Colorizer;
 }
 
 /** Renders a headline, then a table of the problems or, with `wide`, of everything. */

@@ -14,12 +14,7 @@ import { upgradeAgentsAdvice } from '../../../core/upgrade-advice.ts';
 import { resolveSnapshotSourceNode } from '../../cluster/choose-member.ts';
 import { listSavedAgeKeyFiles, defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import type { RequestBody } from '../../connect/agent/agent-session.ts';
-import {
-  getNodeByName,
-  openSession,
-  type ClusterNodeInfo,
-  type ClusterConnection,
-} from '../../connect/agent/connection.ts';
+import { getNodeByName, openSession, type ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
@@ -28,6 +23,7 @@ import { formatDuration } from '../../report/units.ts';
 import { parseSnapshotLocation } from '../../stores/place.ts';
 import { findStore, type ResolvedStore, type StoreContext } from '../../stores/store-connections.ts';
 import { checkSnapshot } from '../../transfer/checked-snapshot.ts';
+import type { NodeCall } from '../../transfer/on-node.ts';
 import { streamSnapshotUploadBody } from '../../transfer/send-snapshot.ts';
 import type { DrillFlags } from './flags.ts';
 
@@ -112,10 +108,7 @@ function identityNeeded({ reason, what, why }: Failure): Failure {
 
 type NodeReport = DrillReport & { readonly node: string };
 
-interface Asked {
-  readonly connection: ClusterConnection;
-  readonly node: ClusterNodeInfo;
-  readonly progress: Progress;
+interface Asked extends Omit<NodeCall, 'signal'> {
   readonly query: string;
 }
 

@@ -177,11 +177,8 @@ async function* ask(session: AgentSession, json: ChangesQuery, signal: AbortSign
     yield decodeHistoryItem(line);
 }
 
-interface BackupSearch extends CommandInput<SnapshotFlags> {
+interface BackupSearch extends CommandInput<SnapshotFlags>, Omit<HistoryQuery, 'patterns'> {
   readonly query: Omit<ChangesQuery, 'source'>;
-  readonly sinceMs: number;
-  readonly isListing?: boolean;
-  readonly need: (timeline: KeyHistoryTimeline) => MissingHistory;
   readonly timeline: KeyHistoryTimeline;
   /** The revision of the running etcd. */
   readonly newest: number;

@@ -3,7 +3,7 @@ import { agentReport } from '../../../core/protocol/messages.ts';
 import { agentApiPath } from '../../../core/protocol/paths.ts';
 import { userCommand } from '../../../core/shell.ts';
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
-import type { CommandContext } from '../../connect/context.ts';
+import type { UnconnectedInput } from '../../connect/context.ts';
 import { SshLoginPool } from '../../connect/ssh/agent-behind.ts';
 import { deployAgents } from '../../deliver/bring-agents.ts';
 import { confirmDowngrade } from '../../deliver/downgrade.ts';
@@ -22,10 +22,7 @@ import { validateClusterName } from './objects.ts';
 import { printInstallResult } from './outcome.ts';
 import { checkBackupFlags } from './set-up-backups.ts';
 
-interface Parts {
-  readonly flags: InstallFlags;
-  readonly context: CommandContext;
-}
+type Parts = UnconnectedInput<InstallFlags>;
 
 /**
  * Installs the agents over SSH, for a cluster whose API server is down: copies the program, gives all nodes one CA, and writes the access file.

@@ -10,7 +10,7 @@ import { loadAccessFiles, findAccessFile, hasSameCa } from '../../connect/agent/
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
 import { nodesWithAgent, type ClusterNodeInfo, type ClusterConnection } from '../../connect/agent/connection.ts';
 import { withSshFallback, connectToCluster } from '../../connect/connect.ts';
-import type { CommandContext } from '../../connect/context.ts';
+import type { UnconnectedInput } from '../../connect/context.ts';
 import { fetchEnrolledName } from '../../connect/enrolled-name.ts';
 import { withExternalEtcdNodes } from '../../connect/etcd-machines.ts';
 import { KubernetesClusterClient, type InstalledSettings } from '../../connect/kubeconfig/cluster.ts';
@@ -48,10 +48,7 @@ import { isForeignDeclaration } from './whose-declaration.ts';
  * Applies manifests/, copies the program to the nodes, waits for the agents, gives them the installation's CA, writes an access file, and reports
  * what each agent found.
  */
-export async function runInstall(options: {
-  readonly flags: InstallFlags;
-  readonly context: CommandContext;
-}): Promise<ExitCode> {
+export async function runInstall(options: UnconnectedInput<InstallFlags>): Promise<ExitCode> {
   const { flags, context } = options;
   const { terminal, signal } = context;
   const timeoutMs = parseTimeoutFlag(flags.timeout);
@@ -194,7 +191,7 @@ export async function runInstall(options: {
 async function fetchInstalledBuilds(
   nodes: readonly ClusterNodeInfo[],
   running: ClusterConnection,
-  { flags, context }: { readonly flags: InstallFlags; readonly context: CommandContext },
+  { flags, context }: UnconnectedInput<InstallFlags>,
 ): Promise<InstalledBuild[]> {
   const found = await catchFailure(connectToCluster(flags, context));
   // `install` must work with a stale access file, which it replaces.

@@ -8,7 +8,7 @@ import { agentApiPath } from '../../../core/protocol/paths.ts';
 import { askAnyAgent, askEachAgent } from '../../connect/agent/ask-agents.ts';
 import { nodesWithAgent, type ClusterConnection } from '../../connect/agent/connection.ts';
 import { withSshFallback } from '../../connect/connect.ts';
-import type { ConnectionFlags, CommandContext } from '../../connect/context.ts';
+import type { ConnectionFlags, CommandContext, UnconnectedInput } from '../../connect/context.ts';
 import { withExternalEtcdNodes } from '../../connect/etcd-machines.ts';
 import { KubernetesClusterClient } from '../../connect/kubeconfig/cluster.ts';
 import { apiServerOf, loadKubeConfig } from '../../connect/kubeconfig/connection.ts';
@@ -25,10 +25,7 @@ import { isForeignDeclaration } from './whose-declaration.ts';
 const pollEveryMs = 500;
 
 /** Removes the agents from their nodes, then all objects that install has created. Exit code 3 if a node could not be cleaned. */
-export async function runUninstall(options: {
-  readonly flags: ConnectionFlags & UninstallFlags;
-  readonly context: CommandContext;
-}): Promise<ExitCode> {
+export async function runUninstall(options: UnconnectedInput<ConnectionFlags & UninstallFlags>): Promise<ExitCode> {
   const { flags, context } = options;
   const { terminal, signal } = context;
   const timeoutMs = parseTimeoutFlag(flags.timeout);

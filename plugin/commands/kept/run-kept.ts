@@ -8,7 +8,11 @@ import {
   wrongUsageFailure,
   type ExitCode,
 } from '../../../core/failure.ts';
-import { retainedDataReply, type RetainedDataReply } from '../../../core/operation/messages.ts';
+import {
+  retainedDataReply,
+  type RetainedDataReply,
+  type LiveClusterSummary,
+} from '../../../core/operation/messages.ts';
 import { operationPath } from '../../../core/operation/paths.ts';
 import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
 import { membersReply } from '../../../core/protocol/messages.ts';
@@ -31,14 +35,6 @@ import { combineRefusals } from '../../safety/refusals.ts';
 const withinMs = 60_000;
 
 type Kept = RetainedDataReply['kept'][number] & { readonly node: string };
-
-interface Served {
-  /** 0 without quorum. */
-  readonly revision: number;
-  readonly members: number;
-  /** The etcd cluster's id, and the ids of the clusters that it replaced through operations. */
-  readonly clusters: readonly string[];
-}
 
 /** `kept list` */
 export async function runRetainedDataList({ context, open, flags }: CommandInput): Promise<ExitCode> {
@@ -98,7 +94,7 @@ export async function runRetainedDataDelete(
  * The cluster and revision that a quorum is serving right now. Read after confirmation, because disks may fail while
  * the user decides.
  */
-async function servedNow(connection: ClusterConnection, signal: AbortSignal): Promise<Served> {
+async function servedNow(connection: ClusterConnection, signal: AbortSignal): Promise<LiveClusterSummary> {
   const [answers, { nodeStates }] = await Promise.all([
     askEachAgent(connection, { target: agentApiPath.members, schema: membersReply }, signal),
     inspect(connection, ['state'], { signal }),
@@ -120,7 +116,7 @@ async function servedNow(connection: ClusterConnection, signal: AbortSignal): Pr
 async function ask(
   { terminal, signal }: CommandContext,
   open: () => Promise<ClusterConnection>,
-  doomed: { readonly ids: readonly string[]; readonly served: Served } | undefined,
+  doomed: { readonly ids: readonly string[]; readonly served: LiveClusterSummary } | undefined,
 ) {
   using progress = new Progress(terminal, 'connecting to the nodes');
   const connection = await open();

@@ -35,7 +35,7 @@ import { validateConfirmationFlags, confirmDestructiveAction } from '../../repor
 import { Progress } from '../../report/progress.ts';
 import { toSingleLine } from '../../report/text.ts';
 import { formatSize } from '../../report/units.ts';
-import { predictKeyChangeCascade } from './cascade.ts';
+import { predictKeyChangeCascade, type DeletionCascade } from './cascade.ts';
 import { keyChangeRisks } from './dangers.ts';
 import type { ChangeFlags } from './flags.ts';
 import { readValueFile, saveOldValue, oldValueFileName, oldValueFileKind } from './old-value-file.ts';
@@ -215,7 +215,7 @@ interface RequestedChange {
   };
 }
 
-interface KeyChangeInspection {
+interface KeyChangeInspection extends DeletionCascade {
   /** The bytes to store. */
   readonly value: Buffer | undefined;
   readonly isEncryptedHere: boolean;
@@ -223,8 +223,6 @@ interface KeyChangeInspection {
   readonly old: { readonly value: Buffer; readonly file: string } | undefined;
   /** An old agent cannot attach a key to a lease. */
   readonly canSetLease: boolean;
-  readonly dangers: readonly string[];
-  readonly warnings: readonly string[];
   /** Whether the undo will need --allow-dangerous. */
   readonly isUndoDangerous: boolean;
 }

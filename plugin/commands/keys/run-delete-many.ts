@@ -29,16 +29,14 @@ import { formatCount } from '../../report/counted.ts';
 import { Progress } from '../../report/progress.ts';
 import { joinWithNewlines, toSingleLine, joinMessageLines } from '../../report/text.ts';
 import { formatFileTimestamp } from '../../report/units.ts';
-import { predictDeletionCascade, emptyDeletionCascade } from './cascade.ts';
+import { predictDeletionCascade, emptyDeletionCascade, type DeletionCascade } from './cascade.ts';
 import { keyChangeRisks, mayBeCriticalKey } from './dangers.ts';
 import type { DeleteFlags } from './flags.ts';
+import type { KeyArguments } from './resolve-key.ts';
 import { SelectedKeys } from './selected-keys.ts';
 import { OwnerLookup, isGarbageCollected } from './stored-owners.ts';
 
-type Options = CommandInput<ClusterAccessFlags & DeleteFlags> & {
-  readonly what: string;
-  readonly name: string | undefined;
-};
+type Options = CommandInput<ClusterAccessFlags & DeleteFlags> & Pick<KeyArguments, 'what' | 'name'>;
 
 /** `del` of a prefix or a resource: measures, asks, saves a snapshot, deletes in batches, and offers to free the space. */
 export async function runDeleteMany(options: Options): Promise<ExitCode> {
@@ -255,7 +253,7 @@ interface KeySelection {
   readonly etcdPrefix: string;
 }
 
-interface SelectionTotals {
+interface SelectionTotals extends DeletionCascade {
   readonly keys: number;
   /** The total size, estimated from a sample if there are many keys. */
   readonly sizeBytes: number;
@@ -267,8 +265,6 @@ interface SelectionTotals {
   readonly ageless: number;
   /** The first few resources affected, since a prefix may cover more than the user expects. */
   readonly resources: readonly string[];
-  readonly dangers: readonly string[];
-  readonly warnings: readonly string[];
 }
 
 const mostNamed = 5;

@@ -9,13 +9,9 @@ import { encodeKeyAsByteString, decodeKeyAsUtf8, type KeyWithValue } from '../..
 import { parseRevisionFlag } from '../../keys/revision-flag.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import type { LiveGetFlags } from './flags.ts';
-import { resolveKey, candidateKeys } from './resolve-key.ts';
+import { resolveKey, candidateKeys, type KeyArguments } from './resolve-key.ts';
 
-type Options = CommandInput<LiveGetFlags> & {
-  readonly what: string;
-  readonly name: string | undefined;
-  readonly hasFormat: boolean;
-};
+type Options = CommandInput<LiveGetFlags> & Pick<KeyArguments, 'what' | 'name'> & { readonly hasFormat: boolean };
 
 /** `get`: prints an object of the running etcd as kubectl does, or a raw key's value. */
 export async function runGet(options: Options): Promise<ExitCode> {

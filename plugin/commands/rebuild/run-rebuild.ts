@@ -9,7 +9,7 @@ import {
   nothingTouched,
 } from '../../../core/failure.ts';
 import { checkRecipients } from '../../../core/seal/age-header.ts';
-import type { CommandContext } from '../../connect/context.ts';
+import type { UnconnectedInput } from '../../connect/context.ts';
 import { resumeOpenOperation } from '../../operation/resume/resume-open.ts';
 import { provisionMachines, pullMissingImages } from '../../repairs/rebuild/bring-up.ts';
 import { finishRebuild, finishRehearsal, finishWorkers } from '../../repairs/rebuild/finish.ts';
@@ -25,13 +25,7 @@ import { checkCluster } from './check-cluster.ts';
 import type { RebuildFlags } from './flags.ts';
 import { parseEndpointFlag, parseFromFlag } from './from.ts';
 
-export async function runRebuild({
-  flags,
-  context,
-}: {
-  readonly flags: RebuildFlags;
-  readonly context: CommandContext;
-}): Promise<ExitCode> {
+export async function runRebuild({ flags, context }: UnconnectedInput<RebuildFlags>): Promise<ExitCode> {
   validateConfirmationFlags(flags);
   const { from, ssh: destinations = [], encryptTo } = flags;
   if (from === undefined || destinations.length === 0) throw nothingNamed();

@@ -9,7 +9,7 @@ import {
   type PublishOptions,
   type PublishedSnapshot,
 } from '../../../core/backup/publish.ts';
-import { verifyByReadingBack } from '../../../core/backup/read-back.ts';
+import { verifyByReadingBack, type WritableStore } from '../../../core/backup/read-back.ts';
 import { ensureReadme } from '../../../core/backup/readme.ts';
 import type { StoreReference } from '../../../core/backup/store-messages.ts';
 import { snapshotModifiedFailure } from '../../../core/database/member-damaged.ts';
@@ -25,7 +25,12 @@ import {
   type BackupEncodingOptions,
 } from '../../../core/seal/seal.ts';
 import { decryptAndDecompress } from '../../../core/seal/unseal.ts';
-import { manifestPath, readManifest, type SnapshotManifest } from '../../../core/snapshot/manifest.ts';
+import {
+  manifestPath,
+  readManifest,
+  type SnapshotManifest,
+  type NamedBackup,
+} from '../../../core/snapshot/manifest.ts';
 import { recoveryBundleFileName } from '../../../core/snapshot/store-names.ts';
 import { chainReadFailure } from '../../../core/unpack/unreadable-link.ts';
 import { chooseEncodingFor, recipientsIn } from '../../backups/destination.ts';
@@ -41,14 +46,11 @@ import { tryGetClusterHistory, findStoredSnapshot } from '../../stores/catalog/s
 import { enforceSnapshotSignature, checkFileSignature, createSignatureChecker } from '../../stores/catalog/trust.ts';
 import { parseStoreLocation, parseSnapshotLocation } from '../../stores/place.ts';
 import { reportDamageToAgents } from '../../stores/report-damage.ts';
-import type { StoreFiles } from '../../stores/store-connection.ts';
 import { findStore, connectToStore, chooseStoreForWriting, type StoreContext } from '../../stores/store-connections.ts';
 import type { CopyFlags } from './shared-flags.ts';
 
 /** A snapshot to copy, in its stored form. */
-interface Source {
-  readonly name: string;
-  readonly manifest: SnapshotManifest;
+interface Source extends NamedBackup {
   readonly sizeBytes: number | undefined;
   readonly bytes: (signal: AbortSignal) => AsyncIterable<Buffer>;
   /** The snapshot's path, if it is on this machine. */
@@ -190,7 +192,7 @@ function storedSource({ store, name, manifest }: StoredBackupChainFile): Source 
 }
 
 /** The manifest is written last, so it shows that the snapshot is complete. */
-async function hasManifest(store: StoreFiles, name: string, signal: AbortSignal): Promise<boolean> {
+async function hasManifest(store: WritableStore, name: string, signal: AbortSignal): Promise<boolean> {
   try {
     const file = store.read(manifestPath(name), undefined, signal)[Symbol.asyncIterator]();
     await file.next();
@@ -208,7 +210,7 @@ async function hasManifest(store: StoreFiles, name: string, signal: AbortSignal)
  * @throws {Failure} `snapshot-altered`, `snapshot-altered-by-store`; store failures. Partial copies are deleted.
  */
 export async function copySnapshotToStore(
-  to: StoreFiles,
+  to: WritableStore,
   { name, manifest, sizeBytes, bytes, bundle }: Source,
   how: { readonly signal: AbortSignal; readonly onBytes: (doneBytes: number) => void; readonly onVerify: () => void },
 ): Promise<void> {
@@ -335,12 +337,8 @@ function encryptedName(name: string, seal: BackupEncodingOptions): string {
  * @throws {Failure} `snapshot-altered`; as `publishSnapshot`.
  */
 async function copyEncrypted(
-  to: StoreFiles,
-  source: {
-    readonly name: string;
-    readonly manifest: SnapshotManifest;
-    readonly bytes: (signal: AbortSignal) => AsyncIterable<Buffer>;
-  },
+  to: WritableStore,
+  source: Pick<Source, 'name' | 'manifest' | 'bytes'>,
   how: Pick<PublishOptions, 'seal' | 'signer' | 'signal'> & {
     readonly onBytes: (doneBytes: number) => void;
     readonly onVerify: () => void;

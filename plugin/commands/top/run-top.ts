@@ -15,8 +15,8 @@ import type { CommandInput } from '../../connect/context.ts';
 import { WriteRateCounter, type WriterStats } from '../../keys/busy-writers.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
-import { renderTable, type Column } from '../../report/table.ts';
-import { noColors, type Colorizer } from '../../report/text.ts';
+import { renderTable, type Column, type TableOptions } from '../../report/table.ts';
+import { noColors } from '../../report/text.ts';
 import { formatMs, formatRate, formatPercent, formatSize, percentileMs } from '../../report/units.ts';
 import type { TopFlags } from './flags.ts';
 
@@ -234,7 +234,7 @@ const slow: readonly Column<SlowRequest>[] = [
 
 export function formatTopScreen(
   { cluster, members: rows, ...document }: TopDocument,
-  { widthColumns, paint = noColors }: { readonly widthColumns?: number | undefined; readonly paint?: Colorizer } = {},
+  { widthColumns, paint = noColors }: TableOptions = {},
 ): string[] {
   const leader = rows.find(({ role }) => role === 'leader');
   const answering = rows.filter(({ error }) => error === null).length;

@@ -1,5 +1,6 @@
 import type { Duplex } from 'node:stream';
 import type { ApiServerRecord } from '../../../core/access/register.ts';
+import type { NodeAddresses } from '../../../core/cluster-view/node-of-member.ts';
 import { advise, Failure, wrongUsageFailure, isOneOf } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
 import type { SshLogin } from '../ssh/logins.ts';
@@ -7,9 +8,7 @@ import type { AgentSession } from './agent-session.ts';
 import { getIdleConnectionPool } from './idle-connections.ts';
 
 /** A node and its agent, as listed by the API server or by the description of a local cluster. */
-export interface ClusterNodeInfo {
-  readonly name: string;
-  readonly addresses: readonly string[];
+export interface ClusterNodeInfo extends NodeAddresses {
   /** Set for an etcd machine that isn't a Kubernetes node, when connected through the API server. */
   readonly isOutside?: boolean;
   /** Set if the node's SSH server answered but didn't let us in: the value of --ssh to try next. */

@@ -1,5 +1,6 @@
 import type { TLSSocket } from 'node:tls';
 import { dialAgent, type DialCredentials } from '../../../core/access/dial.ts';
+import type { NodeAddresses } from '../../../core/cluster-view/node-of-member.ts';
 import { advise, Failure } from '../../../core/failure.ts';
 import type { ClusterNodeInfo } from './connection.ts';
 
@@ -7,9 +8,7 @@ import type { ClusterNodeInfo } from './connection.ts';
 const openWithinMs = 2_500;
 
 /** Where the agent of a node listens. */
-export interface AgentAddress {
-  readonly name: string;
-  readonly addresses: readonly string[];
+export interface AgentAddress extends NodeAddresses {
   readonly port: number;
 }
 

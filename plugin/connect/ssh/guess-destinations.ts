@@ -1,3 +1,4 @@
+import type { NodeAddresses } from '../../../core/cluster-view/node-of-member.ts';
 import { nodeCommand } from '../../../core/shell.ts';
 import { sudoCallerName } from './local-user.ts';
 
@@ -30,9 +31,7 @@ export function guessSshDestination(host: string): string {
 }
 
 /** A guess at the value of --ssh for these nodes. */
-export function guessSshDestinations(
-  nodes: readonly { readonly name: string; readonly addresses: readonly string[] }[],
-): string {
+export function guessSshDestinations(nodes: readonly NodeAddresses[]): string {
   return nodes
     .map(
       ({ name, addresses: [address = name] }) =>

@@ -3,7 +3,7 @@ import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { readCertificate } from '../../../core/access/read-certificate.ts';
-import { activeNodeRecords, type ApiServerRecord, type AgentRegistry } from '../../../core/access/register.ts';
+import { activeNodeRecords, type AgentRegistry } from '../../../core/access/register.ts';
 import { accessRoleOf } from '../../../core/access/roles.ts';
 import { omitUndefined } from '../../../core/defined.ts';
 import type { Failure } from '../../../core/failure.ts';
@@ -16,7 +16,7 @@ import {
 import type { NetworkAccessFile } from '../../connect/agent/access-file-format.ts';
 import { mergeReportedNodes } from '../../connect/agent/follow-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
-import { enrol } from './enroll.ts';
+import { enrol, type EnrollOptions } from './enroll.ts';
 import { issueAccessFile, agentAddressesOf, writeAccessFile } from './issue-access.ts';
 
 export interface EnrollmentResult {
@@ -34,17 +34,13 @@ export interface EnrollmentResult {
  * the same name is left alone.
  * @throws {Failure} `two-authorities`; failures of issueAccessFile and writeAccessFile.
  */
-export async function enrollNodesAndSaveAccessFile(options: {
-  readonly connection: ClusterConnection;
-  readonly clusterName: string;
-  readonly apiServer: ApiServerRecord | undefined;
-  readonly lifeSeconds: number;
-  /** See `enrol`. */
-  readonly isWhole?: boolean;
-  readonly confirmNew?: (nodes: readonly string[]) => Promise<void>;
-  readonly signal: AbortSignal;
-  readonly directory?: string;
-}): Promise<EnrollmentResult> {
+export async function enrollNodesAndSaveAccessFile(
+  options: EnrollOptions & {
+    readonly connection: ClusterConnection;
+    readonly lifeSeconds: number;
+    readonly directory?: string;
+  },
+): Promise<EnrollmentResult> {
   const { connection, apiServer, lifeSeconds, signal, directory = accessDirectory() } = options;
   const { authority, register, failures } = await enrol({ ...options, reach: connection });
   const enrolled = activeNodeRecords(register).map(({ name }) => name);

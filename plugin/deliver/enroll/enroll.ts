@@ -31,22 +31,23 @@ export interface Enrollment {
   readonly failures: ReadonlyMap<string, Failure>;
 }
 
+export interface EnrollOptions {
+  readonly clusterName: string;
+  readonly apiServer: ApiServerRecord | undefined;
+  /** False if the connection covers only some control-plane nodes. The others then stay enrolled. */
+  readonly isWhole?: boolean;
+  /** Called before unknown nodes receive the CA key. Throw `not-confirmed` to exclude them. */
+  readonly confirmNew?: ((nodes: readonly string[]) => Promise<void>) | undefined;
+  readonly signal: AbortSignal;
+}
+
 /**
  * Gives the installation's CA to every responding agent, creating one if no agent has it. Running it again only enrols
  * new nodes. The CA key passes through this process's memory, but is stored only on the nodes.
  * @param reach must use the nodes' sockets, through the API server or locally.
  * @throws {Failure} `two-authorities`.
  */
-export async function enrol(options: {
-  readonly reach: ClusterConnection;
-  readonly clusterName: string;
-  readonly apiServer: ApiServerRecord | undefined;
-  /** False if `reach` covers only some control-plane nodes. The nodes that it doesn't cover then stay enrolled. */
-  readonly isWhole?: boolean;
-  /** Called before unknown nodes receive the CA key. Throw `not-confirmed` to exclude them. */
-  readonly confirmNew?: ((nodes: readonly string[]) => Promise<void>) | undefined;
-  readonly signal: AbortSignal;
-}): Promise<Enrollment> {
+export async function enrol(options: EnrollOptions & { readonly reach: ClusterConnection }): Promise<Enrollment> {
   const { reach: connection, isWhole = true, confirmNew, signal } = options;
   const states = await askEachAgent(connection, { target: accessApiPaths.state, schema: accessState }, signal);
   const failures = new Map<string, Failure>();

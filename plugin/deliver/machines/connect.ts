@@ -6,7 +6,7 @@ import { advise, Failure, refusalFailure, nothingTouched } from '../../../core/f
 import { once } from '../../../core/once.ts';
 import type { ClusterNodeInfo, ClusterConnection } from '../../connect/agent/connection.ts';
 import { connectThroughAgent } from '../../connect/agent/from-node.ts';
-import type { CommandContext, ConnectionFlags } from '../../connect/context.ts';
+import type { CommandContext, ConnectionFlags, UnconnectedInput } from '../../connect/context.ts';
 import { rememberWorkingDestination } from '../../connect/ssh/guess-destinations.ts';
 import { Progress } from '../../report/progress.ts';
 import { defaultClusterName } from '../agent-flags.ts';
@@ -18,9 +18,7 @@ import type { Machine } from './machine.ts';
 import { MachineConnections } from './machines.ts';
 import { connectionFlagsHint, suggestedSshFlag } from './ways-in.ts';
 
-interface Parts {
-  readonly flags: ConnectionFlags;
-  readonly context: CommandContext;
+interface Parts extends UnconnectedInput<ConnectionFlags> {
   /** The connection to use if all the machines are workers. */
   readonly usual: () => Promise<ClusterConnection>;
 }

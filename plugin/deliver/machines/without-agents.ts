@@ -6,7 +6,7 @@ import { inLines } from '../../../core/advice.ts';
 import { advise, Failure, isOneOf } from '../../../core/failure.ts';
 import { defaultSocketPath } from '../../../core/protocol/paths.ts';
 import { hasSameCa } from '../../connect/agent/access-directory.ts';
-import type { CommandContext, ConnectionFlags } from '../../connect/context.ts';
+import type { ConnectionFlags, UnconnectedInput } from '../../connect/context.ts';
 import { isCertificateExpiredFailure, isNoResponseFailure } from '../../connect/kubeconfig/api-failure.ts';
 import { apiServerOf } from '../../connect/kubeconfig/connection.ts';
 import { tryLoadKubeConfig } from '../../connect/kubeconfig/without-kubeconfig.ts';
@@ -18,9 +18,7 @@ import { connectionAdvice } from './ways-in.ts';
 
 export { isLocalDestination, createLocalShell } from './this-machine.ts';
 
-interface Parts {
-  readonly flags: ConnectionFlags;
-  readonly context: CommandContext;
+interface Parts extends UnconnectedInput<ConnectionFlags> {
   /** The command to advise. */
   readonly command?: string;
 }

@@ -10,6 +10,7 @@ import { advise, refusalFailure, Failure, messageOf } from '../../../core/failur
 import { readTar } from '../../../core/files/archive/read-tar.ts';
 import { streamFileChunks, streamGunzippedFile } from '../../../core/files/file-bytes.ts';
 import { libraryFolderForArch, bundledLibraryFolder, listProgramFiles } from '../../../core/files/program-files.ts';
+import type { Digest } from '../../../core/protocol/values.ts';
 import { programVersion } from '../../../core/version.ts';
 import packages from './node-packages.json' with { type: 'json' };
 
@@ -34,11 +35,9 @@ export interface AgentProgram {
   readonly files: readonly ProgramFile[];
 }
 
-export interface NodeJsBinary {
+export interface NodeJsBinary extends Digest {
   readonly path: string;
   readonly isCompressed: boolean;
-  readonly sha256: string;
-  readonly sizeBytes: number;
 }
 
 /** The folder that contains the plugin. */

@@ -186,7 +186,7 @@ function notReached(node: string, { inspection, unreached, only }: RenewPlanInpu
 
 // Chooses which of a node's certificates to renew, and the CA that signs each.
 
-interface KeyPairsToRenew {
+export interface KeyPairsToRenew {
   readonly pairs: KeyPairToIssue[];
   readonly exchanged: KeyPairReplacement[];
 }

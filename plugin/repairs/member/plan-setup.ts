@@ -5,20 +5,13 @@ import type { MemberHostState, MemberTemplate } from '../../../core/operation/me
 import type { StepOfKind } from '../../../core/operation/plan.ts';
 import type { CertificateReport } from '../../../core/protocol/inspection.ts';
 import type { EtcdSetup } from '../../../core/protocol/messages.ts';
-import {
-  findCaForRole,
-  keyPairReplacement,
-  defaultCertificateProfile,
-  type KeyPairReplacement,
-  type KeyPairToIssue,
-} from '../new-pair.ts';
+import type { KeyPairsToRenew } from '../certs/renewed-nodes.ts';
+import { findCaForRole, keyPairReplacement, defaultCertificateProfile, type KeyPairToIssue } from '../new-pair.ts';
 
-export interface NodeSetup {
+export interface NodeSetup extends KeyPairsToRenew {
   /** The text of a new etcd configuration, if the node has none. */
   readonly draft?: string;
   readonly fetch?: StepOfKind<'fetch-authority'>;
-  readonly pairs: KeyPairToIssue[];
-  readonly exchanged: KeyPairReplacement[];
 }
 
 export interface NodeSetupInput {

@@ -19,10 +19,10 @@ import { readBundle } from '../../../core/bundle/bundle.ts';
 import { accessStateFolder, type BundleFiles } from '../../../core/bundle/lacks.ts';
 import { catchFailure, Failure, formatFailureSummary } from '../../../core/failure.ts';
 import { checkSignature } from '../../../core/seal/sign.ts';
-import type { DecryptionKeys } from '../../../core/seal/unseal.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import { areRelated, sortByHistory } from '../../../core/snapshot/lineage.ts';
 import { storeDefinition, type StoreDefinition } from '../../../core/store/definition.ts';
+import type { Unsealing } from '../../../core/unpack/join-links.ts';
 import { readVerifiedBundle } from '../../backups/find-bundle.ts';
 import type { NetworkAccessFile } from '../../connect/agent/access-file-format.ts';
 import type { Catalog } from '../../stores/catalog/catalog.ts';
@@ -35,14 +35,12 @@ export interface AgentSettings {
   readonly doubts: readonly string[];
 }
 
-export interface LaterSources {
+export interface LaterSources extends Unsealing {
   /** The chosen snapshot's manifest. */
   readonly manifest: SnapshotManifest | undefined;
   /** The store or folder that the snapshot came from. */
   readonly entries: Catalog['entries'];
   readonly accessFiles: readonly NetworkAccessFile[];
-  readonly identities: DecryptionKeys;
-  readonly signal: AbortSignal;
 }
 
 type Backup = { readonly store: Catalog['entries'][number]['store']; readonly manifest: SnapshotManifest };

@@ -1,7 +1,7 @@
 /** Finds every reason why machines can't become the control plane. Pure. */
 import { isIP } from 'node:net';
 import { joinAdvice, type Message } from '../../../core/advice.ts';
-import { usesKms, type BundleFiles } from '../../../core/bundle/lacks.ts';
+import { usesKms } from '../../../core/bundle/lacks.ts';
 import { isNewerMinor } from '../../../core/etcd-versions.ts';
 import { advise, Failure, formatFailureSummary, refusalFailure } from '../../../core/failure.ts';
 import { whyNoSpace } from '../../../core/files/room.ts';
@@ -16,18 +16,12 @@ import { listBundledStaticPods } from './files-for.ts';
 import { hasKubeadm, findMissingPkiInput } from './issue-files.ts';
 import { MachineSettings } from './machine-settings.ts';
 import { missingImagesOf, type Machine } from './machine.ts';
-import { bracketIfIpv6, type BackedUpNode } from './old-node.ts';
+import { bracketIfIpv6 } from './old-node.ts';
 import { hadNoPodNetwork } from './pod-network.ts';
-import type { ClusterInSnapshot } from './recorded-cluster.ts';
 import { findCertMissingCaKey } from './reissue-files.ts';
 import type { RebuildTarget } from './target.ts';
 
-export interface MachineRequirements {
-  readonly cluster: ClusterInSnapshot;
-  readonly old: BackedUpNode;
-  readonly files: BundleFiles;
-  /** The API servers' address after the rebuild. */
-  readonly endpoint: string;
+export interface MachineRequirements extends Pick<RebuildTarget, 'cluster' | 'old' | 'files' | 'endpoint'> {
   /** The snapshot's size. */
   readonly sizeBytes: number;
   /** Files that the backup lacks, so the machines must have them. */

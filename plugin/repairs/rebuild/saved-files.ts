@@ -15,7 +15,7 @@ import { readTar } from '../../../core/files/archive/read-tar.ts';
 import { readZip } from '../../../core/files/archive/read-zip.ts';
 import { decodeYaml } from '../../../core/files/yaml-encoding.ts';
 import { ByteReader } from '../../../core/seal/byte-reader.ts';
-import type { DecryptionKeys } from '../../../core/seal/unseal.ts';
+import type { Unsealing } from '../../../core/unpack/join-links.ts';
 import { formatProbeLengthBytes, isArchive, isTar, looksLikeBbolt } from '../../../core/unpack/read-foreign.ts';
 import { autoDecryptAndDecompress } from '../../../core/unpack/unwrap.ts';
 
@@ -24,11 +24,6 @@ export interface SavedFiles {
   readonly source: string;
   /** By path, with `/` between folders and after the name of an archive. */
   readonly files: ReadonlyMap<string, Buffer>;
-}
-
-interface Options {
-  readonly identities: DecryptionKeys;
-  readonly signal: AbortSignal;
 }
 
 /** Keys and configuration files are far smaller. */
@@ -40,7 +35,7 @@ const deepestArchive = 3;
 const mostZipBytes = 64 * 1024 ** 3;
 
 /** @throws {Failure} if the path can't be read, or has too many files. */
-export async function readSavedFiles(source: string, options: Options): Promise<SavedFiles> {
+export async function readSavedFiles(source: string, options: Unsealing): Promise<SavedFiles> {
   const files = new Map<string, Buffer>();
   const top = resolve(source).replaceAll(sep, '/');
   let [count, totalBytes] = [0, 0];
@@ -117,7 +112,7 @@ const mostNeighbors = 20;
  */
 export async function* readFilesBeside(
   snapshot: string,
-  { onSkipped, ...options }: Options & { readonly onSkipped: (failure: Failure) => void },
+  { onSkipped, ...options }: Unsealing & { readonly onSkipped: (failure: Failure) => void },
 ): AsyncGenerator<SavedFiles, void, undefined> {
   const own = await stat(snapshot).catch(() => undefined);
   if (own === undefined || own.isFIFO()) return;

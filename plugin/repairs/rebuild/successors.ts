@@ -2,15 +2,12 @@
 import { isIP } from 'node:net';
 import type { HostMove } from '../../../core/operation/address-moves.ts';
 import { containerBridge, isInSubnet, type InterfaceAddress } from './machine.ts';
+import type { BackedUpNode } from './old-node.ts';
 import type { MachineAddress, RebuildTarget } from './target.ts';
 
 type Target = Pick<RebuildTarget, 'cluster' | 'old' | 'machines'>;
 
-export interface LostNode {
-  readonly name: string;
-  readonly address: string;
-  /** All its names and addresses. */
-  readonly hosts: readonly string[];
+export interface LostNode extends Pick<BackedUpNode, 'name' | 'address' | 'hosts'> {
   /** Undefined if there are fewer machines than before. */
   readonly successor: MachineAddress | undefined;
 }

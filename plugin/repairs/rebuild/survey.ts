@@ -18,12 +18,9 @@ import type { RebuildBackup } from './read-backup.ts';
 import type { RebuildInputs } from './rebuild.ts';
 import { filesReadByPod, issuedPaths } from './unwritten-files.ts';
 
-interface Options {
+interface Options extends Pick<RebuildInputs, 'backup' | 'old' | 'endpoint'> {
   readonly context: CommandContext;
   readonly missing: readonly NeededFile[];
-  readonly backup: RebuildBackup;
-  readonly old: BackedUpNode;
-  readonly endpoint: string;
 }
 
 const kubeletPathSetting =

@@ -6,7 +6,7 @@ import type { BundleFiles } from '../../../core/bundle/lacks.ts';
 import { advise, messageOf, refusalFailure, wrongUsageFailure, nothingTouched } from '../../../core/failure.ts';
 import { decodeYaml } from '../../../core/files/yaml-encoding.ts';
 import { AtRestEncryptionKeys } from '../../../core/keyspace/decrypt.ts';
-import type { DecryptionKeys } from '../../../core/seal/unseal.ts';
+import type { Unsealing } from '../../../core/unpack/join-links.ts';
 import type { FlagValues, savedFileFlags } from '../../command-line/flags.ts';
 import { findClusterKeys, type ClusterKeys } from './cluster-keys.ts';
 import { chooseModelPods, deriveFiles, requiredPods, type DerivedFiles } from './derive-files.ts';
@@ -28,12 +28,7 @@ export interface DerivedBackup extends DerivedFiles {
 /** @throws {Failure} `pki-unusable` if --pki lacks the key of the snapshot's CA. */
 export async function deriveBackup(
   snapshot: { readonly file: string; readonly places: readonly string[] },
-  options: {
-    readonly flags: SavedFileFlags;
-    readonly given: BundleFiles;
-    readonly identities: DecryptionKeys;
-    readonly signal: AbortSignal;
-  },
+  options: Unsealing & { readonly flags: SavedFileFlags; readonly given: BundleFiles },
 ): Promise<DerivedBackup> {
   const { flags, given, signal } = options;
   const skipped = new Set<string>();

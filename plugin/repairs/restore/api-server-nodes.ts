@@ -14,7 +14,7 @@ import { obstaclesToRefusals, openOperationRefusals } from '../../safety/refusal
 import type { NodeSelectionFlags } from './left-out.ts';
 import { workloadsWithStashPaths, type RestorableNode } from './ready-node.ts';
 
-interface Inspected {
+export interface Inspected {
   readonly known: readonly NodeAddresses[];
   readonly nodeStates: readonly NodeState[];
   readonly unreached: ReadonlyMap<string, Failure>;

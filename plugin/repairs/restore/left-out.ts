@@ -3,6 +3,7 @@
  * the user declares them dead. Pure.
  */
 import { nodeOfMember, type NodeAddresses, type NodeIdentity } from '../../../core/cluster-view/node-of-member.ts';
+import type { KnownMember } from '../../../core/cluster-view/observation.ts';
 import { wrongUsage, advise, refusalFailure, wrongUsageFailure, type Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
@@ -203,13 +204,10 @@ function assertKnown(names: readonly string[], known: readonly string[]): void {
 }
 
 /** A member of the old cluster. `on` is the name of its node; if it has none, its own name or else its ID. */
-interface OldMember {
-  readonly id: string;
-  readonly name: string;
+interface OldMember extends Pick<KnownMember, 'id' | 'name' | 'peerUrls'> {
   readonly on: string;
   readonly isOnNode: boolean;
   readonly votes: boolean;
-  readonly peerUrls: readonly string[];
 }
 
 /** One list of the old cluster's members. `source` is set if it is only a hint. */

@@ -14,15 +14,13 @@ import {
   obstaclesToRefusals,
   unknownVersionRefusal,
 } from '../../safety/refusals.ts';
-import type { NodesByRole } from './api-server-nodes.ts';
+import type { NodesByRole, Inspected } from './api-server-nodes.ts';
 import type { NodeSelection } from './left-out.ts';
 import { toRestorableNode, type RestorableNode } from './ready-node.ts';
 import { snapshotOriginRefusals, type ClusterIdentityEvidence } from './whose-snapshot.ts';
 
-export interface RestoreInspection extends ClusterIdentityEvidence {
+export interface RestoreInspection extends ClusterIdentityEvidence, Pick<Inspected, 'nodeStates' | 'unreached'> {
   readonly snapshot: SnapshotFacts;
-  readonly nodeStates: readonly NodeState[];
-  readonly unreached: ReadonlyMap<string, Failure>;
   /** The nodes that run only an API server, and the reasons why they can't take part. */
   readonly roles?: Pick<NodesByRole, 'apiServerNodes' | 'refusals'>;
   /** Which nodes to restore. */

@@ -2,19 +2,14 @@
 import { advise, refusalFailure, type Failure, nothingTouched } from '../../../core/failure.ts';
 import { isQuorumConfirmed } from '../../../core/snapshot/confirmed.ts';
 import { descendsFrom, findHeads, isOfEarlierTimeline } from '../../../core/snapshot/lineage.ts';
-import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
+import type { SnapshotManifest, NamedBackup } from '../../../core/snapshot/manifest.ts';
 import type { ClusterSelector } from './catalog.ts';
-
-interface Backup {
-  readonly name: string;
-  readonly manifest: SnapshotManifest;
-}
 
 const byName = advise`instead of latest, use a snapshot name from this list: $ kubectl etcd snapshot list STORE --all-clusters`;
 const mostListed = 10;
 
 /** @throws {Failure} `whose-latest` if the backups are from several clusters. */
-export function assertOneCluster(backups: readonly Backup[]): void {
+export function assertOneCluster(backups: readonly NamedBackup[]): void {
   const clusters = Map.groupBy(backups, ({ manifest }) => manifest.cluster.uid ?? manifest.cluster.name);
   if (clusters.size <= 1) return;
   throw refusalFailure({
@@ -31,12 +26,12 @@ export function assertOneCluster(backups: readonly Backup[]): void {
  * @param how.isSigned whether all of them are known to be signed by one installation.
  * @throws {Failure} `whose-latest` if two histories went on side by side.
  */
-export function assertOneHistory(backups: readonly Backup[], { isSigned }: { readonly isSigned: boolean }): void {
+export function assertOneHistory(backups: readonly NamedBackup[], { isSigned }: { readonly isSigned: boolean }): void {
   // A member that was cut off may have written a backup that the others never heard of.
   const confirmed = backups.filter(({ manifest }) => isQuorumConfirmed(manifest));
   const all = findHeads(confirmed);
   // A rebuild from an older backup leaves the newer ones behind. Those never ran beside the rebuilt cluster.
-  const isLeftBehind = ({ manifest }: Backup) =>
+  const isLeftBehind = ({ manifest }: NamedBackup) =>
     all.some((other) => Date.parse(manifest.time) < Date.parse(other.manifest.lineage?.rebuiltAt ?? ''));
   const heads = all.filter((head) => !isLeftBehind(head));
   // Earlier versions number nothing. There, only the name tells a staging copy from its original.
@@ -56,7 +51,7 @@ export function assertOneHistory(backups: readonly Backup[], { isSigned }: { rea
 export interface Doubt {
   readonly why: string;
   /** The backup that the user may want instead. */
-  readonly other: Backup | undefined;
+  readonly other: NamedBackup | undefined;
   /** A user who asks for `latest` may well mean this backup, as when going forward again after a restore. */
   readonly mayBeMeant?: boolean;
 }
@@ -67,8 +62,12 @@ export interface Doubt {
  * @param store.copies what other copies of the cluster wrote, newest first.
  */
 export function doubtAbout(
-  links: readonly Backup[],
-  store: { readonly own: readonly Backup[]; readonly copies: readonly Backup[]; readonly cluster: ClusterSelector },
+  links: readonly NamedBackup[],
+  store: {
+    readonly own: readonly NamedBackup[];
+    readonly copies: readonly NamedBackup[];
+    readonly cluster: ClusterSelector;
+  },
 ): Doubt | undefined {
   const { own, copies, cluster } = store;
   const history = cluster?.history;
@@ -94,11 +93,11 @@ export function doubtAbout(
  * may be far behind, but it doesn't reopen what the last confirmed backups have settled. The agents' verdict looks no
  * further back either.
  */
-export function possibleSuccessors<Entry extends Backup>(
+export function possibleSuccessors<Entry extends NamedBackup>(
   copies: readonly Entry[],
   known: {
     readonly head: SnapshotManifest | undefined;
-    readonly own: readonly Backup[];
+    readonly own: readonly NamedBackup[];
     readonly cluster: ClusterSelector;
   },
 ): Entry[] {
@@ -123,7 +122,7 @@ function mayContinue(other: SnapshotManifest, head: SnapshotManifest | undefined
   return head === undefined || (other.revision > head.revision && (other.time > head.time || !isQuorumConfirmed(head)));
 }
 
-export function whichLatestRefusal(head: Backup, { why, other }: Doubt): Failure {
+export function whichLatestRefusal(head: NamedBackup, { why, other }: Doubt): Failure {
   return refusalFailure({
     reason: 'which-latest',
     what: `the latest backup may not be the one that you want: ${why}`,
@@ -132,6 +131,6 @@ export function whichLatestRefusal(head: Backup, { why, other }: Doubt): Failure
   });
 }
 
-function describe({ name, manifest: { cluster, node, time, revision, keys } }: Backup): string {
+function describe({ name, manifest: { cluster, node, time, revision, keys } }: NamedBackup): string {
   return `${name} (${cluster.name}, taken on ${node} at ${time}, revision ${revision}${keys === undefined ? '' : `, ${keys} keys`})`;
 }

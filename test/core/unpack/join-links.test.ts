@@ -7,8 +7,8 @@ import { revisionKey } from '../../../core/database/revision.ts';
 import { readKeys } from '../../../core/keyspace/keyspace.ts';
 import { compressAndEncrypt } from '../../../core/seal/seal.ts';
 import { createIncrementalBackupStream } from '../../../core/snapshot/increment/increment.ts';
-import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
-import { mergeBackupChain, type BackupChainFile } from '../../../core/unpack/join-links.ts';
+import type { SnapshotManifest, NamedBackup } from '../../../core/snapshot/manifest.ts';
+import { mergeBackupChain } from '../../../core/unpack/join-links.ts';
 import { ProtobufWriter } from '../../bench/protobuf-writer.ts';
 import { writeSnapshot } from '../snapshot/fixtures/bbolt-writer.ts';
 import { flipped, inMemory } from '../snapshot/fixtures/fixtures.ts';
@@ -35,7 +35,7 @@ function databaseOf(writes: Readonly<Record<number, string>>, compacted = 0): Bu
   return writeSnapshot({ key: Object.fromEntries(key) as Record<string, Buffer>, meta });
 }
 
-interface Stored extends BackupChainFile {
+interface Stored extends NamedBackup {
   readonly bytes: Buffer;
 }
 

@@ -10,9 +10,9 @@ import { readAgeHeaders, withDecodedFileKey } from '../../../agent/backup/fetch/
 import { publishSnapshot } from '../../../core/backup/publish.ts';
 import type { Failure } from '../../../core/failure.ts';
 import { type DecryptionKeys, decryptAndDecompress } from '../../../core/seal/unseal.ts';
+import type { NamedBackup } from '../../../core/snapshot/manifest.ts';
 import { openStore } from '../../../core/store/open-store.ts';
 import type { Store } from '../../../core/store/store.ts';
-import type { BackupChainFile } from '../../../core/unpack/join-links.ts';
 import type { AgentSession } from '../../../plugin/connect/agent/agent-session.ts';
 import { isUnusableBackupFailure, decryptBackupFileKeys } from '../../../plugin/transfer/on-node.ts';
 import { manifestOf } from '../../agent/backup/stored-backups.ts';
@@ -21,9 +21,9 @@ const { signal } = new AbortController();
 const folder = mkdtempSync(join(tmpdir(), 'on-node-'));
 let store: Store;
 let identity: string;
-let full: BackupChainFile;
-let increment: BackupChainFile;
-let plain: BackupChainFile;
+let full: NamedBackup;
+let increment: NamedBackup;
+let plain: NamedBackup;
 
 const publish = (name: string, encryptTo: readonly string[]) =>
   publishSnapshot({
@@ -54,7 +54,7 @@ afterAll(async () => {
 });
 
 /** The node answers each request with the header of the next file in `sent`, whichever file was asked for. */
-function unwrap(links: readonly BackupChainFile[], sent: string[], identities: DecryptionKeys = [identity]) {
+function unwrap(links: readonly NamedBackup[], sent: string[], identities: DecryptionKeys = [identity]) {
   const session: Pick<AgentSession, 'get'> = {
     get: async (_path, schema) => v.parse(schema, { headers: await readAgeHeaders(store, sent.splice(0, 1), signal) }),
   };

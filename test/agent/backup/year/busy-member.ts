@@ -1,9 +1,13 @@
 /** Stands in for an etcd that makes one write a second. Its backups hold a few bytes that say whose data they are. */
 import { createHash, hash } from 'node:crypto';
-import type { IncrementalBackupBase } from '../../../../agent/etcd/increment.ts';
 import type { SnapshotStream } from '../../../../agent/etcd/snapshot.ts';
 import { signManifest } from '../../../../core/seal/sign.ts';
-import { manifestPath, serializeManifest, type SnapshotManifest } from '../../../../core/snapshot/manifest.ts';
+import {
+  manifestPath,
+  serializeManifest,
+  type SnapshotManifest,
+  type NamedBackup,
+} from '../../../../core/snapshot/manifest.ts';
 import { formatBackupFileName } from '../../../../core/snapshot/store-names.ts';
 import { manifestOf } from '../stored-backups.ts';
 import type { CountingBucket } from './counting-bucket.ts';
@@ -72,7 +76,7 @@ export function fileOf({ data, revision, from }: Content): Buffer {
 /** A full snapshot, or an increment if `before` is given. */
 export function openBackup(
   { node, isConfirmed, now }: { readonly node: string; readonly isConfirmed: boolean; readonly now: Content },
-  before?: IncrementalBackupBase | string,
+  before?: NamedBackup | string,
 ): { readonly content: Content; readonly stream: SnapshotStream } {
   const { data, revision } = now;
   const increment = before === undefined ? undefined : incrementAfter(before, now);
@@ -98,7 +102,7 @@ export function hasDataOf(now: Content, manifest: SnapshotManifest): boolean {
 }
 
 /** Decides as agent/etcd/increment.ts does with a real database. */
-function incrementAfter(before: IncrementalBackupBase | string, { data, revision }: Content) {
+function incrementAfter(before: NamedBackup | string, { data, revision }: Content) {
   if (typeof before === 'string') return { from: revision, anew: before };
   const { revision: from, lastRecord = fingerprintOf(data, from), cluster, sha256, time, lineage } = before.manifest;
   const isSame = cluster.etcdClusterId === data.etcdClusterId && lastRecord === fingerprintOf(data, from);

@@ -11,7 +11,6 @@ import { Notifier } from '../../../../agent/backup/notify/notifier.ts';
 import { backupRoutes } from '../../../../agent/backup/routes.ts';
 import { pauseUntil } from '../../../../agent/backup/schedule/pause-until.ts';
 import { ScheduleRunner } from '../../../../agent/backup/schedule/schedule-runner.ts';
-import type { IncrementalBackupBase } from '../../../../agent/etcd/increment.ts';
 import {
   createCertificateAuthority,
   generatePemKeyPair,
@@ -21,7 +20,7 @@ import type { BackupState } from '../../../../core/backup/node-state.ts';
 import { backupPath } from '../../../../core/backup/paths.ts';
 import type { ScheduleRecord } from '../../../../core/backup/schedule.ts';
 import { Failure } from '../../../../core/failure.ts';
-import type { SnapshotManifest } from '../../../../core/snapshot/manifest.ts';
+import type { SnapshotManifest, NamedBackup } from '../../../../core/snapshot/manifest.ts';
 import type { StoreDefinition } from '../../../../core/store/definition.ts';
 import type { Store } from '../../../../core/store/store.ts';
 import { etcdVersion, hasDataOf, openBackup, type Content, type EtcdData } from './busy-member.ts';
@@ -222,7 +221,7 @@ export class ScheduledAgents {
     const handle = { label: machine.settings.store.name, store, [Symbol.asyncDispose]: () => store.close() };
     Object.assign(backups.stores, { open: () => Promise.resolve({ ...handle, definition: machine.settings.store }) });
     const now = () => this.data.at(machine.cutOffAtMs ?? time.nowMs);
-    const open = (before?: IncrementalBackupBase | string) => {
+    const open = (before?: NamedBackup | string) => {
       const isConfirmed = this.#hasQuorum(machine);
       if (before !== undefined && !isConfirmed)
         return Promise.reject(new Failure({ reason: 'snapshot-behind', what: 'the member may be missing writes' }));

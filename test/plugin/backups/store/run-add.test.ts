@@ -1,6 +1,6 @@
 /** Tests which settings carry over when a store's definition is replaced. */
 import { expect, test } from '@jest/globals';
-import type { BackupEncodingSpec } from '../../../../core/backup/flags/seal-flags.ts';
+import type { EncodingSettings } from '../../../../core/backup/encoding.ts';
 import type { StoreDefinition } from '../../../../core/store/definition.ts';
 import { inheritStoreAccess, inheritEncodingSettings } from '../../../../plugin/backups/store/run-add.ts';
 import { asText } from '../../../local/as-text.ts';
@@ -18,7 +18,7 @@ const before: StoreDefinition = {
 const without = { ...before, encryptTo: [] };
 
 test.each<
-  [what: string, before: StoreDefinition | undefined, BackupEncodingSpec, expected: BackupEncodingSpec, notes: RegExp[]]
+  [what: string, before: StoreDefinition | undefined, EncodingSettings, expected: EncodingSettings, notes: RegExp[]]
 >([
   [
     "keeps the store's encryption and compression if no flag changes them",
