@@ -52,7 +52,7 @@ describeEach(['without a certificate', withCertificate], [withCertificate])('an 
   );
 
   test.each(['status', 'doctor'])('%s explains how to give the agent access', async (line) => {
-    expect((await plugin(line)).stdout).toContain(etcdAuthHint);
+    expect((await plugin(line)).stdout).toContain(String(etcdAuthHint));
   });
 
   test('recover refuses, and stops no member', async () => {

@@ -30,12 +30,14 @@ test('reports a closed port, then reaches the agent through the recorded SSH log
   const access = { ...issued.access, nodes: issued.access.nodes.map((node) => ({ ...node, port })) };
   await writeAccessFile(path, access, 'always');
   const closed = await probeClosedAgentPorts(access, signal);
-  expect(formatAccessFileNotes({ path, access }, true, closed)).toEqual([
+  expect(formatAccessFileNotes({ path, access }, true, closed).map(String)).toEqual([
     expect.stringMatching(/of cp1 does not answer from this machine[^]*install --ssh root@127\.0\.0\.1$/),
     expect.not.stringContaining('connects'),
   ]);
   const file = await saveSshLogins({ path, access }, { closed, logins: new Map([['cp1', 'cp1']]) });
-  expect(formatAccessFileNotes(file, true, closed)).toEqual([expect.stringContaining('connects through SSH to cp1')]);
+  expect(formatAccessFileNotes(file, true, closed).map(String)).toEqual([
+    expect.stringContaining('connects through SSH to cp1'),
+  ]);
 
   const [bin, shell] = [join(directory, 'bin'), join(directory, 'shell')];
   const leadTo = (to: LoneAgent) => {

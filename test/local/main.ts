@@ -8,7 +8,7 @@ import { startLocalCluster } from './local-cluster.ts';
 
 const tls = process.argv.includes('--tls');
 const [directory, members = '3'] = process.argv.slice(2).filter((word) => word !== '--tls');
-if (directory === undefined) {
+if (directory === undefined || directory.startsWith('-')) {
   process.stderr.write('usage: hack/local [--tls] DIRECTORY [MEMBERS]\n');
   process.exitCode = 2;
 } else {
