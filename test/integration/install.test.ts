@@ -84,10 +84,10 @@ testAll(
     const signal = AbortSignal.timeout(60_000);
     const connection = await reachByAccessFile(kubernetes.cluster.accessFile, signal);
     await withOnlyNode({ labels: controlPlane });
-    expect(await clusterApiPauseAdvice(connection, signal)).toBe('');
+    expect(String(await clusterApiPauseAdvice(connection, signal))).toBe('');
     const annotations = { 'cluster.x-k8s.io/cluster-name': 'prod', 'cluster.x-k8s.io/cluster-namespace': 'fleet' };
     await withOnlyNode({ labels: controlPlane, annotations });
-    expect(await clusterApiPauseAdvice(connection, signal)).toContain(
+    expect(String(await clusterApiPauseAdvice(connection, signal))).toContain(
       `kubectl -n fleet patch clusters.cluster.x-k8s.io prod --type merge -p '{"spec":{"paused":true}}'\n`,
     );
   },
