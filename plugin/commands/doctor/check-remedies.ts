@@ -1,5 +1,5 @@
 /** Asks the planners about doctor's remedies and advice, so that it offers nothing that would be refused. */
-import { type AdviceStep, stepCommand, splitLines, stepsOf } from '../../../core/advice.ts';
+import { stepCommand, splitLines, stepsOf, type Advice, joinAdvice } from '../../../core/advice.ts';
 import { type Failure, isOneOf } from '../../../core/failure.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import { withAdvice, type ReportedFinding, type Finding } from '../../diagnosis/finding.ts';
@@ -94,17 +94,15 @@ function repairToCheck({ when, args = [], repair }: RepairStep): Repair[] {
  * A refusal's advice, without "run doctor", which would send the user in a circle. An offered flag becomes a whole
  * command, because the user has typed none to add it to.
  */
-function adviceOf({ advice = '', overrule }: Failure, repair: Repair): AdviceStep[] {
-  return splitLines(advice)
-    .map(stepsOf)
-    .filter((line) => line.every((step) => stepCommand(step) !== 'kubectl etcd doctor'))
-    .flat()
-    .filter(({ role }) => role !== 'untouched')
-    .map(({ role, ...step }) =>
-      overrule !== undefined && role === 'flags'
-        ? { when: overrule.when, args: [...repairArguments(repair), ...overrule.flags] }
-        : step,
-    );
+function adviceOf({ advice = '', overrule }: Failure, repair: Repair): Advice[] {
+  return splitLines(advice).flatMap((line): Advice[] => {
+    const steps = stepsOf(line).filter(({ role }) => role !== 'untouched');
+    if (steps.some((step) => stepCommand(step) === 'kubectl etcd doctor')) return [];
+    if (overrule !== undefined && steps.some(({ role }) => role === 'flags'))
+      return [{ when: overrule.when, args: [...repairArguments(repair), ...overrule.flags] }];
+    // The clauses of one line may be alternatives or asides, so they aren't numbered.
+    return steps.length === 0 ? [] : [joinAdvice(steps)];
+  });
 }
 
 export interface DiagnosisResult {
