@@ -7,6 +7,7 @@ import { askAgent } from '../../connect/agent/ask-agents.ts';
 import { getNodeByName, type ClusterConnection } from '../../connect/agent/connection.ts';
 import { renderPhaseTable } from '../../operation/plan-parts.ts';
 import { type Propose, proposing, type Sources, type Draft, type RunContext } from '../../operation/propose.ts';
+import { runRollback } from '../../operation/resume/run-rollback.ts';
 import { joinWithNewlines } from '../../report/text.ts';
 import { connectToInspect, newPlanOrigin } from '../drafts.ts';
 import { planStart } from './plan-start.ts';
@@ -46,7 +47,14 @@ async function draftStart({ node, dead = [] }: StartRequest, sources: Sources): 
     await assertStaysUp(connection, node, context.signal);
     return exitCode.done;
   };
-  return { is: 'operation', connection, plan, cluster, lines, afterwards };
+  // A person can correct the setting and resume. For `doctor --fix`, the open operation would only block the next repair.
+  const afterFailure = async (failure: Failure, { context, flags }: RunContext) => {
+    const isRejected = failure.cause instanceof Failure && failure.cause.reason === 'settings-rejected';
+    if (isRejected && sources.consent.isAutomatic === true)
+      await runRollback({ id: plan.id, flags, context, open: sources.open });
+    return failure;
+  };
+  return { is: 'operation', connection, plan, cluster, lines, afterwards, afterFailure };
 }
 
 /** Without a quorum the member can't respond, so it counts as started if it is still running after this long. */
