@@ -213,9 +213,8 @@ export const oddData: readonly Disaster[] = [
     symptom: 'A value has changed in one database, and etcd compares it with the others when it starts',
     error: 'found data inconsistency with peers',
     members: 3,
-    cure: 'Finds no fault in the files, tries a start, and leaves `member rejoin` to you.',
-    person: /doctor found no fault in the data/,
-    advised: ['member', 'rejoin', 'n3'],
+    cure: 'Finds the corrupt value by comparing it with the log, and rejoins the member.',
+    runs: /member rejoin n3/,
     injure: async (scene) => {
       await scene.powerCut('n3');
       await scene.cluster.untilHealthy('n1', 'n2');
