@@ -88,7 +88,7 @@ describe('restoring two of three nodes', () => {
     expect(status.stdout).toMatch(/MEMBERS 2 of 2 healthy/);
     expect(`${status.stdout}${status.stderr}`).toMatch(/n3: fenced by operation r-\w+, which left it out/);
     const list = expectCode(await scene.plugin('operation', 'list'), 0);
-    expect(list.stderr).toMatch(/r-\w+ {3}n3 has been fenced since .*kubectl etcd member rejoin n3;/);
+    expect(list.stderr).toMatch(/r-\w+ {3}n3 has been fenced since .*kubectl etcd member rejoin n3$/m);
 
     // A restore refuses to include the fenced node, and needs no --dead when it covers only the other two.
     expect(expectCode(await restore(), 5).stderr).toMatch(
