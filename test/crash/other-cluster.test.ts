@@ -16,7 +16,7 @@ afterAll(() => scene.close());
 
 const restore = async (name: string, ...flags: string[]) => {
   const ran = await scene.plugin('restore', `${name}.db`, ...consent, ...flags);
-  return { code: ran.code, reason: /another cluster|is from this cluster/.exec(ran.stderr)?.[0] };
+  return { code: ran.code, reason: /another cluster|is from this cluster(?=, not from)/.exec(ran.stderr)?.[0] };
 };
 
 /**
