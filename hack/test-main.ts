@@ -1,6 +1,8 @@
 /** The program behind hack/test.sh: which checks and tests belong to which tier. */
+import { rmSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { basename, delimiter, dirname, join } from 'node:path';
+import { listOf } from '../test/environment/passed-cases.ts';
 import { checkout, filesOf, needsRecentKubernetes, readSource, runsOn } from '../test/environment/projects.ts';
 import { digestOf, treeOfCommit, git } from './test-inputs.ts';
 import { readOptions, shareOf, usage, type Options } from './test-options.ts';
@@ -11,6 +13,9 @@ import { playSample } from './test-sample.ts';
 
 /** The end-to-end tests that the second tier runs in the lab, most important first. `--all` runs every file in test/e2e. */
 const labStories = ['restore', 'from-nothing'];
+
+/** The stories that `--all` repeats on Kubernetes 1.20, whose kubelet, Jobs and stored objects differ the most. */
+const oldKubernetesStories = ['before-install', 'recover', 'restore', 'undelete'];
 
 /** Integration files that the second tier only samples, because it has no time for them on two slow cores. */
 const slowFiles = [
@@ -124,13 +129,17 @@ async function everything(run: TestRun, { part, files: named }: Options): Promis
     keys.push(...files.map((file) => file + variant));
     if (named.length > 0) return files.filter((file) => named.includes(file + variant));
     const passed = files.filter((file) => record.hasPassed(file + variant));
-    run.skip(passed, `they passed earlier${variant}; delete ${recordFile} to start over`);
+    run.skip(passed, `they passed earlier${variant}; delete ${recordFile}* to start over`);
     return files.filter((file) => !passed.includes(file));
   };
   const play = async (name: string, files: readonly string[], variant = '') => {
+    const passedIn = join(`${recordFile}.cases`, variant.trim());
     // Many files run several clusters at once here, and a further worker would starve their agents.
-    if (files.length > 0) await run.tests(name + variant, files, Math.min(cores, files.length));
-    for (const file of files) record.add(file + variant, run.resultOf(file));
+    if (files.length > 0) await run.tests(name + variant, files, Math.min(cores, files.length), { passedIn });
+    for (const file of files) {
+      record.add(file + variant, run.resultOf(file));
+      if (record.hasPassed(file + variant)) rmSync(listOf(passedIn, file), { force: true });
+    }
   };
   const playOnLab = async (files: readonly string[], flags: readonly string[] = []) => {
     const variant = flags.length === 0 ? '' : ` with ${flags.join(' ')}`;
@@ -147,9 +156,8 @@ async function everything(run: TestRun, { part, files: named }: Options): Promis
   const share = shareOf(filesOf('e2e'), part);
   await playOnLab(share);
   for (const file of dueOf(shareOf(filesOf('vm'), part))) await play(basename(file), [file]);
-  run.skip(share.filter(needsRecentKubernetes), 'the lab has no worker or external etcd on Kubernetes 1.20');
   await playOnLab(
-    share.filter((file) => !needsRecentKubernetes(file)),
+    share.filter((file) => oldKubernetesStories.includes(basename(file, '.test.ts'))),
     ['--kubernetes', '1.20'],
   );
   run.skip(

@@ -1,10 +1,18 @@
 /**
- * A Jest reporter for hack/test.sh. Prints progress and the estimated time left every 30 s, since one file can take
- * minutes.
+ * A Jest reporter for hack/test.sh. Prints progress and the estimated time left every 30 s, and each slow or failed
+ * case as it ends, since one file can take minutes.
  */
 import { basename } from 'node:path';
 
 const everyMs = 30_000;
+const slowCaseMs = 10_000;
+
+interface CaseResult {
+  readonly status: string;
+  readonly fullName: string;
+  readonly duration?: number | null;
+  readonly failureMessages: readonly string[];
+}
 
 export default class TestProgress {
   readonly #begunMs = Date.now();
@@ -20,6 +28,14 @@ export default class TestProgress {
 
   onTestFileStart({ path }: { readonly path: string }): void {
     this.#running.set(path, Date.now());
+  }
+
+  onTestCaseResult({ path }: { readonly path: string }, result: CaseResult): void {
+    const { status, fullName, failureMessages } = result;
+    const tookMs = result.duration ?? 0;
+    if (status !== 'failed' && tookMs < slowCaseMs) return;
+    const heading = `  case ${status} in ${inSeconds(tookMs)}: ${basename(path)}: ${fullName}`;
+    process.stderr.write(`${[heading, ...failureMessages].join('\n')}\n`);
   }
 
   onTestFileResult({ path }: { readonly path: string }): void {

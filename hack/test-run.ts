@@ -3,6 +3,7 @@ import { spawn } from 'node:child_process';
 import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { passedCasesVariable } from '../test/environment/passed-cases.ts';
 import { readSource } from '../test/environment/projects.ts';
 import { sampleVariable, type Sample } from '../test/environment/sample.ts';
 import { coverageByRoom, type Coverage } from './test-coverage.ts';
@@ -38,6 +39,8 @@ interface Cases {
   /** Parts of titles. Each must match a case that passes. */
   readonly titles?: readonly string[] | undefined;
   readonly sample?: Sample;
+  /** The folder that lists the cases that passed earlier. They are skipped, and new ones are added. */
+  readonly passedIn?: string;
 }
 
 export class TestRun implements Disposable {
@@ -117,7 +120,7 @@ export class TestRun implements Disposable {
     return passed;
   }
 
-  async #jest(files: readonly string[], workers: number, { titles, sample }: Cases): Promise<FileResult[]> {
+  async #jest(files: readonly string[], workers: number, { titles, sample, passedIn }: Cases): Promise<FileResult[]> {
     const folder = mkdtempSync(join(this.#scratch, 'jest-'));
     const [report, coverage] = [join(folder, 'report.json'), join(folder, 'coverage-final.json')];
     // A failed test may leave a server running, and without --forceExit Jest would wait for it.
@@ -129,6 +132,7 @@ export class TestRun implements Disposable {
     const env: NodeJS.ProcessEnv = { ...process.env, NODE_OPTIONS: '--experimental-vm-modules --no-warnings' };
     if (sample !== undefined)
       Object.assign(env, { KUBECTL_ETCD_TEST_ALL: 'yes', [sampleVariable]: JSON.stringify(sample) });
+    if (passedIn !== undefined) env[passedCasesVariable] = passedIn;
     const succeeded = await succeeds([...command, '--runTestsByPath', ...files], env);
     if (existsSync(coverage)) this.#coverage.push(JSON.parse(readFileSync(coverage, 'utf8')) as Coverage);
     return fileResults({

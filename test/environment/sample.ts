@@ -11,12 +11,17 @@ export interface Sample {
 export const sampleVariable = 'KUBECTL_ETCD_TEST_SAMPLE';
 
 /** The parts of Jest's tree of cases that are used here. */
-export interface Block {
+export interface Block extends Case {
   readonly children: readonly (Block | Case)[];
 }
-interface Case {
+export interface Case {
+  readonly name?: string;
+  readonly errors?: readonly unknown[];
   mode?: unknown;
 }
+
+/** Whether a test file's text says, with `@sequence` in a comment, that its cases build on each other. */
+export const isSequence = (source: string): boolean => /^(\/\*\*| \*).*@sequence\b/m.test(source);
 
 const casesOf = (block: Block): Case[] => block.children.flatMap((each) => ('children' in each ? casesOf(each) : each));
 
@@ -26,10 +31,10 @@ export class Sampler {
   #waiting: Case[] = [];
   #endMs: number | undefined;
 
-  /** @param source the test file's text. `@sequence` in a comment says that its cases build on each other. */
+  /** @param source the test file's text. */
   constructor(sample: Sample, source: string) {
     this.#sample = sample;
-    this.#isSequence = /^(\/\*\*| \*).*@sequence\b/m.test(source);
+    this.#isSequence = isSequence(source);
   }
 
   /** @returns undefined unless this run is a sample. */

@@ -5,11 +5,13 @@
  */
 import { Worker } from 'node:worker_threads';
 import { TestEnvironment } from 'jest-environment-node';
+import { PassedCases } from './passed-cases.ts';
 import { Sampler, type Block } from './sample.ts';
 
 export default class WatchedEnvironment extends TestEnvironment {
   readonly #watchdog: Worker;
   readonly #sampler: Sampler | undefined;
+  readonly #passed: PassedCases | undefined;
 
   constructor(...of: ConstructorParameters<typeof TestEnvironment>) {
     super(...of);
@@ -22,6 +24,7 @@ export default class WatchedEnvironment extends TestEnvironment {
     });
     this.#watchdog.unref();
     this.#sampler = Sampler.forFile(of[1].testPath);
+    this.#passed = PassedCases.forFile(of[1].testPath);
   }
 
   /** Jest calls this whenever a test or hook starts or ends. */
@@ -30,6 +33,8 @@ export default class WatchedEnvironment extends TestEnvironment {
     if (event.name === 'run_start') this.#sampler?.begin(state.rootDescribeBlock);
     if (event.name === 'test_start') this.#sampler?.caseBegan(event.test ?? {}, performance.now());
     if (event.name === 'test_done') this.#sampler?.caseEnded(performance.now());
+    if (event.name === 'run_start') this.#passed?.begin(state.rootDescribeBlock);
+    if (event.name === 'test_done') this.#passed?.caseEnded(event.test ?? {});
   }
 
   override async teardown(): Promise<void> {
