@@ -45,7 +45,7 @@ export async function tryLogin(file: string, options: Options): Promise<LoginRes
     const isMissing = thrown instanceof Failure && thrown.reason === 'host-file-missing';
     return { trouble: isMissing ? 'missing' : 'unusable', why: messageOf(thrown) } as const;
   });
-  if (login === undefined) return { unchecked: `${file} is not a plain login with a client certificate` };
+  if (login === undefined) return { unchecked: `${file} uses a login method or setting that the agent cannot test` };
   if ('trouble' in login) return { failure: login };
   const { server, identity, ...tls } = login;
   const signal = AbortSignal.any([options.signal, AbortSignal.timeout(answerWithinMs)]);
@@ -65,7 +65,7 @@ export async function tryLogin(file: string, options: Options): Promise<LoginRes
     const denied = [read.status === 403 ? 'list nodes' : [], write.status === 403 ? 'create configmaps' : []].flat();
     return { identity, denied };
   } catch (thrown) {
-    if (signal.aborted) return { identity, unchecked: `${server} gives no answer within ${answerWithinMs / 1000} s` };
+    if (signal.aborted) return { identity, unchecked: `${server} did not answer within ${answerWithinMs / 1000} s` };
     const trouble = connectionCauseOf(thrown)?.startsWith('tls') === true ? 'rejected' : 'unreachable';
     return { identity, failure: { trouble, why: `${server}: ${messageOf(thrown)}`, ...uncoveredIn(thrown) } };
   }

@@ -61,7 +61,7 @@ async function ofKubelet(api: KubernetesClient, node: string): Promise<Overdue |
   const pods = await pendingPods(api, node);
   // The status of a mirror pod may lag by a minute.
   const ignored = pods.find((each) => !each.status.startTime && !each.metadata.name.endsWith(`-${node}`));
-  if (ignored !== undefined) return overdue(lastProgressOf(ignored), `it has not begun to start ${nameOf(ignored)}`);
+  if (ignored !== undefined) return overdue(lastProgressOf(ignored), `it has not picked up ${nameOf(ignored)}`);
   // Other pods also need the pod network for their sandbox.
   const stuck = pods.find(
     ({ spec, status: { conditions } }) =>

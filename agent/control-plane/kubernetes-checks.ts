@@ -113,7 +113,7 @@ async function* checkPermissions(context: Context): Problems {
           component: 'kube-apiserver',
           flag: 'authorization-mode',
           needs: `must include ${mode}`,
-          why: `it is ${modes}, so the control plane's own requests are refused`,
+          why: `the flag is set to ${modes}, so the control plane's own requests are refused`,
         }
       : undefined;
   for (const grant of grants.filter((each) => !isForNodes(each))) {
@@ -156,7 +156,7 @@ async function checkGrant(grant: Grant, context: Context): Promise<KubernetesPro
   const denied = grant === adminGrant ? [...(login?.denied ?? [])] : await findDenied(api, identity, grant);
   if (denied.length === 0) return undefined;
   if (isController && !usesAccounts && known !== undefined) {
-    const why = `without it, the controllers act as ${known.user}, who lacks their permissions`;
+    const why = `without this flag, the controllers act as ${known.user}, who lacks their permissions`;
     return { kind: 'flag', component: 'kube-controller-manager', flag, needs: 'must be true', why };
   }
   const cause = await explainDenial(api, identity, grant).catch(() => 'unknown' as const);
@@ -223,7 +223,7 @@ async function* checkNode(context: Context): Problems {
     yield {
       kind: 'node',
       trouble: 'unreachable',
-      why: `the kubelet's /healthz through the API server, twice: ${answer}`,
+      why: `two requests through the API server to the kubelet's /healthz failed: ${answer}`,
     };
     return;
   }
@@ -234,7 +234,7 @@ async function* checkNode(context: Context): Problems {
 export function* judgeKubeletAnswer({ status, body }: ApiResponse): Iterable<KubernetesProblem> {
   if (/failed calling webhook|denied (?:the )?request/.test(body))
     throw new Error('an admission webhook or policy blocks requests to the kubelet');
-  const why = `the kubelet's /healthz through the API server: ${status} ${redactMessage(statusMessageOf(body)).slice(0, 300)}`;
+  const why = `a request through the API server to the kubelet's /healthz returned ${status} ${redactMessage(statusMessageOf(body)).slice(0, 300)}`;
   if (status === 429 || why.includes('cannot get resource')) throw new Error(why);
   if (status !== 200) yield { kind: 'node', trouble: 'unreachable', why };
 }
@@ -256,7 +256,7 @@ async function* checkControllers(context: Context): Problems {
       component,
       flag: 'controllers',
       needs: `must include ${off.join(', ')}`,
-      why: `it is ${named.join()}`,
+      why: `the flag is set to ${named.join()}`,
     };
   try {
     yield* checkTokenKeys(context);
@@ -279,7 +279,7 @@ async function* checkTokenKeys(context: Context): Problems {
     .match(/-----BEGIN [^-]*(?:KEY|CERTIFICATE)-----[^-]+-----END [^-]+-----/g);
   if (blocks?.some((pem) => createPublicKey(pem).equals(key)) === true) return;
   const why = `${files.join(', ')} cannot verify the tokens that are signed with --service-account-signing-key-file`;
-  yield { kind: 'flag', component: 'kube-apiserver', flag, needs: `must have the public key of ${signing}`, why };
+  yield { kind: 'flag', component: 'kube-apiserver', flag, needs: `must include the public key of ${signing}`, why };
 }
 
 /** All values of a static pod's flag that may be repeated. */

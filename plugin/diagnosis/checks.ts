@@ -28,7 +28,7 @@ interface Definition extends Pick<Check, 'name' | 'subject'> {
   readonly fact?: FactName;
 }
 
-const notAsked = 'no working API server was asked';
+const notAsked = 'no working API server was queried';
 
 function ofFact(fact: FactName, name: string, subject: string, rules: RegExp): Definition {
   const gap = (cluster: Cluster) =>
@@ -61,7 +61,7 @@ function ofNodes(name: NodeCheckName, subject: string): Definition {
   return ofKubernetes(name, subject, undefined, ({ checks, unchecked }) => {
     if (checks === undefined) return unchecked ?? 'the agent is too old';
     const check = checks.find((each) => each.name === name);
-    if (check === undefined) return 'it does not apply to this installer';
+    if (check === undefined) return "this check does not apply to the cluster's installer";
     return check.problems.length > 0 ? 'a component has just started, or has another problem' : check.unchecked;
   });
 }
@@ -99,7 +99,9 @@ const definitions: readonly Definition[] = [
     fact: 'controlPlane',
   },
   ofKubernetes('writes', 'writes', /^(?:webhook-down|kubernetes-writes-fail)/, ({ writes, unchecked }) =>
-    writes.some(({ result }) => result === 'passed') ? unchecked : (writes[0]?.why ?? unchecked ?? 'none was sent'),
+    writes.some(({ result }) => result === 'passed')
+      ? unchecked
+      : (writes[0]?.why ?? unchecked ?? 'no test write was sent'),
   ),
   ofKubernetes('leaders', "the controllers' leases", /^lease-expired/, ({ leaders, unchecked }) =>
     leaders.length > 0 && leaders.every(({ state }) => state !== 'expired')
@@ -114,8 +116,8 @@ const definitions: readonly Definition[] = [
     subject: 'your kubeconfig',
     rules: /^kubeconfig-/,
     gap: ({ ownKubeconfig: own }) => {
-      if (own?.trouble !== 'none') return 'no login to this cluster was tried with it';
-      return own.isRestricted ? 'it logs in, but lacks the permissions for a test write' : undefined;
+      if (own?.trouble !== 'none') return 'the kubeconfig was not tested against this cluster';
+      return own.isRestricted ? 'the login works, but lacks permission for a test write' : undefined;
     },
   },
   ofNodes('logins', "the nodes' kubeconfigs"),

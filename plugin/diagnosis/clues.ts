@@ -131,7 +131,7 @@ function explain(test: DependencyTest, on: string): { readonly text: string; rea
     case 'refused':
       return say(
         `${subject} refuses connections`,
-        `correct ${setting}, or start what should listen at ${hostAndPort(target)}`,
+        `correct ${setting}, or start the server that should listen at ${hostAndPort(target)}`,
       );
     case 'no-answer':
       return say(
@@ -145,7 +145,7 @@ function explain(test: DependencyTest, on: string): { readonly text: string; rea
       );
     case 'proxy':
       return say(
-        `${setting} sends its requests for ${target} to a proxy, which fails: ${why}`,
+        `${setting} sends requests for ${target} to a proxy, which fails: ${why}`,
         `in ${file}, remove ${test.setting}${test.setting === 'proxy-url' ? '' : `, or add ${host} to NO_PROXY`}`,
       );
     case 'missing':
@@ -198,7 +198,7 @@ export function podNotStarted(suspect: Suspect): Clue[] {
   return [
     {
       isCause: true,
-      evidence: [...failed, 'the kubelet cannot get a sandbox for the pod', ...said],
+      evidence: [...failed, "the kubelet cannot create the pod's sandbox", ...said],
       steps: hasKnownCause(component) ? [] : steps,
     },
   ];

@@ -20,7 +20,7 @@ import { type Difference, likelyScore, rankDifferences } from './rank-difference
 const farBehind = 5;
 const mostShown = 5;
 const unlessIntended = 'unless the change was intended';
-const ifNothingWritten = 'only if the change was a mistake and nothing was written with it';
+const ifNothingWritten = 'only if the change was a mistake and no data has been written since';
 
 /** @param findings sorted by severity. Each difference is shown once. */
 export function withDifferences(findings: readonly Finding[], cluster: Cluster): Finding[] {
@@ -165,7 +165,7 @@ function describeFile(file: ComparedFile, setting: Difference['setting']): strin
 function describeSetting({ name, now, expected, reference }: NonNullable<Difference['setting']>): string[] {
   const line = (value = '') => `${name}${/^(?:--|env )/.test(name) ? '=' : ': '}${value}`;
   if (reference === undefined) return [`it sets ${line(now)}`];
-  if (now === expected) return [`${name} has another value ${hidden}`];
+  if (now === expected) return [`${name} has a different value ${hidden}`];
   return [...(expected === undefined ? [] : [`- ${line(expected)}`]), ...(now === undefined ? [] : [`+ ${line(now)}`])];
 }
 

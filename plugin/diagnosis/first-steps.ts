@@ -50,7 +50,7 @@ export function stuckMemberAdvice(nodes: readonly string[], cluster: Cluster): A
     return because === undefined
       ? {
           on: node,
-          note: 'restart etcd if this lasts although its disk and the network are sound; no fault was found in its data',
+          note: 'restart etcd if this continues while the disk and the network are healthy; no fault was found in its data',
         }
       : { when: 'if this lasts', ...repairStep({ kind: 'rejoin', node, because }) };
   });

@@ -59,7 +59,7 @@ export const unrelatedBackupRule: Rule = (cluster) => {
       rule: 'backup-of-another-cluster',
       what: text,
       where: [],
-      evidence: ['that cluster had another CA, so nothing suggests that this one has lost data'],
+      evidence: ['that cluster had a different CA, so nothing suggests that this one has lost data'],
       commands: [],
     }));
 };

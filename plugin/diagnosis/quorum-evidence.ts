@@ -114,7 +114,7 @@ function whyReturnLosesWrites(returning: readonly string[], cluster: Cluster): s
   const ahead =
     (kept.length === returning.length ? findCopyAheadOf(kept, cluster) : undefined) ??
     outlined.find((copy) => kept.some((other) => wouldOverwrite(other, copy)));
-  if (ahead !== undefined) return `${ahead.node} has writes that would be lost if the other members were only started`;
+  if (ahead !== undefined) return `${ahead.node} has writes that would be lost if you simply started the other members`;
   const rival = view.others.find(hasMajority);
   return rival && `a separate cluster runs on ${rival.nodes.join(', ')}`;
 }

@@ -67,7 +67,7 @@ export function diagnoseDownMember(node: ReachableNode, cluster: Cluster): DownM
   const fault = mayBeData ? (faultOfFiles(node) ?? lagBehindCluster(node, cluster)) : undefined;
   if (fault !== undefined) return without({ ...fault, text: `${text}; ${fault.text}` });
   if (cause === 'silent' && describeSlowDisk(node) !== undefined)
-    return without({ cause: 'waiting', text: 'etcd is running, and waits for its disk' });
+    return without({ cause: 'waiting', text: 'etcd is running, but is waiting for its disk' });
   if (cause === 'silent' && !isStuck(name, view))
     return without({
       cause: 'waiting',

@@ -215,7 +215,7 @@ function clockAdvice(nodes: readonly string[], cluster: Cluster): Advice[] {
     { when: 'if a clock is behind', note: 'correct it', run: 'timedatectl set-ntp true' },
     {
       when: 'if the clocks are right',
-      note: 'replace what was issued while a clock was ahead',
+      note: 'replace the certificates that were issued while a clock was ahead',
       ...repairStep({ kind: 'renew', only: undefined, all }),
     },
   ];

@@ -62,7 +62,7 @@ function ofOnlyMember(cluster: Cluster): Finding {
   return {
     severity: 'critical',
     rule: 'no-leader',
-    what: 'etcd cannot accept writes: its only member is running, but does not serve',
+    what: 'etcd cannot accept writes: its only member is running, but does not serve requests',
     where: [],
     evidence: findUnresponsiveVoters(cluster).map(({ node, text }) => `${node}: ${text}`),
     commands: [

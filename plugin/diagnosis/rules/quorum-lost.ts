@@ -84,11 +84,11 @@ export const quorumLostRule: Rule = (cluster) => {
         .slice(0, mostQuotedLines),
       ...apiServerEvidenceLines(cluster),
       unread.length > 0
-        ? `why no recover or restore: the data on ${unread.map(({ node }) => node).join(', ')} is unknown`
+        ? `neither recover nor restore is suggested, because the data on ${unread.map(({ node }) => node).join(', ')} is unknown`
         : canMend
-          ? 'why no recover or restore: enough members have their data and return once the cause is fixed'
+          ? 'neither recover nor restore is suggested, because enough members have their data and return once the cause is fixed'
           : because === undefined
-            ? "why no recover or restore: no fault was found in the members' data"
+            ? "neither recover nor restore is suggested, because no fault was found in the members' data"
             : hasData
               ? explainSource(cluster)
               : sound.length > 0

@@ -113,7 +113,7 @@ export const rebuildUnfinishedRule: Rule = (cluster) => {
     rule: 'rebuild-unfinished',
     what: `a rebuild has begun to set up ${where.join(', ')}, but has not restored the data`,
     where,
-    evidence: ['etcd and the API server stay stopped until the data is there'],
+    evidence: ['etcd and the API server stay stopped until the data is restored'],
     commands: [
       {
         when: 'unless the rebuild is still running',

@@ -84,7 +84,7 @@ function goBackByHand(on: string, { earlier }: Component): Advice[] {
   const when =
     earlier?.barriers.includes('unproven') === true
       ? 'if the copy is the version that ran last'
-      : 'or, only if the change was a mistake and nothing was written with it';
+      : 'or, only if the change was a mistake and no data has been written since';
   return (earlier?.changes ?? []).flatMap(({ path, now, before }) => {
     // A certificate or key fits only its partner, which may be among another component's files.
     if (before === undefined || (now !== undefined && /\.(?:crt|key|pem|pub)$/.test(path))) return [];

@@ -66,7 +66,7 @@ export function findingsFor(problem: KubernetesProblem, node: ReachableNode, clu
       return {
         ...common,
         rule: 'component-stalled',
-        what: `${nameOf(problem.component)} on ${leader} runs, but does not do its work`,
+        what: `${nameOf(problem.component)} on ${leader} is running, but has stalled`,
         where: [leader],
         evidence: [problem.why],
         commands: [{ args: ['logs', leader, problem.component, '--tail', '30'] }],
@@ -78,7 +78,7 @@ export function findingsFor(problem: KubernetesProblem, node: ReachableNode, clu
         rule: 'version-skew',
         what: `${nameOf(problem.component)} on ${on} is ${problem.version}, which is not supported with API server ${problem.apiServer}`,
         evidence: [
-          'no component may be newer than the API server; a kubelet may be three minor versions older, the others one',
+          'no component may be newer than the API server; a kubelet may be up to three minor versions older, and other components one minor version',
         ],
         commands: [
           { on, note: `finish the upgrade, or install version ${problem.apiServer} of ${nameOf(problem.component)}` },
@@ -90,7 +90,9 @@ export function findingsFor(problem: KubernetesProblem, node: ReachableNode, clu
         rule: 'kubernetes-service',
         what: `the Service default/kubernetes ${problem.why}, so pods cannot reach the API server`,
         component: 'kube-apiserver',
-        evidence: ['the API server maintains it, from --advertise-address and --endpoint-reconciler-type'],
+        evidence: [
+          'the API server maintains this Service according to --advertise-address and --endpoint-reconciler-type',
+        ],
         commands: [restartApiServer(on, 'check those flags, and restart the API server')],
       };
     case 'cache':
@@ -120,7 +122,7 @@ function ofLogin(
   return {
     severity: mayBeIntended ? 'info' : 'warning',
     rule: 'login-fails',
-    what: `${holder === 'admin' ? 'kubectl' : nameOf(holder)} cannot work with ${file} on ${on}`,
+    what: `${holder === 'admin' ? 'kubectl' : nameOf(holder)} cannot log in with ${file} on ${on}`,
     where: [on],
     component: loginComponent(holder),
     evidence: [why],
@@ -138,7 +140,7 @@ function ofLogin(
             {
               when: trouble === 'missing' ? 'unless you removed the file on purpose' : 'if the file is wrong',
               on,
-              note: `${trouble === 'missing' ? '' : 'move it away, and '}create a new one`,
+              note: `${trouble === 'missing' ? '' : 'move the file aside, and '}create a new one`,
               run: createKubeconfig(name, node, cluster),
             },
           ]
@@ -283,12 +285,12 @@ function ofNode({ trouble, why }: ProblemOf<'node'>, on: string): Finding {
   const common = { severity: 'warning', where: [on], component: 'kubelet', evidence: [why] } as const;
   const log = { args: ['logs', on, 'kubelet', '--tail', '30'] };
   if (trouble === 'unready')
-    return { ...common, rule: 'node-not-ready', what: `the Node ${on} takes no new pods`, commands: [log] };
+    return { ...common, rule: 'node-not-ready', what: `the Node ${on} does not accept new pods`, commands: [log] };
   if (trouble === 'unreachable')
     return {
       ...common,
       rule: 'kubelet-unreachable',
-      what: `the API server cannot use the kubelet on ${on}, so kubectl logs and exec fail there`,
+      what: `the API server cannot call the kubelet on ${on}, so kubectl logs and exec fail there`,
       commands: [
         { on, note: "compare the API server's --kubelet-* flags with the kubelet's address, port and authentication" },
         log,
@@ -303,7 +305,7 @@ function ofNode({ trouble, why }: ProblemOf<'node'>, on: string): Finding {
       { on, note: 'restart the kubelet, which registers only when it starts', run: 'systemctl restart kubelet' },
       { on, run: quotedCommand`kubectl ${kubeconfigFlag('admin')} label node ${on} ${`${role}=`}` },
       {
-        when: 'unless it is meant to run workloads',
+        when: 'unless the node is meant to run workloads',
         on,
         run: quotedCommand`kubectl ${kubeconfigFlag('admin')} taint node ${on} ${`${role}:NoSchedule`}`,
       },
@@ -321,7 +323,7 @@ function ofApiService({ name, backend, why }: ProblemOf<'api-service'>, on: stri
     evidence: [why],
     commands: [
       { when: 'if you still use that add-on', note: `repair the Service ${backend}, its pods, or the network to them` },
-      { when: 'if it was removed for good', on, run: quotedCommand`${kubectl} delete apiservice ${name}` },
+      { when: 'if the add-on was removed for good', on, run: quotedCommand`${kubectl} delete apiservice ${name}` },
     ],
   };
 }

@@ -42,7 +42,7 @@ export function findMissingServerNames(cluster: Cluster): Finding[] {
     const lacking = [...new Set(clients.map(({ host }) => host))];
     const files = clients.flatMap(({ file, on }) => (file === undefined ? [] : `${file} on ${on}`));
     const otherAnswer = {
-      when: 'if the clients are meant to use a name that it covers',
+      when: 'if the clients are meant to use a name that the certificate covers',
       note: `skip the other steps: correct the server in ${files.join(', ')}, and restart those clients`,
     };
     return [
@@ -77,7 +77,11 @@ function reissueSteps({ file, facts }: CertificateReport, names: string[], on: s
   const script = `s/apiServer:( \\{\\})?\\n(  certSANs:\\n)?/apiServer:\\n  certSANs:\\n${items}/`;
   return [
     ...steps,
-    { on, note: 'add the present and the missing names', run: quotedCommand`sed -Ezi ${script} ${storedKubeadmFile}` },
+    {
+      on,
+      note: 'list both the current names and the missing ones',
+      run: quotedCommand`sed -Ezi ${script} ${storedKubeadmFile}`,
+    },
     {
       on,
       note: 'set the old pair aside and issue a new one; if that fails, the old pair is put back',
