@@ -89,9 +89,10 @@ export const findingsByTopic: Record<string, Record<string, string>> = {
     'restart-trap': 'This version of etcd may fail to restart after a member is removed.',
   },
   'Missing data': {
-    'data-elsewhere': "etcd is configured to use a folder other than the one that holds its data.",
+    'data-elsewhere': 'etcd is configured to use a folder other than the one that holds its data.',
     'cluster-started-empty': 'etcd was started without its data, and now serves a new cluster.',
-    'backup-of-another-cluster': 'This cluster is new, and one of its nodes holds a backup of a cluster with a different CA.',
+    'backup-of-another-cluster':
+      'This cluster is new, and one of its nodes holds a backup of a cluster with a different CA.',
     'cluster-newer-than-nodes':
       "etcd's data is much newer than its certificate or manifest, so etcd may have lost its data and started over.",
     'mount-missing': "The disk for etcd's data isn't mounted.",
@@ -157,19 +158,23 @@ export const findingsByTopic: Record<string, Record<string, string>> = {
     'webhook-down': 'A broken admission webhook blocks writes.',
     'webhook-slow': 'A broken admission webhook delays writes.',
     'kubernetes-writes-fail': 'An API server reports that it is ready, but a test write fails.',
-    'login-fails': "admin.conf, or a component's kubeconfig, is missing, points to a server that doesn't answer, or is rejected.",
+    'login-fails':
+      "admin.conf, or a component's kubeconfig, is missing, points to a server that doesn't answer, or is rejected.",
     'api-server-names': "The API server's certificate lacks a name or address that its clients use.",
     'api-service-down':
       'An aggregated API is not available, so discovery fails and deleted namespaces stay Terminating.',
     'flag-wrong': 'A component is running, but one of its flags keeps the controllers or kubelets from working.',
-    'component-stalled': 'A component is running, but has left a new namespace or pod waiting for more than 30 seconds.',
-    'api-server-outdated': "The API server returns outdated objects from its cache.",
+    'component-stalled':
+      'A component is running, but has left a new namespace or pod waiting for more than 30 seconds.',
+    'api-server-outdated': 'The API server returns outdated objects from its cache.',
     'node-unregistered': 'A control-plane machine has no Node object.',
-    'node-not-ready': 'A control-plane Node reports disk, memory or PID pressure, or is NotReady for a reason other than the pod network.',
+    'node-not-ready':
+      'A control-plane Node reports disk, memory or PID pressure, or is NotReady for a reason other than the pod network.',
     'kubelet-unreachable': "The API server cannot call its node's kubelet, so logs and exec fail.",
-    'version-skew': "A component is too old or too new for the API server.",
+    'version-skew': 'A component is too old or too new for the API server.',
     'kubernetes-service': 'The Service through which pods reach the API server is missing, or has no endpoints.',
-    'kubeadm-object': 'One of kubeadm's objects is missing or has changed, so a later join, upgrade or certificate renewal may fail.',
+    'kubeadm-object':
+      "One of kubeadm's objects is missing or has changed, so a later join, upgrade or certificate renewal may fail.",
     'check-incomplete': "A node's control plane couldn't be inspected, so problems may have been missed.",
     'role-binding-missing': 'The administrator, a controller or the scheduler has lost its permissions.',
     'lease-expired': 'The controller-manager or the scheduler has stopped renewing its leader lease.',
