@@ -4,7 +4,6 @@ import { run } from '../lab/command.ts';
 import type { Stage } from './stage.ts';
 
 const onNode = '/var/lib/libfaketime.so';
-const offsetFile = '/run/agent-clock';
 const dropIn = '/run/systemd/system/kubectl-etcd-agent.service.d';
 
 export async function fakeTimeLibrary(): Promise<string> {
@@ -18,31 +17,24 @@ export async function fakeTimeLibrary(): Promise<string> {
   return found;
 }
 
-export interface AgentClock extends AsyncDisposable {
-  /** Sets the clock while the agent runs. @param offset seconds, with a leading + or -. */
-  readonly set: (offset: string) => Promise<void>;
-}
-
-/** Restarts a node's agent with a fake clock. Disposing restarts it with the real clock. */
-export async function agentClock({ lab, shell }: Stage, node: string, offset: string): Promise<AgentClock> {
+/**
+ * Restarts a node's agent with a fake clock. Disposing restarts it with the real clock.
+ * @param offset seconds, with a leading + or -.
+ */
+export async function agentClock({ lab, shell }: Stage, node: string, offset: string): Promise<AsyncDisposable> {
   const library = await fakeTimeLibrary();
   await lab.on(node, ['sh', '-c', `cat > ${onNode}`], { stdinFile: library });
-  // Use a rename, because the agent may read the file at any time.
-  const set = async (to: string): Promise<void> => {
-    await shell(node, `echo '${to}' > ${offsetFile}.new && mv ${offsetFile}.new ${offsetFile}`);
-  };
-  await set(offset);
-  const faked = `FAKETIME_TIMESTAMP_FILE=${offsetFile} FAKETIME_CACHE_DURATION=1 FAKETIME_DONT_FAKE_MONOTONIC=1`;
+  const faked = `FAKETIME=${offset} FAKETIME_DONT_FAKE_MONOTONIC=1`;
   const settings = `[Service]\\nEnvironment=LD_PRELOAD=${onNode} ${faked}\\n`;
-  const restart = 'systemctl daemon-reload; systemctl restart kubectl-etcd-agent; sleep 2';
+  const restart = `systemctl daemon-reload; systemctl restart kubectl-etcd-agent
+    until ss -ltn | grep -q ':2378 '; do sleep 0.2; done`;
   await shell(node, `mkdir -p ${dropIn}; printf '${settings}' > ${dropIn}/clock.conf; ${restart}`);
   const environment = '/proc/$(systemctl show -p MainPID --value kubectl-etcd-agent)/environ';
-  const has = await shell(node, `tr '\\0' '\\n' < ${environment} | grep -c FAKETIME_TIMESTAMP_FILE=`);
+  const has = await shell(node, `tr '\\0' '\\n' < ${environment} | grep -c FAKETIME=`);
   if (has.trim() !== '1') throw new Error(`the agent of ${node} was not given another clock`);
   return {
-    set,
     [Symbol.asyncDispose]: async () => {
-      await shell(node, `rm -rf ${dropIn} ${onNode} ${offsetFile}; ${restart}`);
+      await shell(node, `rm -rf ${dropIn} ${onNode}; ${restart}`);
     },
   };
 }

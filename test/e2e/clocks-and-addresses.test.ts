@@ -8,7 +8,7 @@ import { testAll } from '../local/tier.ts';
 import { agentClock, fakeTimeLibrary } from './agent-clock.ts';
 import { caseTimeoutMs, openStage } from './stage.ts';
 import type { Stage } from './stage.ts';
-import { expectCode } from '../local/expect-code.ts';
+import { done } from '../local/expect-code.ts';
 
 const directions = ['ahead', 'behind'] as const;
 const hourSeconds = 3600;
@@ -37,15 +37,13 @@ describe('clock skew and IPv6', () => {
   testAll.each(directions)(
     "with the laptop's clock an hour %s, both connection methods work and a new access file is valid",
     async (direction) => {
-      expectCode(await stage.plugin(['status'], { environment: withClock(direction) }), 0);
-      expectCode(await straight(['status'], withClock(direction)), 0);
+      done(await stage.plugin(['status'], { environment: withClock(direction) }));
+      done(await straight(['status'], withClock(direction)));
       const file = join(stage.work, `issued-${direction}.json`);
       const issued = await straight(['access', 'save', file, '--name', `laptop-${direction}`], withClock(direction));
-      expect(issued).toMatchObject({ code: 0 });
-      expect(await straight(['status'], {}, file)).toMatchObject({ code: 0 });
-      expect(await straight(['snapshot', 'save', `save-${direction}.db`], withClock(direction))).toMatchObject({
-        code: 0,
-      });
+      done(issued);
+      done(await straight(['status'], {}, file));
+      done(await straight(['snapshot', 'save', `save-${direction}.db`], withClock(direction)));
     },
     caseTimeoutMs,
   );
@@ -54,16 +52,12 @@ describe('clock skew and IPv6', () => {
     "with a node's clock an hour %s, its agent still talks to the plugin and the other agents",
     async (direction) => {
       await using _ = await agentClock(stage, 'cp2', offsets[direction]);
-      const { document, code } = await stage.status(['--access', stage.accessFile]);
-      expect({ code, healthy: document.quorum?.healthy }).toEqual({ code: 0, healthy: 3 });
-      expect(await straight(['snapshot', 'save', `node-${direction}.db`, '--from', 'cp2'])).toMatchObject({ code: 0 });
-      for (const node of ['cp1', 'cp2']) {
-        const there = await stage.there(node, ['status', '-o', 'json']);
-        expect({ node, code: there.code }).toEqual({ node, code: 0 });
-      }
+      expect(done(await stage.status(['--access', stage.accessFile])).document.quorum?.healthy).toBe(3);
+      done(await straight(['snapshot', 'save', `node-${direction}.db`, '--from', 'cp2']));
+      for (const node of ['cp1', 'cp2']) done(await stage.there(node, ['status']));
       const file = join(stage.work, `node-${direction}.json`);
-      expect(await straight(['access', 'save', file, '--name', `node-${direction}`])).toMatchObject({ code: 0 });
-      expect(await straight(['status'], {}, file)).toMatchObject({ code: 0 });
+      done(await straight(['access', 'save', file, '--name', `node-${direction}`]));
+      done(await straight(['status'], {}, file));
     },
     caseTimeoutMs,
   );
@@ -79,9 +73,8 @@ describe('clock skew and IPv6', () => {
       const file = join(stage.work, 'six.json');
       // Read-only, or the first command would add the IPv4 addresses that the agents report.
       writeFileSync(file, JSON.stringify({ ...access, nodes }), { mode: 0o400 });
-      const { document, code } = await stage.status(['--access', file]);
-      expect({ code, healthy: document.quorum?.healthy }).toEqual({ code: 0, healthy: 3 });
-      expect(await straight(['snapshot', 'save', 'six.db', '--from', 'cp3'], {}, file)).toMatchObject({ code: 0 });
+      expect(done(await stage.status(['--access', file])).document.quorum?.healthy).toBe(3);
+      done(await straight(['snapshot', 'save', 'six.db', '--from', 'cp3'], {}, file));
       await run(['ip', '-6', 'address', 'delete', 'fd99::1/64', 'dev', 'labbr']);
     },
     caseTimeoutMs,

@@ -37,6 +37,10 @@ describe.each(externalSetups)('external etcd (%s)', (externalEtcd) => {
   }, 2 * caseTimeoutMs);
 
   const story = (title: string, play: () => Promise<void>) => testAll(title, play, 2 * caseTimeoutMs);
+  /** For stories that don't depend on how etcd is started. */
+  const storyOnce: typeof story = (title, play) => {
+    if (externalEtcd === 'systemd') story(title, play);
+  };
   const plugin = (...argv: string[]) => stage.plugin(argv, { environment: { PATH: ssh.PATH } });
   const run = async (...argv: string[]) => {
     const ran = await plugin(...argv);
@@ -72,10 +76,10 @@ describe.each(externalSetups)('external etcd (%s)', (externalEtcd) => {
     await stage.kubectl('create', 'configmap', 'saved');
     await run('snapshot', 'save', 'before.db');
     const refused = await stage.plugin(['restore', 'before.db', '--dry-run']);
-    expect(refused).toMatchObject({ code: 5, stderr: expect.stringContaining('install --ssh') });
+    expect(expectCode(refused, 5).stderr).toContain('install --ssh');
   });
 
-  story('the control plane takes the scheduled backups until then', () => scheduledBackup('alone', 'cp1'));
+  storyOnce('the control plane takes the scheduled backups until then', () => scheduledBackup('alone', 'cp1'));
 
   story('the etcd machines join the installation, and stay in it', async () => {
     await run('install', '--ssh', 'root@etcd1,root@etcd2,root@etcd3');
@@ -99,7 +103,7 @@ describe.each(externalSetups)('external etcd (%s)', (externalEtcd) => {
     expect(await configMaps()).toContain('saved');
   });
 
-  story('a closed port is noticed, and SSH is used instead', async () => {
+  storyOnce('a closed port is noticed, and SSH is used instead', async () => {
     const rule = 'to 10.99.0.1 ipproto tcp sport 2378 blackhole';
     await stage.shell('etcd2', `ip rule add ${rule}`);
     try {
@@ -113,15 +117,15 @@ describe.each(externalSetups)('external etcd (%s)', (externalEtcd) => {
     }
   });
 
-  story('replace-ca reaches the etcd machines through SSH', async () => {
+  storyOnce('replace-ca reaches the etcd machines through SSH', async () => {
     const refused = await plugin('access', 'replace-ca', ...consent);
-    expect(refused).toMatchObject({ code: 5, stderr: expect.stringContaining('replace-ca --ssh root@10.99.0.21') });
+    expect(expectCode(refused, 5).stderr).toContain('replace-ca --ssh root@10.99.0.21');
     const replaced = await run('access', 'replace-ca', '--ssh', 'root@etcd1,root@etcd2,root@etcd3', ...consent);
     expect(replaced).toContain('Replaced the CA on cp1, etcd1, etcd2, etcd3');
     await expectMembers('etcd1', 'etcd2', 'etcd3');
   });
 
-  story('the etcd machines take the scheduled backups', () => scheduledBackup('joined', 'etcd1', 'etcd2', 'etcd3'));
+  storyOnce('the etcd machines take the scheduled backups', () => scheduledBackup('joined', 'etcd1', 'etcd2', 'etcd3'));
 
   story('doctor and defrag accept a node without etcd', async () => {
     const doctor = await stage.plugin(['doctor']);
@@ -179,7 +183,7 @@ describe.each(externalSetups)('external etcd (%s)', (externalEtcd) => {
     expect(await configMaps()).toContain('last');
   });
 
-  story('behind a load balancer, the real members are found, and a plan says what to change in it', async () => {
+  storyOnce('behind a load balancer, the real members are found, and a plan says what to change in it', async () => {
     const proxy = '/lib/systemd/systemd-socket-proxyd 10.99.0.21:2379';
     await stage.shell('etcd1', `systemd-run --unit balancer --socket-property ListenStream=12379 ${proxy}`);
     const edit = 's|etcd-servers=.*|etcd-servers=https://10.99.0.21:12379|';

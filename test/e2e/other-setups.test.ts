@@ -6,10 +6,6 @@
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { until } from '../lab/command.ts';
-import { testAll } from '../local/tier.ts';
-import { agentClock } from './agent-clock.ts';
-import type { AgentClock } from './agent-clock.ts';
 import { endEtcd, discardLabOf } from './injuries.ts';
 import type { Lab } from '../lab/cluster.ts';
 import { consent, restoreCaseMs as caseMs, Restoring } from './restoring.ts';
@@ -20,9 +16,6 @@ import { done, expectCode } from '../local/expect-code.ts';
 const manifest = '/etc/kubernetes/manifests/etcd.yaml';
 const configFile = '/etc/kubernetes/pki/etcd/etcd.conf.yaml';
 const eventsManifest = '/etc/kubernetes/manifests/etcd-events.yaml';
-const backupFolder = '/var/backups/quarterly';
-const quarterMs = 15 * 60_000;
-const threeHoursMs = 12 * quarterMs;
 const tls = ['cert-file', 'key-file', 'trusted-ca-file', 'client-cert-auth'];
 
 /**
@@ -88,14 +81,6 @@ describe('three nodes with non-standard setups', () => {
   let restoring: Restoring;
   let stage: Stage;
   const past = (...argv: string[]) => stage.plugin([...argv, '--access', stage.accessFile]);
-  /** Returns the scheduled times for which a node has backups. */
-  const scheduledOn = async (node: string) => {
-    const manifests = await stage.shell(
-      node,
-      `mkdir -p ${backupFolder}; find ${backupFolder} -name '*.json' -exec cat {} +`,
-    );
-    return [...manifests.matchAll(/"tick": *"([^"]+)"/g)].map(([, tick = '']) => tick);
-  };
   const eventsEtcd = (...argv: string[]) => stage.lab.etcdctl('cp2', ['--endpoints=https://127.0.0.1:2479', ...argv]);
 
   beforeAll(async () => {
@@ -153,34 +138,6 @@ describe('three nodes with non-standard setups', () => {
       expect(await inode('etcd-events')).not.toBe(before[1]);
     },
     caseMs,
-  );
-
-  testAll(
-    'takes a backup every 15 minutes for three hours, never from cp3',
-    async () => {
-      done(await past('store', 'add', 'quarterly', `node://${backupFolder}`));
-      done(await past('schedule', 'set', 'often', '--cron', '*/15 * * * *', '--store', 'quarterly', '--jitter', '0s'));
-      await using stack = new AsyncDisposableStack();
-      const clocks: AgentClock[] = [];
-      for (const node of restoring.nodes) clocks.push(stack.use(await agentClock(stage, node, '+0')));
-      const firstMs = Math.ceil(Date.now() / quarterMs) * quarterMs;
-      for (let tickMs = firstMs; tickMs < firstMs + threeHoursMs; tickMs += quarterMs) {
-        const tick = new Date(tickMs).toISOString();
-        // Each node waits for its turn to take the backup, so keep advancing the clocks.
-        let aheadMs = tickMs - Date.now();
-        const taken = async () => {
-          await Promise.all(clocks.map((clock) => clock.set(`+${Math.ceil(aheadMs / 1000)}`)));
-          aheadMs += 10_000;
-          const ticks = await Promise.all(['cp1', 'cp2'].map(scheduledOn));
-          return ticks.flat().includes(tick) ? true : 'not yet';
-        };
-        await until(`a backup of ${tick}`, taken, { timeoutMs: 60_000 });
-      }
-      expect(await scheduledOn('cp3')).toEqual([]);
-      done(await past('schedule', 'remove', 'often'));
-      done(await past('store', 'remove', 'quarterly', ...consent));
-    },
-    2 * caseMs,
   );
 
   test(

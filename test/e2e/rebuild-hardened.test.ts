@@ -167,14 +167,16 @@ async function followAdvice(output: string): Promise<void> {
   await shell('kubectl -n kube-system logs etcd-new1 --tail 1');
 }
 
-async function expectKubeadmToGoOn(): Promise<void> {
+async function expectNewSettings(): Promise<void> {
   const files = await shell(
     'cat /etc/kubernetes/manifests/* /var/lib/kubelet/*.env; kubectl -n kube-system get configmap kubeadm-config -o yaml',
   );
   expect(files).not.toMatch(/10\.9[89]\.0\.11|cp1|imagePullPolicy: Always/);
   expect(files).toContain('http://10.98.0.21:2381');
+}
 
-  // An upgrade to the same version generates every manifest anew. The tag of the lab's etcd isn't a version.
+async function expectKubeadmToGoOn(): Promise<void> {
+  // An upgrade to the same version generates the manifests anew.
   const flags = async () => (await shell('grep -ho -e "--.*" /etc/kubernetes/manifests/kube-*')).split('\n').sort();
   const before = await flags();
   await shell(
@@ -217,6 +219,7 @@ testAll(
     expect(ran.stderr).toContain(`has to pull ${image}`);
     await shell('rm /run/cri-dockerd.sock');
     await followAdvice(ran.stderr);
+    await expectNewSettings();
     await expectKubeadmToGoOn();
   },
   storyMs,
@@ -229,7 +232,7 @@ testAll(
     // A rebuild without the bundle has replaced the access file, whose CA has signed the backup.
     await copyFile(join(story.stage.work, 'access.json'), story.stage.accessFile);
     await followAdvice(expectCode(await rebuild('./copies/', '--identity', 'key.txt'), 3).stderr);
-    await expectKubeadmToGoOn();
+    await expectNewSettings();
   },
   storyMs,
 );

@@ -65,7 +65,7 @@ testAll(
     await stage.shell('cp1', `${becomesAnother(1)} && rm "$(command -v kubeadm)"`);
     expect(expectCode(await story.rebuild(), 5).stderr).toContain('this machine has no /usr/bin/kube-apiserver');
     await installPrograms();
-    expectCode(await story.rebuild(), 3);
+    expect(expectCode(await story.rebuild(), 3).stderr).toContain('The control plane works, and the nodes are Ready');
 
     await story.untilWorkloadsWork();
     expect(await kubectl('get configmap kept -o jsonpath={.data.word}')).toBe('swordfish');

@@ -66,21 +66,11 @@ async function expectLasting(): Promise<void> {
 }
 
 testAll(
-  'rebuilds on the old addresses',
-  async () => {
-    await story.stage.lab.happens('wipe', ...story.names);
-    expectCode(await story.rebuild(), 3);
-    await expectLasting();
-  },
-  2 * caseMs,
-);
-
-testAll(
   'rebuilds on new names and addresses behind the same virtual IP',
   async () => {
     await story.stage.lab.happens('wipe', ...story.names);
     await story.onAll(becomesAnother);
-    expectCode(await story.rebuild(), 3);
+    expect(expectCode(await story.rebuild(), 3).stderr).toContain('The control plane works, and the nodes are Ready');
     await expectLasting();
     expect(await story.kubectl('get node new1 -o jsonpath={.metadata.annotations}')).toContain('/cri-socket');
     expect(await story.stage.shell('cp1', 'cat /etc/haproxy/haproxy.cfg')).not.toMatch(/10\.99\.0\.1\d:/);
@@ -89,11 +79,11 @@ testAll(
 );
 
 testAll(
-  'rebuilds with an IPv6 endpoint, which the worker and kube-proxy then use',
+  'rebuilds on the old names and addresses with an IPv6 endpoint, which the worker and kube-proxy then use',
   async () => {
     const { stage } = story;
     await stage.lab.happens('wipe', ...story.names);
-    await story.onAll((number) => `${becomesAnother(number)} && ip address add fd99::2${number}/64 dev eth0 nodad`);
+    await story.onAll((number) => `ip address add fd99::2${number}/64 dev eth0 nodad`);
     await stage.shell(worker.name, 'ip address add fd99::31/64 dev eth0 nodad');
     // The old endpoint must be dead, or kube-proxy could go on using it.
     await stage.shell(worker.name, 'ip route add unreachable 10.99.0.100');

@@ -14,7 +14,7 @@ import { becomesAnother } from './rebuilding.ts';
 import { consent, restoreCaseMs as caseMs } from './restoring.ts';
 import { sshToNodes, type SshToNodes } from './ssh-to-nodes.ts';
 import { openStage, type Stage } from './stage.ts';
-import { done } from '../local/expect-code.ts';
+import { done, expectCode } from '../local/expect-code.ts';
 
 const bucket = 's3://etcd-backups/demo';
 
@@ -52,8 +52,13 @@ describe('rebuild', () => {
     writeFileSync(join(stage.work, 'key.txt'), `${identity}\n`, { mode: 0o600 });
     const secret = Buffer.alloc(32, 7).toString('base64');
     await Promise.all(stage.lab.nodes.map(({ name }) => stage.shell(name, encrypts(secret))));
+    const untilRestarted = 'until pgrep -f encryption-provider-confi[g]; do sleep 0.5; done';
+    for (const { name } of stage.lab.nodes)
+      done(await stage.lab.on(name, ['sh', '-c', untilRestarted], { timeoutMs: 120_000 }));
     await stage.lab.untilHealthy({ timeoutMs: 150_000 });
     await stage.kubectl('create', 'secret', 'generic', 'sealed', '--from-literal=word=swordfish');
+    const stored = await stage.lab.etcdctl('cp1', ['get', '/registry/secrets/default/sealed']);
+    expect(stored.stdout).toContain('k8s:enc:aescbc');
     await stage.kubectl(
       'create',
       'clusterrolebinding',
@@ -145,14 +150,10 @@ describe('rebuild', () => {
   test(
     'rebuilds on three wiped machines with the old names and addresses',
     async () => {
-      expect(await plugin('drill', `${bucket}/latest`, '--rebuild', '--identity', 'key.txt')).toMatchObject({
-        code: 0,
-        stdout: expect.stringContaining('have everything to rebuild the cluster') as unknown,
-      });
-      expect(await rebuild(...consent)).toMatchObject({
-        code: 5,
-        stderr: expect.stringContaining('this machine already has files of a control plane') as unknown,
-      });
+      const drill = done(await plugin('drill', `${bucket}/latest`, '--rebuild', '--identity', 'key.txt'));
+      expect(drill.stdout).toContain('have everything to rebuild the cluster');
+      const refused = expectCode(await rebuild(...consent), 5);
+      expect(refused.stderr).toContain('this machine already has files of a control plane');
       await stage.lab.happens('wipe', 'cp1', 'cp2', 'cp3');
       const ran = await rebuild(...consent);
       done(ran);
