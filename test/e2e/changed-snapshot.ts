@@ -16,10 +16,9 @@ export async function changedSnapshot(options: {
   readonly lab: Pick<Lab, 'etcdDirectory'>;
   readonly from: string;
   readonly into: string;
-  readonly etcdFlags?: readonly string[];
   readonly change: (etcdctl: (...argv: string[]) => string) => void;
 }): Promise<void> {
-  const { from, into, etcdFlags = [], change } = options;
+  const { from, into, change } = options;
   const program = (name: string) => join(options.lab.etcdDirectory, name);
   const env = { ...process.env, ETCDCTL_API: '3' };
   const run = (name: string, ...argv: string[]) =>
@@ -34,7 +33,7 @@ export async function changedSnapshot(options: {
     `--advertise-client-urls=${clientUrl}`,
     `--listen-peer-urls=${peerUrl}`,
   ];
-  const etcd = spawn(program('etcd'), [dataDir, ...own, ...urls, ...etcdFlags], { stdio: 'ignore' });
+  const etcd = spawn(program('etcd'), [dataDir, ...own, ...urls], { stdio: 'ignore' });
   try {
     for (let attempt = 1; ; attempt += 1)
       try {

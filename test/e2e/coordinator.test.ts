@@ -1,5 +1,5 @@
 /** Restores that don't depend on the plugin staying alive, or on the agents' port being open. */
-import { afterAll, afterEach, beforeAll, beforeEach, expect } from '@jest/globals';
+import { afterAll, beforeAll, beforeEach, expect } from '@jest/globals';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { done } from '../local/expect-code.ts';
@@ -13,7 +13,6 @@ beforeAll(async () => {
 }, caseMs);
 afterAll(() => restoring.close(), caseMs);
 beforeEach(() => restoring.writeLater(), caseMs);
-afterEach(() => restoring.tidy(), caseMs);
 
 /** Adds a routing rule on all nodes while `work` runs. */
 async function withRule<Value>(rule: string, work: () => Promise<Value>): Promise<Value> {

@@ -8,7 +8,7 @@ import { testAll } from '../local/tier.ts';
 import { expectStopped, discardLabOf } from './injuries.ts';
 import { consent, restoreCaseMs as caseMs, Restoring, say, type Report } from './restoring.ts';
 import type { Stage } from './stage.ts';
-import { done } from '../local/expect-code.ts';
+import { done, expectCode } from '../local/expect-code.ts';
 
 const dead = 'cp3';
 const living = ['cp1', 'cp2'];
@@ -36,7 +36,7 @@ describe('a node left out of a restore', () => {
     async () => {
       const refused = async (reason: RegExp, ...flags: string[]) => {
         const ran = await restoring.restore(...flags);
-        expect({ flags, code: ran.code }).toEqual({ flags, code: 5 });
+        expectCode(ran, 5);
         expect(ran.stderr).toMatch(reason);
       };
       await refused(/listed in --dead, but its agent answers\n +node +cp3/, '--dead', dead);
@@ -112,7 +112,7 @@ describe('a node left out of a restore', () => {
       // reports the agent's pod.
       const kubelet = await stage.shell(dead, 'cat /etc/kubernetes/kubelet.conf');
       const address = stage.lab.nodes.find(({ name }) => name === dead)?.address ?? '';
-      expect((await stage.install()).code).toBe(kubelet.includes(address) ? 3 : 0);
+      expectCode(await stage.install(), kubelet.includes(address) ? 3 : 0);
       expect(await restoring.manifestsOn(dead)).toBe('');
     },
     caseMs,

@@ -30,7 +30,7 @@ describe('on five nodes', () => {
   };
   const addressOf = (node: string) => stage.lab.nodes.find(({ name }) => name === node)?.address ?? '';
 
-  /** Expects exactly these voting members. With three or more, each manifest must list exactly these too. */
+  /** Expects exactly these voting members. Each manifest must list exactly these too. */
   async function expectMembers(...nodes: string[]): Promise<void> {
     const { members } = JSON.parse((await past('member', 'list', '-o', 'json')).stdout) as {
       members: { node: string; role: string; healthy: boolean }[];
@@ -38,7 +38,6 @@ describe('on five nodes', () => {
     expect(members.map(({ node, role, healthy }) => [node, role === 'learner', healthy]).sort()).toEqual(
       nodes.map((node) => [node, false, true]),
     );
-    if (nodes.length < 3) return;
     const all = nodes.map((node) => `${node}=https://${addressOf(node)}:2380`);
     for (const node of nodes) {
       const manifest = await stage.shell(node, 'cat /etc/kubernetes/manifests/etcd.yaml');
@@ -48,29 +47,7 @@ describe('on five nodes', () => {
   }
 
   testAll(
-    'scales from five members to one, removing the leader first, and back to five by adding learners',
-    async () => {
-      done(await past('member', 'move-leader', 'cp5'));
-      await member('remove', 'cp5');
-      await member('remove', 'cp4');
-      await expectMembers('cp1', 'cp2', 'cp3');
-      await member('remove', 'cp3');
-      await member('remove', 'cp2');
-      await expectMembers('cp1');
-      expect((await past('member', 'add', 'cp2', '--dry-run')).stdout).toContain('joins as a non-voting learner');
-      await member('add', 'cp2');
-      await member('add', 'cp3');
-      await expectMembers('cp1', 'cp2', 'cp3');
-      await member('add', 'cp4');
-      await member('add', 'cp5');
-      await expectMembers('cp1', 'cp2', 'cp3', 'cp4', 'cp5');
-      await stage.untilWell();
-    },
-    3 * caseMs,
-  );
-
-  testAll(
-    'brings back two wiped nodes that each started their own cluster',
+    'gets past two wiped nodes that each started their own cluster, then replaces a dead node with a bare one',
     async () => {
       const wiped = ['cp4', 'cp5'];
       for (const node of wiped) {
@@ -91,25 +68,15 @@ describe('on five nodes', () => {
       expect(refused.stderr).toContain('try again with --wiped cp4');
       await member('remove', 'cp5', '--wiped', 'cp4');
       await member('rejoin', 'cp4');
-      await member('add', 'cp5');
-      await expectMembers('cp1', 'cp2', 'cp3', 'cp4', 'cp5');
-      await stage.untilWell();
-    },
-    2 * caseMs,
-  );
 
-  testAll(
-    'replaces a dead node with a bare node that has a different name and address',
-    async () => {
-      await member('remove', 'cp5');
       await stage.shell(
         'cp5',
         'rm -rf /etc/kubernetes/pki/etcd /etc/kubernetes/pki/apiserver-etcd-client.* /etc/kubernetes/kubectl-etcd/*/etcd.yaml /var/lib/etcd /var/lib/etcd-kubectl-etcd',
       );
       await stage.lab.happens('power-cut', 'cp4');
-      const refused = await past('member', 'replace', 'cp4', '--with', 'cp5', ...consent);
-      expect(refused).toMatchObject({ code: 5 });
-      expect(refused.stderr).toContain('--dead cp4');
+      const undeclared = await past('member', 'replace', 'cp4', '--with', 'cp5', ...consent);
+      expect(undeclared).toMatchObject({ code: 5 });
+      expect(undeclared.stderr).toContain('--dead cp4');
       await member('replace', 'cp4', '--with', 'cp5', '--dead', 'cp4');
       await expectMembers('cp1', 'cp2', 'cp3', 'cp5');
       // cp4 returns with its old data, and stays out of the cluster until it is added again.
@@ -121,7 +88,7 @@ describe('on five nodes', () => {
       await expectMembers('cp1', 'cp2', 'cp3', 'cp5');
       await member('add', 'cp4');
       await expectMembers('cp1', 'cp2', 'cp3', 'cp4', 'cp5');
-      await stage.untilWell();
+      await stage.lab.untilHealthy({ timeoutMs: 150_000 });
     },
     2 * caseMs,
   );

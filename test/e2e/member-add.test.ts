@@ -6,6 +6,7 @@ import { kubernetesOf } from '../lab/parts.ts';
 import { currentState } from '../lab/state.ts';
 import { checkout } from '../lab/where.ts';
 import { testAll } from '../local/tier.ts';
+import { discardLabOf } from './injuries.ts';
 import { joinAsControlPlane } from './join.ts';
 import { consent, restoreCaseMs as caseMs } from './restoring.ts';
 import { openStage } from './stage.ts';
@@ -22,11 +23,10 @@ describe('adding a member', () => {
   beforeAll(async () => {
     stage = await openStage();
   }, caseMs);
-  afterEach(() => stage.untilWell(), caseMs);
+  afterEach(() => stage.lab.untilHealthy({ timeoutMs: 150_000 }), caseMs);
   afterAll(async () => {
-    await stage.plugin(['kept', 'delete', '--all', ...consent]);
-    for (const { name } of stage.lab.nodes) await stage.shell(name, 'rm -rf /var/lib/kubectl-etcd/operations');
     await stage.close();
+    await discardLabOf(stage);
   }, caseMs);
 
   const past = (...argv: string[]) => stage.plugin([...argv, '--access', stage.accessFile]);
@@ -65,9 +65,23 @@ describe('adding a member', () => {
   };
 
   test(
-    'provides a bare node with manifest, certificates and CA, and updates the member list in all manifests',
+    'provides a bare node with manifest, certificates and CA, and updates the member lists of etcd and the API servers',
     async () => {
+      // Only cp2's API server lists all members.
+      const file = '/etc/kubernetes/manifests/kube-apiserver.yaml';
+      const list = (...nodes: string[]) => nodes.map((node) => `https://${addressOf(node)}:2379`).join();
+      const withList = (wanted: string) => `sed 's#--etcd-servers=.*#--etcd-servers=${wanted}#' /root/before.yaml`;
+      // The rest of the file must be unchanged.
+      const expectList = (wanted: string) => stage.shell('cp2', `${withList(wanted)} | cmp - ${file}`);
+      const all = list('cp1', 'cp2', 'cp3');
+      await stage.shell(
+        'cp2',
+        `cp -a ${file} /root/before.yaml; ${withList(all)} > /root/all.yaml; mv /root/all.yaml ${file}`,
+      );
+      await stage.lab.untilHealthy({ timeoutMs: 150_000 });
+      const untouched = await stage.shell('cp1', `stat -c %i:%Z ${file}`);
       done(await past('member', 'remove', 'cp3', ...consent));
+      await expectList(list('cp1', 'cp2'));
       await stage.shell(
         'cp3',
         'rm -rf /etc/kubernetes/pki/etcd /etc/kubernetes/pki/apiserver-etcd-client.* /etc/kubernetes/kubectl-etcd/*/etcd.yaml /var/lib/etcd /var/lib/etcd-kubectl-etcd',
@@ -79,6 +93,8 @@ describe('adding a member', () => {
       done(ran);
       process.stderr.write(`    added cp3: ${ran.stdout}`);
       await expectThere('cp3', '/added');
+      await expectList(all);
+      expect(await stage.shell('cp1', `stat -c %i:%Z ${file}`)).toBe(untouched);
       for (const { name } of stage.lab.nodes) {
         const manifest = await manifestOf(name);
         for (const other of stage.lab.nodes)
@@ -142,33 +158,6 @@ describe('adding a member', () => {
       // Retry once, because the keeper pod may start at this moment and restart the agent.
       done(ran.stderr.includes('does not answer') ? await replace() : ran);
       await expectThere('cp3', '/copied');
-    },
-    caseMs,
-  );
-
-  test(
-    'remove and add update an API server that lists all members, and leave the other API servers alone',
-    async () => {
-      const file = '/etc/kubernetes/manifests/kube-apiserver.yaml';
-      const list = (...nodes: string[]) => nodes.map((node) => `https://${addressOf(node)}:2379`).join();
-      const withList = (wanted: string) => `sed 's#--etcd-servers=.*#--etcd-servers=${wanted}#' /root/before.yaml`;
-      // The rest of the file must be unchanged.
-      const expectList = (wanted: string) => stage.shell('cp2', `${withList(wanted)} | cmp - ${file}`);
-      const all = list('cp1', 'cp2', 'cp3');
-      await stage.shell(
-        'cp2',
-        `cp -a ${file} /root/before.yaml; ${withList(all)} > /root/all.yaml; mv /root/all.yaml ${file}`,
-      );
-      await stage.lab.untilHealthy({ timeoutMs: 150_000 });
-      const untouched = await stage.shell('cp1', `stat -c %i:%Z ${file}`);
-      const ran = await past('member', 'remove', 'cp3', ...consent);
-      done(ran);
-      process.stderr.write(`    removed cp3: ${ran.stdout}`);
-      await expectList(list('cp1', 'cp2'));
-      done(await past('member', 'add', 'cp3', ...consent));
-      await expectList(all);
-      expect(await stage.shell('cp1', `stat -c %i:%Z ${file}`)).toBe(untouched);
-      await stage.shell('cp2', `mv /root/before.yaml ${file}`);
     },
     caseMs,
   );

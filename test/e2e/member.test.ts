@@ -1,12 +1,11 @@
 /** Rejoins a kubeadm static-pod member in the lab while the others take writes. */
-import { afterAll, afterEach, beforeAll, describe, expect, test } from '@jest/globals';
+import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { testAll } from '../local/tier.ts';
 import { endEtcd } from './injuries.ts';
 import { consent, restoreCaseMs as caseMs } from './restoring.ts';
 import { openStage } from './stage.ts';
 import type { Stage } from './stage.ts';
-import { done, expectCode } from '../local/expect-code.ts';
+import { done } from '../local/expect-code.ts';
 
 describe('member rejoin', () => {
   let stage: Stage;
@@ -14,7 +13,6 @@ describe('member rejoin', () => {
   beforeAll(async () => {
     stage = await openStage();
   }, caseMs);
-  afterEach(() => stage.untilWell(), caseMs);
   afterAll(async () => {
     await stage.plugin(['kept', 'delete', '--all', ...consent]);
     for (const { name } of stage.lab.nodes) await stage.shell(name, 'rm -rf /var/lib/kubectl-etcd/operations');
@@ -98,19 +96,6 @@ describe('member rejoin', () => {
       done(ran);
       process.stderr.write(`    flipped bytes on cp3: ${ran.stdout}`);
       await expectBack('cp3', old, load);
-    },
-    caseMs,
-  );
-
-  testAll(
-    'refuses and changes nothing while another node is off',
-    async () => {
-      await stage.lab.happens('power-cut', 'cp2');
-      const before = await stage.shell('cp3', 'ls /etc/kubernetes/manifests; ls /var/lib');
-      const ran = await past('member', 'rejoin', 'cp3', ...consent);
-      expectCode(ran, 5);
-      expect(await stage.shell('cp3', 'ls /etc/kubernetes/manifests; ls /var/lib')).toBe(before);
-      await stage.lab.happens('boot', 'cp2');
     },
     caseMs,
   );

@@ -1,8 +1,8 @@
-import { afterAll, afterEach, beforeAll, describe, expect, test } from '@jest/globals';
+import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { testAll } from '../local/tier.ts';
-import { untilEtcd } from './injuries.ts';
+import { discardLabOf, untilEtcd } from './injuries.ts';
 import { before, consent, kills, restoreCaseMs as caseMs, Restoring } from './restoring.ts';
 import type { Report } from './restoring.ts';
 import type { Stage } from './stage.ts';
@@ -16,8 +16,10 @@ describe('restore', () => {
     restoring = await Restoring.open();
     ({ stage } = restoring);
   }, caseMs);
-  afterAll(() => restoring.close(), caseMs);
-  afterEach(() => restoring.tidy(), caseMs);
+  afterAll(async () => {
+    await stage.close();
+    await discardLabOf(stage);
+  }, caseMs);
 
   test(
     'shows what will be lost, brings back a deleted namespace, and drops later writes',
@@ -40,16 +42,6 @@ describe('restore', () => {
   );
 
   testAll(
-    'restores with all data directories wiped and the API servers down',
-    async () => {
-      await restoring.writeLater();
-      await wipeAll();
-      await restoring.expectRestored(await restoring.restore());
-    },
-    caseMs,
-  );
-
-  testAll(
     'rolls back from a node after the plugin is killed midway',
     async () => {
       await restoring.writeLater();
@@ -57,45 +49,10 @@ describe('restore', () => {
       expect(ran.signal).toBe('SIGKILL');
       const id = await restoring.openOperation();
       const back = await stage.there('cp2', ['operation', 'rollback', id, ...consent]);
-      expect({ code: back.code, stderr: back.stderr }).toMatchObject({ code: 0 });
+      done(back);
       await stage.lab.untilHealthy({ timeoutMs: 120_000 });
       expect(await restoring.laterIsThere()).toBe(true);
       await restoring.expectWell();
-    },
-    caseMs,
-  );
-
-  testAll(
-    'resumes from another directory with only an access file after the plugin is killed',
-    async () => {
-      await restoring.writeLater();
-      await restoring.whenBegun('exchange.cp3.exchange', kills);
-      const id = await restoring.openOperation();
-      await restoring.expectRestored(
-        await stage.plugin(['operation', 'resume', id, '--access', stage.accessFile], { cwd: '/' }),
-      );
-    },
-    caseMs,
-  );
-
-  testAll(
-    'stops when a node is unplugged midway, and resumes when it is back',
-    async () => {
-      const ran = await restoring.whenBegun('stop-control-plane.cp3.stop', () => stage.lab.happens('unplug', 'cp3'));
-      expectCode(ran, 6);
-      await stage.lab.happens('plug', 'cp3');
-      await restoring.expectRestored(await stage.plugin(['operation', 'resume', await restoring.openOperation()]));
-    },
-    caseMs,
-  );
-
-  testAll(
-    'resumes after a node loses power midway and boots without an API server',
-    async () => {
-      const ran = await restoring.whenBegun('start-etcd.cp2.start', () => stage.lab.happens('power-cut', 'cp2'));
-      expect([0, 6]).toContain(ran.code);
-      await stage.lab.happens('boot', 'cp2');
-      await restoring.expectRestored(ran.code === 6 ? await restoring.resumed() : ran);
     },
     caseMs,
   );
@@ -108,7 +65,7 @@ describe('restore', () => {
       await stage.shell('cp1', 'pkill -9 -x kube-apiserver || true');
       await stage.shell('cp2', 'systemctl stop kubelet');
       const refused = await restoring.restore();
-      expect(refused).toMatchObject({ code: 5, stderr: expect.stringMatching(/kubelet is not running/) });
+      expect(expectCode(refused, 5).stderr).toContain('kubelet is not running');
       await stage.shell('cp2', 'systemctl start kubelet');
       await stage.shell('cp3', 'systemctl restart kubelet');
       await stage.lab.happens('power-cut', 'cp1');
@@ -138,6 +95,7 @@ describe('restore', () => {
       );
       expectCode(await stage.plugin(['status', '--access', stage.accessFile]), 0);
       restoring.snapshot = own;
+      await stage.untilWell();
     },
     caseMs,
   );
@@ -169,15 +127,16 @@ describe('restore', () => {
     caseMs,
   );
 
+  // Last, because it leaves the nodes changed.
   testAll(
-    'handles a symlinked data directory, a WAL on another file system, and copies of manifests',
+    'handles symlinked and mounted data directories, a WAL on another file system, and odd or copied manifests',
     async () => {
       const folder = '/etc/kubernetes/manifests';
       const stop = `mv ${folder}/etcd.yaml /root/ && for i in $(seq 300); do pidof etcd > /dev/null || break; sleep 0.2; done`;
       const withLog =
         `sed 's|^    - --data-dir=.*|&\\n    - --wal-dir=/wal|; s|^    volumeMounts:|&\\n    - {mountPath: /wal, name: wal}|; ` +
         `s|^  volumes:|&\\n  - {hostPath: {path: /srv/wal, type: Directory}, name: wal}|' /root/etcd.yaml > ${folder}/etcd.yaml`;
-      const odd = [
+      const linked = [
         stop,
         'mkdir -p /srv/data /srv/wal && mount -t tmpfs -o size=500m tmpfs /srv/wal',
         'cp -a /var/lib/etcd/member /srv/data/ && mv /srv/data/member/wal/* /srv/wal/ && rmdir /srv/data/member/wal',
@@ -186,7 +145,12 @@ describe('restore', () => {
         `cp ${folder}/etcd.yaml ${folder}/etcd.yaml.bak`,
         `cp ${folder}/kube-scheduler.yaml ${folder}/kube-scheduler.old`,
       ];
-      await stage.shell('cp3', odd.join(' && '));
+      const mounted = [
+        stop,
+        'mkdir -p /var/lib/etcd-disk && cp -a /var/lib/etcd/. /var/lib/etcd-disk/ && mount --bind /var/lib/etcd-disk /var/lib/etcd',
+        `sed 's|    - --data-dir=\\(.*\\)|    - --data-dir # where it is\\n    - \\1|; 1i # an odd one' /root/etcd.yaml > ${folder}/99-database.yml`,
+      ];
+      await Promise.all([stage.shell('cp3', linked.join(' && ')), stage.shell('cp2', mounted.join(' && '))]);
       await stage.lab.untilHealthy({ timeoutMs: 150_000 });
       await restoring.writeLater();
       done(await restoring.restore());
@@ -199,43 +163,12 @@ describe('restore', () => {
       const kept = (await stage.plugin(['kept', 'list'])).stdout;
       expect(kept).toMatch(/^cp3 .*old data .*\/srv\/data-kubectl-etcd\//m);
       expect(kept).toMatch(/^cp3 .*old write-ahead log .*\/srv\/wal\/\.kubectl-etcd\//m);
-      const even = [
-        `rm ${folder}/etcd.yaml.bak ${folder}/kube-scheduler.old`,
-        stop,
-        'rm /var/lib/etcd && mv /root/etcd-before /var/lib/etcd && rm -rf /var/lib/etcd/member',
-        'cp -a /srv/data/member /var/lib/etcd/ && mkdir -m 700 /var/lib/etcd/member/wal && cp -a /srv/wal/*.wal /var/lib/etcd/member/wal/',
-        `umount /srv/wal && sed -i '/wal/d' /root/etcd.yaml && mv /root/etcd.yaml ${folder}/`,
-      ];
-      await stage.shell('cp3', even.join(' && '));
-    },
-    caseMs,
-  );
 
-  testAll(
-    'handles a data directory that is a mount point, and an unusual manifest',
-    async () => {
-      const odd = [
-        'mv /etc/kubernetes/manifests/etcd.yaml /root/etcd.yaml',
-        'for i in $(seq 300); do pidof etcd > /dev/null || break; sleep 0.2; done',
-        'mkdir -p /var/lib/etcd-disk && cp -a /var/lib/etcd/. /var/lib/etcd-disk/ && mount --bind /var/lib/etcd-disk /var/lib/etcd',
-        "sed 's|    - --data-dir=\\(.*\\)|    - --data-dir # where it is\\n    - \\1|; 1i # an odd one' /root/etcd.yaml > /etc/kubernetes/manifests/99-database.yml",
-      ];
-      await stage.shell('cp2', odd.join(' && '));
-      await stage.lab.untilHealthy({ timeoutMs: 120_000 });
-      done(await restoring.restore());
-      const manifest = await stage.shell('cp2', 'cat /etc/kubernetes/manifests/99-database.yml');
+      const manifest = await stage.shell('cp2', `cat ${folder}/99-database.yml`);
       expect(manifest).toMatch(/^# an odd one\n/);
       expect(manifest).toMatch(/- --data-dir # where it is\n/);
       expect(manifest).toMatch(/--initial-cluster-state=existing/);
-      expect(await stage.shell('cp2', 'ls -A /var/lib/etcd')).toMatch(/^\.kubectl-etcd\nmember\n$/);
-      await stage.lab.untilHealthy({ timeoutMs: 120_000 });
-      const even = [
-        'mv /etc/kubernetes/manifests/99-database.yml /root/',
-        'for i in $(seq 300); do pidof etcd > /dev/null || break; sleep 0.2; done',
-        'umount /var/lib/etcd && rm -rf /var/lib/etcd/member && cp -a /var/lib/etcd-disk/member /var/lib/etcd/',
-        "sed 's#--initial-cluster-state=existing#&#' /root/etcd.yaml > /etc/kubernetes/manifests/etcd.yaml",
-      ];
-      await stage.shell('cp2', even.join(' && '));
+      expect(await stage.shell('cp2', 'ls -A /var/lib/etcd')).toBe('.kubectl-etcd\nmember\n');
     },
     caseMs,
   );

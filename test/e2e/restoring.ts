@@ -49,12 +49,6 @@ export class Restoring {
     return new Restoring(stage, snapshot);
   }
 
-  /** Resets the cluster between cases. */
-  async tidy(): Promise<void> {
-    await this.stage.untilWell();
-    await this.stage.kubectl('-n', 'default', 'delete', 'configmap', later, '--ignore-not-found');
-  }
-
   async close(): Promise<void> {
     const { stage } = this;
     await stage.untilWell();
@@ -70,6 +64,7 @@ export class Restoring {
   }
 
   async writeLater(): Promise<void> {
+    if (await this.laterIsThere()) return;
     await this.stage.kubectl('-n', 'default', 'create', 'configmap', later, '--from-literal=a=b');
   }
 
@@ -104,19 +99,17 @@ export class Restoring {
   /** Runs a restore and calls `what` as soon as a node's journal shows that `step` has begun. */
   async whenBegun(step: string, what: (kill: (signal?: NodeJS.Signals) => void) => Promise<unknown>): Promise<Ran> {
     const { stage } = this;
-    const known = await stage.shell('cp1', 'ls /var/lib/kubectl-etcd/operations 2> /dev/null || true');
-    const node = step.split('.')[1] ?? '';
-    let happened: Promise<unknown> | undefined;
+    let happened: Promise<string | undefined> | undefined;
     const ran = await stage.plugin(['restore', this.snapshot, ...consent, '-o', 'json'], {
       environment: what === kills ? pluginCoordinates : {},
       meanwhile: (child) => {
-        const look =
-          `for i in $(seq 3000); do for d in /var/lib/kubectl-etcd/operations/r-*; do case "${known.replaceAll('\n', ' ')}" in ` +
-          `*$(basename $d)*) ;; *) grep -qs '"begun","step":"${step}"' $d/journal.jsonl && exit 0;; esac; done; sleep 0.02; done; exit 1`;
-        happened = stage.shell(node, look).then(() => what((signal = 'SIGKILL') => void child.kill(signal)));
+        happened = untilBegun(stage, step)
+          .then(() => what((signal = 'SIGKILL') => void child.kill(signal)))
+          .then(() => undefined, String);
       },
     });
-    await happened;
+    const failure = await happened;
+    if (failure !== undefined) throw new Error(`${failure}\n${ran.stderr}`);
     return ran;
   }
 
@@ -137,25 +130,33 @@ export class Restoring {
     }
   }
 
-  /** Resumes the open operation, retrying until a freshly booted node responds. */
+  /** Resumes the open operation from another directory, retrying until a freshly booted node responds. */
   async resumed(): Promise<Ran> {
     for (let attempt = 1; ; attempt += 1) {
       const id = await this.openOperation();
-      const ran = await this.stage.plugin(['operation', 'resume', id, '--access', this.stage.accessFile, '-o', 'json']);
+      const ran = await this.stage.plugin(
+        ['operation', 'resume', id, '--access', this.stage.accessFile, '-o', 'json'],
+        { cwd: '/' },
+      );
       if (ran.code === 0 || attempt === 12) return ran;
-      // Nothing was changed yet, so discard the operation and start again, as the message advises.
-      if (/had not stopped anything yet|is being rolled back/.test(ran.stderr)) {
-        done(await this.stage.plugin(['operation', 'rollback', id, '--access', this.stage.accessFile]));
-        return this.restore('-o', 'json');
-      }
       await sleep(5_000);
     }
   }
 }
 
+/** Waits until the journal of an open operation shows that a step, such as `stop-etcd.cp2.stop`, has begun. */
+export async function untilBegun({ shell }: Stage, step: string): Promise<void> {
+  const journals = `grep -ls '"begun","step":"${step}"' /var/lib/kubectl-etcd/operations/*/journal.jsonl`;
+  await shell(
+    step.split('.')[1] ?? '',
+    `old=$(grep -ls '"closed"' /var/lib/kubectl-etcd/operations/*/journal.jsonl); for i in $(seq 3000); do ` +
+      `for file in $(${journals}); do case "$old" in *$file*) ;; *) exit 0;; esac; done; sleep 0.02; done; exit 1`,
+  );
+}
+
 /** Writes a restore's downtime and duration to the test log. */
 export function say(what: string, ran: Ran): void {
-  const { apiServerDownMs, etcdDownMs, wholeMs } = JSON.parse(ran.stdout) as Report;
+  const { apiServerDownMs, etcdDownMs, wholeMs } = JSON.parse(done(ran).stdout) as Report;
   const seconds = (ms: number) => (ms / 1000).toFixed(1);
   process.stderr.write(
     `    ${what}: API server down ${seconds(apiServerDownMs)} s, etcd down ${seconds(etcdDownMs)} s, whole ${seconds(wholeMs)} s\n`,

@@ -39,7 +39,7 @@ describe('a static pod', () => {
   const options = { signal: new AbortController().signal, progress: (text: string) => void said.push(text) };
 
   beforeAll(async () => {
-    stage = await openStage();
+    stage = await openStage({ installed: false });
     const found = stage.lab.nodes.find(({ name }) => name === node);
     if (found === undefined) throw new Error(`no ${node}`);
     // The root as the node's agent sees it, including sockets.
@@ -57,7 +57,6 @@ describe('a static pod', () => {
   afterAll(async () => {
     await stage.shell(node, 'systemctl start kubelet').catch(() => undefined);
     await rename(await root.here(pod.aside), await root.here(file)).catch(() => undefined);
-    await stage.untilWell();
     await stage.close();
   }, caseMs);
 

@@ -2,11 +2,14 @@
  * Converts the lab's etcd static pods into systemd units with the same data, an environment file and a host binary. The
  * lab is recreated afterwards.
  */
-import { afterAll, afterEach, beforeAll, describe, expect } from '@jest/globals';
+import { afterAll, beforeAll, describe, expect } from '@jest/globals';
+import { basename, join } from 'node:path';
+import { run } from '../lab/command.ts';
 import { everything, testAll } from '../local/tier.ts';
 import { becomesUnit, variables } from './as-unit.ts';
 import { expectStopped, discardLabOf } from './injuries.ts';
 import { consent, kills, restoreCaseMs as caseMs, Restoring, say } from './restoring.ts';
+import { sshToNodes } from './ssh-to-nodes.ts';
 import type { Stage } from './stage.ts';
 import { done, expectCode } from '../local/expect-code.ts';
 
@@ -26,9 +29,6 @@ describe('etcd under systemd', () => {
     if (!everything) return;
     await stage.close();
     await discardLabOf(stage);
-  }, caseMs);
-  afterEach(async () => {
-    if (everything) await restoring.tidy();
   }, caseMs);
 
   const stateIn = async (node: string) =>
@@ -68,9 +68,14 @@ describe('etcd under systemd', () => {
   );
 
   testAll(
-    'keeps a stopped unit stopped across a reboot, and the restore resumes',
+    "restores an older tool's archive after two members lose their data, and keeps a unit stopped across a reboot",
     async () => {
+      const archive = join(stage.work, `prod-backup-etcd-${stage.lab.etcdVersion}-20261124030000.db.tar.gz`);
+      await run(['tar', '-czf', archive, '-C', stage.work, basename(restoring.snapshot)]);
+      restoring.snapshot = archive;
       await restoring.writeLater();
+      const lost = 'systemctl stop etcd && rm -rf /var/lib/etcd/member';
+      await Promise.all(['cp1', 'cp3'].map((node) => stage.shell(node, lost)));
       await restoring.whenBegun('exchange.cp2.exchange', kills);
       await stage.lab.happens('power-cut', 'cp2');
       await stage.lab.happens('boot', 'cp2');
@@ -97,6 +102,32 @@ describe('etcd under systemd', () => {
       await expectWell();
       expect(await stage.shell('cp3', `cat ${variables}`)).toBe(before);
       expect(await restoring.laterIsThere()).toBe(true);
+    },
+    caseMs,
+  );
+
+  // Last, because it leaves cp3 without Kubernetes.
+  testAll(
+    'replaces a reinstalled member, including its systemd setup, after being killed halfway',
+    async () => {
+      await using ssh = await sshToNodes(stage);
+      const replace = ['member', 'replace', 'cp3', '--ssh', 'root@cp3', ...consent];
+      const environment = { PATH: ssh.PATH };
+      await stage.lab.happens('wipe', 'cp3');
+      // Kill the plugin while it copies the programs, before it asks for confirmation.
+      const copying = "copying etcd's programs";
+      const killed = await stage.plugin(replace, {
+        environment,
+        meanwhile: (child, output) =>
+          child.stderr?.on('data', () => output.stderr.includes(copying) && child.kill('SIGKILL')),
+      });
+      expect(killed).toMatchObject({ signal: 'SIGKILL', stderr: expect.stringContaining(copying) });
+      done(await stage.plugin(replace, { environment }));
+      const { document } = await stage.status();
+      expect(document.members.map(({ status }) => status)).toEqual(['healthy', 'healthy', 'healthy']);
+      const text = await stage.shell('cp3', `cat ${variables}; systemctl is-enabled etcd; stat -c %a /var/lib/etcd`);
+      for (const line of [/^ETCD_NAME="cp3"$/m, /^ETCD_INITIAL_CLUSTER_STATE="?existing"?$/m, /^enabled\n700$/m])
+        expect(text).toMatch(line);
     },
     caseMs,
   );
