@@ -1,7 +1,7 @@
 /**
  * Disasters that need kubelets, API servers and a worker. Their tests run on the lab, with one or three control-plane
- * nodes, and use the symptom as their title: test/e2e/everything-expired.test.ts and readdress.test.ts. They run
- * again in from-nothing.test.ts, with nothing installed beforehand.
+ * nodes, and use the symptom as their title: test/e2e/everything-expired.test.ts and readdress.test.ts with agents, and
+ * from-nothing.test.ts with nothing installed beforehand.
  */
 import type { Described } from './disaster.ts';
 

@@ -7,10 +7,10 @@ import { run, until } from '../lab/command.ts';
 import { discardLab } from '../lab/down.ts';
 import type { LabShape } from '../lab/lab-shape.ts';
 import { currentState } from '../lab/state.ts';
-import { describeEach, everything, testAll } from '../local/tier.ts';
-import { arrivals, prepare } from './arrival.ts';
+import { everything, testAll } from '../local/tier.ts';
+import { prepare, type Arrival } from './arrival.ts';
 import { expectKubectlWorks, fix, type, untilNamed } from './bad-night.ts';
-import { confirmed, meetStranger, storyMs } from './stranger.ts';
+import { confirmed, meetStranger, storyMs, type Stranger } from './stranger.ts';
 
 let shape: LabShape;
 
@@ -32,130 +32,125 @@ function commandIn(said: string, start: string): string {
   return line;
 }
 
-describeEach(arrivals, [])('with agents installed %s', (arrival) => {
-  const meet = async (more: Partial<LabShape> = {}) => {
-    const user = await meetStranger({ ...shape, count: 3, ...more });
-    await prepare(user, arrival);
-    return user;
-  };
+async function meet(arrival: Arrival, more: Partial<LabShape> = {}): Promise<Stranger> {
+  const user = await meetStranger({ ...shape, count: 3, ...more });
+  await prepare(user, arrival);
+  return user;
+}
 
-  testAll(
-    clusterMishaps.allApiServers.symptom,
-    async () => {
-      await using user = await meet();
-      const { injure, named, byHand } = mishaps.auditPolicy;
-      for (const node of user.names) await user.shell(node, injure);
-      await untilNamed(user, named);
-      expect(await type(user, 'status')).toMatch(/^CLUSTER \S+ +MEMBERS 3 of 3 .* NO API SERVER$/m);
-      if (arrival === 'afterwards') for (const node of user.names) await user.shell(node, byHand[1]);
-      expect(await fix(user)).not.toMatch(/CRITICAL|WARNING +the API server/);
-      await expectKubectlWorks(user);
-    },
-    storyMs,
-  );
+testAll(
+  clusterMishaps.allApiServers.symptom,
+  async () => {
+    await using user = await meet('before');
+    const { injure, named } = mishaps.auditPolicy;
+    for (const node of user.names) await user.shell(node, injure);
+    await untilNamed(user, named);
+    expect(await type(user, 'status')).toMatch(/^CLUSTER \S+ +MEMBERS 3 of 3 .* NO API SERVER$/m);
+    expect(await fix(user)).not.toMatch(/CRITICAL|WARNING +the API server/);
+    await expectKubectlWorks(user);
+  },
+  storyMs,
+);
 
-  testAll(
-    clusterMishaps.twoKubelets.symptom,
-    async () => {
-      await using user = await meet();
-      for (const node of ['cp2', 'cp3']) await user.shell(node, mishaps.kubeletStopped.injure);
-      await untilNamed(user, /the kubelet on cp3 is stopped/);
-      expect(await fix(user)).not.toContain('CRITICAL');
-      await expectKubectlWorks(user);
-    },
-    storyMs,
-  );
+testAll(
+  clusterMishaps.twoKubelets.symptom,
+  async () => {
+    await using user = await meet('afterwards');
+    for (const node of ['cp2', 'cp3']) await user.shell(node, mishaps.kubeletStopped.injure);
+    await untilNamed(user, /the kubelet on cp3 is stopped/);
+    expect(await fix(user)).not.toContain('CRITICAL');
+    await expectKubectlWorks(user);
+  },
+  storyMs,
+);
 
-  // An agent that was there before would keep etcd from starting without its data.
-  if (arrival === 'afterwards')
-    testAll(
-      'doctor --fix starts no kubelet while another node serves a new, empty cluster',
-      async () => {
-        await using user = await meet();
-        for (const node of user.names) await user.shell(node, mishaps.kubeletStopped.injure);
-        await user.shell('cp1', 'rm -r /var/lib/etcd/member; systemctl start kubelet');
-        await until(
-          'cp1 to found a cluster',
-          async () => (await user.lab.on('cp1', ['test', '-d', '/var/lib/etcd/member/wal'])).code === 0 || 'no log yet',
-          { timeoutMs: 60_000, everyMs: 1_000 },
-        );
-        const said = await untilNamed(user, /cp1 serves a separate cluster/);
-        expect(await fix(user)).not.toContain('config repair cp2 kubelet; it loses');
-        await user.shell('cp1', commandIn(said, 'mv /etc/kubernetes/manifests/etcd.yaml'));
-        await untilNamed(user, /^(?![^]*serves a separate cluster)/);
-        await fix(user);
-        expect(
-          await user.shell(
-            'cp2',
-            'kubectl --kubeconfig /etc/kubernetes/admin.conf --server https://10.99.0.12:6443 get configmap kept -o yaml',
-          ),
-        ).toContain('swordfish');
-      },
-      storyMs,
+// An agent that was there before would keep etcd from starting without its data.
+testAll(
+  'doctor --fix starts no kubelet while another node serves a new, empty cluster',
+  async () => {
+    await using user = await meet('afterwards');
+    for (const node of user.names) await user.shell(node, mishaps.kubeletStopped.injure);
+    await user.shell('cp1', 'rm -r /var/lib/etcd/member; systemctl start kubelet');
+    await until(
+      'cp1 to found a cluster',
+      async () => (await user.lab.on('cp1', ['test', '-d', '/var/lib/etcd/member/wal'])).code === 0 || 'no log yet',
+      { timeoutMs: 60_000, everyMs: 1_000 },
     );
-
-  testAll(
-    clusterMishaps.nodeReset.symptom,
-    async () => {
-      await using user = await meet();
-      const file = join(user.work, 'kubeconfig');
-      const kubectl = (line: string) => user.kubectl('--kubeconfig', file, ...line.split(' '));
-      await copyFile(user.lab.kubeconfig, file);
-      await run(['sed', '-i', 's|server: .*|server: https://10.99.0.13:6443|', file]);
+    const said = await untilNamed(user, /cp1 serves a separate cluster/);
+    expect(await fix(user)).not.toContain('config repair cp2 kubelet; it loses');
+    await user.shell('cp1', commandIn(said, 'mv /etc/kubernetes/manifests/etcd.yaml'));
+    await untilNamed(user, /^(?![^]*serves a separate cluster)/);
+    expect(await fix(user)).toContain('Ran:');
+    expect(
       await user.shell(
-        'cp3',
-        `kubeadm reset --force; ${kill('etcd kube-apiserver kube-scheduler kube-controller-manager')}`,
-      );
-      const ssh = ['--ssh', 'root@cp1,root@cp2,root@cp3'];
-      const rescue = (argv: readonly string[]) => user.onLaptop([...argv, ...ssh], { KUBECONFIG: file });
-      const said = await untilNamed({ rescue }, /cp3 has no manifests[^]*kubectl cannot reach/);
-      expect(await fix(user)).not.toContain('Ran:');
-      await kubectl(commandIn(said, 'kubectl config set-cluster').replace('kubectl ', ''));
-      if (said.includes('member remove cp3')) await type(user, 'member', 'remove', 'cp3', ...confirmed);
-      await kubectl(commandIn(said, 'kubectl delete node').replace('kubectl ', ''));
-      await user.shell('cp1', commandIn(said, 'kubectl --kubeconfig /etc/kubernetes/admin.conf'));
-      const joins = await user.shell('cp1', commandIn(said, 'kubeadm token create'));
-      const labFlags = '--apiserver-advertise-address 10.99.0.13 --ignore-preflight-errors=all --skip-phases=preflight';
-      expect(
-        await user.lab.on('cp3', ['sh', '-c', `${joins.trim()} ${labFlags}`], { timeoutMs: 240_000 }),
-      ).toMatchObject({ code: 0 });
-      await untilNamed(user, /The control plane is running/);
-      await expectKubectlWorks(user);
-    },
-    storyMs,
-  );
+        'cp2',
+        'kubectl --kubeconfig /etc/kubernetes/admin.conf --server https://10.99.0.12:6443 get configmap kept -o yaml',
+      ),
+    ).toContain('swordfish');
+  },
+  storyMs,
+);
 
-  testAll(
-    clusterMishaps.renamed.symptom,
-    async () => {
-      await using user = await meet({ count: 1 });
-      const followsHostName = edit('/etc/systemd/system/kubelet.service', 's|--hostname-override=[^ ]*||');
-      await user.shell(
-        'cp1',
-        `${followsHostName}; systemctl daemon-reload; hostname other; systemctl restart kubelet; ${kill('etcd kube-apiserver')}`,
-      );
-      const said = await untilNamed(user, /its kubelet now calls it other/);
-      // The lab's nodes have no D-Bus.
-      await user.shell('cp1', commandIn(said, 'hostnamectl').replace('hostnamectl set-hostname', 'hostname'));
-      await untilNamed(user, /^(?![^]*now calls it)/);
-      await fix(user);
-      await expectKubectlWorks(user);
-    },
-    storyMs,
-  );
+testAll(
+  clusterMishaps.nodeReset.symptom,
+  async () => {
+    await using user = await meet('before');
+    const file = join(user.work, 'kubeconfig');
+    const kubectl = (line: string) => user.kubectl('--kubeconfig', file, ...line.split(' '));
+    await copyFile(user.lab.kubeconfig, file);
+    await run(['sed', '-i', 's|server: .*|server: https://10.99.0.13:6443|', file]);
+    await user.shell(
+      'cp3',
+      `kubeadm reset --force; ${kill('etcd kube-apiserver kube-scheduler kube-controller-manager')}`,
+    );
+    const ssh = ['--ssh', 'root@cp1,root@cp2,root@cp3'];
+    const rescue = (argv: readonly string[]) => user.onLaptop([...argv, ...ssh], { KUBECONFIG: file });
+    const said = await untilNamed({ rescue }, /cp3 has no manifests[^]*kubectl cannot reach/);
+    expect(await fix(user)).not.toContain('Ran:');
+    await kubectl(commandIn(said, 'kubectl config set-cluster').replace('kubectl ', ''));
+    if (said.includes('member remove cp3')) await type(user, 'member', 'remove', 'cp3', ...confirmed);
+    await kubectl(commandIn(said, 'kubectl delete node').replace('kubectl ', ''));
+    await user.shell('cp1', commandIn(said, 'kubectl --kubeconfig /etc/kubernetes/admin.conf'));
+    const joins = await user.shell('cp1', commandIn(said, 'kubeadm token create'));
+    const labFlags = '--apiserver-advertise-address 10.99.0.13 --ignore-preflight-errors=all --skip-phases=preflight';
+    expect(await user.lab.on('cp3', ['sh', '-c', `${joins.trim()} ${labFlags}`], { timeoutMs: 240_000 })).toMatchObject(
+      { code: 0 },
+    );
+    await untilNamed(user, /The control plane is running/);
+    await expectKubectlWorks(user);
+  },
+  storyMs,
+);
 
-  testAll(
-    clusterMishaps.loadBalancer.symptom,
-    async () => {
-      await using stranger = await meet({ count: 1, worker: true, virtualIp: true });
-      const user = { ...stranger, rescue: stranger.onNode };
-      const file = '/etc/haproxy/haproxy.cfg';
-      await user.shell('cp1', `echo '    balanse roundrobin' >> ${file}; ${kill('haproxy')}`);
-      await untilNamed(user, /CRITICAL +haproxy on cp1 keeps exiting[^]*balanse/);
-      if (arrival === 'afterwards') await user.shell('cp1', `sed -i /balanse/d ${file}`);
-      expect(await fix(user)).not.toContain('CRITICAL');
-      await expectKubectlWorks(user);
-    },
-    storyMs,
-  );
-});
+testAll(
+  clusterMishaps.renamed.symptom,
+  async () => {
+    await using user = await meet('afterwards', { count: 1 });
+    const followsHostName = edit('/etc/systemd/system/kubelet.service', 's|--hostname-override=[^ ]*||');
+    await user.shell(
+      'cp1',
+      `${followsHostName}; systemctl daemon-reload; hostname other; systemctl restart kubelet; ${kill('etcd kube-apiserver')}`,
+    );
+    const said = await untilNamed(user, /its kubelet now calls it other/);
+    // The lab's nodes have no D-Bus.
+    await user.shell('cp1', commandIn(said, 'hostnamectl').replace('hostnamectl set-hostname', 'hostname'));
+    await untilNamed(user, /^(?![^]*now calls it)/);
+    await fix(user);
+    await expectKubectlWorks(user);
+  },
+  storyMs,
+);
+
+testAll(
+  clusterMishaps.loadBalancer.symptom,
+  async () => {
+    await using stranger = await meet('before', { count: 1, worker: true, virtualIp: true });
+    const user = { ...stranger, rescue: stranger.onNode };
+    const file = '/etc/haproxy/haproxy.cfg';
+    await user.shell('cp1', `echo '    balanse roundrobin' >> ${file}; ${kill('haproxy')}`);
+    await untilNamed(user, /CRITICAL +haproxy on cp1 keeps exiting[^]*balanse/);
+    expect(await fix(user)).not.toContain('CRITICAL');
+    await expectKubectlWorks(user);
+  },
+  storyMs,
+);

@@ -49,7 +49,9 @@ describe('doctor', () => {
     const saysSo = async () => {
       const { code, findings, alarms } = await doctor();
       const isWell = findings.every(({ severity }) => severity === 'info');
-      return alarms.join() === wanted.join() && code === (isWell ? 0 : 3) ? true : `${code}: ${alarms.join()}`;
+      return alarms.join() === wanted.join() && code === (isWell ? 0 : 3)
+        ? true
+        : `${code}: ${JSON.stringify(findings)}`;
     };
     await until(`the alarms to be [${wanted.join()}]`, saysSo, { timeoutMs: 60_000 });
   }
@@ -95,6 +97,23 @@ describe('doctor', () => {
       } finally {
         await stage.shell('cp2', `rm ${copy}`);
       }
+    },
+    caseTimeoutMs,
+  );
+
+  test(
+    'save and status name a server certificate that has expired while etcd runs',
+    async () => {
+      const file = { node: 'cp2', path: `${pki}/etcd/server.crt` };
+      await using _ = await replaced(stage, { ...file, content: await expiredCertificate(stage, file) });
+      const { stdout, stderr } = expectCode(await stage.plugin(['snapshot', 'save', 'c.db', '--from', 'cp2']), 1);
+      expect(stdout).toBe('');
+      expect(stderr).toContain(`error: the certificate ${file.path} has expired\n  node  cp2\n`);
+      expect(stderr).toMatch(/why +it was valid until 2020-12-31T00:00:00Z\n +next +kubectl etcd certs check/);
+      const { document, code } = await stage.status();
+      // etcd rereads its certificate for every new connection, so the other agents see the expired one.
+      expect({ code, healthy: document.quorum?.healthy }).toEqual({ code: 3, healthy: 2 });
+      expect(document.members.find(({ node }) => node === 'cp2')?.status).toMatch(/certificate has expired/);
     },
     caseTimeoutMs,
   );

@@ -69,18 +69,6 @@ test(
 );
 
 test(
-  `${onLab.allButKubeletsExpired.symptom}: doctor --fix cures it, even if it is killed halfway`,
-  async () => {
-    await bootExpired(({ ca, subject }) => !ca && !subject.includes('system:node'));
-    const plain = done(await stage.plugin(['certs', 'renew', '--dry-run']));
-    expect(plain.stdout).toMatch(/not renewed by this command: apiserver expired .*certs renew --all/);
-    await stage.cure('exchange');
-    await expectCured();
-  },
-  storyTimeoutMs,
-);
-
-test(
   `${onLab.authoritiesExpired.symptom}: doctor --fix cures it from a node, and its command brings back the worker`,
   async () => {
     // The pods also have a copy of the CA. Stop the controller-manager first, or it would put the valid CA back.

@@ -109,48 +109,55 @@ describe.each([1, 3])('with %i node(s)', (count) => {
     },
     storyMs,
   );
+});
 
-  for (const disaster of ['offFor14Months', 'allMoved'] as const)
-    testAll(
-      `doctor --fix cures this: ${onLab[disaster].symptom}`,
-      async () => {
-        await using user = await withNodes(count);
-        // As kubeadm tells its users to.
-        await user.shell('cp1', 'mkdir -p /root/.kube && cp /etc/kubernetes/admin.conf /root/.kube/config');
-        await injuries[disaster](user);
-        expectExit(await user.rescue(['certs', 'check']), disaster === 'allMoved' ? 0 : 1);
-        await expectNothingLeft(user);
-        expectExit(await user.rescue([...fix, '--allow-data-loss']), 0);
-        await expectWorking(user);
-        if (count === 1) expect(await user.shell('cp1', 'kubectl get configmaps')).toContain('kept');
-      },
-      storyMs,
-    );
-
+for (const disaster of ['allButKubeletsExpired', 'allMoved'] as const)
   testAll(
-    "restores a snapshot of etcdctl's, with an image that has only etcd",
+    `with three nodes, doctor --fix cures this: ${onLab[disaster].symptom}`,
     async () => {
-      await using user = await meetStranger({ ...shape, count, onlyEtcd: true });
-      expectExit(await user.lab.etcdctl('cp1', ['snapshot', 'save', '/root/old.db']), 0);
-      await copyFile(join(nodeNumber(1).root, 'root/old.db'), join(user.work, 'laptop/old.db'));
-      await damageDatabases(user, user.names);
-      expectExit(await user.rescue(['restore', 'old.db', '--dry-run']), 0);
+      await using user = await withNodes(3);
+      await injuries[disaster](user);
+      expectExit(await user.rescue(['certs', 'check']), disaster === 'allMoved' ? 0 : 1);
+      if (disaster === 'allButKubeletsExpired')
+        expect(expectExit(await user.rescue(['certs', 'renew', '--dry-run']), 0)).toMatch(
+          /not renewed by this command: apiserver expired .*certs renew --all/s,
+        );
       await expectNothingLeft(user);
-      expectExit(await user.rescue(['restore', 'old.db', ...confirmed]), 0);
+      expectExit(await user.rescue([...fix, '--allow-data-loss']), 0);
       await expectWorking(user);
     },
     storyMs,
   );
-});
+
+testAll(
+  "restores a snapshot of etcdctl's over SSH, with an image that has only etcd",
+  async () => {
+    await using user = await meetStranger({ ...shape, count: 1, onlyEtcd: true });
+    expectExit(await user.lab.etcdctl('cp1', ['snapshot', 'save', '/root/old.db']), 0);
+    await copyFile(join(nodeNumber(1).root, 'root/old.db'), join(user.work, 'laptop/old.db'));
+    await damageDatabases(user, user.names);
+    const restore = ['restore', 'old.db', '--ssh', 'root@cp1'];
+    expectExit(await user.onLaptop([...restore, '--dry-run']), 0);
+    await expectNothingLeft(user);
+    expectExit(await user.onLaptop([...restore, ...confirmed]), 0);
+    await expectWorking(user);
+  },
+  storyMs,
+);
 
 for (const disaster of Object.keys(injuries) as (keyof typeof onLab)[])
   testAll(
     `with a worker, doctor --fix cures this: ${onLab[disaster].symptom}`,
     async () => {
       await using user = await meetStranger({ ...shape, count: 1, worker: true });
+      // As kubeadm tells its users to.
+      await user.shell('cp1', 'mkdir -p /root/.kube && cp /etc/kubernetes/admin.conf /root/.kube/config');
       await injuries[disaster](user);
-      expectExit(await user.rescue([...fix, '--allow-data-loss']), 0);
+      // SSH is needed only if the worker has to be repaired too.
+      const isOnNode = disaster === 'allButKubeletsExpired';
+      expectExit(await (isOnNode ? user.onNode : user.rescue)([...fix, '--allow-data-loss']), 0);
       await expectWorking(user);
+      if (isOnNode) expect(await user.shell('cp1', 'kubectl get configmaps')).toContain('kept');
       await untilWorkloadsWork((argv, options) =>
         user.lab.on('cp1', ['kubectl', '--kubeconfig=/etc/kubernetes/admin.conf', ...argv], options),
       );

@@ -1,4 +1,4 @@
-/** `doctor --fix` alone cures two injuries at once on a single kubeadm node. */
+/** `doctor --fix` alone cures two or three injuries at once on a single kubeadm node. No repair may block another. */
 import { afterAll, beforeAll, expect } from '@jest/globals';
 import { edit, kill } from '../disasters/control-plane.ts';
 import { discardLab } from '../lab/down.ts';
@@ -32,19 +32,13 @@ const injuries = {
 };
 type Injury = keyof typeof injuries;
 
-const pairs: readonly (readonly [Injury, Injury, Arrival])[] = [
-  ['a changed address', 'expired certificates', 'afterwards'],
-  ['a damaged database', 'a mistyped API server flag', 'before'],
-  ['a changed address', 'a damaged database', 'afterwards'],
-  ['expired certificates', 'a damaged database', 'afterwards'],
-  ['a stopped kubelet', 'lost data', 'afterwards'],
-  ['a stopped runtime', 'lost data', 'afterwards'],
-  ['expired certificates', 'a mistyped API server flag', 'before'],
-  ['expired certificates', 'lost data', 'afterwards'],
-  ['a changed address', 'lost data', 'afterwards'],
-  ['a mistyped etcd flag', 'lost data', 'before'],
-  ['a tab in etcd.yaml', 'expired certificates', 'before'],
-  ['a changed address', 'a mistyped API server flag', 'before'],
+const combinations: readonly (readonly [Arrival, ...Injury[]])[] = [
+  ['afterwards', 'a changed address', 'expired certificates', 'a damaged database'],
+  ['afterwards', 'a changed address', 'expired certificates', 'lost data'],
+  ['afterwards', 'a stopped kubelet', 'a stopped runtime', 'lost data'],
+  ['before', 'a changed address', 'a damaged database', 'a mistyped API server flag'],
+  ['before', 'a tab in etcd.yaml', 'expired certificates', 'a mistyped API server flag'],
+  ['before', 'a mistyped etcd flag', 'lost data'],
 ];
 
 let shape: LabShape;
@@ -56,26 +50,30 @@ afterAll(async () => {
   await discardLab(shape);
 }, storyMs);
 
-for (const [one, other, arrival] of pairs)
+for (const [arrival, ...names] of combinations)
   testAll(
-    `${one} and ${other}, with agents installed ${arrival}`,
+    `${names.join(' and ')}, with agents installed ${arrival}`,
     async () => {
       await using user = await meetStranger({ ...shape, count: 1 });
-      const isLost = other === 'lost data';
+      const isLost = names.includes('lost data');
+      // As kubeadm tells its users to.
+      if (arrival === 'afterwards')
+        await user.shell('cp1', 'mkdir -p /root/.kube && cp /etc/kubernetes/admin.conf /root/.kube/config');
       await prepare(user, arrival);
       if (isLost) await user.shell('cp1', saveBackup);
       await user.shell(
         'cp1',
         `systemctl stop kubelet; ${kill('etcd kube-apiserver kube-controller-manager kube-scheduler')}`,
       );
-      for (const injury of [one, other]) await injuries[injury](user);
-      if (one !== 'a stopped kubelet') await user.shell('cp1', 'systemctl start kubelet; sleep 8');
+      for (const injury of names) await injuries[injury](user);
+      if (!names.includes('a stopped kubelet')) await user.shell('cp1', 'systemctl start kubelet; sleep 8');
 
       const said = await type(user, 'doctor', '--fix', ...confirmed, ...(isLost ? ['--allow-data-loss'] : []));
       expect(said).not.toMatch(/CRITICAL|is not finished/);
       expect(said).toMatch(/exit code [03]\n$/);
       await expectKubectlWorks(user);
-      if (one !== 'a changed address') return;
+      if (arrival === 'afterwards') expect(await user.shell('cp1', 'kubectl get configmaps')).toContain('kept');
+      if (!names.includes('a changed address')) return;
       expect(await user.shell('cp1', `cat ${manifests}/*`)).not.toMatch(/10\.99\.0\.11\b/);
       expect(await user.kubectlOnNode('-n kube-public get configmap cluster-info -o yaml')).not.toMatch(
         /10\.99\.0\.11\b/,

@@ -23,6 +23,7 @@ beforeAll(async () => {
   await issue('pki/apiserver-etcd-client', 'clientAuth');
   await issue('server-only', 'serverAuth', 'DNS:cp1');
   await issue('stranger', 'clientAuth', undefined, 'other-ca');
+  await issue('one-day', 'clientAuth', undefined, undefined, 1);
 }, 60_000);
 afterAll(async () => rm(model, { recursive: true }));
 
@@ -40,7 +41,7 @@ async function authority(stem: string): Promise<void> {
     `${stem}.crt`,
   );
 }
-async function issue(stem: string, uses: string, names?: string, ca = 'pki/etcd/ca'): Promise<void> {
+async function issue(stem: string, uses: string, names?: string, ca = 'pki/etcd/ca', validDays = 10): Promise<void> {
   await writeFile(
     join(model, 'ext'),
     `extendedKeyUsage=${uses}\n${names === undefined ? '' : `subjectAltName=${names}\n`}`,
@@ -61,7 +62,7 @@ async function issue(stem: string, uses: string, names?: string, ca = 'pki/etcd/
     `${ca}.key`,
     '-CAcreateserial',
     '-days',
-    '10',
+    String(validDays),
     '-extfile',
     'ext',
     '-out',
@@ -154,6 +155,23 @@ test('names the file and date of an expired certificate', async () => {
     reason: 'certificate-expired',
     what: expect.stringContaining('/pki/etcd/server.crt'),
     why: expect.stringContaining(days(10).toISOString().slice(0, 10)),
+  });
+});
+
+test('skips an expired client certificate, and names it if no other is usable', async () => {
+  const expire = replace('etcd/healthcheck-client', 'one-day');
+  expect((await choose(expire, { now: days(2) })).certificateFile).toBe('/pki/apiserver-etcd-client.crt');
+  const changes = [expire, remove('apiserver-etcd-client', 'etcd/peer'), replace('etcd/server', 'server-only')];
+  const leaveNone = (folder: string) => Promise.all(changes.map((change) => change(folder)));
+  await expect(choose(leaveNone, { now: days(2) })).rejects.toMatchObject({
+    what: 'the certificate /pki/etcd/healthcheck-client.crt has expired',
+  });
+});
+
+test("fails if the server certificate can't be parsed", async () => {
+  await expect(choose((folder) => writeFile(join(folder, 'pki/etcd/server.crt'), 'x'))).rejects.toMatchObject({
+    what: 'cannot use /pki/etcd/server.crt',
+    why: 'it contains no certificate',
   });
 });
 
