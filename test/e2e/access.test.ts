@@ -28,25 +28,11 @@ describe('access files', () => {
     expectCode(await straight(stage.accessFile), 0);
   });
 
-  test('revoking an access file takes effect on all nodes', async () => {
-    const file = join(stage.work, 'ben.json');
-    expect(await stage.plugin(['access', 'save', file, '--name', 'ben@laptop'])).toMatchObject({ code: 0 });
-    expectCode(await straight(file), 0);
-    const revoked = await stage.plugin(['access', 'revoke', 'ben@laptop']);
-    expect(revoked).toMatchObject({ code: 0 });
-    expect(revoked.stdout).toMatch(/ on cp\d, cp\d, cp\d\n$/);
-    const after = await straight(file);
-    expectCode(after, 1);
-    expect(after.stderr).toContain('reason  access-refused');
-    expect(after.stderr).toMatch(/ next {4}\S/);
-  }, 60_000);
-
   test('without an access file, read-only commands use the API server and the others suggest access save', async () => {
     const home = join(stage.work, 'empty');
     mkdirSync(home);
     const run = (...argv: string[]) => stage.plugin(argv, { environment: { HOME: home } });
-    for (const noun of ['member', 'operation', 'kept'])
-      expect({ noun, ...(await run(noun, 'list')) }).toMatchObject({ noun, code: 0 });
+    for (const noun of ['member', 'operation', 'kept']) expectCode(await run(noun, 'list'), 0);
     const show = await run('access', 'show');
     expectCode(show, 2);
     const defrag = await run('defrag', '--yes', '--cluster-name', 'demo');

@@ -9,6 +9,7 @@ import * as v from 'valibot';
 import { until } from '../lab/command.ts';
 import { loadAgentImage } from '../lab/load-image.ts';
 import { checkout } from '../lab/where.ts';
+import { expectCode } from '../local/expect-code.ts';
 import { caseTimeoutMs, clusterName, openStage } from './stage.ts';
 import type { Stage } from './stage.ts';
 
@@ -38,7 +39,7 @@ beforeAll(async () => {
   await loadAgentImage(undefined);
   await stage.shell('cp1', `install -d -o 65532 -g 65532 -m 0700 ${folder}`);
   const file = join(stage.work, 'backup.json');
-  expect(await stage.plugin(['access', 'save', file, '--name', secret, '--role', 'backup'])).toMatchObject({ code: 0 });
+  expectCode(await stage.plugin(['access', 'save', file, '--name', secret, '--role', 'backup']), 0);
   await stage.kubectl(...namespace, 'create', 'secret', 'generic', secret, `--from-file=access.json=${file}`);
   applied = join(stage.work, 'cronjob.yaml');
   writeFileSync(applied, onLab(readFileSync(join(checkout, 'manifests/examples/cronjob-to-pvc.yaml'), 'utf8')));

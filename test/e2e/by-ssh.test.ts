@@ -3,6 +3,8 @@
  * (@sequence).
  */
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
+import { discardLab } from '../lab/down.ts';
+import { currentState } from '../lab/state.ts';
 import { testAll } from '../local/tier.ts';
 import { discardLabOf } from './injuries.ts';
 import { sshToNodes } from './ssh-to-nodes.ts';
@@ -15,8 +17,9 @@ describe('install --ssh', () => {
   let stage: Stage;
   let ssh: SshToNodes;
   beforeAll(async () => {
-    stage = await openStage();
-    expectCode(await stage.plugin(['uninstall']), 0);
+    // Earlier files leave their agents behind.
+    await discardLab(await currentState());
+    stage = await openStage({ installed: false });
     ssh = await sshToNodes(stage);
   }, caseTimeoutMs);
   afterAll(async () => {
@@ -33,7 +36,7 @@ describe('install --ssh', () => {
       // Two of the three nodes don't accept SSH.
       for (const name of ['cp2', 'cp3']) await ssh.stop(name);
       const ran = await plugin('install', '--ssh', 'root@cp1,root@cp2,root@cp3', '--name', clusterName);
-      expect(ran).toMatchObject({ code: 3 });
+      expectCode(ran, 3);
       expect(ran.stdout).toMatch(/^demo: 1 of 1 agents answer\n/);
       expect(ran.stdout).toMatch(/^cp1 +0\.1\.0\+\d+\.\w+ +cp1, static-pod/m);
       expect(ran.stderr).toMatch(/warning: root@cp2: no agent[^]*warning: root@cp3: no agent/);
@@ -46,16 +49,18 @@ describe('install --ssh', () => {
       expect(declared.stdout + declared.stderr).toContain('recover --dead cp2 --dead cp3');
       const consent = ['--yes', '--cluster-name', clusterName];
       const recovered = await plugin('recover', '--from', 'cp1', '--dead', 'cp2,cp3', ...consent);
-      expect(recovered).toMatchObject({ code: 0 });
+      expectCode(recovered, 0);
       expect(await stage.kubectl('get', 'namespaces', '-o', 'name')).toContain('namespace/kube-system');
     },
     2 * caseTimeoutMs,
   );
 
-  // Slow: the controllers take a while to return, and install waits for the dead nodes.
+  // Slow: the controllers take a while to return.
   testAll(
     'install adopts the agents once the API server is back',
     async () => {
+      // Otherwise install would wait for their pods until its timeout.
+      await stage.kubectl('delete', 'node', 'cp2', 'cp3');
       const adopted = await stage.plugin(['install', '--name', clusterName, '--timeout', '60']);
       expect(adopted.stdout).toMatch(/^cp1 +0\.1\.0\+\d+\.\w+ +cp1, static-pod/m);
       expect((await stage.plugin(['status'])).stdout).toMatch(/^cp1 .*healthy/m);

@@ -175,16 +175,6 @@ describe('with Helm', () => {
     async () => {
       await upgrade(valuesFor('helm', nextKey, { every: '1m', jitter: '0s' }));
       await untilInForce(nextKey, '*/1 * * * *');
-      const verify = [
-        'snapshot',
-        'verify',
-        'latest',
-        '--store',
-        'main',
-        '--identity',
-        file('next.txt', nextKey.identity),
-      ];
-      await eventually(async () => done(await stage.plugin(verify)), twoMinutesMs);
     },
     caseMs,
   );

@@ -1,96 +1,53 @@
-import { afterAll, afterEach, beforeAll, describe, expect, test } from '@jest/globals';
+import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import type { ChildProcess } from 'node:child_process';
 import { readdirSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { testAll } from '../local/tier.ts';
-import { dropBallast, loadBallast } from './ballast.ts';
-import { unplugged } from './injuries.ts';
-import type { Injury } from './injuries.ts';
+import { etcdctlOnNode } from '../lab/health.ts';
+import { unplugged, discardLabOf } from './injuries.ts';
 import { agentPod, caseTimeoutMs, openStage } from './stage.ts';
 import type { Stage } from './stage.ts';
 import { expectInTime } from '../local/time-limits.ts';
 import { done, expectCode } from '../local/expect-code.ts';
 
-const ballastBytes = 200 * 1024 ** 2;
+/** Well above what the connection's buffers hold. */
+const ballastMiB = 48;
 /** Inject the fault after this many bytes: the save is under way, but far from done. */
 const middleBytes = 8 * 1024 ** 2;
 /** Longer than the timeout for opening a stream. */
 const standstillMs = 12_000;
 /** The node to save from. Not cp1, because the connection goes through its API server. */
 const node = 'cp2';
-
-interface Case {
-  readonly what: string;
-  readonly happens: (stage: Stage) => Promise<unknown>;
-  readonly withinMs: number;
-  readonly says: RegExp;
-}
-
-/** Faults injected during a save from cp2 through cp1's API server. */
-const cases: readonly (Case & { readonly representative: boolean })[] = [
-  {
-    what: 'the API server is killed',
-    happens: ({ shell }) => shell('cp1', 'pkill -9 -x kube-apiserver'),
-    withinMs: 5_000,
-    says: /^error: the connection to the agent was lost\n {2}node {2}cp2$/m,
-    representative: true,
-  },
-  {
-    what: "the agent's pod is deleted by force",
-    happens: async (stage) =>
-      stage.kubectl('-n', 'kubectl-etcd', 'delete', 'pod', await agentPod(stage, node), '--grace-period=0', '--force'),
-    withinMs: 12_000,
-    says: /^error: .*\n {2}node {2}cp2$/m,
-    representative: false,
-  },
-  {
-    what: 'the agent is killed',
-    happens: ({ shell }) => shell(node, "pkill -9 -f '^/var/lib/kubectl-etcd/program/.*agent.cjs serve'"),
-    withinMs: 5_000,
-    says: /^error: .*\n {2}node {2}cp2$/m,
-    representative: false,
-  },
-  {
-    what: 'the bridge is killed',
-    happens: ({ shell }) => shell(node, "pkill -9 -f '^/usr/local/bin/node .*agent.cjs bridge'"),
-    withinMs: 5_000,
-    says: /^error: .*\n {2}node {2}cp2$/m,
-    representative: true,
-  },
-  {
-    what: 'etcd is killed',
-    happens: ({ shell }) => shell(node, 'pkill -9 -x etcd'),
-    withinMs: 5_000,
-    says: /^error: .*etcd.*\n {2}node {2}cp2$/m,
-    representative: true,
-  },
-];
+const connectionLost = /^error: the connection to the agent was lost\n {2}node {2}cp2\n {2}why {3}/m;
 
 describe('faults during a save', () => {
   let stage: Stage;
   beforeAll(async () => {
     stage = await openStage();
-    await loadBallast(stage, ballastBytes);
+    await loadBallast(stage);
   }, caseTimeoutMs);
   afterAll(async () => {
-    await dropBallast(stage);
     await stage.close();
+    await discardLabOf(stage);
   }, caseTimeoutMs);
-  afterEach(() => stage.untilWell(), caseTimeoutMs);
 
-  /** Saves to `file` and calls `happens` once, midway. @returns how long the plugin kept running after that. */
-  async function save(file: string, happens: (child: ChildProcess) => Promise<unknown>) {
+  /**
+   * Saves to `file`, and calls `happens` midway. The plugin is suspended meanwhile, so that it can't finish first.
+   * @returns how long the plugin kept running after that.
+   */
+  async function save(file: string, happens: (child: ChildProcess) => Promise<unknown>, ...flags: string[]) {
     let happenedMs = Number.NaN;
     let happening: Promise<unknown> = Promise.resolve();
-    const ran = await stage.plugin(['snapshot', 'save', file, '--from', node], {
+    const ran = await stage.plugin(['snapshot', 'save', file, '--from', node, ...flags], {
       // Without an access file, the plugin must go through the API server.
       environment: { HOME: join(stage.work, 'nobody') },
       meanwhile: (child) => {
         happening = middleOf(join(stage.work, file), child).then(async () => {
+          child.kill('SIGSTOP');
+          await happens(child).finally(() => child.kill('SIGCONT'));
           happenedMs = performance.now();
-          await happens(child);
         });
+        happening.catch(() => undefined);
       },
     });
     const wentOnMs = performance.now() - happenedMs;
@@ -100,20 +57,16 @@ describe('faults during a save', () => {
     return { ...ran, wentOnMs };
   }
   const left = (file: string) => readdirSync(stage.work).filter((name) => name.startsWith(file));
+  const deletePod = async (flag: string) =>
+    stage.kubectl('-n', 'kubectl-etcd', 'delete', 'pod', await agentPod(stage, node), flag);
 
-  for (const { what, happens, withinMs, says, representative } of cases) {
-    const file = `${what.replaceAll(/\W+/g, '-')}.db`;
-    (representative ? test : testAll)(
-      `reports an error and leaves no file when ${what}`,
-      async () => {
-        const { code, stdout, stderr, wentOnMs } = await save(file, () => happens(stage));
-        expect({ code, stdout, left: left(file) }).toEqual({ code: 1, stdout: '', left: [] });
-        expect(stderr).toMatch(says);
-        expect(stderr).toMatch(/^ {2}next /m);
-        expectInTime(wentOnMs, withinMs);
-      },
-      caseTimeoutMs,
-    );
+  /** Expects the fault to end the save in time, with advice and without a file. @returns the error. */
+  async function failedSave(happens: () => Promise<unknown>, withinMs = 5_000): Promise<string> {
+    const { stdout, stderr, wentOnMs } = expectCode(await save('failed.db', happens), 1);
+    expect({ stdout, left: left('failed.db') }).toEqual({ stdout: '', left: [] });
+    expect(stderr).toMatch(/^error: .*\n {2}node {2}cp2\n[^]*^ {2}next /m);
+    expectInTime(wentOnMs, withinMs);
+    return stderr;
   }
 
   test(
@@ -121,26 +74,6 @@ describe('faults during a save', () => {
     async () => {
       const { code } = await save('interrupted.db', (child) => Promise.resolve(child.kill('SIGINT')));
       expect({ code, left: left('interrupted.db') }).toEqual({ code: 130, left: [] });
-    },
-    caseTimeoutMs,
-  );
-
-  test(
-    'detects an unplugged node within 15 s',
-    async () => {
-      let injury: Injury | undefined;
-      try {
-        const { code, stderr, wentOnMs } = await save('unplugged.db', async () => {
-          injury = await unplugged(stage, node);
-        });
-        expect({ code, left: left('unplugged.db') }).toEqual({ code: 1, left: [] });
-        expect(stderr).toMatch(
-          /^error: the connection to the agent was lost\n {2}node {2}cp2\n {2}why {3}.*\n {2}next /m,
-        );
-        expectInTime(wentOnMs, 15_000);
-      } finally {
-        await injury?.undo();
-      }
     },
     caseTimeoutMs,
   );
@@ -160,32 +93,63 @@ describe('faults during a save', () => {
   );
 
   test(
-    'finishes after the plugin is suspended for longer than the connection timeouts',
+    'reports an error and leaves no file when the bridge or the agent is killed',
     async () => {
-      const { code, stderr, wentOnMs } = await save('slow.db', async (child) => {
-        child.kill('SIGSTOP');
-        await sleep(standstillMs);
-        child.kill('SIGCONT');
-      });
-      expect({ code, stderr, left: left('slow.db') }).toMatchObject({ code: 0, left: ['slow.db', 'slow.db.json'] });
-      expect(wentOnMs).toBeGreaterThan(standstillMs);
+      await failedSave(() => stage.shell(node, "pkill -9 -f '^/usr/local/bin/node .*agent.cjs bridge'"));
+      await failedSave(() => stage.shell(node, 'systemctl kill --kill-who=main --signal=KILL kubectl-etcd-agent'));
+      await stage.untilWell();
     },
     caseTimeoutMs,
   );
 
-  testAll(
-    "finishes when the agent's pod is deleted gracefully",
+  test(
+    "finishes although the agent's pod is deleted gracefully, and the plugin is suspended for longer than its timeouts",
     async () => {
-      done(
-        await save('graceful.db', async () =>
-          stage.kubectl('-n', 'kubectl-etcd', 'delete', 'pod', await agentPod(stage, node), '--wait=false'),
-        ),
-      );
-      expect(left('graceful.db')).toEqual(['graceful.db', 'graceful.db.json']);
+      done(await save('slow.db', () => Promise.all([deletePod('--wait=false'), sleep(standstillMs)])));
+      expect(left('slow.db')).toEqual(['slow.db', 'slow.db.json']);
+      await stage.untilWell();
+    },
+    caseTimeoutMs,
+  );
+
+  test(
+    "a direct save outlives the agent's pod",
+    async () => {
+      done(await save('direct.db', () => deletePod('--grace-period=1'), '--access', stage.accessFile));
+      done(await stage.plugin(['snapshot', 'verify', 'direct.db']));
+      await stage.untilWell();
+    },
+    caseTimeoutMs,
+  );
+
+  test(
+    'detects an unplugged node within 15 s, and status names it within 3.5 s',
+    async () => {
+      await using undo = new AsyncDisposableStack();
+      undo.defer(() => stage.untilWell());
+      expect(await failedSave(async () => undo.use(await unplugged(stage, node)), 15_000)).toMatch(connectionLost);
+      const { document, tookMs } = expectCode(await stage.status(['--access', stage.accessFile]), 3);
+      expectInTime(tookMs, 3_500);
+      expect(document.members.filter(({ healthy }) => !healthy)).toMatchObject([{ node }]);
+      expect(document.agents.notReady).toEqual([node]);
+    },
+    caseTimeoutMs,
+  );
+
+  test(
+    'reports an error and leaves no file when the API server is killed',
+    async () => {
+      expect(await failedSave(() => stage.shell('cp1', 'pkill -9 -x kube-apiserver'))).toMatch(connectionLost);
     },
     caseTimeoutMs,
   );
 });
+
+/** Writes random bytes directly to etcd, so that compression can't shorten the transfer. */
+async function loadBallast({ shell }: Stage): Promise<void> {
+  const put = `head -c 1M /dev/urandom | ${etcdctlOnNode.join(' ')} put /ballast/$i > /dev/null`;
+  await shell('cp1', `for i in $(seq ${ballastMiB}); do ${put} || exit 1; done`);
+}
 
 async function middleOf(file: string, child: ChildProcess): Promise<void> {
   while (child.exitCode === null && (statSync(`${file}.part`, { throwIfNoEntry: false })?.size ?? 0) < middleBytes)

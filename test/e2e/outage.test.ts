@@ -1,157 +1,43 @@
-import { afterAll, afterEach, beforeAll, describe, expect, test } from '@jest/globals';
+import { afterAll, beforeAll, beforeEach, describe, expect, test } from '@jest/globals';
 import { copyFileSync, mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { eventually } from '../local/local-kubernetes.ts';
 import { testAll } from '../local/tier.ts';
-import { pausedEtcd, poweredOff, unplugged, withoutApiServers, withoutKubelet, type Injury } from './injuries.ts';
+import { pausedEtcd, poweredOff, withoutApiServers, withoutKubelet, discardLabOf } from './injuries.ts';
 import { caseTimeoutMs, openStage, type Stage } from './stage.ts';
 import { expectInTime } from '../local/time-limits.ts';
-import { expectCode } from '../local/expect-code.ts';
+import { expectCode, done } from '../local/expect-code.ts';
 
 let stage: Stage;
 beforeAll(async () => (stage = await openStage()), caseTimeoutMs);
 afterAll(async () => {
-  await stage.untilWell();
   await stage.close();
+  await discardLabOf(stage);
 }, caseTimeoutMs);
 
 const around = /^API server https:\S+ does not answer; reaching the agents directly \(access file demo, 3 nodes\)$/m;
 
-describe('with all API servers stopped', () => {
-  let injury: Injury;
-  beforeAll(async () => (injury = await withoutApiServers(stage)), caseTimeoutMs);
-  afterAll(async () => {
-    await injury.undo();
-    await stage.lab.untilHealthy({ timeoutMs: 150_000 });
-  }, caseTimeoutMs);
-
-  test('commands connect to the agents directly and say so', async () => {
-    const status = await stage.status();
-    expectCode(status, 0);
-    expect(status.stderr).toMatch(around);
-    expectInTime(status.tookMs, 5_000);
-    expect(status.document.access.agents?.map(({ node, reached }) => [node, reached])).toEqual([
-      ['cp1', true],
-      ['cp2', true],
-      ['cp3', true],
-    ]);
-    for (const argv of [
-      ['snapshot', 'save', 'around.db'],
-      ['logs', 'cp3', '--tail', '1'],
-      ['version'],
-      ['access', 'list'],
-    ]) {
-      const ran = await stage.plugin(argv);
-      expect({ argv, code: ran.code }).toEqual({ argv, code: 0 });
-      expect(ran.stderr).toMatch(around);
-    }
-    expectCode(await stage.plugin(['snapshot', 'verify', 'around.db']), 0);
-    expectCode(await stage.plugin(['access', 'show']), 0);
-  }, 60_000);
-
-  test('the agents keep running when all their pods are killed', async () => {
-    // Containers that have already exited have no task.
-    const kill =
-      'for id in $(ctr -n k8s.io containers ls -q "labels.\\"io.kubernetes.pod.namespace\\"==kubectl-etcd"); do ' +
-      'ctr -n k8s.io tasks kill -s 9 $id && echo killed; done; true';
-    for (const { name } of stage.lab.nodes) expect(await stage.shell(name, kill)).toContain('killed');
-    const show = await stage.plugin(['access', 'show']);
-    expect(show).toMatchObject({ code: 0 });
-    expect(await stage.plugin(['snapshot', 'save', 'no-pods.db'])).toMatchObject({ code: 0 });
-  }, 60_000);
-
-  test('root on a node can run commands and issue a new access file', async () => {
-    const status = await stage.there('cp2', ['status', '-o', 'json']);
-    expect(status).toMatchObject({ code: 0 });
-    expect(status.stderr).toBe('No kubeconfig here; reaching the agents from this node, cp2 (3 nodes)\n');
-    const kubeadms = await stage.lab.on('cp2', [
-      'env',
-      'KUBECONFIG=/etc/kubernetes/admin.conf',
-      '/usr/local/bin/kubectl-etcd',
-      'status',
-    ]);
-    expect(kubeadms).toMatchObject({ code: 0 });
-    expect(kubeadms.stderr).toMatch(/^API server https:\S+ does not answer; reaching the agents from this node, cp2/);
-
-    expect(await stage.there('cp2', ['access', 'save', '/run/anna.json', '--name', 'anna@new'])).toMatchObject({
-      code: 0,
-    });
-    const file = join(stage.work, 'anna.json');
-    writeFileSync(file, await stage.shell('cp2', 'cat /run/anna.json && rm /run/anna.json'), { mode: 0o600 });
-    expectCode(await stage.plugin(['status', '--access', file]), 0);
-    // The new file covers the same API server as the original, so the plugin finds it in the default directory.
-    const home = join(stage.work, 'anna');
-    mkdirSync(join(home, '.kube/kubectl-etcd'), { recursive: true });
-    copyFileSync(file, join(home, '.kube/kubectl-etcd/demo.json'));
-    const found = await stage.plugin(['status'], { environment: { HOME: home } });
-    expectCode(found, 0);
-    expect(found.stderr).toMatch(around);
-    expectCode(await stage.plugin(['access', 'revoke', 'anna@new']), 0);
-    expectCode(await stage.plugin(['status', '--access', file]), 1);
-  }, 60_000);
-
-  test(
-    'the agent responds after a reboot, without its pod',
-    async () => {
-      await (await poweredOff(stage, 'cp3')).undo();
-      const begunMs = performance.now();
-      for (;;) {
-        const { document } = await stage.status();
-        if (document.access.agents?.find(({ node }) => node === 'cp3')?.reached === true) break;
-        expect(performance.now() - begunMs).toBeLessThan(40_000);
-      }
-      expect(await stage.plugin(['logs', 'cp3', '--tail', '1'])).toMatchObject({ code: 0 });
-    },
-    caseTimeoutMs,
+/** Checks what must hold no matter how the other nodes were lost. */
+async function expectQuorumLost(): Promise<void> {
+  const { document, tookMs, stderr } = expectCode(await stage.status(), 4);
+  expect(stderr).toMatch(
+    /^API server https:\S+ (does not answer|answers, but its etcd does not); reaching the agents directly/m,
   );
-});
+  expectInTime(tookMs, 5_000);
+  expect(document.health).toBe('quorum-lost');
+  const row = document.members.find(({ node }) => node === 'cp1');
+  expect(row).toMatchObject({ status: 'running, cannot commit' });
+  expect(document.problems[0]?.next).toBe('kubectl etcd snapshot save --node cp1');
+  const saved = await stage.plugin(['snapshot', 'save', 'survivor.db', '--force', '--from', 'cp1']);
+  expectCode(saved, 0);
+  expectCode(await stage.plugin(['snapshot', 'verify', 'survivor.db']), 0);
+}
 
-describe('with quorum lost', () => {
-  afterEach(() => stage.untilWell(), caseTimeoutMs);
-
-  /** Checks what must hold no matter how the other nodes were lost. */
-  const lost = async () => {
-    const { document, code, tookMs, stderr } = await stage.status();
-    expect(code).toBe(4);
-    expect(stderr).toMatch(
-      /^API server https:\S+ (does not answer|answers, but its etcd does not); reaching the agents directly/m,
-    );
-    expectInTime(tookMs, 5_000);
-    expect(document.health).toBe('quorum-lost');
-    const row = document.members.find(({ node }) => node === 'cp1');
-    expect(row).toMatchObject({ status: 'running, cannot commit' });
-    expect(document.problems[0]?.next).toBe('kubectl etcd snapshot save --node cp1');
-    const saved = await stage.plugin(['snapshot', 'save', 'survivor.db', '--force', '--from', 'cp1']);
-    expectCode(saved, 0);
-    expectCode(await stage.plugin(['snapshot', 'verify', 'survivor.db']), 0);
-  };
-
-  test(
-    'reports two powered-off nodes within 5 s and saves from the survivor, remotely and locally',
-    async () => {
-      await using _ = await poweredOff(stage, 'cp2', 'cp3');
-      await lost();
-      const begunMs = performance.now();
-      expect(await stage.there('cp1', ['status'])).toMatchObject({ code: 4 });
-      expectInTime(performance.now() - begunMs, 5_000);
-      expect(await stage.there('cp1', ['snapshot', 'save', '/run/survivor.db'])).toMatchObject({ code: 0 });
-      await stage.shell('cp1', 'rm /run/survivor.db*');
-    },
-    caseTimeoutMs,
-  );
-
-  testAll(
-    'reports two paused members and saves from the survivor',
-    async () => {
-      await using _two = await pausedEtcd(stage, 'cp2');
-      await using _three = await pausedEtcd(stage, 'cp3');
-      await lost();
-    },
-    caseTimeoutMs,
-  );
-});
-
-describe('with one faulty node', () => {
-  afterEach(() => stage.untilWell(), caseTimeoutMs);
+describe('with the API servers running', () => {
+  // A kubelet that has just started refuses exec for a moment.
+  const viaExec = () =>
+    stage.plugin(['logs', 'cp2', '--tail', '1'], { environment: { HOME: join(stage.work, 'nobody') } });
+  beforeEach(() => eventually(async () => done(await viaExec())), caseTimeoutMs);
 
   test(
     'reaches the agent directly when a stopped kubelet prevents exec',
@@ -184,14 +70,114 @@ describe('with one faulty node', () => {
   );
 
   testAll(
-    'status with an access file names an unplugged node within 3.5 s',
+    'reports two paused members and saves from the survivor, or explains that this needs an access file',
     async () => {
-      await using _ = await unplugged(stage, 'cp3');
-      const { document, code, tookMs } = await stage.status(['--access', stage.accessFile]);
-      expect(code).toBe(3);
-      expectInTime(tookMs, 3_500);
-      expect(document.members.filter(({ healthy }) => !healthy).map(({ node }) => node)).toEqual(['cp3']);
-      expect(document.agents.notReady).toEqual(['cp3']);
+      await using _two = await pausedEtcd(stage, 'cp2');
+      await using _three = await pausedEtcd(stage, 'cp3');
+      await expectQuorumLost();
+      const commands = [['status'], ['snapshot', 'save', 'no-quorum.db'], ['logs', 'cp1']];
+      const environment = { HOME: join(stage.work, 'nobody') };
+      for (const ran of await Promise.all(commands.map((argv) => stage.plugin(argv, { environment })))) {
+        expect(expectCode(ran, 1).stdout).toBe('');
+        expect(ran.stderr).toMatch(/error: API server https:\S+ answers, but its etcd does not/);
+        expect(ran.stderr).toMatch(/next [^]*no access file/);
+        expectInTime(ran.tookMs, 10_000);
+      }
+    },
+    caseTimeoutMs,
+  );
+});
+
+describe('with all API servers stopped', () => {
+  beforeAll(() => withoutApiServers(stage), caseTimeoutMs);
+
+  test('commands connect to the agents directly and say so', async () => {
+    const status = await stage.status();
+    expectCode(status, 0);
+    expect(status.stderr).toMatch(around);
+    expectInTime(status.tookMs, 5_000);
+    expect(status.document.access.agents?.map(({ node, reached }) => [node, reached])).toEqual([
+      ['cp1', true],
+      ['cp2', true],
+      ['cp3', true],
+    ]);
+    for (const argv of [
+      ['snapshot', 'save', 'around.db'],
+      ['logs', 'cp3', '--tail', '1'],
+      ['version'],
+      ['access', 'list'],
+    ]) {
+      const ran = await stage.plugin(argv);
+      expectCode(ran, 0);
+      expect(ran.stderr).toMatch(around);
+    }
+    expectCode(await stage.plugin(['snapshot', 'verify', 'around.db']), 0);
+    expectCode(await stage.plugin(['access', 'show']), 0);
+  }, 60_000);
+
+  test('the agents keep running when all their pods are killed', async () => {
+    // Containers that have already exited have no task.
+    const kill =
+      'for id in $(ctr -n k8s.io containers ls -q "labels.\\"io.kubernetes.pod.namespace\\"==kubectl-etcd"); do ' +
+      'ctr -n k8s.io tasks kill -s 9 $id && echo killed; done; true';
+    for (const { name } of stage.lab.nodes) expect(await stage.shell(name, kill)).toContain('killed');
+    const show = await stage.plugin(['access', 'show']);
+    expectCode(show, 0);
+    expectCode(await stage.plugin(['snapshot', 'save', 'no-pods.db']), 0);
+  }, 60_000);
+
+  test('root on a node can run commands and issue a new access file', async () => {
+    const status = await stage.there('cp2', ['status', '-o', 'json']);
+    expectCode(status, 0);
+    expect(status.stderr).toBe('No kubeconfig here; reaching the agents from this node, cp2 (3 nodes)\n');
+    const kubeadms = await stage.lab.on('cp2', [
+      'env',
+      'KUBECONFIG=/etc/kubernetes/admin.conf',
+      '/usr/local/bin/kubectl-etcd',
+      'status',
+    ]);
+    expectCode(kubeadms, 0);
+    expect(kubeadms.stderr).toMatch(/^API server https:\S+ does not answer; reaching the agents from this node, cp2/);
+
+    expectCode(await stage.there('cp2', ['access', 'save', '/run/anna.json', '--name', 'anna@new']), 0);
+    const file = join(stage.work, 'anna.json');
+    writeFileSync(file, await stage.shell('cp2', 'cat /run/anna.json && rm /run/anna.json'), { mode: 0o600 });
+    expectCode(await stage.plugin(['status', '--access', file]), 0);
+    // The new file covers the same API server as the original, so the plugin finds it in the default directory.
+    const home = join(stage.work, 'anna');
+    mkdirSync(join(home, '.kube/kubectl-etcd'), { recursive: true });
+    copyFileSync(file, join(home, '.kube/kubectl-etcd/demo.json'));
+    const found = await stage.plugin(['status'], { environment: { HOME: home } });
+    expectCode(found, 0);
+    expect(found.stderr).toMatch(around);
+    expectCode(await stage.plugin(['access', 'revoke', 'anna@new']), 0);
+    expectCode(await stage.plugin(['status', '--access', file]), 1);
+  }, 60_000);
+
+  test(
+    'the agent responds after a reboot, without its pod',
+    async () => {
+      await (await poweredOff(stage, 'cp3')).undo();
+      const begunMs = performance.now();
+      for (;;) {
+        const { document } = await stage.status();
+        if (document.access.agents?.find(({ node }) => node === 'cp3')?.reached === true) break;
+        expect(performance.now() - begunMs).toBeLessThan(40_000);
+      }
+      expectCode(await stage.plugin(['logs', 'cp3', '--tail', '1']), 0);
+    },
+    caseTimeoutMs,
+  );
+
+  test(
+    'reports two powered-off nodes within 5 s and saves from the survivor, remotely and locally',
+    async () => {
+      await stage.lab.happens('power-cut', 'cp2', 'cp3');
+      await expectQuorumLost();
+      const begunMs = performance.now();
+      expectCode(await stage.there('cp1', ['status']), 4);
+      expectInTime(performance.now() - begunMs, 5_000);
+      expectCode(await stage.there('cp1', ['snapshot', 'save', '/run/survivor.db']), 0);
     },
     caseTimeoutMs,
   );

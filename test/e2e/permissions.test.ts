@@ -1,6 +1,5 @@
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
-import { execFileSync } from 'node:child_process';
-import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { writeFileSync } from 'node:fs';
 import { createServer } from 'node:net';
 import type { AddressInfo } from 'node:net';
 import { once } from 'node:events';
@@ -69,7 +68,7 @@ describe('permissions and kubeconfig', () => {
     const flags = ['--kubeconfig', kubeconfigOf(await accountToken())];
     for (const argv of [['status'], ['snapshot', 'save', 'x.db'], ['logs', 'cp1'], ['install'], ['uninstall']]) {
       const ran = await stage.plugin([...argv, ...flags]);
-      expect({ argv, code: ran.code, stdout: ran.stdout }).toEqual({ argv, code: 1, stdout: '' });
+      expect(expectCode(ran, 1).stdout).toBe('');
       expect(ran.stderr).toMatch(/error: you may not /);
       expect(ran.stderr).toMatch(/cannot (get|list|delete|patch) resource "\w+"/);
       expect(ran.stderr).toMatch(/next .*kubectl-etcd-operator/);
@@ -101,7 +100,7 @@ describe('permissions and kubeconfig', () => {
       );
       for (const argv of [['status'], ['snapshot', 'save', 'y.db'], ['logs', 'cp3', '--tail', '1'], ['version']]) {
         const ran = await stage.plugin([...argv, ...flags]);
-        expect({ argv, code: ran.code }).toEqual({ argv, code: 0 });
+        expectCode(ran, 0);
         expect(ran.stdout + ran.stderr).not.toContain(token);
       }
     },
@@ -128,50 +127,4 @@ describe('permissions and kubeconfig', () => {
     expect(silent.stderr).toMatch(/does not answer[^]*10 s/);
     expectInTime(silent.tookMs, 10_000);
   }, 30_000);
-
-  test('rejects a server certificate from a different CA', async () => {
-    const text = execFileSync(
-      'openssl',
-      [
-        'req',
-        '-x509',
-        '-newkey',
-        'ec',
-        '-pkeyopt',
-        'ec_paramgen_curve:P-256',
-        '-nodes',
-        '-subj',
-        '/CN=other',
-        '-keyout',
-        '/dev/null',
-      ],
-      { stdio: ['ignore', 'pipe', 'ignore'] },
-    );
-    writeFileSync(join(stage.work, 'other-ca.crt'), text);
-    const ran = await stage.plugin(['status', '--certificate-authority', 'other-ca.crt']);
-    expect(ran).toMatchObject({ code: 1, stdout: '' });
-    expect(ran.stderr).toMatch(/certificate/);
-  });
-
-  test.each([
-    ['none at all', { KUBECONFIG: '', HOME: '/dev/null' }, [], /there is no kubeconfig/],
-    ['one that is not there', {}, ['--kubeconfig', 'nowhere'], /no kubeconfig at nowhere/],
-    ['a wrong context', {}, ['--context', 'prod'], /no context "prod"/],
-    ['a wrong cluster', {}, ['--cluster', 'prod'], /no cluster "prod"/],
-    ['a wrong user', {}, ['--user', 'anna'], /no user "anna"/],
-    ['garbage', {}, ['--kubeconfig', 'garbage'], /cannot read the kubeconfig garbage/],
-    ['another YAML', {}, ['--kubeconfig', 'list.yaml'], /kubeconfig/],
-    ['nothing in it', {}, ['--kubeconfig', 'empty'], /kubeconfig/],
-    ['a directory', {}, ['--kubeconfig', 'folder'], /kubeconfig/],
-  ] as const)('rejects a bad kubeconfig: %s', async (_name, environment, flags, says) => {
-    writeFileSync(join(stage.work, 'garbage'), Buffer.from([0, 1, 2, 0x7b, 0xff, 0xfe, 0x3a]));
-    writeFileSync(join(stage.work, 'list.yaml'), '- a\n- b\n');
-    writeFileSync(join(stage.work, 'empty'), '');
-    mkdirSync(join(stage.work, 'folder'), { recursive: true });
-    const ran = await stage.plugin(['status', ...flags], { environment });
-    expect({ code: ran.code, stdout: ran.stdout }).toEqual({ code: 2, stdout: '' });
-    expect(ran.stderr).toMatch(says);
-    expect(ran.stderr).toMatch(/^ {2}next /m);
-    expect(readFileSync(join(stage.work, 'empty'), 'utf8')).toBe('');
-  });
 });

@@ -1,26 +1,26 @@
-import { afterAll, afterEach, beforeAll, describe, expect, test } from '@jest/globals';
-import { appendFile, copyFile, stat } from 'node:fs/promises';
+import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
+import { appendFile, copyFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { setTimeout as sleep } from 'node:timers/promises';
 import { agentFiles, entrypoint, env, runtimeLayer } from '../lab/agent-image.ts';
 import { writeImageArchive } from '../lab/image-archive.ts';
 import { loadAgentImage } from '../lab/load-image.ts';
 import { checkout } from '../lab/where.ts';
 import { testAll } from '../local/tier.ts';
-import { dropBallast, loadBallast } from './ballast.ts';
+import { discardLabOf } from './injuries.ts';
 import { agentPod, caseTimeoutMs, openStage } from './stage.ts';
 import type { Stage } from './stage.ts';
 import { expectInTime } from '../local/time-limits.ts';
 import { expectCode } from '../local/expect-code.ts';
 
-const ballastBytes = 100 * 1024 ** 2;
 const programs = '/var/lib/kubectl-etcd/program';
 
 describe('the agent as a host service', () => {
   let stage: Stage;
   beforeAll(async () => (stage = await openStage()), caseTimeoutMs);
-  afterAll(() => stage.close());
-  afterEach(() => stage.untilWell(), caseTimeoutMs);
+  afterAll(async () => {
+    await stage.close();
+    await discardLabOf(stage);
+  }, caseTimeoutMs);
 
   const answersOn = async (node: string) => (await stage.there(node, ['access', 'list'])).code === 0;
 
@@ -54,53 +54,20 @@ describe('the agent as a host service', () => {
     caseTimeoutMs,
   );
 
-  test(
-    "completes a direct save when the keeper's pod is deleted midway",
-    async () => {
-      await loadBallast(stage, ballastBytes);
-      try {
-        const argv = ['snapshot', 'save', 'kept.db', '--from', 'cp2', '--access', stage.accessFile];
-        let happened: Promise<unknown> = Promise.reject(new Error('it was over before anything could happen'));
-        happened.catch(() => undefined);
-        const ran = await stage.plugin(argv, {
-          meanwhile: (child) => {
-            happened = (async () => {
-              const part = join(stage.work, 'kept.db.part');
-              while ((await stat(part).catch(() => ({ size: 0 }))).size < 4 * 1024 ** 2) {
-                if (child.exitCode !== null) throw new Error('it was over before anything could happen');
-                await sleep(2);
-              }
-              // Suspend the save until the pod is gone.
-              child.kill('SIGSTOP');
-              const pod = await agentPod(stage, 'cp2');
-              await stage.kubectl('-n', 'kubectl-etcd', 'delete', 'pod', pod, '--grace-period=1');
-            })().finally(() => child.kill('SIGCONT'));
-            happened.catch(() => undefined);
-          },
-        });
-        await happened;
-        expect(ran).toMatchObject({ code: 0 });
-        expectCode(await stage.plugin(['snapshot', 'verify', 'kept.db']), 0);
-      } finally {
-        await dropBallast(stage);
-      }
-    },
-    caseTimeoutMs,
-  );
-
   testAll(
     'installing another build replaces the program atomically and restarts the agents one node at a time',
     async () => {
       const image = await anotherBuild(stage);
       const seen: Look[][] = [];
-      const done = new AbortController();
+      const finished = new AbortController();
       const watching = (async () => {
-        while (!done.signal.aborted) seen.push(await Promise.all(stage.lab.nodes.map(({ name }) => look(stage, name))));
+        while (!finished.signal.aborted)
+          seen.push(await Promise.all(stage.lab.nodes.map(({ name }) => look(stage, name))));
       })();
       const ran = await stage.plugin(['install', '--image', image]);
-      done.abort();
+      finished.abort();
       await watching;
-      expect(ran).toMatchObject({ code: 0 });
+      expectCode(ran, 0);
       const [before, after] = [seen[0] ?? [], await Promise.all(stage.lab.nodes.map(({ name }) => look(stage, name)))];
       const whole = new Set([before[0]?.program, after[0]?.program]);
       expect(whole.size).toBe(2);
@@ -133,7 +100,7 @@ interface Look {
 async function look({ lab }: Stage, node: string): Promise<Look> {
   // Retry if the link changed during the read, because the old build is deleted once the new one is in place.
   const sums =
-    `cd ${programs} && while f=$(readlink current) && s=$(cat $f/*.cjs $f/kubectl-etcd* $f/node $f/lib/* 2> /dev/null | md5sum); ` +
+    `cd ${programs} && while f=$(readlink current) && s=$(cat $f/*.cjs $f/kubectl-etcd* $f/node $f/lib/* 2> /dev/null | cksum); ` +
     '[ "$f" != "$(readlink current)" ]; do :; done; echo "$f $s"';
   const [{ stdout: program }, { code }] = await Promise.all([
     lab.on(node, ['sh', '-c', sums]),

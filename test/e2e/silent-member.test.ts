@@ -1,10 +1,9 @@
 import { afterAll, afterEach, beforeAll, describe, expect, test } from '@jest/globals';
-import { join } from 'node:path';
 import { movedAside, pausedEtcd, untilEtcd } from './injuries.ts';
 import { caseTimeoutMs, openStage, roles } from './stage.ts';
 import type { Stage } from './stage.ts';
 import { expectInTime } from '../local/time-limits.ts';
-import { expectCode } from '../local/expect-code.ts';
+import { expectCode, done } from '../local/expect-code.ts';
 
 const manifest = '/etc/kubernetes/manifests/etcd.yaml';
 
@@ -19,8 +18,7 @@ describe('a member that does not answer', () => {
     async () => {
       const { follower, leader } = await roles(stage);
       await using _ = await pausedEtcd(stage, follower);
-      const { document, code, tookMs } = await stage.status();
-      expect(code).toBe(3);
+      const { document, tookMs } = expectCode(await stage.status(), 3);
       expectInTime(tookMs, 3_000);
       expect(document.quorum).toMatchObject({ members: 3, needed: 2, healthy: 2, canLose: 0 });
       const row = document.members.find(({ node }) => node === follower);
@@ -52,8 +50,7 @@ describe('a member that does not answer', () => {
       // Once a minute, the kubelet garbage-collects the remains of removed pods.
       if (logs.code !== 0) expect(logs.stderr).toMatch(/(?:there is no log|cannot find etcd.s log)[^]*node {2}/);
       else expect(logs.stdout).toMatch(/closed etcd server|received terminated signal/);
-      const { document, code } = await stage.status();
-      expect(code).toBe(3);
+      const { document } = expectCode(await stage.status(), 3);
       const row = document.members.find(({ node }) => node === follower);
       expect(row?.healthy).toBe(false);
       expect(row?.status).toMatch(/manifest/);
@@ -66,10 +63,10 @@ describe('a member that does not answer', () => {
     async () => {
       const { follower } = await roles(stage);
       const before = await stage.plugin(['logs', follower, '--tail', '5']);
-      expectCode(before, 0);
+      expect(done(before).stdout.trimEnd().split('\n')).toHaveLength(5);
+      expectCode(await stage.plugin(['logs', follower, '--tail', 'some']), 2);
       const pid = (await stage.shell(follower, 'pidof etcd')).trim();
-      await stage.shell(follower, `kill -9 ${pid}`);
-      await untilEtcd(stage, follower, 'gone').catch(() => undefined);
+      await stage.shell(follower, `kill -9 ${pid}; while [ -e /proc/${pid} ]; do sleep 0.1; done`);
       await untilEtcd(stage, follower, 'there');
       await stage.lab.untilHealthy({ timeoutMs: 60_000 });
       const previous = await stage.plugin(['logs', follower, '--previous']);
@@ -81,29 +78,6 @@ describe('a member that does not answer', () => {
       expect(now.stdout).not.toContain(lastLine);
       // 3.4 writes plain lines.
       expect(now.stdout).toMatch(/"msg":|\w \| etcdserver: /);
-    },
-    caseTimeoutMs,
-  );
-
-  test('logs rejects an unknown node and validates --tail', async () => {
-    expect(await stage.plugin(['logs', 'cp9'])).toMatchObject({ code: 2, stdout: '' });
-    expect((await stage.plugin(['logs', 'cp9'])).stderr).toMatch(/no control-plane node "cp9"[^]*cp1, cp2, cp3/);
-    expectCode(await stage.plugin(['logs', 'cp1', '--tail', 'all']), 2);
-    expect((await stage.plugin(['logs', 'cp1', '--tail', '3'])).stdout.trimEnd().split('\n')).toHaveLength(3);
-  }, 30_000);
-
-  test(
-    'without quorum or an access file, commands explain the fault and the next step within 10 s',
-    async () => {
-      await using _two = await pausedEtcd(stage, 'cp2');
-      await using _three = await pausedEtcd(stage, 'cp3');
-      for (const argv of [['status'], ['snapshot', 'save', 'no-quorum.db'], ['logs', 'cp1']]) {
-        const ran = await stage.plugin(argv, { environment: { HOME: join(stage.work, 'nobody') } });
-        expect({ argv, code: ran.code, stdout: ran.stdout }).toEqual({ argv, code: 1, stdout: '' });
-        expect(ran.stderr).toMatch(/error: API server https:\S+ answers, but its etcd does not/);
-        expect(ran.stderr).toMatch(/next [^]*no access file/);
-        expectInTime(ran.tookMs, 10_000);
-      }
     },
     caseTimeoutMs,
   );

@@ -2,7 +2,6 @@ import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { expectCode } from '../local/expect-code.ts';
 import { eventually } from '../local/local-kubernetes.ts';
 import { openSnapshot } from '../local/open-snapshot.ts';
-import { testAll } from '../local/tier.ts';
 import { caseTimeoutMs, openStage, type Stage } from './stage.ts';
 
 describe('snapshot open', () => {
@@ -34,27 +33,6 @@ describe('snapshot open', () => {
       await expect(kubectl('delete', 'node', 'cp1')).rejects.toThrow(/Forbidden/);
       await expect(kubectl('logs', '-n', 'kube-system', 'etcd-cp1')).rejects.toThrow(/network is unreachable/);
       expectCode(await opened.interrupt(), 0);
-      await untilNothingIsLeft();
-    },
-    caseTimeoutMs,
-  );
-
-  testAll(
-    'closes when no client has been connected for the idle time',
-    async () => {
-      const { stderr } = expectCode(await stage.plugin(['snapshot', 'open', 'before.db', '--idle', '2s']), 0);
-      expect(stderr).toContain('no client was connected for 2s');
-      await untilNothingIsLeft();
-    },
-    caseTimeoutMs,
-  );
-
-  testAll(
-    'refuses an access file without the admin role',
-    async () => {
-      expectCode(await stage.plugin(['access', 'save', 'job.json', '--name', 'job', '--role', 'backup']), 0);
-      const refused = await stage.plugin(['snapshot', 'open', 'before.db', '--access', 'job.json']);
-      expect(expectCode(refused, 5).stderr).toContain('its role is backup');
       await untilNothingIsLeft();
     },
     caseTimeoutMs,

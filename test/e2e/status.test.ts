@@ -42,7 +42,7 @@ describe('status of a healthy cluster', () => {
 
   test('supports table, wide, yaml and name output, and rejects other formats', async () => {
     const table = await stage.plugin(['status']);
-    expect(table).toMatchObject({ code: 0 });
+    expectCode(table, 0);
     const lines = table.stdout.split('\n');
     // If an earlier test took a backup, the line ends with its age.
     expect(lines[0]).toMatch(

@@ -3,16 +3,18 @@ import { afterAll, beforeAll, expect } from '@jest/globals';
 import { randomBytes } from 'node:crypto';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { discardLab } from '../lab/down.ts';
 import { done, expectCode } from '../local/expect-code.ts';
 import { eventually } from '../local/local-kubernetes.ts';
 import { comparable, shopKinds, shopObjects, widgetDefinition } from '../local/shop.ts';
 import { testAll } from '../local/tier.ts';
 import { encrypts } from './encrypts.ts';
-import { discardLabOf } from './injuries.ts';
+import { labOf } from './injuries.ts';
 import { openStage, type Stage } from './stage.ts';
 
 const caseMs = 420_000;
 let stage: Stage;
+let nodesBefore: number;
 let original: unknown;
 
 const kubectl = (line: string) => stage.kubectl(...line.split(' '));
@@ -25,9 +27,10 @@ const contents = async () => [
 ];
 
 beforeAll(async () => {
+  nodesBefore = await labOf(1);
   stage = await openStage();
   const secret = randomBytes(32).toString('base64');
-  await Promise.all(stage.lab.nodes.map(({ name }) => stage.shell(name, encrypts(secret))));
+  await stage.shell('cp1', encrypts(secret));
   await eventually(async () => {
     await kubectl('delete secret probe --ignore-not-found');
     await kubectl('create secret generic probe');
@@ -48,7 +51,7 @@ beforeAll(async () => {
 
 afterAll(async () => {
   // Later test files expect a cluster without encryption at rest.
-  await discardLabOf(stage);
+  await discardLab({ ...stage.lab.shape, count: nodesBefore });
   await stage.close();
 }, caseMs);
 
@@ -78,9 +81,8 @@ testAll(
     await plugin('store add undelete node:///var/backups/undelete');
     await plugin('schedule set undelete --store undelete --every 1d --increments 1m');
     await plugin('schedule run undelete');
-    // Each node starts a chain of its own. A full backup taken after the deletion would make the increments unnecessary.
-    for (const { name } of stage.lab.nodes)
-      await eventually(() => stage.shell(name, 'ls /var/backups/undelete/*.db.zst.json'), 150_000);
+    // A full backup taken after the deletion would make the increments unnecessary.
+    await eventually(() => stage.shell('cp1', 'ls /var/backups/undelete/*.db.zst.json'), 150_000);
     await kubectl('create secret generic late -n shop --from-literal=added=after-the-full-backup');
     original = await contents();
     await deleteShop();
@@ -129,7 +131,7 @@ async function deleteShop(): Promise<void> {
 
 async function forgetHistory(): Promise<void> {
   await plugin('compact --revision latest --yes --cluster-name demo');
-  await plugin(`defrag ${stage.lab.nodes.map(({ name }) => name).join(' ')} --yes --cluster-name demo`);
+  await plugin('defrag cp1 --yes --cluster-name demo');
 }
 
 async function expectAsBefore(): Promise<void> {

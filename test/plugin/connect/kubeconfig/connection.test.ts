@@ -96,6 +96,18 @@ describe("kubectl's connection flags", () => {
     ] as const)
       expect(() => load(flags)).toThrow(expect.objectContaining({ reason, exit: 2 }));
   });
+
+  test.each([
+    ['binary data', Buffer.from([0, 1, 2, 0x7b, 0xff, 0xfe, 0x3a])],
+    ['a YAML list', '- a\n- b\n'],
+    ['an empty file', ''],
+    ['a directory', undefined],
+  ])('fails with exit code 2 and a next step if the kubeconfig is %s', (_, content) => {
+    const path = content === undefined ? directory : join(directory, 'odd');
+    if (content !== undefined) writeFileSync(path, content);
+    const failure = { what: expect.stringContaining('kubeconfig'), next: expect.any(String), exit: 2 };
+    expect(() => load({ kubeconfig: path })).toThrow(expect.objectContaining(failure));
+  });
 });
 
 test.each([
