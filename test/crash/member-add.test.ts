@@ -12,10 +12,8 @@ import { consent, Scene } from './scene.ts';
 import { expectCode } from '../local/expect-code.ts';
 import { describeEach, testAll, testEach } from '../local/tier.ts';
 
-/** The phases that talk to etcd or start it. */
-const withEtcd = ['add', 'start-etcd', 'catch-up', 'promote'];
 /** The phases of `member add` on a bare node. */
-const phases = ['authority', 'certificates', 'stop', 'set-aside', 'set-up', ...withEtcd];
+const phases = ['authority', 'certificates', 'stop', 'set-aside', 'set-up', 'add', 'start-etcd', 'catch-up', 'promote'];
 const canGoBack = ['authority', 'certificates', 'set-up', 'add', 'start-etcd'];
 /** The phases in which to test resuming. An operation can be resumed only after it has stopped something. */
 const resumable = phases.filter((phase) => !['authority', 'certificates'].includes(phase));
@@ -106,10 +104,8 @@ describeEach(['3.5', '3.4'], ['3.5'])('member add, etcd %s', (version) => {
     await expectThere(await scene.plugin('member', 'rejoin', 'n3', ...consent));
   }, 120_000);
 
-  // The other phases only write files and stop a process, which is the same for every version.
-  const relevant = (all: readonly string[]) => all.filter((phase) => version === '3.5' || withEtcd.includes(phase));
-
-  testEach(relevant(resumable), ['start-etcd'])(
+  // On etcd 3.4, rejoin.test.ts repeats the same changes of membership. Only an addition can be rolled back.
+  testEach(version === '3.5' ? resumable : [], ['start-etcd'])(
     'resumes after the plugin is killed during the %s phase',
     async (phase) => {
       await leftBare();
@@ -119,7 +115,7 @@ describeEach(['3.5', '3.4'], ['3.5'])('member add, etcd %s', (version) => {
     180_000,
   );
 
-  testEach(relevant(canGoBack), ['start-etcd'])(
+  testEach(version === '3.5' ? canGoBack : ['start-etcd'], ['start-etcd'])(
     'rolls back without leftovers after the plugin is killed during the %s phase',
     async (phase) => {
       await leftBare();
@@ -133,7 +129,7 @@ describeEach(['3.5', '3.4'], ['3.5'])('member add, etcd %s', (version) => {
     180_000,
   );
 
-  testEach(relevant(phases), [])(
+  testEach(version === '3.5' ? phases : [], [])(
     'continues after the agent is killed and restarted during the %s phase',
     async (phase) => {
       await leftBare();

@@ -57,14 +57,16 @@ describeEach(['3.5', '3.4'], ['3.5'])('member replace --with, etcd %s', (version
     strip('n4');
   }, 360_000);
 
-  testEach(['set-up', 'add', 'start-etcd', 'promote', 'stop-n3', 'remove'], [])(
-    'resumes after the plugin is killed during the %s phase, then swaps the members back',
+  let [member, spare] = ['n3', 'n4'];
+
+  // On etcd 3.4, rejoin.test.ts interrupts the same changes of membership.
+  testEach(version === '3.5' ? ['set-up', 'add', 'start-etcd', 'promote', 'stop-OLD', 'remove'] : [], [])(
+    'resumes after the plugin is killed during the %s phase',
     async (phase) => {
-      const id = await scene.killPluginAt(phase, replace('n3', 'n4'));
-      await expectMembers(await scene.plugin('operation', 'resume', id), 'n1', 'n2', 'n4');
-      strip('n3');
-      await expectMembers(await scene.plugin(...replace('n4', 'n3')), 'n1', 'n2', 'n3');
-      strip('n4');
+      const id = await scene.killPluginAt(phase.replace('OLD', member), replace(member, spare));
+      await expectMembers(await scene.plugin('operation', 'resume', id), 'n1', 'n2', spare);
+      strip(member);
+      [member, spare] = [spare, member];
     },
     240_000,
   );

@@ -354,7 +354,11 @@ const steps = [
 const usualStep = 'force-new-cluster.n1.force-new-cluster';
 
 describeEach(versions, ['3.5'])('etcd %s', (version) => {
-  describeEach(steps, [usualStep])('a recovery interrupted during the step %s', (step) => killedAt(step, version));
+  // The other steps stop and start a process, move files or read a key, which is the same for every version.
+  describeEach(version === '3.5' ? steps : [usualStep], [usualStep])(
+    'a recovery interrupted during the step %s',
+    (step) => killedAt(step, version),
+  );
 });
 
 function killedAt(step: string, version: EtcdVersion): void {

@@ -18,6 +18,8 @@ const names = ['n1', 'n2', 'n3'];
  * The phases of a rejoin. These aren't step IDs, because which node changes the membership depends on who is leader.
  */
 const phases = ['prepare', 'stop', 'set-aside', 'remove', 'add', 'start-etcd', 'catch-up', 'promote'];
+/** Repeating these relies on etcd's answers, which differ between versions. */
+const changeMembership = ['remove', 'add', 'promote'];
 const canGoBack = ['stop', 'set-aside'];
 const rejoining = ['member', 'rejoin', 'n3', ...consent];
 
@@ -108,11 +110,8 @@ describeEach(['3.5', '3.4'], ['3.5'])('member rejoin, etcd %s', (version) => {
     await scene.untilWell();
   }, 60_000);
 
-  // An operation can only be resumed once it has stopped something. A later case resumes one without --all too.
-  testEach(
-    phases.filter((phase) => phase !== 'prepare'),
-    [],
-  )(
+  // An operation can only be resumed once it has stopped something. A later case resumes the add phase.
+  testEach(version === '3.5' ? phases.filter((phase) => !['prepare', 'add'].includes(phase)) : [], [])(
     'resumes after the plugin is killed during the %s phase',
     async (phase) => {
       const id = await rejoinKilledAt(phase);
@@ -121,7 +120,7 @@ describeEach(['3.5', '3.4'], ['3.5'])('member rejoin, etcd %s', (version) => {
     90_000,
   );
 
-  testEach(canGoBack, ['set-aside'])(
+  testEach(version === '3.5' ? canGoBack : [], ['set-aside'])(
     'rolls back to the original members after the plugin is killed during the %s phase',
     async (phase) => {
       const before = etcdctl('n1', 'member', 'list');
@@ -151,7 +150,7 @@ describeEach(['3.5', '3.4'], ['3.5'])('member rejoin, etcd %s', (version) => {
     90_000,
   );
 
-  testEach(phases, ['remove'])(
+  testEach(version === '3.5' ? phases : changeMembership, ['remove'])(
     'continues after the agent is killed and restarted during the %s phase',
     async (phase) => {
       await expectBack(await scene.killAgentAt(phase, rejoining));

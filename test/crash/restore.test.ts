@@ -13,13 +13,15 @@ import { consent, Scene } from './scene.ts';
 
 const names = ['n1', 'n2', 'n3'];
 
-/** Every step of a restore of three members, as plan-restore.ts names them. */
+/** Every kind of step in a restore, as plan-restore.ts names them. Steps that all nodes take alike are listed once. */
 const steps = [
   'stage.n1.receive',
-  ...names.flatMap((node) => [...(node === 'n1' ? [] : [`prepare.${node}.receive`]), `prepare.${node}.build`]),
-  ...['stop-etcd', 'exchange', 'start-etcd'].flatMap((phase) =>
-    names.map((node) => `${phase}.${node}.${phase === 'exchange' ? 'exchange' : phase.slice(0, -5)}`),
-  ),
+  'prepare.n1.build',
+  'prepare.n2.receive',
+  'prepare.n2.build',
+  'stop-etcd.n1.stop',
+  'exchange.n2.exchange',
+  'start-etcd.n1.start',
   'check.n1.check',
 ];
 /**
