@@ -5,6 +5,8 @@ process.env['AWS_EC2_METADATA_DISABLED'] = 'true';
 // Under sudo, the plugin would log in as the developer, and name them in its advice.
 delete process.env['SUDO_USER'];
 
+const everything = process.env['KUBECTL_ETCD_TEST_ALL'] === 'yes';
+
 /** test/environment/projects.ts decides which project a file belongs to. */
 const project = (name, settings) => ({
   displayName: name,
@@ -24,6 +26,8 @@ const watched = ({ silentMinutes, timeScale }) => ({
 
 export default {
   maxWorkers: 2,
+  // With --all, each concurrent disaster has a cluster of its own, which needs about a third of a core.
+  ...(everything && { maxConcurrency: 4 }),
   testSequencer: '<rootDir>/test/environment/largest-first.ts',
   // Two cores run the tests and everything they start, so this limit only ends hangs.
   testTimeout: 30_000,

@@ -72,7 +72,7 @@ jobs:
       - if: ${{ !inputs.all }}
         run: .ci/run
       - if: ${{ inputs.all }}
-        run: hack/test.sh --all --part ${{ matrix.part }}/8
+        run: KUBECTL_ETCD_TEST_NIGHTLY=yes hack/test.sh --all --part ${{ matrix.part }}/8
 
   coverage:
     if: ${{ inputs.all }}

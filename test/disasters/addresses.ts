@@ -22,6 +22,7 @@ export const addresses: readonly Disaster[] = [
   },
   {
     symptom: 'One member has a new address',
+    agentsMatter: true,
     members: 3,
     cure: `Runs \`readdress\`: the others update the member list, and it keeps its data. ${rest}`,
     injure: (scene) => move(scene, scene.nodes.slice(-1)),

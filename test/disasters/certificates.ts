@@ -26,6 +26,7 @@ const error = 'x509: certificate has expired or is not yet valid';
 export const certificates: readonly Disaster[] = ([1, 3] as const).flatMap((members): Disaster[] => [
   {
     symptom: 'The certificates have expired',
+    agentsMatter: true,
     error,
     members,
     etcdTls: true,

@@ -35,6 +35,11 @@ export interface Disaster {
   readonly runs?: RegExp;
   /** Set if the story interrupts one of our operations, so the agents can't arrive afterwards. */
   readonly needsAgents?: true;
+  /**
+   * Set to also test with agents that were installed before, because they react to this disaster or remember something
+   * that affects the repair.
+   */
+  readonly agentsMatter?: true;
   /** Replaces the whole course of the repair if the agents arrive afterwards, and so remember nothing. */
   readonly afterwards?: Course;
   readonly etcdTls?: true;

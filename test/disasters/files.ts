@@ -5,9 +5,9 @@ import { until } from '../lab/command.ts';
 import type { Disaster } from './disaster.ts';
 import { firstLogFile, keyOf, prefix, type Scene } from './scene.ts';
 
-interface Damage extends Pick<Disaster, 'symptom' | 'error' | 'usual'> {
+interface Damage extends Pick<Disaster, 'symptom' | 'error' | 'usual' | 'agentsMatter'> {
   /** Set to also test this damage on a one-member cluster. salvage.ts has more one-member cases. */
-  readonly alone?: Pick<Disaster, 'lost'>;
+  readonly alone?: Pick<Disaster, 'lost' | 'agentsMatter'>;
   /** Kills the node's etcd and damages its files. */
   readonly apply: (scene: Scene, node: string) => Promise<void>;
 }
@@ -74,15 +74,26 @@ const damages: readonly Damage[] = [
       await scene.spoil(scene.path(node, firstLogFile), keyOf(25), 'bytes');
     },
   },
-  { symptom: 'The write-ahead log is cut short', alone: { lost: afterDatabase }, apply: toFiles.cutLog },
+  {
+    symptom: 'The write-ahead log is cut short',
+    agentsMatter: true,
+    alone: { lost: afterDatabase, agentsMatter: true },
+    apply: toFiles.cutLog,
+  },
   {
     symptom: 'The write-ahead log was deleted',
-    alone: { lost: afterDatabase },
+    agentsMatter: true,
+    alone: { lost: afterDatabase, agentsMatter: true },
     error: 'has already been bootstrapped',
     apply: toFiles.deleteLog,
   },
   { symptom: 'The snap directory was deleted', alone: {}, apply: toFiles.deleteSnap },
-  { symptom: 'The data directory was deleted', error: 'has already been bootstrapped', apply: remove('data') },
+  {
+    symptom: 'The data directory was deleted',
+    agentsMatter: true,
+    error: 'has already been bootstrapped',
+    apply: remove('data'),
+  },
 ];
 
 const ofOne = damages.map(({ apply, ...texts }): Disaster => ({
@@ -142,6 +153,7 @@ const ofTwo: readonly Disaster[] = [
   },
   {
     symptom: 'Two members have lost their data, and the third is stopped',
+    agentsMatter: true,
     members: 3,
     cure: recovers,
     lost: onlyTheirs,

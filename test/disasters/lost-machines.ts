@@ -15,6 +15,7 @@ async function restoreOwnSnapshot(scene: Scene): Promise<void> {
 export const lostMachines: readonly Disaster[] = [
   {
     symptom: 'Two machines are gone for good',
+    agentsMatter: true,
     members: 3,
     dead: ['n2', 'n3'],
     cure: 'With `--dead`, builds a new cluster from the third (`recover`), and fences the two.',
@@ -72,6 +73,7 @@ export const lostMachines: readonly Disaster[] = [
   },
   {
     symptom: 'All data is gone, and no store has a backup',
+    agentsMatter: true,
     members: 1,
     cure: 'Asks you for a snapshot, and never starts an empty etcd.',
     lostByHand: 'Everything written since your snapshot. Without one, everything.',

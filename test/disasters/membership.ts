@@ -55,6 +55,7 @@ export const membership: readonly Disaster[] = [
   },
   {
     symptom: 'A member was removed by mistake',
+    agentsMatter: true,
     error: 'the member has been permanently removed from the cluster',
     members: 3,
     cure: 'Only prints the `member add` command, because you may be retiring the node.',
@@ -70,6 +71,7 @@ export const membership: readonly Disaster[] = [
   },
   {
     symptom: "A member was given a copy of another's data directory",
+    agentsMatter: true,
     members: 3,
     cure: 'Rejoins the member without starting it on the copied data.',
     runs: /^Ran: kubectl etcd member rejoin n3\n$/,
@@ -82,6 +84,7 @@ export const membership: readonly Disaster[] = [
   },
   {
     symptom: 'One member was started with --force-new-cluster beside the others',
+    agentsMatter: true,
     error: 'the member has been permanently removed from the cluster',
     members: 3,
     cure: 'Explains why the others exit, and lets you choose whose data to keep.',
@@ -104,6 +107,7 @@ export const membership: readonly Disaster[] = [
   },
   {
     symptom: 'A wiped member has started an empty cluster of its own',
+    agentsMatter: true,
     error: 'request cluster ID mismatch',
     members: 3,
     cure: 'Rejoins it (`member rejoin`).',

@@ -51,6 +51,7 @@ export const stoppedMembers: readonly Disaster[] = [
   }),
   {
     symptom: 'A stopped member still has --force-new-cluster',
+    agentsMatter: true,
     members: 3,
     cure: 'Removes the flag, and starts etcd (`member start`).',
     injure: async (scene) => {
@@ -79,6 +80,7 @@ export const stoppedMembers: readonly Disaster[] = [
   {
     ...denied,
     symptom: 'The whole data directory belongs to root',
+    agentsMatter: true,
     members: 1,
     cure: "Prints a `chown` command. You fill in etcd's user.",
     person: /chown -R USER/,
@@ -113,6 +115,7 @@ export const stoppedMembers: readonly Disaster[] = [
   },
   {
     symptom: 'A setting is misspelled',
+    agentsMatter: true,
     error: 'flag provided but not defined',
     members: 1,
     cure: 'Tells you which setting to correct, and where.',

@@ -58,6 +58,7 @@ export const fullQuota: readonly Disaster[] = [
   {
     ...full,
     symptom: 'The quota is full, and a machine is gone for good',
+    agentsMatter: true,
     members: 3,
     dead: ['n3'],
     cure: 'With `--dead`, removes its member, then frees the space.',

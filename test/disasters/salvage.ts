@@ -25,6 +25,7 @@ export const salvaged: readonly Disaster[] = [
   },
   {
     symptom: 'The only database is empty, and there is no backup',
+    agentsMatter: true,
     members: 1,
     cure,
     injure: afterPowerCut((scene) => writeFile(scene.database('n1'), '')),

@@ -7,15 +7,18 @@ import { prefix, Scene } from '../disasters/scene.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { done } from '../local/expect-code.ts';
 import { startLocalCluster } from '../local/local-cluster.ts';
-import { testAll } from '../local/tier.ts';
+import { everything, nightly, testAllConcurrent } from '../local/tier.ts';
 
 const fix = ['doctor', '--fix', '--yes', '--cluster-name', 'local'];
 
 for (const disaster of Object.values(catalogue).flat()) {
-  const { symptom, members, usual, needsRoot, needsAgents } = disaster;
-  const declare = needsRoot === true && process.getuid?.() !== 0 ? test.skip : usual === true ? test : testAll;
+  const { symptom, members, usual, needsRoot, needsAgents, agentsMatter, afterwards } = disaster;
+  const inTier = usual === true && !everything ? test : testAllConcurrent;
+  const declare = needsRoot === true && process.getuid?.() !== 0 ? test.skip : inTier;
   const size = members === 1 ? 'one member' : 'three members';
-  declare(`${symptom} (${size})`, async () => play(disaster, 'before'), 240_000);
+  // Agents that arrive afterwards know the least, so that is the harder case. The nightly job plays every row both ways.
+  if (nightly || (usual ?? needsAgents ?? agentsMatter ?? afterwards) !== undefined)
+    declare(`${symptom} (${size})`, async () => play(disaster, 'before'), 240_000);
   if (needsAgents !== true)
     declare(`${symptom} (${size}, agents installed afterwards)`, async () => play(disaster, 'afterwards'), 240_000);
 }
@@ -53,7 +56,7 @@ async function cure(scene: Scene, { lost, person, advised, byHand, runs, dead = 
     // doctor may try once more to start the member, because etcd's log can't show whether the problem has since been
     // fixed.
     expect(ran.said).not.toMatch(/^Ran: (?!kubectl etcd member start)/m);
-    expect(ran.code).not.toBe(0);
+    expect(ran).not.toMatchObject({ code: 0 });
     if (advised === undefined && byHand === undefined) return;
     await byHand?.(scene);
     if (advised !== undefined) {
@@ -70,7 +73,8 @@ async function cure(scene: Scene, { lost, person, advised, byHand, runs, dead = 
   }
   // Warnings may remain, such as for a slow disk.
   if (ran.code !== 0 && ran.code !== 3) throw new Error(`exit code ${ran.code}:\n${ran.said}`);
-  if (runs !== undefined) expect(ran.said.match(/^Ran: .*\n(?!  failed)/gm)?.join('') ?? '').toMatch(runs);
+  const remedies = ran.said.match(/^Ran: .*\n(?!  failed)/gm)?.join('') ?? '';
+  if (runs?.test(remedies) === false) throw new Error(`the remedies do not match ${runs}:\n${ran.said}`);
   for (const node of alive) {
     await scene.etcdctl(node, ['put', '/after', node]);
     const keys = new Set((await scene.etcdctl(node, ['get', prefix, '--prefix', '--keys-only'])).split('\n'));

@@ -2,9 +2,10 @@
 import { expect } from '@jest/globals';
 import { play } from '../disasters/generator/play.ts';
 import { parse } from '../disasters/generator/scenario.ts';
-import { testRows } from '../local/tier.ts';
+import { everything, testRows } from '../local/tier.ts';
 
 testRows<[string, RegExp]>({
+  concurrent: everything,
   usual: [
     ['1 late-agents: stop n1', /ran: member start n1/],
     ['1 late-agents idle: move-data-away n1', /cluster-started-empty/],

@@ -7,6 +7,14 @@ import { describe, test } from '@jest/globals';
 
 export const everything = process.env['KUBECTL_ETCD_TEST_ALL'] === 'yes';
 
+/** Set by the nightly job, which has hours to repeat the tests of `--all` with more seeds and variants. */
+export const nightly = everything && process.env['KUBECTL_ETCD_TEST_NIGHTLY'] === 'yes';
+
+/** How often a long random test repeats in this run. */
+export function repeats(counts: Readonly<Record<'usual' | 'all' | 'nightly', number>>): number {
+  return counts[nightly ? 'nightly' : everything ? 'all' : 'usual'];
+}
+
 /** How many runs a costly property gets: `all` with `--all`, and otherwise a quarter of that. */
 export const runs = (all: number): number => (everything ? all : Math.ceil(all / 4));
 

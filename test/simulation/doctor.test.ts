@@ -1,10 +1,11 @@
 /** Tests doctor's advice on the clusters that random stories leave behind. */
 import { expect, test } from '@jest/globals';
-import { everything } from '../local/tier.ts';
+import { repeats } from '../local/tier.ts';
 import { askDoctor, remediesSeen } from './doctor.ts';
 import { asked, harmIn } from './stories.ts';
 
-const [first, last] = asked === null ? [1, everything ? 2_000 : 10] : [Number(asked[1]), Number(asked[2] ?? asked[1])];
+const lastSeed = repeats({ usual: 10, all: 100, nightly: 2_000 });
+const [first, last] = asked === null ? [1, lastSeed] : [Number(asked[1]), Number(asked[2] ?? asked[1])];
 
 test(
   'doctor never recommends a refused command, never loses data without consent, and never loops',

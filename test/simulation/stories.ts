@@ -3,10 +3,10 @@ import { expect, test } from '@jest/globals';
 import { storyOf } from './acts.ts';
 import { play } from './play.ts';
 import { simulateTime } from './time.ts';
-import { testAll } from '../local/tier.ts';
+import { nightly, testAll } from '../local/tier.ts';
 
 /** The highest seed that a normal run plays, and the highest seed that `--all` plays. */
-const [usually, withAll] = [150, 20_000];
+const [usually, withAll] = [150, nightly ? 20_000 : 600];
 
 /** `SIMULATION_SEEDS=17` plays one story and prints it, `SIMULATION_SEEDS=1-100000` plays many. */
 export const asked = /^(\d+)(?:-(\d+))?$/.exec(process.env['SIMULATION_SEEDS'] ?? '');

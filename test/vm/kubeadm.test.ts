@@ -1,4 +1,7 @@
-/** Runs the main commands on a kubeadm node with cgroup v2 and the systemd cgroup driver. The tests build on each other. */
+/**
+ * Runs the main commands on a kubeadm node with cgroup v2 and the systemd cgroup driver.
+ * @sequence
+ */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { appendFile } from 'node:fs/promises';
 import { join } from 'node:path';

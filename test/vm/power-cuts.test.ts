@@ -5,6 +5,7 @@ import { SeededRandom } from '../bench/seeded-random.ts';
 import { until } from '../lab/command.ts';
 import { say } from '../lab/progress.ts';
 import { done } from '../local/expect-code.ts';
+import { nightly } from '../local/tier.ts';
 import { nodeName } from './disk-image.ts';
 import { clusterName, etcdctl, startEtcdNode, untilSucceeds } from './etcd-node.ts';
 import { cutDuring, reported, timePhases } from './moments.ts';
@@ -22,13 +23,9 @@ const commands = {
 };
 type Kind = keyof typeof commands;
 
-/** How often the power is cut in each phase. */
+/** How often the nightly job cuts the power in each phase. Other runs make a quarter of the cuts, and at least one. */
 const plans = [
-  {
-    kind: 'restore',
-
-    cuts: { [reported]: 1, prepare: 3, 'stop-etcd': 2, exchange: 3, 'start-etcd': 3, check: 1 },
-  },
+  { kind: 'restore', cuts: { [reported]: 1, prepare: 3, 'stop-etcd': 2, exchange: 3, 'start-etcd': 3, check: 1 } },
   { kind: 'renewal', cuts: { [reported]: 1, prepare: 2, 'renew-1': 7 } },
   { kind: 'backup', cuts: { [reported]: 2, saving: 5 } },
 ] as const;
@@ -126,11 +123,13 @@ async function play(round: Round): Promise<void> {
 describe.each(plans)('a $kind survives', ({ kind, cuts }) => {
   const random = new SeededRandom(`${seed} ${kind}`);
   let turn = random.below(2);
-  for (const [phase, count] of Object.entries(cuts))
+  for (const [phase, most] of Object.entries(cuts)) {
+    const count = nightly ? most : Math.max(1, Math.round(most / 4));
     for (let index = 0; index < count; index += 1) {
       // Each cut falls into its own slice of the phase, so that a few of them cover all of it.
       const share = (index + random.below(1000) / 1000) / count;
-      const prefersRollback = (turn += 1) % 2 === 0;
+      // Every run rolls an exchange back here, and resumes one after an emulated boot below.
+      const prefersRollback = (phase === 'exchange' ? index : (turn += 1)) % 2 === 0;
       test(
         `power cut ${index + 1} in the phase ${phase}`,
         async () => {
@@ -140,6 +139,7 @@ describe.each(plans)('a $kind survives', ({ kind, cuts }) => {
         timeoutMs,
       );
     }
+  }
 });
 
 test.each([
@@ -167,7 +167,7 @@ test.each([
 
 test.each([
   { kind: 'restore', phase: 'exchange' },
-  { kind: 'backup', phase: reported },
+  ...(nightly ? [{ kind: 'backup', phase: reported } as const] : []),
 ] as const)(
   'a $kind survives a power cut when the next boot is emulated too',
   async ({ kind, phase }) => {

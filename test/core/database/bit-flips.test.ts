@@ -1,14 +1,14 @@
-/** Tests snapshots with one flipped bit. By default it tries a sample of bits; hack/test.sh --all tries 10,000. */
+/** Tests snapshots with one flipped bit. With `--all`, every run picks other bits. */
 import { describe, expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import { Database } from '../../../core/bbolt/database.ts';
 import { readStatus } from '../../../core/database/status.ts';
 import { Failure } from '../../../core/failure.ts';
 import { verifySnapshot } from '../../../core/snapshot/verify.ts';
-import { everything } from '../../local/tier.ts';
+import { repeats } from '../../local/tier.ts';
 import { flipped, inMemory, readFixture, resealed, structuresOf, withFreelist } from '../snapshot/fixtures/fixtures.ts';
 
-const flips = everything ? 10_000 : 30;
+const flips = repeats({ usual: 30, all: 300, nightly: 10_000 });
 const timeoutMs = 600_000;
 
 const snapshots: [name: string, make: () => Promise<Buffer>][] = [

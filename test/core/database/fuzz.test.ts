@@ -4,9 +4,9 @@ import { SeededRandom } from '../../bench/seeded-random.ts';
 import { readCorpus } from '../../fuzz/corpus.ts';
 import { mutated } from '../../fuzz/mutate.ts';
 import { targets } from '../../fuzz/targets.ts';
-import { everything } from '../../local/tier.ts';
+import { repeats } from '../../local/tier.ts';
 
-const rounds = everything ? 200_000 : 750;
+const rounds = repeats({ usual: 750, all: 7_500, nightly: 200_000 });
 let corpus: Awaited<ReturnType<typeof readCorpus>>;
 beforeAll(async () => {
   corpus = await readCorpus();

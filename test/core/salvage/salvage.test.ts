@@ -13,7 +13,7 @@ import { salvage } from '../../../core/salvage/salvage.ts';
 import { createIncrementalBackupStream } from '../../../core/snapshot/increment/increment.ts';
 import { mergeSnapshotAndIncrementals } from '../../../core/snapshot/increment/join.ts';
 import { readEntries } from '../../../core/wal/entries.ts';
-import { describeEach, everything, testAll } from '../../local/tier.ts';
+import { describeEach, everything, nightly, testAll } from '../../local/tier.ts';
 import { logInjuries, purged } from './injuries.ts';
 import { compareWithLessInput, readLiveObjects } from './more-input.ts';
 import { Shares } from './shares.ts';
@@ -163,7 +163,7 @@ describeEach(['3.4', '3.5'], ['3.5'])('salvaging etcd %s', (version) => {
 
   test('never recovers fewer objects from more input', async () => {
     const live = await readLiveObjects(worked);
-    for (const injury of everything ? Array(30).keys() : [3, 4, 21])
+    for (const injury of nightly ? Array(30).keys() : [3, 4, 21])
       expect({ injury, problems: await compareWithLessInput(worked, live, injury) }).toEqual({ injury, problems: [] });
   }, 300_000);
 
@@ -200,7 +200,7 @@ describeEach(['3.4', '3.5'], ['3.5'])('salvaging etcd %s', (version) => {
   test.each(chosen)(
     'reports only correct keys as exact (database damage: %s; write-ahead log: %s)',
     async (ofDatabase, ofLog) => {
-      for (let injury = 0; injury < (everything ? 13 : 1); injury++) {
+      for (let injury = 0; injury < (nightly ? 13 : 1); injury++) {
         const { report, snapshot, problems, right } = await tryInjury(worked, [ofDatabase, ofLog], injury);
         expect({ injury, problems }).toEqual({ injury, problems: [] });
         const { exact, possiblyStale, possiblyDeleted } = report.counts;
