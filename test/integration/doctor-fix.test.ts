@@ -1,4 +1,7 @@
-/** Tests the safety checks and the output of `doctor --fix`, on a single member that was killed. */
+/**
+ * Tests the safety checks and the output of `doctor --fix`, on a single member that was killed. The cases build on each
+ * other (@sequence).
+ */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { Scene } from '../disasters/scene.ts';

@@ -1,4 +1,7 @@
-/** Follows doctor's advice to a restored cluster, with backups that were made without this program. */
+/**
+ * Follows doctor's advice to a restored cluster, with backups that were made without this program. The cases build on
+ * each other (@sequence).
+ */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { chmodSync, cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, utimesSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';

@@ -1,4 +1,7 @@
-/** Some of three real members lose their data and start their own clusters. Tests which cluster is shown and saved. */
+/**
+ * Some of three real members lose their data and start their own clusters. Tests which cluster is shown and saved. The
+ * cases build on each other (@sequence).
+ */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { execFileSync } from 'node:child_process';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
