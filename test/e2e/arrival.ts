@@ -4,10 +4,9 @@ import { join } from 'node:path';
 import { until } from '../lab/command.ts';
 import type { Stranger } from './stranger.ts';
 
-export const arrivals = ['before', 'afterwards'] as const;
-export type Arrival = (typeof arrivals)[number];
+export type Arrival = 'before' | 'afterwards';
 
-const patiently = { timeoutMs: 150_000, everyMs: 3_000 };
+const patiently = { timeoutMs: 150_000, everyMs: 1_000 };
 
 /** Installs the agents and waits until they have seen every component work, or removes those of the last story. */
 export async function prepare(user: Stranger, arrival: Arrival): Promise<void> {
