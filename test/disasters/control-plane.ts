@@ -32,7 +32,8 @@ export const addFlag = (name: string, flag: string) =>
 /** Ends programs at once, as a reboot does. */
 export const kill = (programs: string) => `{ kill -9 $(pidof ${programs}) || true; }`;
 const killAll = kill('etcd kube-apiserver');
-const killApiServer = `sleep 1; ${kill('kube-apiserver')}`;
+/** After an edit, saves the half minute that a graceful stop takes. */
+export const killApiServer = `sleep 1; ${kill('kube-apiserver')}`;
 export const rebootKubelet = `systemctl stop kubelet; ${killAll}; systemctl start kubelet`;
 const putsBack = 'Puts back the version that last worked.';
 

@@ -1,6 +1,6 @@
 /** Plays test/disasters/control-plane.ts on one kubeadm node. */
 import { afterAll, beforeAll, expect } from '@jest/globals';
-import { addFlag, edit, kill, mishaps, type Mishap } from '../disasters/control-plane.ts';
+import { addFlag, edit, kill, killApiServer, mishaps, type Mishap } from '../disasters/control-plane.ts';
 import { discardLab } from '../lab/down.ts';
 import type { LabShape } from '../lab/lab-shape.ts';
 import { currentState } from '../lab/state.ts';
@@ -31,29 +31,34 @@ const hazards: readonly (readonly [create: string, refusal: RegExp, end: string]
 ];
 
 let shape: LabShape;
-let shared: Stranger | undefined;
+let shared: { readonly user: Stranger; readonly arrival: Arrival } | undefined;
 
 beforeAll(async () => {
   shape = await currentState();
 });
 afterAll(async () => {
   if (!everything) return;
-  await shared?.[Symbol.asyncDispose]();
+  await leaveLab();
   await discardLab(shape);
 }, storyMs);
 
-/** The stories share a lab until one of them fails. */
+async function leaveLab(): Promise<void> {
+  await shared?.user[Symbol.asyncDispose]();
+  shared = undefined;
+}
+
+/** Stories with the same arrival share a lab until one of them fails. */
 function story(title: string, arrival: Arrival, play: (user: Stranger) => Promise<void>): void {
   testAll(
     title,
     async () => {
-      const user = (shared ??= await meetStranger({ ...shape, count: 1 }));
+      if (shared?.arrival !== arrival) await leaveLab();
+      const { user } = (shared ??= { user: await meetStranger({ ...shape, count: 1 }), arrival });
       try {
         await prepare(user, arrival);
         await play(user);
       } catch (thrown) {
-        shared = undefined;
-        await user[Symbol.asyncDispose]();
+        await leaveLab();
         throw thrown;
       }
     },
@@ -135,8 +140,11 @@ story('doctor --fix leaves the kubelet stopped while starting it could harm etcd
 
 story('doctor names an API server that serves an empty cluster under another prefix', 'afterwards', async (user) => {
   await user.shell('cp1', addFlag('kube-apiserver', '--etcd-prefix=/other'));
+  await user.shell('cp1', killApiServer);
   expect(await untilNamed(user, /serves an empty cluster/)).toMatch(/CRITICAL[^]*remove --etcd-prefix/);
   await user.shell('cp1', edit('/etc/kubernetes/manifests/kube-apiserver.yaml', '/etcd-prefix/d'));
+  await user.shell('cp1', killApiServer);
+  expect(await fix(user)).not.toContain('CRITICAL');
   await expectKubectlWorks(user);
 });
 

@@ -4,7 +4,7 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { expect } from '@jest/globals';
-import { addFlag, edit, kill } from '../disasters/control-plane.ts';
+import { addFlag, edit, kill, killApiServer } from '../disasters/control-plane.ts';
 import { testAll } from '../local/tier.ts';
 import { expectKubectlWorks, fix, type, untilNamed } from './bad-night.ts';
 import { useOwnLab } from './own-lab.ts';
@@ -20,7 +20,6 @@ interface Outage {
 const key = 'c2VjcmV0/XMgc2VjdXJl+SBzZWNyZXQh';
 const encryption = '/etc/kubernetes/pki/enc.yaml';
 const killAll = kill('etcd kube-apiserver');
-const killApiServer = `sleep 1; ${kill('kube-apiserver')}`;
 
 const outages: Readonly<Record<string, Outage>> = {
   'a missing PKI folder': {
