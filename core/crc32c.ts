@@ -7,3 +7,56 @@ import library from 'crc-32/crc32c.js';
 export function crc32c(bytes: Uint8Array, before = 0): number {
   return library.buf(bytes, before) >>> 0;
 }
+
+/** The degree of the polynomial below, and so the length of a remainder. */
+const remainderBytes = 5275 * 8;
+/** Takes a CRC register from all zeros to all ones, where CRC-32C starts. */
+const preamble = Buffer.from('54641f64', 'hex');
+
+/**
+ * Computes the CRC-32C of a whole database, about twice as fast as `crc32c`.
+ *
+ * A CRC is the remainder of a polynomial division, so dividing by a multiple of its polynomial first doesn't change it.
+ * y^5275 + y^4508 + y^2751 + 1 with y = x^64 is such a multiple. Dividing by it takes three XORs for every
+ * eight bytes, and no table.
+ */
+export class Crc32cHasher {
+  /** `remainderBytes` of zeros, then the remainder so far, then the bytes that were added since. */
+  readonly #words = new DataView(new ArrayBuffer(512 * 1024));
+  readonly #bytes = Buffer.from(this.#words.buffer, remainderBytes);
+  #filledBytes = preamble.copy(this.#bytes);
+
+  update(bytes: Buffer): void {
+    for (let at = 0; at < bytes.length;) {
+      const copiedBytes = bytes.copy(this.#bytes, this.#filledBytes, at);
+      at += copiedBytes;
+      this.#filledBytes += copiedBytes;
+      if (this.#filledBytes < this.#bytes.length) return;
+      this.#reduce();
+    }
+  }
+
+  digest(): number {
+    // A checksum of all ones stands for a register of all zeros.
+    return crc32c(this.#bytes.subarray(0, this.#filledBytes), 0xffff_ffff);
+  }
+
+  #reduce(): void {
+    divide(this.#words, remainderBytes, this.#words.byteLength, 8);
+    this.#bytes.copyWithin(0, -remainderBytes);
+    this.#filledBytes = remainderBytes;
+    // The last words are the remainder, and should not have been carried into each other. A second XOR undoes that.
+    divide(this.#words, 2 * remainderBytes - 8, remainderBytes - 8, -8);
+  }
+}
+
+/** Long division. Each distance is the degree minus an exponent. Once bundled, named constants would halve the speed. */
+function divide(words: DataView, from: number, to: number, step: 8 | -8): void {
+  for (let at = from; at !== to; at += step) {
+    const carried =
+      words.getBigInt64(at - 767 * 8, true) ^
+      words.getBigInt64(at - 2524 * 8, true) ^
+      words.getBigInt64(at - 5275 * 8, true);
+    words.setBigInt64(at, words.getBigInt64(at, true) ^ carried, true);
+  }
+}

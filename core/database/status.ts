@@ -1,7 +1,7 @@
 /** Computes the same figures as `etcdutl snapshot status`, plus a few more, in one scan of all used pages. */
 import { checkDatabase, type DatabaseCheckResult } from '../bbolt/check.ts';
 import type { Page } from '../bbolt/page.ts';
-import { crc32c } from '../crc32c.ts';
+import { Crc32cHasher } from '../crc32c.ts';
 import type { RandomAccessSource, ProgressOptions } from '../files/source.ts';
 import { parseEncryptedValueHeader, isEncrypted } from '../kubernetes/encryption.ts';
 import { KeySet } from './key-set.ts';
@@ -48,7 +48,7 @@ export async function readStatus(source: RandomAccessSource, options: ProgressOp
   await source.assertUnchanged();
   return {
     summary,
-    hash: tally.hash,
+    hash: tally.hash.digest(),
     totalEntries: checked.buckets.reduce((sum, bucket) => sum + bucket.keys, 0),
     revisions: entriesOf('key', checked.buckets),
     liveKeys: tally.live.size,
@@ -89,7 +89,7 @@ export async function readKeyBucketSummary(
     },
     signal,
   });
-  return { hash: tally.hash, revisions, liveKeys: tally.live.size };
+  return { hash: tally.hash.digest(), revisions, liveKeys: tally.live.size };
 }
 
 function entriesOf(bucket: string, buckets: DatabaseCheckResult['buckets']): number {
@@ -97,19 +97,19 @@ function entriesOf(bucket: string, buckets: DatabaseCheckResult['buckets']): num
 }
 
 class Tally {
-  hash = 0;
+  readonly hash = new Crc32cHasher();
   readonly live = new KeySet();
   readonly providers = new Map<string, { provider: string; keyName: string | undefined; revisions: number }>();
   readonly #parser = new KeyValueParser();
 
   bucket(name: string): void {
-    this.hash = crc32c(Buffer.from(name), this.hash);
+    this.hash.update(Buffer.from(name));
   }
 
   leaf(bucket: string, page: Page, count = page.count): void {
     if (count === 0) return;
     // Keys and values are contiguous, as the page's validation has confirmed.
-    this.hash = crc32c(page.bytes.subarray(page.keyStart(0), page.valueEnd(count - 1)), this.hash);
+    this.hash.update(page.bytes.subarray(page.keyStart(0), page.valueEnd(count - 1)));
     if (bucket !== 'key') return;
     for (let index = 0; index < count; index++) this.#revision(page, index);
   }

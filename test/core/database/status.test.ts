@@ -1,6 +1,7 @@
+import { createHash } from 'node:crypto';
 import { expect, test } from '@jest/globals';
 import fc from 'fast-check';
-import { crc32c } from '../../../core/crc32c.ts';
+import { crc32c, Crc32cHasher } from '../../../core/crc32c.ts';
 import { readStatus } from '../../../core/database/status.ts';
 import { inMemory, readFixture } from '../snapshot/fixtures/fixtures.ts';
 
@@ -27,5 +28,24 @@ test('CRC-32C continues from the checksum of the preceding bytes', () => {
     fc.property(fc.uint8Array(), fc.uint8Array(), (first, second) => {
       expect(crc32c(second, crc32c(first))).toBe(crc32c(Buffer.concat([first, second])));
     }),
+  );
+});
+
+test('the hasher for large inputs agrees with plain CRC-32C after every piece', () => {
+  const noise = createHash('shake128', { outputLength: 1_000_000 }).digest();
+  // The hasher's window is full after 482,084 bytes.
+  const examples: [number[]][] = [[[0, 1]], [[482_083, 1, 1]], [[noise.length]]];
+  fc.assert(
+    fc.property(fc.array(fc.nat(noise.length), { maxLength: 4 }), (lengths) => {
+      const hasher = new Crc32cHasher();
+      let expected = 0;
+      for (const length of lengths) {
+        const piece = noise.subarray(noise.length - length);
+        hasher.update(piece);
+        expected = crc32c(piece, expected);
+        expect(hasher.digest()).toBe(expected);
+      }
+    }),
+    { examples, numRuns: 20 },
   );
 });
