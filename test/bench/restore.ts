@@ -36,8 +36,8 @@ export async function measureRestore(bench: LabBench): Promise<Table> {
   return comparisonTable(
     `Restore ${gigabytes(bench.databaseBytes)} to three nodes (lab, ${roundsText(bench, rounds.minutes)})`,
     [
-      { ...compare('time without an API server', 'down'), aim: 0.25 },
-      { ...compare('from the command to the first API server', 'first'), aim: 0.5 },
+      { ...compare('time without an API server', 'down'), aim: 0.22 },
+      { ...compare('from the command to the first API server', 'first'), aim: 0.4 },
       compare('from the command to the last API server', 'last'),
     ],
     [

@@ -34,7 +34,7 @@ export async function measureSnapshotRead(bench: LocalBench): Promise<Table> {
         work: '`snapshot status`, against `etcdutl snapshot status`',
         ours: took('status'),
         theirs: took('etcdutl'),
-        aim: 1.5,
+        aim: 2,
       },
       { work: '`snapshot verify`, against `openssl sha256`', ours: took('verify'), theirs: took('sha256'), aim: 1.3 },
       { work: '`snapshot objects` of one namespace, without an index', ours: took('scan'), theirs: [] },
