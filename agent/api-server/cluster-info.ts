@@ -4,8 +4,7 @@
  */
 import { isIP } from 'node:net';
 import * as v from 'valibot';
-import { parseCertificates } from '../../core/certificates/authority.ts';
-import { caIdentityOf } from '../../core/certificates/identity.ts';
+import { caIdentityOf, parseCertificates } from '../../core/certificates/identity.ts';
 import { editKubeconfig, readKubeconfig } from '../../core/certificates/kubeconfig.ts';
 import { formerControlPlane, type EndpointChange, type FormerControlPlane } from '../../core/protocol/certificates.ts';
 import { hostOf, isLoopback } from '../../core/url.ts';

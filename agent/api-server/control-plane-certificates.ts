@@ -1,7 +1,6 @@
 /** Finds and reads the certificates that the control plane needs besides etcd's. */
 import { posix } from 'node:path';
-import { parseCertificates } from '../../core/certificates/authority.ts';
-import { caIdentityOf } from '../../core/certificates/identity.ts';
+import { caIdentityOf, parseCertificates } from '../../core/certificates/identity.ts';
 import { readKubeconfig } from '../../core/certificates/kubeconfig.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import type { CertificateReport, CertificateRole } from '../../core/protocol/inspection.ts';

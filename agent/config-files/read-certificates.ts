@@ -1,8 +1,8 @@
 import { createHash, createPrivateKey, type X509Certificate } from 'node:crypto';
 import { posix } from 'node:path';
 import type { CertificateAndKey } from '../../core/access/certificates.ts';
-import { parseCertificates, findCertificateForKey } from '../../core/certificates/authority.ts';
-import { caIdentityOf } from '../../core/certificates/identity.ts';
+import { findCertificateForKey } from '../../core/certificates/authority.ts';
+import { caIdentityOf, parseCertificates } from '../../core/certificates/identity.ts';
 import type { KeyPairFiles } from '../../core/certificates/kubeconfig.ts';
 import { omitUndefined } from '../../core/defined.ts';
 import { advise, Failure, messageOf, catchFailure } from '../../core/failure.ts';

@@ -1,5 +1,6 @@
 import type * as v from 'valibot';
-import { extendCaValidity, parseCertificates, findCertificateForKey } from '../../core/certificates/authority.ts';
+import { extendCaValidity, findCertificateForKey } from '../../core/certificates/authority.ts';
+import { parseCertificates } from '../../core/certificates/identity.ts';
 import { issueKeyPair } from '../../core/certificates/issue-pair.ts';
 import { readKubeconfig } from '../../core/certificates/kubeconfig.ts';
 import { advise, Failure, catchFailure, refusalFailure } from '../../core/failure.ts';

@@ -1,5 +1,4 @@
 /** Creates a CA, finds one in a PEM file, and extends its validity by re-signing it. */
-import { memoize } from '../once.ts';
 import { createPrivateKey, X509Certificate } from 'node:crypto';
 import { AsnConvert } from '@peculiar/asn1-schema';
 import {
@@ -13,9 +12,8 @@ import {
 import type { CertificateAndKey } from '../access/certificates.ts';
 import { distinguishedNameOf, renewSelfSigned, signCertificate, x509Extension } from '../access/sign-certificate.ts';
 import { Failure } from '../failure.ts';
-import { caIdentityOf } from './identity.ts';
+import { caIdentityOf, parseCertificates, pemBlock } from './identity.ts';
 
-const pemBlock = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g;
 /** Backdating lets a node accept the certificate even if its clock is hours behind, which happens during outages. */
 export const backdatedMs = 24 * 3_600_000;
 /** Ten years, which is kubeadm's default. */
@@ -40,14 +38,6 @@ export function createKubernetesCa(
       x509Extension(id_ce_basicConstraints, new BasicConstraints({ cA: true }), 'critical'),
     ],
   }).certificate;
-}
-
-/** An inspection reads a node's twenty certificates, and their CAs again for each of them. */
-const parseBlock = memoize(32, (block) => new X509Certificate(block));
-
-/** @throws if a block isn't a certificate. */
-export function parseCertificates(pem: string): X509Certificate[] {
-  return (pem.match(pemBlock) ?? []).map(parseBlock);
 }
 
 /** The certificate in a CA file that belongs to `key`, preferably an unexpired one. Falls back to the first. */

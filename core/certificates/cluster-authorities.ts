@@ -1,8 +1,7 @@
 /** Identifies a cluster's Kubernetes CA, both in its ca.crt and among its objects, so that the two can be compared. */
 import { getStringAtPath } from '../kubernetes/fields.ts';
 import { decodeObject } from '../kubernetes/object.ts';
-import { parseCertificates } from './authority.ts';
-import { caIdentityOf } from './identity.ts';
+import { caIdentityOf, parseCertificates } from './identity.ts';
 
 /** The ConfigMaps in which the control plane publishes its CA, each with the entry that holds it. */
 const entryOfKey: ReadonlyMap<string, string> = new Map([

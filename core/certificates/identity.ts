@@ -1,4 +1,16 @@
-import { createHash, type X509Certificate } from 'node:crypto';
+/** Reads and identifies certificates without the ASN.1 library, which is slow to load. */
+import { createHash, X509Certificate } from 'node:crypto';
+import { memoize } from '../once.ts';
+
+export const pemBlock = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g;
+
+/** An inspection reads a node's twenty certificates, and their CAs again for each of them. */
+const parseBlock = memoize(32, (block) => new X509Certificate(block));
+
+/** @throws if a block isn't a certificate. */
+export function parseCertificates(pem: string): X509Certificate[] {
+  return (pem.match(pemBlock) ?? []).map(parseBlock);
+}
 
 /** Identifies a CA by its subject and public key, which stay the same when it is extended. */
 export function caIdentityOf({ subject, publicKey }: X509Certificate): string {

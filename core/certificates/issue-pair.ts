@@ -26,7 +26,8 @@ import { x509Extension, distinguishedNameOf, signCertificate } from '../access/s
 import type { Message } from '../advice.ts';
 import { advise, Failure, messageOf } from '../failure.ts';
 import type { CertificateProfile } from '../operation/certificate-profile.ts';
-import { backdatedMs, parseCertificates, findCertificateForKey } from './authority.ts';
+import { backdatedMs, findCertificateForKey } from './authority.ts';
+import { parseCertificates } from './identity.ts';
 
 export interface IssuedKeyPair extends CertificateAndKey {
   readonly notAfter: Date;

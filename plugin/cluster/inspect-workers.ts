@@ -1,7 +1,6 @@
 /** Reads the kubelet's settings on the workers that --ssh names. Changes nothing. */
 import { isIP } from 'node:net';
-import { parseCertificates } from '../../core/certificates/authority.ts';
-import { caIdentityOf } from '../../core/certificates/identity.ts';
+import { caIdentityOf, parseCertificates } from '../../core/certificates/identity.ts';
 import type { ClusterConnection, WorkerSshLogin } from '../connect/agent/connection.ts';
 
 export interface InspectedWorker {

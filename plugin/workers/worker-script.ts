@@ -1,6 +1,7 @@
 /** The shell script that gives a worker's kubelet a new certificate and the current CA. Pure. */
 import type { X509Certificate } from 'node:crypto';
-import { caGrepPattern, publicKeyHex, parseCertificates } from '../../core/certificates/authority.ts';
+import { caGrepPattern, publicKeyHex } from '../../core/certificates/authority.ts';
+import { parseCertificates } from '../../core/certificates/identity.ts';
 import type { ClientCertificateReply, FormerControlPlane } from '../../core/protocol/certificates.ts';
 import { quotedCommand } from '../../core/shell.ts';
 import {

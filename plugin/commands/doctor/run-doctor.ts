@@ -1,7 +1,6 @@
 import type { X509Certificate } from 'node:crypto';
 import type { Message } from '../../../core/advice.ts';
-import { parseCertificates } from '../../../core/certificates/authority.ts';
-import { caIdentityOf } from '../../../core/certificates/identity.ts';
+import { caIdentityOf, parseCertificates } from '../../../core/certificates/identity.ts';
 import { advise, Failure, wrongUsageFailure, type ExitCode, catchFailure } from '../../../core/failure.ts';
 import { nodeDetails, nodeDetailsPath, type NodeDetails } from '../../../core/protocol/inspection.ts';
 import { isLoopback } from '../../../core/url.ts';

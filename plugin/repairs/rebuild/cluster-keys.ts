@@ -2,9 +2,9 @@
 import { createPrivateKey, createPublicKey, generateKeyPairSync, type X509Certificate } from 'node:crypto';
 import { posix } from 'node:path';
 import { isKeyOf, tryParseCertificate } from '../../../core/bundle/authorities.ts';
-import { createKubernetesCa, parseCertificates } from '../../../core/certificates/authority.ts';
+import { createKubernetesCa } from '../../../core/certificates/authority.ts';
 import { caIdentitiesInPemBundle } from '../../../core/certificates/cluster-authorities.ts';
-import { caIdentityOf } from '../../../core/certificates/identity.ts';
+import { caIdentityOf, parseCertificates } from '../../../core/certificates/identity.ts';
 import type { SavedFiles } from './saved-files.ts';
 
 /** kubeadm's file names, and the CAs' common names. */
