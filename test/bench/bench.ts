@@ -35,11 +35,11 @@ export type Plugin = (argv: readonly string[], exits?: readonly number[]) => Pro
 
 /** The built plugin behind kubectl, with the benchmark's directory as its home. */
 export function pluginOf(
-  { kubectl, directory }: Bench,
+  { kubectl, directory, program = pluginProgram }: Bench & { readonly program?: string },
   more: NodeJS.ProcessEnv,
   through: readonly string[] = [],
 ): Plugin {
-  const PATH = [dirname(pluginProgram), more['PATH'] ?? process.env['PATH']].join(delimiter);
+  const PATH = [dirname(program), more['PATH'] ?? process.env['PATH']].join(delimiter);
   const env = { ...process.env, ...more, HOME: directory, XDG_CACHE_HOME: join(directory, 'cache'), PATH };
   return (argv, exits = [0]) => runTimed([...through, kubectl, 'etcd', ...argv], { env, cwd: directory, exits });
 }

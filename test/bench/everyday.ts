@@ -17,7 +17,7 @@ const pairs = [
   ['status', `${etcdctl} endpoint status --cluster`, 2.5],
   [`get ${key} -o raw`, `${etcdctl} get ${key}`],
   ['ls /registry/', `${etcdctl} get /registry/ --prefix --keys-only`],
-  ['doctor', `${etcdctl} endpoint status --cluster`, 6],
+  ['doctor', `${etcdctl} endpoint status --cluster`, 5],
 ] as const;
 
 export async function measureEveryday(bench: LabBench): Promise<Table> {
