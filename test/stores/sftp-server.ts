@@ -79,6 +79,8 @@ export async function startSftp(
       'PermitRootLogin yes',
       'MaxStartups 100',
       'Subsystem sftp internal-sftp',
+      // Keeps bash from reading this machine's ~/.bashrc, which can cost more than the command.
+      ...(options.passwordUser === undefined ? ['SetEnv SHLVL=1'] : []),
       ...(options.forceCommand === undefined ? [] : [`ForceCommand ${options.forceCommand}`]),
       '',
     ].join('\n'),
