@@ -16,8 +16,8 @@ Find your symptom or etcd's error below. Each row is [a test](tested.md) that br
 The column "members" is the size of the cluster in the test: one etcd member, three, or both ("1, 3"). The size matters, because a lone member
 has no other member to copy data from.
 
-The command also works [with nothing installed](outage.md), but then it can't find your stores, or notice that a disk was reset to an older
-copy. In those cases, run \`restore\` or \`member rejoin\` yourself.
+The command also works if you [never installed the agents](outage.md), with two limits. It doesn't know your backup stores, so run \`restore\` yourself
+if you need a backup from one. It also can't tell that a node's disk was reset to an older copy, so run \`member rejoin\` for such a node.
 
 <!-- Generated from test/disasters by: hack/node test/disasters/write-page.ts -->
 `;
@@ -39,7 +39,7 @@ function nextToEtcd(): string {
     ...Object.values(mishaps).map((each) => row(each, '1')),
     ...Object.values(clusterMishaps).map((each) => row(each, String(each.members))),
   ];
-  return `${section('Next to etcd', rows)}\nAn agent [knows the version that last worked](control-plane.md) only if it was installed before the outage. Otherwise, you are told what to correct.\n`;
+  return `${section('Next to etcd', rows)}\nTo [undo a bad edit](control-plane.md#putting-it-back), \`doctor\` needs an earlier copy of the file. If it finds none, it tells you what to correct.\n`;
 }
 
 function section(heading: string, rows: readonly string[]): string {

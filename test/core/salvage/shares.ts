@@ -8,7 +8,7 @@ interface Keys {
   readonly exact: number;
 }
 
-/** Adds up how many keys are recovered after each kind of damage, for the table in docs/salvage.md. */
+/** Adds up how many keys are recovered after each kind of damage, for the table in core/salvage/DESIGN.md. */
 export class Shares {
   readonly #sums = new Map<string, Keys>();
 
