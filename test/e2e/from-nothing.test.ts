@@ -111,7 +111,7 @@ describe.each([1, 3])('with %i node(s)', (count) => {
   );
 });
 
-for (const disaster of ['allButKubeletsExpired', 'allMoved'] as const)
+for (const disaster of ['offFor14Months', 'allButKubeletsExpired', 'allMoved'] as const)
   testAll(
     `with three nodes, doctor --fix cures this: ${onLab[disaster].symptom}`,
     async () => {
