@@ -14,8 +14,8 @@ import { playSample } from './test-sample.ts';
 /** The end-to-end tests that the second tier runs in the lab, most important first. `--all` runs every file in test/e2e. */
 const labStories = ['restore', 'from-nothing'];
 
-/** The stories that `--all` repeats on Kubernetes 1.20, whose kubelet, Jobs and stored objects differ the most. */
-const oldKubernetesStories = ['before-install', 'recover', 'restore', 'undelete'];
+/** The stories that `--all` repeats on Kubernetes 1.20, whose kubelet, joins, Jobs and stored objects differ the most. */
+const oldKubernetesStories = ['before-install', 'member-add', 'recover', 'restore', 'undelete'];
 
 /** Integration files that the second tier only samples, because it has no time for them on two slow cores. */
 const slowFiles = [
@@ -30,6 +30,9 @@ const slowFiles = [
 /** `--all` records its progress after this many integration files. */
 const batchSize = 10;
 
+/** With `--all`, each of these files runs four clusters at once. Another file beside it would starve their agents. */
+const playedAlone = ['test/integration/disasters.test.ts', 'test/integration/generated-disasters.test.ts'];
+
 /** Files that the sample leaves out, because they take far longer than its budget. */
 const neverSampled = /^test\/(?:packaging\/windows|e2e\/(?:kubeadm-upgrade|copies|rebuild-hardened))\./;
 
@@ -40,6 +43,8 @@ const allFiles = () => (['story', 'unit', 'integration', 'e2e', 'vm'] as const).
 const isLinux = process.platform === 'linux';
 const node = process.execPath;
 const cores = availableParallelism();
+/** More workers than cores, so that a test that waits for an election leaves no core idle. */
+const workers = cores + 1;
 
 async function checkSource(run: TestRun): Promise<void> {
   await run.check('format', tool('oxfmt/bin/oxfmt', '--check'));
@@ -57,7 +62,7 @@ async function unitTests(run: TestRun): Promise<void> {
     unit.filter((file) => !runsHere(file)),
     'they need Linux',
   );
-  await run.tests('unit tests', [...(hasEtcd ? filesOf('story') : []), ...unit.filter(runsHere)], cores + 1);
+  await run.tests('unit tests', [...(hasEtcd ? filesOf('story') : []), ...unit.filter(runsHere)], workers);
 }
 
 /** Fetches the programs that integration tests start. @returns those of `files` that can run on this machine. */
@@ -74,8 +79,7 @@ async function prepareIntegration(run: TestRun, files: readonly string[]): Promi
 
 async function integration(run: TestRun): Promise<void> {
   const files = filesOf('integration').filter((file) => !isSlow(file));
-  // Use more workers than cores, so that a test that waits for an election leaves no core idle.
-  await run.tests('integration tests', await prepareIntegration(run, files), cores + 1);
+  await run.tests('integration tests', await prepareIntegration(run, files), workers);
 }
 
 function checkCompatibility(run: TestRun): Promise<boolean> {
@@ -134,8 +138,7 @@ async function everything(run: TestRun, { part, files: named }: Options): Promis
   };
   const play = async (name: string, files: readonly string[], variant = '') => {
     const passedIn = join(`${recordFile}.cases`, variant.trim());
-    // Many files run several clusters at once here, and a further worker would starve their agents.
-    if (files.length > 0) await run.tests(name + variant, files, Math.min(cores, files.length), { passedIn });
+    if (files.length > 0) await run.tests(name + variant, files, Math.min(workers, files.length), { passedIn });
     for (const file of files) {
       record.add(file + variant, run.resultOf(file));
       if (record.hasPassed(file + variant)) rmSync(listOf(passedIn, file), { force: true });
@@ -151,7 +154,9 @@ async function everything(run: TestRun, { part, files: named }: Options): Promis
   if (isFirstPart) {
     const due = await prepareIntegration(run, dueOf([...filesOf('story'), ...filesOf('integration')]));
     await play('unit tests', dueOf(filesOf('unit')));
-    while (due.length > 0) await play('integration tests', due.splice(0, batchSize));
+    const batched = due.filter((file) => !playedAlone.includes(file));
+    while (batched.length > 0) await play('integration tests', batched.splice(0, batchSize));
+    for (const file of due) if (playedAlone.includes(file)) await play(basename(file), [file]);
   }
   const share = shareOf(filesOf('e2e'), part);
   await playOnLab(share);

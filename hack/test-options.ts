@@ -7,7 +7,7 @@ export const usage = `usage: hack/test.sh [ROOM | --integration | --lab | --rele
   --integration  adds the tests that start processes, and the compatibility check; needs root on Debian 12
   --lab          adds those and the most important stories on a real Kubernetes cluster, and a sample of the slow files
   --release      one story for each claim of the README; continues where an earlier run of the same code stopped
-  --all          runs every case, with long fuzzing and simulation, and four stories on Kubernetes 1.20; takes hours,
+  --all          runs every case, with long fuzzing and simulation, and five stories on Kubernetes 1.20; takes hours,
                  and continues where it stopped, even on a later commit
   --all FILE...  plays only these test files, and adds the results to that record
   --part N/M     runs one of M parts of --all: the first has everything that needs no lab, and the others share the lab's files
