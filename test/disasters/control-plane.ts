@@ -1,6 +1,6 @@
 /**
  * Causes of "The connection to the server was refused" that lie next to etcd. test/e2e/control-plane.test.ts plays each
- * on a kubeadm node. The agent is there before if the mishap has a `change`, and otherwise arrives afterwards.
+ * on a kubeadm node, with agents that were there before and with agents that arrive afterwards.
  */
 import type { Described } from './disaster.ts';
 
@@ -11,10 +11,12 @@ export interface Mishap extends Described {
   readonly named: RegExp;
   /** The change that an agent which was there before must show. */
   readonly change?: RegExp;
-  /** What `doctor` tells a person, and a script that does so. Not needed if the agent can undo the change. */
+  /** What `doctor` tells a person, and a script that does so. With `change`, only agents that arrive afterwards need it. */
   readonly byHand?: readonly [advice: RegExp, script: string];
   /** Set if `--fix` must not undo the change, although it knows the earlier version. */
   readonly isUnsafeToUndo?: true;
+  /** Set if an agent that was there before would also report lost writes, which this story doesn't repair. */
+  readonly needsLateAgents?: true;
 }
 
 const manifests = '/etc/kubernetes/manifests';
@@ -45,6 +47,7 @@ export const mishaps = {
     cure: `Says that the pod doesn't mount the file. ${putsBack}`,
     injure: `touch /etc/kubernetes/audit.yaml; ${addFlag('kube-apiserver', '--audit-policy-file=/etc/kubernetes/audit.yaml')}; ${killApiServer}`,
     named: /CRITICAL +no API server works[^]*audit.yaml exists on the node, but the pod does not mount it/,
+    change: /\+ --audit-policy-file=\/etc\/kubernetes\/audit.yaml/,
     byHand: [/or remove --audit-policy-file/, edit(apiServer, '/audit-policy/d')],
   },
   movedManifest: {
@@ -65,6 +68,7 @@ export const mishaps = {
     cure: `Names the line. ${putsBack}`,
     injure: `${edit(etcd, 's|^    - etcd$|&\\n\\t- --log-level=warn|')}; ${rebootKubelet}`,
     named: /etcd.yaml is invalid: line \d+/,
+    change: /\+ --log-level=warn/,
     byHand: [/correct line \d+ of \S+etcd.yaml/, edit(etcd, '/log-level/d')],
   },
   // Like k8s#73779 and k8s#65863, where the file is missing.
@@ -101,6 +105,7 @@ export const mishaps = {
     cure: 'Shows the missing flag, and how to get back to the data. Changes nothing.',
     injure: `${edit(etcd, '/--data-dir/d')}; sleep 1; ${killAll}; sleep 15`,
     named: /does not see its data[^]*- --data-dir=\/var\/lib\/etcd/,
+    isUnsafeToUndo: true,
     byHand: [/set --data-dir back/, `${addFlag('etcd', '--data-dir=/var/lib/etcd')}; ${killApiServer}`],
   },
   // Like scholzj/terraform-aws-kubernetes#35.
@@ -117,6 +122,7 @@ export const mishaps = {
     cure: 'Quotes the error. Puts back the version that last worked, unless the kubelet was upgraded since.',
     injure: `${edit(kubeletFlags, 's|="|&--network-plugin=cni |')}; ${rebootKubelet}`,
     named: /the kubelet on cp1 keeps exiting[^]*unknown flag: --network-plugin/,
+    change: /\+ --network-plugin=cni/,
     byHand: [
       /fix the cause .*kubeadm-flags.env/,
       `${edit(kubeletFlags, 's|--network-plugin=cni ||')}; systemctl restart kubelet`,
@@ -168,6 +174,7 @@ export const mishaps = {
     cure: `Names both addresses. ${putsBack}`,
     injure: `${edit(apiServer, 's|127.0.0.1:2379|127.0.0.1:2397|')}; ${killApiServer}`,
     named: /--etcd-servers is \S+:2397, but etcd listens at \S+:2379/,
+    change: /\+ --etcd-servers=\S+:2397/,
     byHand: [/set --etcd-servers to https:\S+:2379/, edit(apiServer, 's|:2397|:2379|')],
   },
   firewall: {
@@ -191,6 +198,7 @@ export const mishaps = {
       for n in $(seq 500); do printf '%s\\n' --- "{apiVersion: v1, kind: ConfigMap, metadata: {name: later-$n}}"; done | kubectl --kubeconfig /etc/kubernetes/admin.conf create -f -
       /opt/lab/etcdutl snapshot restore /root/older.db --data-dir /root/older $(grep -oE -e '--(name|initial-advertise-peer-urls|initial-cluster)=.*' ${etcd}); sleep 11
       systemctl stop kubelet; ${kill('etcd')}; sleep 1; rm -r /var/lib/etcd/member; mv /root/older/member /var/lib/etcd/; systemctl start kubelet`,
+    needsLateAgents: true,
     named: /CRITICAL +the API server on cp1 serves outdated data/,
     byHand: [/restart the API server/, kill('kube-apiserver')],
   },
@@ -221,6 +229,7 @@ export const mishaps = {
     cure: putsBack,
     injure: addFlag('kube-scheduler', '--port=0'),
     named: /WARNING +the scheduler on cp1 keeps exiting[^]*unknown flag: --port/,
+    change: /\+ --port=0/,
     byHand: [/fix the cause .*kube-scheduler.yaml/, edit(`${manifests}/kube-scheduler.yaml`, '/--port=0/d')],
   },
 } as const satisfies Record<string, Mishap>;

@@ -4,7 +4,8 @@ import { join } from 'node:path';
 import { until } from '../lab/command.ts';
 import type { Stranger } from './stranger.ts';
 
-export type Arrival = 'before' | 'afterwards';
+export const arrivals = ['before', 'afterwards'] as const;
+export type Arrival = (typeof arrivals)[number];
 
 const patiently = { timeoutMs: 150_000, everyMs: 1_000 };
 

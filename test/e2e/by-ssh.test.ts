@@ -55,12 +55,10 @@ describe('install --ssh', () => {
     2 * caseTimeoutMs,
   );
 
-  // Slow: the controllers take a while to return.
+  // Slow: the controllers take a while to return, and install waits for the dead nodes, which are still listed.
   testAll(
     'install adopts the agents once the API server is back',
     async () => {
-      // Otherwise install would wait for their pods until its timeout.
-      await stage.kubectl('delete', 'node', 'cp2', 'cp3');
       const adopted = await stage.plugin(['install', '--name', clusterName, '--timeout', '60']);
       expect(adopted.stdout).toMatch(/^cp1 +0\.1\.0\+\d+\.\w+ +cp1, static-pod/m);
       expect((await stage.plugin(['status'])).stdout).toMatch(/^cp1 .*healthy/m);

@@ -7,8 +7,8 @@ import { run, until } from '../lab/command.ts';
 import { discardLab } from '../lab/down.ts';
 import type { LabShape } from '../lab/lab-shape.ts';
 import { currentState } from '../lab/state.ts';
-import { everything, testAll } from '../local/tier.ts';
-import { prepare, type Arrival } from './arrival.ts';
+import { everything, nightly, testAll } from '../local/tier.ts';
+import { arrivals, prepare, type Arrival } from './arrival.ts';
 import { expectKubectlWorks, fix, type, untilNamed } from './bad-night.ts';
 import { confirmed, meetStranger, storyMs, type Stranger } from './stranger.ts';
 
@@ -32,37 +32,36 @@ function commandIn(said: string, start: string): string {
   return line;
 }
 
+/** Plays a story with the `usual` arrival. The nightly job plays both. */
+function story(title: string, usual: Arrival, play: (arrival: Arrival) => Promise<void>): void {
+  for (const arrival of nightly ? arrivals : [usual])
+    testAll(`${title} (agents installed ${arrival})`, () => play(arrival), storyMs);
+}
+
 async function meet(arrival: Arrival, more: Partial<LabShape> = {}): Promise<Stranger> {
   const user = await meetStranger({ ...shape, count: 3, ...more });
   await prepare(user, arrival);
   return user;
 }
 
-testAll(
-  clusterMishaps.allApiServers.symptom,
-  async () => {
-    await using user = await meet('before');
-    const { injure, named } = mishaps.auditPolicy;
-    for (const node of user.names) await user.shell(node, injure);
-    await untilNamed(user, named);
-    expect(await type(user, 'status')).toMatch(/^CLUSTER \S+ +MEMBERS 3 of 3 .* NO API SERVER$/m);
-    expect(await fix(user)).not.toMatch(/CRITICAL|WARNING +the API server/);
-    await expectKubectlWorks(user);
-  },
-  storyMs,
-);
+story(clusterMishaps.allApiServers.symptom, 'before', async (arrival) => {
+  await using user = await meet(arrival);
+  const { injure, named, byHand } = mishaps.auditPolicy;
+  for (const node of user.names) await user.shell(node, injure);
+  await untilNamed(user, named);
+  expect(await type(user, 'status')).toMatch(/^CLUSTER \S+ +MEMBERS 3 of 3 .* NO API SERVER$/m);
+  if (arrival === 'afterwards') for (const node of user.names) await user.shell(node, byHand[1]);
+  expect(await fix(user)).not.toMatch(/CRITICAL|WARNING +the API server/);
+  await expectKubectlWorks(user);
+});
 
-testAll(
-  clusterMishaps.twoKubelets.symptom,
-  async () => {
-    await using user = await meet('afterwards');
-    for (const node of ['cp2', 'cp3']) await user.shell(node, mishaps.kubeletStopped.injure);
-    await untilNamed(user, /the kubelet on cp3 is stopped/);
-    expect(await fix(user)).not.toContain('CRITICAL');
-    await expectKubectlWorks(user);
-  },
-  storyMs,
-);
+story(clusterMishaps.twoKubelets.symptom, 'afterwards', async (arrival) => {
+  await using user = await meet(arrival);
+  for (const node of ['cp2', 'cp3']) await user.shell(node, mishaps.kubeletStopped.injure);
+  await untilNamed(user, /the kubelet on cp3 is stopped/);
+  expect(await fix(user)).not.toContain('CRITICAL');
+  await expectKubectlWorks(user);
+});
 
 // An agent that was there before would keep etcd from starting without its data.
 testAll(
@@ -91,66 +90,55 @@ testAll(
   storyMs,
 );
 
-testAll(
-  clusterMishaps.nodeReset.symptom,
-  async () => {
-    await using user = await meet('before');
-    const file = join(user.work, 'kubeconfig');
-    const kubectl = (line: string) => user.kubectl('--kubeconfig', file, ...line.split(' '));
-    await copyFile(user.lab.kubeconfig, file);
-    await run(['sed', '-i', 's|server: .*|server: https://10.99.0.13:6443|', file]);
-    await user.shell(
-      'cp3',
-      `kubeadm reset --force; ${kill('etcd kube-apiserver kube-scheduler kube-controller-manager')}`,
-    );
-    const ssh = ['--ssh', 'root@cp1,root@cp2,root@cp3'];
-    const rescue = (argv: readonly string[]) => user.onLaptop([...argv, ...ssh], { KUBECONFIG: file });
-    const said = await untilNamed({ rescue }, /cp3 has no manifests[^]*kubectl cannot reach/);
-    expect(await fix(user)).not.toContain('Ran:');
-    await kubectl(commandIn(said, 'kubectl config set-cluster').replace('kubectl ', ''));
-    if (said.includes('member remove cp3')) await type(user, 'member', 'remove', 'cp3', ...confirmed);
-    await kubectl(commandIn(said, 'kubectl delete node').replace('kubectl ', ''));
-    await user.shell('cp1', commandIn(said, 'kubectl --kubeconfig /etc/kubernetes/admin.conf'));
-    const joins = await user.shell('cp1', commandIn(said, 'kubeadm token create'));
-    const labFlags = '--apiserver-advertise-address 10.99.0.13 --ignore-preflight-errors=all --skip-phases=preflight';
-    expect(await user.lab.on('cp3', ['sh', '-c', `${joins.trim()} ${labFlags}`], { timeoutMs: 240_000 })).toMatchObject(
-      { code: 0 },
-    );
-    await untilNamed(user, /The control plane is running/);
-    await expectKubectlWorks(user);
-  },
-  storyMs,
-);
+story(clusterMishaps.nodeReset.symptom, 'before', async (arrival) => {
+  await using user = await meet(arrival);
+  const file = join(user.work, 'kubeconfig');
+  const kubectl = (line: string) => user.kubectl('--kubeconfig', file, ...line.split(' '));
+  await copyFile(user.lab.kubeconfig, file);
+  await run(['sed', '-i', 's|server: .*|server: https://10.99.0.13:6443|', file]);
+  await user.shell(
+    'cp3',
+    `kubeadm reset --force; ${kill('etcd kube-apiserver kube-scheduler kube-controller-manager')}`,
+  );
+  const ssh = ['--ssh', 'root@cp1,root@cp2,root@cp3'];
+  const rescue = (argv: readonly string[]) => user.onLaptop([...argv, ...ssh], { KUBECONFIG: file });
+  const said = await untilNamed({ rescue }, /cp3 has no manifests[^]*kubectl cannot reach/);
+  expect(await fix(user)).not.toContain('Ran:');
+  await kubectl(commandIn(said, 'kubectl config set-cluster').replace('kubectl ', ''));
+  if (said.includes('member remove cp3')) await type(user, 'member', 'remove', 'cp3', ...confirmed);
+  await kubectl(commandIn(said, 'kubectl delete node').replace('kubectl ', ''));
+  await user.shell('cp1', commandIn(said, 'kubectl --kubeconfig /etc/kubernetes/admin.conf'));
+  const joins = await user.shell('cp1', commandIn(said, 'kubeadm token create'));
+  const labFlags = '--apiserver-advertise-address 10.99.0.13 --ignore-preflight-errors=all --skip-phases=preflight';
+  expect(await user.lab.on('cp3', ['sh', '-c', `${joins.trim()} ${labFlags}`], { timeoutMs: 240_000 })).toMatchObject({
+    code: 0,
+  });
+  await untilNamed(user, /The control plane is running/);
+  await expectKubectlWorks(user);
+});
 
-testAll(
-  clusterMishaps.renamed.symptom,
-  async () => {
-    await using user = await meet('afterwards', { count: 1 });
-    const followsHostName = edit('/etc/systemd/system/kubelet.service', 's|--hostname-override=[^ ]*||');
-    await user.shell(
-      'cp1',
-      `${followsHostName}; systemctl daemon-reload; hostname other; systemctl restart kubelet; ${kill('etcd kube-apiserver')}`,
-    );
-    const said = await untilNamed(user, /its kubelet now calls it other/);
-    // The lab's nodes have no D-Bus.
-    await user.shell('cp1', commandIn(said, 'hostnamectl').replace('hostnamectl set-hostname', 'hostname'));
-    await untilNamed(user, /^(?![^]*now calls it)/);
-    await fix(user);
-    await expectKubectlWorks(user);
-  },
-  storyMs,
-);
+story(clusterMishaps.renamed.symptom, 'afterwards', async (arrival) => {
+  await using user = await meet(arrival, { count: 1 });
+  const followsHostName = edit('/etc/systemd/system/kubelet.service', 's|--hostname-override=[^ ]*||');
+  await user.shell(
+    'cp1',
+    `${followsHostName}; systemctl daemon-reload; hostname other; systemctl restart kubelet; ${kill('etcd kube-apiserver')}`,
+  );
+  const said = await untilNamed(user, /its kubelet now calls it other/);
+  // The lab's nodes have no D-Bus.
+  await user.shell('cp1', commandIn(said, 'hostnamectl').replace('hostnamectl set-hostname', 'hostname'));
+  await untilNamed(user, /^(?![^]*now calls it)/);
+  await fix(user);
+  await expectKubectlWorks(user);
+});
 
-testAll(
-  clusterMishaps.loadBalancer.symptom,
-  async () => {
-    await using stranger = await meet('before', { count: 1, worker: true, virtualIp: true });
-    const user = { ...stranger, rescue: stranger.onNode };
-    const file = '/etc/haproxy/haproxy.cfg';
-    await user.shell('cp1', `echo '    balanse roundrobin' >> ${file}; ${kill('haproxy')}`);
-    await untilNamed(user, /CRITICAL +haproxy on cp1 keeps exiting[^]*balanse/);
-    expect(await fix(user)).not.toContain('CRITICAL');
-    await expectKubectlWorks(user);
-  },
-  storyMs,
-);
+story(clusterMishaps.loadBalancer.symptom, 'before', async (arrival) => {
+  await using stranger = await meet(arrival, { count: 1, worker: true, virtualIp: true });
+  const user = { ...stranger, rescue: stranger.onNode };
+  const file = '/etc/haproxy/haproxy.cfg';
+  await user.shell('cp1', `echo '    balanse roundrobin' >> ${file}; ${kill('haproxy')}`);
+  await untilNamed(user, /CRITICAL +haproxy on cp1 keeps exiting[^]*balanse/);
+  if (arrival === 'afterwards') await user.shell('cp1', `sed -i /balanse/d ${file}`);
+  expect(await fix(user)).not.toContain('CRITICAL');
+  await expectKubectlWorks(user);
+});

@@ -4,7 +4,7 @@ import { addFlag, edit, kill, killApiServer, mishaps, type Mishap } from '../dis
 import { discardLab } from '../lab/down.ts';
 import type { LabShape } from '../lab/lab-shape.ts';
 import { currentState } from '../lab/state.ts';
-import { everything, testAll } from '../local/tier.ts';
+import { everything, nightly, testAll } from '../local/tier.ts';
 import { prepare, type Arrival } from './arrival.ts';
 import { expectKubectlWorks, fix, type, untilNamed } from './bad-night.ts';
 import { confirmed, meetStranger, storyMs, type Stranger } from './stranger.ts';
@@ -66,9 +66,19 @@ function story(title: string, arrival: Arrival, play: (user: Stranger) => Promis
   );
 }
 
-function mishapStory({ symptom, injure, named, change, byHand, isUnsafeToUndo }: Mishap): void {
-  const knowsChange = change !== undefined;
-  story(symptom, knowsChange ? 'before' : 'afterwards', async (user) => {
+/** Other stories put back these edits: two in this file, and one in restart-loops.test.ts. */
+const undoneElsewhere: readonly Mishap[] = [mishaps.auditPolicy, mishaps.tab, mishaps.schedulerFlag];
+
+/** Only the nightly job plays both arrivals of a mishap whose cure is the same for both. */
+function isPlayed(mishap: Mishap, arrival: Arrival): boolean {
+  if (arrival === 'afterwards') return nightly || mishap.change === undefined || mishap.isUnsafeToUndo !== true;
+  if (nightly) return mishap.needsLateAgents !== true;
+  return mishap.change !== undefined && !undoneElsewhere.includes(mishap);
+}
+
+function mishapStory({ symptom, injure, named, change, byHand, isUnsafeToUndo }: Mishap, arrival: Arrival): void {
+  const knowsChange = arrival === 'before' && change !== undefined;
+  story(`${symptom} (agent installed ${arrival})`, arrival, async (user) => {
     await user.shell('cp1', injure);
     const said = await untilNamed(user, named);
     if (knowsChange) expect(said).toMatch(change);
@@ -89,7 +99,7 @@ story('config repair checks its input, and finishes after Ctrl-C', 'before', asy
   await user.shell('cp1', mishaps.auditPolicy.injure);
   expect(await type(user, ...repair, 'coredns')).toMatch(/no component "coredns"[^]*exit code 2/);
   expect(await type(user, 'logs', 'cp1', 'kubelet', '--tail', '2')).toMatch(/\.go:\d+[^]*exit code 0/);
-  expect(await untilNamed(user, mishaps.auditPolicy.named)).toContain('+ --audit-policy-file=');
+  expect(await untilNamed(user, mishaps.auditPolicy.named)).toMatch(mishaps.auditPolicy.change);
   expect(await type(user, 'status')).toMatch(/^CLUSTER .* NO API SERVER$/m);
   expect(await type(user, 'logs', 'cp1', 'apiserver', '--tail', '2')).toContain('audit.yaml');
   expect(await type(user, ...repair)).toMatch(/--yes[^]*exit code [25]/);
@@ -115,14 +125,14 @@ story(
     expect(await type(user, 'restore', 'now.db', ...confirmed)).toContain('exit code 0');
     await user.shell('cp1', `sleep 2; ${mishaps.tab.injure}`);
     const said = await untilNamed(user, mishaps.tab.named);
-    expect(said).toContain('+ --log-level=warn');
+    expect(said).toMatch(mishaps.tab.change);
     expect(said).not.toContain('does not go back');
     expect(await fix(user)).not.toContain('CRITICAL');
     await expectKubectlWorks(user);
   },
 );
 
-for (const mishap of Object.values<Mishap>(mishaps)) if (mishap.change !== undefined) mishapStory(mishap);
+for (const mishap of Object.values<Mishap>(mishaps)) if (isPlayed(mishap, 'before')) mishapStory(mishap, 'before');
 
 story('doctor --fix leaves the kubelet stopped while starting it could harm etcd', 'afterwards', async (user) => {
   for (const [create, refusal, end] of hazards) {
@@ -148,4 +158,5 @@ story('doctor names an API server that serves an empty cluster under another pre
   await expectKubectlWorks(user);
 });
 
-for (const mishap of Object.values<Mishap>(mishaps)) if (mishap.change === undefined) mishapStory(mishap);
+for (const mishap of Object.values<Mishap>(mishaps))
+  if (isPlayed(mishap, 'afterwards')) mishapStory(mishap, 'afterwards');

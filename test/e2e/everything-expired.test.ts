@@ -58,6 +58,7 @@ test(
     expect((await stage.plugin(['doctor'])).stderr).toContain('kubectl etcd access save --overwrite --ssh root@NODE');
     const plain = await stage.overSsh(['certs', 'renew', ...consent], ['cp1']);
     expect(expectCode(plain, 5).stderr).toContain('kubectl etcd certs renew --all');
+    await stage.killIn('exchange', ['doctor', '--fix', ...consent]);
     await stage.cure('start-etcd');
     const file = join(stage.work, 'fresh.kubeconfig');
     done(await stage.overSsh(['certs', 'kubeconfig', file], ['cp1']));

@@ -3,7 +3,7 @@ import { copyFileSync, mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { eventually } from '../local/local-kubernetes.ts';
 import { testAll } from '../local/tier.ts';
-import { pausedEtcd, poweredOff, withoutApiServers, withoutKubelet, discardLabOf } from './injuries.ts';
+import { pausedEtcd, poweredOff, withoutApiServers, withoutKubelet, discardLabOf, type Injury } from './injuries.ts';
 import { caseTimeoutMs, openStage, type Stage } from './stage.ts';
 import { expectInTime } from '../local/time-limits.ts';
 import { expectCode, done } from '../local/expect-code.ts';
@@ -89,7 +89,12 @@ describe('with the API servers running', () => {
 });
 
 describe('with all API servers stopped', () => {
-  beforeAll(() => withoutApiServers(stage), caseTimeoutMs);
+  let injury: Injury;
+  beforeAll(async () => (injury = await withoutApiServers(stage)), caseTimeoutMs);
+  afterAll(async () => {
+    await injury.undo();
+    await stage.lab.untilHealthy({ timeoutMs: 150_000 });
+  }, caseTimeoutMs);
 
   test('commands connect to the agents directly and say so', async () => {
     const status = await stage.status();
@@ -168,7 +173,10 @@ describe('with all API servers stopped', () => {
     },
     caseTimeoutMs,
   );
+});
 
+// The survivor's API server accepts connections and then hangs, which takes longer to detect than a refusal.
+describe('with quorum lost', () => {
   test(
     'reports two powered-off nodes within 5 s and saves from the survivor, remotely and locally',
     async () => {

@@ -13,7 +13,7 @@ import { labUpgradeFlags } from '../lab/upgrade.ts';
 import { nodeNumber } from '../lab/where.ts';
 import { worker } from '../lab/worker/worker.ts';
 import { done, expectCode } from '../local/expect-code.ts';
-import { everything, testAll } from '../local/tier.ts';
+import { everything, nightly, testAll } from '../local/tier.ts';
 import { becomesAnother, openRebuilding, type Rebuilding } from './rebuilding.ts';
 import { consent } from './restoring.ts';
 
@@ -233,6 +233,7 @@ testAll(
     await copyFile(join(story.stage.work, 'access.json'), story.stage.accessFile);
     await followAdvice(expectCode(await rebuild('./copies/', '--identity', 'key.txt'), 3).stderr);
     await expectNewSettings();
+    if (nightly) await expectKubeadmToGoOn();
   },
   storyMs,
 );

@@ -13,10 +13,15 @@ import type { Stage } from './stage.ts';
 import { expectCode } from '../local/expect-code.ts';
 
 /**
- * A node boots with its old data, and the coordinating node boots with the new data. test/vm cuts the power in the
- * phases between, without a kubelet.
+ * A node boots with its manifests partly moved, with its old data, with its data partly exchanged, and with the new
+ * data. test/vm cuts the power in the other phases, without a kubelet.
  */
-const cutAt = ['stop-etcd.cp2.stop', 'start-api-server.cp1.start'];
+const cutAt = [
+  'stop-control-plane.cp3.stop',
+  'stop-etcd.cp2.stop',
+  'exchange.cp3.exchange',
+  'start-api-server.cp1.start',
+];
 const agentProgram = '[k]ubectl-etcd-agent.cjs serve';
 
 describe('a restore', () => {

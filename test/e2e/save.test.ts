@@ -72,6 +72,7 @@ describe('snapshot save', () => {
         expect(done(await stage.plugin(['snapshot', 'verify', file])).stdout).toContain('its manifest matches');
       }
       const unknown = expectCode(await stage.plugin(['snapshot', 'save', 'kept/x.db', '--from', 'worker-1']), 2);
+      expect(unknown.stdout).toBe('');
       expect(unknown.stderr).toContain('cp1, cp2, cp3');
       expect(readdirSync(join(stage.work, 'kept'))).toHaveLength(2);
     },
