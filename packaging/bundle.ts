@@ -1,4 +1,4 @@
-import { basename } from 'node:path';
+import { basename, join } from 'node:path';
 import { build, type Metafile, type Plugin } from 'esbuild';
 import { commonJsExports } from './commonjs-exports.ts';
 
@@ -27,7 +27,7 @@ const commonJsRequire = "const require=process.getBuiltinModule('module').create
 const withoutNativeCode: Plugin = {
   name: 'without native code',
   setup: (bundler) => {
-    bundler.onResolve({ filter: /\.node$|^(?:cpu-features|bufferutil|utf-8-validate)$/ }, ({ path }) => ({
+    bundler.onResolve({ filter: /\.node$|^(?:cpu-features|utf-8-validate)$/ }, ({ path }) => ({
       path,
       namespace: 'native',
     }));
@@ -79,6 +79,7 @@ export async function bundlePrograms(root: string, entries: Readonly<Record<stri
     banner: { js: commonJsRequire },
     // Define these here, because in the banner they would clash with packages that declare the same names.
     define: { __dirname: 'import.meta.dirname', __filename: 'import.meta.filename' },
+    alias: { bufferutil: join(import.meta.dirname, 'websocket-mask.ts') },
     plugins: [withoutNativeCode, requireHttp, commonJsExports],
     write: false,
     metafile: true,
