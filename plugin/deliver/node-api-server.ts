@@ -4,7 +4,7 @@ import { Failure } from '../../core/failure.ts';
 import { hasSameCa } from '../connect/agent/access-directory.ts';
 import type { CommandContext, ConnectionFlags } from '../connect/context.ts';
 import { apiServerFromUrl } from '../connect/kubeconfig/api-server.ts';
-import { apiServerOf, isClusterNamed, parseKubeConfig, loadKubeConfig } from '../connect/kubeconfig/connection.ts';
+import { apiServerOf, currentClusterIn, isClusterNamed, loadKubeConfig } from '../connect/kubeconfig/connection.ts';
 import type { SshLogin } from '../connect/ssh/agent-behind.ts';
 
 /**
@@ -23,8 +23,8 @@ const readCertificates = `[ ! -r "$1" ] || sed -n '/BEGIN CERTIFICATE/,/END CERT
 /** The API server in a kubelet's kubeconfig. Its CA is the cluster's, but its address may work only on that node. */
 export async function readKubeletApiServer(root: SshLogin['root']): Promise<ApiServerRecord | undefined> {
   const { stdout } = await root.run(['/bin/sh', '-c', readKubeletConfig]);
-  const cluster = (await parseKubeConfig(stdout).catch(() => undefined))?.getCurrentCluster();
-  if (cluster === undefined || cluster === null) return undefined;
+  const cluster = currentClusterIn(stdout);
+  if (cluster === undefined || cluster.server === '') return undefined;
   const { server, caData = '', caFile = '' } = cluster;
   if (caData !== '' || !caFile.startsWith('/'))
     return apiServerFromUrl(server, Buffer.from(caData, 'base64').toString());

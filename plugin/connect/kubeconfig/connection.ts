@@ -10,6 +10,7 @@ import type { KubeConfig } from './client-node.ts';
 import type { LoginContext } from './exec-plugin.ts';
 import {
   omitEmptyFields,
+  parseKubeconfig,
   readKubeconfig,
   type ClusterEntry,
   type Kubeconfig,
@@ -136,11 +137,14 @@ export function podKubeconfig({
   };
 }
 
-/** Parses a kubeconfig that isn't the user's. @throws if it is invalid. */
-export async function parseKubeConfig(text: string): Promise<KubeConfig> {
-  const config = new (await import('./client-node.ts')).ClientConfig();
-  config.loadFromString(text);
-  return config;
+/** The current cluster of another machine's kubeconfig, with its paths as written. Undefined if the text is invalid. */
+export function currentClusterIn(yaml: string): ClusterEntry | undefined {
+  try {
+    const { clusters, contexts, currentContext } = parseKubeconfig(yaml, (path) => path);
+    return byName(clusters, byName(contexts, currentContext)?.cluster);
+  } catch {
+    return undefined;
+  }
 }
 
 function clusterFor(flags: ConnectionFlags, name: string | undefined, clusters: readonly ClusterEntry[]): ClusterEntry {

@@ -94,14 +94,8 @@ const kubeconfig = v.object({
 export function readKubeconfig(file: string): Kubeconfig {
   const beside = (path: string) => (path === '' ? '' : resolve(dirname(file), path));
   try {
-    const value: unknown = parse(decodeText(readFileSync(file)), goYamlOptions);
-    const read = v.parse(kubeconfig, value ?? {});
-    return {
-      clusters: read.clusters.map((each) => clusterEntry(each.name, each.cluster, beside)),
-      users: read.users.map((each) => ({ ...userEntry(each.name, each.user, beside), file })),
-      contexts: read.contexts.map(({ name, context }) => ({ name, ...context })),
-      currentContext: read['current-context'],
-    };
+    const read = parseKubeconfig(decodeText(readFileSync(file)), beside);
+    return { ...read, users: read.users.map((each) => ({ ...each, file })) };
   } catch (cause) {
     throw wrongUsageFailure({
       reason: 'kubeconfig-unreadable',
@@ -114,6 +108,18 @@ export function readKubeconfig(file: string): Kubeconfig {
       cause,
     });
   }
+}
+
+/** @param beside resolves a path that the text names. @throws the parsers' errors, which may quote a secret. */
+export function parseKubeconfig(yaml: string, beside: Beside): Kubeconfig {
+  const value: unknown = parse(yaml, goYamlOptions);
+  const read = v.parse(kubeconfig, value ?? {});
+  return {
+    clusters: read.clusters.map((each) => clusterEntry(each.name, each.cluster, beside)),
+    users: read.users.map((each) => userEntry(each.name, each.user, beside)),
+    contexts: read.contexts.map(({ name, context }) => ({ name, ...context })),
+    currentContext: read['current-context'],
+  };
 }
 
 /** Parses YAML as Go does: `yes` is true, timestamps stay strings, and the last duplicate key wins. */
