@@ -13,7 +13,8 @@ const silentAfterPings = 3;
 
 /** An HTTP/2 connection to one agent, over any kind of Duplex. It ends by itself if the agent falls silent. */
 export class AgentConnection {
-  readonly node: string;
+  /** The name in errors. It may be a host name until the agent has identified itself. */
+  node: string;
   readonly http2: ClientHttp2Session;
   /** Why the connection broke. */
   lost: Failure | undefined;

@@ -2,6 +2,7 @@ import type { Duplex } from 'node:stream';
 import { accessState, type AccessState } from '../../../core/access/messages.ts';
 import { accessApiPaths } from '../../../core/access/paths.ts';
 import { SerialQueue } from '../../../core/serial-queue.ts';
+import { AgentConnection } from '../agent/agent-connection.ts';
 import { AgentSession } from '../agent/agent-session.ts';
 import type { CommandContext } from '../context.ts';
 import { SshLoginPool, type SshLogin } from './logins.ts';
@@ -57,17 +58,27 @@ export async function identifyAgent(
   signal: AbortSignal,
 ): Promise<AgentConnectionOverSsh> {
   const { host, open, shared } = way;
-  using session = shared === undefined ? new AgentSession(await open(), host) : await shared();
-  const state = await session.get(accessApiPaths.state, accessState, { timeoutMs: answersWithinMs, signal });
-  return { state, open, shared: shared ?? keptOpen(open, state.node) };
+  const stateOf = (session: AgentSession) =>
+    session.get(accessApiPaths.state, accessState, { timeoutMs: answersWithinMs, signal });
+  if (shared !== undefined) return { state: await stateOf(await shared()), open, shared };
+  const connection = new AgentConnection(await open(), host);
+  try {
+    const state = await stateOf(new SharedSession(connection, host));
+    connection.node = state.node;
+    return { state, open, shared: keptOpen(open, connection) };
+  } catch (thrown) {
+    connection.destroy();
+    throw thrown;
+  }
 }
 
-function keptOpen(open: AgentConnectionOverSsh['open'], node: string): AgentConnectionOverSsh['shared'] {
+function keptOpen(open: AgentConnectionOverSsh['open'], first: AgentConnection): AgentConnectionOverSsh['shared'] {
+  const { node } = first;
   const queue = new SerialQueue();
-  let session: AgentSession | undefined;
+  let session = new SharedSession(first, node);
   return () =>
     queue.run(async () => {
-      if (session?.isOpen !== true) session = new SharedSession(await open(), node);
+      if (!session.isOpen) session = new SharedSession(await open(), node);
       return session;
     });
 }
