@@ -67,7 +67,7 @@ function unitResidence(parts: SupervisorOptions): AgentSupervisor {
       const environmentChanged = await replaceIfOther(join(stateDirectory, environmentFile), told, 0o600);
       const unitChanged = await replaceIfOther(unit, renderAgentSystemdUnit(stateDirectory), 0o644);
       if (await pathExists(join(hostRoot, selinuxMark))) await allowExecution(join(stateDirectory, programFolder), run);
-      if (unitChanged) await run(['systemctl', 'daemon-reload']);
+      // This also reloads the units, even if ours is already enabled.
       await run(['systemctl', 'enable', '--quiet', unitName]);
       // systemctl doesn't sync the link that starts the agent at boot, nor the directory if it had to create it.
       for (const folder of [join(dirname(unit), `${systemdTarget}.wants`), dirname(unit)]) await fsyncIfExists(folder);

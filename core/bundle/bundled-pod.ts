@@ -1,7 +1,7 @@
 /** Reads which files a static pod in a bundle uses. Pure. */
 import { posix } from 'node:path';
 import * as v from 'valibot';
-import { parseBoundedYaml } from '../files/bounded-yaml.ts';
+import { parseCachedYaml } from '../files/bounded-yaml.ts';
 import { filePathsInFlagValue } from './other-files.ts';
 
 const list = <Item extends v.GenericSchema>(item: Item) => v.nullish(v.array(item), []);
@@ -67,7 +67,7 @@ export function parseBundledPod(manifest = ''): BundledPod | undefined {
 
 function parsed(text: string): unknown {
   try {
-    return parseBoundedYaml(text);
+    return parseCachedYaml(text);
   } catch {
     return undefined;
   }

@@ -6,8 +6,8 @@ receive_files() {
     path=${1%/}/$path
     # The kubelet ignores a file whose name starts with a dot.
     part=${path%/*}/.kubectl-etcd.part
-    mkdir -p "${path%/*}/"
-    rm -f "$part"
+    [ -d "${path%/*}/" ] || mkdir -p "${path%/*}/"
+    if [ -e "$part" ] || [ -L "$part" ]; then rm -f "$part"; fi
     # Unlike head, dd never reads beyond the file.
     { [ "$size" = 0 ] || dd bs="$size" count=1 iflag=fullblock status=none; } > "$part"
     [ "$(stat -c %s "$part")" = "$size" ] || { rm "$part"; break; }

@@ -67,7 +67,8 @@ if [ -n "$conf" ]; then
   else
     systemctl start --no-block kubelet
   fi
-  systemctl enable --quiet kubelet 2> /dev/null || :
+  # Installing the agent comes next, and reloads systemd.
+  systemctl enable --quiet --no-reload kubelet 2> /dev/null || :
 fi
 # The held units don't start.
 for unit in "$@"; do

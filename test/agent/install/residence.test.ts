@@ -31,7 +31,7 @@ describe("the agent's systemd unit", () => {
 
   test('is written, enabled and started, and not restarted if unchanged', async () => {
     await settle();
-    expect(ran).toEqual(['systemctl daemon-reload', 'systemctl enable', 'systemctl restart']);
+    expect(ran).toEqual(['systemctl enable', 'systemctl restart']);
     ran = [];
     await settle();
     expect(ran).toEqual(['systemctl enable', 'systemctl start']);
@@ -47,7 +47,7 @@ describe("the agent's systemd unit", () => {
   test('is started only after the program is labelled for SELinux', async () => {
     withSelinux();
     await settle();
-    expect(ran).toEqual(['chcon -R', 'systemctl daemon-reload', 'systemctl enable', 'systemctl restart']);
+    expect(ran).toEqual(['chcon -R', 'systemctl enable', 'systemctl restart']);
   });
 
   test('is started even if SELinux labelling fails', async () => {
