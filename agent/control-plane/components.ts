@@ -54,7 +54,12 @@ const implicitFiles: Readonly<Record<string, string>> = {
 };
 
 /** In the order of `componentRoles`. Includes static pods whose manifest is missing, even if the node never had them. */
-export async function findComponents(host: ComponentDiscoveryContext): Promise<ConfiguredComponent[]> {
+export function findComponents(host: ComponentDiscoveryContext): Promise<readonly ConfiguredComponent[]> {
+  // The result depends only on the node's files and its etcd.
+  return host.root.once(() => readComponents(host), host.etcd);
+}
+
+async function readComponents(host: ComponentDiscoveryContext): Promise<ConfiguredComponent[]> {
   const [configured, found] = await Promise.all([readManifests(host.root), catchFailure(host.etcd.find())]);
   // A mistake in the kubelet's configuration must not hide the pods.
   const manifests = configured ?? (await readManifests(host.root, defaultManifestFolder));

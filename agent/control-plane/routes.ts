@@ -38,11 +38,11 @@ export function controlPlaneRoutes(
   dataWith: (manifest?: Manifest) => Promise<NodeData>,
 ): Routes {
   const { root, node } = host;
-  const cached = () => ({ ...host, root: root.cached() });
+  const cached = () => withCachedEtcd({ ...host, root: root.cached() });
   return {
     ...newMachineRoutes(host),
 
-    [controlPlanePath.report]: async () => ({ json: await inspectControlPlane(withCachedEtcd(cached())) }),
+    [controlPlanePath.report]: async () => ({ json: await inspectControlPlane(cached()) }),
 
     [controlPlanePath.earlierState]: async () => ({ json: await stateWith(await earlierEtcdManifest(host)) }),
 

@@ -91,8 +91,13 @@ export function beginCall(session: ClientHttp2Session, path: string, message: Ui
 export function waitForCallStatus(stream: ClientHttp2Stream): Promise<GrpcError | undefined> {
   return new Promise((resolve) => {
     let httpStatus: number | undefined;
+    const closedEarly = () => {
+      const said = httpStatus === undefined || httpStatus === constants.HTTP_STATUS_OK ? '' : ` (HTTP ${httpStatus})`;
+      resolve(new GrpcError(grpcStatus.unavailable, `the connection was closed before the call was complete${said}`));
+    };
     const read = (headers: NodeJS.Dict<string | string[] | number>) => {
       if (headers['grpc-status'] === undefined) return;
+      stream.off('close', closedEarly);
       const code = Number(headers['grpc-status']);
       resolve(code === grpcStatus.ok ? undefined : new GrpcError(code, wordsIn(headers['grpc-message'], code)));
     };
@@ -102,10 +107,7 @@ export function waitForCallStatus(stream: ClientHttp2Stream): Promise<GrpcError 
     });
     stream.once('trailers', read);
     stream.once('error', (error: Error) => resolve(new GrpcError(grpcStatus.unavailable, messageOf(error), error)));
-    stream.once('close', () => {
-      const said = httpStatus === undefined || httpStatus === constants.HTTP_STATUS_OK ? '' : ` (HTTP ${httpStatus})`;
-      resolve(new GrpcError(grpcStatus.unavailable, `the connection was closed before the call was complete${said}`));
-    });
+    stream.once('close', closedEarly);
   });
 }
 

@@ -41,11 +41,12 @@ const nothing: AgentState = {
 /** The routes for the requests in core/protocol/paths.ts. */
 export function agentRoutes(etcd: LocalEtcdAccessor, node: string, own = nothing): Routes {
   const meant = (query: URLSearchParams) => selectEtcdFromQuery(etcd, query);
+  const cached = (query: URLSearchParams) => withCachedEtcd({ etcd: meant(query) }).etcd;
   return {
-    [agentApiPath.agent]: async ({ query }) => ({ json: await report(meant(query), node, own) }),
+    [agentApiPath.agent]: async ({ query }) => ({ json: await report(cached(query), node, own) }),
 
     [agentApiPath.members]: async ({ query }) => {
-      const { etcd: local } = withCachedEtcd({ etcd: meant(query) });
+      const local = cached(query);
       const listed = query.has(remoteMemberQueryParam)
         ? await listMembersFromAnyEndpoint(local, node)
         : await inspectMembers(await local.endpoint(), node);

@@ -11,6 +11,7 @@ import { yamlLimitBytes } from '../../../core/files/bounded-yaml.ts';
 const defaultFileLimitBytes = 1024 * 1024;
 /** An inspection needs about a hundred results, but a search for data may visit any number of paths. */
 const mostCached = 1_000;
+const configurationPath = /^\/(?:etc|var\/lib\/kubelet)\//;
 
 const copiesOfThisTurn = new Map<string, HostFilesystem>();
 
@@ -30,7 +31,7 @@ export class HostFilesystem {
   }
 
   /**
-   * A copy for a single inspection, which remembers links, the files in /etc and the results of `once`. Never wait for a
+   * A copy for a single inspection, which remembers links, configuration files and the results of `once`. Never wait for a
    * change on it. Requests that arrive together get the same copy.
    */
   cached(): HostFilesystem {
@@ -72,7 +73,7 @@ export class HostFilesystem {
   /** Reads a whole regular file, up to the limit. @throws {Failure} `host-file-missing`, `host-file-unreadable`, `host-file-too-large`, `host-path-loop`. */
   readFile(hostPath: string, limitBytes: number = defaultFileLimitBytes): Promise<Buffer> {
     const read = () => this.#read(hostPath, limitBytes);
-    return hostPath.startsWith('/etc/') ? this.once(read, `${limitBytes} ${hostPath}`) : read();
+    return configurationPath.test(hostPath) ? this.once(read, `${limitBytes} ${hostPath}`) : read();
   }
 
   async #read(hostPath: string, limitBytes: number): Promise<Buffer> {

@@ -156,7 +156,7 @@ class BackupFinder {
       const { etcd, ownMember } = await this.#member();
       const only = scope === 'set-aside' ? { isCandidate: () => false } : {};
       const found = await searchLocationsForBackups(backupLocations(etcd, scope), {
-        ...this.#parts,
+        root: this.#parts.root.cached(),
         ownMember,
         ...only,
       });
