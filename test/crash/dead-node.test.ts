@@ -57,7 +57,14 @@ async function expectFencedWhenBack(name: string, id: string, fencedBy = id): Pr
   expect((await scene.plugin('operation', 'show', fencedBy)).stderr).toContain(`${name} has been fenced`);
 }
 
-const points = ['stop-etcd.n3.stop', 'exchange.n3.exchange', 'start-etcd.n1.start', 'check.n1.check'];
+/** Each step also names the node that dies. n1 differs from n3, because it stages the snapshot. */
+const points = [
+  'stop-etcd.n3.stop',
+  'exchange.n3.exchange',
+  'exchange.n1.exchange',
+  'start-etcd.n1.start',
+  'check.n1.check',
+];
 
 describe('resuming without the dead node', () => {
   testEach(points, ['exchange.n3.exchange'])(

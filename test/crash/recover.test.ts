@@ -96,6 +96,18 @@ async function untilStopped(name: string): Promise<void> {
   }
 }
 
+/** Boots nodes with their old data, and expects their agents to stop etcd. */
+async function expectFencedWhenBack(...returning: string[]): Promise<void> {
+  for (const name of returning) await cluster.launchEtcd(name);
+  for (const name of returning) await cluster.restartAgent(name);
+  await Promise.all(returning.map((name) => untilStopped(name)));
+  expect(identity('n1').members).toHaveLength(names.length - returning.length);
+}
+
+async function rejoin(...fenced: string[]): Promise<void> {
+  for (const name of fenced) expectCode(await plugin('member', 'rejoin', name, ...consent), 0);
+}
+
 describe.each(versions)('two of three nodes lost permanently, etcd %s', (version) => {
   test('serves all data from the survivor, and stops the others when they return', async () => {
     await start(version);
@@ -111,12 +123,8 @@ describe.each(versions)('two of three nodes lost permanently, etcd %s', (version
     const done = expectCode(await recover('--dead', 'n2,n3'), 0);
     expect(done.stdout).toMatch(/^Recovered in /);
     await expectAlone('n1', before, keys);
-
     // n2 and n3 together form a quorum of the old cluster.
-    for (const name of ['n2', 'n3']) await cluster.launchEtcd(name);
-    for (const name of ['n2', 'n3']) await cluster.restartAgent(name);
-    await Promise.all(['n2', 'n3'].map((name) => untilStopped(name)));
-    expect(identity('n1').members).toHaveLength(1);
+    await expectFencedWhenBack('n2', 'n3');
   }, 120_000);
 
   (version === '3.5' ? test : testAll)(
@@ -227,9 +235,11 @@ testAll(
     expect(identity('n1').members).toHaveLength(1);
     expect(keysOn('n1')).toEqual([...keys].sort());
     expect(savedFiles()).toHaveLength(1);
-    await cluster.killEtcd('n1');
+    await expectFencedWhenBack('n2', 'n3');
+    await rejoin('n2', 'n3');
+    await expectWhole(keys);
   },
-  120_000,
+  180_000,
 );
 
 describeEach(versions, ['3.5'])('--method restore with the survivor stopped, etcd %s', (version) => {
@@ -303,7 +313,7 @@ test('keeps every write acknowledged before, during and after the recovery', asy
   expect(acknowledged.filter((key) => !there.has(key))).toEqual([]);
 }, 120_000);
 
-test('refuses while quorum exists, and refuses a member that has less data', async () => {
+test('refuses while quorum exists, refuses a member that has less data, and recovers from the newer one', async () => {
   await start();
   await write('n1', '/kept/', 20);
   expect(expectCode(await recover(), 5).stderr).toMatch(/quorum is not lost: n1, n2, n3 are healthy, 3 of 3 members/);
@@ -315,7 +325,8 @@ test('refuses while quorum exists, and refuses a member that has less data', asy
   await cluster.killEtcd('n1');
   await cluster.restartAgent('n3');
   await cluster.restartEtcd('n3');
-  await write('n2', '/later/', 50);
+  const later = await write('n2', '/later/', 50);
+  expect(later).toHaveLength(50);
   for (const name of ['n2', 'n3']) await cluster.killEtcd(name);
   expect(expectCode(await recover('--from', 'n1', '--dry-run'), 5).stderr).toMatch(
     /this node lacks data that n[23] has: \d+ committed entries would be lost/,
@@ -323,7 +334,13 @@ test('refuses while quorum exists, and refuses a member that has less data', asy
   expect(expectCode(await plugin('recover', '--dry-run'), 0).stdout).toMatch(/^ +n[23] \*/m);
   expectCode(await recover('--from', 'n9'), 2);
   expectCode(await recover('--method', 'guess'), 2);
-}, 120_000);
+
+  await cluster.killAgent('n3');
+  expectCode(await recover('--dead', 'n3'), 0);
+  await expectFencedWhenBack('n3');
+  await rejoin('n3');
+  await expectWhole(later);
+}, 180_000);
 
 testAll(
   'stops nothing if quorum returns during the confirmation prompt',
@@ -377,7 +394,12 @@ function killedAt(step: string, version: EtcdVersion): void {
     const id = await scene.killPluginAt(step, recovering);
     expectCode(await plugin('operation', 'resume', id), 0);
     await expectAlone('n1', before, keys);
-  }, 120_000);
+    await expectFencedWhenBack('n2', 'n3');
+    // The rejoin is the same wherever the recovery was interrupted.
+    if (step !== usualStep) return;
+    await rejoin('n2', 'n3');
+    await expectWhole(keys);
+  }, 180_000);
 
   test('rolls back to the old cluster after the plugin is killed', async () => {
     await lost();

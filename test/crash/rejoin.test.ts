@@ -6,7 +6,7 @@ import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { openSync, readdirSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { done } from '../local/expect-code.ts';
+import { done, expectCode } from '../local/expect-code.ts';
 import type { Ran } from '../local/run-plugin.ts';
 import { describeEach, testAll, testEach } from '../local/tier.ts';
 import { consent, Scene } from './scene.ts';
@@ -100,11 +100,18 @@ describeEach(['3.5', '3.4'], ['3.5'])('member rejoin, etcd %s', (version) => {
   );
 
   test('refuses and changes nothing while a second member is down', async () => {
-    await scene.cluster.killEtcd('n3');
+    const traces = () => [scene.operationsOn('n3'), readdirSync(scene.folder('n3'))];
+    const before = traces();
     await scene.cluster.killEtcd('n2');
+    // n2 may have been the leader.
+    await scene.cluster.untilHealthy('n1', 'n3');
+    expect(expectCode(await rejoin(), 5).stderr).toContain('without n3 the others would lose quorum');
+    etcdctl('n3', 'put', '/still-serving', 'v');
+    await scene.cluster.killEtcd('n3');
     const ran = await rejoin();
     expect(ran).toMatchObject({ code: 5 });
     expect(ran.stderr).toMatch(/no quorum/);
+    expect(traces()).toEqual(before);
     await scene.cluster.launchDescribed('n2');
     await scene.cluster.launchDescribed('n3');
     await scene.untilWell();

@@ -12,6 +12,7 @@ import { until } from '../lab/command.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { healthOverTls, renewIn } from '../local/etcd-pki.ts';
 import { expired } from '../local/expired-pki.ts';
+import { killInPhase } from '../local/kill-in-phase.ts';
 import { startLocalCluster, type LocalCluster } from '../local/local-cluster.ts';
 import { pluginCoordinates } from '../local/plugin-coordinates.ts';
 import { runPlugin } from '../local/run-plugin.ts';
@@ -179,6 +180,23 @@ testAll(
     expect(refused).toMatchObject({ code: 5, stderr: expect.stringContaining('would take the cluster down again') });
     expectCode(await plugin('operation', 'rollback', id, '--force', '--dry-run'), 0);
     expectCode(await plugin('operation', 'resume', id), 0);
+  },
+  120_000,
+);
+
+testAll(
+  'doctor --fix finishes a renewal of all nodes that was killed while exchanging the files, and again while starting etcd',
+  async () => {
+    for (const name of names) await cluster.killEtcd(name);
+    for (const name of names) renewIn(join(cluster.member(name).directory, 'pki'), Date.now() - yearMs - 60_000);
+    const before = serials();
+    const environment = { ...process.env, ...cluster.environment };
+    await killInPhase('exchange', ['certs', 'renew', ...agreed], environment, work);
+    await killInPhase('start-etcd', ['doctor', '--fix', ...agreed], environment, work);
+    expectCode(await plugin('doctor', '--fix', ...agreed), 0);
+    expect(serials().filter((each) => before.includes(each))).toEqual([]);
+    expectCode(await plugin('certs', 'check'), 0);
+    expect(expectCode(await plugin('status'), 0).stdout).toContain('3 of 3 healthy');
   },
   120_000,
 );

@@ -33,6 +33,18 @@ async function expectNothingCreated(): Promise<void> {
   expect(await kubernetes.kubectl('get', 'namespaces,clusterroles', '-l', label, '-o', 'name')).toBe('');
 }
 
+testAll(
+  'refuses a name that is not safe in a file name, and creates nothing',
+  async () => {
+    await withOnlyNode({ labels: controlPlane });
+    const { stdout, stderr } = expectCode(await kubernetes.plugin('install', '--name=../x'), 2);
+    expect(stdout).toBe('');
+    expect(stderr).toMatch(/not a valid cluster name[^]*next .*--name/);
+    await expectNothingCreated();
+  },
+  60_000,
+);
+
 const k3s = { kubeletVersion: 'v1.33.4+k3s1' };
 const external = { 'k3s.io/node-args': '["server","--datastore-endpoint","********"]' };
 const unsupported: readonly (readonly [metadata: object, nodeInfo: object, says: RegExp])[] = [

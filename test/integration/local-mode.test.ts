@@ -129,13 +129,13 @@ describeEach(etcdVersions, ['3.5'])('etcd %s, three members', (version) => {
     writeFileSync(join(work, 'mine.db'), 'mine');
     const refused = await plugin(['snapshot', 'save', 'mine.db']);
     expect(refused).toMatchObject({ code: 5, stdout: '' });
-    expect(refused.stderr).toContain('mine.db exists');
+    expect(refused.stderr).toMatch(/mine\.db exists[^]*--overwrite/);
     expect(readFileSync(join(work, 'mine.db'), 'utf8')).toBe('mine');
     expectCode(await plugin(['snapshot', 'save', 'mine.db', '--force']), 0);
     expectCode(await plugin(['snapshot', 'verify', 'mine.db']), 0);
     const missing = await plugin(['snapshot', 'save', 'no/such/place.db']);
-    expectCode(missing, 5);
-    expect(missing.stderr).toContain('no such directory: no/such');
+    expect(expectCode(missing, 5).stdout).toBe('');
+    expect(missing.stderr).toMatch(/no such directory: no\/such[^]*mkdir -p/);
     expect(readdirSync(work).filter((name) => name.includes('.part'))).toEqual([]);
   });
 
@@ -179,7 +179,10 @@ describeEach(etcdVersions, ['3.5'])('etcd %s, three members', (version) => {
     });
     expect(followed.stdout).not.toBe('');
     expectCode(followed, 0);
-    expectCode(await plugin(['logs', 'n9']), 2);
+    const unknown = expectCode(await plugin(['logs', 'n9']), 2);
+    expect(unknown.stdout).toBe('');
+    expect(unknown.stderr).toMatch(/no control-plane node "n9"[^]*n1, n2, n3/);
+    expectCode(await plugin(['logs', 'n1', '--tail', 'all']), 2);
   }, 60_000);
 
   test('version shows the plugin, agent and etcd versions', async () => {
@@ -303,16 +306,21 @@ describeEach(etcdVersions, ['3.5'])('etcd %s, three members', (version) => {
     // suspended.
     for (let key = 0; key < 20; key += 1)
       etcdctlGiven(randomBytes(900_000).toString('base64'), 'put', `/registry/large/${key}`);
+    let killedMs = 0;
     const ran = await plugin(['snapshot', 'save', 'cut.db', '--from', 'n2'], {
       meanwhile: (child) => {
         child.stderr?.once('data', () => {
           child.kill('SIGSTOP');
-          void cluster.killEtcd('n2').then(() => child.kill('SIGCONT'));
+          void cluster.killEtcd('n2').then(() => {
+            killedMs = performance.now();
+            return child.kill('SIGCONT');
+          });
         });
       },
     });
     expect(ran).toMatchObject({ code: 1, stdout: '' });
-    expect(ran.stderr).toContain('n2');
+    expectInTime(performance.now() - killedMs, 5_000);
+    expect(ran.stderr).toMatch(/^error: .*etcd.*\n {2}node {2}n2\n[^]*^ {2}next /m);
     expect(readdirSync(work).filter((name) => name.startsWith('cut.db'))).toEqual([]);
     await cluster.restartEtcd('n2');
   }, 120_000);

@@ -4,6 +4,8 @@ import { join } from 'node:path';
 import { Readable } from 'node:stream';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, test } from '@jest/globals';
+import { readWalTail } from '../../../agent/data-dir/member-files.ts';
+import { advanceWalCommitIndex } from '../../../agent/data-dir/raise-commit.ts';
 import { MemberClient } from '../../../agent/etcd/member-client.ts';
 import { HostFilesystem } from '../../../agent/host/fs/root.ts';
 import { inspectNodeState } from '../../../agent/inspect/inspect-for-operation.ts';
@@ -43,6 +45,10 @@ test('reads the raft log position of a running, a hung and a killed member', asy
       },
     });
 
+    // Without pre-vote, each failed election raises a partitioned member's term, but its data gets no newer.
+    const partitioned = await readRaftState({ dataDir: dataDirectory }, { ...status, raftTerm: 412 }, look);
+    expect(partitioned.raft?.lastEntry).toEqual({ term: status.raftTerm, index });
+
     // While etcd is writing, a read could be inconsistent.
     const writes = setInterval(() => utimesSync(join(dataDirectory, 'member/snap/db'), new Date(), new Date()), 100);
     process.kill(etcd.pid, 'SIGSTOP');
@@ -67,6 +73,11 @@ test('reads the raft log position of a running, a hung and a killed member', asy
     expect(raft?.commitIndex).toBeLessThanOrEqual(index);
     expect((raft?.commitIndex ?? 0) + (raft?.entriesAboveCommit ?? 0)).toBe(index);
 
+    await raiseTerm(dataDirectory, 412);
+    expect(await readRaftState({ dataDir: dataDirectory }, undefined, look)).toMatchObject({
+      raft: { source: 'disk', lastEntry: { term: status.raftTerm, index } },
+    });
+
     // The database is unlocked but changes during the read, as with a crash-looping etcd.
     expect((await nodeStateOfSilent(dataDirectory)).members).toBeDefined();
     const writing = writingInto(join(dataDirectory, 'member/snap/db'));
@@ -82,6 +93,15 @@ test('reads the raft log position of a running, a hung and a killed member', asy
     rmSync(work, { recursive: true, force: true });
   }
 }, 60_000);
+
+/** Appends a hard state with a higher term and no entry, as a failed election does. */
+async function raiseTerm(dataDir: string, term: number): Promise<void> {
+  const files = { member: join(dataDir, 'member'), wal: join(dataDir, 'member/wal') };
+  const { hardState, ...log } = await readWalTail(files);
+  if (hardState === undefined) throw new Error('the log has no hard state');
+  await advanceWalCommitIndex(files.wal, { ...log, hardState: { ...hardState, term, commit: 0 } }, hardState.commit);
+  expect((await readWalTail(files)).hardState).toEqual({ ...hardState, term });
+}
 
 /** Touches the file on every turn of the event loop. */
 function writingInto(file: string): { readonly end: () => void } {
