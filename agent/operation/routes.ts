@@ -161,7 +161,7 @@ async function ofOne(
     case 'PUT file': {
       const does = receiving(allSteps(kept.plan), name, node);
       const folder = store.folderOf(id);
-      const upload = { plan: kept.plan, folder, sizeBytes: does.sizeBytes, blocks: asked.bytes() };
+      const upload = { plan: kept.plan, folder, sizeBytes: does.sizeBytes, blocks: asked.bytes({ isBulk: true }) };
       await operations.forwarding.during(upload, (blocks) =>
         operations.arrivals.receive(
           does,

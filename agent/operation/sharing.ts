@@ -70,7 +70,7 @@ export async function* streamDatabasePatchWhenReady(
   yield* (await pathExists(file)) ? readFileWithReusedBuffer(file) : ['null'];
 }
 
-const pieceBytes = 1024 * 1024;
+const pieceBytes = 256 * 1024;
 
 /**
  * Keeps the compressed blocks of an upload in an unlinked file, from which each other node reads at its own pace. Nothing

@@ -1,8 +1,11 @@
 import type { Http2Session, ServerHttp2Stream } from 'node:http2';
+import { finished } from 'node:stream';
 import { TLSSocket } from 'node:tls';
 import type * as v from 'valibot';
 import { readCertificate, type Role } from '../../core/access/read-certificate.ts';
 import { advise, Failure } from '../../core/failure.ts';
+import { freeChunksAfterUse } from '../../core/protocol/block-buffers.ts';
+import { ChunkQueue } from '../../core/protocol/chunk-queue.ts';
 import { decodeJson } from '../../core/protocol/decode.ts';
 
 /**
@@ -31,8 +34,11 @@ export interface IncomingRequest {
   readonly signal: AbortSignal;
   /** The request's body. @throws {Failure} `protocol-mismatch`; `request-too-large`. */
   readonly json: <Schema extends v.GenericSchema>(schema: Schema) => Promise<v.InferOutput<Schema>>;
-  /** The request's body as a stream. The response is sent after the body has been read. */
-  readonly bytes: () => AsyncIterable<Buffer>;
+  /**
+   * The request's body as a stream. The response is sent after the body has been read.
+   * @param options.isBulk for a large upload that has its connection to itself. Each chunk is valid until the next.
+   */
+  readonly bytes: (options?: { readonly isBulk: boolean }) => AsyncIterable<Buffer>;
 }
 
 const largestBodyBytes = 4 * 1024 * 1024;
@@ -49,8 +55,12 @@ export function callerOf(session: Http2Session | undefined): Caller {
 }
 
 /** A request's body. Leaving the loop doesn't destroy the stream, which is still needed for the response. */
-export function bodyOf(stream: ServerHttp2Stream): AsyncIterable<Buffer> {
-  return stream.iterator({ destroyOnReturn: false }) as AsyncIterable<Buffer>;
+export function bodyOf(stream: ServerHttp2Stream, { isBulk = false } = {}): AsyncIterable<Buffer> {
+  if (!isBulk) return stream.iterator({ destroyOnReturn: false }) as AsyncIterable<Buffer>;
+  // Left to V8, the chunks would cause a full garbage collection every few megabytes.
+  const chunks = new ChunkQueue(stream, () => stream.pause());
+  finished(stream, { writable: false }, (error) => (error ? chunks.fail(error) : chunks.end()));
+  return freeChunksAfterUse(chunks);
 }
 
 /** Reads and decodes a request's body, up to a size limit. */

@@ -101,7 +101,7 @@ async function answer(asked: Received): Promise<void> {
       header: (name) => headerOf(asked.headers, name),
       signal: gone.signal,
       json: (schema) => readJsonRequestBody(stream, schema),
-      bytes: () => bodyOf(stream),
+      bytes: (options) => bodyOf(stream, options),
     });
     if ('json' in reply) {
       respondJson(stream, reply.status ?? 200, reply.json);
