@@ -123,16 +123,25 @@ function lastOf(journal: readonly JournalRecord[], step: string) {
   return journal.filter((record) => 'step' in record).findLast((record) => record.step === step);
 }
 
+type ProgressEvent = Extract<StepEvent, { event: 'progress' }>;
+
+const bytesEveryMs = 100;
+
 /**
  * Sends events to any number of listeners. Each gets the latest progress and the final event; a slow listener skips
  * stale progress.
  */
 class Broadcast implements AsyncIterable<StepEvent> {
-  #newest: StepEvent | undefined;
+  #newest: ProgressEvent | undefined;
+  #newestMs = 0;
   #end: StepEvent | undefined;
   #changed = Promise.withResolvers<undefined>();
 
-  progress(event: StepEvent): void {
+  progress(event: ProgressEvent): void {
+    // A transfer reports hundreds of times a second, and each report travels through the coordinator to the plugin.
+    const isMidway = event.text === this.#newest?.text && event.doneBytes !== event.totalBytes;
+    if (isMidway && performance.now() - this.#newestMs < bytesEveryMs) return;
+    this.#newestMs = performance.now();
     this.#newest = event;
     this.#change();
   }

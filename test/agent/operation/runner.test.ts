@@ -1,7 +1,7 @@
 /**
  * Tests the runner with real steps and a real journal. The test controls when a download from another node finishes.
  */
-import { afterAll, beforeEach, expect, test } from '@jest/globals';
+import { afterAll, beforeEach, expect, jest, test } from '@jest/globals';
 import { createHash } from 'node:crypto';
 import { existsSync, mkdtempSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
@@ -63,7 +63,8 @@ function runnerOf(): StepRunner {
 async function* pieces(whole: Promise<undefined>): AsyncGenerator<Buffer, void, undefined> {
   yield snapshot.subarray(0, 1000);
   await whole;
-  yield snapshot.subarray(1000);
+  yield snapshot.subarray(1000, 2000);
+  yield snapshot.subarray(2000);
 }
 
 beforeEach(async () => {
@@ -129,6 +130,16 @@ test('continues a step when the client disconnects, and reports the result to a 
   fetched[0]?.answer();
   expect(await late).toMatchObject({ event: 'done' });
   expect(fetched).toHaveLength(1);
+});
+
+test('skips byte counts that follow each other closely, but reports the last one', async () => {
+  using _clock = jest.spyOn(performance, 'now').mockReturnValue(0);
+  const counts = [];
+  for await (const event of runner.run(plan.id, one, 'do')) {
+    if (event.event === 'progress') counts.push(event.doneBytes);
+    fetched[0]?.answer();
+  }
+  expect(counts).toEqual([1000, snapshot.length]);
 });
 
 test('returns the recorded result of a completed step without running it again', async () => {
