@@ -56,6 +56,9 @@ kubectl-etcd-agent:*) set -- --max-old-space-size=512 "$@" ;;
 "$name:status "* | "$name:doctor "* | "$name:version "* | "$name:__complete "*) ;;
 *) set -- --heap-growing-percent=30 "$@" ;;
 esac
+# With so small a young generation, V8 mistakes the objects of a database scan for long-lived ones. It would allocate
+# them in the old generation, where they pile up.
+case $name:$words in "kubectl-etcd-agent:serve "*) set -- --no-allocation-site-pretenuring "$@" ;; esac
 
 # Threads for file I/O, DNS and compression. A call to a dead network file system blocks one forever, and with the
 # default of four an agent could soon be unable to write its journal. This must be set before Node starts; the manifests

@@ -26,7 +26,8 @@ export class KeySortBuffer {
   /** @param fullBytes the size at which the run counts as full. */
   constructor(fullBytes: number) {
     this.#fullBytes = fullBytes;
-    this.#bytes = Buffer.allocUnsafeSlow(fullBytes);
+    // Leave room for the key that fills the run, or the whole buffer would be copied.
+    this.#bytes = Buffer.allocUnsafeSlow(fullBytes + blockBytes);
     this.#view = viewOf(this.#bytes);
   }
 
