@@ -96,10 +96,11 @@ spec:
             - name: UV_THREADPOOL_SIZE
               value: '16'
             # Make the C library return large buffers to the system. By default it keeps 80 MB after a 1 GB backup.
+            # It may reuse a transfer's 1 MiB blocks: mapping each afresh costs as much as decompressing it.
             - name: MALLOC_ARENA_MAX
               value: '2'
             - name: MALLOC_MMAP_THRESHOLD_
-              value: '131072'
+              value: '2097152'
             - name: MALLOC_TRIM_THRESHOLD_
               value: '131072'
             # The cluster's name in snapshots and prompts. Set by `kubectl etcd install --name`.

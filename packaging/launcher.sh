@@ -64,10 +64,11 @@ case $name:$words in "kubectl-etcd-agent:serve "*) set -- --no-allocation-site-p
 # default of four an agent could soon be unable to write its journal. This must be set before Node starts; the manifests
 # set it where Node is started without this script.
 # Also make the C library return large buffers to the system. By default it keeps 80 MB after a 1 GB upload over SSH.
+# It may reuse a transfer's 1 MiB blocks: mapping each afresh costs as much as decompressing it.
 case $name in
 *-agent)
   export UV_THREADPOOL_SIZE="${UV_THREADPOOL_SIZE:-16}"
-  export MALLOC_ARENA_MAX=2 MALLOC_MMAP_THRESHOLD_=131072 MALLOC_TRIM_THRESHOLD_=131072
+  export MALLOC_ARENA_MAX=2 MALLOC_MMAP_THRESHOLD_=2097152 MALLOC_TRIM_THRESHOLD_=131072
   ;;
 esac
 

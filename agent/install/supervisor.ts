@@ -125,7 +125,7 @@ const ofProcess = {
   NODE_OPTIONS: '--max-semi-space-size=1 --max-old-space-size=512',
   UV_THREADPOOL_SIZE: '16',
   MALLOC_ARENA_MAX: '2',
-  MALLOC_MMAP_THRESHOLD_: '131072',
+  MALLOC_MMAP_THRESHOLD_: '2097152',
   MALLOC_TRIM_THRESHOLD_: '131072',
 };
 

@@ -74,7 +74,7 @@ spec:
             - name: MALLOC_ARENA_MAX
               value: '2'
             - name: MALLOC_MMAP_THRESHOLD_
-              value: '131072'
+              value: '2097152'
             - name: MALLOC_TRIM_THRESHOLD_
               value: '131072'
             {{- with .Values.extraEnv }}
