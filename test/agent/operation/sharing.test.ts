@@ -32,7 +32,8 @@ test.each(['ends', 'breaks'])('another node gets the blocks of an upload before 
       () => 'ends',
       () => 'breaks',
     );
-  expect((await first).value).toHaveLength(sizeBytes);
+  expect((await first).value).toHaveLength(sizeBytes / 4);
+  for (let piece = 1; piece < 4; piece++) expect((await follower.next()).value).toHaveLength(sizeBytes / 4);
   if (how === 'ends') blocks.end('rest');
   else blocks.destroy(new Error('the link is lost'));
   expect(await Array.fromAsync(follower, String)).toEqual(how === 'ends' ? ['rest'] : []);
