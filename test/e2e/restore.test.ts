@@ -57,25 +57,7 @@ describe('restore', () => {
     caseMs,
   );
 
-  testAll(
-    'with the API servers down, refuses if a kubelet is stopped, but works after a kubelet restart or a reboot',
-    async () => {
-      await restoring.writeLater();
-      await wipeAll();
-      await stage.shell('cp1', 'pkill -9 -x kube-apiserver || true');
-      await stage.shell('cp2', 'systemctl stop kubelet');
-      const refused = await restoring.restore();
-      expect(expectCode(refused, 5).stderr).toContain('kubelet is not running');
-      await stage.shell('cp2', 'systemctl start kubelet');
-      await stage.shell('cp3', 'systemctl restart kubelet');
-      await stage.lab.happens('power-cut', 'cp1');
-      await stage.lab.happens('boot', 'cp1');
-      await restoring.untilReached();
-      await restoring.expectRestored(await restoring.restore());
-    },
-    caseMs,
-  );
-
+  // Before any reboot, because uninstall needs the agents' pods.
   testAll(
     'suggests install after restoring a snapshot from before the agents were installed',
     async () => {
@@ -96,6 +78,25 @@ describe('restore', () => {
       expectCode(await stage.plugin(['status', '--access', stage.accessFile]), 0);
       restoring.snapshot = own;
       await stage.untilWell();
+    },
+    caseMs,
+  );
+
+  testAll(
+    'with the API servers down, refuses if a kubelet is stopped, but works after a kubelet restart or a reboot',
+    async () => {
+      await restoring.writeLater();
+      await wipeAll();
+      await stage.shell('cp1', 'pkill -9 -x kube-apiserver || true');
+      await stage.shell('cp2', 'systemctl stop kubelet');
+      const refused = await restoring.restore();
+      expect(expectCode(refused, 5).stderr).toContain('kubelet is not running');
+      await stage.shell('cp2', 'systemctl start kubelet');
+      await stage.shell('cp3', 'systemctl restart kubelet');
+      await stage.lab.happens('power-cut', 'cp1');
+      await stage.lab.happens('boot', 'cp1');
+      await restoring.untilReached();
+      await restoring.expectRestored(await restoring.restore());
     },
     caseMs,
   );
