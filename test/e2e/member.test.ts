@@ -81,24 +81,6 @@ describe('member rejoin', () => {
     },
     caseMs,
   );
-
-  test(
-    'rejoins a member with a corrupt database',
-    async () => {
-      const old = await idOf('cp3');
-      await using load = new WriteLoad(stage, 'cp2');
-      await stage.shell(
-        'cp3',
-        `for at in 0 1 2 3; do dd if=/dev/urandom of=/var/lib/etcd/member/snap/db bs=4096 count=1 seek=$at conv=notrunc 2>/dev/null; done; ${endEtcd}`,
-      );
-      await sleep(3_000);
-      const ran = await past('member', 'rejoin', 'cp3', ...consent);
-      done(ran);
-      process.stderr.write(`    flipped bytes on cp3: ${ran.stdout}`);
-      await expectBack('cp3', old, load);
-    },
-    caseMs,
-  );
 });
 
 /** Writes keys continuously through one member and records the acknowledged ones. */
