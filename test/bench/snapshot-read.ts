@@ -1,6 +1,7 @@
 /** Compares reading a snapshot file with etcdutl and sha256sum. */
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { inTurns, rounds, roundsText } from './bench.ts';
 import { comparisonTable, each, gigabytes, highest } from './figures.ts';
 import { keyPrefix } from './fill.ts';
@@ -14,7 +15,8 @@ export async function measureSnapshotRead(bench: LocalBench): Promise<Table> {
   const file = join(directory, 'read.db');
   await plugin(['snapshot', 'save', file]);
   const list = ['snapshot', 'objects', file, 'configmaps', '-n', 'shop', '--etcd-prefix', keyPrefix];
-  // Leaves the index.
+  // Leave an index. A file that changed in the last two seconds gets none.
+  await sleep(2_000);
   await plugin(list);
   const runs = await inTurns(bench, rounds.seconds, {
     status: () => plugin(['snapshot', 'status', file]),
