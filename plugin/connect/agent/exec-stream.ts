@@ -10,6 +10,7 @@ import type { ClientRequest, IncomingMessage, RequestOptions } from 'node:http';
 import { Duplex } from 'node:stream';
 import { WebSocket } from 'ws';
 import { advise, Failure, messageOf } from '../../../core/failure.ts';
+import { freeBuffer } from '../../../core/protocol/block-buffers.ts';
 import { execRefusedFailure, remoteExitFailure, connectionLostFailure } from './link-failure.ts';
 
 export interface ExecTarget {
@@ -94,9 +95,11 @@ class ExecStream extends Duplex {
   override _write(chunk: Buffer, _encoding: BufferEncoding, done: (error?: Error | null) => void): void {
     if (this.#socket.readyState !== WebSocket.OPEN)
       return done(connectionLostFailure(this.#node, this.#stderr.toString()));
-    this.#socket.send(Buffer.concat([Buffer.of(channel.stdin), chunk]), { binary: true }, (error) =>
-      done(error ?? null),
-    );
+    const message = Buffer.concat([Buffer.of(channel.stdin), chunk]);
+    this.#socket.send(message, { binary: true }, (error) => {
+      freeBuffer(message);
+      done(error ?? null);
+    });
   }
 
   override _final(done: (error?: Error | null) => void): void {
