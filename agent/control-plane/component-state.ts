@@ -19,6 +19,8 @@ export type ProcessState = Pick<Component, 'state' | 'startedAt' | 'error' | 'is
   /** As the kubelet or systemd counts them. */
   readonly restarts?: number | undefined;
   readonly exitCode?: number;
+  /** Whether systemd still uses an older version of the unit than the one on disk. */
+  readonly needsReload?: boolean;
 };
 type StaticPod = Extract<ComponentSupervisor, { by: 'static-pod' }>;
 
@@ -60,13 +62,19 @@ async function unitState(
   errorIn: typeof exitReasonFromLog,
   host: HostWithCommandRunner,
 ): Promise<ProcessState> {
-  const properties = '--property=ActiveState,Result,UnitFileState,MainPID,NRestarts';
+  const properties = '--property=ActiveState,Result,UnitFileState,MainPID,NRestarts,NeedDaemonReload';
   const shown = await host.run(['systemctl', 'show', properties, unit]).catch(() => '');
   const valueOf = (property: string) => new RegExp(`^${property}=(.*)$`, 'm').exec(shown)?.[1];
   if (valueOf('ActiveState') === undefined) return { state: 'unknown' };
   const startedAt = (await readProcessStartTime(host.root, Number(valueOf('MainPID'))))?.startedAt;
   const restarts = Number(valueOf('NRestarts') ?? 0);
-  const common = { isDisabled: valueOf('UnitFileState') === 'disabled', restarts, ...omitUndefined({ startedAt }) };
+  const needsReload = valueOf('NeedDaemonReload') === 'yes';
+  const common = {
+    isDisabled: valueOf('UnitFileState') === 'disabled',
+    restarts,
+    needsReload,
+    ...omitUndefined({ startedAt }),
+  };
   if (valueOf('ActiveState') === 'inactive') return { ...common, state: 'stopped' };
   const isUp = startedAt !== undefined || valueOf('ActiveState') === 'active';
   if (isUp && ageMs(startedAt) > steadyAfterMs) return { ...common, state: 'working' };

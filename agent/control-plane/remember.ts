@@ -53,7 +53,7 @@ async function rememberWorking(host: ControlPlaneContext, isAfterOperation: bool
   // A kubelet or runtime may stay up with a configuration under which no pod starts.
   const isServing = observed.filter(servesKubectl).every(isComponentHealthy);
   for (const each of isServing ? observed.filter(({ isUnproven }) => isUnproven !== true) : []) {
-    if (!isComponentHealthy(each) || each.startedAt === undefined || isYoung(each) || (await needsReload(each, host)))
+    if (!isComponentHealthy(each) || each.startedAt === undefined || isYoung(each) || each.needsReload === true)
       continue;
     await saveKnownGoodConfig(each, Date.parse(each.startedAt), host);
   }
@@ -62,12 +62,6 @@ async function rememberWorking(host: ControlPlaneContext, isAfterOperation: bool
 
 function servesKubectl({ role }: ConfiguredComponent): boolean {
   return role === 'etcd' || role === 'kube-apiserver';
-}
-
-/** Whether systemd still uses an older version of the unit than the one on disk. */
-async function needsReload({ runsAs }: ConfiguredComponent, { run }: ControlPlaneContext): Promise<boolean> {
-  if (runsAs.by !== 'systemd') return false;
-  return (await run(['systemctl', 'show', '--property=NeedDaemonReload', runsAs.unit])).includes('=yes');
 }
 
 /**

@@ -20,11 +20,12 @@ test.each([
 ])('reports the state of a unit that exited %s', async (_, activeState, secondsAfterEdit, expected) => {
   await using scratch = await scratchRoot({ [config]: 'maxPods: 200' });
   const journal = `${Date.now() / 1000 + secondsAfterEdit} cp1 kubelet[7]: Error: bad setting`;
-  const shown = `ActiveState=${activeState}\nResult=exit-code\nUnitFileState=enabled\nMainPID=0\nNRestarts=3`;
+  const shown = `ActiveState=${activeState}\nResult=exit-code\nUnitFileState=enabled\nMainPID=0\nNRestarts=3\nNeedDaemonReload=yes`;
   const run = ([program]: readonly string[]) => Promise.resolve(program === 'systemctl' ? shown : journal);
   expect(await processStateOf(kubelet, { node: 'cp1', root: scratch.root, run })).toEqual({
     isDisabled: false,
     restarts: 3,
+    needsReload: true,
     ...expected,
   });
 });
