@@ -11,8 +11,8 @@ import type { Table } from './results.ts';
 
 export async function measureIdle({ lab, isSmall, signal }: LabBench): Promise<Table> {
   const lastingSeconds = isSmall ? 10 : 120;
-  // Let the agents finish starting.
-  await sleep(10_000, undefined, { signal });
+  // Let the agents finish starting. A minute after the installation, each copies the API server's program once.
+  await sleep(isSmall ? 10_000 : 70_000, undefined, { signal });
   const rows = await Promise.all(
     lab.nodes.map(async (node) => {
       const [agent, pod] = [await agentOf(node), await podOf(node)];
