@@ -120,7 +120,7 @@ for (const disaster of ['offFor14Months', 'allButKubeletsExpired', 'allMoved'] a
       expectExit(await user.rescue(['certs', 'check']), disaster === 'allMoved' ? 0 : 1);
       if (disaster === 'allButKubeletsExpired')
         expect(expectExit(await user.rescue(['certs', 'renew', '--dry-run']), 0)).toMatch(
-          /not renewed by this command: apiserver expired .*certs renew --all/s,
+          /not renewed by this command: apiserver expired .*\n?.*certs renew --all/,
         );
       await expectNothingLeft(user);
       expectExit(await user.rescue([...fix, '--allow-data-loss']), 0);

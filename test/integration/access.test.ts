@@ -170,8 +170,7 @@ describe('access files', () => {
     expect(revoked).toMatchObject({ code: 0, stderr: onlyWaits });
     expect(revoked.stdout).toMatch(/^revoked anna@laptop \([0-9a-f]{8}\) on n1, n2, n3\n$/);
     const after = await plugin(['status', '--access', file, '-v']);
-    expectCode(after, 1);
-    expect(after.stderr).toContain('reason  access-refused');
+    expect(expectCode(after, 1).stderr).toContain('reason  access-refused');
     expect(after.stderr).toMatch(/ next {4}\S/);
     const { certificates } = JSON.parse((await plugin(['access', 'list', '-o', 'json'])).stdout) as List;
     expect(certificates.find(({ name }) => name === 'anna@laptop')).toMatchObject({
