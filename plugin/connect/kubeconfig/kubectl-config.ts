@@ -113,8 +113,7 @@ async function authenticatorFor(cluster: Cluster, user: User): Promise<Authentic
     config.loadFromClusterAndUser(cluster, user);
     return config;
   }
-  // Keep an idle connection only briefly, so that no load balancer has dropped it when we use it again.
-  const agent = new SharedContextAgent({ keepAlive: true, timeout: 1_000 });
+  const agent = new SharedContextAgent();
   return {
     applyToHTTPSOptions: async (options) => {
       const tls = omitUndefined({
