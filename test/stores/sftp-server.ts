@@ -125,7 +125,8 @@ export async function startSftp(
 
 /** @returns the private key's text. */
 export async function makeKey(path: string, type: 'ed25519' | 'rsa', passphrase = ''): Promise<string> {
-  await run(['ssh-keygen', '-q', '-t', type, '-N', passphrase, '-C', 'test', '-f', path]);
+  // An RSA key of the default size takes seconds to generate. Ed25519 ignores the size.
+  await run(['ssh-keygen', '-q', '-t', type, '-b', '2048', '-N', passphrase, '-C', 'test', '-f', path]);
   return await readFile(path, 'utf8');
 }
 
