@@ -62,7 +62,7 @@ describe('with the API servers running', () => {
         await stage.shell('cp2', 'systemctl kill --signal=CONT kubelet');
       });
       expect((await stage.plugin(['doctor'])).stdout).not.toContain('agent does not answer');
-      const { stderr } = await stage.plugin(['version']);
+      const { stderr } = done(await stage.plugin(['version']));
       expect(stderr).toContain('cp2: not reachable through the API server; reaching the agent directly');
       expectCode(await stage.plugin(['logs', 'cp2']), 0);
     },

@@ -1,11 +1,12 @@
 import type { Message } from '../../../core/advice.ts';
 import { advise, exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
-import type { MemberWithStatus } from '../../../core/protocol/messages.ts';
+import { type MemberWithStatus, agentReport } from '../../../core/protocol/messages.ts';
+import { agentApiPath } from '../../../core/protocol/paths.ts';
 import { upgradeAgentsAdvice, upgradePluginAdvice } from '../../../core/upgrade-advice.ts';
 import { compareBuilds, programBuild, type BuildOrder, programVersion } from '../../../core/version.ts';
-import { fetchAgentReports } from '../../cluster/ask-agent.ts';
 import { inspectCluster, localMemberOfAgent, memberListOf } from '../../cluster/inspect-cluster.ts';
 import { mapMembersToNodes } from '../../cluster/join-nodes.ts';
+import { askEachAgent } from '../../connect/agent/ask-agents.ts';
 import { nodesWithAgent } from '../../connect/agent/connection.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { formatCount } from '../../report/counted.ts';
@@ -55,9 +56,10 @@ function adviceFor(nodes: readonly NodeVersions[]): Message | undefined {
   const orders = new Set(nodes.map(({ compared }) => compared));
   if (orders.has('newer')) return upgradePluginAdvice;
   if (orders.has('older') || orders.has('different')) return upgradeAgentsAdvice;
-  return nodes.some(({ agent }) => agent !== programVersion)
-    ? advise`to install missing agents and update the others to this version: $ kubectl etcd install`
-    : undefined;
+  if (nodes.some(({ agent }) => agent !== programVersion))
+    return advise`to install missing agents and update the others to this version: $ kubectl etcd install`;
+  // The version of an agent that doesn't answer comes from its pod's label.
+  return orders.has(null) ? advise`to see why an agent does not answer: $ kubectl etcd doctor` : undefined;
 }
 
 function versions(
@@ -76,7 +78,12 @@ async function askNodes({ context, open }: Pick<CommandInput, 'context' | 'open'
   const connection = await open();
   progress.wait(`asking ${formatCount(connection.nodes.length, 'node')}`);
   const [reports, inspection] = await Promise.all([
-    fetchAgentReports(connection, nodesWithAgent(connection), signal),
+    // Unlike `fetchAgentReports`, this waits long enough for the connection to bypass a hung kubelet.
+    askEachAgent(
+      { ...connection, nodes: nodesWithAgent(connection) },
+      { target: agentApiPath.agent, schema: agentReport },
+      signal,
+    ),
     inspectCluster(connection, signal).catch(() => undefined),
   ]);
   signal.throwIfAborted();
