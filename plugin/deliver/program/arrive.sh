@@ -41,7 +41,9 @@ without_tar() (
   done
   rm .archive
 )
-unpack() { if [ -x "$(command -v tar)" ]; then tar -xzf - -C "$1"; else without_tar "$1"; fi; }
+# BusyBox's shell names its built-in programs without a path.
+has() { found=$(command -v "$1") && { [ "$found" = "$1" ] || [ -x "$found" ]; }; }
+unpack() { if has tar; then tar -xzf - -C "$1"; else without_tar "$1"; fi; }
 # agent/install/keep.ts gives the same advice, for a program that only systemd can't run.
 fail() { printf '%s\n' "$@" >&2; exit 1; }
 ours=${1%/*}
@@ -62,7 +64,7 @@ not_started() {
 }
 
 for tool in gzip sha256sum; do
-  [ -x "$(command -v "$tool")" ] || fail "the node has no $tool: install it"
+  has "$tool" || fail "the node has no $tool: install it"
 done
 # Clean up after transfers that were killed.
 for left in .arriving.*; do
