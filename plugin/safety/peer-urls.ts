@@ -14,7 +14,7 @@ export function deadPeerUrlRefusal({ node, etcd }: PartialNodeState, view: Clust
     reason: 'peer-url-dead',
     node,
     what: `this node's member would advertise ${etcd.peerUrls.join(', ')}, where etcd does not listen`,
-    why: 'if NAT forwards that address to this node, etcd must listen on 0.0.0.0 to pass this check',
+    why: 'if NAT forwards that address to this node, etcd must listen on 0.0.0.0, and answer at that address while it runs',
     next: adviceText(fixAdvertisedUrlsAdvice(node, urls, etcd)),
   });
 }

@@ -194,19 +194,21 @@ describe.each([
     );
   });
 
-  testForRestore(
-    'accepts a wildcard listener on a port that the old etcd holds, and only warns about a NAT address',
-    async () => {
-      const port = peerPortOf('n3');
-      using _ = reconfigured('n3', {
-        'listen-peer-urls': `http://0.0.0.0:${port}`,
-        'initial-advertise-peer-urls': `http://${foreignAddress}:${port}`,
-      });
-      const ran = await plugin(...command, '--dry-run');
-      expectCode(ran, 0);
-      expect(ran.stderr).toContain(`warning: n3: etcd advertises ${foreignAddress}`);
-    },
-  );
+  testForRestore('accepts a wildcard listener on a port that the old etcd holds', async () => {
+    using _ = reconfigured('n3', { 'listen-peer-urls': `http://0.0.0.0:${peerPortOf('n3')}` });
+    expectCode(await plugin(...command, '--dry-run'), 0);
+  });
+
+  // A restore is the last resort, and NAT may forward the address.
+  testForRestore(`${name === 'restore' ? 'warns about' : 'refuses'} a new peer URL that does not answer`, async () => {
+    const port = peerPortOf('n3');
+    using _ = reconfigured('n3', {
+      'listen-peer-urls': `http://0.0.0.0:${port}`,
+      'initial-advertise-peer-urls': `http://${foreignAddress}:${port}`,
+    });
+    const [code, said] = name === 'restore' ? [0, 'warning: n3: etcd advertises '] : [5, 'would advertise http://'];
+    expect(expectCode(await plugin(...command, '--dry-run'), code).stderr).toContain(said + foreignAddress);
+  });
 });
 
 test('restore adds up its space requirements when they fall on the same file system', async () => {
