@@ -147,7 +147,10 @@ describe.each(roles)('with the role %s', (role) => {
       const expected = { target, outcome: direct.outcome, revealed: revealedIn(direct.text) };
       for (const { outcome, text } of forwarded)
         expect({ target, outcome, revealed: revealedIn(text) }).toEqual(expected);
-      if (direct.outcome === 'answered' && direct.isJson) {
+      // A fan-out fails if its own node does, and only n2 has an API server's manifest.
+      const own = await ask(role, 'n1', target);
+      if ([direct, own].every(({ outcome }) => outcome === 'answered') && direct.isJson) {
+        expect({ target, outcome: fanned.outcome }).toEqual({ target, outcome: 'answered' });
         const { answers } = JSON.parse(fanned.text) as FanOutReply;
         expect(answers.map(({ node }) => node)).toContain('n1');
         expect({ ...expected, revealed: revealedIn(fanned.text) }).toEqual(expected);

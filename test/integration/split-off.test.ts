@@ -83,14 +83,18 @@ testAll(
   async () => {
     await foundOwnCluster('n2');
     await foundOwnCluster('n3');
+    // Rejoining an empty member would lose nothing.
+    for (const name of ['n1', 'n2', 'n3']) etcdctl(name, 'put', `/registry/${name}`, 'v');
     const status = await plugin('status');
     expect(status).toMatchObject({ code: 1, stdout: expect.stringMatching(/^CLUSTER local {3}DIVIDED/) });
     const refused = await plugin('-v', 'snapshot', 'save', 'which.db');
     expect(refused).toMatchObject({ code: 5, stderr: expect.stringContaining('cluster-unclear') });
     expectCode(await plugin('snapshot', 'save', 'n2.db', '--from', 'n2'), 0);
     expect(manifestOf('n2.db').outside).toMatch(/there are 3 clusters/);
-    const { code, stdout } = await plugin('doctor');
-    expect({ code, advised: /member rejoin|recover|restore/.test(stdout) }).toEqual({ code: 1, advised: false });
+    const { stdout } = expectCode(await plugin('doctor'), 1);
+    const choice = /if you want only the data of (n\d):\s+kubectl etcd restore \1-/g;
+    expect([...stdout.matchAll(choice)].map(([, node]) => node)).toEqual(['n1', 'n2', 'n3']);
+    expect(stdout.replaceAll(choice, '')).not.toMatch(/member rejoin|recover|restore|--fix can run/);
   },
   60_000,
 );

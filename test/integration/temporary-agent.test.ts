@@ -75,13 +75,10 @@ exec unshare --mount sh -c 'mount --bind ${varLib()} /var/lib && exec sh -c "$SS
   );
 
   testAll(
-    'a missing TMPDIR is reported once, as a problem of this machine',
+    'needs no temporary files on this machine',
     async () => {
       const environment = { ...node.environment, TMPDIR: join(work, 'none') };
-      const { stderr } = expectCode(await plugin(['status'], { environment }), 1);
-      expect(stderr.match(/^error: .*/gm)).toEqual([
-        `error: cannot write temporary files to ${work}/none on this machine`,
-      ]);
+      expect(expectCode(await plugin(['status'], { environment }), 0).stderr).toContain('using a temporary one');
     },
     timeoutMs,
   );

@@ -27,6 +27,15 @@ test('reports lack of space before writing', async () => {
   rmSync(base, { recursive: true });
 });
 
+test('reports a missing TMPDIR as a problem of this machine', async () => {
+  const gone = mkdtempSync('/tmp/kepf-');
+  rmSync(gone, { recursive: true });
+  await expect(PrivateTempDirectory.create(0, gone)).rejects.toMatchObject({
+    reason: 'directory-missing',
+    what: `cannot write temporary files to ${gone} on this machine`,
+  });
+});
+
 test("deletes a killed process's folder after a day, but never a folder that is in use or isn't ours", async () => {
   const base = mkdtempSync('/tmp/kepf-');
   const gone = spawnSync('true').pid;
