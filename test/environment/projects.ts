@@ -58,7 +58,9 @@ export function projectOf(file: string, read = readSource): Project {
 
 /** Whether an end-to-end test needs a worker or external etcd. The lab has those only on Kubernetes 1.31 and later. */
 export function needsRecentKubernetes(file: string): boolean {
-  return /\b(?:openWorkerStage|meetStranger|openRebuilding|externalSetups|externalEtcd|prepareUpgrade)\b/.test(readSource(file));
+  return /\b(?:openWorkerStage|meetStranger|openRebuilding|externalSetups|externalEtcd|prepareUpgrade)\b/.test(
+    readSource(file),
+  );
 }
 
 /** The agents and the lab run only on Linux. */
