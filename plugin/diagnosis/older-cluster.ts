@@ -150,8 +150,13 @@ function onNodes(young: NodeDataCopy, cluster: Cluster): PreviousClusterEvidence
       : []),
   ]);
   const isAnother = young.uid !== undefined && young.uid !== uid;
+  // If all nodes were wiped and each founded a cluster, the view picks one only to break the tie.
+  const emptyRivals = cluster.view.others.flatMap(({ copies }) => copies.filter(isEmptyCopy)).map(({ node }) => node);
   return [
     ...texts,
+    ...(wasAlwaysAlone && isEmptyCopy(young) && emptyRivals.length > 0
+      ? [`nothing was ever written to it, and etcd on ${emptyRivals.join(', ')} is empty too`]
+      : []),
     ...(isAnother ? ['its kube-system namespace is not the one that the agents were installed for'] : []),
   ].map((text) => ({ text }));
 }

@@ -83,7 +83,10 @@ testAll(
   async () => {
     await foundOwnCluster('n2');
     await foundOwnCluster('n3');
-    // Rejoining an empty member would lose nothing.
+    const { stdout: whileEmpty } = expectCode(await plugin('doctor'), 1);
+    expect(whileEmpty).toMatch(/started without its data[^]*kubectl etcd restore/);
+    expect(whileEmpty).not.toMatch(/member rejoin|don't recover or restore/);
+
     for (const name of ['n1', 'n2', 'n3']) etcdctl(name, 'put', `/registry/${name}`, 'v');
     const status = await plugin('status');
     expect(status).toMatchObject({ code: 1, stdout: expect.stringMatching(/^CLUSTER local {3}DIVIDED/) });

@@ -17,6 +17,7 @@ import { repairStep } from '../../repairs/repair.ts';
 import type { Rule } from '../finding.ts';
 import { powerOnOrMarkDeadAdvice, safetySnapshotAdvice } from '../first-steps.ts';
 import { keepCopyAdvice } from '../keep-copy.ts';
+import { findPreviousClusterEvidence } from '../older-cluster.ts';
 import { diagnoseDownMember } from '../why-down.ts';
 
 /** A wiped node whose manifest lists only itself starts an empty cluster, which its API server then serves. */
@@ -24,6 +25,8 @@ export const accidentalNewClusterRule: Rule = (inspection) => {
   const { view } = inspection;
   if (view.verdict !== 'found') return [];
   const { cluster, others } = view;
+  // A cluster that has replaced the real one has a quorum too, but needs a restore.
+  const isIntact = inspection.quorum === 'kept' && findPreviousClusterEvidence(inspection).length === 0;
   return others
     .filter(({ nodes }) => nodes.length > 0)
     .map(({ clusterId, nodes, members }) => ({
@@ -34,7 +37,7 @@ export const accidentalNewClusterRule: Rule = (inspection) => {
       evidence: [
         `cluster ${clusterId} with members ${members.map(nameOfListed).join(', ')}; the others are in ${cluster.clusterId} with ${cluster.members.map(nameOfListed).join(', ')}`,
         ...whyFounded(inspection, nodes),
-        ...(inspection.quorum === 'kept' ? [faultToleranceText(inspection)] : []),
+        ...(isIntact ? [faultToleranceText(inspection)] : []),
       ],
       commands: [
         ...safetySnapshotAdvice([...nodes, ...cluster.nodes]),

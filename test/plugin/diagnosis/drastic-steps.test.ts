@@ -246,3 +246,27 @@ test.each<[string, UnreadableObjects['encryption'], RegExp, boolean]>([
     expect(commands.some((line) => drastic.test(line))).toBe(deletes);
   },
 );
+
+test.each([
+  ['none has data', 10, true],
+  ['the first has data', 100, false],
+])('tells whether the data is gone if every node is a cluster of its own, and %s', (_, lastIndex, isGone) => {
+  const cluster = inspectionOf(
+    members.map((self, at): Node => {
+      const own = { ...copy(at, { 2: at === 0 ? lastIndex : 10 }), clusterId: `c${at}`, members: [self] };
+      const { state, data } = node(at, 'serves', own);
+      const answer = member(at, undefined, { revision: own.newestRevision, leader: self.id });
+      const { etcd } = details(at);
+      const seen = {
+        member: { ...answer, etcdClusterId: own.clusterId, members: [self] },
+        etcd: etcd && { ...etcd, initial: { cluster: `${self.name}=a`, forcesNewCluster: false } },
+      };
+      return { seen, state, data };
+    }),
+  );
+  expect({
+    reportsLoss: rulesIn(cluster)[0]?.includes('cluster-started-empty'),
+    forbidsRestore: found(cluster, 'cluster-of-its-own').evidence.join().includes("don't recover or restore"),
+    offersRejoin: commandsOf(cluster).join().includes('member rejoin'),
+  }).toEqual({ reportsLoss: isGone, forbidsRestore: !isGone, offersRejoin: !isGone });
+});
