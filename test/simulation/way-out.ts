@@ -14,6 +14,8 @@ const settledAfterMs = 40_000;
 /** The user gives up after this many commands. */
 const mostCommands = 25;
 const byHand = 'by hand: manifests that were moved aside go back';
+/** Advice to remove a manifest that was put back during an operation. */
+const takeManifestAway = /delete the other|move it out of the manifest folder/;
 
 /** @throws {Harm} `no-way`. */
 export async function findWayOut(world: World): Promise<void> {
@@ -48,7 +50,7 @@ async function follow(world: World, text: string): Promise<string[]> {
   const { exit, failure, said } = await type(world, text, command).ended;
   const end = exit === undefined ? (failure?.message.split('\n')[0] ?? 'killed') : `exit ${exit}`;
   world.tell(`$ kubectl etcd ${text}: ${end}`);
-  if (failure?.node !== undefined && failure.next?.includes('delete the other') === true) {
+  if (failure?.node !== undefined && takeManifestAway.test(failure.next ?? '')) {
     world.tell('by hand: the manifest that has come back is taken away');
     world.files.delete(world.machine(failure.node).here(`${manifestFolder}/etcd.yaml`));
   }

@@ -81,7 +81,7 @@ export async function assertDatabaseNotLocked(
     what: `a process is still using the data in ${dataDir}`,
     node,
     why: `process ${pid} has locked its database`,
-    next: advise`on the node: $ ps -fp ${pid}; stop that process, then resume the operation`,
+    next: advise`on the node: $ ps -fp ${pid}; stop that process; if someone has put etcd's manifest back, move it out of the manifest folder, or the kubelet will restart etcd`,
   });
 }
 

@@ -316,7 +316,12 @@ async function whileHeld(action: () => Promise<void>): Promise<void> {
   }
 }
 
-const inUse = { reason: 'data-in-use', why: expect.stringMatching(/^process \d+ has locked/) as unknown };
+const inUse = {
+  reason: 'data-in-use',
+  why: expect.stringMatching(/^process \d+ has locked/) as unknown,
+  // Killing a static pod's process doesn't free the data for long.
+  next: expect.stringContaining('move it out of the manifest folder') as unknown,
+};
 
 test('moves nothing if a process has locked the database, and names that process', async () => {
   setUp({ log: 'own', old: [0], built: [0] });
