@@ -3,7 +3,7 @@ import type { MemberClient, LinearizableReadResult } from '../../agent/etcd/memb
 import type { MemberListReply, RaisedAlarm, StatusReply } from '../../agent/etcd/messages.ts';
 import { noAnswerError } from '../../core/protocol/no-answer.ts';
 import { quorumSize } from '../../core/quorum.ts';
-import { keysIn, touchedBy, voters, type Entry, type Member } from './log.ts';
+import { hashAt, keysIn, touchedBy, voters, type Entry, type Member } from './log.ts';
 import { GrpcError, grpcStatus } from './network.ts';
 import { current, operation, outsideWithin } from './programs.ts';
 import type { Etcd } from './raft.ts';
@@ -120,9 +120,11 @@ export class SimulatedClient implements Client {
       throw new GrpcError(grpcStatus.deadlineExceeded, 'context deadline exceeded');
   });
 
-  hashKv = outsideWithin(async (_revision: number, timeoutMs: number) => {
+  hashKv = outsideWithin(async (revision: number, timeoutMs: number) => {
     const { held } = await this.#reached(timeoutMs);
-    return { hash: held.commit?.depth ?? 0, compactRevision: -1 };
+    if (revision > (held.commit?.revision ?? 0))
+      throw new GrpcError(grpcStatus.outOfRange, 'etcdserver: mvcc: required revision is a future revision');
+    return { hash: hashAt(held.commit, revision), compactRevision: -1 };
   });
 
   alarms = outsideWithin(async (timeoutMs: number): Promise<readonly RaisedAlarm[]> => {

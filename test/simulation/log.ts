@@ -108,3 +108,15 @@ export function keysIn(head: Entry | undefined): number {
   for (let at = head; at !== undefined; at = at.before) if (at.isWrite) count += 1;
   return count;
 }
+
+/**
+ * Models HashKV as the depth of the entry that created the revision, so later entries don't change it.
+ * @param revision 0 for the newest.
+ */
+export function hashAt(head: Entry | undefined, revision: number): number {
+  if (head === undefined) return 0;
+  const wanted = revision === 0 ? head.revision : revision;
+  let at = head;
+  while (at.before !== undefined && at.before.revision >= wanted) at = at.before;
+  return at.depth;
+}
