@@ -26,8 +26,8 @@ const watched = ({ silentMinutes, timeScale }) => ({
 
 export default {
   maxWorkers: 2,
-  // With --all, each concurrent disaster has a cluster of its own, which needs about a third of a core.
-  ...(everything && { maxConcurrency: 4 }),
+  // With --all, each concurrent disaster has a cluster of its own. More than three overload two cores.
+  ...(everything && { maxConcurrency: 3 }),
   testSequencer: '<rootDir>/test/environment/largest-first.ts',
   // Two cores run the tests and everything they start, so this limit only ends hangs.
   testTimeout: 30_000,

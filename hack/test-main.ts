@@ -30,7 +30,7 @@ const slowFiles = [
 /** `--all` records its progress after this many integration files. */
 const batchSize = 10;
 
-/** With `--all`, each of these files runs four clusters at once. Another file beside it would starve their agents. */
+/** With `--all`, each of these files runs three clusters at once. Another file beside it would starve their agents. */
 const playedAlone = ['test/integration/disasters.test.ts', 'test/integration/generated-disasters.test.ts'];
 
 /** Files that the sample leaves out, because they take far longer than its budget. */
