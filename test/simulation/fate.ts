@@ -38,6 +38,7 @@ export const fate: Readonly<Record<string, (world: World, node: string) => void>
   },
   // An upgrade or configuration management puts the original manifest back.
   'has the first manifest of its etcd again': (world, node) => {
+    world.manifestsPutBack.add(node);
     const machine = world.machine(node);
     // With no operation open, the administrator is responsible for what the emptied node does next.
     if (openOperation(world) === undefined) machine.emptiedBy = undefined;

@@ -14,8 +14,6 @@ const settledAfterMs = 40_000;
 /** The user gives up after this many commands. */
 const mostCommands = 25;
 const byHand = 'by hand: manifests that were moved aside go back';
-/** Advice to remove a manifest that was put back during an operation. */
-const takeManifestAway = /delete the other|move it out of the manifest folder/;
 
 /** @throws {Harm} `no-way`. */
 export async function findWayOut(world: World): Promise<void> {
@@ -39,6 +37,11 @@ export async function findWayOut(world: World): Promise<void> {
     throw new Harm('no-way', 'no command that the product names leads to a cluster that takes writes');
 }
 
+function saysToRemoveManifest(world: World, node: string, advice = ''): boolean {
+  if (advice.includes("if someone has put etcd's manifest back")) return world.manifestsPutBack.has(node);
+  return advice.includes('delete the other');
+}
+
 /** Runs a command. @returns the commands that its output suggests. */
 async function follow(world: World, text: string): Promise<string[]> {
   const command = commandOf(text);
@@ -50,7 +53,7 @@ async function follow(world: World, text: string): Promise<string[]> {
   const { exit, failure, said } = await type(world, text, command).ended;
   const end = exit === undefined ? (failure?.message.split('\n')[0] ?? 'killed') : `exit ${exit}`;
   world.tell(`$ kubectl etcd ${text}: ${end}`);
-  if (failure?.node !== undefined && takeManifestAway.test(failure.next ?? '')) {
+  if (failure?.node !== undefined && saysToRemoveManifest(world, failure.node, failure.next)) {
     world.tell('by hand: the manifest that has come back is taken away');
     world.files.delete(world.machine(failure.node).here(`${manifestFolder}/etcd.yaml`));
   }

@@ -44,6 +44,8 @@ export class World implements FirstDisks {
    * Whether abandoning an operation is acceptable, because a disk was lost or someone interfered with the operation.
    */
   mayAbandon = false;
+  /** The nodes on which someone has put etcd's manifest back by hand. */
+  readonly manifestsPutBack = new Set<string>();
   /** How many times each node's manifests have changed. */
   readonly manifestChanges = new Map<string, number>();
   /** The event log, for debugging a failed run. */
