@@ -12,6 +12,7 @@ import { runAtTerminal } from '../local/run-at-terminal.ts';
 import { runPlugin } from '../local/run-plugin.ts';
 import { startSshNode } from '../local/ssh-node.ts';
 import { testAll } from '../local/tier.ts';
+import { useUnreachableAddress } from '../local/unreachable-address.ts';
 
 let scene: Scene;
 beforeAll(async () => {
@@ -25,6 +26,7 @@ afterAll(async () => {
   rmSync(scene.cluster.directory, { recursive: true, force: true });
 });
 
+const foreignAddress = useUnreachableAddress(6);
 const confirmed = ['--yes', '--cluster-name', 'local'];
 const start = { args: ['member', 'start', 'n1'] };
 
@@ -44,15 +46,14 @@ test.each([
 );
 
 test('recover refuses a peer URL that is neither in the member list nor on the machine', async () => {
-  // 192.0.2.7 is reserved for documentation, and nothing connects to it.
   const advertise = (from: string, to: string) =>
     scene.configure('n1', (command) =>
       command.map((word) => (word.startsWith('--initial-advertise-peer-urls') ? word.replace(from, to) : word)),
     );
-  await advertise('127.0.0.1', '192.0.2.7');
+  await advertise('127.0.0.1', foreignAddress);
   const { stderr } = expectCode(await scene.plugin('recover', '--dry-run'), 5);
   expect(stderr).toMatch(/neither in its member list nor an address.*correct --initial-advertise-peer-urls/s);
-  await advertise('192.0.2.7', '127.0.0.1');
+  await advertise(foreignAddress, '127.0.0.1');
   done(await scene.plugin('recover', '--dry-run'));
 }, 60_000);
 

@@ -17,14 +17,11 @@ import { expectCode } from '../local/expect-code.ts';
 import { startLocalCluster, type LocalCluster } from '../local/local-cluster.ts';
 import { runPlugin } from '../local/run-plugin.ts';
 import { testAll, testEach } from '../local/tier.ts';
+import { useUnreachableAddress } from '../local/unreachable-address.ts';
 
 const mib = 1024 ** 2;
 const confirmed = ['--yes', '--cluster-name', 'local'];
-/**
- * This address is reserved for documentation (RFC 5737), so no machine has it. Tests only try to bind it, and never
- * connect to it.
- */
-const foreignAddress = '192.0.2.77';
+const foreignAddress = useUnreachableAddress(77);
 
 let work = '';
 /** n2's data directory, which is a separate file system. */
@@ -168,7 +165,7 @@ describe.each([
 
   test('is refused if the node has lost the address that etcd listens on', async () => {
     using _ = reconfigured('n3', { 'listen-peer-urls': `http://${foreignAddress}:${peerPortOf('n3')}` });
-    await expectRefused([...command, ...confirmed], /listens on 192.0.2.77, which is not an address[^]*n3/);
+    await expectRefused([...command, ...confirmed], /listens on 203.0.113.77, which is not an address[^]*n3/);
     expect(etcdctl(['member', 'list'], '', 'n3')).toBe(members);
   });
 
@@ -232,7 +229,10 @@ describe('recover', () => {
     'with --method %s, refuses a survivor that could not start',
     async (method) => {
       using _ = lostAddress('n1');
-      await expectRefused(['recover', '--from', 'n1', '--method', method, '--dry-run'], /listens on 192.0.2.77[^]*n1/);
+      await expectRefused(
+        ['recover', '--from', 'n1', '--method', method, '--dry-run'],
+        /listens on 203.0.113.77[^]*n1/,
+      );
       expect(existsSync(join(cluster.member('n1').directory, 'data-kubectl-etcd'))).toBe(false);
     },
   );
@@ -241,6 +241,6 @@ describe('recover', () => {
     using _ = lostAddress('n3');
     const ran = await plugin('recover', '--from', 'n1', '--dry-run');
     expectCode(ran, 0);
-    expect(ran.stdout).toMatch(/then bring back n2\n[^]*n3.*listens on 192.0.2.77/);
+    expect(ran.stdout).toMatch(/then bring back n2\n[^]*n3.*listens on 203.0.113.77/);
   });
 });

@@ -9,11 +9,13 @@ import { killInPhase } from '../local/kill-in-phase.ts';
 import { startLocalCluster, type LocalCluster } from '../local/local-cluster.ts';
 import { runPlugin } from '../local/run-plugin.ts';
 import { testAll } from '../local/tier.ts';
+import { useUnreachableAddress } from '../local/unreachable-address.ts';
 
 const consent = ['--yes', '--cluster-name', 'local'];
 const caseMs = 180_000;
-/** An address that is reserved for documentation, so etcd cannot bind it. */
-const lost = '192.0.2.7';
+const lost = useUnreachableAddress(7);
+const lostByN2 = useUnreachableAddress(8);
+const lostByN3 = useUnreachableAddress(9);
 
 function clusterOf(members: number) {
   let cluster: LocalCluster;
@@ -106,8 +108,8 @@ describe('three members', () => {
     async () => {
       await Promise.all([
         reconfigure('n1', '127.0.0.1', lost),
-        reconfigure('n2', '127.0.0.12', '192.0.2.8'),
-        reconfigure('n3', '127.0.0.1', '192.0.2.9'),
+        reconfigure('n2', '127.0.0.12', lostByN2),
+        reconfigure('n3', '127.0.0.1', lostByN3),
       ]);
       await killAt('force-new-cluster', 'readdress', 'n1=127.0.0.31', 'n2=127.0.0.32', 'n3=127.0.0.33', ...consent);
       done(await plugin('readdress', ...consent));
