@@ -388,14 +388,6 @@ export function snapshotSourceNodes({ answering }: Cluster): string[] {
     .map(({ name }) => name);
 }
 
-/** Describes how many more members the cluster can lose without losing quorum. */
-export function faultToleranceText({ voting: seen, voters, needed }: Cluster): string {
-  // A confirmed read proves a quorum, even if some of its voters didn't answer us.
-  const voting = Math.max(seen, needed);
-  const margin = voting === needed ? 'losing another member loses quorum' : `${voting - needed} more may be lost`;
-  return `quorum is intact (${voting} of ${voters}): don't recover or restore; ${margin}`;
-}
-
 /**
  * The machines that don't answer, and that the user hasn't declared dead. A machine that was off when the agents were
  * installed is known only by its member's name.

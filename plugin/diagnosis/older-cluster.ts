@@ -47,6 +47,17 @@ export function findPreviousClusterEvidence(cluster: Cluster): PreviousClusterEv
   return signs.sort((one, other) => (other.wayBack?.revision ?? 0) - (one.wayBack?.revision ?? 0));
 }
 
+/** Describes how many more members the cluster can lose without losing quorum, and whether that rules out a restore. */
+export function faultToleranceText(cluster: Cluster): string {
+  const { voters, needed } = cluster;
+  // A confirmed read proves a quorum, even if some of its voters didn't answer us.
+  const voting = Math.max(cluster.voting, needed);
+  const margin = voting === needed ? 'losing another member loses quorum' : `${voting - needed} more may be lost`;
+  // A cluster that has replaced the real one has a quorum too, but needs a restore.
+  const warning = findPreviousClusterEvidence(cluster).length === 0 ? ": don't recover or restore" : '';
+  return `quorum is intact (${voting} of ${voters})${warning}; ${margin}`;
+}
+
 /** Someone may have run `kubeadm init` in order to restore that backup, so it is worth a note. */
 export const unrelatedBackupRule: Rule = (cluster) => {
   const young = findDataOfNewCluster(cluster);

@@ -5,7 +5,6 @@ import { canAddMemberWithVotersDown, quorumSize } from '../../../core/quorum.ts'
 import { hostOf } from '../../../core/url.ts';
 import {
   memberDisplayName,
-  faultToleranceText,
   reachableNodes,
   snapshotSourceNodes,
   type MemberObservation,
@@ -18,7 +17,7 @@ import { evenMemberCountWarning } from '../../report/even-count.ts';
 import { guessSshDestinations } from '../../connect/ssh/guess-destinations.ts';
 import type { Finding, Rule } from '../finding.ts';
 import { votersDownAdvice, safetySnapshotAdvice, powerOnAdvice, stuckMemberAdvice } from '../first-steps.ts';
-import { findPreviousClusterEvidence } from '../older-cluster.ts';
+import { findPreviousClusterEvidence, faultToleranceText } from '../older-cluster.ts';
 import { diagnoseDownMember } from '../why-down.ts';
 import { canRestartWithData, type StoppedMember } from '../why-stopped.ts';
 import { unexplainedExitLines } from './control-plane/links.ts';

@@ -4,7 +4,7 @@ import { parseAlarm } from '../../../core/protocol/alarm-text.ts';
 import { isUnresolved } from '../../../core/protocol/node-data.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import { hostOf } from '../../../core/url.ts';
-import { memberDisplayName, faultToleranceText, reachableNodes } from '../../cluster/cluster.ts';
+import { memberDisplayName, reachableNodes } from '../../cluster/cluster.ts';
 import { stuckMembers } from '../../cluster/lag.ts';
 import { grounds } from '../../repairs/grounds.ts';
 import { repairStep } from '../../repairs/repair.ts';
@@ -12,6 +12,7 @@ import { fixAdvertisedUrlsAdvice } from '../../safety/peer-urls.ts';
 import { resolveNameAdvice } from '../clues.ts';
 import type { Rule, Findings } from '../finding.ts';
 import { stuckMemberAdvice, votersDownAdvice } from '../first-steps.ts';
+import { faultToleranceText } from '../older-cluster.ts';
 import { findDivergence } from '../quorum-evidence.ts';
 import type { Remedy } from '../remedy.ts';
 

@@ -6,18 +6,13 @@ import type { MemberGroup } from '../../../core/cluster-view/member-groups.ts';
 import type { KnownMember } from '../../../core/cluster-view/observation.ts';
 import { whyOutsideCluster, describeGroupRevision } from '../../../core/cluster-view/outside.ts';
 import { isClusterAmbiguous, type ClusterView } from '../../../core/cluster-view/view.ts';
-import {
-  faultToleranceText,
-  reachableNodes,
-  unreachableNodesNotMarkedDead,
-  type Cluster,
-} from '../../cluster/cluster.ts';
+import { reachableNodes, unreachableNodesNotMarkedDead, type Cluster } from '../../cluster/cluster.ts';
 import { grounds } from '../../repairs/grounds.ts';
 import { repairStep } from '../../repairs/repair.ts';
 import type { Rule } from '../finding.ts';
 import { powerOnOrMarkDeadAdvice, safetySnapshotAdvice } from '../first-steps.ts';
 import { keepCopyAdvice } from '../keep-copy.ts';
-import { findPreviousClusterEvidence } from '../older-cluster.ts';
+import { faultToleranceText } from '../older-cluster.ts';
 import { diagnoseDownMember } from '../why-down.ts';
 
 /** A wiped node whose manifest lists only itself starts an empty cluster, which its API server then serves. */
@@ -25,8 +20,6 @@ export const accidentalNewClusterRule: Rule = (inspection) => {
   const { view } = inspection;
   if (view.verdict !== 'found') return [];
   const { cluster, others } = view;
-  // A cluster that has replaced the real one has a quorum too, but needs a restore.
-  const isIntact = inspection.quorum === 'kept' && findPreviousClusterEvidence(inspection).length === 0;
   return others
     .filter(({ nodes }) => nodes.length > 0)
     .map(({ clusterId, nodes, members }) => ({
@@ -37,7 +30,7 @@ export const accidentalNewClusterRule: Rule = (inspection) => {
       evidence: [
         `cluster ${clusterId} with members ${members.map(nameOfListed).join(', ')}; the others are in ${cluster.clusterId} with ${cluster.members.map(nameOfListed).join(', ')}`,
         ...whyFounded(inspection, nodes),
-        ...(isIntact ? [faultToleranceText(inspection)] : []),
+        ...(inspection.quorum === 'kept' ? [faultToleranceText(inspection)] : []),
       ],
       commands: [
         ...safetySnapshotAdvice([...nodes, ...cluster.nodes]),

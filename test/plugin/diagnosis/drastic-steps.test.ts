@@ -270,3 +270,16 @@ test.each([
     offersRejoin: commandsOf(cluster).join().includes('member rejoin'),
   }).toEqual({ reportsLoss: isGone, forbidsRestore: !isGone, offersRejoin: !isGone });
 });
+
+test.each([
+  ['advises against a restore if the cluster has its data', 100, true],
+  ['does not advise against a restore if the cluster was started empty', 10, false],
+])('with one member down, doctor %s', (_, lastIndex, forbidsRestore) => {
+  const cluster = inspectionOf(
+    members.map((_member, at): Node => {
+      const plain = node(at, at === 2 ? 'stopped' : 'serves', copy(at, { 2: lastIndex }));
+      return forbidsRestore || at === 2 ? plain : { ...plain, data: { ...plain.data, missingMount: '/var/lib/etcd' } };
+    }),
+  );
+  expect(found(cluster, 'member-down').evidence.join().includes("don't recover or restore")).toBe(forbidsRestore);
+});
