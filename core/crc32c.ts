@@ -50,7 +50,10 @@ export class Crc32cHasher {
   }
 }
 
-/** Long division. Each distance is the degree minus an exponent. Once bundled, named constants would halve the speed. */
+/**
+ * Divides the words by the polynomial, in place. The three offsets are 5275 minus each of its lower exponents. They are
+ * written as numbers because the bundler turns constants into variables, which halves the speed.
+ */
 function divide(words: DataView, from: number, to: number, step: 8 | -8): void {
   for (let at = from; at !== to; at += step) {
     const carried =

@@ -150,7 +150,7 @@ for (const disaster of Object.keys(injuries) as (keyof typeof onLab)[])
     `with a worker, doctor --fix cures this: ${onLab[disaster].symptom}`,
     async () => {
       await using user = await meetStranger({ ...shape, count: 1, worker: true });
-      // As kubeadm tells its users to.
+      // kubeadm init tells its users to make this copy.
       await user.shell('cp1', 'mkdir -p /root/.kube && cp /etc/kubernetes/admin.conf /root/.kube/config');
       await injuries[disaster](user);
       // SSH is needed only if the worker has to be repaired too.

@@ -56,7 +56,7 @@ for (const [arrival, ...names] of combinations)
     async () => {
       await using user = await meetStranger({ ...shape, count: 1 });
       const isLost = names.includes('lost data');
-      // As kubeadm tells its users to.
+      // kubeadm init tells its users to make this copy.
       if (arrival === 'afterwards')
         await user.shell('cp1', 'mkdir -p /root/.kube && cp /etc/kubernetes/admin.conf /root/.kube/config');
       await prepare(user, arrival);
