@@ -8,6 +8,7 @@ import { type Cluster, clusterOf } from '../../../plugin/cluster/cluster.ts';
 import { chooseSurvivor } from '../../../plugin/cluster/survivors/choose-survivor.ts';
 import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
 import { type ReportedFinding, withAdvice } from '../../../plugin/diagnosis/finding.ts';
+import { faultToleranceText } from '../../../plugin/diagnosis/older-cluster.ts';
 import { formatRemedyCommand } from '../../../plugin/diagnosis/remedy.ts';
 import { withRemedies } from '../../../plugin/diagnosis/suggest-remedies.ts';
 import { controlPlaneOf } from '../repairs/config-repair/control-planes.ts';
@@ -272,14 +273,10 @@ test.each([
 });
 
 test.each([
-  ['advises against a restore if the cluster has its data', 100, true],
-  ['does not advise against a restore if the cluster was started empty', 10, false],
-])('with one member down, doctor %s', (_, lastIndex, forbidsRestore) => {
-  const cluster = inspectionOf(
-    members.map((_member, at): Node => {
-      const plain = node(at, at === 2 ? 'stopped' : 'serves', copy(at, { 2: lastIndex }));
-      return forbidsRestore || at === 2 ? plain : { ...plain, data: { ...plain.data, missingMount: '/var/lib/etcd' } };
-    }),
-  );
-  expect(found(cluster, 'member-down').evidence.join().includes("don't recover or restore")).toBe(forbidsRestore);
+  ['advises against a restore if the cluster has its data', 'original', true],
+  ['does not advise against a restore if the cluster was founded anew', 'new', false],
+])('the description of a quorum %s', (_, uid, forbidsRestore) => {
+  const nodes = [0, 1, 2].map((at) => node(at, 'serves', { ...copy(at, { 2: 100 }), uid }));
+  const cluster = { ...inspectionOf(nodes), identity: { name: 'demo', uid: 'original' } };
+  expect(faultToleranceText(cluster).includes("don't recover or restore")).toBe(forbidsRestore);
 });
