@@ -4,6 +4,7 @@
  */
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { join } from 'node:path';
+import { pluginCoordinates } from '../local/plugin-coordinates.ts';
 import { testAll } from '../local/tier.ts';
 import { changedSnapshot } from './changed-snapshot.ts';
 import { expiredCertificate } from './expired-certificate.ts';
@@ -138,12 +139,19 @@ describe('a restore', () => {
       );
 
       await stage.shell('cp2', 'mount -o remount,size=900m /var/lib/etcd');
-      // Suspend the plugin after the space check and before the build.
-      const ran = await restoring.whenBegun('stage.cp1.receive', async (signal) => {
-        signal('SIGSTOP');
-        await stage.shell('cp2', 'cat /dev/zero > /var/lib/etcd/filler || true');
-        signal('SIGCONT');
+      // Suspend the plugin after the space check and before the build. A coordinating node would carry on meanwhile.
+      let filled: Promise<unknown> | undefined;
+      const ran = await stage.plugin(['restore', restoring.snapshot, ...consent], {
+        environment: pluginCoordinates,
+        meanwhile: (child) =>
+          void child.stderr?.on('data', (text) => {
+            if (filled !== undefined || !String(text).includes('stage on cp1')) return;
+            child.kill('SIGSTOP');
+            const filling = stage.lab.on('cp2', ['sh', '-c', 'cat /dev/zero > /var/lib/etcd/filler']);
+            filled = filling.finally(() => child.kill('SIGCONT'));
+          }),
       });
+      await filled;
       expect(expectCode(ran, 5).stderr).toMatch(/nothing was stopped; the preparations were removed/);
       expect(await restoring.openOperation()).toBe('');
     },

@@ -97,14 +97,14 @@ export class Restoring {
   }
 
   /** Runs a restore and calls `what` as soon as a node's journal shows that `step` has begun. */
-  async whenBegun(step: string, what: (kill: (signal?: NodeJS.Signals) => void) => Promise<unknown>): Promise<Ran> {
+  async whenBegun(step: string, what: (kill: () => void) => Promise<unknown>): Promise<Ran> {
     const { stage } = this;
     let happened: Promise<string | undefined> | undefined;
     const ran = await stage.plugin(['restore', this.snapshot, ...consent, '-o', 'json'], {
       environment: what === kills ? pluginCoordinates : {},
       meanwhile: (child) => {
         happened = untilBegun(stage, step)
-          .then(() => what((signal = 'SIGKILL') => void child.kill(signal)))
+          .then(() => what(() => void child.kill('SIGKILL')))
           .then(() => undefined, String);
       },
     });
