@@ -2,7 +2,8 @@
  * The fixture for all end-to-end tests: a healthy lab with this build's agents installed under the name `demo`, the
  * built plugin as cluster administrator, and a temporary directory.
  */
-import { mkdtemp, rm } from 'node:fs/promises';
+import { existsSync } from 'node:fs';
+import { cp, mkdtemp, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { StatusDocument } from '../../plugin/status/document.ts';
 import { useLab, type Lab } from '../lab/cluster.ts';
@@ -69,8 +70,22 @@ export async function openStage(options: { readonly installed: boolean } = { ins
     },
     close: () => rm(work, { recursive: true, force: true }),
   };
-  if (options.installed) await stage.untilWell();
+  if (options.installed) await installQuickly(stage);
   return stage;
+}
+
+/**
+ * Sending Node.js through the API server takes half of an install's time, so this lets new nodes find a copy, as in an
+ * upgrade. Tests that run `install` themselves send everything.
+ */
+async function installQuickly({ lab, untilWell }: Stage): Promise<void> {
+  const folders = lab.nodes
+    .map(({ root }) => join(root, 'var/lib/kubectl-etcd/program'))
+    .filter((programs) => !existsSync(programs))
+    .map((programs) => join(programs, '0.0.0'));
+  await Promise.all(folders.map((folder) => cp(process.execPath, join(folder, 'node'))));
+  await untilWell();
+  await Promise.all(folders.map((folder) => rm(folder, { recursive: true, force: true })));
 }
 
 /**
