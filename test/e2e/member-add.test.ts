@@ -79,9 +79,11 @@ describe('adding a member', () => {
         `cp -a ${file} /root/before.yaml; ${withList(all)} > /root/all.yaml; mv /root/all.yaml ${file}`,
       );
       await stage.lab.untilHealthy({ timeoutMs: 150_000 });
-      const untouched = await stage.shell('cp1', `stat -c %i:%Z ${file}`);
+      const onCp1 = (format: string) => stage.shell('cp1', `stat -c ${format} ${file}`);
+      const [unmoved, unedited] = [await onCp1('%i:%z'), await onCp1('%i:%y')];
       done(await past('member', 'remove', 'cp3', ...consent));
       await expectList(list('cp1', 'cp2'));
+      expect(await onCp1('%i:%z')).toBe(unmoved);
       await stage.shell(
         'cp3',
         'rm -rf /etc/kubernetes/pki/etcd /etc/kubernetes/pki/apiserver-etcd-client.* /etc/kubernetes/kubectl-etcd/*/etcd.yaml /var/lib/etcd /var/lib/etcd-kubectl-etcd',
@@ -94,7 +96,8 @@ describe('adding a member', () => {
       process.stderr.write(`    added cp3: ${ran.stdout}`);
       await expectThere('cp3', '/added');
       await expectList(all);
-      expect(await stage.shell('cp1', `stat -c %i:%Z ${file}`)).toBe(untouched);
+      // cp1's API server was paused while its etcd restarted with the new member list.
+      expect(await onCp1('%i:%y')).toBe(unedited);
       for (const { name } of stage.lab.nodes) {
         const manifest = await manifestOf(name);
         for (const other of stage.lab.nodes)
