@@ -4,20 +4,20 @@ import { Failure, catchFailure } from '../../core/failure.ts';
 import { mentionsAddress, type AddressesReply } from '../../core/operation/address-moves.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
 import type { NodeDetails } from '../../core/protocol/inspection.ts';
-import type { EtcdSetup } from '../../core/protocol/messages.ts';
 import { hostOf } from '../../core/url.ts';
 import type { HostNode, HostFilesystem } from '../host/fs/root.ts';
 import { detectNodeAddresses } from '../host/own-addresses.ts';
 import { kubeletConfigurationFiles } from '../runtime/kubelet.ts';
 import { readManifests } from '../runtime/manifest-directory.ts';
 import { findSystemdUnitFile, readSystemdService } from '../runtime/service.ts';
-import { isAddressMissing } from './needs/listeners.ts';
+import type { DetectedEtcdConfig } from '../setups/host.ts';
+import { isAddressMissing, parseEtcdListeners } from './needs/listeners.ts';
 
 /** The addresses that etcd advertises and this machine lacks. Undefined if there are none. */
-export async function findStaleAdvertisedAddresses(
-  etcd: EtcdSetup,
-  root: HostFilesystem,
-): Promise<NodeDetails['lostAddresses']> {
+export async function findStaleAdvertisedAddresses({
+  etcd,
+  inEffect = new Map(),
+}: Pick<DetectedEtcdConfig, 'etcd' | 'inEffect'>): Promise<NodeDetails['lostAddresses']> {
   const configured = [...new Set([...etcd.peerUrls, ...etcd.advertisedClientUrls].map(hostOf))];
   const missing: string[] = [];
   for (const address of configured) if (await isAddressMissing(address)) missing.push(address);
@@ -27,21 +27,9 @@ export async function findStaleAdvertisedAddresses(
   // In local mode all nodes share one machine, so its address says nothing about this node.
   const own = etcd.host === 'process' ? [] : await detectNodeAddresses(towards, []);
   const unused = own.filter((address) => !configured.includes(address));
-  return { missing, unused, isListenedOn: await listensOnAny(missing, etcd, root) };
-}
-
-/**
- * Whether etcd is configured to listen on any of these addresses. Always false for a container, which may have its own
- * network.
- */
-async function listensOnAny(addresses: readonly string[], etcd: EtcdSetup, root: HostFilesystem): Promise<boolean> {
-  if (etcd.host === 'container') return false;
-  const files = [etcd.source, etcd.environmentFile, etcd.configFile].filter((file) => file !== undefined);
-  const texts = await Promise.all(files.map((file) => root.readTextIfThere(file).catch(() => undefined)));
-  const settings = texts.join('\n').match(/^[^#\n]*listen[-_](?:peer|client)[-_]urls\W+[^\s"']+/gim) ?? [];
-  return settings.some((setting) =>
-    addresses.some((address) => mentionsAddress(setting.replace(/^.*?listen/i, ''), address)),
-  );
+  // A container may have its own network.
+  const listeners = etcd.host === 'container' ? [] : parseEtcdListeners(inEffect);
+  return { missing, unused, isListenedOn: listeners.some(({ address }) => missing.includes(address)) };
 }
 
 const foreignFiles = ['/etc/haproxy/haproxy.cfg', '/etc/keepalived/keepalived.conf'];

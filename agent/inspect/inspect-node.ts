@@ -181,7 +181,7 @@ async function etcdOf(etcd: LocalEtcdAccessor, parts: NodeParts) {
       certificates,
       sharedKeys: await inspectSharedKeys(found, server, root),
       ...omitUndefined({ settings: extractMemberSettings(found), lockedBy, disk, diskFault, storedPeerUrls }),
-      ...omitUndefined({ lostAddresses: await findStaleAdvertisedAddresses(found.etcd, root) }),
+      ...omitUndefined({ lostAddresses: await findStaleAdvertisedAddresses(found) }),
       ...measured,
     };
   } catch (thrown) {
