@@ -69,7 +69,10 @@ for (const [arrival, ...names] of combinations)
       if (!names.includes('a stopped kubelet')) await user.shell('cp1', 'systemctl start kubelet; sleep 8');
 
       const said = await type(user, 'doctor', '--fix', ...confirmed, ...(isLost ? ['--allow-data-loss'] : []));
-      expect(said).not.toMatch(/CRITICAL|is not finished/);
+      // The renewal waits for the API server, so it can finish only after the flag has been repaired.
+      const isResumed = names.includes('expired certificates') && names.includes('a mistyped API server flag');
+      if (isResumed) expect(said).toMatch(/no problems found[^]*Ran: kubectl etcd operation resume \S+\nexit code 0/);
+      else expect(said).not.toMatch(/CRITICAL|is not finished/);
       expect(said).toMatch(/exit code [03]\n$/);
       await expectKubectlWorks(user);
       if (arrival === 'afterwards') expect(await user.shell('cp1', 'kubectl get configmaps')).toContain('kept');
