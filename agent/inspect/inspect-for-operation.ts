@@ -154,7 +154,7 @@ async function configurationOf(
   return hashed.flatMap(({ path, sha256 }) => (sha256 === undefined ? [] : [{ path, sha256 }]));
 }
 
-/** The current manifests, plus stopped ones and any draft. Excludes etcds that aren't the cluster's. */
+/** The current manifests, plus stopped ones and any draft, each file once. Excludes etcds that aren't the cluster's. */
 export async function readManifestsIncludingStopped(
   { root, drafted, stateDirectory }: Pick<NodeStateDependencies, 'root' | 'drafted' | 'stateDirectory'>,
   stopped: readonly Workload[],
@@ -164,7 +164,7 @@ export async function readManifestsIncludingStopped(
   const manifests = all && { ...all, pods: all.pods.filter(({ file }) => !others.includes(file)) };
   if (drafted === undefined) return manifests;
   const { folder = posix.dirname(drafted.file), pods = [], unreadable = [] } = manifests ?? {};
-  return { folder, pods: [...pods, drafted], unreadable };
+  return { folder, pods: [...pods.filter(({ file }) => file !== drafted.file), drafted], unreadable };
 }
 
 /** Finds this node's etcd, even if a fence has moved its manifest aside. */

@@ -6,8 +6,9 @@ import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
 import { chmodSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { Readable } from 'node:stream';
+import { parseManifest } from '../../../agent/config-files/static-manifest.ts';
 import { HostFilesystem } from '../../../agent/host/fs/root.ts';
-import { inspectNodeState } from '../../../agent/inspect/inspect-for-operation.ts';
+import { inspectNodeState, readManifestsIncludingStopped } from '../../../agent/inspect/inspect-for-operation.ts';
 import { Failure } from '../../../core/failure.ts';
 import * as v from 'valibot';
 import { parseMountPoints } from '../../../core/files/mount-table.ts';
@@ -210,4 +211,19 @@ describe("checking whether etcd's --initial-cluster can be edited", () => {
 test('parses mount points with spaces and other escapes', () => {
   expect([...parseMountPoints(mounted('/', '/mnt/a\\040b', '/mnt/\\134x'))]).toEqual(['/', '/mnt/a b', '/mnt/\\x']);
   expect([...parseMountPoints('')]).toEqual([]);
+});
+
+// A plan would otherwise move the manifest aside twice at once.
+test('a draft replaces the manifest that has the same path', async () => {
+  const file = '/etc/kubernetes/manifests/etcd.yaml';
+  const withFlag = (flag: string) =>
+    JSON.stringify({
+      kind: 'Pod',
+      metadata: { name: 'etcd' },
+      spec: { containers: [{ name: 'etcd', command: ['etcd', flag] }] },
+    });
+  put(file, withFlag('--log-levle=warn'));
+  const pod = parseManifest(Buffer.from(withFlag('--log-level=warn')), file);
+  const parts = { root: new HostFilesystem(root), stateDirectory: join(root, 'state'), drafted: pod && { file, pod } };
+  expect((await readManifestsIncludingStopped(parts, []))?.pods).toEqual([{ file, pod }]);
 });
