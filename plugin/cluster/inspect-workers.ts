@@ -14,7 +14,7 @@ export interface InspectedWorker {
   readonly authorities: readonly string[];
   /** The IP addresses at which the kubelet looks for the API server. */
   readonly serverAddresses: readonly string[];
-  /** The running kubelet's `--node-ip`. */
+  /** The kubelet's `--node-ip`. It comes from the unit's files if the kubelet is stopped, or between two restarts. */
   readonly nodeIps: readonly string[];
   /** The machine's addresses. Empty if they can't be read. */
   readonly addresses: readonly { readonly address: string; readonly isOfDefaultRoute: boolean }[];
@@ -40,13 +40,16 @@ elif command -v openssl >/dev/null; then timeout 5 openssl s_client -verify_retu
 else exit 2
 fi </dev/null >/dev/null 2>&1 || exit 1`;
 
+/** The kubelet's unit, its drop-ins and its environment files. */
+export const kubeletUnitFiles = `$(systemctl show -p FragmentPath -p DropInPaths -p EnvironmentFiles kubelet | grep -o '/[^ ]*')`;
+
 const separator = '=== next';
 const script = [
   printClientCertificatesScript,
   `sed -n 's/^ *certificate-authority-data: *//p' "$conf" | base64 -d | grep . || cat "$ca"`,
   `host=$(sed -nE 's#^ *server: *"?https://(\\[([^]]*)\\]|([^:/"]*)).*#\\2\\3#p' "$conf" | head -n1)
 echo "$host"; timeout 3 getent ahosts "$host" | cut -d' ' -f1`,
-  `tr '\\0' ' ' <"/proc/$(systemctl show -p MainPID --value kubelet)/cmdline"`,
+  `tr '\\0' ' ' <"/proc/$(systemctl show -p MainPID --value kubelet)/cmdline" || grep -hs . ${kubeletUnitFiles} /dev/null`,
   'ip -o address show scope global',
   'ip route show default; ip -6 route show default',
 ].join(`\necho; echo '${separator}'\n`);
@@ -72,7 +75,7 @@ export function parseWorkerInspection(machine: string, output: string): Inspecte
     expiresAtMs: client && Math.min(client.validToDate.getTime(), trustedUntilMs ?? Infinity),
     authorities: authorities.map(caIdentityOf),
     serverAddresses: [...new Set(server.split(/\s+/))].filter((each) => isIP(each) > 0),
-    nodeIps: ([...kubelet.matchAll(/--node-ip[= ](\S+)/g)].at(-1)?.[1] ?? '')
+    nodeIps: nodeIpFlagIn(kubelet)
       .split(',')
       .filter((each) => isIP(each) > 0 && !['0.0.0.0', '::'].includes(each)),
     addresses: [...interfaces.matchAll(/^\d+: (\S+)\s+inet6? ([^/\s]+)/gm)].map(([, device, address = '']) => ({
@@ -80,6 +83,13 @@ export function parseWorkerInspection(machine: string, output: string): Inspecte
       isOfDefaultRoute: defaults.includes(device),
     })),
   };
+}
+
+/** @param text a command line, or the files of a unit. */
+function nodeIpFlagIn(text: string): string {
+  const settings = text.replaceAll(/^[ \t]*[#;].*/gm, '').replaceAll(/["']/g, '');
+  const lastValueOf = (name: string) => [...settings.matchAll(new RegExp(`${name}(\\S+)`, 'g'))].at(-1)?.[1] ?? '';
+  return lastValueOf('--node-ip[= ]').replaceAll(/\$\{?(\w+)\}?/g, (_, name: string) => lastValueOf(`\\b${name}=`));
 }
 
 /** Parses the certificates in the text, ignoring damaged ones. */

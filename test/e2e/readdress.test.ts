@@ -91,6 +91,7 @@ testAll(
   'readdress moves the remaining nodes, even without a quorum',
   async () => {
     await move(...[...addresses.keys()].filter((name) => name !== 'cp1'));
+    await stage.shell('worker1', 'systemctl stop kubelet');
     expect(done(await stage.overSsh(['readdress', '--dry-run'])).stdout).toContain("worker1: its kubelet's --node-ip");
     done(await stage.overSsh(['readdress', ...consent]));
     await expectMoved();

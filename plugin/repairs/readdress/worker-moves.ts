@@ -3,7 +3,7 @@ import { isIP } from 'node:net';
 import type { AddressMappings } from '../../../core/operation/address-moves.ts';
 import { allSteps, type Plan } from '../../../core/operation/plan.ts';
 import { quotedCommand } from '../../../core/shell.ts';
-import type { InspectedWorker } from '../../cluster/inspect-workers.ts';
+import { type InspectedWorker, kubeletUnitFiles } from '../../cluster/inspect-workers.ts';
 
 export interface WorkerAddressChanges {
   /** The control plane's moves, if the kubelet still connects to an old address. */
@@ -67,9 +67,6 @@ export function describeWorkerAddressChanges(
   ];
 }
 
-/** The kubelet's unit, its drop-ins and its environment files. */
-const unitFiles = `$(systemctl show -p FragmentPath -p DropInPaths -p EnvironmentFiles kubelet | grep -o '/[^ ]*')`;
-
 /** Replaces each file by a rename, and keeps the originals. It can be run again after an interruption. */
 export function workerReaddressScript({ ofServers, own }: WorkerAddressChanges): string {
   return `set -eu
@@ -88,7 +85,7 @@ edit() {
     mv -f "$file.new" "$file"
   done
 }
-${quotedCommand`edit ${addressReplacementSedScript(own)}`} ${unitFiles}
+${quotedCommand`edit ${addressReplacementSedScript(own)}`} ${kubeletUnitFiles}
 ${quotedCommand`edit ${addressReplacementSedScript([...ofServers, ...own])}`} /etc/hosts
 ${quotedCommand`edit ${addressReplacementSedScript(ofServers)}`} /etc/kubernetes/kubelet.conf
 systemctl daemon-reload

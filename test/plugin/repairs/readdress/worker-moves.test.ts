@@ -78,6 +78,16 @@ test.each([
   expect(workerAddressChanges(worker, moves('5>6'), given)).toEqual({ ofServers: [], own: moves(own), unclear });
 });
 
+test.each([
+  ['KUBELET_EXTRA_ARGS="--v=2 --node-ip=10.0.0.7"', ['10.0.0.7']],
+  ["Environment='KUBELET_EXTRA_ARGS=--node-ip 10.0.0.7,fd00::7'", ['10.0.0.7', 'fd00::7']],
+  ['IP=10.0.0.7\nOTHER_IP=10.0.0.9\nExecStart=/usr/bin/kubelet --node-ip=${IP}', ['10.0.0.7']],
+  ['ExecStart=/usr/bin/kubelet --node-ip=${UNSET}', []],
+  ['# KUBELET_EXTRA_ARGS=--node-ip=10.0.0.7', []],
+])("reads a stopped kubelet's --node-ip from %j", (files, nodeIps) => {
+  expect(workerWith(`\n${files}\n`).nodeIps).toEqual(nodeIps);
+});
+
 test('doctor proposes remedies only for the workers that need them', () => {
   const fine = { ...workerWith(''), machine: 'root@w2', serverAddresses: ['10.0.0.2'], expiresAtMs: now + 1 };
   const workers = [{ ...workerWith(''), node: 'w1', expiresAtMs: now - 1 }, fine];
