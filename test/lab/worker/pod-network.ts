@@ -38,8 +38,6 @@ function unit(node: Node, nodes: readonly Node[]): string {
     'sysctl -q net.ipv4.conf.pods.arp_ignore=1',
     `ip address add 10.244.0.${numberOf(node)}/24 dev pods`,
     'ip link set pods up',
-    // If CoreDNS starts before kube-proxy, its first connection must fail at once. Otherwise it hangs for 30 s.
-    'ip rule add from 10.244.0.0/16 to 10.96.0.0/12 unreachable',
     ...others.map((number) => `ip route add 10.244.${number}.0/24 via 10.244.0.${number}`),
   ];
   return `[Unit]
