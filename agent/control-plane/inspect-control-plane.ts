@@ -72,8 +72,9 @@ async function describe(
   host: ControlPlaneContext,
 ): Promise<Component> {
   const { name, role, runsAs, source, state, startedAt, error, isDisabled, hasPendingEdit, flags, faults } = observed;
-  // A unit that was merely stopped hasn't failed with its current files.
-  const isUntried = runsAs.by === 'systemd' && state === 'stopped' && faults.length === 0;
+  const isCorrected = faults.length === 0 && (await isErrorOutdated(observed, host));
+  // A component that was corrected, or a unit that was merely stopped, hasn't failed with its current files.
+  const isUntried = isCorrected || (runsAs.by === 'systemd' && state === 'stopped' && faults.length === 0);
   const { restartLoop, failingProbes, cgroupMismatch, lastLines, isLoading } = observed;
   const isStoppedByOthers =
     failingProbes === undefined &&
@@ -102,7 +103,7 @@ async function describe(
     ...omitUndefined({
       source,
       startedAt,
-      error,
+      error: isCorrected ? undefined : error,
       isDisabled,
       hasPendingEdit,
       earlier: proposedEdit === undefined ? changed : undefined,
@@ -231,4 +232,16 @@ export async function wouldFailAgain(
   const triedMs = startedAt === undefined ? Date.now() - retriedWithinMs : Date.parse(startedAt);
   const changes = await Promise.all([...definition, ...reads].map((file) => changedMs(file, host)));
   return changes.every((atMs = 0) => atMs < triedMs);
+}
+
+/** Whether a Kubernetes program has rejected a file that has changed since. The kubelet may take five minutes to retry. */
+export async function isErrorOutdated(
+  component: Pick<ComponentObservation, 'role' | 'state' | 'startedAt' | 'startError' | 'reads'>,
+  host: HostNode,
+): Promise<boolean> {
+  const { role, state, startedAt = '', startError = '', reads } = component;
+  if (!role.startsWith('kube-') || state !== 'exiting') return false;
+  const blamed = reads.filter((file) => startError.includes(file));
+  const changes = await Promise.all(blamed.map((file) => changedMs(file, host)));
+  return changes.some((atMs = 0) => atMs > Date.parse(startedAt));
 }

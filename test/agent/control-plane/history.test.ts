@@ -5,7 +5,7 @@ import {
   type PodHistory,
   findUnitLoop,
 } from '../../../agent/control-plane/history/read-history.ts';
-import { wouldFailAgain } from '../../../agent/control-plane/inspect-control-plane.ts';
+import { wouldFailAgain, isErrorOutdated } from '../../../agent/control-plane/inspect-control-plane.ts';
 import { loopsFromBelow } from '../../../agent/control-plane/untried-files.ts';
 import type { EndedRun } from '../../../agent/runtime/container-runs.ts';
 import { componentOf } from '../../plugin/repairs/config-repair/control-planes.ts';
@@ -129,4 +129,15 @@ test.each([
     reads: ['/policy.yaml'],
   } as const;
   expect(await wouldFailAgain(exited, { node: 'cp1', root: scratch.root })).toBe(expected);
+});
+
+test.each([
+  ['is outdated once the file that it names has changed', 'cannot decode "/etc/enc.yaml"', -60_000, true],
+  ['holds while that file is unchanged', 'cannot decode "/etc/enc.yaml"', 60_000, false],
+  ['holds if only another file has changed', 'unknown flag: --profilng', -60_000, false],
+])("a component's error %s", async (_, startError, startsInMs, isOutdated) => {
+  await using host = await scratchRoot({ '/etc/enc.yaml': '' });
+  const startedAt = new Date(Date.now() + startsInMs).toISOString();
+  const exited = { role: 'kube-apiserver', state: 'exiting', startedAt, startError, reads: ['/etc/enc.yaml'] } as const;
+  expect(await isErrorOutdated(exited, { root: host.root, node: 'cp1' })).toBe(isOutdated);
 });
