@@ -1,5 +1,5 @@
 /** Every program runs and etcd is healthy, but Kubernetes doesn't work. Only the last story has agents installed. */
-import { expect } from '@jest/globals';
+import { describe, expect } from '@jest/globals';
 import { once } from 'node:events';
 import { createServer, type AddressInfo } from 'node:net';
 import { until } from '../lab/command.ts';
@@ -153,31 +153,39 @@ testAll(
   storyMs,
 );
 
-testAll(
-  'a dead webhook for everything is named, --fix leaves it alone, and the printed command gets past it',
-  async () => {
-    await using _webhook = await createWebhook('Validating', '*/*', 'https://127.0.0.1:9443/swordfish');
-    const report = await untilNamed(user, /CRITICAL .*webhook guard.example.com[^]*connection refused/);
-    expect(report).not.toContain('swordfish');
-    expect(await fix(user)).toMatch(/webhook guard.example.com[^]*exit code 1/);
-    await follow(report, 'kubectl patch');
-    await untilNamed(user, /no problems found/);
-    await expectKubectlWorks(user);
-  },
-  storyMs,
-);
+// These webhooks make the scheduler exit. After the restarts above, doctor would rightly suspect a restart loop.
+describe('on a new cluster,', () => {
+  useOwnLab(
+    (shape) => ({ ...shape, count: 1 }),
+    (ready) => (user = ready),
+  );
 
-testAll(
-  'a dead webhook that blocks exec is named with nothing but a kubeconfig',
-  async () => {
-    await user.untilWell();
-    await using _webhook = await createWebhook('Validating', '*/*', 'https://127.0.0.1:9443/swordfish');
-    const laptop = { rescue: (argv: readonly string[]) => user.onLaptop(argv, { KUBECONFIG: user.lab.kubeconfig }) };
-    const report = await untilNamed(laptop, /CRITICAL .*webhook guard.example.com/);
-    expect(report).not.toContain('swordfish');
-    expect((await user.plugin(['doctor'])).stdout).toMatch(/CRITICAL .*webhook guard.example.com .* blocks writes/);
-    await follow(report, 'kubectl patch');
-    await untilNamed(laptop, /The control plane is running/);
-  },
-  storyMs,
-);
+  testAll(
+    'a dead webhook for everything is named, --fix leaves it alone, and the printed command gets past it',
+    async () => {
+      await using _webhook = await createWebhook('Validating', '*/*', 'https://127.0.0.1:9443/swordfish');
+      const report = await untilNamed(user, /CRITICAL .*webhook guard.example.com[^]*connection refused/);
+      expect(report).not.toContain('swordfish');
+      expect(await fix(user)).toMatch(/webhook guard.example.com[^]*exit code 1/);
+      await follow(report, 'kubectl patch');
+      await untilNamed(user, /no problems found/);
+      await expectKubectlWorks(user);
+    },
+    storyMs,
+  );
+
+  testAll(
+    'a dead webhook that blocks exec is named with nothing but a kubeconfig',
+    async () => {
+      await user.untilWell();
+      await using _webhook = await createWebhook('Validating', '*/*', 'https://127.0.0.1:9443/swordfish');
+      const laptop = { rescue: (argv: readonly string[]) => user.onLaptop(argv, { KUBECONFIG: user.lab.kubeconfig }) };
+      const report = await untilNamed(laptop, /CRITICAL .*webhook guard.example.com/);
+      expect(report).not.toContain('swordfish');
+      expect((await user.plugin(['doctor'])).stdout).toMatch(/CRITICAL .*webhook guard.example.com .* blocks writes/);
+      await follow(report, 'kubectl patch');
+      await untilNamed(laptop, /The control plane is running/);
+    },
+    storyMs,
+  );
+});
