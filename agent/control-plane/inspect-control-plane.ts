@@ -71,11 +71,12 @@ async function describe(
   all: readonly ComponentObservation[],
   host: ControlPlaneContext,
 ): Promise<Component> {
-  const { name, role, runsAs, source, state, startedAt, error, isDisabled, hasPendingEdit, flags, faults } = observed;
-  const isCorrected = faults.length === 0 && (await isErrorOutdated(observed, host));
-  // A component that was corrected, or a unit that was merely stopped, hasn't failed with its current files.
-  const isUntried = isCorrected || (runsAs.by === 'systemd' && state === 'stopped' && faults.length === 0);
-  const { restartLoop, failingProbes, cgroupMismatch, lastLines, isLoading } = observed;
+  const { name, role, runsAs, source, state, startedAt, isDisabled, hasPendingEdit, flags, faults } = observed;
+  const isOutdated = faults.length === 0 && (await isErrorOutdated(observed, host));
+  const { error, restartLoop, lastLines }: Partial<ComponentObservation> = isOutdated ? {} : observed;
+  // A unit that was merely stopped hasn't failed with its current files either.
+  const isUntried = isOutdated || (runsAs.by === 'systemd' && state === 'stopped' && faults.length === 0);
+  const { failingProbes, cgroupMismatch, isLoading } = observed;
   const isStoppedByOthers =
     failingProbes === undefined &&
     faults.length === 0 &&
@@ -103,7 +104,7 @@ async function describe(
     ...omitUndefined({
       source,
       startedAt,
-      error: isCorrected ? undefined : error,
+      error,
       isDisabled,
       hasPendingEdit,
       earlier: proposedEdit === undefined ? changed : undefined,
