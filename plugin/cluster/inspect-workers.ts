@@ -40,8 +40,8 @@ elif command -v openssl >/dev/null; then timeout 5 openssl s_client -verify_retu
 else exit 2
 fi </dev/null >/dev/null 2>&1 || exit 1`;
 
-/** The kubelet's unit, its drop-ins and its environment files. */
-export const kubeletUnitFiles = `$(systemctl show -p FragmentPath -p DropInPaths -p EnvironmentFiles kubelet | grep -o '/[^ ]*')`;
+/** The kubelet's unit, its drop-ins and its environment files. Later ones override earlier ones. */
+export const kubeletUnitFiles = `$(for each in FragmentPath DropInPaths EnvironmentFiles; do systemctl show -p $each kubelet; done | grep -o '/[^ ]*')`;
 
 const separator = '=== next';
 const script = [
@@ -87,7 +87,10 @@ export function parseWorkerInspection(machine: string, output: string): Inspecte
 
 /** @param text a command line, or the files of a unit. */
 function nodeIpFlagIn(text: string): string {
-  const settings = text.replaceAll(/^[ \t]*[#;].*/gm, '').replaceAll(/["']/g, '');
+  const lines = text.replaceAll(/^[ \t]*[#;].*\n?|["']|\\\n/gm, '').split('\n');
+  // Only the last assignment to each name counts.
+  const byName = new Map(lines.map((line) => [/^\s*(?:Environment=)?(\w+)=/.exec(line)?.[1] ?? line, line]));
+  const settings = [...byName.values()].join('\n');
   const lastValueOf = (name: string) => [...settings.matchAll(new RegExp(`${name}(\\S+)`, 'g'))].at(-1)?.[1] ?? '';
   return lastValueOf('--node-ip[= ]').replaceAll(/\$\{?(\w+)\}?/g, (_, name: string) => lastValueOf(`\\b${name}=`));
 }
