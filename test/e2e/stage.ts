@@ -75,8 +75,8 @@ export async function openStage(options: { readonly installed: boolean } = { ins
 }
 
 /**
- * Sending Node.js through the API server takes half of an install's time, so this lets new nodes find a copy, as in an
- * upgrade. Tests that run `install` themselves send everything.
+ * Sending Node.js through the API server is the slowest part of an install, so this copies it to new nodes
+ * first. Tests that run `install` themselves send everything.
  */
 async function installQuickly({ lab, untilWell }: Stage): Promise<void> {
   const folders = lab.nodes

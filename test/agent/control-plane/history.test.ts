@@ -133,8 +133,8 @@ test.each([
 
 test.each([
   ['is outdated once the file that it names has changed', 'cannot decode "/etc/enc.yaml"', -60_000, true],
-  ['holds while that file is unchanged', 'cannot decode "/etc/enc.yaml"', 60_000, false],
-  ['holds if only another file has changed', 'unknown flag: --profilng', -60_000, false],
+  ['still applies while that file is unchanged', 'cannot decode "/etc/enc.yaml"', 60_000, false],
+  ['still applies if only another file has changed', 'unknown flag: --profilng', -60_000, false],
 ])("a component's error %s", async (_, startError, startsInMs, isOutdated) => {
   await using host = await scratchRoot({ '/etc/enc.yaml': '' });
   const startedAt = new Date(Date.now() + startsInMs).toISOString();

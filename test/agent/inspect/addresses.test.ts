@@ -10,7 +10,7 @@ const lost = '203.0.113.5';
 test.each([
   [lost, true],
   ['0.0.0.0', false],
-])("knows whether a listener on %s needs the lost address, although etcd's file is gone", async (on, isListenedOn) => {
+])("detects whether a listener on %s uses the lost address, without reading etcd's files", async (on, isListenedOn) => {
   await using host = await scratchRoot({});
   const command = ['etcd', `--initial-advertise-peer-urls=http://${lost}:2380`, `--listen-peer-urls=http://${on}:2380`];
   const spec = parseEtcdProcessSpec(JSON.stringify({ command, logFile: 'etcd.log' }), 'etcd.json');

@@ -274,7 +274,7 @@ test.each([
 
 test.each([
   ['advises against a restore if the cluster has its data', 'original', true],
-  ['does not advise against a restore if the cluster was founded anew', 'new', false],
+  ['does not advise against a restore if the cluster started empty', 'new', false],
 ])('the description of a quorum %s', (_, uid, forbidsRestore) => {
   const nodes = [0, 1, 2].map((at) => node(at, 'serves', { ...copy(at, { 2: 100 }), uid }));
   const cluster = { ...inspectionOf(nodes), identity: { name: 'demo', uid: 'original' } };
