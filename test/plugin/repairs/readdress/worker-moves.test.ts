@@ -83,7 +83,7 @@ test.each([
   ["Environment='KUBELET_EXTRA_ARGS=--node-ip 10.0.0.7,fd00::7'", ['10.0.0.7', 'fd00::7']],
   ['IP=10.0.0.7\nOTHER_IP=10.0.0.9\nExecStart=/usr/bin/kubelet --node-ip=${IP}', ['10.0.0.7']],
   ['ExecStart=/usr/bin/kubelet --node-ip=${UNSET}', []],
-  ['Environment="KUBELET_EXTRA_ARGS=--node-ip=10.0.0.7"\nKUBELET_EXTRA_ARGS=', []],
+  ['Environment=KUBELET_EXTRA_ARGS=--node-ip=10.0.0.7\nKUBELET_EXTRA_ARGS=', []],
   ['KUBELET_ARGS="--v=2 \\\n--node-ip=10.0.0.7 \\\n--v=3"', ['10.0.0.7']],
   ['# KUBELET_EXTRA_ARGS=--node-ip=10.0.0.7', []],
 ])("reads a stopped kubelet's --node-ip from %j", (files, nodeIps) => {
