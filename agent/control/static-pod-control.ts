@@ -20,11 +20,13 @@ import type { ControlOptions, ControlDependencies, WorkloadControl } from './wor
 
 type StaticPod = Extract<Workload, { by: 'static-pod' }>;
 
-/**
- * How long to wait for the kubelet to notice a removed manifest. It does so within milliseconds, and then stops
- * restarting the pod's containers.
- */
+/** How long to wait for the kubelet to notice a removed manifest. It does so within milliseconds. */
 const noticedAfterMs = 200;
+/**
+ * How long to leave the sandbox to the kubelet. A sync that began before the manifest was removed waits up to a second
+ * for the pod's status, and then restarts whatever we have stopped. The kubelet stops the sandbox only after that sync.
+ */
+const lastSyncWithinMs = 3_000;
 const pollEveryMs = 100;
 const goneWithinMs = 60_000;
 /**
@@ -148,12 +150,13 @@ export class StaticPodControl implements WorkloadControl {
   async #untilGone(graceSeconds: number, { signal, progress }: ControlOptions): Promise<void> {
     progress(`stopping ${this.#pod.component}`);
     using runtime = await this.#runtime();
-    const endMs = performance.now() + goneWithinMs + graceSeconds * 1000;
+    const begunMs = performance.now();
     await sleep(noticedAfterMs, undefined, { signal });
     // Require two checks that find no container, since a single check could fall between a container's exit and its
     // restart.
     for (let emptyPolls = 0; emptyPolls < 2;) {
-      const late = performance.now() > endMs;
+      const waitedMs = performance.now() - begunMs;
+      const late = waitedMs > goneWithinMs + graceSeconds * 1000;
       try {
         const [containers, sandboxes] = await Promise.all([this.#containers(runtime), this.#sandboxes(runtime)]);
         const living = containers.filter(isAlive);
@@ -166,7 +169,8 @@ export class StaticPodControl implements WorkloadControl {
         // Remove the containers, or the kubelet would treat them as crashed and delay the next start by 10 s to five
         // minutes (CrashLoopBackOff).
         await Promise.allSettled(containers.map(({ id }) => runtime.removeContainer(id)));
-        await Promise.allSettled(sandboxes.map(({ id }) => runtime.stopPodSandbox(id)));
+        if (waitedMs > lastSyncWithinMs)
+          await Promise.allSettled(sandboxes.map(({ id }) => runtime.stopPodSandbox(id)));
       } catch (thrown) {
         // The runtime may be busy or restarting.
         if (late || !(thrown instanceof Failure) || thrown.reason !== 'runtime-unavailable') throw thrown;

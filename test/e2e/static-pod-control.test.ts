@@ -5,6 +5,7 @@
 import { watch } from 'node:fs';
 import { rename } from 'node:fs/promises';
 import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { StaticPodControl } from '../../agent/control/static-pod-control.ts';
 import { HostFilesystem } from '../../agent/host/fs/root.ts';
@@ -89,6 +90,20 @@ describe('a static pod', () => {
       // 40 s.
       expect(Math.max(...tookMs)).toBeLessThan(backOffMs);
       expect(ranOnHost).toEqual([]);
+    },
+    caseMs,
+  );
+
+  test(
+    'stays stopped even if the kubelet was in the middle of syncing it',
+    async () => {
+      // The kubelet syncs a pod several times in its first seconds, once a second at most.
+      for (let ageMs = 0; ageMs <= 2_500; ageMs += 250) {
+        await sleep(ageMs);
+        await control.stop(0, options);
+        for (const endMs = Date.now() + 1_500; Date.now() < endMs; await sleep(50)) expect(await left()).toEqual([]);
+        await control.start(options);
+      }
     },
     caseMs,
   );
