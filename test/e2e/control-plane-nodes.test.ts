@@ -137,7 +137,7 @@ story(clusterMishaps.loadBalancer.symptom, 'before', async (arrival) => {
   const user = { ...stranger, rescue: stranger.onNode };
   const file = '/etc/haproxy/haproxy.cfg';
   await user.shell('cp1', `echo '    balanse roundrobin' >> ${file}; ${kill('haproxy')}`);
-  await untilNamed(user, /CRITICAL +haproxy on cp1 keeps exiting[^]*balanse/);
+  await untilNamed(user, /CRITICAL +haproxy on cp1 keeps exiting[^]*haproxy\.cfg:\d+\] : unknown keyword/);
   if (arrival === 'afterwards') await user.shell('cp1', `sed -i /balanse/d ${file}`);
   expect(await fix(user)).not.toContain('CRITICAL');
   await expectKubectlWorks(user);
