@@ -1,3 +1,4 @@
+import { setTimeout as sleep } from 'node:timers/promises';
 import { Failure, catchFailure } from '../../../core/failure.ts';
 import type { AddOnContainer } from '../../../core/operation/add-ons.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
@@ -14,6 +15,8 @@ import type { StepContext, StepDriver } from './step.ts';
 const graceSeconds = 5;
 /** A working kubelet starts a pod within 3 s. */
 const startsWithinMs = 8_000;
+/** The kubelet lists containers once a second. If one comes and goes in between, it waits a minute to start the next. */
+const noticedWithinMs = 2_000;
 
 type Context = Pick<StepContext, 'root' | 'node' | 'signal' | 'progress'>;
 type Restarts = Pick<StepOfKind<Replacing>, 'restarts' | 'restartsWhenUndone'>;
@@ -52,7 +55,7 @@ export async function restartAddOns(
 
 /** @returns why the container hasn't restarted. It is left running if it could not start again. */
 async function restart(addOn: AddOnContainer, context: Context): Promise<string | undefined> {
-  const { root, progress } = context;
+  const { root, progress, signal } = context;
   const policy = parseManifest(await root.readFile(addOn.file), addOn.file)?.spec.restartPolicy ?? 'Always';
   if (policy !== 'Always') return 'it was left alone, because its restartPolicy is not Always';
   if ((await findKubeletCommandLine(root)) === undefined)
@@ -61,8 +64,10 @@ async function restart(addOn: AddOnContainer, context: Context): Promise<string 
     return 'it was left alone, because its image is not on the node';
   progress(`restarting ${addOn.container}`);
   using runtime = new ContainerRuntime(await findRuntimeSocket(root));
-  for (const { id, state } of await runtime.containers(kubeletContainerLabels(addOn)))
-    if (state === 'running') await runtime.stopContainer(id, graceSeconds);
+  const list = () => runtime.containers(kubeletContainerLabels(addOn));
+  if ((await list()).some(({ createdAt }) => Date.now() - Number(createdAt) / 1e6 < noticedWithinMs))
+    await sleep(noticedWithinMs, undefined, { signal });
+  for (const { id, state } of await list()) if (state === 'running') await runtime.stopContainer(id, graceSeconds);
   return (await startsWithoutBackOff(addOn, context)) ? undefined : 'the kubelet has not started it yet';
 }
 
