@@ -23,10 +23,13 @@ type StaticPod = Extract<Workload, { by: 'static-pod' }>;
 /** How long to wait for the kubelet to notice a removed manifest. It does so within milliseconds. */
 const noticedAfterMs = 200;
 /**
- * How long to leave the sandbox to the kubelet. A sync that began before the manifest was removed waits up to a second
- * for the pod's status, and then restarts whatever we have stopped. The kubelet stops the sandbox only after that sync.
+ * How long to leave the sandbox to the kubelet. A sync that began before the manifest was removed waits a second or two
+ * for the pod's status, and then restarts whatever we have stopped. Since 1.22, the kubelet stops the sandbox only
+ * after that sync.
  */
 const lastSyncWithinMs = 3_000;
+/** That sync may also create a new sandbox. We wait for this only with etcd, whose data may be moved next. */
+const etcdStaysGoneMs = 1_500;
 const pollEveryMs = 100;
 const goneWithinMs = 60_000;
 /**
@@ -176,7 +179,9 @@ export class StaticPodControl implements WorkloadControl {
         if (late || !(thrown instanceof Failure) || thrown.reason !== 'runtime-unavailable') throw thrown;
         progress(`stopping ${this.#pod.component}: ${thrown.what}`);
       }
-      await sleep(pollEveryMs, undefined, { signal });
+      await sleep(emptyPolls === 1 && this.#pod.component === 'etcd' ? etcdStaysGoneMs : pollEveryMs, undefined, {
+        signal,
+      });
     }
   }
 

@@ -1,14 +1,23 @@
-/**
- * Tests that if someone puts a manifest back between two steps, it isn't mistaken for the one that the operation wrote.
- */
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { expect, test } from '@jest/globals';
 import { StaticPodControl } from '../../../agent/control/static-pod-control.ts';
 import { HostFilesystem } from '../../../agent/host/fs/root.ts';
+import { scratchRoot } from '../host/fs/scratch-root.ts';
+import { fakeRuntime } from '../runtime/fake-runtime.ts';
+import { runtimeSocket } from './pod-host.ts';
 
 const file = '/etc/kubernetes/manifests/etcd.yaml';
 const aside = '/etc/kubernetes/kubectl-etcd/r-23456/etcd.yaml';
+const pod = {
+  by: 'static-pod',
+  component: 'etcd',
+  file,
+  aside,
+  namespace: 'kube-system',
+  pod: 'etcd-cp1',
+  container: 'etcd',
+} as const;
 const edit = (text: string) => text.replace('state=new', 'state=existing');
 
 test.each<[what: string, placed: string, reason: RegExp]>([
@@ -27,25 +36,33 @@ test.each<[what: string, placed: string, reason: RegExp]>([
       mkdirSync(dirname(join(root, path)), { recursive: true });
       writeFileSync(join(root, path), text);
     }
-    const control = new StaticPodControl(
-      {
-        by: 'static-pod',
-        component: 'etcd',
-        file,
-        aside,
-        namespace: 'kube-system',
-        pod: 'etcd-cp1',
-        container: 'etcd',
-      },
-      {
-        node: 'cp1',
-        root: new HostFilesystem(root),
-        run: () => Promise.reject(new Error('nothing is run here')),
-      } as never,
-    );
+    const control = new StaticPodControl(pod, {
+      node: 'cp1',
+      root: new HostFilesystem(root),
+      run: () => Promise.reject(new Error('nothing is run here')),
+    } as never);
     const options = { signal: new AbortController().signal, progress: () => undefined, edit };
     await expect(control.start(options)).rejects.toMatchObject({ reason: expect.stringMatching(reason) as unknown });
   } finally {
     rmSync(root, { recursive: true, force: true });
   }
+});
+
+test('stopping etcd also stops a container that the kubelet starts a second later', async () => {
+  await using host = await scratchRoot({ [aside]: '' });
+  const startsAtMs = performance.now() + 1_000;
+  let isStopped = false;
+  const isRunning = () => performance.now() > startsAtMs && !isStopped;
+  await using _runtime = await fakeRuntime(join(host.folder, runtimeSocket), 'v1', {
+    ListContainers: () => ({
+      containers: isRunning() ? [{ id: 'late', metadata: { attempt: 1 }, state: 'CONTAINER_RUNNING' }] : [],
+    }),
+    StopContainer: () => {
+      isStopped = true;
+      return {};
+    },
+  });
+  const control = new StaticPodControl(pod, { node: 'cp1', root: host.root } as never);
+  await control.stop(0, { signal: new AbortController().signal, progress: () => undefined });
+  expect(isStopped).toBe(true);
 });
