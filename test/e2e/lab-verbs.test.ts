@@ -53,7 +53,7 @@ describe('lab fault commands', () => {
   );
 
   test('rejects an unknown node without touching the valid ones', async () => {
-    await expect(lab.happens('power-cut', 'cp1', 'cp10')).rejects.toMatchObject({ reason: 'usage', exit: 2 });
+    await expect(lab.happens('power-cut', 'cp1', 'cp10')).rejects.toMatchObject({ reason: 'wrong-usage', exit: 2 });
     expectCode(await lab.on('cp1', ['true']), 0);
   });
 
