@@ -43,7 +43,10 @@ testRows<[string, RegExp]>({
     ['3 late-agents: stop n1 + reset-disk n2 n3; cut-database n1 n2 n3', /the writes that only n1 has/],
     ['3 late-agents: stop n1 + reset-disk n2 n3; stop n2 n3', /ran: recover \(loses/],
     ['3 late-agents: change-value n2 n3', /ran: member rejoin n1 \(loses the data in which/],
-    ['3 late-agents: change-value n1 + wipe n3', /^(?![^]*ran: member)[^]*only the data of n2/],
+    [
+      '3 late-agents: change-value n1 + wipe n3',
+      /^(?![^]*ran: member rejoin n[23])[^]*corrupt value in the database on n1[^]*ran: member rejoin n1/,
+    ],
     [
       '3 late-agents: reset-disk n1 n2 n3; stop n1 + reset-disk n2 n3 + cut-database n1; stop n1; stop n1',
       /member-ahead/,
