@@ -101,7 +101,10 @@ describe('a static pod', () => {
       for (let ageMs = 0; ageMs <= 2_500; ageMs += 250) {
         await sleep(ageMs);
         await control.stop(0, options);
-        for (const endMs = Date.now() + 1_500; Date.now() < endMs; await sleep(50)) expect(await left()).toEqual([]);
+        for (const endMs = Date.now() + 1_500; Date.now() < endMs;) {
+          expect(await left()).toEqual([]);
+          await sleep(50);
+        }
         await control.start(options);
       }
     },
