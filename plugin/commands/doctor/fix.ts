@@ -256,11 +256,15 @@ async function runRemedy(
   const hasPlan = !needsNoConfirmation(remedy) && !continuesOperation(remedy);
   if (!hasPlan) await confirmDestructiveAction(flags, { terminal: context.terminal, cluster, signal: context.signal });
   const confirmed = (flags.yes === true || !hasPlan) && { yes: true, clusterName: cluster };
+  const assumes = remedyAssumptions(remedy, inspection);
+  // An agent can check that a member is still down. Only a diagnosis shows that one with a leader is still faulty.
+  const replacesRunningMember = remedy.kind === 'rejoin' && assumes.length === 0;
   const recheck = async (effects: readonly Effect[]) => {
-    if (recreatesCluster(remedy, inspection)) await assertStillBest(remedy, effects, inspection, fixing);
+    if (recreatesCluster(remedy, inspection) || replacesRunningMember)
+      await assertStillBest(remedy, effects, inspection, fixing);
     if (remedy.prevents === true) assertRenewalStillAllowed(await fixing.inspectAndDiagnose());
   };
-  const conditions = { ...confirmed, assumes: remedyAssumptions(remedy, inspection), recheck };
+  const conditions = { ...confirmed, assumes, recheck };
   const outcome = await catchFailure(fixing.repairer.run(remedy, inspection, conditions));
   if (!(outcome instanceof Failure)) return 'done';
   if (context.signal.aborted || outcome.reason === 'not-confirmed' || outcome.exit === exitCode.interrupted)

@@ -9,6 +9,7 @@ import type { Remedy } from '../../../../plugin/diagnosis/remedy.ts';
 import type { Repair } from '../../../../plugin/repairs/repair.ts';
 import { inspected, exits } from '../../diagnosis/inspections.ts';
 import { because } from '../../diagnosis/weighed.ts';
+import { copy, inspectionOf, node as nodeWithData } from '../../repairs/nodes-with-data.ts';
 import { accepts, fixing } from './fixing.ts';
 
 const finding = {
@@ -103,6 +104,26 @@ test('doctor --fix says why it cannot avoid a loss, and drops a restore once the
   expect(ran).toEqual([]);
   expect(given.said()).toMatch(/no member has usable data\nRemedy: [^]*was not run: the cluster has changed/);
   expect(assumed).toMatchObject(['cp1', 'cp2', 'cp3'].map((node) => ({ node, assumes: { that: 'no-quorum' } })));
+});
+
+test.each([
+  ['leaves alone a running member that has healed since the diagnosis', 1, []],
+  ['rejoins a running member that is still faulty', 2, ['rejoin']],
+])('doctor --fix %s', async (_what, faultyLooks, expected) => {
+  const inspection = inspectionOf([0, 1, 2].map((at) => nodeWithData(at, 'serves', copy(at, { 2: 50 }))));
+  const remedies: Remedy[] = [{ kind: 'rejoin', node: 'cp1', because }];
+  const looks = Array.from({ length: faultyLooks }, () => [{ ...finding, remedies }]);
+  const { ran } = await applyRemedies({
+    ...fixing({
+      ask: accepts,
+      run: async (_repair, _cluster, { recheck }) => {
+        await recheck?.([]);
+        return exitCode.done;
+      },
+    }),
+    inspectAndDiagnose: () => Promise.resolve({ inspection, findings: looks.pop() ?? [] }),
+  });
+  expect(ran.map(({ kind }) => kind)).toEqual(expected);
 });
 
 test.each([
