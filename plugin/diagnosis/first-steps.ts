@@ -1,14 +1,21 @@
 /** Steps that several rules put before their repairs. Pure. */
 import type { Advice } from '../../core/advice.ts';
 import type { MemberGroup } from '../../core/cluster-view/member-groups.ts';
-import { memberDisplayName, type MemberObservation, type Cluster } from '../cluster/cluster.ts';
+import { omitUndefined } from '../../core/defined.ts';
+import { memberDisplayName, snapshotSourceNodes, type MemberObservation, type Cluster } from '../cluster/cluster.ts';
 import { guessSshDestination } from '../connect/ssh/guess-destinations.ts';
 import { repairStep } from '../repairs/repair.ts';
 import { findDivergence, findUnresponsiveVoters, groundsToGiveUp } from './quorum-evidence.ts';
 
 /** Commands that save a safety snapshot. They need no quorum or leader, and come first in any disaster. */
-export function safetySnapshotAdvice(nodes: readonly string[]): Advice[] {
-  return nodes.map((node) => ({ args: ['snapshot', 'save', '--node', node] }));
+export function safetySnapshotAdvice(nodes: readonly string[], note?: string): Advice[] {
+  return nodes.map((node) => ({ ...omitUndefined({ note }), args: ['snapshot', 'save', '--node', node] }));
+}
+
+/** A cluster that was started again under the old IDs accepts an old member as its leader, and takes over its data. */
+export function saveBeforeOldMembersReturn(cluster: Cluster): Advice[] {
+  const note = "first save the running cluster's data, because members that return may overwrite it";
+  return safetySnapshotAdvice(snapshotSourceNodes(cluster).slice(0, 1), note);
 }
 
 /**

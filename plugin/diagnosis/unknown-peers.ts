@@ -1,6 +1,7 @@
 /** Finds machines that appear only in --initial-cluster. Pure. */
 import type { Advice } from '../../core/advice.ts';
 import { reachableNodes, type ReachableNode, type Cluster } from '../cluster/cluster.ts';
+import { saveBeforeOldMembersReturn } from './first-steps.ts';
 
 /** The names in this node's --initial-cluster that belong to no member and no known node. */
 export function unknownPeersOf({ details: { etcd } }: ReachableNode, cluster: Cluster): string[] {
@@ -18,11 +19,10 @@ export function checkUnknownPeersAdvice(cluster: Cluster): Advice[] {
   const nodes = reachableNodes(cluster);
   const names = [...new Set(nodes.flatMap((node) => unknownPeersOf(node, cluster)))].join(', ');
   if (names === '') return [];
-  const care =
-    cluster.quorum === 'kept'
-      ? ' while clients are kept away, because a second cluster may start there. Then'
-      : ', and';
+  const serves = cluster.quorum === 'kept';
+  const care = serves ? ' while clients are kept away, because a second cluster may start there. Then' : ', and';
   return [
+    ...(serves ? saveBeforeOldMembersReturn(cluster) : []),
     `--initial-cluster also lists ${names}, where the newest data may be. If you can, switch ${names} on${care} check again with every machine in --ssh`,
   ];
 }

@@ -56,7 +56,10 @@ testRows<[string, RegExp]>({
       '3 late-agents: stop n1 n2 n3 + delete-log n1 + reset-disk n2 n3',
       /^(?![^]*ran: member start)[^]*salvage --node n1/,
     ],
-    ['3 late-agents: power-off n2 + wipe n1 n3', /by hand: switch n2 on/],
+    [
+      '3 late-agents: power-off n2 + wipe n1 n3',
+      /may overwrite it: .*snapshot save --node n1[^]*by hand: switch n2 on/,
+    ],
     ['1: take-port n1; cut-database n1; delete-log n1', /^(?![^]*no data in)/],
     ['3: force-and-undo n1; power-off n2 n3 + expire-certificates n1', /n1 stays stopped, because it has run with/],
     [
@@ -74,7 +77,10 @@ testRows<[string, RegExp]>({
     ['1: change-value n1 + stop n1', /ran: salvage --node n1 --restore --exact/],
     ['1: change-value n1 + expire-certificates n1', /ran: certs renew[^]*values-corrupt[^]*salvage --node n1/],
     ['3: change-value n1 + stop n1', /ran: member rejoin n1 \(loses nothing/],
-    ['3 late-agents: power-off n2 n3; wipe n1', /cluster-newer-than-nodes[^]*by hand: switch n2 on/],
+    [
+      '3 late-agents: power-off n2 n3; wipe n1',
+      /cluster-newer-than-nodes[^]*may overwrite it[^]*by hand: switch n2 on/,
+    ],
     ['3 backup idle: change-address n2 n3; restore-alone n1', /ran: readdress \(loses nothing\)\n/],
     [
       '3 late-agents: power-off n1 + change-address n2 n3',

@@ -6,6 +6,7 @@ import { grounds } from '../../repairs/grounds.ts';
 import { repairStep } from '../../repairs/repair.ts';
 import { formatAge } from '../../report/units.ts';
 import type { Rule } from '../finding.ts';
+import { saveBeforeOldMembersReturn } from '../first-steps.ts';
 import { findPreviousClusterEvidence } from '../older-cluster.ts';
 
 const dayMs = 24 * 3_600_000;
@@ -40,6 +41,7 @@ export const clusterNewerThanNodesRule: Rule = (cluster) => {
     where,
     evidence: because.seen,
     commands: [
+      ...(isEmpty ? [] : saveBeforeOldMembersReturn(cluster)),
       {
         when: 'if the old cluster had more etcd nodes',
         note: 'they may still have its data. Keep clients away, switch those nodes on, and check again with every machine in --ssh',
