@@ -282,9 +282,9 @@ async function assertStillBest(
   remedy: Remedy,
   effects: readonly Effect[],
   before: Cluster,
-  { inspectAndDiagnose }: FixContext,
+  fixing: FixContext,
 ): Promise<void> {
-  const { findings, inspection } = await inspectAndDiagnose();
+  const { findings, inspection } = await oncePermitted(fixing);
   const isProposed = runnableRemedies(findings)
     .flatMap((each) => (isSameRepair(each, remedy) ? (weighRemedy(each, effects, inspection) ?? []) : []))
     .some(({ loses }) => loses === undefined || remedy.loses !== undefined);
@@ -366,7 +366,7 @@ async function onceSettled(fixing: Inspector, isAfterRemedy: boolean): Promise<D
   }
 }
 
-/** A remedy may have restarted the API server, which answers 403 until it has loaded its roles. */
+/** An API server that has just restarted answers 403 until it has loaded its roles. */
 async function oncePermitted({ inspectAndDiagnose, context: { signal } }: Inspector): Promise<DiagnosisResult> {
   return await pollUntil({ timeoutMs: settlesWithinMs, intervalMs: 500, signal }, async (hasTimedOut) => {
     const diagnosed = await catchFailure(inspectAndDiagnose());
