@@ -244,5 +244,6 @@ export async function isErrorOutdated(
   if (!role.startsWith('kube-') || state !== 'exiting') return false;
   const blamed = reads.filter((file) => startError.includes(file));
   const changes = await Promise.all(blamed.map((file) => changedMs(file, host)));
-  return changes.some((atMs = 0) => atMs > Date.parse(startedAt));
+  // After the clock was set back, a change in the future would look newer than every start.
+  return changes.some((atMs = 0) => atMs > Date.parse(startedAt) && Math.floor(atMs) <= Date.now());
 }

@@ -1,4 +1,4 @@
-import { expect, test } from '@jest/globals';
+import { expect, jest, test } from '@jest/globals';
 import {
   findPodLoop,
   recentRuns,
@@ -140,4 +140,13 @@ test.each([
   const startedAt = new Date(Date.now() + startsInMs).toISOString();
   const exited = { role: 'kube-apiserver', state: 'exiting', startedAt, startError, reads: ['/etc/enc.yaml'] } as const;
   expect(await isErrorOutdated(exited, { root: host.root, node: 'cp1' })).toBe(isOutdated);
+});
+
+test("a component's error holds if the file was changed before the clock was set back", async () => {
+  await using host = await scratchRoot({ '/etc/enc.yaml': '' });
+  const nowMs = Date.now() - 3_600_000;
+  using _clock = jest.spyOn(Date, 'now').mockReturnValue(nowMs);
+  const [startedAt, startError] = [new Date(nowMs).toISOString(), 'cannot decode "/etc/enc.yaml"'];
+  const exited = { role: 'kube-apiserver', state: 'exiting', startedAt, startError, reads: ['/etc/enc.yaml'] } as const;
+  expect(await isErrorOutdated(exited, { root: host.root, node: 'cp1' })).toBe(false);
 });
