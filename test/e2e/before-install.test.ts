@@ -72,6 +72,18 @@ story('without consent, reports what the API server shows', async () => {
   expect(await objects()).toBe('');
 });
 
+const podSecurity = {
+  enforce: 'label namespace kube-system pod-security.kubernetes.io/enforce=baseline',
+  lift: 'label namespace kube-system pod-security.kubernetes.io/enforce-',
+  refusal: 'violates PodSecurity',
+};
+/** For Kubernetes 1.20, which has no Pod Security admission. */
+const podQuota = {
+  enforce: 'create quota no-pods -n kube-system --hard=pods=0',
+  lift: 'delete quota no-pods -n kube-system',
+  refusal: 'no-pods',
+};
+
 story('names the missing permission, or the policy that forbids the pods', async () => {
   await kubectl('create clusterrole lister --verb=list --resource=nodes,pods');
   await kubectl('create clusterrolebinding lister --clusterrole=lister --user=viewer');
@@ -83,12 +95,13 @@ story('names the missing permission, or the policy that forbids the pods', async
   await kubectl('create clusterrole starter --verb=create,patch,delete --resource=jobs,pods');
   await kubectl('create clusterrolebinding starter --clusterrole=starter --user=viewer');
   const starter = await user.plugin(['doctor', flag, '--as', 'viewer']);
-  await kubectl('label namespace kube-system pod-security.kubernetes.io/enforce=baseline');
+  const { enforce, lift, refusal } = (await currentState()).kubernetes === '1.20' ? podQuota : podSecurity;
+  await kubectl(enforce);
   const policy = await user.plugin(['doctor', flag]);
-  await kubectl('label namespace kube-system pod-security.kubernetes.io/enforce-');
+  await kubectl(lift);
   expect(viewer.stdout).toContain('cannot create resource "jobs"');
   expect(starter.stdout).toContain('resource "pods/exec"');
-  expect(policy.stdout).toContain('violates PodSecurity');
+  expect(policy.stdout).toContain(refusal);
   for (const ran of [viewer, starter, policy]) {
     expectCode(ran, 1);
     expect(ran.stdout).toContain('the API server answers');
