@@ -22,6 +22,7 @@ useOwnLab(
 
 const flag = '--temporary-pods';
 const story = (title: string, run: () => Promise<void>) => testAll(title, run, caseTimeoutMs);
+const isOldLab = async () => (await currentState()).kubernetes === '1.20';
 const kubectl = (line: string) => user.kubectl(...line.split(' '));
 const objects = (kinds = 'jobs,pods') =>
   kubectl(`get ${kinds} -A -l app.kubernetes.io/name=kubectl-etcd-temporary -o name`);
@@ -95,7 +96,7 @@ story('names the missing permission, or the policy that forbids the pods', async
   await kubectl('create clusterrole starter --verb=create,patch,delete --resource=jobs,pods');
   await kubectl('create clusterrolebinding starter --clusterrole=starter --user=viewer');
   const starter = await user.plugin(['doctor', flag, '--as', 'viewer']);
-  const { enforce, lift, refusal } = (await currentState()).kubernetes === '1.20' ? podQuota : podSecurity;
+  const { enforce, lift, refusal } = (await isOldLab()) ? podQuota : podSecurity;
   await kubectl(enforce);
   const policy = await user.plugin(['doctor', flag]);
   await kubectl(lift);
@@ -161,7 +162,7 @@ story('Kubernetes deletes the pods of a plugin that was killed', async () => {
     child.kill('SIGKILL');
     await ended;
   }
-  if ((await currentState()).kubernetes === '1.20') {
+  if (await isOldLab()) {
     // It doesn't delete finished Jobs.
     await until('the pods to stop', async () => (await objects('pods --field-selector=status.phase=Running')) === '');
     await kubectl('delete jobs -n kube-system --all');
@@ -182,12 +183,17 @@ story('snapshot save over SSH needs a login on only one node', async () => {
   expect(ran.stderr).toContain(`saving from ${leader}`);
 });
 
-story('doctor finds a broken member, and advises SSH because its node starts no pods', async () => {
+story('doctor finds a broken member, and advises SSH if its node starts no pods', async () => {
   await user.shell('cp3', 'mv /etc/kubernetes/manifests/etcd.yaml /etc/kubernetes/');
   await until('etcd to stop', async () => (await user.shell('cp3', 'pidof etcd; true')) === '');
   const ran = await user.plugin(['doctor', flag]);
   expectCode(ran, 1);
-  expect(ran.stdout).toMatch(/etcd on cp3 does not answer[^]*kubectl etcd doctor --ssh/);
+  // A kubelet of 1.20 uses the cluster's endpoint instead of its own node's API server, so it still starts the pod.
+  expect(ran.stdout).toMatch(
+    (await isOldLab())
+      ? /etcd on cp3 has no manifest[^]*kubectl etcd config repair cp3 etcd/
+      : /etcd on cp3 does not answer[^]*kubectl etcd doctor --ssh/,
+  );
   expect(ran.stdout).not.toContain('member replace');
   expect(ran.stderr).toContain('or first run: kubectl etcd install');
   expect(await objects()).toBe('');
