@@ -44,7 +44,7 @@ testRows<[string, RegExp]>({
     ['3 late-agents: stop n1 + reset-disk n2 n3; stop n2 n3', /ran: recover \(loses/],
     ['3 late-agents: change-value n2 n3', /ran: member rejoin n1 \(loses the data in which/],
     [
-      '3 late-agents: change-value n1 + wipe n3',
+      '3 late-agents: change-value n1 + zero-meta-pages n3',
       /^(?![^]*ran: member rejoin n[23])[^]*corrupt value in the database on n1[^]*ran: member rejoin n1/,
     ],
     [
