@@ -43,10 +43,13 @@ export const writesKeptBySource: Guard = ({ node: source }, { nodeStates, view, 
     .map(loss);
 };
 
-/** A comparison needs both sides, so any disk that couldn't be read leaves it open. */
+/**
+ * A comparison needs both sides, so any disk that couldn't be read leaves it open. A fenced node is on neither side: its
+ * manifest is gone, so it reports no data, and its rejoin compares it with the plan that left it out.
+ */
 export const dataWasRead: Guard = ({ places }, { nodeStates }) => {
   const unread = nodeStates
-    .filter(({ etcd, noData }) => etcd !== undefined && noData !== undefined)
+    .filter(({ etcd, noData, fencedBy }) => etcd !== undefined && noData !== undefined && fencedBy === undefined)
     .map(({ node }) => node);
   if (unread.length === 0 || places?.hasMember === false) return [];
   return loss(`any writes that are only in data that could not be checked, on ${unread.join(', ')}`);

@@ -49,7 +49,10 @@ describe('recover', () => {
         await recovering.untilFenced(node);
         await untilEtcd(stage, node, 'gone');
       }
-      for (const node of ['cp2', 'cp3']) done(await recovering.plugin('member', 'rejoin', node, ...consent));
+      for (const node of ['cp2', 'cp3']) {
+        const rejoined = done(await recovering.plugin('member', 'rejoin', node, ...consent));
+        expect(rejoined.stderr).not.toContain('could not be checked');
+      }
       await recovering.expectWhole();
     },
     caseMs,

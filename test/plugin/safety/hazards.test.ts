@@ -172,6 +172,12 @@ test('a rejoin that doctor has called lossless is refused if the data can no lon
   await expect(rejoin).rejects.toMatchObject({ reason: 'would-lose-writes', exit: 5 });
 });
 
+test('a fenced node, which reports no data, does not count as a loss', async () => {
+  const fence = withState(({ noData }) => (noData === undefined ? {} : { fencedBy: 'c-7kq2m' }));
+  const nodes = nodesWith('unread-data', operations.rejoin).map(fence);
+  expect((await typed(operations.rejoin, nodes, { isStrict: true })).warnings).toEqual([]);
+});
+
 test('a rejoin says so if an older agent reports nothing about the data that it sets aside', () => {
   const { warnings } = reviewJoin('cp3', truthful({ standings: { cp3: 'down' } }, 3));
   expect(warnings).toEqual(['the data on cp3 could not be read, and is set aside without a comparison']);
