@@ -45,8 +45,10 @@ export interface ControlPlaneContext extends HostWithCommandRunner {
   readonly processDirectory: string | undefined;
   /** Whether an operation or a fence may be keeping components stopped on purpose. */
   readonly isHeld: () => Promise<boolean>;
-  /** The open operation, if it has stalled here, and the components that it keeps stopped. */
-  readonly stalled?: () => Promise<{ readonly id: string; readonly stopped: readonly string[] } | undefined>;
+  /** The open operation, if it has stalled here. */
+  readonly stalled?: () => Promise<{ readonly id: string } | undefined>;
+  /** The components that the open operation keeps stopped. */
+  readonly keptStopped?: () => Promise<readonly string[]>;
   /** Applies to a file's text the edits that our own operations have made to that file since a time. */
   readonly editsSince?: (time: string) => Promise<(path: string, text: string) => string>;
   /** The manifests that finished operations have moved aside for good. */
@@ -81,7 +83,7 @@ export async function observeComponents(
   roles: readonly ComponentRole[] = componentRoles,
 ): Promise<ComponentObservation[]> {
   if (!(await shouldDiagnoseComponent(host))) return [];
-  const { stopped = [] } = (await host.stalled?.()) ?? {};
+  const stopped = (await host.keptStopped?.()) ?? [];
   const found = (await findComponents(host)).filter(({ role }) => roles.includes(role) && !stopped.includes(role));
   const expected = (
     await Promise.all(found.map(async (each) => ((await isExpected(each, host)) ? [each] : [])))

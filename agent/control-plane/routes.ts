@@ -71,6 +71,7 @@ async function isApiServerReady(host: ControlPlaneContext): Promise<boolean | un
   if (host.processDirectory !== undefined) return undefined;
   const answer = await probeLocalApiServer(host);
   if (answer !== undefined) return answer.state === 'ready';
+  if ((await host.keptStopped?.())?.includes('kube-apiserver') === true) return false;
   return (await observeComponents(host)).some(({ role }) => role === 'kube-apiserver') ? false : undefined;
 }
 

@@ -5,7 +5,7 @@ import { Failure } from '../../core/failure.ts';
 import { getFreeDiskSpace } from '../../core/files/room.ts';
 import type { StoredOperation } from '../../core/operation/messages.ts';
 import { allSteps, hadNoData, type Plan, unrecordedMoves } from '../../core/operation/plan.ts';
-import { operationStateOf, stallOf } from '../../core/operation/state.ts';
+import { operationStateOf, stallOf, componentsKeptStopped } from '../../core/operation/state.ts';
 import type { Workload } from '../../core/operation/workload.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import type { NodeDetails, LocalMemberInfo } from '../../core/protocol/inspection.ts';
@@ -287,6 +287,7 @@ function operationOf({ plan, journal, coordinates }: StoredOperation, node: stri
     undoing,
     served,
     stopsEtcd,
+    ...(componentsKeptStopped({ plan, journal }, node).includes('kube-apiserver') && { hasStoppedApiServer: true }),
     ...(touched && hadNoData(plan) && { hadNoData: true }),
     ...omitUndefined({ coordinates, stalledBy: stallOf({ plan, journal }) }),
   };

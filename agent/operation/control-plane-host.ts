@@ -1,8 +1,7 @@
 import { posix } from 'node:path';
 import { applyAddressMappings } from '../../core/operation/address-moves.ts';
-import type { StoredOperation } from '../../core/operation/messages.ts';
-import { allSteps, type Step } from '../../core/operation/plan.ts';
-import { operationStateOf, stallOf } from '../../core/operation/state.ts';
+import { allSteps } from '../../core/operation/plan.ts';
+import { stallOf, componentsKeptStopped, stepsInEffect } from '../../core/operation/state.ts';
 import type { Workload } from '../../core/operation/workload.ts';
 import type { ControlPlaneContext } from '../control-plane/observe.ts';
 import { createHostCommandRunner } from '../host/host-commands.ts';
@@ -23,6 +22,10 @@ export function createControlPlaneContext(operations: NodeOperationService): Con
     run: createHostCommandRunner(hostRoot),
     isHeld: async () => fenceKeeper.fence !== undefined || (await store.open()) !== undefined,
     stalled: () => findStalledOperation(operations),
+    keptStopped: async () => {
+      const open = await store.open();
+      return open === undefined ? [] : componentsKeptStopped(open, operations.node);
+    },
     editsSince: (time) => editsSince(time, operations),
     retired: () => manifestsLeftStopped(operations),
   };
@@ -46,14 +49,10 @@ async function manifestsLeftStopped({ store, node }: NodeOperationService): Prom
   return [...stopped];
 }
 
-async function findStalledOperation({ store, node, fenceKeeper }: NodeOperationService) {
+async function findStalledOperation({ store, fenceKeeper }: NodeOperationService) {
   const open = await store.open();
   if (open === undefined || stallOf(open) === undefined || fenceKeeper.fence !== undefined) return undefined;
-  const stopped = new Set<string>();
-  for (const does of stepsInEffect(open, node))
-    if (does.kind === 'stop') for (const { component } of does.workloads) stopped.add(component);
-    else if (does.kind === 'start') for (const { component } of does.workloads) stopped.delete(component);
-  return { id: open.plan.id, stopped: [...stopped] };
+  return { id: open.plan.id };
 }
 
 /** Without these edits, going back to a remembered file would also undo a new address or member list. */
@@ -76,10 +75,4 @@ async function editsSince(time: string, { store, node }: NodeOperationService) {
 function configuredIn(workload: Workload): string | undefined {
   if (workload.by === 'process') return undefined;
   return workload.configuration?.file ?? (workload.by === 'static-pod' ? workload.file : undefined);
-}
-
-/** The steps that have run on this node, even in part, and were not undone. */
-function stepsInEffect({ plan, journal }: StoredOperation, node: string): Step[] {
-  const { steps } = operationStateOf(plan, new Map([[node, journal]]));
-  return allSteps(plan).flatMap(({ id, does }) => (['done', 'failed'].includes(steps.get(id) ?? '') ? does : []));
 }

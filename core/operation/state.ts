@@ -1,7 +1,7 @@
 /** Computes an operation's state from its plan and its nodes' journals. Pure. */
 import type { FailureRecord } from '../protocol/messages.ts';
 import type { JournalRecord, OperationOutcome } from './journal.ts';
-import { type Phase, type Plan, allSteps, type StepKind } from './plan.ts';
+import { type Phase, type Plan, allSteps, type Step, type StepKind } from './plan.ts';
 
 export type StepState = 'open' | 'begun' | 'done' | 'failed' | 'undoing' | 'undone';
 
@@ -48,6 +48,26 @@ function stateAfter(event: Exclude<JournalRecord['event'], 'closed' | 'turned'>)
   return event === 'undo-failed' ? 'undoing' : event;
 }
 
+interface OperationOnNode {
+  readonly plan: Plan;
+  readonly journal: readonly JournalRecord[];
+}
+
+/** The steps that have run on this node, even in part, and were not undone. */
+export function stepsInEffect({ plan, journal }: OperationOnNode, node: string): Step[] {
+  const { steps } = operationStateOf(plan, new Map([[node, journal]]));
+  return allSteps(plan).flatMap(({ id, does }) => (['done', 'failed'].includes(steps.get(id) ?? '') ? does : []));
+}
+
+/** The components that the operation has stopped on this node, and has not started again. */
+export function componentsKeptStopped(operation: OperationOnNode, node: string): string[] {
+  const stopped = new Set<string>();
+  for (const does of stepsInEffect(operation, node))
+    if (does.kind === 'stop') for (const { component } of does.workloads) stopped.add(component);
+    else if (does.kind === 'start') for (const { component } of does.workloads) stopped.delete(component);
+  return [...stopped];
+}
+
 /** The steps that fail when a component doesn't come up. */
 const waitsForComponent = new Set<StepKind>([
   'start',
@@ -62,13 +82,7 @@ const waitsForComponent = new Set<StepKind>([
  * The failure at which an operation has stalled on a node: it was waiting for a component, and nothing has happened
  * since. That component may then be diagnosed and repaired, although the operation is open.
  */
-export function stallOf({
-  plan,
-  journal,
-}: {
-  readonly plan: Plan;
-  readonly journal: readonly JournalRecord[];
-}): FailureRecord | undefined {
+export function stallOf({ plan, journal }: OperationOnNode): FailureRecord | undefined {
   const last = journal.at(-1);
   if (last?.event !== 'failed') return undefined;
   return allSteps(plan).some(({ id, does }) => id === last.step && waitsForComponent.has(does.kind))

@@ -1,6 +1,7 @@
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { keepPolling, pollUntil } from '../../core/poll.ts';
 import { testAll } from '../local/tier.ts';
 import { discardLabOf, untilEtcd } from './injuries.ts';
 import { before, consent, kills, restoreCaseMs as caseMs, Restoring } from './restoring.ts';
@@ -53,6 +54,25 @@ describe('restore', () => {
       await stage.lab.untilHealthy({ timeoutMs: 120_000 });
       expect(await restoring.laterIsThere()).toBe(true);
       await restoring.expectWell();
+    },
+    caseMs,
+  );
+
+  testAll(
+    'reports an outage while an unfinished restore keeps the API servers stopped',
+    async () => {
+      await restoring.whenBegun('stop-control-plane.cp3.stop', kills);
+      const ask = (...argv: string[]) => stage.plugin([...argv, '--access', stage.accessFile]);
+      const doctor = await pollUntil({ timeoutMs: 60_000, intervalMs: 1_000 }, async (hasTimedOut) => {
+        const ran = await ask('doctor');
+        return ran.stdout.includes('cp1, cp2, cp3 stopped') || hasTimedOut() ? ran : keepPolling;
+      });
+      const status = await ask('status');
+      const back = done(await ask('operation', 'rollback', await restoring.openOperation(), ...consent));
+      await stage.lab.untilHealthy({ timeoutMs: 120_000 });
+      expect(expectCode(doctor, 1).stdout).toMatch(/CRITICAL +operation \S+ is not finished[^]*so Kubernetes is down/);
+      expect(status.stdout).toContain('NO API SERVER');
+      expect(back.stderr).toContain('may need a minute');
     },
     caseMs,
   );

@@ -7,6 +7,7 @@ import { isWarningOf } from '../../../core/protocol/node-warnings.ts';
 import type { Reason } from '../../../core/reasons.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import { reachableNodes, type Cluster } from '../../cluster/cluster.ts';
+import { hasReadyApiServer } from '../../cluster/control-plane.ts';
 import { isAgentMissing } from '../../connect/agent/link-failure.ts';
 import { detectEtcdInstaller } from '../../distributions/servers.ts';
 import { grounds } from '../../repairs/grounds.ts';
@@ -132,13 +133,21 @@ export const unfinishedOperationRule: Rule = (cluster) => {
   return [...Map.groupBy(open, ({ id }) => id).values()].flatMap((on): Findings => {
     const [first] = on;
     if (first === undefined) return [];
+    const withoutApiServer = on.filter(({ hasStoppedApiServer }) => hasStoppedApiServer).map(({ name }) => name);
+    const isOutage = withoutApiServer.length > 0 && !cluster.nodes.some(hasReadyApiServer);
     return {
-      severity: 'warning',
+      // Without a quorum, another finding reports the outage.
+      severity: isOutage && cluster.quorum === 'kept' ? 'critical' : 'warning',
       rule: 'operation-open',
       what: `operation ${first.id} is not finished: ${first.title}`,
       where: on.map(({ name }) => name),
       evidence: [
         `started by ${first.by}${on.some(({ undoing }) => undoing) ? '; it is being rolled back' : ''}`,
+        ...(withoutApiServer.length === 0
+          ? []
+          : [
+              `it keeps the API server on ${withoutApiServer.join(', ')} stopped${isOutage ? ', so Kubernetes is down' : ''}`,
+            ]),
         ...on.flatMap(({ name, stalledBy }) =>
           stalledBy ? `it stopped on ${name}: ${formatFailureSummary(stalledBy)}` : [],
         ),

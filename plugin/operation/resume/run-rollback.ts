@@ -2,6 +2,7 @@ import { inLines, type Message } from '../../../core/advice.ts';
 import { hasQuorumNow } from '../../../core/cluster-view/view.ts';
 import { advise, exitCode, refusalFailure, type ExitCode, type Failure } from '../../../core/failure.ts';
 import { allSteps, hadNoData, type Plan } from '../../../core/operation/plan.ts';
+import { isApiServer } from '../../../core/operation/workload.ts';
 import { keepPolling, pollUntil } from '../../../core/poll.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import { inspect } from '../../cluster/inspect.ts';
@@ -122,6 +123,12 @@ async function rollBack(
   const asBefore = part.nodes.filter((node) => !stopped.includes(node));
   const are = asBefore.length === 1 ? 'is as it was' : 'are as they were';
   terminal.print(`Rolled back ${id}${asBefore.length === 0 ? '' : `: ${asBefore.join(', ')} ${are}`}.\n`);
+  const hasRestartedApiServer = allSteps(part).some(
+    ({ id: step, does }) =>
+      state.steps.has(step) && does.kind === 'stop' && does.startsAgain && does.workloads.some(isApiServer),
+  );
+  if (hasRestartedApiServer)
+    terminal.note('An API server that was restarted may need a minute before it accepts requests.');
   for (const node of stopped) terminal.note(leftStoppedNote(part, node));
   for (const node of dead)
     terminal.note(
