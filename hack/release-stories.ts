@@ -48,6 +48,18 @@ const external = ['--external-etcd', 'systemd'];
 
 /** Within a group, stories that spoil their lab come last. */
 export const stories: readonly Story[] = [
+  onLab(three, 'install --backup-to makes backups that the standard tools open', 'first-backup'),
+  onLab(three, 'status agrees with etcdctl', 'status', 'with the same values as etcdctl'),
+  onLab(three, 'a new node enrolls by itself', 'auto-enrollment'),
+  onLab(three, 'a schedule outlives a node, and its backup restores from S3 without an API server', 'backups'),
+  onLab(three, 'a restore shows what is lost, and keeps the old data', 'restore', 'shows what will be lost'),
+  onLab(three, 'a node finishes a restore whose plugin is killed', 'coordinator', 'whose plugin is killed'),
+  onLab(three, 'recover continues from one survivor', 'recover', 'with two of three nodes powered off'),
+  onLab(three, 'etcd under systemd is restored', 'systemd', 'restore restarts the units'),
+  onLab(three, 'doctor needs only a kubeconfig', 'before-install', 'doctor checks all nodes', 'snapshot save asks'),
+  onLab(three, 'doctor --fix --ssh works with nothing on the nodes', 'from-nothing', 'all three are repaired over SSH'),
+  onLab(three, 'Helm deploys the agents and their backups', 'chart', 'with Helm', 'helm template'),
+
   onLab(withWorker, 'expired certificates and CAs are renewed', 'everything-expired', 'All three CAs have expired'),
   onLab(withWorker, 'a cluster moves to new addresses', 'readdress', 'Every machine has a new address'),
   onLab(withWorker, "rebuild takes another tool's snapshot", 'any-snapshot', 'rebuilds with a tar of the PKI'),
@@ -62,18 +74,6 @@ export const stories: readonly Story[] = [
     '(systemd) recover continues',
     '(systemd) member add --ssh',
   ),
-
-  onLab(three, 'install --backup-to makes backups that the standard tools open', 'first-backup'),
-  onLab(three, 'status agrees with etcdctl', 'status', 'with the same values as etcdctl'),
-  onLab(three, 'a new node enrolls by itself', 'auto-enrollment'),
-  onLab(three, 'a schedule outlives a node, and its backup restores from S3 without an API server', 'backups'),
-  onLab(three, 'a restore shows what is lost, and keeps the old data', 'restore', 'shows what will be lost'),
-  onLab(three, 'a node finishes a restore whose plugin is killed', 'coordinator', 'whose plugin is killed'),
-  onLab(three, 'recover continues from one survivor', 'recover', 'with two of three nodes powered off'),
-  onLab(three, 'etcd under systemd is restored', 'systemd', 'restore restarts the units'),
-  onLab(three, 'doctor needs only a kubeconfig', 'before-install', 'doctor checks all nodes', 'snapshot save asks'),
-  onLab(three, 'doctor --fix --ssh works with nothing on the nodes', 'from-nothing', 'all three are repaired over SSH'),
-  onLab(three, 'Helm deploys the agents and their backups', 'chart', 'with Helm', 'helm template'),
 
   onLab(one, 'kubectl works on a snapshot', 'snapshot-open', 'serves a backup'),
   onLab(one, 'undelete brings a namespace back', 'undelete', 'without any backup'),
