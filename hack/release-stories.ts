@@ -15,6 +15,7 @@ export type Story = {
 
 const onProcesses: readonly Story[] = [
   { claim: 'the demo rescues three corrupt databases', command: ['hack/demo.sh'] },
+  { claim: 'the image has the same code as the plugin', command: ['hack/image-check'] },
   { claim: 'the repairs work on etcd 3.4', file: 'test/integration/old-etcd.test.ts' },
   {
     claim: 'a killed restore is finished, resumed or rolled back',
