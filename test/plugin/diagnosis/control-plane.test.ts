@@ -47,6 +47,14 @@ test('having no API server is critical, also with older agents', () => {
     expect(found(inspection, 'api-server-not-ready').severity).toBe('critical');
 });
 
+test('an unfinished operation is critical once it has stopped every API server', () => {
+  const openOperation = { id: 'r-1', title: 't', by: 'b', undoing: false, hasStoppedApiServer: true };
+  const stopped: Change = { apiServer: undefined, openOperation };
+  const ready: Change = { apiServer: { url: 'https://cp:6443', etcdServers: [], state: 'ready' } };
+  expect(rulesIn(inspected([stopped, ready]))).toEqual(['warning operation-open cp1']);
+  expect(rulesIn(inspected([stopped, stopped, stopped]))).toEqual(['critical operation-open cp1,cp2,cp3']);
+});
+
 test("blames a load balancer only if the cluster's address is silent", () => {
   const endpoint = { url: 'https://front:8443', why: 'refused' };
   expect(rulesIn(onAll(controlPlaneOf({ 'load-balancer': exiting })))).toEqual([]);

@@ -37,11 +37,6 @@ test('reports disk latency in milliseconds', () => {
   ]);
 });
 
-const withStoppedApiServer = {
-  apiServer: undefined,
-  openOperation: { id: 'r-1', title: 't', by: 'b', undoing: false, hasStoppedApiServer: true },
-};
-
 describe('doctor', () => {
   const gib = 1024 ** 3;
   const disk = (freeBytes: number) => ({ disk: { dataDir: '/d', totalBytes: 100 * gib, freeBytes, hasMember: true } });
@@ -355,16 +350,6 @@ describe('doctor', () => {
       'warns about an open operation',
       inspected([{ openOperation: { id: 'r-1', title: 't', by: 'b', undoing: false } }]),
       ['warning operation-open cp1'],
-    ],
-    [
-      'warns about an operation that has stopped one API server',
-      inspected([withStoppedApiServer, { apiServer: { url: 'x', state: 'ready', etcdServers: [] } }]),
-      ['warning operation-open cp1'],
-    ],
-    [
-      'calls it critical if an operation has stopped every API server',
-      inspected([withStoppedApiServer, withStoppedApiServer, withStoppedApiServer]),
-      ['critical operation-open cp1,cp2,cp3'],
     ],
     ['notes a lack of snapshots', inspected([0, 1, 2].map(() => ({ snapshots: [] }))), ['info no-recent-snapshot']],
     [
