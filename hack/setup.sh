@@ -1,5 +1,5 @@
 #!/bin/sh
-# Installs whatever is missing: npm (from Debian) and the packages in the lock file, including Node 24. Quick if
+# Installs whatever is missing: npm (as root on Debian) and the packages in the lock file, including Node 24. Quick if
 # everything is already installed. Retries for a few minutes if a registry doesn't respond.
 set -eu
 cd "$(dirname "$(readlink -f "$0")")/.."
@@ -33,6 +33,10 @@ patiently() {
 }
 
 if ! command -v npm > /dev/null 2>&1; then
+  if [ "$(id -u)" != 0 ] || ! command -v apt-get > /dev/null 2>&1; then
+    echo "error: npm is not on your PATH; install Node.js 18 or later with npm, and try again" >&2
+    exit 1
+  fi
   export DEBIAN_FRONTEND=noninteractive
   patiently "updating Debian's package lists" "Debian's mirror" apt-get -qq update
   patiently "installing npm from Debian's packages" "Debian's mirror" \

@@ -10,7 +10,7 @@ import {
   bundledLibraryFolder,
   listProgramFiles,
 } from '../core/files/program-files.ts';
-import type { Platform } from './platforms.ts';
+import type { Platform } from '../packaging/platforms.cjs';
 
 /** Maps each path in the archive to its source file. */
 export type ArchiveContent = Readonly<Record<string, string>>;

@@ -5,6 +5,7 @@ import { join } from 'node:path';
 import * as v from 'valibot';
 import { Failure } from '../core/failure.ts';
 import { decodeJson } from '../core/protocol/decode.ts';
+import { installedNodes } from '../packaging/platforms.cjs';
 import { downloadNodeJs, type NodeJsPackage } from '../plugin/deliver/program/node-program.ts';
 
 const lockFile = v.object({
@@ -28,8 +29,9 @@ interface Wanted {
  */
 export async function nodeBinary({ root, name, scratch, isOfficial = false }: Wanted): Promise<string> {
   if (isOfficial) return await officialNode({ root, name, scratch });
-  const [installed, fetched] = [join(root, 'node_modules', name, 'bin/node'), join(scratch, name)];
-  for (const path of [installed, fetched]) if (existsSync(path)) return path;
+  const installed = installedNodes(join(root, 'node_modules')).find(({ node }) => node === name);
+  if (installed !== undefined) return installed.binary;
+  if (existsSync(join(scratch, name))) return join(scratch, name);
   return await downloadNodeJs(await lockedNode(root, name), scratch);
 }
 

@@ -15,10 +15,10 @@ import { Failure, messageOf } from '../core/failure.ts';
 import { libraryFolderForArch } from '../core/files/program-files.ts';
 import { programVersion } from '../core/version.ts';
 import { packNode } from '../packaging/pack-node.ts';
+import { platforms, type Platform } from '../packaging/platforms.cjs';
 import { pluginContent, writeArchive } from './archive.ts';
 import { manifestProblems } from './manifest-rules.ts';
 import { nodeBinary } from './node-binary.ts';
-import { isMeantBy, nodesOfClusters, platforms, type Platform } from './platforms.ts';
 
 const root = join(import.meta.dirname, '..');
 const dist = join(root, 'dist');
@@ -79,10 +79,16 @@ async function packageAll(only: string | undefined, isOfficial: boolean): Promis
   }
 }
 
+/** Whether `--only` selects this platform. Plain `x64` and `arm64` mean Linux. */
+function isMeantBy(only: string | undefined, { os, arch }: Platform): boolean {
+  if (only === undefined || only === `${os}-${arch}`) return true;
+  return os === 'linux' && only === arch.replace('amd64', 'x64');
+}
+
 async function write(platform: Platform, scratch: string, isOfficial: boolean): Promise<Written> {
   const { os, arch, node } = platform;
   const packedNodes: string[] = [];
-  for (const name of nodesOfClusters)
+  for (const { node: name } of platforms.filter((each) => each.os === 'linux'))
     packedNodes.push(...(await packNode(await nodeBinary({ root, name, scratch, isOfficial }), name, scratch)));
   const content = await pluginContent({
     root,

@@ -1,5 +1,5 @@
 import { createRequire } from 'node:module';
-import { dirname } from 'node:path';
+import { dirname, sep } from 'node:path';
 import { build, type Plugin } from 'esbuild';
 
 const namespace = 'commonjs-exports';
@@ -15,8 +15,8 @@ export const commonJsExports: Plugin = {
       if (kind !== 'dynamic-import' || pluginData === namespace || path.endsWith('.ts')) return undefined;
       const found = await bundler.resolve(path, { kind, importer, resolveDir, pluginData: namespace });
       if (found.external || found.errors.length > 0 || !(await isCommonJs(found.path))) return undefined;
-      // The path in the bundle must not depend on where the checkout is: file names are hashes that include it.
-      const relativePath = found.path.slice(found.path.indexOf('node_modules'));
+      // The path in the bundle must not depend on the system or the checkout: file names are hashes that include it.
+      const relativePath = found.path.slice(found.path.indexOf('node_modules')).replaceAll(sep, '/');
       return { path: relativePath, namespace, pluginData: found.path };
     });
     bundler.onLoad({ filter: /./, namespace }, ({ pluginData }) => {

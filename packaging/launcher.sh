@@ -80,9 +80,15 @@ if [ -d "$here/lib" ] && [ -f "$here/node" ] && ! "$here/node" --version >/dev/n
   done
 fi
 
-# In an archive or on a node, Node is next to the program. In a checkout or an npm install, use the lock file's Node.
-for node in "$here/node" "$here"/../../node_modules/node-linux-*/bin/node "$here"/../../../node-linux-*/bin/node; do
-  if [ -f "$node" ] && [ -x "$node" ]; then exec "$node" "$@"; fi
+# In an archive or on a node, Node is next to the program.
+if [ -f "$here/node" ] && [ -x "$here/node" ]; then exec "$here/node" "$@"; fi
+
+# In a checkout or an npm install, use the Node package that npm chose. It may not run here: a Mac can share its
+# checkout with a Linux container.
+for bin in "$here"/../../node_modules/node-*64/bin "$here"/../../../../node_modules/node-*64/bin; do
+  for node in "$bin/node" "$bin/node.exe"; do
+    if [ -f "$node" ] && "$node" --version >/dev/null 2>&1; then exec "$node" "$@"; fi
+  done
 done
 
 if ! node=$(command -v node); then

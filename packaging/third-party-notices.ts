@@ -1,6 +1,7 @@
 import { readFile, readdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import * as v from 'valibot';
+import { installedNodes } from './platforms.cjs';
 
 const packageFile = v.object({
   name: v.string(),
@@ -51,14 +52,14 @@ async function noticeOf(folder: string): Promise<string> {
   return [`${about.name} ${about.version} (${licence})`, ...texts].join('\n\n');
 }
 
+/**
+ * The package for Windows has no licence text, so a build there links to it. Such a build contains no Node.js, and
+ * releases are built on Linux.
+ */
 async function noticeOfNode(root: string): Promise<string> {
-  const modules = join(root, 'node_modules');
-  const folder = (await readdir(modules)).find((name) => name.startsWith('node-linux-'));
-  if (folder === undefined)
-    throw new Error(
-      'there is no node-linux-* in node_modules, so the licence of Node.js cannot be shipped; run npm ci',
-    );
-  const about = v.parse(packageFile, JSON.parse(await readFile(join(modules, folder, 'package.json'), 'utf8')));
-  const text = await readFile(join(modules, folder, 'LICENSE'), 'utf8');
+  const node = installedNodes(join(root, 'node_modules')).find(({ os }) => os !== 'windows');
+  if (node === undefined) return 'Node.js (MIT)\n\nhttps://github.com/nodejs/node/blob/main/LICENSE';
+  const about = v.parse(packageFile, JSON.parse(await readFile(join(node.folder, 'package.json'), 'utf8')));
+  const text = await readFile(join(node.folder, 'LICENSE'), 'utf8');
   return `Node.js ${about.version}\n\n${text.trim()}`;
 }

@@ -1,6 +1,6 @@
 /** Runs hack/setup.sh in a temporary checkout, with a fake `npm` that simulates an unreliable registry. */
-import { execFile } from 'node:child_process';
-import { copyFile, mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
+import { execFile, spawnSync } from 'node:child_process';
+import { copyFile, mkdir, mkdtemp, readFile, rm, symlink, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, expect, test } from '@jest/globals';
@@ -47,4 +47,10 @@ test('gives up after three attempts', async () => {
 test('downloads nothing when everything is installed', async () => {
   await setUp(0);
   expect(await setUp(0)).toEqual({ code: 0, stderr: '', calls: 1 });
+});
+
+test('asks for npm at once on a system without apt-get', async () => {
+  for (const tool of ['dirname', 'readlink', 'id']) await symlink(`/usr/bin/${tool}`, join(work, 'bin', tool));
+  const ran = spawnSync('/bin/sh', [join(work, 'hack/setup.sh')], { env: { PATH: `${work}/bin` }, encoding: 'utf8' });
+  expect(ran).toMatchObject({ status: 1, stderr: expect.stringMatching(/^error: npm is not on your PATH/) });
 });

@@ -1,5 +1,5 @@
 /** The program for control-plane nodes: the files next to the plugin, plus Node.js for the node's architecture. */
-import { execFile } from 'node:child_process';
+import { exec, execFile } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { createReadStream, createWriteStream, existsSync, readFileSync } from 'node:fs';
 import { readdir, readFile, realpath } from 'node:fs/promises';
@@ -139,7 +139,7 @@ export interface NodeJsPackage {
 }
 
 /**
- * Fetches Node.js for another architecture into `directory`, through npm's cache.
+ * Fetches Node.js for another platform into `directory`, through npm's cache.
  * @throws {Failure} `node-unavailable`, `node-altered`
  */
 export async function downloadNodeJs(wanted: NodeJsPackage, directory: string): Promise<string> {
@@ -159,15 +159,18 @@ export async function downloadNodeJs(wanted: NodeJsPackage, directory: string): 
 }
 
 async function fetchPackage(specifier: string, directory: string): Promise<string> {
-  const argv = ['pack', specifier, '--silent', '--prefer-offline', '--pack-destination', directory];
+  // Without --global, npm would look for a project's settings in the parent folders, such as /tmp.
+  const argv = ['pack', specifier, '--loglevel=error', '--prefer-offline', '--global', '--pack-destination=.'];
   try {
-    // On Windows, npm is a script and needs a shell.
-    const { stdout } = await promisify(execFile)('npm', argv, { shell: process.platform === 'win32' });
+    // On Windows, npm is a script and needs a shell, which would split a path with spaces among the arguments.
+    const { stdout } = await (process.platform === 'win32'
+      ? promisify(exec)(`npm ${argv.join(' ')}`, { cwd: directory })
+      : promisify(execFile)('npm', argv, { cwd: directory }));
     return join(directory, stdout.trim());
   } catch (thrown) {
     throw new Failure({
       reason: 'node-unavailable',
-      what: `cannot get ${specifier}, Node.js for another architecture`,
+      what: `cannot get ${specifier}, Node.js for another platform`,
       why: messageOf(thrown).trim(),
       next: advise`try again where npm can reach its registry; or use a release archive of kubectl etcd, which includes Node.js`,
       cause: thrown,
