@@ -1,42 +1,44 @@
 // npm runs this before packing, which includes installing from the repository. It normally installs the build
 // dependencies first, but not with `--global`. This script then installs them itself, in a separate folder because npm
 // is using this one.
-const { spawnSync } = require('node:child_process');
-const { cpSync, existsSync, mkdtempSync, readdirSync, realpathSync, rmSync, unlinkSync } = require('node:fs');
+//
+// The cause is a bug in npm: it prepares a clone with a nested `npm install`, which inherits `--global`. That install
+// replaces the package's destination folder, where the outer npm would be unpacking Node.js at the same time. If the
+// unpacking fails, npm silently drops the optional package. So package.json must keep an entry in `bundleDependencies`,
+// no matter which: npm finishes a package that has one before it unpacks any of its dependencies.
+const { execFileSync, execSync } = require('node:child_process');
+const { cpSync, existsSync, mkdtempSync, realpathSync, rmSync, unlinkSync } = require('node:fs');
 const { tmpdir } = require('node:os');
 const { basename, join, sep } = require('node:path');
+const { bundleDependencies } = require('../package.json');
+const { installedNodes } = require('./platforms.cjs');
 
 const root = join(__dirname, '..');
-
-function run(program, argv, options) {
-  // On Windows, npm is a script and needs a shell.
-  const shell = process.platform === 'win32' && program === 'npm';
-  const { status, error } = spawnSync(program, argv, { stdio: 'inherit', shell, ...options });
-  if (error) throw error;
-  if (status !== 0) throw new Error(`${program} ${argv.join(' ')} ended with exit code ${status}`);
-}
+const downloadSetting = /^npm_config_(cache|registry|(user|global)config|(https_|no)?proxy|ca(file)?|offline|\/\/.*)$/i;
 
 function build(folder) {
-  run(process.execPath, [join(folder, 'packaging', 'npm-command.cjs'), '--run', 'build.ts'], { cwd: folder });
+  execFileSync(process.execPath, ['packaging/npm-command.cjs', '--run', 'build.ts'], { cwd: folder, stdio: 'inherit' });
 }
 
 function buildElsewhere() {
   const folder = mkdtempSync(join(tmpdir(), 'kubectl-etcd-build-'));
   try {
     cpSync(root, folder, { recursive: true, filter: (path) => !['node_modules', '.git'].includes(basename(path)) });
-    // The settings of the running npm install must not apply to this one.
-    const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !/^npm_/i.test(name)));
-    const cache = process.env.npm_config_cache === undefined ? [] : ['--cache', process.env.npm_config_cache];
-    run('npm', ['ci', '--ignore-scripts', '--no-audit', '--no-fund', '--prefer-offline', ...cache], {
+    // Of the running npm's settings, only those for downloads may apply here.
+    const env = Object.fromEntries(
+      Object.entries(process.env).filter(([name]) => !/^npm_/i.test(name) || downloadSetting.test(name)),
+    );
+    execSync('npm ci --include=dev --include=optional --ignore-scripts --no-audit --no-fund --prefer-offline', {
       cwd: folder,
       env,
+      stdio: 'inherit',
     });
     build(folder);
     cpSync(join(folder, 'dist'), join(root, 'dist'), { recursive: true });
-    for (const name of readdirSync(join(folder, 'node_modules')).filter((each) =>
-      /^node-(bin-)?(linux|darwin|win)-/.test(each),
-    ))
+    const nodes = installedNodes(join(folder, 'node_modules')).map(({ node }) => node);
+    for (const name of new Set([...bundleDependencies, ...nodes])) {
       cpSync(join(folder, 'node_modules', name), join(root, 'node_modules', name), { recursive: true });
+    }
   } finally {
     rmSync(folder, { recursive: true, force: true });
   }
@@ -44,7 +46,7 @@ function buildElsewhere() {
 
 /**
  * With `--global`, npm has replaced the package's install directory with a link to this folder, a temporary clone in its cache. The package would vanish
- * when the clone is deleted, so put a real directory back, with the Node.js that npm had already unpacked there.
+ * when the clone is deleted, so put a real directory back. It needs Node.js: in an upgrade, npm counts on the old copy, which the nested install deleted.
  */
 function replaceLink() {
   const {
