@@ -80,7 +80,7 @@ async function sample(command: string): Promise<void> {
 
 /** Refills each `console` block with the output of the command on its first line. */
 async function writeSamples(): Promise<void> {
-  for (const page of (await readdir(docs)).filter((name) => name.endsWith('.md'))) {
+  for (const page of ['../README.md', ...(await readdir(docs)).filter((name) => name.endsWith('.md'))]) {
     const text = await readFile(join(docs, page), 'utf8');
     const filled = text.replaceAll(/(?<=^```console\n)\$ kubectl etcd (.*)\n[^]*?(?=^```)/gm, (_, command: string) => {
       const output = samples.get(command);
