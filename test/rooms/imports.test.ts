@@ -130,9 +130,15 @@ describe('packages', () => {
   });
 
   test('package.json lists exactly the packages that are imported', () => {
-    // The programs bundle every package, so all packages are development dependencies.
-    const { devDependencies } = JSON.parse(read('package.json')) as { devDependencies: Record<string, string> };
-    const bundled = Object.keys(devDependencies).filter((name) => !name.startsWith('@types/') && !tools.includes(name));
+    // The programs bundle every package, so npm needs to install none. packaging/prepare.cjs explains bundleDependencies.
+    const { dependencies, devDependencies, bundleDependencies } = JSON.parse(read('package.json')) as Record<
+      'dependencies' | 'devDependencies' | 'bundleDependencies',
+      object
+    >;
+    expect(Object.keys(dependencies)).toEqual(bundleDependencies);
+    const bundled = Object.keys({ ...dependencies, ...devDependencies }).filter(
+      (name) => !name.startsWith('@types/') && !tools.includes(name),
+    );
     const used = imports
       .filter(({ to }) => !to.startsWith('node:') && !isOurs(to) && !/\.(json|yaml|sh)$/.test(to))
       .map(({ to }) => to.split('/', to.startsWith('@') ? 2 : 1).join('/'));
