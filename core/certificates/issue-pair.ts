@@ -73,7 +73,6 @@ export function issueKeyPair(options: {
       attribute.value = new AttributeValue({ utf8String: options.renameSubject(attribute.value.toString()) });
   const kept = options.keepsKey === true ? before?.x509.publicKey.export({ type: 'spki', format: 'pem' }) : undefined;
   const keys = kept === undefined ? newKeysLike(before?.x509) : { key: '', publicKey: kept.toString() };
-  const oldLifeMs = before && before.x509.validToDate.getTime() - before.x509.validFromDate.getTime();
   const issuing = AsnConvert.parse(issuer.raw, Certificate).tbsCertificate.subject;
   const { certificate, notAfter } = signCertificate({
     issuer: issuing,
@@ -83,35 +82,41 @@ export function issueKeyPair(options: {
     authority: issuer,
     notBefore: new Date(Math.max(nowMs - backdatedMs, issuer.validFromDate.getTime())),
     notAfter: new Date(
-      newCertificateExpiryMs({
-        oldLifeMs,
-        oldStartMs: before?.x509.validFromDate.getTime(),
-        fullYear,
-        caExpiryMs: issuer.validToDate.getTime(),
-        nowMs,
-      }),
+      newCertificateExpiryMs({ old: before && validityOf(before.x509), ca: validityOf(issuer), fullYear, nowMs }),
     ),
     extensions: names === undefined ? model.extensions : withNames(model.extensions, names),
   });
   return { certificate, key: keys.key, notAfter };
 }
 
+export interface Validity {
+  readonly startMs: number;
+  readonly endMs: number;
+}
+
+function validityOf({ validFromDate, validToDate }: X509Certificate): Validity {
+  return { startMs: validFromDate.getTime(), endMs: validToDate.getTime() };
+}
+
 /** When a certificate that `issueKeyPair` issues at `nowMs` expires. Plans show this date. */
 export function newCertificateExpiryMs(options: {
   /** Undefined if there is no certificate to copy. */
-  readonly oldLifeMs: number | undefined;
-  readonly oldStartMs: number | undefined;
+  readonly old: Validity | undefined;
+  readonly ca: Validity;
   readonly fullYear: boolean;
-  readonly caExpiryMs: number;
   readonly nowMs: number;
 }): number {
-  const { oldLifeMs, oldStartMs = 0, fullYear, caExpiryMs, nowMs } = options;
-  // If the old certificate isn't valid yet, the clock may be behind. The new one must still work once that is corrected.
-  const startMs = oldStartMs > nowMs ? oldStartMs : nowMs - backdatedMs;
+  const { old, ca, fullYear, nowMs } = options;
   const inOneYearMs = nowMs + certificateLifeMs;
+  if (old === undefined) return Math.min(inOneYearMs, ca.endMs);
+  // If the old certificate isn't valid yet, the clock may be behind. The new one must still work once that is corrected.
+  const startMs = old.startMs > nowMs ? old.startMs : nowMs - backdatedMs;
   // Last at least two days, because backdating uses up one.
-  const likeBeforeMs = oldLifeMs === undefined ? inOneYearMs : startMs + Math.max(2 * backdatedMs, oldLifeMs);
-  return Math.min(fullYear ? Math.max(likeBeforeMs, inOneYearMs) : likeBeforeMs, caExpiryMs);
+  let endMs = startMs + Math.max(2 * backdatedMs, old.endMs - old.startMs);
+  // kubeadm may give a certificate its CA's start date, so that its dates include the cluster's age and don't tell its
+  // lifetime. Assume the default, but never take away time that the old certificate has left.
+  if (old.startMs <= ca.startMs) endMs = Math.min(endMs, Math.max(inOneYearMs, old.endMs));
+  return Math.min(fullYear ? Math.max(endMs, inOneYearMs) : endMs, ca.endMs);
 }
 
 /** @throws {Failure} `authority-unusable`. */

@@ -9,6 +9,8 @@ export type EffectKind =
   | 'start-on-own-data'
   | 'defragment'
   | 'declare-dead'
+  /** The node signs certificates, for itself or for another node. */
+  | 'issue-certificates'
   /** The node gets new data, and its etcd starts on it. */
   | 'replace-data'
   /** The node's data is given up, while the cluster keeps running. */
@@ -42,6 +44,7 @@ export function effectsOf(plan: Plan, { nodeStates }: Cluster): Effect[] {
   if (plan.salvagedFrom !== undefined) effects.push({ does: 'salvage-from', node: plan.salvagedFrom });
   for (const { node, does: step } of steps) {
     effects.push(...effectsOfStep(step).map((does) => ({ does, node })));
+    for (const issuer of issuersOf(step, node)) effects.push({ does: 'issue-certificates', node: issuer });
     if (step.kind !== 'member-remove') continue;
     // A member that a copy has taken over is removed without any step on its own node.
     const { id, name } = step.member;
@@ -57,6 +60,12 @@ export function effectsOf(plan: Plan, { nodeStates }: Cluster): Effect[] {
       ? replaced.includes(node)
       : isNewCluster && (does === 'discard-data' || does === 'copy-from');
   return effects.filter((effect) => !isOfNewData(effect));
+}
+
+function issuersOf(step: Step, node: string): string[] {
+  if (step.kind === 'issue-certificates') return [...new Set(step.pairs.map(({ issuedOn = node }) => issuedOn))];
+  const signs = step.kind === 'issue-kubeconfigs' && step.kubeconfigs.some(({ signedBy }) => signedBy !== undefined);
+  return signs ? [node] : [];
 }
 
 /** The effects of a join or of a new cluster that has no plan yet. A test compares them with those of the real plans. */

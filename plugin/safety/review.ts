@@ -2,6 +2,7 @@
 import { advise, refusalFailure, nothingTouched, offeredFlags } from '../../core/failure.ts';
 import type { Plan } from '../../core/operation/plan.ts';
 import { type Cluster, partialStates } from '../cluster/cluster.ts';
+import { clockNotAhead } from './clock-guard.ts';
 import { clusterReachable, leaderUndamaged, peersNotForced, writesApplied } from './copy-guards.ts';
 import { type Effect, type EffectKind, effectsOf } from './effects.ts';
 import { type Guard, type Objection, type Doubt, type DoubtFlags, refuse, type GuardContext } from './guard.ts';
@@ -21,6 +22,7 @@ import { combineRefusals } from './refusals.ts';
 const guards: Readonly<Record<EffectKind, readonly Guard[]>> = {
   'start-on-own-data': [dataFitsCluster, notForced, survivesRestart],
   defragment: [survivesRewrite],
+  'issue-certificates': [clockNotAhead],
   'replace-data': [
     diskMounted,
     settingsAccepted,

@@ -1,31 +1,10 @@
-/**
- * Decides whether `doctor --fix` may renew certificates that still work, but expire soon. A renewal restarts working
- * members, so nothing that a restart depends on may be broken or unknown. Pure.
- */
+/** Decides whether `doctor --fix` may renew certificates that still work, but expire soon. Pure. */
 import { refusalFailure } from '../../../core/failure.ts';
 import { reachableNodes } from '../../cluster/cluster.ts';
-import type { Finding } from '../../diagnosis/finding.ts';
 import type { Remedy } from '../../diagnosis/remedy.ts';
 import { isRenewalDue } from '../../repairs/certs/automatic.ts';
+import { findRenewalObstacles } from '../../repairs/certs/preconditions.ts';
 import type { DiagnosisResult } from './check-remedies.ts';
-
-const expiring = new Set(['certificate-soon', 'authority-soon']);
-/** Notes that leave it open whether Kubernetes works. */
-const uncertain = new Set(['kubernetes-starting', 'kubernetes-unchecked']);
-/** Warnings that can last for months, and don't make a restart riskier. Waiting for them would let certificates expire. */
-const unrelated = new Set([
-  'access',
-  'agent-version',
-  'api-service-down',
-  'backup-chain-broken',
-  'backup-failed',
-  'backup-overdue',
-  'drill-failed',
-  'etcd-without-client-certificates',
-  'etcd-without-tls',
-  'even-number',
-  'files-readable',
-]);
 
 /** The renewals that are due; none unless the cluster is healthy. */
 export function earlyRenewals(diagnosed: DiagnosisResult): Remedy[] {
@@ -38,16 +17,16 @@ export function assertRenewalStillAllowed(diagnosed: DiagnosisResult): void {
   throw refusalFailure({
     reason: 'cluster-changed',
     what: 'the cluster has changed since it was diagnosed',
-    why: obstaclesIn(diagnosed)[0]?.what,
+    why: obstaclesIn(diagnosed)[0],
   });
 }
 
 /** Says why a renewal that is due was left out, if that is because of the cluster's health. */
 export function postponedRenewalNote(diagnosed: DiagnosisResult, hasRunRemedies: boolean): string | undefined {
   if (dueRenewals(diagnosed).length === 0) return undefined;
-  const rules = new Set(obstaclesIn(diagnosed).map(({ rule }) => rule));
+  const obstacles = obstaclesIn(diagnosed);
   const start = 'The certificates that expire soon were not renewed';
-  if (rules.size > 0) return `${start}: --fix does that only on a healthy cluster, and found ${[...rules].join(', ')}.`;
+  if (obstacles.length > 0) return `${start}, because a restart is not safe now: ${obstacles.join('; ')}.`;
   return hasRunRemedies
     ? `${start}, because this run has already changed the cluster. The next run does it.`
     : undefined;
@@ -61,9 +40,8 @@ function dueRenewals({ findings, inspection }: DiagnosisResult): Remedy[] {
     .flatMap(({ remedies = [] }) => remedies);
 }
 
-function obstaclesIn({ findings }: DiagnosisResult): Finding[] {
-  return findings.filter(({ rule, severity }) => {
-    if (severity === 'info') return uncertain.has(rule);
-    return !expiring.has(rule) && !(severity === 'warning' && unrelated.has(rule));
-  });
+/** Prevention also waits for any emergency to be over. */
+function obstaclesIn({ findings, inspection }: DiagnosisResult): string[] {
+  const emergency = findings.find(({ severity }) => severity === 'critical');
+  return emergency === undefined ? findRenewalObstacles(inspection) : [emergency.what];
 }

@@ -1,13 +1,9 @@
 /** Decides whether an agent may renew its node's certificates unattended. Pure. */
 import { advise, refusalFailure } from '../../../core/failure.ts';
 import type { CertificateReport, NodeDetails } from '../../../core/protocol/inspection.ts';
-import { type InspectedNode, type Cluster, clusterOf } from '../../cluster/cluster.ts';
-import {
-  allCertificates,
-  isCaRole,
-  isFatalCertificateProblem,
-  certificateProblems,
-} from '../../cluster/judge-certificates.ts';
+import { type Cluster, clusterOf } from '../../cluster/cluster.ts';
+import { allCertificates, isCaRole } from '../../cluster/judge-certificates.ts';
+import { findRenewalObstacles } from './preconditions.ts';
 import { findRenewalCa } from './renewed-control-plane.ts';
 
 export const renewalDueDays = 90;
@@ -38,22 +34,12 @@ export function isRenewalDue(details: NodeDetails, nowMs: number): boolean {
 
 /** @throws {Failure} `cluster-not-healthy`, exit code 5. */
 export function assertClusterHealthy(cluster: Cluster): void {
-  const { members, quorum } = cluster;
-  const troubles = [
-    ...(quorum === 'kept' ? [] : ['there is no quorum']),
-    ...members
-      .filter(({ learner, status }) => (learner ? status === undefined : status?.readMs === undefined))
-      .map(({ name, id }) => `member ${name || id} does not serve`),
-    ...cluster.nodes.flatMap((node) => {
-      const trouble = troubleOn(node, cluster.nowMs);
-      return trouble === undefined ? [] : [`${node.name}: ${trouble}`];
-    }),
-  ];
-  if (troubles.length === 0) return;
+  const obstacles = findRenewalObstacles(cluster);
+  if (obstacles.length === 0) return;
   throw refusalFailure({
     reason: 'cluster-not-healthy',
     what: 'certificates expire soon, but are renewed automatically only while the cluster is healthy',
-    why: troubles.join('; '),
+    why: obstacles.join('; '),
     next: advise`$ kubectl etcd doctor`,
   });
 }
@@ -65,20 +51,4 @@ export function withoutKeyCopies(cluster: Cluster): Cluster {
     node.details === undefined ? node : { ...node, details: hide(node.details) },
   );
   return clusterOf({ ...cluster, nodes });
-}
-
-function troubleOn({ details, memberList, backups, clock }: InspectedNode, nowMs: number): string | undefined {
-  if (details === undefined) return 'its agent does not answer';
-  if (details.openOperation !== undefined) return `operation ${details.openOperation.id} is open`;
-  if (details.apiServer !== undefined && details.apiServer.state !== 'ready') return 'its API server is not ready';
-  if (backups?.damage !== undefined) return 'its database is damaged';
-  const [alarm] = memberList?.alarms ?? [];
-  if (alarm !== undefined) return `alarm ${alarm.alarm} is raised`;
-  // A clock that has jumped ahead makes certificates look due for renewal, and the other nodes would reject the new
-  // ones.
-  if (Math.abs(clock?.aheadMs ?? 0) > 3_600_000) return 'its clock differs by more than an hour';
-  const broken = allCertificates(details).find((each) =>
-    certificateProblems(each, nowMs).some(({ trouble }) => isFatalCertificateProblem(trouble)),
-  );
-  return broken && `${broken.file} is unusable`;
 }

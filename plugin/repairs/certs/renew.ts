@@ -1,12 +1,12 @@
 import { X509Certificate } from 'node:crypto';
 import { autoRenewalRequesterName } from '../../../core/access/auto-renewal.ts';
 import { type Message, inLines } from '../../../core/advice.ts';
-import { newCertificateExpiryMs } from '../../../core/certificates/issue-pair.ts';
+import { newCertificateExpiryMs, type Validity } from '../../../core/certificates/issue-pair.ts';
 import { exitCode, advise } from '../../../core/failure.ts';
 import { allSteps, type Plan } from '../../../core/operation/plan.ts';
 import type { Step } from '../../../core/operation/steps.ts';
 import { caCertificateReply, certificatesPath } from '../../../core/protocol/certificates.ts';
-import { type Cluster, reachableNodes } from '../../cluster/cluster.ts';
+import { type Cluster, type InspectedNode, reachableNodes } from '../../cluster/cluster.ts';
 import { healthFacts, inspect } from '../../cluster/inspect.ts';
 import type { RenewScope } from '../../cluster/renew-command.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
@@ -36,6 +36,7 @@ import {
   type CaValidityExtension,
 } from './extended-authorities.ts';
 import { planRenew } from './plan-renew.ts';
+import { renewalFacts } from './preconditions.ts';
 import { renewAndCheckWorkerCerts } from './workers.ts';
 
 export interface RenewRequest extends RenewScope {
@@ -56,7 +57,10 @@ export const proposeRenew: Propose<RenewRequest> = proposing(draftRenew);
 async function draftRenew(request: RenewRequest, sources: Sources): Promise<Draft> {
   const inspected = await inspectForRenewal(sources);
   const { automatic, only } = request;
-  const instead = automatic === true && only !== undefined ? insteadOfAutomaticRenewal(only, inspected) : undefined;
+  const instead =
+    automatic === true && only !== undefined
+      ? await insteadOfAutomaticRenewal(only, inspected, sources.signal)
+      : undefined;
   return instead ?? (await draftRenewalOf(inspected, request, sources.signal));
 }
 
@@ -64,10 +68,12 @@ export async function inspectForRenewal(
   sources: Pick<Sources, 'open' | 'progress' | 'signal' | 'alreadyRead'>,
 ): Promise<Inspected> {
   const connection = await connectToInspect(sources);
-  const [health, cluster] = await Promise.all([
+  const [health, states] = await Promise.all([
     inspect(connection, healthFacts, sources),
     inspect(connection, ['state'], sources),
   ]);
+  const clockOn = (node: string) => health.nodes.find(({ name }) => name === node)?.clock;
+  const cluster = { ...states, nodes: states.nodes.map((node) => ({ ...node, clock: clockOn(node.name) })) };
   const doAllAnswer = cluster.nodeStates.every(({ etcd, status }) => etcd === undefined || status !== undefined);
   if (doAllAnswer && health.quorum === 'kept') return { connection, cluster, health };
   // Only the disks can show whether members that are down still belong to the cluster.
@@ -119,7 +125,11 @@ export async function draftRenewalOf(
  * What an agent does if its last renewal was interrupted, or none is due. Undefined if it may start one.
  * @throws {Failure} if the cluster isn't healthy.
  */
-function insteadOfAutomaticRenewal(node: string, { connection, health }: Inspected): ActionDraft | undefined {
+async function insteadOfAutomaticRenewal(
+  node: string,
+  { connection, health }: Inspected,
+  signal: AbortSignal,
+): Promise<ActionDraft | undefined> {
   const nodes = reachableNodes(health);
   const by = autoRenewalRequesterName(node);
   const id = nodes.map(({ details }) => details.openOperation).find((open) => open?.by === by)?.id;
@@ -130,7 +140,10 @@ function insteadOfAutomaticRenewal(node: string, { connection, health }: Inspect
   const own = nodes.find(({ name }) => name === node);
   if (own !== undefined && !isRenewalDue(own.details, health.nowMs))
     return nothingToDo(`No certificate on ${node} is due\n`);
+  // The retries are frequent, so ask for the costly facts only if nothing else is in the way.
   assertClusterHealthy(health);
+  const wanted = ({ name }: InspectedNode) => (name === node ? renewalFacts : []);
+  assertClusterHealthy(await inspect(connection, wanted, { signal, addTo: health, tryWrite: true }));
   return undefined;
 }
 
@@ -185,13 +198,12 @@ export function issuedCertificates(plan: Plan, before: CertificatesDocument): Is
     issuedBy(does, node).map(({ file, issuer, caFile }) => {
       const old = rowOf(node, file);
       const staged = extended.find((each) => each.node === issuer && each.file === caFile);
-      const caExpiry = rowOf(issuer, caFile)?.notAfter ?? null;
-      const caExpiryMs = staged?.expiryMs ?? (caExpiry === null ? Infinity : Date.parse(caExpiry));
+      const ca = validityOf(rowOf(issuer, caFile)) ?? { startMs: -Infinity, endMs: Infinity };
+      const caExpiryMs = staged?.expiryMs ?? ca.endMs;
       const expiryMs = newCertificateExpiryMs({
-        oldLifeMs: lifeMsOf(old),
-        oldStartMs: typeof old?.notBefore === 'string' ? Date.parse(old.notBefore) : undefined,
+        old: validityOf(old),
+        ca: { ...ca, endMs: caExpiryMs },
         fullYear: staged !== undefined,
-        caExpiryMs,
         nowMs: Date.parse(plan.createdAt),
       });
       return { node, file, old, expiryMs, limitedBy: expiryMs === caExpiryMs ? caFile : undefined };
@@ -212,9 +224,9 @@ function issuedBy(step: Step, node: string): { file: string; issuer: string; caF
   );
 }
 
-function lifeMsOf(row: CertificateRow | undefined): number | undefined {
+function validityOf(row: CertificateRow | undefined): Validity | undefined {
   if (row === undefined || row.notBefore === null || row.notAfter === null) return undefined;
-  return Date.parse(row.notAfter) - Date.parse(row.notBefore);
+  return { startMs: Date.parse(row.notBefore), endMs: Date.parse(row.notAfter) };
 }
 
 /** The plan as shown before confirmation. */

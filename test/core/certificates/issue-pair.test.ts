@@ -4,7 +4,7 @@ import { execFileSync } from 'node:child_process';
 import { X509Certificate } from 'node:crypto';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { issueKeyPair } from '../../../core/certificates/issue-pair.ts';
+import { issueKeyPair, newCertificateExpiryMs } from '../../../core/certificates/issue-pair.ts';
 import { clientProfile, memberProfile } from '../../../core/operation/certificate-profile.ts';
 
 let work = '';
@@ -151,4 +151,18 @@ test.each([
 test('refuses an expired CA', () => {
   const after = new X509Certificate(authority('rsa').certificate).validToDate.getTime() + 1000;
   expect(() => issueKeyPair({ authority: authority('rsa'), profile, nowMs: after })).toThrow(/expired/);
+});
+
+test.each([
+  ['a one-year certificate', -345, 20, 364],
+  ['a two-year certificate', -710, 20, 729],
+  ['a one-month certificate', -25, 5, 29],
+  ['a certificate that starts with its four-year-old CA', -1460, 20, 365],
+  ['an expired certificate that starts with its CA', -1460, -100, 365],
+  ['a long-lived certificate that starts with its CA', -1460, 1500, 1500],
+])('renews %s, valid from day %i to day %i, until day %i', (_, start, end, expected) => {
+  const dayMs = 24 * 3_600_000;
+  const old = { startMs: start * dayMs, endMs: end * dayMs };
+  const ca = { startMs: -1460 * dayMs, endMs: 2190 * dayMs };
+  expect(newCertificateExpiryMs({ old, ca, fullYear: false, nowMs: 0 }) / dayMs).toBe(expected);
 });

@@ -56,16 +56,19 @@ test('extends a CA that is about to expire', async () => {
 });
 
 test.each([
-  ['member-down', withSilentAgent],
-  ['slow-disk', diagnosed(expiring(), { rule: 'slow-disk' })],
-  ['kubernetes-unchecked', diagnosed(expiring(), { severity: 'info', rule: 'kubernetes-unchecked' })],
-])('does not renew beside the finding %s, and says so', async (rule, look) => {
+  ['cp2 does not answer', withSilentAgent],
+  [
+    "cp2: etcd's disk is nearly full",
+    diagnosed(expiring({ cp2: { disk: { dataDir: '/d', totalBytes: 100e9, freeBytes: 8e9, hasMember: true } } })),
+  ],
+  ['writes fail', diagnosed(expiring(), { severity: 'critical', what: 'writes fail' })],
+])('postpones the renewal, and gives the reason "%s"', async (reason, look) => {
   const { commands, said } = await fix(look);
   expect(commands).toEqual([]);
-  expect(said).toMatch(new RegExp(`were not renewed: .* found .*${rule}`));
+  expect(said).toMatch(new RegExp(`were not renewed, because .*${reason}`));
 });
 
-test.each(['agent-version', 'api-service-down', 'backup-overdue', 'even-number', 'files-readable'])(
+test.each(['agent-version', 'backup-retention-failed', 'backup-holds-less', 'kubelet-silent', 'even-number'])(
   'renews despite the warning %s',
   async (rule) => {
     expect((await fix(diagnosed(expiring(), { rule }))).commands).toEqual(['certs renew cp1']);

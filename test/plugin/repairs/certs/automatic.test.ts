@@ -1,4 +1,5 @@
 import { expect, test } from '@jest/globals';
+import type { Component } from '../../../../core/protocol/control-plane.ts';
 import type { CertificateReport } from '../../../../core/protocol/inspection.ts';
 import { assertClusterHealthy, isRenewalDue } from '../../../../plugin/repairs/certs/automatic.ts';
 import {
@@ -54,14 +55,69 @@ test('automatic renewal is never due for certificates that are skipped because t
   expect(isDue({ ...ca, keyFile: '/pki/ca.key' }, server, client)).toBe(false);
 });
 
-test('automatic renewal proceeds on a healthy cluster', () => {
-  expect(() => assertClusterHealthy(inspected())).not.toThrow();
+const disk = { dataDir: '/var/lib/etcd', totalBytes: 100e9, freeBytes: 20e9, hasMember: true };
+const pod = { file: '/m/etcd.yaml', namespace: 'kube-system', name: 'etcd', runsEtcd: true };
+
+function withComponent(change: Partial<Component>) {
+  const runsAs = { by: 'systemd', unit: 'etcd.service' } as const;
+  const component: Component = {
+    name: 'etcd',
+    role: 'etcd',
+    runsAs,
+    state: 'working',
+    flags: [],
+    faults: [],
+    ...change,
+  };
+  return inspected([], { ofNodes: [{ controlPlane: { components: [component], fullDisks: [] } }] });
+}
+
+test.each([
+  ['healthy components', withComponent({})],
+  ['a well-filled disk', inspected([{ disk }])],
+  ['a clock that is a minute off', inspected([], { ofNodes: [{ clock: { aheadMs: 60_000, withinMs: 1 } }] })],
+  [
+    'notes in the manifest folder',
+    inspected([{ manifests: { folder: '/m', pods: [pod], unreadable: ['notes.txt'] } }]),
+  ],
+])('automatic renewal proceeds on a cluster with %s', (_, inspection) => {
+  expect(() => assertClusterHealthy(inspection)).not.toThrow();
 });
 
 test.each([
   ['a silent agent', inspected([{}, agentSilent]), 'cp2: its agent does not answer'],
   ['a member that is down', inspected([{}, {}, exits('crash')]), 'member cp3 does not serve'],
-  ['a wrong clock', inspected([], { ofNodes: [{ clock: { aheadMs: -1e9, withinMs: 1 } }] }), 'cp1: its clock'],
+  ['a wrong clock', inspected([], { ofNodes: [{ clock: { aheadMs: -1e9, withinMs: 1 } }] }), 'clocks differ'],
+  ['a nearly full disk', inspected([{ disk: { ...disk, freeBytes: 9e9 } }]), "cp1: etcd's disk is nearly full"],
+  ['a moved data directory', inspected([{ disk: { ...disk, hasMember: false } }]), '/var/lib/etcd has no data'],
+  [
+    'a lost address',
+    inspected([{ lostAddresses: { missing: ['10.0.0.11'], unused: [], isListenedOn: true } }]),
+    'no longer has',
+  ],
+  [
+    'a running upgrade',
+    inspected([{ kubeadm: { command: 'upgrade apply', pid: 7, ageSeconds: 20 } }]),
+    'kubeadm upgrade',
+  ],
+  [
+    'a copied manifest',
+    inspected([{ manifests: { folder: '/m', pods: [pod, { ...pod, file: '/m/old' }], unreadable: [] } }]),
+    'two manifests',
+  ],
+  ['a stalling disk', withComponent({ slowSyncs: { count: 30, longestMs: 4000 } }), 'its disk is stalling etcd'],
+  ['a stopped kubelet', withComponent({ role: 'kubelet', state: 'stopped' }), 'the kubelet is not healthy'],
+  ['a deleted image', withComponent({ faults: [{ kind: 'image-missing', image: 'etcd' }] }), 'etcd is not healthy'],
+  [
+    'an unchecked control plane',
+    inspected([], { ofNodes: [{ unread: { controlPlane: agentSilent } }] }),
+    'could not be checked',
+  ],
+  [
+    'unreadable objects',
+    inspected([], { ofNodes: [{ unreadableObjects: { objects: [], count: 1, isComplete: true } }] }),
+    'cannot read some objects',
+  ],
   [
     'an expired certificate',
     inspected([{}, { certificates: certificates(changed('etcd-peer', valid(-366, -1))) }]),

@@ -1,0 +1,93 @@
+/**
+ * What a renewal needs if no person has asked for it, as with `certs auto` and `doctor --fix`. Such a renewal restarts
+ * members that work, so each must come back, and the others must serve meanwhile. Nothing else may postpone it: a
+ * warning can last for months, and expired certificates stop the cluster. Pure.
+ */
+import { unreachablePeerUrls } from '../../../core/cluster-view/hazards.ts';
+import type { FactName } from '../../../core/facts/facts.ts';
+import { isComponentHealthy } from '../../../core/protocol/control-plane.ts';
+import { type Cluster, type ReachableNode, reachableNodes, whyFailed } from '../../cluster/cluster.ts';
+import { componentDisplayName, hasReadyApiServer } from '../../cluster/control-plane.ts';
+import { findHashDifferences, findRevisionDifferences } from '../../cluster/data-differences.ts';
+import { allCertificates, certificateProblems, isFatalCertificateProblem } from '../../cluster/judge-certificates.ts';
+import { stuckMembers } from '../../cluster/lag.ts';
+
+/** The facts that `findRenewalObstacles` reads, besides `healthFacts`. */
+export const renewalFacts: readonly FactName[] = ['data', 'controlPlane', 'unreadableObjects'];
+
+const maxClockDifferenceMs = 3_600_000;
+/** Below this share of free space, the kubelet evicts pods and deletes the images of stopped containers. */
+const minFreeDiskShare = 0.1;
+
+/** Each unmet precondition, as a phrase. Empty if the renewal may start. */
+export function findRenewalObstacles(cluster: Cluster): string[] {
+  const onNodes = reachableNodes(cluster).flatMap((node) => {
+    const obstacle = whyBusy(node) ?? whyMemberMayNotReturn(node, cluster) ?? whyControlPlaneMayNotReturn(node);
+    return obstacle === undefined ? [] : `${node.name}: ${obstacle}`;
+  });
+  return [...clusterObstacles(cluster), ...onNodes];
+}
+
+function* clusterObstacles(cluster: Cluster): Generator<string> {
+  const { quorum, members, nodes, view } = cluster;
+  if (quorum !== 'kept') yield 'there is no quorum';
+  const stuckIds = stuckMembers(cluster).map(({ id }) => id);
+  for (const { name, id, learner, status } of members) {
+    if ((learner ? status : status?.readMs) === undefined) yield `member ${name || id} does not serve`;
+    else if (stuckIds.includes(id)) yield `member ${name || id} does not catch up`;
+  }
+  for (const { name, details } of nodes) if (details === undefined) yield `${name}: its agent does not answer`;
+  // Open connections hide a closed port until the member restarts.
+  for (const node of new Set(unreachablePeerUrls(view).map(({ to }) => to)))
+    yield `${node}: its peer port is unreachable`;
+  if (findHashDifferences(cluster).length + findRevisionDifferences(cluster).length > 0) {
+    yield 'the members have different data';
+  }
+  // A clock that has jumped ahead makes certificates look due.
+  const offsetsMs = nodes.flatMap(({ clock }) => clock?.aheadMs ?? []);
+  if (Math.max(...offsetsMs) - Math.min(...offsetsMs) > maxClockDifferenceMs) {
+    yield "the nodes' clocks differ by more than an hour";
+  }
+}
+
+function whyBusy({ details: { openOperation, kubeadm } }: ReachableNode): string | undefined {
+  if (openOperation !== undefined) return `operation ${openOperation.id} is open`;
+  return kubeadm && `kubeadm ${kubeadm.command} is running`;
+}
+
+function whyMemberMayNotReturn(node: ReachableNode, { nowMs }: Cluster): string | undefined {
+  const { details, memberList, backups, data } = node;
+  const { disk, lostAddresses } = details;
+  if (backups?.damage !== undefined) return 'its database is damaged';
+  const [alarm] = memberList?.alarms ?? [];
+  if (alarm !== undefined) return `alarm ${alarm.alarm} is raised`;
+  if (details.etcd !== undefined && whyFailed(node, 'data') !== undefined) return "etcd's files could not be checked";
+  if ((data?.writes ?? 'applied') !== 'applied') return 'its member did not apply a test write';
+  if (data?.missingMount !== undefined) return `nothing is mounted at ${data.missingMount}`;
+  if (disk?.hasMember === false) return `${disk.dataDir} has no data`;
+  if (disk !== undefined && disk.freeBytes < disk.totalBytes * minFreeDiskShare) return "etcd's disk is nearly full";
+  if (lostAddresses?.isListenedOn === true) return 'etcd listens on an address that the machine no longer has';
+  const unusable = allCertificates(details).find((each) =>
+    certificateProblems(each, nowMs).some(({ trouble }) => isFatalCertificateProblem(trouble)),
+  );
+  return unusable && `${unusable.file} is unusable`;
+}
+
+function whyControlPlaneMayNotReturn(node: ReachableNode): string | undefined {
+  const { details, controlPlane, unreadableObjects } = node;
+  if (details.apiServer !== undefined && !hasReadyApiServer(node)) return 'its API server is not ready';
+  if (whyFailed(node, 'controlPlane') !== undefined) return 'its control plane could not be checked';
+  for (const component of controlPlane?.components ?? []) {
+    const isBroken = component.state !== 'unknown' && !isComponentHealthy(component);
+    if (isBroken) return `${componentDisplayName(component)} is not healthy`;
+    if (component.slowSyncs !== undefined) return 'its disk is stalling etcd';
+  }
+  const [fullDisk] = controlPlane?.fullDisks ?? [];
+  if (fullDisk !== undefined) return `${fullDisk.folder} is full`;
+  const pods = details.manifests?.pods.map(({ namespace, name }) => `${namespace}/${name}`) ?? [];
+  const copied = pods.find((pod, index) => pods.indexOf(pod) !== index);
+  if (copied !== undefined) return `the kubelet has two manifests for ${copied}`;
+  // An API server lists the objects when it starts, and may never become ready if that fails.
+  const hasUnreadableObjects = details.apiServer !== undefined && (unreadableObjects?.count ?? 0) > 0;
+  return hasUnreadableObjects ? 'its API server cannot read some objects' : undefined;
+}
