@@ -13,6 +13,7 @@ import { drillRoutes } from './backup/drill/routes.ts';
 import { FetchedBackupCache } from './backup/fetch/fetched-backups.ts';
 import { backupFetchRoutes } from './backup/fetch/routes.ts';
 import { runDatabaseCheckLoop } from './backup/keep-checking.ts';
+import { notifyOfFormerMembers } from './backup/notify/former-members.ts';
 import { Notifier } from './backup/notify/notifier.ts';
 import { notifyRoutes } from './backup/notify/routes.ts';
 import { scratchClusterRoutes } from './backup/open/routes.ts';
@@ -30,6 +31,7 @@ import { DistributionRestoreService } from './distributions/routes.ts';
 import { factRoutes } from './facts/routes.ts';
 import { createHostCommandRunner } from './host/host-commands.ts';
 import { agentRoutes } from './inspect/agent-routes.ts';
+import { FormerMemberWatcher } from './inspect/former-members.ts';
 import { backupDiscoveryRoutes } from './inspect/found-backups/routes.ts';
 import { etcdEvenIfHeld } from './inspect/held-etcd.ts';
 import { inspectDataWithManifest } from './inspect/inspect-data.ts';
@@ -77,6 +79,13 @@ export async function runAgentServer(configuration: AgentConfiguration, inPod?: 
     const operations = new NodeOperationService({ configuration, etcd, fromPeer, fences, recordCluster, inPod, say });
     const coordinator = createOperationCoordinator(operations);
     const memory = new RaftLogPositionTracker({ ...configuration, root: operations.root, etcd, say });
+    const formerMembers = new FormerMemberWatcher({
+      node,
+      root: operations.root,
+      etcd,
+      register: installation.register,
+      say,
+    });
     const controlPlane = createControlPlaneContext(operations);
     const keptStopped = () => operations.fenceKeeper.keptStopped() ?? memory.keptStopped();
     const backups = new BackupService({ ...configuration, etcd, operations, installation, say });
@@ -109,19 +118,21 @@ export async function runAgentServer(configuration: AgentConfiguration, inPod?: 
       void runner.keep(ended.signal);
       void followDeclaration({ configuration, shared: access.shared, backups, say }, ended.signal);
       void runDatabaseCheckLoop(backups, ended.signal);
+      void formerMembers.keep(ended.signal);
       void new Notifier(backups).keep(ended.signal);
+      void notifyOfFormerMembers(backups, formerMembers, ended.signal);
       const planned = async () => {
         const states = await clusterBackupStates(backups, ended.signal);
         return { schedules: states[0]?.schedules ?? [], runs: backups.records.all, states };
       };
       metricsWarnings = startMetricsServer(
         configuration.metricsAddress,
-        { etcd, operations, memory, backups: planned, reservedPorts: access.reservedPorts },
+        { etcd, operations, memory, formerMembers, backups: planned, reservedPorts: access.reservedPorts },
         ended.signal,
       );
       return watching;
     };
-    const inspection = { etcd, operations, memory, coordinator };
+    const inspection = { etcd, operations, memory, coordinator, formerMembers };
     return {
       ...agentRoutes(etcd, node, {
         installedAt: configuration.installedAt,
@@ -142,7 +153,7 @@ export async function runAgentServer(configuration: AgentConfiguration, inPod?: 
         forgetLiftedFence: () => operations.fenceKeeper.forgetIfOver(),
         openOperation: async () => (await operations.store.open())?.plan.id,
       }),
-      ...factRoutes(controlPlane, (): Routes => access.routes),
+      ...factRoutes({ ...controlPlane, formerMembers }, (): Routes => access.routes),
       ...operationRoutes(operations, coordinator),
       ...inspectionRoutes(inspection, () => doesEtcdKeepRestarting(withCachedEtcd({ ...controlPlane, etcd }))),
       ...controlPlaneRoutes(controlPlane, operations.nodeStateWith, (manifest) =>

@@ -45,7 +45,7 @@ export const reasons = [
   'stream-cut', 'stream-damaged', 'summary-not-in-stream',
   // Restoring and operations
   'address-missing', 'address-not-certified', 'address-unclear', 'addresses-swapped', 'all-nodes-needed',
-  'already-served', 'api-server-not-ready', 'being-rolled-back', 'cannot-move', 'certificate-came-back',
+  'already-served', 'api-server-not-ready', 'being-rolled-back', 'cannot-fence', 'cannot-move', 'certificate-came-back',
   'certificate-not-issued', 'certificate-not-written', 'client-urls-shared', 'cluster-changed', 'clusters-differ',
   'coordinator-lost', 'data-came-back', 'data-in-use', 'data-lost', 'data-owner-not-set', 'database-stale',
   'dead-node-answers', 'different-cluster', 'disk-not-mounted', 'etcd-version-unknown', 'fence-lifted', 'file-not-sent',

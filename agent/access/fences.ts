@@ -1,5 +1,11 @@
 import type { BroadcastReply } from '../../core/access/messages.ts';
-import { emptyRegistry, activeFences, upsertClusterRecord, type FenceRecord } from '../../core/access/register.ts';
+import {
+  type FormerMemberRecord,
+  emptyRegistry,
+  activeFences,
+  upsertClusterRecord,
+  type FenceRecord,
+} from '../../core/access/register.ts';
 import { syncRegisterWithPeers, type PeerAccess } from './shared-register.ts';
 
 /** The list of nodes that must no longer run etcd, shared by all agents. */
@@ -14,7 +20,11 @@ export interface FencedNodeRegistry {
    * become reachable.
    * @throws {Failure} `not-enrolled`.
    */
-  readonly put: (records: readonly FenceRecord[], signal: AbortSignal) => Promise<BroadcastReply>;
+  readonly put: (
+    records: readonly FenceRecord[],
+    signal: AbortSignal,
+    formerMembers?: readonly FormerMemberRecord[],
+  ) => Promise<BroadcastReply>;
   readonly onChange: (listener: () => void) => void;
 }
 
@@ -23,8 +33,8 @@ export function createFencedNodeRegistry({ access, peers }: PeerAccess): FencedN
     isEnrolled: () => access.isEnrolled,
     all: () => access.register.fences ?? [],
     own: () => activeFences(access.register).filter(({ node }) => node === access.node),
-    put: async (records, signal) => {
-      await access.merge({ ...emptyRegistry, fences: [...records] });
+    put: async (records, signal, formerMembers = []) => {
+      await access.merge({ ...emptyRegistry, fences: [...records], formerMembers: [...formerMembers] });
       return await syncRegisterWithPeers({ access, peers }, signal);
     },
     onChange: (listener) => access.onChange(listener),

@@ -159,7 +159,7 @@ async function checkMembershipWithPeers(
   const heard = answers.filter(({ members }) => members.length > 1 || known.otherPeerUrls.length === 1);
   if (heard.length === 0) return 'unknown';
   const own = heard.filter(({ clusterId }) => clusterId === known.clusterId);
-  return own.length > 0 && own.every(({ members }) => members.includes(known.memberId)) ? 'yes' : 'no';
+  return own.length > 0 && own.every(({ members }) => members.some(({ id }) => id === known.memberId)) ? 'yes' : 'no';
 }
 
 /** A larger database isn't worth opening. An empty one is about a tenth of this size. */

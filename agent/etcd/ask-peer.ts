@@ -13,15 +13,18 @@ import { fetchEtcdHttpPage } from '../data-dir/read-page.ts';
 import type { TlsCredentials } from '../grpc/session.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 
-const peersList = v.array(v.object({ id: v.string() }));
+const urls = v.nullish(v.array(v.string()), []);
+const peersList = v.array(
+  v.object({ id: v.string(), name: v.optional(v.string(), ''), peerURLs: urls, clientURLs: urls }),
+);
 const probeWithinMs = 1_200;
 
-/** The member's cluster ID, and the IDs that it lists. @throws if it doesn't answer in time. */
+/** The member's cluster ID, and the members that it lists. @throws if it doesn't answer in time. */
 export async function fetchPeerMembership(
   url: string,
   credentials: TlsCredentials,
   withinMs: number,
-): Promise<{ readonly clusterId: string; readonly members: readonly string[] }> {
+): Promise<{ readonly clusterId: string; readonly members: v.InferOutput<typeof peersList> }> {
   const { text, headers } = await fetchEtcdHttpPage(
     new URL('/members', url),
     credentials,
@@ -29,7 +32,10 @@ export async function fetchPeerMembership(
   );
   // IDs can exceed 2^53.
   const members = decodeJson(peersList, text.replaceAll(/"id":(\d+)/g, '"id":"$1"'), { what: url });
-  return { clusterId: String(headers['x-etcd-cluster-id']), members: members.map(({ id }) => BigInt(id).toString(16)) };
+  return {
+    clusterId: String(headers['x-etcd-cluster-id']),
+    members: members.map((member) => ({ ...member, id: BigInt(member.id).toString(16) })),
+  };
 }
 
 /** Tries a peer URL, and tells a network fault from a member that hangs. Never rejects. */

@@ -17,18 +17,22 @@ import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import { collectEvidence } from '../control-plane/evidence/collect.ts';
 import type { ControlPlaneContext } from '../control-plane/observe.ts';
 import { compareConfiguration } from '../control-plane/references/compare-files.ts';
+import type { FormerMemberWatcher } from '../inspect/former-members.ts';
 import type { IncomingRequest } from '../serve/asked.ts';
 import { assertMayReadFact } from '../serve/permissions.ts';
 import { jsonLinesReply, type Routes, UnknownRequest } from '../serve/server.ts';
 import { withCachedEtcd } from '../setups/local-etcd.ts';
 
+type FactSources = ControlPlaneContext & { readonly formerMembers?: Pick<FormerMemberWatcher, 'inspect'> };
+
 /** `host` remembers the files that it has read, for all collectors of one request. */
-type Collector<Value> = (host: ControlPlaneContext, asked: IncomingRequest) => Promise<Value>;
+type Collector<Value> = (host: FactSources, asked: IncomingRequest) => Promise<Value>;
 
 /** A fact that has a route of its own is collected by that route's handler, so that the two can't differ. */
 const collectors: { readonly [Name in FactWithoutRoute]: Collector<Facts[Name]> } = {
   evidence: collectEvidence,
   configuration: compareConfiguration,
+  formerMembers: async ({ formerMembers }) => (await formerMembers?.inspect()) ?? [],
   inodes: async ({ etcd, root }) => {
     const { files, ffree } = await statfs(await root.here((await etcd.find()).etcd.dataDir));
     return { total: files, free: ffree };
@@ -36,7 +40,7 @@ const collectors: { readonly [Name in FactWithoutRoute]: Collector<Facts[Name]> 
 };
 
 /** @param routes all routes of this agent. */
-export function factRoutes(host: ControlPlaneContext, routes: () => Routes): Routes {
+export function factRoutes(host: FactSources, routes: () => Routes): Routes {
   const collect = async (name: FactName, asked: IncomingRequest): Promise<unknown> => {
     assertMayReadFact(asked.caller, name);
     const collector = (collectors as Partial<Record<FactName, Collector<unknown>>>)[name];

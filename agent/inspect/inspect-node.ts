@@ -37,6 +37,7 @@ import type { LocalEtcdAccessor } from '../setups/local-etcd.ts';
 import { findStaleAdvertisedAddresses } from './addresses.ts';
 import { inspectApiServer } from './api-server.ts';
 import { findSecurityExposure } from './exposure.ts';
+import type { FormerMemberWatcher } from './former-members.ts';
 import { findRunningKubeadm } from './running-kubeadm.ts';
 import { inspectSharedKeys } from './shared-keys.ts';
 
@@ -52,13 +53,14 @@ interface OperationsOnNode extends HostNode {
     readonly snapshots: () => Promise<NodeDetails['snapshots']>;
   };
   readonly heldPods: () => Promise<readonly Workload[]>;
-  readonly fenceKeeper: { readonly fence: { readonly operation: string } | undefined };
+  readonly fenceKeeper: { readonly fence: { readonly operation: string } | undefined; readonly isStopping?: boolean };
 }
 
 export interface InspectionDependencies {
   readonly etcd: LocalEtcdAccessor;
   readonly operations: OperationsOnNode;
   readonly memory: Pick<RaftLogPositionTracker, 'inspect' | 'keptStopped' | 'setBack' | 'lostMount'>;
+  readonly formerMembers?: Pick<FormerMemberWatcher, 'running'>;
   readonly coordinator?: { readonly describe: (operation: StoredOperation) => StoredOperation };
 }
 
@@ -99,6 +101,7 @@ export async function inspectNode({
       kubeadm,
       openOperation: open && operationOf(coordinator?.describe(open) ?? open, node),
       fencedBy: fenceKeeper.fence?.operation,
+      isStopping: fenceKeeper.isStopping === true || undefined,
       keptStopped: keptStopped && failureToRecord(keptStopped, node),
       hasUnrecordedMoves:
         (apiServer?.state === 'ready' && unrecordedMoves(await store.completedMoves()).length > 0) || undefined,

@@ -46,11 +46,13 @@ export function inspectionRoutes(parts: InspectionDependencies, keepsRestarting?
         dropsWrites(withCachedEtcd(parts)).catch(() => undefined),
         keepsRestarting?.().catch(() => undefined),
       ]);
+      const { running = [] } = parts.formerMembers ?? {};
       return {
         json: omitUndefined({
           setBack: parts.memory.setBack,
           dropsWrites: drops,
           keepsRestarting: restarts || undefined,
+          formerMembers: running.length > 0 ? running : undefined,
         }),
       };
     },

@@ -22,6 +22,11 @@ export function buildMetricsRegistry(node: string, signals: NodeMetrics): Regist
   setMember(set, signals.member);
   setCluster(set, signals.cluster);
   set('fenced', 'Whether an operation keeps etcd stopped on this node.', signals.fenced);
+  set(
+    'former_members_running',
+    'Members that were left out of the cluster, but answer at their old addresses.',
+    signals.formerMembersRunning,
+  );
   if (signals.setBack !== undefined)
     set('member_set_back', 'The member restarted with data missing within the last week; always 1.', 1, {
       missing: signals.setBack,

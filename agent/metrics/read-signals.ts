@@ -8,6 +8,7 @@ import { controlPlaneCertificates } from '../api-server/control-plane-certificat
 import { certificateLocations, inspectCertificateFile } from '../config-files/read-certificates.ts';
 import type { RaftLogPositionTracker } from '../data-guard/member-memory.ts';
 import { inspectMembers } from '../etcd/inspect-member.ts';
+import type { FormerMemberWatcher } from '../inspect/former-members.ts';
 import type { NodeOperationService } from '../operation/operations.ts';
 import { readManifests } from '../runtime/manifest-directory.ts';
 import type { LocalEtcdAccessor } from '../setups/local-etcd.ts';
@@ -30,6 +31,7 @@ export interface NodeMetrics {
     | undefined;
   readonly enrolled: boolean;
   readonly fenced: boolean;
+  readonly formerMembersRunning?: number | undefined;
   /** Set if the member restarted with data missing; tells whether any entries were lost. */
   readonly setBack: MemberDataRegression['missing'] | undefined;
   /** The member's database failed the page check of a backup. */
@@ -44,6 +46,7 @@ export interface MetricSources {
   readonly etcd: LocalEtcdAccessor;
   readonly operations: NodeOperationService;
   readonly memory: Pick<RaftLogPositionTracker, 'setBack'>;
+  readonly formerMembers: Pick<FormerMemberWatcher, 'running'>;
   /** This node's schedules and past runs, and the states of all nodes that answer. */
   readonly backups: () => Promise<BackupMetricsInput & { readonly states: readonly BackupState[] }>;
 }
@@ -52,7 +55,13 @@ export interface MetricSources {
  * Reads this node, and all members through etcd's client API. Changes nothing and never fails, since metrics matter
  * most when everything is down.
  */
-export async function readNodeMetrics({ etcd, operations, memory, backups }: MetricSources): Promise<NodeMetrics> {
+export async function readNodeMetrics({
+  etcd,
+  operations,
+  memory,
+  formerMembers,
+  backups,
+}: MetricSources): Promise<NodeMetrics> {
   const { node, store, fenceKeeper } = operations;
   const [memberList, found, open, certificates, backup] = await Promise.all([
     etcd
@@ -73,6 +82,7 @@ export async function readNodeMetrics({ etcd, operations, memory, backups }: Met
     cluster: memberList === undefined ? undefined : clusterHealthOf(memberList),
     enrolled: operations.parts.fences.isEnrolled(),
     fenced: fenceKeeper.fence !== undefined,
+    formerMembersRunning: formerMembers.running?.length,
     setBack: memory.setBack?.missing,
     damaged: (await etcd.damage?.current()) !== undefined,
     operationOpen: open !== undefined,

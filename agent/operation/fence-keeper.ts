@@ -90,6 +90,11 @@ export class FenceEnforcer {
     return fences.own()[0] ?? last;
   }
 
+  /** Whether there is a fence that has yet to take effect. */
+  get isStopping(): boolean {
+    return this.fence !== undefined && (!this.#isSure || this.#problem !== undefined);
+  }
+
   /** Explains why etcd is stopped, if the cause is a fence that is active or was lifted. */
   keptStopped(): Failure | undefined {
     const { node } = this.#parts;

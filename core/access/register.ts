@@ -4,6 +4,7 @@
  * times. An agent that was offline can therefore catch up from any other agent, and no leader is needed.
  */
 import * as v from 'valibot';
+import { formerMember } from '../protocol/former-members.ts';
 import { clusterName, clusterUid, nodeName } from '../protocol/names.ts';
 import { port, sha256, shortText, isoTimeString } from '../protocol/values.ts';
 import { declarationRecord } from './declaration.ts';
@@ -83,6 +84,22 @@ const fenceRecord = v.object({
 export type FenceRecord = v.InferOutput<typeof fenceRecord>;
 
 /**
+ * An address for the agents to watch. Unlike a fence, it needs no agent on that machine, and it still holds after a new
+ * machine has taken the node's name.
+ */
+const formerMemberRecord = v.object({
+  ...formerMember.entries,
+  operation: shortText,
+  at: isoTimeString,
+  /** Set for good if the operation was rolled back. */
+  isWithdrawn: v.optional(v.literal(true)),
+});
+export type FormerMemberRecord = v.InferOutput<typeof formerMemberRecord>;
+
+/** Only the newest are kept, because every agent keeps dialing each of them. */
+const maxFormerMembers = 50;
+
+/**
  * A store or a schedule; core/store and core/backup define the fields. Unknown fields from newer agents are preserved,
  * because agents that kept different parts of the same version would never converge.
  */
@@ -107,6 +124,7 @@ export const agentRegistry = v.object({
   revocations: v.pipe(v.array(revocationRecord), v.maxLength(10_000)),
   /** Absent if there has never been a fence, as in the registers of agents that don't support fences. */
   fences: v.optional(v.pipe(v.array(fenceRecord), v.maxLength(1_000))),
+  formerMembers: v.optional(v.pipe(v.array(formerMemberRecord), v.maxLength(1_000))),
   /** Contains credentials, so only agents may see it; see `redactedRegistry`. */
   stores: v.optional(v.pipe(v.array(storeOrScheduleRecord), v.maxLength(1_000))),
   schedules: v.optional(v.pipe(v.array(storeOrScheduleRecord), v.maxLength(1_000))),
@@ -134,6 +152,11 @@ export function mergeRegistries(one: AgentRegistry, other: AgentRegistry): Agent
   const clusters = [one.cluster, other.cluster].filter((record) => record !== undefined);
   const cluster = mergeRecords(clusters, () => '', newer)[0];
   const fences = mergeRecords([...(one.fences ?? []), ...(other.fences ?? [])], fenceKey, lifted);
+  const formerMembers = mergeRecords(
+    [...(one.formerMembers ?? []), ...(other.formerMembers ?? [])],
+    (record) => `${fenceKey(record)} ${record.id ?? ''}`,
+    fuller,
+  );
   const stores = mergeRecords([...(one.stores ?? []), ...(other.stores ?? [])], ({ name }) => name, newer);
   const schedules = mergeRecords([...(one.schedules ?? []), ...(other.schedules ?? [])], ({ name }) => name, newer);
   const renewals = [one.autoRenewal, other.autoRenewal].filter((record) => record !== undefined);
@@ -150,6 +173,7 @@ export function mergeRegistries(one: AgentRegistry, other: AgentRegistry): Agent
       (a, b) => (a.revokedAt === b.revokedAt ? sameForAll(a, b) : a.revokedAt < b.revokedAt ? a : b),
     ),
     ...(fences.length === 0 ? {} : { fences }),
+    ...(formerMembers.length === 0 ? {} : { formerMembers }),
     ...(stores.length === 0 ? {} : { stores }),
     ...(schedules.length === 0 ? {} : { schedules }),
     ...(autoRenewal === undefined ? {} : { autoRenewal }),
@@ -175,9 +199,13 @@ const surelyExpiredAfterMs = 2 * 24 * 3_600_000;
 export function pruneRegistry(whole: AgentRegistry, nowMs: number): AgentRegistry {
   const remembered = ({ removed, at }: StoreOrScheduleRecord) =>
     removed !== true || typeof at !== 'string' || !(Date.parse(at) + keptAfterEndMs <= nowMs);
-  const { stores, schedules } = whole;
+  const { stores, schedules, formerMembers } = whole;
+  const newest = new Set(
+    formerMembers?.toSorted((a, b) => Date.parse(b.at) - Date.parse(a.at)).slice(0, maxFormerMembers),
+  );
   return {
     ...whole,
+    ...(formerMembers === undefined ? {} : { formerMembers: formerMembers.filter((each) => newest.has(each)) }),
     certificates: withoutOld(whole.certificates, nowMs, nowMs),
     revocations: withoutOld(whole.revocations, nowMs, nowMs - surelyExpiredAfterMs),
     ...(stores === undefined ? {} : { stores: stores.filter(remembered) }),
@@ -255,6 +283,11 @@ export function activeFences({ fences = [] }: Pick<AgentRegistry, 'fences'>): Fe
   return fences.filter((fence) => fence.lifted === undefined);
 }
 
+/** Whether the node has an agent that the others will tell about a fence. Without one, a fence stops nothing. */
+export function hasEnrolledAgent(register: AgentRegistry, node: string): boolean {
+  return activeNodeRecords(register).some(({ name }) => name === node);
+}
+
 function mergeRecords<Item>(
   items: readonly Item[],
   keyOf: (item: Item) => string,
@@ -272,7 +305,7 @@ function newer<Item extends { readonly version: number }>(one: Item, other: Item
   return one.version === other.version ? sameForAll(one, other) : one.version > other.version ? one : other;
 }
 
-function fenceKey({ node, operation }: FenceRecord): string {
+function fenceKey({ node, operation }: Pick<FenceRecord, 'node' | 'operation'>): string {
   return `${node} ${operation}`;
 }
 
@@ -282,8 +315,8 @@ function lifted(one: FenceRecord, other: FenceRecord): FenceRecord {
   return one.lifted === undefined ? other : one;
 }
 
-/** Prefers the longer record, because an older agent drops fields that it doesn't know. */
-function fuller(one: CertificateRecord, other: CertificateRecord): CertificateRecord {
+/** Prefers the longer record, because a field may have been added, or dropped by an older agent. */
+function fuller<Item>(one: Item, other: Item): Item {
   const [length, others] = [JSON.stringify(one).length, JSON.stringify(other).length];
   return length === others ? sameForAll(one, other) : length > others ? one : other;
 }

@@ -10,6 +10,7 @@ import { operationPath } from '../operation/paths.ts';
 import { configurationReport } from '../protocol/configuration.ts';
 import { controlPlanePath, controlPlaneReport } from '../protocol/control-plane.ts';
 import { componentEvidence } from '../protocol/evidence.ts';
+import { watchedMember } from '../protocol/former-members.ts';
 import { nodeDetails, nodeDetailsPath, unreadableObjects, unreadableObjectsPath } from '../protocol/inspection.ts';
 import { kubernetesHealth, kubernetesHealthPath } from '../protocol/kubernetes-health.ts';
 import { agentReport, failureRecord, membersReply } from '../protocol/messages.ts';
@@ -96,6 +97,8 @@ const declared = {
     withinMs: 10_000,
     route: unreadableObjectsPath,
   },
+  /** The members that were left out of the cluster, and whether they run again. */
+  formerMembers: { schema: v.array(watchedMember), role: 'read-only', checks: 'the members that were left out' },
   /** Of the file system with etcd's data. `total` is 0 if it has no limit. */
   inodes: { schema: v.object({ total: v.number(), free: v.number() }), role: 'read-only', checks: 'the free inodes' },
 } as const satisfies Record<string, Fact>;

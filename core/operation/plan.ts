@@ -88,6 +88,8 @@ export const plan = v.object({
       v.object({
         node: shortText,
         declaredDead: v.boolean(),
+        /** Set if the node is known to have an agent that will enforce the fence. */
+        hasAgent: v.optional(v.literal(true)),
         /** Set if `node` is only a member's ID. No agent has that name, so the fence has no effect. */
         isMemberId: v.optional(v.literal(true)),
       }),

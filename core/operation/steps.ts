@@ -4,6 +4,7 @@
  */
 import * as v from 'valibot';
 import { previousFileVersion, componentSupervisor } from '../protocol/control-plane.ts';
+import { formerMember } from '../protocol/former-members.ts';
 import { memberFolder } from '../protocol/node-data.ts';
 import { addOnRestarts } from './add-ons.ts';
 import { addressMappings } from './address-moves.ts';
@@ -170,7 +171,13 @@ const write = v.object({ kind: v.literal('write') });
  * Fences the nodes that are left out: if they return, their agents keep etcd and the API server stopped. One agent runs
  * this step and tells the other agents.
  */
-const fence = v.object({ kind: v.literal('fence'), nodes: v.array(v.string()), by: v.string() });
+const fence = v.object({
+  kind: v.literal('fence'),
+  nodes: v.array(v.string()),
+  by: v.string(),
+  /** The members whose addresses the agents watch from now on. */
+  watch: v.optional(v.array(formerMember)),
+});
 /** Records the new kube-system UID in the register, after a restore from another cluster's snapshot. */
 const recordCluster = v.object({ kind: v.literal('record-cluster'), uid: v.string(), before: v.optional(v.string()) });
 /** Lifts this node's fence so that it can rejoin. Undo sets a new fence under this operation's ID. */

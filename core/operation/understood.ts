@@ -29,7 +29,9 @@ export function decodeInstructions<Schema extends v.GenericSchema>(
  * an outage.
  */
 const notes: ReadonlySet<string> = new Set([
+  'fence.watch',
   'force-new-cluster.source',
+  'leftOut.hasAgent',
   'leftOut.isMemberId',
   'plan.isRebuild',
   'plan.salvagedFrom',

@@ -133,6 +133,8 @@ export const nodeDetails = v.object({
    * any other etcd.
    */
   otherEtcd: v.optional(v.string()),
+  /** Set on a fenced node until its agent has seen etcd and the control plane stop. */
+  isStopping: v.optional(v.boolean()),
   /** When the request arrived and the response was sent, by the node's clock. */
   receivedAt: isoTimeString,
   answeredAt: isoTimeString,

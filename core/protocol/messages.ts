@@ -6,6 +6,7 @@ import * as v from 'valibot';
 import { partKinds } from '../advice.ts';
 import type { Reason } from '../reasons.ts';
 import { redactMessage } from '../redact.ts';
+import { watchedMember } from './former-members.ts';
 import { nodeName, operationId } from './names.ts';
 import { withDecodedTimeout } from './no-answer.ts';
 import { nonNegativeInt, hexId, sha256, quotedText } from './values.ts';
@@ -127,6 +128,8 @@ export const dataRegressionReply = v.object({
   dropsWrites: v.optional(v.boolean()),
   /** Set if it runs now, but is in a restart loop. */
   keepsRestarting: v.optional(v.boolean()),
+  /** The former members that answered this agent's last check. */
+  formerMembers: v.optional(v.array(watchedMember)),
 });
 
 /** A member of etcd. The name is empty if it is unknown. */

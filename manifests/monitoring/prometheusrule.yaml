@@ -36,6 +36,14 @@ spec:
           annotations:
             summary: etcd on {{ $labels.node }} does not answer
             description: kubectl etcd logs {{ $labels.node }} says why; kubectl etcd doctor says what to do.
+        - alert: EtcdFormerMemberRunning
+          expr: max by (job) (kubectl_etcd_former_members_running) > 0
+          for: 1m
+          labels:
+            severity: critical
+          annotations:
+            summary: a member that was left out runs again with the old data
+            description: Clients may be writing to a second cluster. kubectl etcd doctor says where, and how to stop it.
         - alert: EtcdMemberSetBack
           expr: kubectl_etcd_member_set_back{missing!="nothing"} == 1
           labels:

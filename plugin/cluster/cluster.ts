@@ -1,6 +1,5 @@
 /** The one model of the cluster, for rules, planners and guards. Pure. */
-import type { AccessState } from '../../core/access/messages.ts';
-import { activeFences } from '../../core/access/register.ts';
+import { hasEnrolledAgent, activeFences } from '../../core/access/register.ts';
 import type { MemberGroup } from '../../core/cluster-view/member-groups.ts';
 import { nodeOfMember } from '../../core/cluster-view/node-of-member.ts';
 import type { NodeObservation } from '../../core/cluster-view/observation.ts';
@@ -20,6 +19,7 @@ import { Failure } from '../../core/failure.ts';
 import type { AddressMappings } from '../../core/operation/address-moves.ts';
 import type { NodeState, PartialNodeState } from '../../core/operation/messages.ts';
 import type { PublicationReport } from '../../core/protocol/certificates.ts';
+import type { WatchedMember } from '../../core/protocol/former-members.ts';
 import type { FoundBackupsReply } from '../../core/protocol/found-backups.ts';
 import type { KeySpaceHash, NodeDetails } from '../../core/protocol/inspection.ts';
 import { type MembersReply, type ListedMember, type MemberStatus } from '../../core/protocol/messages.ts';
@@ -187,7 +187,7 @@ export function clusterOf<Read extends Readings>(read: Read): Read & Cluster {
   );
   const observations = markFencedNodes(
     nodes.flatMap((node) => observationOf(node, dead) ?? []),
-    nodes.map(({ access }) => access),
+    nodes,
   );
   const view = observations.length > 0 ? buildClusterView(observations) : clusterViewFromStates(nodeStates, unreached);
   return {
@@ -347,19 +347,76 @@ function quickObservationOf({
 
 /**
  * Marks the nodes that any agent knows to be fenced. The cluster can't be on such a node, so a lone survivor isn't in
- * doubt just because the machines that it left behind don't answer.
+ * doubt just because the machines that it left behind don't answer, or outvoted because they do.
  */
-function markFencedNodes(
-  observations: readonly NodeObservation[],
-  states: readonly (AccessState | undefined)[],
-): NodeObservation[] {
-  const registers = states.flatMap((state) => state?.register ?? []);
+function markFencedNodes(observations: readonly NodeObservation[], nodes: readonly InspectedNode[]): NodeObservation[] {
+  const registers = nodes.flatMap(({ access }) => access?.register ?? []);
+  const returned = new Set([...nodesAwaitingFence({ nodes }), ...returnedMembers({ nodes }).map(({ on }) => on?.name)]);
   const fenced = new Set(registers.flatMap(activeFences).map(({ node }) => node));
   return observations.map((observation) =>
-    fenced.has(observation.node) && observation.etcd.state !== 'answering'
+    returned.has(observation.node) || (fenced.has(observation.node) && observation.etcd.state !== 'answering')
       ? { ...observation, etcd: { state: 'left-out' } }
       : observation,
   );
+}
+
+/**
+ * The nodes that still have the member that an operation left out, and know nothing of their fence. Needs only the
+ * registers and member lists, so it also serves the commands that don't wait for the old addresses to be dialed.
+ */
+export function nodesAwaitingFence({ nodes }: Pick<Cluster, 'nodes'>): string[] {
+  const outsideIds = nodes.flatMap(({ access, memberList, state }) => {
+    const current = memberList?.members ?? state?.members ?? [];
+    if (access === undefined || current.length === 0) return [];
+    const fenced = new Set(activeFences(access.register).map(({ node }) => node));
+    return (access.register.formerMembers ?? [])
+      .filter(
+        ({ id, node, isWithdrawn }) =>
+          isWithdrawn !== true && fenced.has(node) && current.every((each) => each.id !== id),
+      )
+      .flatMap(({ id }) => id ?? []);
+  });
+  return nodes
+    .filter(
+      ({ details, state, memberList }) => (details ?? state)?.fencedBy === undefined && memberList?.isRemote !== true,
+    )
+    .filter(({ memberList, state }) => outsideIds.includes(memberList?.memberId ?? state?.raft?.memberId ?? ''))
+    .map(({ name }) => name);
+}
+
+/** A former member that runs, or whose machine is on and may start it at any time. */
+export interface ReturnedMember extends WatchedMember {
+  /** Its machine, if we can reach it. */
+  readonly on: ReachableNode | undefined;
+}
+
+/** Goes by what the agents of the cluster report, since the old members may well be the larger group. */
+export function returnedMembers(cluster: Pick<Cluster, 'nodes'>): ReturnedMember[] {
+  const found = cluster.nodes.flatMap(({ access, formerMembers = [] }) =>
+    formerMembers.flatMap((member) => {
+      if (access === undefined) return [];
+      const isFenced = (name: string) => activeFences(access.register).some(({ node }) => node === name);
+      const on = reachableNodes(cluster).find((node) => holdsMember(node, member));
+      const runs = member.answer !== undefined;
+      if (on === undefined || on.details.fencedBy !== undefined) return runs ? { ...member, on } : [];
+      if (isFenced(member.node)) return { ...member, on };
+      // A node that still belongs to the installation is judged like any other that has split off.
+      return runs && !hasEnrolledAgent(access.register, on.name) ? { ...member, on } : [];
+    }),
+  );
+  // An agent with an outdated member list must not get a member stopped that another node counts on.
+  const others = reachableNodes(cluster).filter((node) => found.every(({ on }) => on?.name !== node.name));
+  const listed = new Set(others.flatMap(({ details }) => details.member?.members ?? []).map(({ id }) => id));
+  const outside = found.filter(({ id, on }) => !listed.has(id ?? on?.details.member?.memberId ?? ''));
+  return [...Map.groupBy(outside, ({ node }) => node).values()].flatMap(
+    (same) => same.find(({ answer }) => answer !== undefined) ?? same.slice(0, 1),
+  );
+}
+
+function holdsMember({ details, data }: ReachableNode, { id, peerUrls }: WatchedMember): boolean {
+  const ownId = details.member?.memberId ?? data?.own?.memberId;
+  if (id !== undefined && ownId !== undefined) return id === ownId;
+  return details.etcd?.peerUrls.some((url) => peerUrls.includes(url)) === true;
 }
 
 /** At this share of its quota, a database is about to raise the NOSPACE alarm. */

@@ -66,7 +66,14 @@ export function localMemberOfAgent(list: MembersReply | undefined): MemberWithSt
 }
 
 /** Whether this reply is conclusive, so that no answers from the remaining nodes could outweigh it. */
-export function isMemberListConclusive(reply: MembersReply, { nodes }: ClusterConnection): boolean {
+export function isMemberListConclusive(reply: MembersReply, { route, nodes, toInstall }: ClusterConnection): boolean {
+  // An enrolled agent may know that the cluster has gone on without this node and its majority.
+  if (
+    route === 'shell' &&
+    toInstall?.nodes.includes(reply.node) === true &&
+    nodes.some(({ name, agent }) => agent?.ready === true && !toInstall.nodes.includes(name))
+  )
+    return false;
   // This reply is from a node without a member. Another node may run one, and would be a better source.
   if (reply.isRemote === true && nodes.length > 1) return false;
   const { cluster } = buildClusterView([observationFromMembers(reply.node, reply)]);

@@ -55,7 +55,7 @@ export const healthFacts: readonly Wanted[] = [
   'lag',
 ];
 /** For a plan that depends on which node has which writes. */
-export const dataFacts: readonly Wanted[] = ['state', 'data', 'report', 'hash'];
+export const dataFacts: readonly Wanted[] = ['state', 'data', 'report', 'access', 'hash'];
 
 export interface InspectOptions extends AskOptions {
   /** For a report, which would rather name a silent agent than wait for it. */

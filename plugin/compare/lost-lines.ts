@@ -59,6 +59,11 @@ function line(label: Exclude<keyof typeof labels, 'permissions'>, text: string):
   return `${labels[label].padEnd(labelColumns)}${toSingleLine(text === '' ? 'nothing' : text)}`;
 }
 
+/** Names the objects in one line, the important ones first. */
+export function describeKeys(keys: KeyDiffSummary): string {
+  return toSingleLine(itemsOf(keys).join(', ') || 'nothing');
+}
+
 function itemsOf(difference: KeyDiffSummary, whole?: 'wholeNamespaces'): string[] {
   const gone = new Set(whole === undefined ? [] : difference.namespaces);
   const isWithin = ({ resource, namespace }: KeyDiffGroup) =>

@@ -69,7 +69,7 @@ function ofNodes(name: NodeCheckName, subject: string): Definition {
 const readableObjects = ofFact('unreadableObjects', 'objects', 'whether all objects are readable', /^objects?-/);
 
 const definitions: readonly Definition[] = [
-  ofFact('details', 'members', "etcd's members", /^(?:quorum-|no-leader|member-|alarm|writes-)/),
+  ofFact('details', 'members', "etcd's members", /^(?:quorum-|no-leader|former-member|member-|alarm|writes-)/),
   {
     name: 'same-data',
     subject: 'whether the members have the same data',

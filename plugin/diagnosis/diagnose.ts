@@ -31,6 +31,7 @@ import {
   inodesLowRule,
   diskUnwritableRule,
 } from './rules/data.ts';
+import { formerMemberRule, isAboutFormerMembers } from './rules/former-members.ts';
 import { backupsFoundRule, hasNoUsableData } from './rules/found-backups.ts';
 import { leasesRule } from './rules/kubernetes/leases.ts';
 import { kubernetesProblemsRule } from './rules/kubernetes/problems.ts';
@@ -123,6 +124,7 @@ export interface Diagnosis {
 
 /** Findings of equal severity are shown in this order, most important first. */
 const rules: readonly Rule[] = [
+  formerMemberRule,
   kubeadmRunningRule,
   rebuildUnfinishedRule,
   webhookBlocksExecRule,
@@ -225,6 +227,7 @@ export function diagnose(cluster: Cluster): { readonly diagnosis: Diagnosis; rea
   // The other rules would mistake the missing agents for machines that are down.
   const found = (cluster.apiServerView === undefined ? rules : [notInstalledRule])
     .flatMap((rule) => rule(cluster))
+    .filter((each) => !isAboutFormerMembers(each, cluster))
     .filter((each) => !isCausedByKubeadm(each, cluster) && !isCausedByBlockedExec(each, cluster));
   if (found.every(({ severity }) => severity === 'info')) found.push(...findFailedInspections(cluster));
   const checks = listChecks(cluster, found);

@@ -77,6 +77,7 @@ export async function inspectForDiagnosis(given: ClusterConnection, options: Opt
 /** The facts that aren't asked of every node that answers. */
 const isWorthAsking: { readonly [Name in FactName]?: (node: InspectedNode, cluster: Cluster) => boolean } = {
   controlPlane: ({ details }) => details?.etcd?.host !== 'process',
+  formerMembers: ({ access }) => access?.register.formerMembers !== undefined,
   kubernetes: servesKubernetes,
   unreadableObjects: ({ name }, { quorum, answering }) => {
     const sound = answering.filter(({ backups }) => backups?.damage === undefined);

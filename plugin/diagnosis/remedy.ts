@@ -28,7 +28,7 @@ export function reportRemedy(remedy: Remedy) {
  * The order in which `--fix` repairs faults of equal severity. Each stage needs those before it: no certificate can be
  * tried on a component that doesn't start, and no data can be copied to a wrong address. All other repairs come last.
  */
-const repairOrder: readonly Repair['kind'][] = ['config-repair', 'renew', 'readdress'];
+const repairOrder: readonly Repair['kind'][] = ['fence', 'config-repair', 'renew', 'readdress'];
 
 export function sortByRepairOrder(remedies: readonly Remedy[]): Remedy[] {
   return [

@@ -19,6 +19,7 @@ import { type Consent, objectionsTo, review, type ReviewedPlan, reviewEffects } 
 import { withInitialAssumptions } from './assumptions.ts';
 import { chooseCoordinator, fetchCoordinatorCandidates } from './coordination/candidates.ts';
 import type { ExecuteOperationOptions } from './coordination/drive.ts';
+import { unfencedWarnings } from './fences.ts';
 import { assertPreflightPasses, buildPreflightRequests, checkApiServerSettings } from './needs.ts';
 import { assertAgentsUnderstand } from './older-agents.ts';
 
@@ -194,7 +195,7 @@ async function reviewOperation(draft: OperationDraft, sources: Sources): Promise
     reviewed,
     effects,
     objections: objectionsTo(effects, cluster),
-    warnings: [...warnings, ...ofApiServers],
+    warnings: [...warnings, ...ofApiServers, ...unfencedWarnings(plan)],
     notes: allNotes,
   };
 }

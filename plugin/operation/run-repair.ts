@@ -181,5 +181,5 @@ function showNewPlan(terminal: Terminal, again: Proposal | Refusal): void {
     again.is === 'refusal'
       ? `There is no longer a plan: ${formatFailureSummary(again.failure)}`
       : advise`The plan would now be:\n\n${again.lines}${warningLines(again)}`;
-  terminal.note(advise`The cluster has changed; nothing was touched. ${now}`);
+  terminal.note(advise`The cluster has changed; no step was run. ${now}`);
 }

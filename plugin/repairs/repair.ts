@@ -37,7 +37,7 @@ export type Repair = Readonly<
   | { kind: 'renew-kubeconfig'; file: Text }
   | { kind: 'config-repair'; node: string; component: string }
   | { kind: 'config-set'; setting: string; value: string }
-  | { kind: 'defrag' | 'disarm' }
+  | { kind: 'defrag' | 'disarm' | 'fence' }
   | { kind: 'resume' | 'rollback'; id: string; dead?: Names }
 >;
 
@@ -57,6 +57,8 @@ export function repairArguments(repair: Repair): string[] {
     case 'rejoin':
     case 'add':
       return ['member', repair.kind, repair.node, ...toFlags(repair, 'wiped', 'allowDataLoss')];
+    case 'fence':
+      return ['member', 'fence'];
     case 'remove':
       return ['member', 'remove', repair.member];
     case 'recover':

@@ -1,7 +1,7 @@
 /** The one review that every plan passes before it runs. Pure. */
 import { advise, refusalFailure, nothingTouched, offeredFlags } from '../../core/failure.ts';
 import type { Plan } from '../../core/operation/plan.ts';
-import { type Cluster, partialStates } from '../cluster/cluster.ts';
+import { type Cluster, nodesAwaitingFence, partialStates } from '../cluster/cluster.ts';
 import { clockNotAhead } from './clock-guard.ts';
 import { clusterReachable, leaderUndamaged, peersNotForced, writesApplied } from './copy-guards.ts';
 import { type Effect, type EffectKind, effectsOf } from './effects.ts';
@@ -56,7 +56,11 @@ export function objectionsTo(effects: readonly Effect[], cluster: Cluster): Obje
     return state === undefined ? [] : guards[does].flatMap((guard) => guard(state, context));
   });
   const textOf = (each: Objection) => (each.level === 'refuse' ? each.failure.message : each.warning);
-  return [...kubeadmFinished(context), ...new Map(objections.map((each) => [textOf(each), each])).values()];
+  return [
+    ...kubeadmFinished(context),
+    ...(effects.length === 0 ? [] : formerMembersStopped(cluster)),
+    ...new Map(objections.map((each) => [textOf(each), each])).values(),
+  ];
 }
 
 /** The losses that the user accepts. By default, confirming a plan accepts those that it only warns of. */
@@ -138,5 +142,17 @@ function kubeadmFinished({ nodeStates }: GuardContext): Objection[] {
           why: 'it may stop etcd or replace its files at any moment',
           next: advise`${nothingTouched}; try again when it has finished\nif it is stuck, end it on ${node}: kill ${kubeadm.pid}`,
         }),
+  );
+}
+
+/** A planner could take the old members for the cluster, and their fence would take effect in the middle of the plan. */
+function formerMembersStopped(cluster: Cluster): Objection[] {
+  return nodesAwaitingFence(cluster).map((node) =>
+    refuse({
+      reason: 'left-out-node-answers',
+      node,
+      what: 'the cluster has gone on without this node, but nothing keeps its old etcd stopped',
+      next: advise`${nothingTouched}; stop it first, which keeps its data: $ kubectl etcd member fence`,
+    }),
   );
 }

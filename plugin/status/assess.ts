@@ -1,5 +1,4 @@
 import type { AccessState } from '../../core/access/messages.ts';
-import { activeFences } from '../../core/access/register.ts';
 import type { BackupState } from '../../core/backup/node-state.ts';
 import { judgeBackups } from '../../core/backup/verdict.ts';
 import { mayHaveEtcdMachines } from '../../core/cluster-view/etcd-machines.ts';
@@ -10,6 +9,7 @@ import type { RevisionMismatch } from '../../core/cluster-view/same-data.ts';
 import { type ClusterView, quorumOf, type AmbiguousCluster } from '../../core/cluster-view/view.ts';
 import { Failure, type ExitCode, advise } from '../../core/failure.ts';
 import { recordedAdvice } from '../../core/protocol/failure-record.ts';
+import { describeRunning, type WatchedMember } from '../../core/protocol/former-members.ts';
 import type { AgentReport, MembersReply } from '../../core/protocol/messages.ts';
 import { compareBuilds, programVersion } from '../../core/version.ts';
 import type { Cluster, InspectedNode } from '../cluster/cluster.ts';
@@ -22,6 +22,7 @@ import {
   type Problem,
 } from '../diagnosis/access.ts';
 import { reportedProblem } from '../diagnosis/restorable-text.ts';
+import { describeFences } from '../operation/fences.ts';
 import {
   exitCodeOfHealth,
   type Health,
@@ -101,10 +102,16 @@ export function assessStatus(cluster: Cluster & Relayed): StatusAssessment {
   const unfinished = openOperationProblems(reply, agentReports);
   // After an interrupted recovery or join, the listed members are healthy, but they are too few.
   const isHalfJoined = unfinished.length > 0 && (nodesLeftOut.length > 0 || members.some(({ learner }) => learner));
+  const returned = formerMemberProblems(cluster.runningFormerMembers);
   const named: Omit<StatusDocument, 'problems'> = {
     health:
       undecided?.verdict ??
-      healthOf(members, quorum, reply, cluster.differing !== undefined || damaged.length > 0 || isHalfJoined),
+      healthOf(
+        members,
+        quorum,
+        reply,
+        cluster.differing !== undefined || damaged.length > 0 || isHalfJoined || returned.length > 0,
+      ),
     cluster: {
       name: identity.name,
       uid: identity.uid ?? null,
@@ -127,11 +134,12 @@ export function assessStatus(cluster: Cluster & Relayed): StatusAssessment {
     access: summarizeDirectAccess(inspectedAccess, controlPlane),
     backups: summarizeBackups(cluster.backups, cluster.nowMs),
   };
-  const fenced = fencedNodeProblems(inspectedAccess.state, agentReports);
+  const fenced = fencedNodeProblems(inspectedAccess.state, agentReports, members);
   const isFenced = (name: string) => fenced.some(({ node }) => node === name);
   const nodesWithoutMember = named.nodesWithoutMember.filter((name) => !isFenced(name));
   const problems = [
     ...findNoAgentRunningProblems(nodes.map(({ unread }) => unread.report)),
+    ...returned,
     ...unfinished,
     ...(undecided === undefined ? [] : ambiguousClusterProblems(undecided)),
     ...dataMismatchProblems(cluster.differing, members),
@@ -142,7 +150,7 @@ export function assessStatus(cluster: Cluster & Relayed): StatusAssessment {
       otherBuildProblems(otherBuilds, pluginVersion),
       controlPlane.some((name) => usesExternal(name) || mayHaveEtcdMachines(agentReports.get(name) ?? {})),
     ),
-    ...fenced,
+    ...fenced.filter(({ node }) => cluster.runningFormerMembers?.some((each) => each.node === node) !== true),
     ...damaged,
     ...dropping,
     ...restarting,
@@ -249,6 +257,12 @@ function damagedDatabaseProblems(states: readonly BackupState[] = []): Problem[]
   );
 }
 
+function formerMemberProblems(running: readonly WatchedMember[] = []): Problem[] {
+  return running.length === 0
+    ? []
+    : [{ node: null, what: describeRunning(running), next: advise`$ kubectl etcd doctor` }];
+}
+
 function droppedWriteProblems(nodes: readonly string[] = []): Problem[] {
   return nodes.map((node) => ({
     node,
@@ -276,8 +290,15 @@ function markUnhealthy(rows: readonly MemberRow[], problems: readonly Problem[],
 export function fencedNodeProblems(
   state: AccessState | undefined,
   reports: ReadonlyMap<string, AgentReport>,
+  members: readonly Pick<MemberRow, 'node' | 'name'>[] = [],
 ): Problem[] {
-  const known = state === undefined ? [] : standing(state);
+  const known =
+    state === undefined
+      ? []
+      : standing(
+          state,
+          members.map(({ node, name }) => node ?? name),
+        );
   const own = [...reports].flatMap(([node, { keptStopped }]) =>
     keptStopped === undefined || known.some((problem) => problem.node === node)
       ? []
@@ -286,16 +307,20 @@ export function fencedNodeProblems(
   return [...known, ...own];
 }
 
-function standing(state: AccessState): Problem[] {
+function standing(state: AccessState, withMember: readonly (string | null)[]): Problem[] {
   // A retired machine stays fenced in case it returns, but there is nothing left to do about it.
   const retired = new Set(state.register.nodes.filter(({ removed }) => removed === true).map(({ name }) => name));
-  const fences = activeFences(state.register).filter(({ node }) => !retired.has(node));
+  const fences = describeFences(state.register)
+    .filter(({ fence }) => !retired.has(fence.node))
+    // A new machine has joined under that name. Its fence is lifted when it gets an agent.
+    .filter(({ fence, unenforced }) => unenforced === undefined || !withMember.includes(fence.node));
   // Report one fence per node.
-  const byNode = new Map(fences.map((fence) => [fence.node, fence]));
-  return [...byNode.values()].map(({ node, operation }) => ({
+  const byNode = new Map(fences.map((each) => [each.fence.node, each]));
+  return [...byNode.values()].map(({ fence: { node, operation }, unenforced }) => ({
     node,
     what: `fenced by operation ${operation}, which left it out; its agent keeps etcd and the API server stopped, and the old data untouched`,
     next: advise`$ kubectl etcd operation show ${operation}`,
+    ...(unenforced && { what: `left out by operation ${operation}; ${unenforced.what}` }),
   }));
 }
 

@@ -1,7 +1,8 @@
-/** Detects members that restarted with data missing, drop writes, or keep restarting. None has any other symptom. */
+/** Detects members that restarted with data missing, drop writes, keep restarting, or run outside the cluster. None has any other symptom. */
 import * as v from 'valibot';
 import { fanOutReply } from '../../core/access/messages.ts';
 import { allNodesPathPrefix } from '../../core/access/paths.ts';
+import type { WatchedMember } from '../../core/protocol/former-members.ts';
 import { dataRegressionReply, type MemberDataRegression } from '../../core/protocol/messages.ts';
 import { agentApiPath } from '../../core/protocol/paths.ts';
 import type { AgentSession } from '../connect/agent/agent-session.ts';
@@ -15,6 +16,7 @@ export interface DataLossReports {
   readonly droppingWrites?: readonly string[] | undefined;
   /** Nodes whose members run now, but are in a restart loop. */
   readonly restarting?: readonly string[] | undefined;
+  readonly runningFormerMembers?: readonly WatchedMember[] | undefined;
 }
 
 /** Asks the reachable nodes about their members. */
@@ -29,6 +31,7 @@ export async function fetchDataLossReports(
   return {
     setBacks: new Map(reports.flatMap(({ node, setBack }) => (setBack === undefined ? [] : [[node, setBack]]))),
     droppingWrites: reports.flatMap(({ node, dropsWrites }) => (dropsWrites === true ? node : [])),
+    runningFormerMembers: reports.flatMap(({ formerMembers = [] }) => formerMembers),
     restarting: reports.flatMap(({ node, keepsRestarting }) => (keepsRestarting === true ? node : [])),
   };
 }

@@ -18,7 +18,7 @@ export const lostMachines: readonly Disaster[] = [
     agentsMatter: true,
     members: 3,
     dead: ['n2', 'n3'],
-    cure: 'With `--dead`, builds a new cluster from the third (`recover`), and fences the two.',
+    cure: 'With `--dead`, builds a new cluster from the third (`recover`), and fences the two if they have agents.',
     lost: 'Writes that only the two had.',
     injure: async (scene) => {
       for (const node of ['n2', 'n3']) await scene.cluster.powerOff(node);

@@ -203,6 +203,8 @@ export const findingsByTopic: Record<string, Record<string, string>> = {
     'agent-warning': "An agent has noticed something unusual about its node's setup.",
     access: "[Direct access](access.md) to the agents doesn't work, or is about to expire.",
     'operation-open': "An [operation](operations.md) hasn't finished.",
+    'former-member':
+      'A member that was left out is back with the old data, and [nothing stops it](restore.md#a-node-without-an-agent).',
     fenced:
       'An operation left this node out, so its agent keeps etcd and the API server from starting with the old data.',
     'restore-refused': "Something in the cluster's setup would prevent a restore.",

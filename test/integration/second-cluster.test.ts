@@ -1,75 +1,120 @@
-/**
- * Tries to restore one damaged node of three, with an agent that arrived after the damage and knows no other node. The
- * other two members keep serving, so every restore would make a second cluster.
- */
-import { mkdtemp, rm, truncate, writeFile } from 'node:fs/promises';
+/** @sequence Two of three machines die before any agent is installed, and come back after a recovery. */
+import { once } from 'node:events';
+import { mkdir } from 'node:fs/promises';
+import { createServer } from 'node:http';
+import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
+import { json } from 'node:stream/consumers';
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
-import { reachByAccessFile } from '../../plugin/connect/agent/access-file.ts';
-import { enrol } from '../../plugin/deliver/enroll/enroll.ts';
-import { Scene } from '../disasters/scene.ts';
-import { directoryOfEtcd } from '../lab/etcd-packages.ts';
-import { done, expectCode } from '../local/expect-code.ts';
-import { startLocalCluster } from '../local/local-cluster.ts';
+import { parse } from '../disasters/generator/scenario.ts';
+import { openWorld, type World } from '../disasters/generator/world.ts';
+import { until } from '../lab/command.ts';
+import { freePort } from '../local/free-ports.ts';
 
-const caseMs = 120_000;
+const yes = '--yes --cluster-name local';
+const timeoutMs = 120_000;
 const stack = new AsyncDisposableStack();
-let scene: Scene;
+const notifications: unknown[] = [];
+let world: World;
+let metricsPort: number;
+
+async function plugin(line: string, ...codes: number[]): Promise<string> {
+  const { code, stdout, stderr } = await world.scene.plugin(...line.split(' '));
+  if (!codes.includes(code ?? -1)) throw new Error(`${line}: exit code ${code}\n${stdout}${stderr}`);
+  return `${stdout}${stderr}`.replaceAll(/\s+/g, ' ');
+}
+
+const metrics = async () => (await fetch(`http://127.0.0.1:${metricsPort}/metrics`)).text();
+const untilNotified = (count: number) =>
+  until('a notification', () => Promise.resolve(notifications.length >= count || 'none'), { timeoutMs: 60_000 });
 
 beforeAll(async () => {
-  const directory = stack.adopt(await mkdtemp('/tmp/ksc-'), async (made) => rm(made, { recursive: true, force: true }));
-  const etcdDirectory = await directoryOfEtcd();
-  const cluster = stack.use(await startLocalCluster({ directory, etcdDirectory }));
-  scene = new Scene(cluster, etcdDirectory);
-  await scene.write(3);
-  await scene.flushed('n1');
-  await scene.etcdctl('n1', ['snapshot', 'save', join(directory, 'backup.db')]);
-  for (const node of scene.nodes) await cluster.killAgent(node);
-  await scene.powerCut('n1');
-  await truncate(scene.database('n1'), 8192);
-  // On kubeadm's first node, --initial-cluster lists only that node.
-  await scene.configure('n1', (command) => command.map((word) => word.replace(/^(--initial-cluster=[^,]+).*/, '$1')));
-  await rm(scene.path('n1', 'state'), { recursive: true, force: true });
-  await cluster.restartAgent('n1');
-  const nodes = [{ name: 'n1', socket: 'n1/agent.sock' }];
-  await writeFile(cluster.accessFile, JSON.stringify({ formatVersion: 1, cluster: { name: 'local' }, nodes }));
-  const signal = AbortSignal.timeout(caseMs);
-  const connection = await reachByAccessFile(cluster.accessFile, signal);
-  const { failures } = await enrol({ reach: connection, clusterName: 'local', apiServer: undefined, signal });
-  for (const failure of failures.values()) throw failure;
-}, caseMs);
-afterAll(async () => stack.disposeAsync());
+  world = await openWorld(parse('3 late-agents: lose-machine n2 n3'), stack);
+  const { cluster } = world.scene;
+  await world.supervisor.paused(async () => {
+    for (const node of ['n2', 'n3']) {
+      world.supervisor.stopped.add(node);
+      await cluster.powerOff(node);
+    }
+  });
+  await cluster.installAgents();
+  await cluster.killAgent('n1');
+  metricsPort = await freePort();
+  await cluster.restartAgent('n1', { KUBECTL_ETCD_METRICS: `127.0.0.1:${metricsPort}` });
+}, timeoutMs);
 
-const restore = (...more: string[]) => scene.plugin('restore', 'backup.db', '--yes', '--cluster-name=local', ...more);
+afterAll(() => stack.disposeAsync());
 
 test(
-  'refuses because the log names the other members',
+  'a recovery promises no fence for machines without an agent',
   async () => {
-    const { stderr } = expectCode(await restore(), 5);
-    expect(stderr).toContain('n2, n3 would be left out, and could continue as the old cluster');
-    expect(stderr).toMatch(/member n2 \(\w+\) is on none of the nodes to be restored/);
+    const said = await plugin(`recover --dead n2,n3 ${yes}`, 0);
+    expect(said).toMatch(/warning: no agent is known on n2, n3, so nothing will stop etcd/);
+    expect(said).toMatch(/switch n2 on while any other left-out node stays off/);
+    expect(said + (await plugin('status', 0)) + (await plugin('operation list', 0))).not.toContain('fenced');
   },
-  caseMs,
+  timeoutMs,
 );
 
 test(
-  'refuses because the snapshot names the other members, if the data is gone',
+  'the second cluster shows in doctor, status, the metrics and a notification',
   async () => {
-    await scene.cluster.loseData('n1');
-    const { stderr } = expectCode(await restore(), 5);
-    expect(stderr).toContain("according to the snapshot, 2 of the old cluster's 3 members are enough for a quorum");
-    expect(stderr).toContain('--dead n2,n3');
+    const webhook = createServer((request, response) => {
+      void json(request).then((body) => {
+        if (JSON.stringify(body).includes('former-member')) notifications.push(body);
+        return response.end();
+      });
+    });
+    await once(stack.use(webhook).listen(0, '127.0.0.1'), 'listening');
+    const folder = join(world.scene.cluster.directory, 'backups');
+    await mkdir(folder);
+    await world.scene.plugin('store', 'add', 'disk', `node://${folder}`);
+    await plugin(
+      `schedule set main --store disk --every 24h --keep-last 1 --notify http://127.0.0.1:${(webhook.address() as AddressInfo).port}/`,
+      0,
+    );
+    world.supervisor.stopped.clear();
+    await world.expect(({ clusters }) => clusters.length === 2);
+
+    const alarm = /a second cluster runs on n[23], n[23]/;
+    expect(await plugin('doctor', 1)).toMatch(alarm);
+    expect(await plugin('status', 3)).toMatch(alarm);
+    expect(await metrics()).toContain('former_members_running{node="n1"} 2');
+    await untilNotified(1);
+    expect(notifications).toMatchObject([{ event: 'former-member-running' }]);
+    expect(await plugin(`member fence ${yes}`, 5)).toContain('in --ssh');
   },
-  caseMs,
+  timeoutMs,
 );
 
 test(
-  'restores once the other members are off and declared dead',
+  'the alarm ends once the machines have agents, and stays off after a rejoin',
   async () => {
-    await scene.powerCut('n2', 'n3');
-    done(await restore('--dead', 'n2,n3'));
-    expect((await scene.etcdctl('n1', ['member', 'list'])).trim().split('\n')).toHaveLength(1);
-    for (const key of scene.written) expect(await scene.etcdctl('n1', ['get', key, '--keys-only'])).toContain(key);
+    for (const node of ['n2', 'n3']) await world.scene.cluster.installAgents(node);
+    await untilNotified(2);
+    await plugin(`member rejoin n2 ${yes}`, 0);
+    expect(await plugin('doctor -o json', 1, 3)).not.toContain('former-member');
+    expect(await metrics()).toContain('former_members_running{node="n1"} 0');
+    expect(notifications).toMatchObject([{ event: 'former-member-running' }, { event: 'former-member-stopped' }]);
   },
-  caseMs,
+  timeoutMs,
+);
+
+test(
+  'another etcd with the same name and address raises no alarm',
+  async () => {
+    const { scene, supervisor } = world;
+    await supervisor.paused(async () => {
+      await scene.cluster.powerOff('n3');
+      await scene.cluster.loseData('n3');
+      await scene.configure('n3', (command) => {
+        const url = command.find((word) => word.startsWith('--listen-peer-urls'))?.split('=')[1] ?? '';
+        return [...command.filter((word) => !word.startsWith('--initial-cluster')), `--initial-cluster=n3=${url}`];
+      });
+      await scene.start('n3');
+    });
+    await scene.cluster.untilEtcdHealthy('n3');
+    expect(await plugin('member fence', 0)).toContain('No former member');
+  },
+  timeoutMs,
 );

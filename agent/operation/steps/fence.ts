@@ -1,24 +1,29 @@
 import { activeFences } from '../../../core/access/register.ts';
 import type { StepDriver } from './step.ts';
 
-/** Tells all agents to keep etcd stopped on the nodes that are left out. Undo lifts the fence, but starts nothing. */
+/** Tells all agents to keep etcd stopped on the nodes that are left out, and to watch their addresses. Undo lifts the fence, but starts nothing. */
 export const fenceNodesStep: StepDriver<'fence'> = {
-  apply: async ({ nodes, by }, { operation, fences, signal, progress }) => {
-    progress(`fencing ${nodes.join(', ')}`);
+  apply: async ({ nodes, by, watch = [] }, { operation, fences, signal, progress }) => {
+    progress('telling the other agents');
     const known = new Set(fences.all().flatMap((record) => (record.operation === operation ? [record.node] : [])));
     const at = new Date().toISOString();
     const records = nodes.filter((node) => !known.has(node)).map((node) => ({ node, operation, at, by }));
-    const { told, unreached } = await fences.put(records, signal);
+    const { told, unreached } = await fences.put(
+      records,
+      signal,
+      watch.map((member) => ({ ...member, operation, at })),
+    );
     return { told, notReached: unreached.map(({ node }) => node) };
   },
 
-  undo: async (_step, { operation, fences, signal, progress }) => {
+  undo: async ({ watch = [] }, { operation, fences, signal, progress }) => {
     progress('lifting the fence');
     const lifted = { at: new Date().toISOString(), by: `rollback of ${operation}` };
     const standing = fences.all().filter((record) => record.operation === operation && record.lifted === undefined);
     await fences.put(
       standing.map((record) => ({ ...record, lifted })),
       signal,
+      watch.map((member) => ({ ...member, operation, at: lifted.at, isWithdrawn: true })),
     );
   },
 };

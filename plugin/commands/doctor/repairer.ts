@@ -98,6 +98,8 @@ async function propose(repair: Repair, { dead }: Cluster, sources: Sources): Pro
       return (await import('../../repairs/member/join.ts')).proposeAdd(repair, sources);
     case 'remove':
       return (await import('../../repairs/member/remove.ts')).proposeRemove(repair, sources);
+    case 'fence':
+      return (await import('../../repairs/member/fence.ts')).proposeFence({}, sources);
     case 'recover':
       return (await import('../../repairs/recover/recover.ts')).proposeRecover(repair, sources);
     case 'restore':

@@ -54,6 +54,24 @@ const add = defineCommand({
   },
 });
 
+const fence = defineCommand({
+  name: 'fence',
+  summary: 'Stop members that were left out, but are back',
+  details:
+    'For machines that missed a restore or a recovery, and have no agent to stop them. Installs the agent, which keeps etcd and the control plane stopped there and leaves the data in place. Then saves a snapshot of that data to the current directory, and says what was written there.',
+  connect: 'direct',
+  flags: { ...consentFlags, ...dryRunFlag, ...outputFlag('json or yaml') },
+  examples: {
+    'cp2 and cp3 are back after a recovery from cp1': 'kubectl etcd member fence --ssh root@cp1,root@cp2,root@cp3',
+  },
+  exits: {
+    done: 'they are stopped, or none is back',
+    degraded: 'some are stopped, but one was not reached, or its data could not be read',
+    refused: 'refused; nothing was changed',
+  },
+  run: async (given) => runRepair((await import('../../repairs/member/fence.ts')).proposeFence, {}, given),
+});
+
 const list = defineCommand({
   name: 'list',
   summary: 'List the members and their nodes',
@@ -186,5 +204,5 @@ export const member = defineGroup({
   details:
     'While a majority of the members is healthy, a broken one gets its data back from the others, without a snapshot and without an outage.',
   examples: { 'Repair the member on cp3': 'kubectl etcd member rejoin cp3' },
-  commands: [list, start, rejoin, add, replace, remove, moveLeader, promote],
+  commands: [list, start, rejoin, add, replace, remove, fence, moveLeader, promote],
 });

@@ -22,7 +22,9 @@ export async function runList({ context, open, flags }: CommandInput): Promise<E
   const format = parseOutputFormat(flags.output, ['json', 'yaml', 'name']);
   const { found, fences } = await readAll(context, open);
   if (format === 'json' || format === 'yaml')
-    terminal.print(formatValue({ operations: found.map(operationToJsonOutput), fences }, format));
+    terminal.print(
+      formatValue({ operations: found.map(operationToJsonOutput), fences: fences.map(({ fence }) => fence) }, format),
+    );
   else if (format === 'name')
     terminal.print(
       formatNames(

@@ -23,10 +23,15 @@ export async function runShow(options: OperationCommandInput): Promise<ExitCode>
   const { terminal, signal } = context;
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
   const { found, connection } = await findOperation(options);
-  const fences = (await listFences(connection, signal)).filter(({ operation }) => operation === found.plan.id);
+  const fences = (await listFences(connection, signal)).filter(({ fence }) => fence.operation === found.plan.id);
   if (format === 'json' || format === 'yaml') {
     const journals = Object.fromEntries(found.journals);
-    terminal.print(formatValue({ ...operationToJsonOutput(found), plan: found.plan, journals, fences }, format));
+    terminal.print(
+      formatValue(
+        { ...operationToJsonOutput(found), plan: found.plan, journals, fences: fences.map(({ fence }) => fence) },
+        format,
+      ),
+    );
     return exitCode.done;
   }
   terminal.printAdvice(showLines(found));

@@ -105,13 +105,15 @@ export const directAccessRule: Rule = (cluster) => {
 };
 
 export const fencedRule: Rule = (cluster) => {
-  const found = reachableNodes(cluster).flatMap(({ name, details: { fencedBy } }) =>
-    fencedBy === undefined ? [] : [{ name, fencedBy }],
+  const found = reachableNodes(cluster).flatMap(({ name, details: { fencedBy, isStopping = false } }) =>
+    fencedBy === undefined ? [] : [{ name, fencedBy, isStopping }],
   );
-  return found.map(({ name, fencedBy }) => ({
+  return found.map(({ name, fencedBy, isStopping }) => ({
     severity: 'warning',
     rule: 'fenced',
-    what: `${name} is fenced: its agent keeps etcd and the API server stopped`,
+    what: isStopping
+      ? `${name} is fenced, but its agent has not yet seen etcd and the API server stop`
+      : `${name} is fenced: its agent keeps etcd and the API server stopped`,
     where: [name],
     evidence: [`operation ${fencedBy} left this node out, so it still has the old data`],
     commands: [

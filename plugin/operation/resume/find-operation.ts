@@ -2,7 +2,6 @@
 import * as v from 'valibot';
 import { accessState } from '../../../core/access/messages.ts';
 import { accessApiPaths } from '../../../core/access/paths.ts';
-import { activeFences, type FenceRecord } from '../../../core/access/register.ts';
 import { inLines, joinAdvice, type Message } from '../../../core/advice.ts';
 import { advise, refusalFailure, formatFailureSummary, wrongUsageFailure, Failure } from '../../../core/failure.ts';
 import { inspect } from '../../cluster/inspect.ts';
@@ -11,6 +10,7 @@ import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
 import { formatCount } from '../../report/counted.ts';
 import { Progress } from '../../report/progress.ts';
+import { type DescribedFence, describeFences } from '../fences.ts';
 import type { Sources } from '../propose.ts';
 import { fetchMergedOperation, describeOperationState, type MergedOperation } from './gather.ts';
 
@@ -152,10 +152,10 @@ export function nextStepLines({ plan, state, coordinator }: MergedOperation): Me
 }
 
 /** Lists the nodes that must not run etcd, according to the first agent that answers. Empty if none answers. */
-export async function listFences(connection: ClusterConnection, signal: AbortSignal): Promise<FenceRecord[]> {
+export async function listFences(connection: ClusterConnection, signal: AbortSignal): Promise<DescribedFence[]> {
   try {
     const { register } = await askAnyAgent(connection, { target: accessApiPaths.state, schema: accessState }, signal);
-    return activeFences(register);
+    return describeFences(register);
   } catch (thrown) {
     signal.throwIfAborted();
     if (!(thrown instanceof Failure)) throw thrown;
@@ -164,7 +164,8 @@ export async function listFences(connection: ClusterConnection, signal: AbortSig
 }
 
 /** Describes a fenced node and how to bring it back. */
-export function describeFencedNode({ node, operation, at }: FenceRecord): Message {
+export function describeFencedNode({ fence: { node, operation, at }, unenforced }: DescribedFence): Message {
+  if (unenforced !== undefined) return advise`${operation}   ${unenforced.what}; ${unenforced.next}`;
   return joinAdvice(
     [
       `${operation}   ${node} has been fenced since ${at}: its agent keeps etcd and the API server stopped, and the old data untouched. `,

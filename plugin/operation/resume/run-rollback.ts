@@ -143,7 +143,7 @@ async function rollBack(
   const lifted = allSteps(part).some(({ does }) => does.kind === 'fence');
   for (const { node } of lifted ? (plan.leftOut ?? []) : [])
     terminal.note(
-      advise`${node} is no longer fenced. What its agent stopped stays stopped. To see what runs: $ kubectl etcd status`,
+      advise`${node} is no longer fenced. If an agent has stopped anything there, that stays stopped. To see what runs: $ kubectl etcd status`,
     );
   return exitCode.done;
 }

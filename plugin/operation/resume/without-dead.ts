@@ -54,8 +54,10 @@ export function planWithoutDeadNodes(plan: Plan, dead: readonly string[], states
   const removed = allSteps(plan).flatMap(({ node, does }) =>
     dead.includes(node) && does.kind === 'member-remove' ? [does.member] : [],
   );
+  // A dead node may have the old data or the restored data, so its member's ID is unknown.
+  const watch = gone.map(({ name, peerUrls }) => ({ node: nodeOf(plan, name), name, peerUrls }));
   // Every node records the fence, as in any plan, so that any survivor can lift it.
-  for (const node of living) add('fence', node, { kind: 'fence', nodes: [...dead], by: plan.by });
+  for (const node of living) add('fence', node, { kind: 'fence', nodes: [...dead], by: plan.by, watch });
   for (const member of [...gone, ...removed]) add('remove-members', first, { kind: 'member-remove', member });
 
   const dropped = new Set<string>();
@@ -99,7 +101,7 @@ export function planWithoutDeadNodes(plan: Plan, dead: readonly string[], states
     ...plan,
     version,
     nodes: living,
-    leftOut: [...(plan.leftOut ?? []), ...dead.map((node) => ({ node, declaredDead: true }))],
+    leftOut: [...(plan.leftOut ?? []), ...dead.map((node) => ({ node, declaredDead: true, hasAgent: true as const }))],
     phases: phases.filter(({ steps }) => steps.length > 0),
     aftermath: [...dead.map(aftermathOfDead), ...(plan.aftermath ?? [])],
   };

@@ -211,7 +211,7 @@ export function assertFencedDataIsKept(
   const steps = fencing && allSteps(fencing).map(({ does }) => does);
   // A rejoin that is rolled back fences the node again under its own ID, which hides the original reason.
   const mayBeRebuilt =
-    steps?.some(({ kind }) => ['exchange', 'force-new-cluster', 'lift-fence'].includes(kind)) ?? true;
+    steps?.some(({ kind }) => ['exchange', 'force-new-cluster', 'fence', 'lift-fence'].includes(kind)) ?? true;
   const wasCompared = steps?.some((does) => does.kind === 'force-new-cluster' && does.clusterId === raft?.clusterId);
   const diverged = fencing && findDivergedWrites(nodeState, fencing);
   if (!mayBeRebuilt || (wasCompared === true && diverged === undefined)) return;

@@ -15,7 +15,7 @@ import { operationDirectories, planHeader, type PlanOrigin } from '../../operati
 import type { RejoinCheckResult } from './check-rejoin.ts';
 import { filterMembersByNode, type MemberOnNode } from './membership.ts';
 import { preparationPhases, buildRejoinPhases } from './plan-rejoin.ts';
-import { retiredMachineAdvice } from './plan-remove.ts';
+import { watchPhases, retiredMachineAdvice } from './plan-remove.ts';
 import { buildReplacementPhases, type LeavingMember } from './plan-replace.ts';
 import { electionWaitPhases } from './settle-first.ts';
 import { planEtcdServersUpdate, type EtcdServersUpdate, usesOtherMember } from './update-etcd-servers.ts';
@@ -54,6 +54,7 @@ export function planJoin(
     ({ noEtcd, node }) => noEtcd?.reason === 'etcd-external' && node !== target,
   );
   const others = kind !== 'rejoin' ? [told, truth] : isExternal ? [told] : [];
+  const through = inspection.nodeStates.filter(({ node }) => node === facts.through.node);
   return {
     ...planHeader(kind, titleOf({ kind, leaving }, target), { id, now, by, cluster }),
     nodes: inspection.nodeStates
@@ -66,7 +67,11 @@ export function planJoin(
         ...quorumPhases(checked),
         ...(leaving === undefined
           ? [...buildRejoinPhases(facts), ...others.flatMap(({ phases }) => phases)]
-          : [...buildReplacementPhases(facts, leaving, told.phases), ...truth.phases]),
+          : [
+              ...buildReplacementPhases(facts, leaving, told.phases),
+              ...watchPhases(leaving, { by, through }),
+              ...truth.phases,
+            ]),
       ],
       checked,
       inspection.nodeStates,

@@ -19,6 +19,7 @@ import {
 import { evenMemberCountWarning } from '../../report/even-count.ts';
 import { obstaclesToRefusals, openOperationRefusals, combineRefusals } from '../../safety/refusals.ts';
 import { wouldSplitCluster } from '../../safety/start-guard.ts';
+import { fencePhase } from '../restore/stop-and-fence.ts';
 import { learnerRestartBugWarnings } from './by-version.ts';
 import {
   filterMembersByNode,
@@ -54,6 +55,7 @@ export function planRemove(target: string, { checked, inspection, now, id, by, c
     allWell: staying.every(({ isWell }) => isWell),
     leader: members.find((each) => each.id === leader)?.node,
   });
+  const through = there.filter(({ node }) => node === checked.membership.through.node);
   return {
     ...planHeader('member-remove', `remove the member on ${own ?? target}`, { id, now, by, cluster }),
     // Fenced nodes take no part, since they are already stopped.
@@ -61,7 +63,10 @@ export function planRemove(target: string, { checked, inspection, now, id, by, c
       .filter(({ fencedBy }) => fencedBy === undefined)
       .map(({ node }) => node)
       .sort(),
-    phases: withAssumptions([...told.phases, ...buildRemovalPhases(id, checked), ...truth.phases], checked),
+    phases: withAssumptions(
+      [...told.phases, ...buildRemovalPhases(id, checked), ...watchPhases(checked, { by, through }), ...truth.phases],
+      checked,
+    ),
     aftermath: [
       ...(own === undefined
         ? []
@@ -77,6 +82,21 @@ export function planRemove(target: string, { checked, inspection, now, id, by, c
       ...truth.aftermath,
     ],
   };
+}
+
+/**
+ * Has the agents watch a removed member that could not be stopped. It can't form a quorum with its old data, but
+ * kubeadm's first node starts a cluster of its own if it returns without any.
+ */
+export function watchPhases(
+  { members, nodeState }: Pick<RemoveCheckResult, 'members' | 'nodeState'>,
+  { by, through }: { readonly by: string; readonly through: readonly NodeState[] },
+): Phase[] {
+  const formerMembers = (nodeState === undefined ? members : [])
+    .filter(({ name }) => name !== '')
+    .map(({ id, name, node = name, peerUrls }) => ({ node, id, name, peerUrls: [...peerUrls] }));
+  const phase = fencePhase({ leftOut: [], formerMembers, by }, through);
+  return phase.steps.length === 0 ? [] : [{ ...phase, servesNewData: true }];
 }
 
 /** Advice for a machine of an external etcd that has lost its member. */
@@ -201,6 +221,8 @@ export function checkRemove(target: string, cluster: Cluster): RemoveCheckResult
   const nodeState = cluster.nodeStates.find(
     (each) => each.node === node && each.etcd !== undefined && each.fencedBy === undefined,
   );
+  // A machine that never had an agent is known only by its member's name.
+  const machine = node ?? leaving.find((each) => each.node === undefined && each.name !== '')?.name;
   const well = staying.filter(({ isWell }) => isWell).length;
   return {
     members: leaving,
@@ -211,8 +233,8 @@ export function checkRemove(target: string, cluster: Cluster): RemoveCheckResult
     warnings: [
       ...learnerRestartBugWarnings(staying),
       ...(staying.length % 2 === 0 ? [`the remaining ${evenMemberCountWarning(staying.length)}`] : []),
-      ...(node !== undefined && nodeState === undefined
-        ? [`${node} does not answer, and nothing is stopped there: make sure that it stays off`]
+      ...(machine !== undefined && nodeState === undefined
+        ? [`${machine} does not answer, and nothing is stopped there: make sure that it stays off`]
         : []),
     ],
   };

@@ -30,7 +30,12 @@ export interface RebuildPlanInput extends RestorePlanInput {
 
 export function planRebuild(facts: RebuildPlanInput): Plan {
   const { cluster, snapshot, machines } = facts;
-  const restored = planRestore(facts);
+  // The old machines get no fence, because new ones may take their names. A rehearsal runs beside them on purpose.
+  const taken = facts.nodes.flatMap(({ etcd }) => etcd.peerUrls);
+  const formerMembers = (facts.isRehearsal === true ? [] : (snapshot.members ?? []))
+    .filter(({ peerUrls }) => !peerUrls.some((url) => taken.includes(url)))
+    .map(({ id, name, peerUrls }) => ({ node: name || id, id, name, peerUrls: [...peerUrls] }));
+  const restored = planRestore({ ...facts, formerMembers });
   // Don't stop units that haven't started yet, because a rollback would then start them.
   const skipped = ['stop-control-plane', 'start-api-server', 'start-control-plane'];
   // etcd runs only on machines that an earlier version has set up.

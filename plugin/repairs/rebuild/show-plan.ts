@@ -64,7 +64,7 @@ export function renderRebuildPlan(shown: RebuildInputs & { readonly doubts: read
       ? []
       : [`  These nodes are removed from the ${rehearsal === undefined ? 'cluster' : 'copy'}: ${gone.join(', ')}`]),
     ...(rehearsal === undefined
-      ? ['  The old machines must stay off: if one comes back, there are two clusters.']
+      ? ['  The old machines must stay off: if one comes back, nothing stops it, and there are two clusters.']
       : []),
     ...settingsLines(planSettings({ ...shown, files: backup.files, cluster })),
     ...agentSettingsLines(shown, Date.now()),

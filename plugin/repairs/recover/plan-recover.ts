@@ -42,7 +42,11 @@ export function planRecover(facts: RecoverPlanInput): Plan {
   const phases = [
     createPhase('rehearse', 'check that everything can be moved', rehearse(facts)),
     ...controlPlaneStopPhases(id, nodes, apiServerNodes, facts.leftOut),
-    fencePhase(facts, nodes),
+    fencePhase(
+      facts,
+      nodes.map(({ nodeState }) => nodeState),
+      survivor.raft.revision,
+    ),
     createPhase(
       'force-new-cluster',
       'turn a copy of the data, beside it, into a one-member cluster',
@@ -238,9 +242,9 @@ function bringBack(facts: RecoverPlanInput): Phase[] {
   return rejoins(facts).flatMap((each) => buildRejoinPhases(each).map((phase) => ({ ...phase, servesNewData: true })));
 }
 
-function aftermathOf({ leftOut, held, elsewhere = [] }: RecoverPlanInput): NonNullable<Plan['aftermath']> {
+function aftermathOf({ survivor, leftOut, held, elsewhere = [] }: RecoverPlanInput): NonNullable<Plan['aftermath']> {
   return [
-    ...leftOut.map(leftOutFollowUp),
+    ...leftOut.map((each) => leftOutFollowUp(each, survivor.name)),
     ...elsewhere.map((name) => ({
       what: `${name} is no longer a member, because no agent was found on its machine`,
       next: advise`if you still need it, switch ${name} on and install its agent: $ kubectl etcd install; then: $ kubectl etcd doctor`,

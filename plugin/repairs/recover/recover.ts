@@ -16,6 +16,7 @@ import { askEachAgent } from '../../connect/agent/ask-agents.ts';
 import { getNodeByName, type ClusterConnection } from '../../connect/agent/connection.ts';
 import { installerRefusal } from '../../distributions/hand-over.ts';
 import { detectEtcdInstaller } from '../../distributions/servers.ts';
+import { nothingStops, unfencedWarnings } from '../../operation/fences.ts';
 import { newOperationId } from '../../operation/kinds.ts';
 import { buildPreflightRequests, assertPreflightPasses, runPreflightChecks } from '../../operation/needs.ts';
 import { renderPhaseTable } from '../../operation/plan-parts.ts';
@@ -305,7 +306,7 @@ function estimateRestorePlan({ survivor, others, held }: RecoveryInput, cluster:
 
 /** The plan as shown before confirmation. */
 export function formatRecoveryPlan(plan: Plan, recovery: RecoveryInput): string {
-  const { survivor, candidates, others, here, held, leftOut, raise } = recovery;
+  const { survivor, candidates, others, here, held, leftOut, elsewhere = [], raise } = recovery;
   const { name, raft, places } = survivor;
   const back = others.filter((node) => !held.has(node.name)).map((node) => node.name);
   return joinWithNewlines([
@@ -323,6 +324,7 @@ export function formatRecoveryPlan(plan: Plan, recovery: RecoveryInput): string 
     ...(raise.why === undefined ? [] : [`  ${raise.why}`]),
     ...uncommittedEntryLines(survivor).map((line) => `  ${line}`),
     ...warningLines(recovery),
+    ...elsewhere.map((member) => `  warning: ${member} leaves the cluster; ${nothingStops('its machine')}`),
     ...here
       .flatMap((nodeState) => {
         const dataBytes = nodeState.node === name ? places.usedBytes + dataOverheadBytes : 0;
@@ -362,6 +364,7 @@ function formatRestorePreview(recovery: RecoveryInput, { cluster, file, onto }: 
     `  would save the data of ${name} (revision ${raft.revision}; at most ${formatSize(places.usedBytes)}) to ${file}, then restore it to ${onto.join(', ')}`,
     ...uncommittedEntryLines(survivor).map((line) => `  ${line}`),
     '  Nothing was saved. The restore plan is made from that file, and shown before anything stops.',
+    ...unfencedWarnings({ leftOut: [...leftOut] }).map((warning) => `  warning: ${warning}`),
     ...warningLines(recovery),
     '',
   ]);

@@ -4,6 +4,7 @@ import { memberGroupOfNode } from '../../../core/cluster-view/view.ts';
 import { advise, exitCode, refusalFailure, type Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
+import type { FormerMember } from '../../../core/protocol/former-members.ts';
 import type { MemberWithStatus } from '../../../core/protocol/messages.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { NodeAddresses } from '../../cluster/join-nodes.ts';
@@ -56,6 +57,7 @@ export interface RecoveryInput {
   readonly leftOut: readonly ExcludedNode[];
   /** The names of members on machines without an agent. They are dropped, and can't be fenced. */
   readonly elsewhere?: readonly string[];
+  readonly formerMembers?: readonly FormerMember[];
   /** Machines that are off, and must stay off. */
   readonly silent: readonly PresumedDeadNode[];
   readonly raise: RevisionBump;
@@ -75,7 +77,10 @@ export function checkRecoverable(
   const here = nodeStates.filter((nodeState) => isThere(nodeState) && !asked.dead.includes(nodeState.node));
   if (here.length === 0)
     throw combineRefusals('the recovery cannot start', chooseSurvivor(here, asked.from, unreached).refusals);
-  const part = selectNodes({ nodes: here.map(({ node }) => node), dead: asked.dead }, { known, nodeStates, live });
+  const part = selectNodes(
+    { nodes: here.map(({ node }) => node), dead: asked.dead },
+    { known, nodeStates, live, inspected: cluster.nodes },
+  );
   const notMadeOut = notUnderstood(nodeStates, asked);
   const unread = here.flatMap(dataBeingWrittenRefusals);
   const { survivor, candidates, refusals: choice } = chooseSurvivor(here, asked.from, unreached);
@@ -112,6 +117,7 @@ export function checkRecoverable(
     held: heldBack(others),
     survivor: { ...own, raft: survivor.raft },
     silent: part.silent,
+    formerMembers: part.formerMembers,
     elsewhere: part.elsewhere.flatMap(({ name }) => name || []),
     raise: chooseRecoveryRevisionBump(survivor, here, now.getTime()),
   };
@@ -128,7 +134,7 @@ function leftOutOf(
   ready: readonly RestorableNode[],
 ): ExcludedNode[] {
   const lacking = here.filter(({ node }) => !ready.some(({ name }) => name === node));
-  return [...leftOut, ...lacking.map(({ node }) => ({ node, declaredDead: false }))];
+  return [...leftOut, ...lacking.map(({ node }) => ({ node, declaredDead: false, hasAgent: true as const }))];
 }
 
 /** Refuses while a quorum exists, since a recovery would gain nothing and could lose data. */

@@ -2,16 +2,20 @@
  * Chooses the nodes to restore. Other nodes may be left out only if they can't form a quorum of the old cluster, or if
  * the user declares them dead. Pure.
  */
+import { hasEnrolledAgent } from '../../../core/access/register.ts';
 import { nodeOfMember, type NodeAddresses, type NodeIdentity } from '../../../core/cluster-view/node-of-member.ts';
 import type { KnownMember } from '../../../core/cluster-view/observation.ts';
 import { wrongUsage, advise, refusalFailure, wrongUsageFailure, type Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
+import type { FormerMember } from '../../../core/protocol/former-members.ts';
 import type { MemberWithStatus } from '../../../core/protocol/messages.ts';
 import { quorumSize } from '../../../core/quorum.ts';
 import { isLoopback } from '../../../core/url.ts';
+import type { InspectedNode } from '../../cluster/cluster.ts';
 import type { UnverifiedMember, UnverifiedMemberList } from '../../cluster/survivors/member-hints.ts';
 import type { PresumedDeadNode } from '../../operation/assumptions.ts';
+import { nothingStops, wayBackWithoutAgent } from '../../operation/fences.ts';
 
 /** The `--nodes` and `--dead` flags. Without `--nodes`, all nodes that aren't dead are restored. */
 export interface NodeSelectionFlags {
@@ -30,6 +34,8 @@ export interface NodeSelection {
   readonly leftOut: readonly ExcludedNode[];
   /** Listed members that are on none of the nodes, and aren't declared dead. */
   readonly elsewhere: readonly Pick<OldMember, 'id' | 'name' | 'peerUrls'>[];
+  /** The members of `leftOut` and `elsewhere`, for the agents to watch. */
+  readonly formerMembers: readonly FormerMember[];
   /** Left-out nodes that are silent and must stay so, with their etcd URLs. */
   readonly silent: readonly PresumedDeadNode[];
   /** Reasons why these nodes can't be left out. */
@@ -40,6 +46,8 @@ export interface NodeSelection {
 export interface NodeSelectionInput extends OldMembersInput {
   /** The member list with each member's status; empty if no member answered. */
   readonly live?: readonly MemberWithStatus[];
+  /** Their registers tell which of the silent nodes have an agent. */
+  readonly inspected?: readonly Pick<InspectedNode, 'access'>[];
 }
 
 /** @throws {Failure} `wrong-usage`, exit code 2. */
@@ -53,7 +61,7 @@ export function parseNodeSelection({ nodes, dead = [] }: Partial<NodeSelectionFl
 /** @throws {Failure} `unknown-node`, `wrong-usage`, exit code 2. Other refusals are returned, to be reported together. */
 export function selectNodes(
   asked: NodeSelectionFlags,
-  { known, nodeStates, live = [], hints = [] }: NodeSelectionInput,
+  { known, nodeStates, live = [], hints = [], inspected = [] }: NodeSelectionInput,
 ): NodeSelection {
   const names = known.map(({ name }) => name);
   const views = oldMemberLists({ known, nodeStates, hints });
@@ -69,17 +77,29 @@ export function selectNodes(
   const answering = new Map(nodeStates.map((nodeState) => [nodeState.node, nodeState]));
   const fenced = new Set(nodeStates.flatMap(({ node, fencedBy }) => (fencedBy === undefined ? [] : [node])));
   const silenced = new Set([...dead, ...fenced]);
+  // An agent that runs only in its pod may not start after a reboot. The silent nodes are likely set up like the others.
+  const doAgentsStartAtBoot = nodeStates.every(({ inPod }) => inPod === undefined);
+  const hasAgent = (node: string) =>
+    answering.get(node)?.enrolled ??
+    (doAgentsStartAtBoot &&
+      inspected.some(({ access }) => access !== undefined && hasEnrolledAgent(access.register, node)));
+  const elsewhere = membersElsewhere(views, { names, dead });
+  const gone = new Set([...left, ...dead, ...elsewhere.map(({ on }) => on)]);
   return {
     nodes,
     // Include dead nodes without an agent, so that one installed later keeps their etcd stopped.
     leftOut: [...new Set([...left, ...dead])].map((node) => ({
       node,
       declaredDead: dead.has(node),
+      ...(hasAgent(node) ? { hasAgent: true } : {}),
       ...(listed.some(({ id, isOnNode }) => id === node && !isOnNode) && !names.includes(node)
         ? { isMemberId: true }
         : {}),
     })),
-    elsewhere: membersElsewhere(views, { names, dead }),
+    elsewhere,
+    formerMembers: [...gone].flatMap((node) =>
+      fenced.has(node) ? [] : formerMembersOn(node, views, { known, nodeStates, hints }),
+    ),
     silent: silentNodes(
       [...left, ...dead].filter((name) => !answering.has(name)),
       listed,
@@ -99,19 +119,39 @@ export function selectNodes(
 /** For the plan, as in `left out and fenced: cp3 (declared dead)`. */
 export function describeLeftOut(leftOut: readonly ExcludedNode[]): string {
   const names = leftOut.map(({ node, declaredDead }) => (declaredDead ? `${node} (declared dead)` : node));
-  return `left out${leftOut.some(({ isMemberId }) => isMemberId) ? '' : ' and fenced'}: ${names.join(', ')}`;
+  return `left out${leftOut.every(({ hasAgent }) => hasAgent) ? ' and fenced' : ''}: ${names.join(', ')}`;
 }
 
-export function leftOutFollowUp({ node, isMemberId }: ExcludedNode): NonNullable<Plan['aftermath']>[number] {
-  return isMemberId === true
-    ? {
-        what: `member ${node} was left out. Its node is unknown, so nothing stops it from starting with the old data`,
-        next: advise`keep that machine off; to use it again, wipe it and add it as a new node`,
-      }
-    : {
-        what: `${node} was left out, and is fenced. When it returns, its agent stops etcd and the API server, and leaves the old data untouched`,
-        next: advise`once it is back: $ kubectl etcd member rejoin ${node}`,
-      };
+/** @param member a node of the new cluster. */
+export function leftOutFollowUp(
+  { node, isMemberId, hasAgent }: ExcludedNode,
+  member: string,
+): NonNullable<Plan['aftermath']>[number] {
+  if (isMemberId === true) {
+    return {
+      what: `member ${node} was left out. Its node is unknown, so nothing stops it from starting with the old data`,
+      next: advise`keep that machine off; to use it again, wipe it and add it as a new node`,
+    };
+  }
+  if (hasAgent !== true)
+    return { what: `${node} was left out, but ${nothingStops('it')}`, next: wayBackWithoutAgent(node, member) };
+  return {
+    what: `${node} was left out, and is fenced. When it returns and reaches another agent, its agent stops etcd and the API server, and leaves the old data untouched`,
+    next: advise`once it is back: $ kubectl etcd member rejoin ${node}`,
+  };
+}
+
+/** A hint may have an outdated ID or none, so only its name and URLs are used. */
+function formerMembersOn(node: string, views: readonly OldMemberList[], input: OldMembersInput): FormerMember[] {
+  const isThere = ({ on, peerUrls }: OldMember) => on === node && peerUrls.length > 0;
+  const listed = views.flatMap(({ source, members }) => (source === undefined ? members : [])).filter(isThere);
+  const byId = new Map(listed.map(({ id, name, peerUrls }) => [id, { node, id, name, peerUrls: [...peerUrls] }]));
+  if (byId.size > 0) return [...byId.values()];
+  const hinted = (input.hints ?? [])
+    .flatMap(({ members }) => members.map((each) => placeMember(each, input)))
+    .filter(isThere);
+  const name = hinted.find((each) => each.name !== '')?.name;
+  return name === undefined ? [] : [{ node, name, peerUrls: [...new Set(hinted.flatMap((each) => each.peerUrls))] }];
 }
 
 function silentNodes(names: readonly string[], members: readonly OldMember[]): PresumedDeadNode[] {

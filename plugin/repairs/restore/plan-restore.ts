@@ -10,6 +10,7 @@ import {
 import { type NodeState, agentCan } from '../../../core/operation/messages.ts';
 import type { Phase, NodeAssumption, Plan, Step, StepOfKind } from '../../../core/operation/plan.ts';
 import { isEtcd } from '../../../core/operation/workload.ts';
+import type { FormerMember } from '../../../core/protocol/former-members.ts';
 import {
   withPreconditions,
   nodeUnchangedAssumptions,
@@ -47,6 +48,7 @@ export interface RestorePlanInput extends PlanOrigin {
   readonly gone?: ClusterScaleDown['gone'];
   /** The cluster's other nodes, which get fenced. */
   readonly leftOut: readonly ExcludedNode[];
+  readonly formerMembers?: readonly FormerMember[];
   /** Left-out machines that are off, and must stay off. */
   readonly silent?: readonly PresumedDeadNode[];
   /** The node that the snapshot is uploaded to; the others copy it from there. */
@@ -78,6 +80,7 @@ export function planRestore(facts: RestorePlanInput): Plan {
   const all = [...nodes.map(({ nodeState }) => nodeState), ...apiServerNodes];
   const shrinking = { gone, staying: nodes };
   const last = stepsOnEachNode(nodes.slice(0, 1), () => recordClusterUid(cluster, snapshot));
+  const isOfOtherCluster = cluster.uid !== undefined && last.length > 0;
   const phases = [
     ...preparingPhases(facts, nodes, identity),
     ...controlPlaneStopPhases(id, nodes, apiServerNodes, facts.leftOut),
@@ -93,7 +96,11 @@ export function planRestore(facts: RestorePlanInput): Plan {
       liftFences(facts, nodes),
       mutatingPhaseOptions,
     ),
-    fencePhase(facts, nodes),
+    fencePhase(
+      facts,
+      nodes.map(({ nodeState }) => nodeState),
+      isOfOtherCluster ? undefined : snapshot.revision,
+    ),
     createPhase('start-etcd', 'etcd, with all members as its initial cluster', startEtcd(facts, nodes, identity), {
       ...mutatingPhaseOptions,
       ...(mustStartSequentially(nodes) ? { inTurn: true } : {}),
@@ -120,7 +127,7 @@ export function planRestore(facts: RestorePlanInput): Plan {
       ({ name }) => assumedBy(name, facts, nodes),
     ),
     aftermath: [
-      ...facts.leftOut.map(leftOutFollowUp),
+      ...facts.leftOut.map((each) => leftOutFollowUp(each, facts.first)),
       ...strandedPodAdvice(facts.leftOut, nodes),
       ...excludedMachineAdvice(apiServerNodes, shrinking),
       ...facts.aftermath,

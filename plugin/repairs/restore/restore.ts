@@ -161,7 +161,7 @@ async function inspectAndPlan(request: RestoreRequest, sources: WithSnapshot): P
     verdict.whose === 'another' ? [] : (snapshot.members ?? []),
     snapshot.revision,
   );
-  const part = selectNodes(roles.asked, { ...roles, live, hints });
+  const part = selectNodes(roles.asked, { ...roles, live, hints, inspected: seen.nodes });
   const { leftOut } = part;
   const nodes = requireRestorableNodes({
     ...identities,
@@ -217,6 +217,7 @@ async function inspectAndPlan(request: RestoreRequest, sources: WithSnapshot): P
     gone: excludedMachines(leftOut, roles),
     bump,
     silent: part.silent,
+    formerMembers: part.formerMembers,
     isBumpChosen: bumpRevision === 'auto' && bump !== undefined,
     restartKubelets: request.restartKubelets,
     publication,

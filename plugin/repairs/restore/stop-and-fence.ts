@@ -5,6 +5,7 @@ import { Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Phase } from '../../../core/operation/plan.ts';
 import { type Workload, isControlPlane, isEtcd } from '../../../core/operation/workload.ts';
+import type { FormerMember } from '../../../core/protocol/former-members.ts';
 import { createPhase, mutatingPhaseOptions, type PhaseSteps } from '../../operation/plan-parts.ts';
 import { nodesUnsafeToRollBack } from '../../safety/start-guard.ts';
 import type { ExcludedNode } from './left-out.ts';
@@ -72,12 +73,26 @@ export function controlPlaneStopPhases(
   ];
 }
 
-/** Runs before the new cluster starts. Every node records the fence, so that any of them can lift it. */
+interface FenceInput {
+  readonly leftOut: readonly ExcludedNode[];
+  readonly formerMembers?: readonly FormerMember[];
+  readonly by: string;
+}
+
+/**
+ * Runs before the new cluster starts. Every node records the fence, so that any of them can lift it.
+ * @param keptRevision the revision of the old cluster that the new one continues from.
+ */
 export function fencePhase(
-  { leftOut, by }: { readonly leftOut: readonly ExcludedNode[]; readonly by: string },
-  nodes: readonly RestorableNode[],
+  { leftOut, formerMembers = [], by }: FenceInput,
+  nodeStates: readonly NodeState[],
+  keptRevision?: number,
 ): Phase {
-  const fenced = leftOut.map(({ node }) => node);
-  const steps = fenced.length === 0 ? [] : stepsOnEachNode(nodes, () => [{ kind: 'fence', nodes: fenced, by }]);
-  return createPhase('fence', 'keep left-out nodes from starting etcd', steps, mutatingPhaseOptions);
+  const nodes = leftOut.map(({ node }) => node);
+  const watch = formerMembers.map((member) => ({ ...member, ...omitUndefined({ keptRevision }) }));
+  // Only an enrolled agent has a register. That is required for a fence, but a repair can do without the watch.
+  const recording = nodeStates.filter(({ enrolled }) => nodes.length > 0 || (enrolled !== false && watch.length > 0));
+  const does = { kind: 'fence', nodes, by, ...(watch.length > 0 && { watch }) } as const;
+  const steps = recording.map(({ node }) => ({ node, does }));
+  return createPhase('fence', 'record which members must not run again', steps, mutatingPhaseOptions);
 }

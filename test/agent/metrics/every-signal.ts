@@ -22,6 +22,7 @@ export const everySignal: NodeMetrics = {
   cluster: { voters: 3, healthyVoters: 2, mayLose: 0, alarms: [{ memberId: 'a1', alarm: 'NOSPACE' }] },
   enrolled: true,
   fenced: false,
+  formerMembersRunning: 2,
   setBack: 'something',
   damaged: true,
   operationOpen: true,

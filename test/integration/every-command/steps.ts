@@ -119,6 +119,7 @@ const operations: readonly Step[] = [
   ['defrag n1 --dry-run', 0, /n1/],
   ['member move-leader n2', 0, /n2 is (?:now|already) the leader/],
   ['member promote n2', 0, /already a voting member/],
+  ['member fence', 0, /No former member/],
   ['member start n3 --dry-run', 5, /is running, and answers/],
   ['member rejoin n3 --dry-run', 0, /Bring back n3/],
   ['member remove n3 --dry-run', 0, /2 members remain/],

@@ -236,7 +236,12 @@ test('reports a node fenced by a restore, whether known from the register or fro
   const at = '2026-11-21T00:00:00.000Z';
   const fence = { node: 'cp3', operation: 'r-2345', at, by: 'anna' };
   const fences = [fence, { ...fence, node: 'cp4', lifted: { at, by: 'anna' } }];
-  const register = { nodes: [], certificates: [], revocations: [], fences };
+  const register = {
+    nodes: [{ name: 'cp3', version: 1, addresses: [], port: 2378 }],
+    certificates: [],
+    revocations: [],
+    fences,
+  };
   const keptStopped = { reason: 'fence-lifted', what: 'the fence was lifted', next: 'mv a b' } as const;
   const report = { protocol: 1, version: pluginVersion, node: 'cp4', keptStopped };
   const { document, exit } = assessStatus({

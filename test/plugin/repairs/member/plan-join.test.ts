@@ -287,7 +287,7 @@ describe('replacing a member with another node', () => {
       'replaces a node that is declared dead',
       four('off'),
       ['cp3'],
-      `prepare@cp4 settle@cp1 stop@cp4 set-aside@cp4 remove@cp1 ${on('cp4')} ${heard}`,
+      `prepare@cp4 settle@cp1 stop@cp4 set-aside@cp4 remove@cp1 ${on('cp4')} fence@cp1 ${heard}`,
     ],
     [
       'refuses if the old node has no member',

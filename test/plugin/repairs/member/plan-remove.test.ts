@@ -167,3 +167,14 @@ describe('removing a member', () => {
     }
   });
 });
+
+test('watches a removed member only if it could not be stopped', () => {
+  const fenceIn = (setup: ClusterSetup) => {
+    const inspection = inspectionOf(setup);
+    const origin = { id: 'm-23456', now: new Date(), by: 'anna', cluster: inspection.identity };
+    const { phases } = planRemove('cp3', { ...origin, inspection, checked: checkRemove('cp3', inspection) });
+    return phases.find(({ name }) => name === 'fence')?.steps;
+  };
+  expect(fenceIn({ standings: { cp3: 'off' } })).toMatchObject([{ does: { nodes: [], watch: [{ id: 'a003' }] } }]);
+  expect(fenceIn({})).toBeUndefined();
+});

@@ -135,3 +135,19 @@ test("recreates a Node that has a lost machine's provider ID before the controll
     },
   ]);
 });
+
+test('watches the old addresses that no new machine has taken, but not in a rehearsal', () => {
+  const members = [1, 9].map((at) => ({
+    id: `a${at}`,
+    name: `cp${at}`,
+    learner: false,
+    peerUrls: [`https://10.0.0.${at}:2380`],
+    clientUrls: [],
+  }));
+  const fenceIn = (isRehearsal: boolean) =>
+    allSteps(planRebuild({ ...facts, snapshot: { ...facts.snapshot, members }, isRehearsal })).find(
+      ({ does }) => does.kind === 'fence',
+    );
+  expect(fenceIn(false)?.does).toMatchObject({ nodes: [], watch: [{ node: 'cp9', id: 'a9' }] });
+  expect(fenceIn(true)).toBeUndefined();
+});

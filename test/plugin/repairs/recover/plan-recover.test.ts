@@ -58,8 +58,8 @@ describe('phases', () => {
     expect(plan).toMatchObject({ kind: 'recover', title: 'recover from cp1', nodes: ['cp1'] });
     expect(plan.leftOut).toEqual(['cp2', 'cp3'].map((node) => ({ node, declaredDead: true })));
     expect(asText(plan.aftermath?.map(({ next }) => next))).toEqual([
-      'once it is back: kubectl etcd member rejoin cp2',
-      'once it is back: kubectl etcd member rejoin cp3',
+      expect.stringMatching(/switch cp2 on .* doctor --fix --ssh \S+@cp1,\S+@cp2$/),
+      expect.stringMatching(/switch cp3 on .* doctor --fix --ssh \S+@cp1,\S+@cp3$/),
       'to move cluster DNS now: kubectl -n kube-system rollout restart deployment coredns',
     ]);
   });
@@ -160,7 +160,7 @@ test('describes the plan for the user', () => {
     new RegExp(
       [
         'Recover prod-eu1 from cp1: start a one-member cluster with its data \\(revision 2000\\), then bring back cp2',
-        '[\\s\\S]*left out and fenced: cp3 \\(declared dead\\)',
+        '[\\s\\S]*left out: cp3 \\(declared dead\\)',
         '[\\s\\S]*cp1 \\* +5000 +5003 of term 7 +2000 +from etcd',
         '[\\s\\S]*cp1 holds 3 entries in its log that may not be committed: they are kept',
       ].join(''),

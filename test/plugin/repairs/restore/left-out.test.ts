@@ -1,9 +1,11 @@
 /** Tests which nodes a restore may leave out. */
 import { describe, expect, test } from '@jest/globals';
 import fc from 'fast-check';
+import { emptyRegistry, upsertNodeRecord } from '../../../../core/access/register.ts';
 import { Failure } from '../../../../core/failure.ts';
 import type { NodeState } from '../../../../core/operation/messages.ts';
 import type { Reason } from '../../../../core/reasons.ts';
+import { unfencedWarnings } from '../../../../plugin/operation/fences.ts';
 import {
   describeLeftOut,
   selectNodes,
@@ -398,4 +400,25 @@ test.each([
   const nodeStates = [nodeStateOf('cp1', { members: old }), ...startedOver];
   const { refusals } = selectNodes({ nodes: undefined, dead: [] }, { known, nodeStates });
   expect(refusals.map(({ reason }) => reason)).toEqual(reasons);
+});
+
+test.each([
+  ['is fenced if the register lists its agent', { name: 'cp3' }, {}, true],
+  ['is not fenced if the register lacks it', { name: 'cp1' }, {}, false],
+  ['is not fenced if it was unregistered', { name: 'cp3', removed: true }, {}, false],
+  ['is not fenced if the agents run only in pods', { name: 'cp3' }, { inPod: 'no systemd' }, false],
+])('a dead node %s', (_what, record, state, isFenced) => {
+  const register = upsertNodeRecord(emptyRegistry, { addresses: [], port: 2378, ...record });
+  const { known, nodeStates } = inspection(3, ['cp1', 'cp2']);
+  const { leftOut, formerMembers } = selectNodes(
+    { nodes: undefined, dead: ['cp3'] },
+    {
+      known,
+      nodeStates: nodeStates.map((each) => ({ ...each, ...state })),
+      inspected: [{ access: { node: 'cp1', listening: true, register } }],
+    },
+  );
+  expect(describeLeftOut(leftOut).includes('fenced')).toBe(isFenced);
+  expect(unfencedWarnings({ leftOut: [...leftOut] })).toHaveLength(isFenced ? 0 : 1);
+  expect(formerMembers).toMatchObject([{ node: 'cp3', id: 'a003' }]);
 });

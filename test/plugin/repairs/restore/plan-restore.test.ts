@@ -101,7 +101,7 @@ describe('phases', () => {
   });
 
   test('fences a left-out node before etcd starts, and omits it from the new cluster', () => {
-    const leftOut = [{ node: 'cp3', declaredDead: true }];
+    const leftOut = [{ node: 'cp3', declaredDead: true, hasAgent: true as const }];
     const plan = planRestore(factsOf(three.slice(0, 2), { leftOut }));
     expect(lines(plan)).toEqual([
       'stage: cp1 receive',

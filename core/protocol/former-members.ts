@@ -1,0 +1,33 @@
+/** Members that the cluster has gone on without, and whose machines may start them again with the old data. */
+import * as v from 'valibot';
+import { nonNegativeInt, shortText } from './values.ts';
+
+export const formerMember = v.object({
+  /** The member's node. If that is unknown, the member's name or ID. */
+  node: shortText,
+  name: v.string(),
+  /** Absent if no member list has survived. The member is then recognized by its name and URL. */
+  id: v.optional(shortText),
+  peerUrls: v.array(v.string()),
+  /** The old cluster's last revision that the cluster has kept, if known. */
+  keptRevision: v.optional(nonNegativeInt),
+});
+export type FormerMember = v.InferOutput<typeof formerMember>;
+
+/** A former member, as seen by an agent whose own member list has neither its ID nor its address. */
+export const watchedMember = v.object({
+  ...formerMember.entries,
+  /** The operation that left it out. */
+  operation: shortText,
+  /** Set if it runs. */
+  answer: v.optional(v.object({ url: v.string(), hasQuorum: v.boolean() })),
+});
+export type WatchedMember = v.InferOutput<typeof watchedMember>;
+
+/** One sentence, without a full stop, on former members that run. */
+export function describeRunning(running: readonly WatchedMember[]): string {
+  const nodes = [...new Set(running.map(({ node }) => node))].join(', ');
+  return running.some(({ answer }) => answer?.hasQuorum === true)
+    ? `a second cluster runs on ${nodes} with the old data, and writes there do not reach this cluster`
+    : `the old etcd on ${nodes} runs again, although the cluster has gone on without it`;
+}

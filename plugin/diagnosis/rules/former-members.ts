@@ -1,0 +1,62 @@
+/** Members that an operation has left out, and whose machines are on again. */
+import type { Advice } from '../../../core/advice.ts';
+import { describeRunning } from '../../../core/protocol/former-members.ts';
+import { hostOf } from '../../../core/url.ts';
+import { type Cluster, type ReturnedMember, returnedMembers } from '../../cluster/cluster.ts';
+import { guessSshDestinations } from '../../connect/ssh/guess-destinations.ts';
+import { repairStep } from '../../repairs/repair.ts';
+import type { Finding, Rule } from '../finding.ts';
+
+export const formerMemberRule: Rule = (cluster) => {
+  const returned = returnedMembers(cluster);
+  if (returned.length === 0) return [];
+  const running = returned.filter(({ answer }) => answer !== undefined);
+  const where = returned.map(({ node, on }) => on?.name ?? node);
+  const isReached = returned.some(({ on }) => on !== undefined);
+  return {
+    severity: 'critical',
+    rule: 'former-member',
+    what:
+      running.length > 0
+        ? describeRunning(running)
+        : `nothing keeps the old etcd on ${where.join(', ')} stopped, although the cluster has gone on without it`,
+    where,
+    evidence: returned.map(({ node, operation, answer }) => {
+      const seen = answer && `, but it answers at ${answer.url}${answer.hasQuorum ? ', and has a quorum' : ''}`;
+      return `operation ${operation} left ${node} out${seen ?? ''}`;
+    }),
+    commands: [
+      ...(isReached ? [{ note: 'stop it, and keep its data', ...repairStep({ kind: 'fence' }) }] : []),
+      ...unreachedAdvice(
+        returned.filter(({ on }) => on === undefined),
+        cluster,
+      ),
+    ],
+    // Only a person may decide to stop the one cluster that works.
+    remedies: isReached && cluster.quorum === 'kept' ? [{ kind: 'fence' }] : [],
+  };
+};
+
+function unreachedAdvice(unreached: readonly ReturnedMember[], cluster: Cluster): Advice[] {
+  if (unreached.length === 0) return [];
+  const machines = unreached.map(({ answer, node }) => (answer === undefined ? node : hostOf(answer.url)));
+  const switchOff = `switch off ${[...new Set(machines)].join(', ')}`;
+  // A fence goes by name, so it can't tell an old machine from its successor.
+  if (unreached.some(({ node }) => cluster.members.some((each) => [each.node, each.name].includes(node))))
+    return [switchOff];
+  const ssh = guessSshDestinations([
+    ...cluster.answering.slice(0, 1),
+    ...machines.map((name) => ({ name, addresses: [] })),
+  ]);
+  return [
+    { note: 'stop it, and keep its data', args: ['doctor', '--fix', '--ssh', ssh] },
+    { when: 'if you cannot log in', note: switchOff },
+  ];
+}
+
+/** Whether the finding is only about machines that must be stopped. Repairing those would revive the old cluster. */
+export function isAboutFormerMembers({ rule, where }: Finding, cluster: Cluster): boolean {
+  if (rule === 'former-member' || where.length === 0) return false;
+  const names = returnedMembers(cluster).map(({ node, on }) => on?.name ?? node);
+  return where.every((name) => names.includes(name) && cluster.members.every(({ node }) => node !== name));
+}
