@@ -47,6 +47,13 @@ export class FormerMemberWatcher {
     return this.#check(() => this.#liveMembers().catch(fromDisk));
   }
 
+  /** Like `running`, but without those that have stopped since. It doesn't wait for the machines that were off. */
+  async stillRunning(): Promise<WatchedMember[]> {
+    const { running = [] } = this;
+    const faults = await Promise.all(running.map(({ answer }) => connectionFault(answer?.url ?? '')));
+    return running.filter((_, at) => faults[at] === undefined);
+  }
+
   async #check(currentMembers: () => Promise<Members>): Promise<WatchedMember[]> {
     const { node, register, say } = this.#parts;
     const recorded = recordedMembers(register(), node);

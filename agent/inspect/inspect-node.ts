@@ -60,7 +60,7 @@ export interface InspectionDependencies {
   readonly etcd: LocalEtcdAccessor;
   readonly operations: OperationsOnNode;
   readonly memory: Pick<RaftLogPositionTracker, 'inspect' | 'keptStopped' | 'setBack' | 'lostMount'>;
-  readonly formerMembers?: Pick<FormerMemberWatcher, 'running'>;
+  readonly formerMembers?: Pick<FormerMemberWatcher, 'stillRunning'>;
   readonly coordinator?: { readonly describe: (operation: StoredOperation) => StoredOperation };
 }
 

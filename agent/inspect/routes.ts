@@ -42,11 +42,11 @@ export function inspectionRoutes(parts: InspectionDependencies, keepsRestarting?
     }),
 
     [agentApiPath.setBack]: async () => {
-      const [drops, restarts] = await Promise.all([
+      const [drops, restarts, running = []] = await Promise.all([
         dropsWrites(withCachedEtcd(parts)).catch(() => undefined),
         keepsRestarting?.().catch(() => undefined),
+        parts.formerMembers?.stillRunning(),
       ]);
-      const { running = [] } = parts.formerMembers ?? {};
       return {
         json: omitUndefined({
           setBack: parts.memory.setBack,

@@ -26,7 +26,7 @@ export type WatchedMember = v.InferOutput<typeof watchedMember>;
 
 /** One sentence, without a full stop, on former members that run. */
 export function describeRunning(running: readonly WatchedMember[]): string {
-  const nodes = [...new Set(running.map(({ node }) => node))].join(', ');
+  const nodes = [...new Set(running.map(({ node }) => node))].sort().join(', ');
   return running.some(({ answer }) => answer?.hasQuorum === true)
     ? `a second cluster runs on ${nodes} with the old data, and writes there do not reach this cluster`
     : `the old etcd on ${nodes} runs again, although the cluster has gone on without it`;

@@ -27,7 +27,7 @@ export function nothingStops(names: string): string {
  */
 export function wayBackWithoutAgent(node: string, member: string): Message {
   const ssh = guessSshDestinations([member, node].map((name) => ({ name, addresses: [] })));
-  return advise`to bring it back, switch ${node} on while any other left-out node stays off; then: $ kubectl etcd doctor --fix --ssh ${ssh}`;
+  return advise`keep it off, or switch ${node} on while any other left-out node stays off; then: $ kubectl etcd doctor --fix --ssh ${ssh}`;
 }
 
 export interface DescribedFence {

@@ -37,6 +37,8 @@ const cases: readonly [what: string, alert: string, fires: boolean, said: Readon
     ['a chain that stays broken', 'EtcdBackupChainBroken', true, { backup_chain_broken: 1 }],
     ['a sound member', 'EtcdMemberDamaged', false, { member_damaged: 0 }],
     ['a damaged member', 'EtcdMemberDamaged', true, { member_damaged: 1 }],
+    ['the old machines are off', 'EtcdFormerMemberRunning', false, { former_members_running: 0 }],
+    ['two old members are back', 'EtcdFormerMemberRunning', true, { former_members_running: 2 }],
     ['quorum is there', 'EtcdQuorumLost', false, { member_up: 1, members_may_be_lost: 1 }],
     ['quorum is lost', 'EtcdQuorumLost', true, { member_up: 1, members_may_be_lost: -1 }],
     ['every member is dead', 'EtcdQuorumLost', true, { member_up: 0 }],

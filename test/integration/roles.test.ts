@@ -92,6 +92,7 @@ const onlyForAdmins = [
   `config repair n1 ${yes}`,
   `config set log-level=warn ${yes}`,
   `readdress ${yes}`,
+  'member fence',
   'salvage --node n1 --dry-run',
   `certs renew ${yes}`,
   'certs auto off',

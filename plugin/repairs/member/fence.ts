@@ -83,7 +83,11 @@ async function inspectFormerMembers(
   connection: ClusterConnection,
   options: Pick<Sources, 'signal' | 'alreadyRead'>,
 ): Promise<Cluster> {
-  const cluster = await inspect(connection, ['details', 'memberList', 'access', 'data', 'formerMembers'], options);
+  const cluster = await inspect(
+    connection,
+    ['details', 'memberList', 'access', 'state', 'data', 'formerMembers'],
+    options,
+  );
   const failures = cluster.nodes.map(({ unread }) => unread.formerMembers);
   const [first] = failures;
   if (first !== undefined && !failures.includes(undefined)) throw first;

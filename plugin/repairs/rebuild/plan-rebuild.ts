@@ -24,15 +24,19 @@ export interface RebuildPlanInput extends RestorePlanInput {
   /** The shared keys that had to be generated: see `ClusterKeys`. Absent if a recovery bundle has all keys. */
   readonly newKeys?: readonly string[] | undefined;
   readonly isRehearsal?: boolean;
+  /** Set if the user goes on although the old cluster's agents answer. */
+  readonly isOriginalRunning?: boolean;
   /** The text of etcd's manifest, by node, for the nodes that don't have it yet. */
   readonly drafts: ReadonlyMap<string, string>;
 }
 
 export function planRebuild(facts: RebuildPlanInput): Plan {
   const { cluster, snapshot, machines } = facts;
-  // The old machines get no fence, because new ones may take their names. A rehearsal runs beside them on purpose.
+  // The old machines get no fence, because new ones may take their names. A copy doesn't even watch them: it must
+  // never advise stopping the original.
+  const isCopy = facts.isRehearsal === true || facts.isOriginalRunning === true;
   const taken = facts.nodes.flatMap(({ etcd }) => etcd.peerUrls);
-  const formerMembers = (facts.isRehearsal === true ? [] : (snapshot.members ?? []))
+  const formerMembers = (isCopy ? [] : (snapshot.members ?? []))
     .filter(({ peerUrls }) => !peerUrls.some((url) => taken.includes(url)))
     .map(({ id, name, peerUrls }) => ({ node: name || id, id, name, peerUrls: [...peerUrls] }));
   const restored = planRestore({ ...facts, formerMembers });

@@ -29,7 +29,7 @@ import type { RebuildTarget } from './target.ts';
 /** Restores the snapshot to all machines in one operation, which ends by starting the control plane. */
 export async function restoreData(
   connection: ClusterConnection,
-  { backup, machines, old, endpoint, keys, rehearsal }: RebuildInputs,
+  { backup, machines, old, endpoint, keys, rehearsal, stillAnswering = [] }: RebuildInputs,
   { context, format }: { readonly context: CommandContext; readonly format: OutputFormat },
 ): Promise<void> {
   const { terminal, signal } = context;
@@ -61,6 +61,7 @@ export async function restoreData(
     recorded,
     endpoint,
     newKeys: keys?.generated,
+    isOriginalRunning: stillAnswering.length > 0,
     isRehearsal: rehearsal !== undefined,
     cluster,
     nodes,

@@ -15,7 +15,7 @@ import { isLoopback } from '../../../core/url.ts';
 import type { InspectedNode } from '../../cluster/cluster.ts';
 import type { UnverifiedMember, UnverifiedMemberList } from '../../cluster/survivors/member-hints.ts';
 import type { PresumedDeadNode } from '../../operation/assumptions.ts';
-import { nothingStops, wayBackWithoutAgent } from '../../operation/fences.ts';
+import { wayBackWithoutAgent } from '../../operation/fences.ts';
 
 /** The `--nodes` and `--dead` flags. Without `--nodes`, all nodes that aren't dead are restored. */
 export interface NodeSelectionFlags {
@@ -134,7 +134,10 @@ export function leftOutFollowUp(
     };
   }
   if (hasAgent !== true)
-    return { what: `${node} was left out, but ${nothingStops('it')}`, next: wayBackWithoutAgent(node, member) };
+    return {
+      what: `${node} was left out and has no known agent, so nothing stops it from starting with the old data`,
+      next: wayBackWithoutAgent(node, member),
+    };
   return {
     what: `${node} was left out, and is fenced. When it returns and reaches another agent, its agent stops etcd and the API server, and leaves the old data untouched`,
     next: advise`once it is back: $ kubectl etcd member rejoin ${node}`,

@@ -136,7 +136,7 @@ test("recreates a Node that has a lost machine's provider ID before the controll
   ]);
 });
 
-test('watches the old addresses that no new machine has taken, but not in a rehearsal', () => {
+test('watches the old addresses that no new machine has taken, but not from a copy', () => {
   const members = [1, 9].map((at) => ({
     id: `a${at}`,
     name: `cp${at}`,
@@ -144,10 +144,11 @@ test('watches the old addresses that no new machine has taken, but not in a rehe
     peerUrls: [`https://10.0.0.${at}:2380`],
     clientUrls: [],
   }));
-  const fenceIn = (isRehearsal: boolean) =>
-    allSteps(planRebuild({ ...facts, snapshot: { ...facts.snapshot, members }, isRehearsal })).find(
+  const fenceIn = (more: object) =>
+    allSteps(planRebuild({ ...facts, snapshot: { ...facts.snapshot, members }, ...more })).find(
       ({ does }) => does.kind === 'fence',
     );
-  expect(fenceIn(false)?.does).toMatchObject({ nodes: [], watch: [{ node: 'cp9', id: 'a9' }] });
-  expect(fenceIn(true)).toBeUndefined();
+  expect(fenceIn({})?.does).toMatchObject({ nodes: [], watch: [{ node: 'cp9', id: 'a9' }] });
+  expect(fenceIn({ isRehearsal: true })).toBeUndefined();
+  expect(fenceIn({ isOriginalRunning: true })).toBeUndefined();
 });
