@@ -45,6 +45,7 @@ import { keyRoutes } from './keys/routes.ts';
 import { runCertificateRenewalLoop } from './maintenance/auto-renewal.ts';
 import { maintenanceRoutes } from './maintenance/routes.ts';
 import { ScheduledDefrag } from './maintenance/scheduled-defrag.ts';
+import { UnattendedOperations } from './maintenance/unattended.ts';
 import { startMetricsServer } from './metrics/open-metrics.ts';
 import { NodeEventReporter } from './metrics/post-event.ts';
 import { certificateRoutes } from './operation/certificate-routes.ts';
@@ -92,7 +93,11 @@ export async function runAgentServer(configuration: AgentConfiguration, inPod?: 
     const drills = new DrillService(backups, operations.root);
     const fetched = new FetchedBackupCache(backups);
     const scratch = new ScratchWorkspace(operations, ended.signal);
-    const defrag = new ScheduledDefrag(backups);
+    const unattended = new UnattendedOperations(
+      backups.parts,
+      (open) => coordinator.describe(open).coordinates === true,
+    );
+    const defrag = new ScheduledDefrag(backups, unattended);
     const runner = new ScheduleRunner(backups, {
       drill: (...drill) => drills.scheduled(...drill),
       defragment: (...asked) => defrag.afterBackup(...asked),
@@ -113,8 +118,11 @@ export async function runAgentServer(configuration: AgentConfiguration, inPod?: 
       void drills.sweep();
       void fetched.sweep();
       void scratch.keep();
-      void defrag.finish(ended.signal);
-      void runCertificateRenewalLoop({ node, socketPath, installation, operations, say }, ended.signal);
+      void unattended.keep(ended.signal);
+      void runCertificateRenewalLoop(
+        { ...backups.parts, socketPath, unattended, attempts: backups.attempts },
+        ended.signal,
+      );
       void runner.keep(ended.signal);
       void followDeclaration({ configuration, shared: access.shared, backups, say }, ended.signal);
       void runDatabaseCheckLoop(backups, ended.signal);

@@ -65,6 +65,7 @@ export const reasons = [
   'would-lose-writes', 'write-refused', 'wrong-owner',
   // Maintenance
   'alarm-not-over', 'bad-setting', 'database-full', 'defragment-failed', 'future-revision', 'learner-not-defragmented',
+  'member-busy',
   'no-compaction-known', 'no-member-to-spare', 'no-member-writes', 'no-quorum', 'quorum-lost', 'settings-rejected',
   'unknown-revision', 'unknown-setting', 'would-lose-quorum',
   // Rebuilding

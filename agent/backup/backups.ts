@@ -9,13 +9,14 @@ import { otherClusterAdvice } from '../../core/backup/verdict.ts';
 import { whyOutsideCluster } from '../../core/cluster-view/outside.ts';
 import { advise, messageOf, refusalFailure, wrongUsageFailure, type Failure } from '../../core/failure.ts';
 import { once } from '../../core/once.ts';
-import { stagedManifestsFolder } from '../../core/operation/paths.ts';
+import { replacesClusterData } from '../../core/operation/kinds.ts';
 import { allSteps } from '../../core/operation/plan.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import type { SnapshotOwner } from '../../core/retention/own.ts';
 import { isQuorumConfirmed } from '../../core/snapshot/confirmed.ts';
 import type { SnapshotManifest } from '../../core/snapshot/manifest.ts';
 import type { InstallationClient } from '../access/installation.ts';
+import { whyNotAdmitted, type Work } from '../etcd/admission.ts';
 import { continuesBackup, openIncrementalBackupStream } from '../etcd/increment.ts';
 import { MemberClient } from '../etcd/member-client.ts';
 import { openSnapshot } from '../etcd/snapshot.ts';
@@ -29,7 +30,7 @@ import { BackupDiskGuard } from './node-disks.ts';
 import { BackupStoreManager } from './node-stores.ts';
 import { fetchPeerBackupStates, filesInUseByAgents, type PeerBackupState } from './peer-states.ts';
 import { readMemberFacts, type MemberFacts } from './read-member.ts';
-import { backupRecordsFolder, BackupRunHistory, SentNotifications } from './records.ts';
+import { backupRecordsFolder, BackupRunHistory, SentNotifications, WorkAttempts } from './records.ts';
 import { takeBackup, type TakeBackupOptions } from './take.ts';
 import { fetchClusterView } from './view-cluster.ts';
 
@@ -69,6 +70,7 @@ export class BackupService {
   readonly history: BackupHistoryKeeper;
   readonly underWay = new ActiveRuns();
   readonly told: SentNotifications;
+  readonly attempts: WorkAttempts;
   readonly checks: BackupChainChecker;
   readonly parts: BackupDependencies;
   /** Files that scheduled backups have begun writing to a store, and that have no manifest yet. */
@@ -87,6 +89,7 @@ export class BackupService {
     this.records = new BackupRunHistory(parts.stateDirectory);
     this.history = new BackupHistoryKeeper({ ...parts, lastDataReplacement: () => this.lastDataReplacement() });
     this.told = new SentNotifications(parts.stateDirectory);
+    this.attempts = new WorkAttempts(parts.stateDirectory);
     this.checks = new BackupChainChecker(this);
     this.unfinished = new PersistentCache(join(parts.stateDirectory, backupRecordsFolder, 'unfinished.json'));
   }
@@ -158,32 +161,26 @@ export class BackupService {
     return uid === undefined ? { name } : { name, uid };
   }
 
-  /** The reason this node must not take or delete backups right now, if any. */
-  async held(): Promise<string | undefined> {
-    const { operations } = this.parts;
-    if (operations.fenceKeeper.fence !== undefined) return 'this node is fenced';
-    if (
-      (await operations.root.namesIn(stagedManifestsFolder))?.some((name) => name.startsWith('kube-apiserver.')) ===
-      true
-    )
-      return 'this node is being rebuilt';
-    const open = await this.openOperation();
-    return open === undefined ? undefined : `operation ${open} is open`;
+  /** Why this node must not start that work right now, if there is a reason. */
+  async held(work: Work): Promise<string | undefined> {
+    return whyNotAdmitted(work, await this.parts.operations.holds());
+  }
+
+  /** The restore or recovery that is open on any of these nodes or on this one. It may still need any backup. */
+  async openRestore(others: readonly PeerBackupState[]): Promise<string | undefined> {
+    const open = [await this.parts.operations.openOperation(), ...others.map(({ state }) => state.openOperation)];
+    return open.find((id) => id !== undefined && replacesClusterData(id));
   }
 
   /** The files that any agent is reading, or the reason why nothing may be deleted now. */
   async filesInUse(others: readonly PeerBackupState[]): Promise<ReadonlySet<string> | string> {
-    // A running restore reads from the store, and we can't tell which files it still needs.
-    const open = others.find(({ state }) => state.openOperation !== undefined)?.state.openOperation;
-    return (await this.held()) ?? open ?? filesInUseByAgents(this.stores, others);
+    const open = await this.openRestore(others);
+    if (open !== undefined) return `operation ${open} is open`;
+    return (await this.held('retention')) ?? filesInUseByAgents(this.stores, others);
   }
 
   get schedules(): readonly ScheduleRecord[] {
     return readSchedules(this.parts.installation.register()).schedules;
-  }
-
-  async openOperation(): Promise<string | undefined> {
-    return (await this.parts.operations.store.open().catch(() => undefined))?.plan.id;
   }
 
   async role(etcd = this.parts.etcd) {

@@ -57,8 +57,12 @@ export async function cleanUpAfterBackup(
     if (!appliesRules) return;
     const others = await backups.peers(signal);
     const held = await backups.filesInUse(others);
+    const recordAttempt = async (whySkipped?: string) => {
+      if (whySkipped !== undefined) backups.parts.say(`nothing is deleted from ${opened.label}: ${whySkipped}`);
+      await backups.attempts.record({ work: 'retention', of: schedule.name }, whySkipped, others);
+    };
     if (typeof held === 'string') {
-      backups.parts.say(`nothing can be deleted from ${opened.label} now: ${held}`);
+      await recordAttempt(held);
       return;
     }
     if (isFull && !(await isNewestIntact(backups, { schedule, store }, signal))) return;
@@ -75,11 +79,10 @@ export async function cleanUpAfterBackup(
       .filter(({ manifest }) => silent.includes(manifest.node))
       .find((entry) => (whyForeignSnapshot(entry, backups.owner(cluster)) ?? writtenByCopy) === writtenByCopy);
     if (newer !== undefined) {
-      backups.parts.say(
-        `nothing is deleted from ${opened.label}: ${newer.name} was taken with newer settings than this node has`,
-      );
+      await recordAttempt(`${newer.name} was taken with newer settings than ${backups.node} has`);
       return;
     }
+    await recordAttempt();
     const { remove, refused, warning } = await applyRetention({
       store,
       own: backups.owner(cluster),

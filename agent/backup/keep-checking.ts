@@ -35,7 +35,7 @@ export async function runDatabaseCheckLoop(backups: BackupService, signal: Abort
     try {
       await sleep(scaledDelayMs(pollEveryMs + restMs), undefined, { signal, ref: false });
       restMs = 0;
-      if (!(await isDue()) || (await backups.held()) !== undefined) continue;
+      if (!(await isDue()) || (await backups.held('page check')) !== undefined) continue;
       const begunMs = performance.now();
       await checkMemberDatabase(await etcd.endpoint(), node, signal);
       restMs = Math.min(restFactor * (performance.now() - begunMs), recheckEveryMs);

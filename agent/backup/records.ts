@@ -1,7 +1,16 @@
 import { mkdir, open, readFile, rename } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import * as v from 'valibot';
-import { runRecord, type RunRecord, lastNotification, type LastNotification } from '../../core/backup/node-state.ts';
+import { nextAttempt, type RecurringWork } from '../../core/backup/held-back.ts';
+import {
+  workAttempt,
+  type WorkAttempt,
+  type BackupState,
+  runRecord,
+  type RunRecord,
+  lastNotification,
+  type LastNotification,
+} from '../../core/backup/node-state.ts';
 import { fallbackOn } from '../../core/failure.ts';
 import { SerialQueue } from '../../core/serial-queue.ts';
 import { parseBackupFileName } from '../../core/snapshot/store-names.ts';
@@ -155,5 +164,36 @@ export class SentNotifications {
 
   async set(schedule: string, news: LastNotification): Promise<void> {
     await this.#remembered.set(schedule, JSON.stringify(news));
+  }
+}
+
+/** This node's last attempt at each kind of recurring work that has ever been skipped. */
+export class WorkAttempts {
+  readonly #remembered: PersistentCache;
+
+  constructor(stateDirectory: string) {
+    this.#remembered = new PersistentCache(join(stateDirectory, backupRecordsFolder, 'attempts.json'));
+  }
+
+  async all(): Promise<WorkAttempt[]> {
+    const texts = await Promise.all((await this.#remembered.names()).map((name) => this.#remembered.get(name)));
+    return texts.flatMap((text) => {
+      const read = v.safeParse(v.pipe(v.string(), v.parseJson(), workAttempt), text);
+      return read.success ? read.output : [];
+    });
+  }
+
+  /**
+   * @param why why the work was skipped; undefined if it was done, or there was nothing to do.
+   * @param others the nodes that take turns at this work.
+   */
+  async record(
+    work: RecurringWork,
+    why: string | undefined,
+    others: readonly { readonly state: BackupState }[] = [],
+  ): Promise<void> {
+    const known = [...(await this.all()), ...others.flatMap(({ state }) => state.attempts ?? [])];
+    const attempt = nextAttempt(known, work, why, Date.now());
+    if (attempt !== undefined) await this.#remembered.set(`${work.work} ${work.of}`, JSON.stringify(attempt));
   }
 }

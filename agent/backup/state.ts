@@ -22,8 +22,8 @@ export async function backupStateOf(backups: BackupService, runs = shownRuns): P
   // Shares the connection to etcd with the other requests of a `status`.
   const etcd = parts.etcd.cached?.();
   const [held, openOperation, role, member] = await Promise.all([
-    backups.held(),
-    backups.openOperation(),
+    backups.held('backup'),
+    parts.operations.openOperation(),
     backups.role(etcd),
     schedules.length === 0 ? undefined : backups.member(etcd),
   ]);
@@ -46,6 +46,7 @@ export async function backupStateOf(backups: BackupService, runs = shownRuns): P
   );
   const ofCluster = records.all.filter((run) => isOfCluster(run, backups.cluster().uid));
   const newest = newestRestorePoint(schedules, [{ schedules: planned, runs: ofCluster }], fullBackupsIn(ofCluster));
+  const attempts = await backups.attempts.all();
   const damage = await parts.etcd.damage?.current();
   return {
     node,
@@ -64,6 +65,7 @@ export async function backupStateOf(backups: BackupService, runs = shownRuns): P
     ...(role === undefined ? {} : { role }),
     ...(role === undefined && (await backups.isRemote()) ? { isRemote: true } : {}),
     ...(damage === undefined ? {} : { damage }),
+    ...(attempts.length === 0 ? {} : { attempts }),
     reading: [...stores.held()],
     unreadable: [...unreadable],
   };

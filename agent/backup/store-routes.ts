@@ -157,8 +157,7 @@ export function storeRoutes(backups: BackupService): Routes {
     [`POST ${storePath.prune}`]: async (asked) => {
       const { store, rules, dryRun } = await asked.json(pruneRequest);
       const others = await backups.peers(asked.signal);
-      const open =
-        (await backups.openOperation()) ?? others.find(({ state }) => state.openOperation)?.state.openOperation;
+      const open = await backups.openRestore(others);
       if (open !== undefined && !dryRun) throw operationOpen(open, node);
       await using opened = await stores.open(store, asked.signal);
       const { keep, remove } = await applyRetention({

@@ -101,7 +101,13 @@ export async function takeBackup(options: TakeBackupOptions): Promise<BackupResu
   const begun = new Date();
   const hash = new SnapshotHasher();
   const index = seal.compress === 'zstd' ? new BackupIndex() : undefined;
-  const snapshot = await open(options, { hashed: hash, listener: index });
+  // An increment holds the database from here on, even if the store fails before it reads the first byte.
+  const ended = new AbortController();
+  using _reading = { [Symbol.dispose]: () => ended.abort() };
+  const snapshot = await open(
+    { ...options, signal: AbortSignal.any([signal, ended.signal]) },
+    { hashed: hash, listener: index },
+  );
   const { source, increment } = snapshot;
   onEvent({ event: 'source', source });
   const expectedBytes = increment?.sizeBytes ?? source.dbSizeBytes;

@@ -27,7 +27,7 @@ export interface MemberConfiguration {
 }
 
 /** etcd's default of --quota-backend-bytes (server/storage/quota.go, DefaultQuotaBytes). */
-const defaultQuotaBytes = 2 * 1024 ** 3;
+export const defaultQuotaBytes = 2 * 1024 ** 3;
 
 /** Reads the options of a member, with etcd's defaults. @param hostPath maps a path to the host. @throws {Failure} `etcd-options-unreadable`. */
 export function readMemberConfiguration(

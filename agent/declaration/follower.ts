@@ -69,8 +69,7 @@ export class DeclarationFollower {
       let waitMs = register === undefined ? soonAgainMs : readEveryMs;
       let problem: Pick<FailureDetails, 'what' | 'why'> | undefined;
       try {
-        // During a restore, etcd may hold data that is about to be rolled back.
-        if (register === undefined || (await backups.held()) !== undefined) backups.declaration = {};
+        if (register === undefined || (await backups.held('declaration')) !== undefined) backups.declaration = {};
         else if (!(await this.#round(register, signal))) waitMs = soonAgainMs;
         problem = backups.declaration?.problem;
         readAtMs = performance.now();
@@ -270,7 +269,7 @@ class FirstBackups {
 
   async #mayTake(signal: AbortSignal): Promise<boolean> {
     const backups = this.#backups;
-    if ((await backups.held()) !== undefined || !(await backups.isConfirmed())) return false;
+    if ((await backups.held('backup')) !== undefined || !(await backups.isConfirmed())) return false;
     return whyOutsideCluster(await fetchClusterView(backups.parts, signal), backups.node) === undefined;
   }
 

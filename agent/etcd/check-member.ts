@@ -1,10 +1,15 @@
+import { EventEmitter, once } from 'node:events';
 import { checkPages, type PageCheckResult, type PageCheckListener } from '../../core/database/check-pages.ts';
 import { asFailure, Failure, messageOf } from '../../core/failure.ts';
 import { openFile, type RandomAccessSource } from '../../core/files/source.ts';
+import { BufferRing } from '../../core/protocol/block-buffers.ts';
+import { DatabaseCopy } from './database-copy.ts';
 import { describeSnapshotSource } from './describe-source.ts';
 import { openLiveDatabase } from './live-database.ts';
 import type { MemberEndpoint } from './member-client.ts';
 import { brokenStreamFailure, streamSnapshot } from './snapshot-stream.ts';
+
+const pieceBytes = 128 * 1024;
 
 /**
  * Checks every page of this node's member without saving anything. The result also goes to `own.onChecked`.
@@ -42,8 +47,8 @@ export async function checkAndReportDatabasePages(
 }
 
 /**
- * Streams a snapshot from etcd, and checks a temporary copy of it at the end. Used if the agent cannot read the
- * member's database file.
+ * Streams a snapshot through a temporary copy, and checks the copy at the end. etcd sends at its own pace, so a slow
+ * consumer doesn't keep its transaction open. Used if the agent cannot read the member's database file.
  * @returns undefined if there is no room for the copy.
  */
 export async function* streamAndVerifySnapshot(
@@ -51,19 +56,52 @@ export async function* streamAndVerifySnapshot(
   sizeBytes: number,
   signal: AbortSignal,
 ): AsyncGenerator<Buffer, PageCheckResult | undefined, undefined> {
-  await using scratch = await own.openScratch?.(sizeBytes);
-  for await (const piece of streamSnapshot(own, signal)) {
-    await scratch?.appendFile(piece).catch((thrown: unknown) => {
-      throw asFailure(thrown, {
-        reason: 'summary-not-in-stream',
-        what: 'cannot write a temporary copy of the database to check it for damage',
-      });
-    });
-    yield piece;
+  const stopped = new AbortController();
+  const either = AbortSignal.any([signal, stopped.signal]);
+  await using copy = await DatabaseCopy.open(own, sizeBytes, (failure) => stopped.abort(failure));
+  if (copy === undefined) {
+    yield* streamSnapshot(own, signal);
+    return undefined;
   }
-  if (scratch === undefined) return undefined;
-  await using copy = await openFile(`/proc/self/fd/${scratch.fd}`);
-  return await checkAndReportDatabasePages(own, copy, signal);
+  const download = Object.assign(new EventEmitter(), { isComplete: false });
+  const downloading = (async () => {
+    for await (const piece of streamSnapshot(own, either)) {
+      await copy.append(piece);
+      download.emit('progress');
+    }
+    download.isComplete = true;
+    download.emit('progress');
+  })().catch((thrown: unknown) => {
+    const what = 'cannot write a temporary copy of the database to check it for damage';
+    stopped.abort(thrown instanceof Failure ? thrown : asFailure(thrown, { reason: 'summary-not-in-stream', what }));
+  });
+  try {
+    const buffers = new BufferRing(2, pieceBytes);
+    for (let at = 0; at < copy.sizeBytes || !download.isComplete;) {
+      either.throwIfAborted();
+      if (at === copy.sizeBytes) {
+        await once(download, 'progress', { signal: either });
+        continue;
+      }
+      const { buffer, bytesRead } = await copy.file.read(
+        buffers.next(),
+        0,
+        Math.min(pieceBytes, copy.sizeBytes - at),
+        at,
+      );
+      at += bytesRead;
+      yield buffer.subarray(0, bytesRead);
+    }
+    either.throwIfAborted();
+    await using source = await openFile(copy.path);
+    return await checkAndReportDatabasePages(own, source, either);
+  } catch (thrown) {
+    either.throwIfAborted();
+    throw thrown;
+  } finally {
+    stopped.abort();
+    await downloading;
+  }
 }
 
 /** A bad sector, or a file that is shorter than its database, is damage too. */

@@ -8,8 +8,11 @@ import { SnapshotHasher } from '../../core/database/checksum.ts';
 import type { RandomAccessSource } from '../../core/files/source.ts';
 import { BufferRing } from '../../core/protocol/block-buffers.ts';
 import { beginCall, openSession, waitForCallStatus } from '../grpc/session.ts';
+import type { ReadLease } from './admission.ts';
+import { DatabaseCopy } from './database-copy.ts';
 import type { MemberEndpoint } from './member-client.ts';
 import { brokenStreamFailure, coalesceChunks, streamIdleTimeoutMs } from './snapshot-stream.ts';
+import { admitReader } from './watch-member.ts';
 
 /**
  * Flow-control window, kept small so that etcd's Snapshot stream stalls early. The data sent until then is discarded.
@@ -30,11 +33,20 @@ const turnMs = 0.25;
  * overwritten, so we can read at any pace while etcd keeps writing. etcd takes its own snapshots the same way, but this
  * spares it from encrypting, hashing and sending a gigabyte.
  *
- * The transaction belongs to a Snapshot call that we start and then stop reading. It ends when the call ends.
+ * The transaction belongs to a Snapshot call that we start and then stop reading. It ends when the call ends. If it must end
+ * before the consumer is done (see admission.ts), we copy the database and continue from the copy.
  */
 export class PinnedDatabaseReader implements AsyncDisposable {
-  readonly #call: Call;
-  readonly #file: FileHandle;
+  readonly #endpoint: MemberEndpoint;
+  readonly #signal: AbortSignal;
+  /** Undefined once the copy is known to be consistent. */
+  #call: Call | undefined;
+  #lease: ReadLease | undefined;
+  /** The member's file, and later the copy's. */
+  #file: FileHandle;
+  #copy: DatabaseCopy | undefined;
+  readonly #closed = new AbortController();
+  readonly #onAbort = () => void this.#close(this.#signal.reason);
   /** Both meta pages as etcd writes them into a snapshot. */
   #metas: Buffer = Buffer.alloc(0);
   #sizeBytes = 0;
@@ -61,7 +73,7 @@ export class PinnedDatabaseReader implements AsyncDisposable {
   ): Promise<PinnedDatabaseReader | undefined> {
     const file = await open(path).catch(() => undefined);
     if (file === undefined) return undefined;
-    const held = new PinnedDatabaseReader(file, new Call(endpoint, signal));
+    const held = new PinnedDatabaseReader(file, endpoint, signal);
     let isHeld = false;
     try {
       isHeld = await held.#begin();
@@ -73,18 +85,62 @@ export class PinnedDatabaseReader implements AsyncDisposable {
     return isHeld ? held : undefined;
   }
 
-  private constructor(file: FileHandle, call: Call) {
+  private constructor(file: FileHandle, endpoint: MemberEndpoint, signal: AbortSignal) {
     this.#file = file;
-    this.#call = call;
+    this.#endpoint = endpoint;
+    this.#signal = signal;
   }
 
+  /** @returns whether the file can be used. */
   async #begin(): Promise<boolean> {
+    const begun = Promise.withResolvers<undefined>();
+    const reader = {
+      moveToCopy: () => begun.promise.then(() => this.#moveToCopy()),
+      end: (failure: Error) => void this.#close(failure),
+    };
+    this.#lease = await admitReader(this.#endpoint, reader, this.#signal);
+    this.#signal.throwIfAborted();
+    this.#signal.addEventListener('abort', this.#onAbort, { once: true });
+    this.#call = new Call(this.#endpoint);
     const beginning = await this.#call.beginning();
     const meta = parseMetaPage(beginning, 0, 0);
     if ('why' in meta) return false;
     this.#metas = beginning.subarray(0, 2 * meta.pageBytes);
     this.#sizeBytes = meta.pageCount * meta.pageBytes;
-    return this.#sizeBytes >= smallestPinnedBytes && (await isOf(this.#file, beginning, meta));
+    if (this.#sizeBytes < smallestPinnedBytes || !(await isOf(this.#file, beginning, meta))) return false;
+    begun.resolve(undefined);
+    return true;
+  }
+
+  async #moveToCopy(): Promise<boolean> {
+    const original = this.#file;
+    // Until the reads switch over, losing the copy does no harm.
+    const onLost = (failure: Error) => {
+      if (this.#file !== original) void this.#close(failure);
+    };
+    try {
+      const copy = (this.#copy = await DatabaseCopy.open(this.#endpoint, this.#sizeBytes, onLost));
+      if (copy === undefined) return false;
+      const buffer = Buffer.allocUnsafe(pieceBytes);
+      while (copy.sizeBytes < this.#sizeBytes) {
+        const lengthBytes = Math.min(pieceBytes, this.#sizeBytes - copy.sizeBytes);
+        const { bytesRead } = await original.read(buffer, 0, lengthBytes, copy.sizeBytes);
+        if (bytesRead === 0) throw new RangeError('the database file ends early');
+        await copy.append(buffer.subarray(0, bytesRead));
+        this.#throwIfEnded();
+      }
+      if (copy.file.fd < 0) return false;
+      this.#file = copy.file;
+      // Closing waits for a read that is under way, so the check below covers that read too.
+      await original.close();
+      await this.#assertValid();
+      this.#endTransaction();
+      return true;
+    } catch (thrown) {
+      if (this.#file === original) await this.#copy?.[Symbol.asyncDispose]().catch(() => undefined);
+      else await this.#close(thrown);
+      return false;
+    }
   }
 
   /**
@@ -113,7 +169,8 @@ export class PinnedDatabaseReader implements AsyncDisposable {
       for (let at = this.#metas.length; at < this.#sizeBytes;) {
         signal.throwIfAborted();
         // Fail early: a slow consumer may need minutes to reach the end.
-        this.#call.throwIfEnded();
+        this.#throwIfEnded();
+        this.#lease?.touch();
         const { buffer, bytesRead } = await next;
         if (bytesRead === 0) throw new Error(`its database file ends at ${at} of ${this.#sizeBytes} bytes`);
         const piece = buffer.subarray(0, bytesRead);
@@ -123,7 +180,7 @@ export class PinnedDatabaseReader implements AsyncDisposable {
         update(piece);
         yield piece;
       }
-      await this.#call.assertOpen();
+      await this.#assertValid();
       const { sizeBytes, sha256 } = hash.finish();
       if (sizeBytes !== this.#sizeBytes) throw new Error(`${sizeBytes} of ${this.#sizeBytes} bytes were hashed`);
       yield Buffer.from(sha256, 'hex');
@@ -139,6 +196,7 @@ export class PinnedDatabaseReader implements AsyncDisposable {
       name: "the member's database",
       sizeBytes: this.#sizeBytes,
       read: async (offset, lengthBytes, into = Buffer.allocUnsafe(lengthBytes)) => {
+        this.#throwIfEnded();
         const bytes = into.subarray(0, lengthBytes);
         // Read synchronously: handing one page to the thread pool takes longer than reading it.
         let filled = offset < this.#metas.length ? this.#metas.copy(bytes, 0, offset) : 0;
@@ -149,19 +207,47 @@ export class PinnedDatabaseReader implements AsyncDisposable {
         }
         if (performance.now() - turnedMs >= turnMs) {
           await setImmediate();
-          this.#call.throwIfEnded();
+          this.#throwIfEnded();
+          this.#lease?.touch();
           turnedMs = performance.now();
         }
         return bytes;
       },
-      assertUnchanged: () => this.#call.assertOpen(),
+      assertUnchanged: () => this.#assertValid(),
       [Symbol.asyncDispose]: () => Promise.resolve(),
     };
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    this.#call.end();
-    await this.#file.close();
+    await this.#close(new Error('the database was closed'));
+  }
+
+  #throwIfEnded(): void {
+    this.#closed.signal.throwIfAborted();
+    this.#call?.throwIfEnded();
+  }
+
+  /** Checks that everything read so far belongs to one transaction. */
+  async #assertValid(): Promise<void> {
+    await this.#call?.assertOpen().catch((thrown: unknown) => {
+      // We may have ended the call ourselves in the meantime.
+      if (this.#call !== undefined) throw thrown;
+    });
+    this.#throwIfEnded();
+  }
+
+  #endTransaction(): void {
+    this.#call?.end();
+    this.#call = undefined;
+    this.#lease?.[Symbol.dispose]();
+  }
+
+  /** Further reads throw `reason`. Never rejects. */
+  async #close(reason: unknown): Promise<void> {
+    this.#closed.abort(reason);
+    this.#signal.removeEventListener('abort', this.#onAbort);
+    this.#endTransaction();
+    await Promise.allSettled([this.#file.close(), this.#copy?.[Symbol.asyncDispose]()]);
   }
 }
 
@@ -183,18 +269,14 @@ async function isOf(file: FileHandle, beginning: Buffer, { pageBytes }: Meta): P
 class Call {
   readonly #session: ClientHttp2Session;
   readonly #stream: ClientHttp2Stream;
-  readonly #signal: AbortSignal;
-  readonly #end = () => this.end();
   #ended: Error | undefined;
 
-  constructor(endpoint: MemberEndpoint, signal: AbortSignal) {
+  constructor(endpoint: MemberEndpoint) {
     this.#session = openSession(endpoint, windowBytes);
     this.#stream = beginCall(this.#session, '/etcdserverpb.Maintenance/Snapshot', Buffer.alloc(0));
     void waitForCallStatus(this.#stream).then((error) => {
       this.#ended = error ?? new Error('etcd ended the transaction before everything was read');
     });
-    this.#signal = signal;
-    signal.addEventListener('abort', this.#end, { once: true });
   }
 
   /** The first pages, including both meta pages. Shorter if the database is smaller. */
@@ -228,7 +310,6 @@ class Call {
   }
 
   end(): void {
-    this.#signal.removeEventListener('abort', this.#end);
     this.#stream.close(constants.NGHTTP2_CANCEL);
     this.#session.destroy();
   }

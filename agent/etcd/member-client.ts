@@ -2,6 +2,7 @@ import type { FileHandle } from 'node:fs/promises';
 import { decode } from '../../core/protocol/decode.ts';
 import { GrpcError, grpcStatus, type GrpcTarget } from '../grpc/session.ts';
 import { UnaryGrpcClient } from '../grpc/unary.ts';
+import type { MemberAdmission } from './admission.ts';
 import {
   alarmReply,
   etcdProtoDefinitions,
@@ -25,8 +26,11 @@ import { isAuthError } from './silent-member.ts';
 export interface MemberEndpoint extends GrpcTarget {
   /** Finds the database file of a member on this machine. Only snapshots need it: on a failing disk etcd may still answer everything else. */
   readonly findDatabase?: () => Promise<string>;
-  /** Opens a temporary file for checking a snapshot, if the database file cannot be read. Undefined if there is no room. */
+  /** Opens a temporary file for a copy of the database. Undefined if there is no room. */
   readonly openScratch?: (sizeBytes: number) => Promise<FileHandle | undefined>;
+  /** Set for a member that serves a cluster. Every read transaction goes through it. */
+  readonly admission?: MemberAdmission | undefined;
+  readonly quotaBytes?: number | undefined;
   /** Gets the result of each page check: the damage, or undefined for a sound database. Never rejects. */
   readonly onChecked?: (damage: string | undefined) => Promise<void>;
   /** The other etcds on this machine. Their data isn't part of this member's snapshots. */

@@ -6,11 +6,15 @@ import { isReadConfirmedByQuorum, MemberClient, type MemberEndpoint } from './me
 const answerWithinMs = 2_000;
 
 /** Uses the local member's credentials, but not its TLS server name, which doesn't apply to other members. */
-export function createPeerMemberClient(
+export function peerMemberEndpoint(
   url: string,
   { credentials: { ca, certificate, key } }: MemberEndpoint,
-): MemberClient {
-  return new MemberClient({ url, credentials: { ...omitUndefined({ ca, certificate, key }) } });
+): MemberEndpoint {
+  return { url, credentials: omitUndefined({ ca, certificate, key }) };
+}
+
+export function createPeerMemberClient(url: string, own: MemberEndpoint): MemberClient {
+  return new MemberClient(peerMemberEndpoint(url, own));
 }
 
 /**

@@ -4,6 +4,7 @@ import { BufferRing, freeChunksAfterUse } from '../../core/protocol/block-buffer
 import { ChunkQueue } from '../../core/protocol/chunk-queue.ts';
 import { beginCall, openSession, waitForCallStatus } from '../grpc/session.ts';
 import type { MemberEndpoint } from './member-client.ts';
+import { admitReader } from './watch-member.ts';
 
 /**
  * Flow-control window: large enough that etcd never waits on loopback, and small enough that a slow link uses little
@@ -23,13 +24,21 @@ export const streamIdleTimeoutMs = 30_000;
  */
 export async function* streamSnapshot(
   endpoint: MemberEndpoint,
-  signal: AbortSignal,
+  caller: AbortSignal,
 ): AsyncGenerator<Buffer, void, undefined> {
+  const ended = new AbortController();
+  const signal = AbortSignal.any([caller, ended.signal]);
+  using lease = await admitReader(endpoint, { end: (failure) => ended.abort(failure) }, caller);
+  signal.throwIfAborted();
   const session = openSession(endpoint, windowBytes);
   try {
     // An empty message: SnapshotRequest has no fields.
     const stream = beginCall(session, '/etcdserverpb.Maintenance/Snapshot', Buffer.alloc(0));
-    const cancel = () => stream.close(constants.NGHTTP2_CANCEL);
+    const cancel = () => {
+      stream.close(constants.NGHTTP2_CANCEL);
+      session.destroy();
+      lease?.[Symbol.dispose]();
+    };
     signal.addEventListener('abort', cancel, { once: true });
     // Don't time out while we have paused the stream for a slow reader.
     stream.setTimeout(streamIdleTimeoutMs, () => {
@@ -38,7 +47,10 @@ export async function* streamSnapshot(
     // Cannot reject unobserved: this promise never rejects.
     const outcome = waitForCallStatus(stream);
     try {
-      yield* coalesceChunks(stream);
+      for await (const piece of coalesceChunks(stream)) {
+        yield piece;
+        lease?.touch();
+      }
       signal.throwIfAborted();
       const failed = await outcome;
       if (failed !== undefined) throw failed;
@@ -56,6 +68,7 @@ export async function* streamSnapshot(
 /** The error for an incomplete snapshot: the signal's reason if we aborted it, otherwise `snapshot-interrupted`. */
 export function brokenStreamFailure(thrown: unknown, signal: AbortSignal): unknown {
   if (signal.aborted) return signal.reason;
+  if (thrown instanceof Failure && thrown.reason === 'snapshot-interrupted') return thrown;
   return new Failure({
     reason: 'snapshot-interrupted',
     what: 'etcd interrupted the snapshot',

@@ -4,11 +4,15 @@ import { pathSizeBytes } from './fs/durable.ts';
 import { findLockHolderPid } from './fs/lock-holder.ts';
 import type { HostFilesystem } from './fs/root.ts';
 
+export function isDefragTempFile(name: string): boolean {
+  return name.startsWith('db.tmp');
+}
+
 /** The copies that etcd writes while it defragments, and leaves behind if that fails. */
 export async function findDefragTempFiles(dataDir: string, root: HostFilesystem): Promise<DefragLeftover[]> {
   const folder = posix.join(dataDir, 'member/snap');
   const names = (await root.namesIn(folder).catch(() => undefined)) ?? [];
-  const files = names.filter((name) => name.startsWith('db.tmp')).map((name) => posix.join(folder, name));
+  const files = names.filter(isDefragTempFile).map((name) => posix.join(folder, name));
   return await Promise.all(
     files.map(async (file) => ({ file, sizeBytes: await pathSizeBytes(await root.here(file)) })),
   );

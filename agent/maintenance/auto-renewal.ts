@@ -8,18 +8,24 @@ import { autoRenewalRequesterName } from '../../core/access/auto-renewal.ts';
 import { messageOf } from '../../core/failure.ts';
 import { scaledDelayMs } from '../../core/time-scale.ts';
 import type { InstallationClient } from '../access/installation.ts';
+import type { WorkAttempts } from '../backup/records.ts';
 import { pathExists } from '../host/fs/durable.ts';
 import type { NodeOperationService } from '../operation/operations.ts';
+import type { UnattendedOperations } from './unattended.ts';
 
 const checkEveryMs = 6 * 3_600_000;
 /** Retry soon. All nodes fall due on the same day, so a refusal usually just means that another node is renewing. */
 const firstRetryMs = scaledDelayMs(10_000);
+/** A renewal takes a minute or two. `UnattendedOperations` ends whatever a stuck one leaves open. */
+const renewalTimeoutMs = scaledDelayMs(30 * 60_000);
 
 interface Parts {
   readonly node: string;
   readonly socketPath: string;
   readonly installation: InstallationClient;
   readonly operations: NodeOperationService;
+  readonly unattended: UnattendedOperations;
+  readonly attempts: WorkAttempts;
   readonly say: (line: string) => void;
 }
 
@@ -28,19 +34,19 @@ interface Parts {
  * the agent, so a renewal has the same checks, lock and journal as one that a person starts. Never fails.
  */
 export async function runCertificateRenewalLoop(parts: Parts, signal: AbortSignal): Promise<void> {
-  const { installation, say } = parts;
+  const { node, installation, operations, attempts, say } = parts;
   const setting = () => installation.register().autoRenewal?.version;
   let [seen, changed] = [setting(), new AbortController()];
   installation.onChange(() => setting() !== seen && changed.abort());
-  for (let failures = 0; !signal.aborted;) {
+  let failures = 0;
+  // The operation may have removed the obstacle, or renewed the certificates.
+  operations.outcomes.on('done', () => failures > 0 && changed.abort());
+  while (!signal.aborted) {
     [seen, changed] = [setting(), new AbortController()];
-    try {
-      await renewIfDue(parts, signal);
-      failures = 0;
-    } catch (thrown) {
-      failures += 1;
-      say(`automatic renewal: ${errorOutputOf(thrown)}`);
-    }
+    const why = await renewIfDue(parts, signal).then(() => undefined, errorOutputOf);
+    failures = why === undefined ? 0 : failures + 1;
+    if (why !== undefined) say(`automatic renewal: ${why}`);
+    await attempts.record({ work: 'renewal', of: node }, why?.replaceAll(/\s+/g, ' '));
     const retryMs = firstRetryMs * 1.5 ** (failures - 1) * (0.5 + Math.random());
     const waitMs = failures === 0 ? checkEveryMs : Math.min(retryMs, checkEveryMs);
     const woken = AbortSignal.any([signal, changed.signal]);
@@ -48,16 +54,22 @@ export async function runCertificateRenewalLoop(parts: Parts, signal: AbortSigna
   }
 }
 
-async function renewIfDue({ node, socketPath, installation, operations, say }: Parts, signal: AbortSignal) {
+async function renewIfDue({ node, socketPath, installation, operations, unattended, say }: Parts, signal: AbortSignal) {
   const { autoRenewal, cluster } = installation.register();
   if (autoRenewal === undefined || cluster === undefined) return;
-  // Finish an interrupted renewal even if the setting is off by now: etcd may be stopped on this node.
-  if (!autoRenewal.enabled && (await operations.store.open())?.plan.by !== autoRenewalRequesterName(node)) return;
+  const open = (await operations.store.open())?.plan;
+  if (open?.by === autoRenewalRequesterName(node)) throw new Error(`operation ${open.id} is not finished`);
+  if (!autoRenewal.enabled) return;
+  using _running = unattended.attend();
   const launcher = join(dirname(await realpath(process.argv[1] ?? '')), 'kubectl-etcd');
   // On a host, the launcher picks the loader that Node.js needs. The agent's image has no shell to run it.
   const [program, ...script] = (await pathExists('/bin/sh')) ? [launcher] : [process.execPath, `${launcher}.cjs`];
   const argv = ['certs', 'renew', node, '--all', '--automatic', '--yes', '--cluster-name', cluster.name];
-  const { stdout } = await promisify(execFile)(program, [...script, ...argv, '--access', socketPath], { signal });
+  const { stdout } = await promisify(execFile)(program, [...script, ...argv, '--access', socketPath], {
+    signal,
+    timeout: renewalTimeoutMs,
+    killSignal: 'SIGKILL',
+  });
   say(`automatic renewal: ${stdout.split('\n', 1).join('')}`);
 }
 

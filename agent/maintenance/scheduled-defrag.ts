@@ -1,9 +1,8 @@
 import { randomBytes } from 'node:crypto';
-import * as v from 'valibot';
 import type { ScheduleRecord } from '../../core/backup/schedule.ts';
 import { whyOutsideCluster } from '../../core/cluster-view/outside.ts';
 import { etcdVersionHasBehavior } from '../../core/etcd-versions.ts';
-import { Failure, messageOf } from '../../core/failure.ts';
+import { Failure, formatFailureSummary, messageOf } from '../../core/failure.ts';
 import {
   defragPhases,
   isWorthDefragmenting,
@@ -12,97 +11,86 @@ import {
   type NodeDamage,
 } from '../../core/operation/defrag.ts';
 import type { OperationOutcome } from '../../core/operation/journal.ts';
-import { operationOpenedReply, type StepEvent } from '../../core/operation/messages.ts';
-import { closeOperationPath, operationPath } from '../../core/operation/paths.ts';
+import { operationOpenedReply } from '../../core/operation/messages.ts';
+import { operationPath } from '../../core/operation/paths.ts';
 import { allSteps, type Plan } from '../../core/operation/plan.ts';
 import type { MembersReply } from '../../core/protocol/messages.ts';
 import type { BackupService } from '../backup/backups.ts';
-import { fetchPeerBackupStates } from '../backup/peer-states.ts';
+import { fetchPeerBackupStates, type PeerBackupState } from '../backup/peer-states.ts';
 import { fetchClusterView } from '../backup/view-cluster.ts';
 import { inspectMembers } from '../etcd/inspect-member.ts';
-import { closeOperation } from '../operation/close.ts';
 import { assertStepRequirements } from '../operation/needs.ts';
+import { scheduleRequesterPrefix, type UnattendedOperations } from './unattended.ts';
 
 /**
  * Defragments after a scheduled backup. It runs as an operation on all agents, so that nothing else stops a member
- * meanwhile and no two agents defragment at once. Never fails: the reason for skipping goes to the agent's log.
+ * meanwhile and no two agents defragment at once. Never fails: the reason for skipping is recorded for the verdict.
  */
 export class ScheduledDefrag {
   readonly #backups: BackupService;
+  readonly #unattended: UnattendedOperations;
 
-  constructor(backups: BackupService) {
+  constructor(backups: BackupService, unattended: UnattendedOperations) {
     this.#backups = backups;
+    this.#unattended = unattended;
   }
 
   async afterBackup(schedule: ScheduleRecord, signal: AbortSignal): Promise<void> {
-    const { node, parts } = this.#backups;
-    try {
-      const [view, memberList, damage, others] = await Promise.all([
-        fetchClusterView(parts, signal),
-        parts.etcd.endpoint().then((endpoint) => inspectMembers(endpoint, node)),
-        parts.etcd.damage?.current(),
-        fetchPeerBackupStates(parts.installation, signal),
-      ]);
-      const checked = [{ node, damage }, ...others.map((other) => ({ node: other.node, damage: other.state.damage }))];
-      const id = `d-${randomBytes(3).toString('hex')}`;
-      const nodes = parts.installation.nodes();
-      const cluster = this.#backups.cluster();
-      const plan =
-        whyOutsideCluster(view, node) ??
-        planScheduledDefrag({ id, now: new Date(), schedule, cluster, nodes, node, memberList, checked });
-      if (typeof plan === 'string') throw new Error(plan);
-      if (plan === undefined) return;
-      await assertStepRequirements(parts.operations, plan, { steps: allSteps(plan), nodes });
-      await this.#takeUp(plan, signal);
-      await this.#carryOut(plan, signal);
-    } catch (thrown) {
-      parts.say(`schedule ${schedule.name} does not defragment now: ${messageOf(thrown)}`);
-    }
+    const { attempts, parts } = this.#backups;
+    const others = await fetchPeerBackupStates(parts.installation, signal).catch(() => []);
+    const why = await this.#run(schedule, others, signal).catch((thrown: unknown) =>
+      thrown instanceof Failure ? `${thrown.node ?? parts.node}: ${formatFailureSummary(thrown)}` : messageOf(thrown),
+    );
+    if (why !== undefined) parts.say(`schedule ${schedule.name} does not defragment now: ${why}`);
+    if (!signal.aborted) await attempts.record({ work: 'defragmentation', of: schedule.name }, why, others);
   }
 
-  /** Finishes a defragmentation that an agent restart interrupted. Left open, it would block all other operations. */
-  async finish(signal: AbortSignal): Promise<void> {
+  /** @returns why it isn't safe to defragment now, if it isn't. */
+  async #run(
+    schedule: ScheduleRecord,
+    others: readonly PeerBackupState[],
+    signal: AbortSignal,
+  ): Promise<string | undefined> {
     const { node, parts } = this.#backups;
-    const plan = (await parts.operations.store.open().catch(() => undefined))?.plan;
-    if (plan?.by.startsWith(scheduleRequesterPrefix) !== true || allSteps(plan).some((step) => step.node !== node))
-      return;
-    await this.#carryOut(plan, signal).catch((thrown: unknown) => parts.say(`${plan.id}: ${messageOf(thrown)}`));
-  }
-
-  /**
-   * Registers the operation on all nodes or on none.
-   * @throws {Failure} from the first node that is unreachable or has another operation.
-   */
-  async #takeUp(plan: Plan, signal: AbortSignal): Promise<void> {
-    const { operations, installation } = this.#backups.parts;
+    const { operations } = parts;
+    const [view, memberList, damage] = await Promise.all([
+      fetchClusterView(parts, signal),
+      parts.etcd.endpoint().then((endpoint) => inspectMembers(endpoint, node)),
+      parts.etcd.damage?.current(),
+    ]);
+    const checked = [{ node, damage }, ...others.map((other) => ({ node: other.node, damage: other.state.damage }))];
+    const id = `d-${randomBytes(3).toString('hex')}`;
+    const nodes = parts.installation.nodes();
+    const cluster = this.#backups.cluster();
+    const plan =
+      whyOutsideCluster(view, node) ??
+      planScheduledDefrag({ id, now: new Date(), schedule, cluster, nodes, node, memberList, checked });
+    if (typeof plan !== 'object') return plan;
+    await assertStepRequirements(operations, plan, { steps: allSteps(plan), nodes });
+    using _running = this.#unattended.attend();
     await operations.changes.run(() => operations.store.takeUp(plan));
-    const body = Buffer.from(JSON.stringify(plan));
-    const request = { method: 'POST', path: operationPath.operations, body };
-    const answers = await installation.askEach(request, operationOpenedReply, signal);
-    const refused = [...answers.values()].find((answer) => answer instanceof Failure);
-    if (refused === undefined) return;
-    await this.#close(plan, 'withdrawn');
-    throw refused;
-  }
-
-  async #carryOut(plan: Plan, signal: AbortSignal): Promise<void> {
-    const { runner } = this.#backups.parts.operations;
-    for (const step of allSteps(plan)) {
-      let last: StepEvent | undefined;
-      if (!signal.aborted) for await (const event of runner.run(plan.id, step, 'do')) last = event;
-      if (last?.event === 'done') continue;
-      await this.#close(plan, 'abandoned');
-      throw new Error(last?.event === 'failed' ? `${last.failure.what}: ${last.failure.why ?? ''}` : 'it was stopped');
+    let outcome: OperationOutcome = 'withdrawn';
+    try {
+      for (const step of allSteps(plan)) {
+        // Repeat this before each step: a node that has lost sight of this one releases its lock.
+        await this.#lockOthers(plan, signal);
+        outcome = 'abandoned';
+        await this.#unattended.runStep(plan, step);
+      }
+      outcome = 'done';
+    } finally {
+      await this.#unattended.close(plan, outcome);
     }
-    await this.#close(plan, 'done');
+    return undefined;
   }
 
-  async #close(plan: Plan, outcome: OperationOutcome): Promise<void> {
-    const { operations, installation } = this.#backups.parts;
-    const ending = { outcome, by: plan.by };
-    await operations.changes.run(() => closeOperation(operations, plan, ending));
-    const request = { method: 'POST', path: closeOperationPath(plan.id), body: Buffer.from(JSON.stringify(ending)) };
-    await installation.askEach(request, v.unknown(), new AbortController().signal);
+  /** @throws {Failure} from the first node that is unreachable, has another operation, or has closed this one. */
+  async #lockOthers(plan: Plan, signal: AbortSignal): Promise<void> {
+    signal.throwIfAborted();
+    const request = { method: 'POST', path: operationPath.operations, body: Buffer.from(JSON.stringify(plan)) };
+    const answers = await this.#backups.parts.installation.askEach(request, operationOpenedReply, signal);
+    const refused = [...answers.values()].find((answer) => answer instanceof Failure);
+    if (refused !== undefined) throw refused;
   }
 }
 
@@ -122,9 +110,6 @@ interface ScheduledDefragSpec {
   readonly checked: readonly NodeDamage[];
 }
 
-/** Prefix of the plan's `by`, which lets an agent recognise its own operation after a restart. */
-const scheduleRequesterPrefix = 'schedule ';
-
 /**
  * Plans one member at a time, the leader last. Stricter than `kubectl etcd defrag`, because nobody is there to confirm
  * a risk: every member must be healthy and undamaged, and no alarm may be raised.
@@ -133,9 +118,6 @@ const scheduleRequesterPrefix = 'schedule ';
 export function planScheduledDefrag(spec: ScheduledDefragSpec): Plan | string | undefined {
   const { id, now, schedule, cluster, nodes, node, memberList, checked } = spec;
   const { members, alarms } = memberList;
-  const ailing = members.find(({ learner, status }) => (learner ? status === undefined : status?.readMs === undefined));
-  if (ailing !== undefined) return `member ${ailing.name || ailing.id} is unhealthy`;
-  if (alarms[0] !== undefined) return `alarm ${alarms[0].alarm} is raised`;
   const known = members.flatMap(({ id: memberId, name, learner, clientUrls: [url], status }) =>
     learner || url === undefined || status === undefined
       ? []
@@ -146,6 +128,9 @@ export function planScheduledDefrag(spec: ScheduledDefragSpec): Plan | string | 
     known.filter(({ status }) => isWorthDefragmenting(status.dbSizeBytes, status.dbInUseBytes, least)),
   );
   if (worthwhile.length === 0) return undefined;
+  const ailing = members.find(({ learner, status }) => (learner ? status === undefined : status?.readMs === undefined));
+  if (ailing !== undefined) return `member ${ailing.name || ailing.id} is unhealthy`;
+  if (alarms[0] !== undefined) return `alarm ${alarms[0].alarm} is raised`;
   const damage = whyTooDamagedToDefrag(checked);
   if (damage !== undefined) return damage;
   const risky = worthwhile.find(({ status }) => etcdVersionHasBehavior(status.version, 'appliesTwiceAfterDefrag'));

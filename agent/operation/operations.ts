@@ -3,6 +3,7 @@ import { text } from 'node:stream/consumers';
 import * as v from 'valibot';
 import { omitUndefined } from '../../core/defined.ts';
 import { messageOf, Failure } from '../../core/failure.ts';
+import { replacesClusterData } from '../../core/operation/kinds.ts';
 import {
   caKeyPairsReply,
   keyPairReply,
@@ -17,6 +18,7 @@ import {
   keyPairPath,
   uploadStreamPath,
   snapshotPatchPath,
+  stagedManifestsFolder,
 } from '../../core/operation/paths.ts';
 import { type Phase, type Plan, allSteps, type NodeStep } from '../../core/operation/plan.ts';
 import { operationStateOf } from '../../core/operation/state.ts';
@@ -28,6 +30,7 @@ import { agentApiPath } from '../../core/protocol/paths.ts';
 import { SerialQueue } from '../../core/serial-queue.ts';
 import { createWorkloadControl } from '../control/control.ts';
 import { databasePatch } from '../etcd-tools/patch.ts';
+import type { Hold } from '../etcd/admission.ts';
 import { HostFilesystem } from '../host/fs/root.ts';
 import { createHostCommandRunner } from '../host/host-commands.ts';
 import { readKubernetesCaIdentities } from '../inspect/cluster-marks.ts';
@@ -92,6 +95,8 @@ export class NodeOperationService implements NodeOperationContext {
         // Every node has had its turn to follow the upload, and the build may need the space.
         if (step.does.kind === 'build') await this.forwarding.release();
         await checkDatabaseCopyRequirements(this, operation, step);
+        if (step.does.kind === 'stop' && step.does.workloads.some(({ component }) => component === 'etcd'))
+          await parts.etcd.admission?.evictReaders();
       },
     });
     this.fenceKeeper = new FenceEnforcer({
@@ -127,6 +132,26 @@ export class NodeOperationService implements NodeOperationContext {
     const host = await inspectMemberHost({ ...this.#nodeStateParts(), parked, processDirectory }, draft);
     return { ...host, survey: await this.#withOwn(host.survey) };
   };
+
+  /** The open operation's ID. Of a stalled restore and the repair that runs beside it, returns the restore. */
+  async openOperation(): Promise<string | undefined> {
+    // The operation routes report an unreadable journal.
+    const open = await this.store.all(() => false).catch(() => []);
+    const ids = open.flatMap(({ plan, closed }) => (closed ? [] : plan.id));
+    return ids.find(replacesClusterData) ?? ids[0];
+  }
+
+  /** What operations hold on this node. One that leaves the cluster's data alone holds nothing while it is interrupted. */
+  async holds(): Promise<Hold[]> {
+    if (this.fenceKeeper.fence !== undefined) return [{ on: 'data', why: 'this node is fenced' }];
+    const staged = (await this.root.namesIn(stagedManifestsFolder)) ?? [];
+    if (staged.some((name) => name.startsWith('kube-apiserver.')))
+      return [{ on: 'data', why: 'this node is being rebuilt' }];
+    const id = await this.openOperation();
+    if (id === undefined) return [];
+    if (replacesClusterData(id)) return [{ on: 'data', why: `operation ${id} is open` }];
+    return this.runner.isBusy ? [{ on: 'member', why: `operation ${id} is running here` }] : [];
+  }
 
   /** Empty on a fenced node, where the fence accounts for what is stopped. */
   readonly heldPods = async (): Promise<Workload[]> =>

@@ -9,6 +9,7 @@ import { sortLoopbackLast, isLoopback } from '../../core/url.ts';
 import { findApiServer } from '../api-server/api-server.ts';
 import type { TlsFiles } from '../config-files/options.ts';
 import type { AgentConfiguration } from '../configuration.ts';
+import { MemberAdmission } from '../etcd/admission.ts';
 import { chooseCredentials } from '../etcd/credentials.ts';
 import { inspectMembers } from '../etcd/inspect-member.ts';
 import { openLiveKeyStream, type LiveKeyStream } from '../etcd/live-keys.ts';
@@ -26,8 +27,19 @@ import { createMissingManifestDriver } from './static-pod.ts';
 type Told = Pick<AgentConfiguration, 'node' | 'hostRoot' | 'processDirectory'> &
   Partial<Pick<AgentConfiguration, 'stateDirectory' | 'etcd'>>;
 
+/** What all of an agent's endpoints share, whichever etcd they lead to. */
+function createSharedParts({ stateDirectory }: Told) {
+  const openScratch = async (sizeBytes: number) =>
+    stateDirectory === undefined ? undefined : await openScratchFile(stateDirectory, sizeBytes);
+  return { admission: new MemberAdmission(), openScratch };
+}
+
 /** This node's etcd for the routes: detects how it is run, and picks the matching credentials. */
-export function createLocalEtcdAccessor(told: Told, isCached = false): LocalEtcdAccessor {
+export function createLocalEtcdAccessor(
+  told: Told,
+  isCached = false,
+  shared = createSharedParts(told),
+): LocalEtcdAccessor {
   const { node, hostRoot, processDirectory, stateDirectory, etcd: wanted } = told;
   const root = isCached ? new HostFilesystem(hostRoot).cached() : new HostFilesystem(hostRoot);
   const otherEtcds = stateDirectory === undefined ? undefined : openEtcdInstanceCache(stateDirectory);
@@ -38,15 +50,14 @@ export function createLocalEtcdAccessor(told: Told, isCached = false): LocalEtcd
   const databaseIn = (dataDir: string) => root.here(posix.join(dataDir, 'member/snap/db'));
   const findDatabase = async () => databaseIn((await (await host()).find()).etcd.dataDir);
   const damage = stateDirectory === undefined ? undefined : new DatabaseDamageMarker(stateDirectory, findDatabase);
-  const openScratch = async (sizeBytes: number) =>
-    stateDirectory === undefined ? undefined : await openScratchFile(stateDirectory, sizeBytes);
   return {
     damage,
-    remote: async () => ({ ...(await findRemoteMemberEndpoint({ root, node })), openScratch }),
+    admission: shared.admission,
+    remote: async () => ({ ...(await findRemoteMemberEndpoint({ root, node })), ...shared }),
     find: async () => (await host()).find(),
     survey: cache(() => listEtcdsAndInstallers({ root, node, processDirectory })),
     cached: () => {
-      const copy = cachedCopies.get(root.cached()) ?? createLocalEtcdAccessor(told, true);
+      const copy = cachedCopies.get(root.cached()) ?? createLocalEtcdAccessor(told, true, shared);
       cachedCopies.set(root.cached(), copy);
       return copy;
     },
@@ -59,7 +70,8 @@ export function createLocalEtcdAccessor(told: Told, isCached = false): LocalEtcd
         isShared: isCached,
         credentials: tls === undefined ? {} : await credentialsFor(url, tls, root),
         findDatabase: () => databaseIn(etcd.dataDir),
-        openScratch,
+        quotaBytes: etcd.quotaBytes,
+        ...shared,
         onChecked: async (why) => await damage?.record(why),
         ...(etcd.others === undefined || wanted !== undefined ? {} : { without: etcd.others.map(etcdFlagOf) }),
       };
@@ -70,7 +82,7 @@ export function createLocalEtcdAccessor(told: Told, isCached = false): LocalEtcd
     },
     // Pass no state directory, so that a one-off request can't change the saved list of etcds that don't belong to the
     // cluster.
-    named: (etcd) => createLocalEtcdAccessor({ node, hostRoot, processDirectory, etcd }),
+    named: (etcd) => createLocalEtcdAccessor({ node, hostRoot, processDirectory, etcd }, false, shared),
   };
 }
 
@@ -113,6 +125,7 @@ export interface LocalEtcdAccessor {
   logs(query: LogsQuery, signal: AbortSignal): AsyncIterable<Buffer>;
   /** Whether its database failed the page check. Only kept for the cluster's own etcd. */
   readonly damage?: DatabaseDamageMarker | undefined;
+  readonly admission?: MemberAdmission;
   /** Lists all etcds and installers on this node. */
   readonly survey?: () => Promise<NodeEtcdInventory>;
   /** The same etcd, with its configuration read only once. */

@@ -114,6 +114,16 @@ export const lastNotification = v.object({
 });
 export type LastNotification = v.InferOutput<typeof lastNotification>;
 
+/** A node's last attempt at recurring work other than a backup. See held-back.ts. */
+export const workAttempt = v.object({
+  work: v.string(),
+  of: v.string(),
+  atMs: nonNegativeInt,
+  /** `times` counts the skips in a row, on all nodes. */
+  skipped: v.optional(v.object({ why: v.string(), sinceMs: nonNegativeInt, times: nonNegativeInt })),
+});
+export type WorkAttempt = v.InferOutput<typeof workAttempt>;
+
 /** A run in progress. */
 const activeRun = v.object({
   kind: v.picklist(['backup', 'drill', 'prune']),
@@ -134,7 +144,7 @@ export const backupState = v.object({
       schedule: scheduleRecord,
       nextTick: v.optional(isoTimeString),
       nextDrill: v.optional(isoTimeString),
-      /** Why this node wouldn't take a backup now: a fence, an open operation, or a paused schedule. */
+      /** Why this node wouldn't take a backup now: a fence, an operation, or a paused schedule. */
       held: v.optional(v.string()),
       told: v.optional(lastNotification),
       check: v.optional(backupChainStatus),
@@ -156,7 +166,7 @@ export const backupState = v.object({
   history: v.optional(backupHistory),
   /** The kube-system UID in this node's member, if the agents were installed for another. */
   otherClusterUid: v.optional(v.string()),
-  /** The open operation that blocks other work on this node. */
+  /** The operation that is open on this node. */
   openOperation: v.optional(v.string()),
   /** The role of this node's member; absent if the member doesn't respond. */
   role: v.optional(snapshotSource.entries.role),
@@ -166,6 +176,7 @@ export const backupState = v.object({
   damage: v.optional(memberDamage),
   /** Set if Helm or another tool declares the backups. `readAt` is absent unless the node's last attempt to read worked. */
   declaration: v.optional(v.object({ readAt: v.optional(isoTimeString), problem: v.optional(failureRecord) })),
+  attempts: v.optional(v.array(workAttempt)),
   /** The files that this node is reading, as `URL NAME`. They must not be deleted. */
   reading: v.array(v.string()),
   /** Schedules from a newer version that this version can't parse. */

@@ -7,6 +7,7 @@ import { formatFailureSummary } from '../failure.ts';
 import { historyOf } from '../snapshot/lineage.ts';
 import { clocksMayDifferMs, isInFuture } from '../snapshot/taken-at.ts';
 import { assessSchedules, newestVerifiedRestorePoint, type ScheduleAssessment } from './assess.ts';
+import { heldBackAfterBackups, heldBackRenewals } from './held-back.ts';
 import type { BackupChainStatus, BackupState, RestorePoint, RunRecord } from './node-state.ts';
 import { currentChecks } from './restorable.ts';
 
@@ -24,7 +25,8 @@ export type BackupProblemKind =
   | 'backup-holds-less'
   | 'backup-other-writer'
   | 'backup-retention-failed'
-  | 'drill-failed';
+  | 'drill-failed'
+  | 'work-held-back';
 
 export interface BackupProblem {
   readonly kind: BackupProblemKind;
@@ -82,6 +84,7 @@ export function judgeBackups(
       ? [noSchedule(schedules, only, states)]
       : [...otherCluster(states), ...wrongClocks(states, nowMs)]),
     ...schedules.flatMap((schedule) => problemsOf(schedule, { states, nowMs })),
+    ...(only === undefined ? heldBackRenewals(states) : []),
   ];
   const isProven = active.some(({ recent }) => recent);
   return {
@@ -198,18 +201,19 @@ function problemsOf(schedule: ScheduleAssessment, seen: Seen): BackupProblem[] {
     holdsLess(schedule),
     failedPrune(schedule),
     failedDrill(schedule),
+    ...(schedule.paused ? [] : heldBackAfterBackups(schedule, seen.states)),
   ];
   return found.flatMap((each) => (each === undefined ? [] : { nodes: [], ...each, schedule: schedule.name }));
 }
 
-function overdue({ name, dueAt, missing, failures }: ScheduleAssessment): Found {
+function overdue({ name, dueAt, missing, failures, held }: ScheduleAssessment): Found {
   return {
     kind: 'backup-overdue',
     what:
       missing === 'increment'
         ? `the increments of schedule ${name} are overdue`
         : `the backup for schedule ${name} is overdue`,
-    evidence: [`it was due at ${dueAt}`, ...failures.map(failedOn)],
+    evidence: [`it was due at ${dueAt}`, ...failures.map(failedOn), ...held.map(({ node, why }) => `${node}: ${why}`)],
     next: [...cures(failures), ...(missing === 'backup' ? [runNow(name)] : [])],
   };
 }

@@ -7,12 +7,14 @@ export interface OperationKind {
   readonly done: string;
   /** Selects the explanation for a refused rollback (plugin/operation/kinds.ts). */
   readonly finalOnce: 'served' | 'moved' | 'added' | 'removed';
+  /** Replaces the cluster's data, so backups and retention wait until it is closed. */
+  readonly replacesData?: true;
 }
 
 /** Every kind of operation. Plans store these keys, so they never change. */
 export const operationKinds = {
-  restore: { letter: 'r', purpose: 'the restore', done: 'Restored', finalOnce: 'served' },
-  recover: { letter: 'v', purpose: 'the recovery', done: 'Recovered', finalOnce: 'served' },
+  restore: { letter: 'r', purpose: 'the restore', done: 'Restored', finalOnce: 'served', replacesData: true },
+  recover: { letter: 'v', purpose: 'the recovery', done: 'Recovered', finalOnce: 'served', replacesData: true },
   rejoin: { letter: 'j', purpose: 'the new member', done: 'Rejoined', finalOnce: 'removed' },
   replace: { letter: 'p', purpose: 'the new member', done: 'Replaced', finalOnce: 'removed' },
   'member-add': { letter: 'a', purpose: 'the new member', done: 'Added', finalOnce: 'added' },
@@ -29,4 +31,11 @@ export const operationKinds = {
 
 export function isOperationIdOfKind(kind: keyof typeof operationKinds, id: string): boolean {
   return id.startsWith(`${operationKinds[kind].letter}-`);
+}
+
+/** Takes an ID, which is all that other agents report of their open operation. */
+export function replacesClusterData(id: string): boolean {
+  return Object.values<OperationKind>(operationKinds).some(
+    ({ letter, replacesData }) => replacesData === true && id.startsWith(`${letter}-`),
+  );
 }

@@ -1,6 +1,7 @@
 /** Tests unattended certificate renewal, with real agents and real etcd members. */
 import { afterEach, expect, jest, test } from '@jest/globals';
 import { X509Certificate } from 'node:crypto';
+import { once } from 'node:events';
 import { mkdtempSync, readFileSync, renameSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { until } from '../lab/command.ts';
@@ -9,6 +10,7 @@ import { renewIn } from '../local/etcd-pki.ts';
 import { done, expectCode } from '../local/expect-code.ts';
 import { killInPhase } from '../local/kill-in-phase.ts';
 import { startLocalCluster, type LocalCluster } from '../local/local-cluster.ts';
+import { pluginCoordinates } from '../local/plugin-coordinates.ts';
 import { runPlugin } from '../local/run-plugin.ts';
 import { testAll } from '../local/tier.ts';
 
@@ -58,9 +60,27 @@ testAll('finishes a renewal that was killed while etcd was stopped, even if auto
   const argv = ['certs', 'renew', 'n1', '--all', '--automatic', '--yes', '--cluster-name', 'local'];
   await killInPhase('renew-1', argv, cluster.environment);
   done(await plugin('certs', 'auto', 'off'));
-  await untilLogged('n1', 'automatic renewal: ');
+  await untilLogged('n1', 'which was interrupted');
   expect(done(await plugin('operation', 'list')).stdout).toContain('automatic renewal on n1');
   done(await plugin('doctor'));
+});
+
+testAll('a node that loses power during its renewal blocks nobody, and finishes when it is back', async () => {
+  await startAged(3);
+  const argv = ['certs', 'renew', 'n1', '--all', '--automatic', '--yes', '--cluster-name', 'local'];
+  const stopped = once(cluster.member('n1').etcd, 'exit').then(() => cluster.powerOff('n1'));
+  await Promise.all([
+    runPlugin(argv, {
+      environment: { ...cluster.environment, ...pluginCoordinates },
+      meanwhile: (child) => cluster.member('n1').etcd.once('exit', () => child.kill('SIGKILL')),
+    }),
+    stopped,
+  ]);
+  for (const name of ['n2', 'n3']) await untilLogged(name, 'n1 has not confirmed it');
+  await cluster.restartAgent('n1');
+  await untilLogged('n1', 'finished operation');
+  expect(isRenewed('n1')).toBe(true);
+  await cluster.untilHealthy('n1');
 });
 
 testAll('waits while a member is down, and then renews each node once', async () => {

@@ -207,7 +207,7 @@ testAll(
       await finished(Readable.from(snapshot.bytes).resume());
       return snapshot.end().pages;
     };
-    const withRoom = { ...endpoint, openScratch: () => open(join(work, 'scratch'), 'w') };
+    const withRoom = { ...endpoint, openScratch: () => open(join(work, 'scratch'), 'w+') };
     expect(await read(withRoom)).toMatchObject({ unleased: { keys: 1801 } });
     const repair = await spoil('n3');
     await expect(read(withRoom)).rejects.toMatchObject({ reason: 'member-damaged', node: 'n3' });

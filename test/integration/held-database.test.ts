@@ -2,21 +2,28 @@
  * Reads a database file while a real etcd overwrites every page that no transaction needs, for each etcd version in
  * Debian.
  */
-import { execFile } from 'node:child_process';
-import { copyFileSync, mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs';
-import { open, readFile } from 'node:fs/promises';
+import { execFileSync } from 'node:child_process';
+import { copyFileSync, mkdtempSync, rmSync, statfsSync, statSync, writeFileSync } from 'node:fs';
+import { open, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { promisify } from 'node:util';
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from '@jest/globals';
+import { MemberAdmission } from '../../agent/etcd/admission.ts';
 import { PinnedDatabaseReader } from '../../agent/etcd/held-database.ts';
+import { MemberClient, type MemberEndpoint } from '../../agent/etcd/member-client.ts';
+import { openSnapshot } from '../../agent/etcd/snapshot.ts';
+import { findLongRead } from '../../agent/etcd/watch-member.ts';
+import { openScratchFile } from '../../agent/host/fs/disk.ts';
 import { Failure } from '../../core/failure.ts';
 import { openFile } from '../../core/files/source.ts';
 import { verifySnapshot } from '../../core/snapshot/verify.ts';
 import { fillEtcd } from '../bench/fill.ts';
+import { until } from '../lab/command.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { etcdVersions } from '../lab/where.ts';
 import { startLocalCluster, type LocalCluster, type LocalMember } from '../local/local-cluster.ts';
+import { done } from '../local/expect-code.ts';
+import { runPlugin } from '../local/run-plugin.ts';
 import { describeEach, testAll, testRows } from '../local/tier.ts';
 
 const databaseBytes = 24e6;
@@ -116,18 +123,117 @@ describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
     expect(sound).toBe(false);
   });
 
-  test('reads a consistent snapshot while a defragmentation waits', async () => {
-    await using held = await hold();
-    if (held === undefined) throw new Error('the file was not taken for the one of the transaction');
-    const etcdctl = promisify(execFile)(
-      join(etcdDirectory, 'etcdctl'),
-      ['defrag', '--command-timeout=60s', '--endpoints', member.clientUrl],
-      { env: { ...process.env, ETCDCTL_API: '3' } },
-    );
-    const { sound, problems } = await verdictOn(await keepSlowly(held.bytes(signal)));
-    expect({ sound, problems }).toEqual({ sound: true, problems: [] });
-    await held[Symbol.asyncDispose]();
-    await etcdctl;
+  const plain = () => ({ url: member.clientUrl, credentials: {} });
+  const noRoom = { openScratch: () => Promise.resolve(undefined) };
+  const noFile = { findDatabase: () => Promise.resolve('/missing/db') };
+  const untilReleased = () =>
+    until('the transaction to end', async () => (await findLongRead(plain())) ?? true, { timeoutMs: 90_000 });
+
+  /** Reads the first piece of a snapshot as the agent does. @returns a function that reads and verifies the rest. */
+  async function stall(more: Partial<MemberEndpoint> = {}) {
+    const endpoint: MemberEndpoint = {
+      ...plain(),
+      admission: new MemberAdmission(),
+      findDatabase: () => Promise.resolve(database),
+      openScratch: (sizeBytes) => openScratchFile(work, sizeBytes),
+      ...more,
+    };
+    const pieces = (await openSnapshot(endpoint, 'n1', signal)).bytes[Symbol.asyncIterator]();
+    const path = join(work, 'stalled.db');
+    await writeFile(path, (await pieces.next()).value as Buffer);
+    return async () => {
+      await writeFile(path, { [Symbol.asyncIterator]: () => pieces }, { flag: 'a' });
+      const { sound, trailer, problems } = await verdictOn(path);
+      return { sound, trailer, problems };
+    };
+  }
+  const intact = { sound: true, trailer: 'matches', problems: [] };
+
+  async function defragment(): Promise<void> {
+    using client = new MemberClient(plain());
+    await client.defragment(12_000);
+  }
+
+  testRows<[string, Partial<MemberEndpoint>]>({ usual: [['file', {}]], others: [['stream', noFile]] })(
+    "a stalled reader of etcd's %s releases its transaction, and still gets an intact snapshot",
+    async (_, more) => {
+      const resume = await stall(more);
+      await using _writes = churn();
+      await untilReleased();
+      // Let etcd overwrite the pages that it has kept for us.
+      await sleep(500);
+      expect(await resume()).toEqual(intact);
+    },
+  );
+
+  testAll("a reader moves to a copy for another program's defragmentation", async () => {
+    const resume = await stall();
+    await defragment();
+    expect(await resume()).toEqual(intact);
+  });
+
+  test("a reader without room for a copy gives way to another program's defragmentation", async () => {
+    const resume = await stall(noRoom);
+    await defragment();
+    await expect(resume()).rejects.toMatchObject({
+      reason: 'snapshot-interrupted',
+      why: expect.stringContaining('defragmented'),
+    });
+  });
+
+  testAll('a reader that was evicted before etcd stopped still gets an intact snapshot', async () => {
+    const admission = new MemberAdmission();
+    const resume = await stall({ admission });
+    await admission.evictReaders();
+    await cluster.killEtcd('n1');
+    expect(await resume()).toEqual(intact);
+  });
+
+  testAll('a reader without room for a copy is ended when the database nears its quota', async () => {
+    const resume = await stall({ ...noRoom, quotaBytes: databaseBytes });
+    await using _ = churn();
+    await untilReleased();
+    await expect(resume()).rejects.toMatchObject({ why: expect.stringContaining('quota') });
+  });
+
+  testAll('a stalled stream without room for a copy is ended', async () => {
+    const resume = await stall({ ...noRoom, ...noFile });
+    await untilReleased();
+    await expect(resume()).rejects.toMatchObject({ why: expect.stringContaining('accepted nothing') });
+  });
+
+  testAll('the copy is deleted when its disk runs low', async () => {
+    const disk = mkdtempSync(join(work, 'disk-'));
+    execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=1200m', 'tmpfs', disk]);
+    using _ = { [Symbol.dispose]: () => void execFileSync('umount', ['-l', disk]) };
+    const isEmpty = () => statfsSync(disk).bfree === statfsSync(disk).blocks;
+    const resume = await stall({ openScratch: (sizeBytes) => openScratchFile(disk, sizeBytes) });
+    await untilReleased();
+    expect(isEmpty()).toBe(false);
+    execFileSync('mount', ['-o', 'remount,size=1000m', disk]);
+    await until('the space', () => Promise.resolve(isEmpty() || 'it is in use'), { timeoutMs: 10_000 });
+    await expect(resume()).rejects.toMatchObject({ why: expect.stringContaining('disk is nearly full') });
+  });
+
+  test("defrag waits for another program's reader, and etcd serves meanwhile", async () => {
+    await using held = await holdAmidWrites();
+    let output = { stderr: '' };
+    const argv = ['defrag', 'n1', '--yes', '--cluster-name', 'local'];
+    const writeThenLeave = async () => {
+      await until(
+        'defrag to wait',
+        () => Promise.resolve(output.stderr.includes('reading a snapshot') || output.stderr),
+        { timeoutMs: 30_000 },
+      );
+      using client = new MemberClient(plain());
+      await client.put('/served', 'yes', 5_000);
+      await held[Symbol.asyncDispose]();
+    };
+    const [ran] = await Promise.all([
+      runPlugin(argv, { environment: cluster.environment, meanwhile: (_, live) => (output = live) }),
+      writeThenLeave(),
+    ]);
+    done(ran);
   });
 
   test('fails early if etcd dies during the read', async () => {

@@ -93,12 +93,12 @@ export class BackupChainMonitor {
   }
 
   /**
-   * Whether this node may take the full backup. False during an operation, while another node is taking it, or if this
+   * Whether this node may take the full backup. False during a restore, while another node is taking it, or if this
    * node's member may be missing writes.
    */
   async #mayTake(signal: AbortSignal): Promise<boolean> {
     const { underWay } = this.#backups;
-    if ((await this.#backups.held()) !== undefined || !(await this.#backups.isConfirmed())) return false;
+    if ((await this.#backups.held('backup')) !== undefined || !(await this.#backups.isConfirmed())) return false;
     if (await this.#backups.isOutside(signal)) return false;
     const others = await this.#backups.peers(signal);
     return ![...underWay.all, ...others.flatMap(({ state }) => state.underWay)].some((run) => this.#isOwnBackup(run));

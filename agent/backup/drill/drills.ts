@@ -214,7 +214,7 @@ export class DrillService {
     let last: DrillEvent;
     try {
       if (this.#isBusy) throw busy(this.#place.node);
-      const held = await this.#backups.held();
+      const held = await this.#backups.held('drill');
       if (held !== undefined) throw notNow(held, this.#place.node);
       this.#isBusy = true;
       using _run = this.#backups.underWay.begin({ kind: 'drill', ...tick });

@@ -31,7 +31,7 @@ export interface LocalTaskState {
   readonly nodes: readonly string[];
   /** This node's attempts at the task. */
   readonly attempts: readonly TaskAttempt[];
-  /** Why this node must not run it now: the node is fenced, an operation is open, or the schedule is paused. */
+  /** Why this node must not run it now: the node is fenced, an operation holds it, or the schedule is paused. */
   readonly held?: string | undefined;
 }
 

@@ -174,7 +174,8 @@ export class ScheduleRunner {
   }
 
   async #known(schedule: ScheduleRecord, kind: TaskKind): Promise<LocalTaskState> {
-    const held = schedule.paused === true ? 'it is paused' : await this.#backups.held();
+    const held =
+      schedule.paused === true ? 'it is paused' : await this.#backups.held(kind === 'drill' ? kind : 'backup');
     const attempts = this.#backups.records.all.flatMap((record): TaskAttempt[] =>
       record.kind === kind && record.schedule === schedule.name && record.tick !== undefined
         ? [{ tickMs: Date.parse(record.tick), endedAtMs: Date.parse(record.endedAt), result: record.result }]
@@ -366,7 +367,9 @@ async function inspectScheduledRun(
   const isDone = (run: RunRecord) => isThis(run) && run.result === 'done' && isEnough(run.unconfirmed === true);
   const runsOf = ({ runs, increments = [] }: BackupState) => (kind === 'increment' ? increments : runs);
   const isDamaged = (await parts.etcd.damage?.current()) !== undefined;
-  const able = others.filter(({ state }) => state.damage === undefined && state.openOperation === undefined);
+  const isHeld = ({ schedules }: BackupState) =>
+    schedules.some((each) => each.schedule.name === schedule.name && each.held !== undefined);
+  const able = others.filter(({ state }) => state.damage === undefined && !isHeld(state));
   // A damaged member defers to every healthy one. This includes increments, because the node that takes them also takes
   // the full backup for a new chain.
   const isRemote = role === undefined && (await backups.isRemote());

@@ -26,6 +26,9 @@ const leastFreeBytes = 1024 ** 3;
 
 const leastFreeShare = 0.1;
 
+/** TMPFS_MAGIC in statfs(2). */
+const tmpfsType = 0x01021994;
+
 /**
  * The space that the agent always leaves free on a node's disk, because a full disk stops etcd. Takes the result of
  * statfs.
@@ -43,7 +46,11 @@ export async function openScratchFile(folder: string, sizeBytes: number): Promis
   return await openUnlinkedFile('scratch', folder).catch(() => undefined);
 }
 
-async function hasRoom(folder: string, bytes: number): Promise<boolean> {
-  const leaveFreeBytes = reservedBytes(await statfs(folder));
+/** Whether `bytes` more fit without using the disk's reserve. */
+export async function hasRoom(folder: string, bytes: number): Promise<boolean> {
+  const stats = await statfs(folder);
+  // A temporary agent's state may be in memory, which etcd needs more than we do.
+  if (stats.type === tmpfsType && bytes > process.availableMemory() / 4) return false;
+  const leaveFreeBytes = reservedBytes(stats);
   return whyNoSpace(await getFreeDiskSpace(folder), { bytes, leaveFreeBytes }) === undefined;
 }

@@ -1,11 +1,17 @@
+import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { inLines } from '../../../core/advice.ts';
 import { omitUndefined } from '../../../core/defined.ts';
 import { advise, Failure, messageOf } from '../../../core/failure.ts';
 import type { DefragResult } from '../../../core/operation/journal.ts';
 import { describeLeftover, leftoverRemovalCommand } from '../../../core/protocol/defrag-leftovers.ts';
-import type { MemberClient } from '../../etcd/member-client.ts';
-import { createPeerMemberClient } from '../../etcd/other-member.ts';
+import { keepPolling, pollUntil } from '../../../core/poll.ts';
+import { scaledDelayMs } from '../../../core/time-scale.ts';
+import { readDeadlineMs } from '../../etcd/admission.ts';
+import { MemberClient, type MemberEndpoint } from '../../etcd/member-client.ts';
+import { peerMemberEndpoint } from '../../etcd/other-member.ts';
+import { findLongRead } from '../../etcd/watch-member.ts';
+import { openSession } from '../../grpc/session.ts';
 import { findDefragTempFiles } from '../../host/defrag-leftovers.ts';
 import type { StepDriverWithoutUndo, StepContext } from './step.ts';
 
@@ -16,6 +22,9 @@ const defragmentedWithinMs = 30 * 60_000;
 const compactedWithinMs = 60_000;
 const pollEveryMs = 250;
 const samePolls = 4;
+const readersTimeoutMs = scaledDelayMs(2 * 60_000);
+const readersPollEveryMs = 1_000;
+const maxMissedProbes = 6;
 
 /** Defragments one member after the other. Can be repeated at any time. */
 export const defragmentStep: StepDriverWithoutUndo<'defragment'> = {
@@ -24,17 +33,25 @@ export const defragmentStep: StepDriverWithoutUndo<'defragment'> = {
     const found = await context.findEtcd();
     const members: DefragResult['members'][number][] = [];
     for (const { name, url, quotaBytes } of endpoints) {
-      using client = createPeerMemberClient(url, own);
+      const member = peerMemberEndpoint(url, own);
+      using client = new MemberClient(member);
       context.progress(`waiting until ${name} has compacted`);
       await untilCompacted(client, context.signal);
       const beforeBytes = (await client.status(answerWithinMs)).dbSize;
       const isOwn = name === found.name;
-      await context.requireNeeds({ kind: 'defragment', endpoints: [{ name, url }] }, isOwn ? 'here' : 'everywhere');
+      const metrics = isOwn ? { ...own, url: found.metricsUrl ?? own.url } : member;
+      using _alone = await waitForReaders({ name, url, isOwn, metrics, sizeBytes: beforeBytes }, context);
       context.progress(`defragmenting ${name}`);
+      const ended = new AbortController();
       try {
-        await client.defragment(defragmentedWithinMs);
+        await Promise.race([
+          client.defragment(defragmentedWithinMs),
+          ...(isOwn ? [] : [failOnceGone(member, ended.signal)]),
+        ]);
       } catch (thrown) {
         throw await defragmentationFailed(thrown, { name, dataDir: isOwn ? found.dataDir : undefined }, context);
+      } finally {
+        ended.abort();
       }
       const afterBytes = (await client.status(answerWithinMs)).dbSize;
       members.push({ name, beforeBytes, afterBytes, ...omitUndefined({ quotaBytes }) });
@@ -42,6 +59,65 @@ export const defragmentStep: StepDriverWithoutUndo<'defragment'> = {
     return { members } satisfies DefragResult;
   },
 };
+
+interface Target {
+  readonly name: string;
+  readonly url: string;
+  readonly isOwn: boolean;
+  readonly metrics: MemberEndpoint;
+  readonly sizeBytes: number;
+}
+
+/**
+ * Waits until nobody reads the member's database. etcd would otherwise do the waiting, with its locks taken. This
+ * agent's readers are asked to leave, and those of another agent leave at their deadline.
+ * @returns a lock that keeps this agent's readers away.
+ * @throws {Failure} `member-busy`, or an unmet need.
+ */
+async function waitForReaders(
+  { name, url, isOwn, metrics, sizeBytes }: Target,
+  context: StepContext,
+): Promise<Disposable> {
+  const { admission } = metrics;
+  const timeoutMs = readersTimeoutMs + readDeadlineMs(sizeBytes);
+  return await pollUntil({ timeoutMs, intervalMs: readersPollEveryMs, signal: context.signal }, async (hasTimedOut) => {
+    // Check each time, because a reader's copy takes disk space too.
+    await context.requireNeeds({ kind: 'defragment', endpoints: [{ name, url }] }, isOwn ? 'here' : 'everywhere');
+    using lock = new DisposableStack();
+    const hasOwnReaders = admission !== undefined && lock.use(admission.tryExclusive()) === undefined;
+    const why = hasOwnReaders ? 'a backup or another command is reading the database' : await findLongRead(metrics);
+    if (why === undefined) return lock.move();
+    context.progress(`waiting to defragment ${name}: ${why}`);
+    if (!hasTimedOut()) return keepPolling;
+    throw new Failure({
+      reason: 'member-busy',
+      what: `${name} was not defragmented, because it would serve nothing until a long read has ended`,
+      node: context.node,
+      why,
+      next: 'wait for the read to end, or stop the program that is reading, such as a backup job',
+    });
+  });
+}
+
+/**
+ * Rejects once a member accepts no more connections; a defragmentation doesn't affect those. A machine that loses
+ * power closes no connection, so the operation would otherwise block its repair for half an hour.
+ */
+async function failOnceGone(member: MemberEndpoint, signal: AbortSignal): Promise<never> {
+  for (let missed = 0; missed < maxMissedProbes;) {
+    await sleep(scaledDelayMs(answerWithinMs), undefined, { signal });
+    const session = openSession(member, 64 * 1024);
+    try {
+      await once(session, 'connect', { signal: AbortSignal.timeout(answerWithinMs) });
+      missed = 0;
+    } catch {
+      missed += 1;
+    } finally {
+      session.destroy();
+    }
+  }
+  throw new Error('the member no longer accepts connections');
+}
 
 /** @param dataDir undefined for a member on another node. */
 async function defragmentationFailed(

@@ -1,6 +1,6 @@
 import { inLines } from '../../../core/advice.ts';
 import { isMemberDamaged } from '../../../core/database/member-damaged.ts';
-import { advise, Failure } from '../../../core/failure.ts';
+import { advise, Failure, isOneOf } from '../../../core/failure.ts';
 import { resolveSnapshotSourceNode } from '../../cluster/choose-member.ts';
 import type { ClusterNodeInfo, ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandContext } from '../../connect/context.ts';
@@ -31,7 +31,8 @@ export async function saveFromUndamagedMember<Saved>(
       return await save(node);
     } catch (thrown) {
       if (from !== undefined || !(thrown instanceof Failure)) throw thrown;
-      const isUnreachable = thrown.reason === 'agent-unreachable';
+      // The member may have been paused or stopped since it was chosen.
+      const isUnreachable = isOneOf(thrown.reason, 'agent-unreachable', 'etcd-silent');
       if (!isUnreachable && !isMemberDamaged(thrown)) throw thrown;
       skipped.add(node.name);
       const trouble = isUnreachable ? `cannot reach ${node.name}` : `the database of ${node.name} is damaged`;

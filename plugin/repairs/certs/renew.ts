@@ -23,7 +23,6 @@ import {
   type RunContext,
   type ActionDraft,
 } from '../../operation/propose.ts';
-import { resumeOpenOperation } from '../../operation/resume/resume-open.ts';
 import { formatCount } from '../../report/counted.ts';
 import { formatTime } from '../../report/units.ts';
 import { connectToInspect, newPlanOrigin, nothingToDo } from '../drafts.ts';
@@ -122,7 +121,7 @@ export async function draftRenewalOf(
 }
 
 /**
- * What an agent does if its last renewal was interrupted, or none is due. Undefined if it may start one.
+ * What an agent does if no renewal is due. Undefined if it may start one.
  * @throws {Failure} if the cluster isn't healthy.
  */
 async function insteadOfAutomaticRenewal(
@@ -130,14 +129,7 @@ async function insteadOfAutomaticRenewal(
   { connection, health }: Inspected,
   signal: AbortSignal,
 ): Promise<ActionDraft | undefined> {
-  const nodes = reachableNodes(health);
-  const by = autoRenewalRequesterName(node);
-  const id = nodes.map(({ details }) => details.openOperation).find((open) => open?.by === by)?.id;
-  if (id !== undefined) {
-    const run = (given: RunContext) => resumeOpenOperation(connection, { id, ...given }).then(() => exitCode.done);
-    return { is: 'action', lines: `Continue ${id}, which was interrupted\n`, run };
-  }
-  const own = nodes.find(({ name }) => name === node);
+  const own = reachableNodes(health).find(({ name }) => name === node);
   if (own !== undefined && !isRenewalDue(own.details, health.nowMs))
     return nothingToDo(`No certificate on ${node} is due\n`);
   // The retries are frequent, so ask for the costly facts only if nothing else is in the way.

@@ -44,6 +44,12 @@ function state(more: Partial<BackupState> = {}): BackupState {
   return { node: 'cp1', now: ago(0), role: 'leader', schedules: checked(), runs: [run(20)], ...idle, ...more };
 }
 
+function skipped(work: string, of: string): Partial<BackupState> {
+  return {
+    attempts: [{ work, of, atMs: nowMs, skipped: { why: 'cp3 is down', sinceMs: Date.parse(ago(120)), times: 3 } }],
+  };
+}
+
 test.each<[what: string, more: Partial<BackupState>, kind: BackupProblemKind]>([
   [
     'failed deletions',
@@ -74,6 +80,16 @@ test.each<[what: string, more: Partial<BackupState>, kind: BackupProblemKind]>([
     { runs: [], schedules: checked({ tick: ago(-month), fullTick: ago(-month) }) },
     'backup-overdue',
   ],
+  ['skipped retention', skipped('retention', 'main'), 'work-held-back'],
+  ['a skipped renewal', skipped('renewal', 'cp1'), 'work-held-back'],
+  [
+    'a skipped defragmentation',
+    {
+      ...skipped('defragmentation', 'main'),
+      schedules: checked().map((each) => ({ ...each, schedule: { ...schedule, defrag: { freePercent: 50 } } })),
+    },
+    'work-held-back',
+  ],
   ['a wrong clock', { now: ago(-60) }, 'backup-clock-wrong'],
   ['another cluster in etcd', { otherClusterUid: 'uid-2' }, 'backup-of-other-cluster'],
   [
@@ -103,6 +119,7 @@ test.each<[what: string, more: Partial<BackupState>, kind: BackupProblemKind]>([
 });
 
 test.each<[what: string, states: BackupState[], verdict: string]>([
+  ['a skipped defragmentation was turned off', [state(skipped('defragmentation', 'main'))], 'restorable'],
   ['a recent backup is in the store', [state()], 'restorable'],
   [
     'a new schedule has not been due',

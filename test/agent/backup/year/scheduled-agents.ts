@@ -195,7 +195,7 @@ export class ScheduledAgents {
       stateDirectory,
       say: (line: string) => say(line, `${this.label}/${node}`),
       etcd: { endpoint: () => Promise.resolve(undefined) },
-      operations: {},
+      operations: { holds: () => Promise.resolve([]), openOperation: () => Promise.resolve(undefined) },
       installation: {
         register: () => {
           const { cluster, store, schedule } = machine.settings;
@@ -241,8 +241,6 @@ export class ScheduledAgents {
       isConfirmed: () => Promise.resolve(this.#hasQuorum(machine)),
       hasDataOf: (manifest: SnapshotManifest) => Promise.resolve(hasDataOf(now(), manifest)),
       isOutside: () => Promise.resolve(false),
-      held: () => Promise.resolve(undefined),
-      openOperation: () => Promise.resolve(undefined),
     });
     const notifier = new Notifier(backups, (_, message) => {
       onNotice?.(message, this, machine);

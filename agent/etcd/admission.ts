@@ -1,0 +1,201 @@
+/** Decides which work may run on this node's member, and how long a reader may keep a transaction open. See DESIGN.md. */
+import { EventEmitter, once } from 'node:events';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { advise, Failure } from '../../core/failure.ts';
+import { keepPolling, pollUntil } from '../../core/poll.ts';
+import { scaledDelayMs } from '../../core/time-scale.ts';
+
+/** Something that other work may have to wait for. */
+export interface Hold {
+  /**
+   * - `data`: the cluster's data is being replaced, or this node no longer has it.
+   * - `member`: a step is running on this node, and may pause its member or move its files.
+   */
+  readonly on: 'data' | 'member';
+  readonly why: string;
+}
+
+/** The holds that each kind of work waits for. */
+const waitsFor = {
+  backup: ['data', 'member'],
+  drill: ['data', 'member'],
+  'page check': ['data', 'member'],
+  // A restore reads from the store, and we can't tell which files it still needs.
+  retention: ['data'],
+  // During a restore, etcd may hold a declaration that is about to be rolled back.
+  declaration: ['data'],
+} satisfies Record<string, readonly Hold['on'][]>;
+export type Work = keyof typeof waitsFor;
+
+export function whyNotAdmitted(work: Work, holds: readonly Hold[]): string | undefined {
+  return holds.find(({ on }) => waitsFor[work].some((each) => each === on))?.why;
+}
+
+const checkEveryMs = 250;
+/** Most readers are done by then, which is cheaper than a copy. */
+const graceMs = 1_000;
+/** How long readers get to finish their copies while etcd, or the step that stops it, may be waiting for them. */
+const leaveTimeoutMs = 3_000;
+const maxIdleMs = scaledDelayMs(60_000);
+const maxHeldHours = 6;
+
+/** How long a reader may keep its transaction before it moves to a copy. A reader of 50 MiB/s never needs one. */
+export function readDeadlineMs(sizeBytes: number): number {
+  return scaledDelayMs(10_000 + (20_000 * sizeBytes) / 1024 ** 3);
+}
+
+export interface ReaderState {
+  readonly sizeBytes: number;
+  readonly heldMs: number;
+  /** The time since the reader last asked for data. */
+  readonly idleMs: number;
+  readonly copy: 'possible' | 'running' | 'impossible';
+  /** One of this agent's steps is waiting for the member. */
+  readonly isAskedToLeave: boolean;
+  /** Set once somebody else has begun a defragmentation, which waits for the reader with etcd's locks taken. */
+  readonly defragmentingMs: number | undefined;
+  /** Set if the database has grown dangerously. etcd reuses no page that is freed during the transaction. */
+  readonly danger: string | undefined;
+}
+
+/** What to do about an open transaction. Pure. */
+export function judgeReader(reader: ReaderState): 'keep' | 'copy' | { readonly end: string } {
+  const { sizeBytes, heldMs, idleMs, copy, isAskedToLeave, defragmentingMs, danger } = reader;
+  if (defragmentingMs !== undefined && (copy === 'impossible' || defragmentingMs >= leaveTimeoutMs))
+    return { end: 'the member is being defragmented, and would serve nothing until the read had ended' };
+  if (heldMs >= maxHeldHours * 3_600_000) return { end: `the read has taken ${maxHeldHours} hours` };
+  const isLate = heldMs >= readDeadlineMs(sizeBytes);
+  if (copy === 'possible') {
+    const isInTheWay = defragmentingMs !== undefined || danger !== undefined || (isAskedToLeave && heldMs >= graceMs);
+    return isLate || isInTheWay ? 'copy' : 'keep';
+  }
+  if (copy === 'running' || !isLate) return 'keep';
+  const why = idleMs >= maxIdleMs ? `the receiver has accepted nothing for ${maxIdleMs / 1000} s` : danger;
+  return why === undefined ? 'keep' : { end: `${why}, and the node has no room for a temporary copy of the database` };
+}
+
+/** What happens to a member while a transaction is open. Its methods never reject. */
+export interface MemberWatch extends Disposable {
+  isDefragmenting(): Promise<boolean>;
+  growth(): Promise<Pick<ReaderState, 'sizeBytes' | 'danger'>>;
+}
+
+/** The owner of a read transaction. */
+export interface Reader {
+  /** Copies the database, and ends the transaction. Never rejects. @returns false if no copy could be made. */
+  readonly moveToCopy?: () => Promise<boolean>;
+  /** Ends the transaction at once, even if its consumer is stuck. Further reads must throw `failure`. */
+  readonly end: (failure: Failure) => void;
+}
+
+/** Admits this agent's readers, and the steps that can't run beside them. Each agent has one. */
+export class MemberAdmission {
+  readonly #leases = new Set<ReadLease>();
+  readonly #events = new EventEmitter().setMaxListeners(0);
+  #isExclusive = false;
+
+  /** Call this before the transaction opens, and dispose of the lease when it ends. Waits for a defragmentation. */
+  async admitReader(reader: Reader, watch: MemberWatch, signal: AbortSignal): Promise<ReadLease> {
+    while (this.#isExclusive) await once(this.#events, 'free', { signal }).catch(() => signal.throwIfAborted());
+    const lease: ReadLease = new ReadLease(reader, watch, () => this.#leases.delete(lease));
+    this.#leases.add(lease);
+    return lease;
+  }
+
+  /**
+   * Keeps new readers waiting until the result is disposed.
+   * @returns undefined if there are readers. They are asked to move to copies, so try again soon.
+   */
+  tryExclusive(): Disposable | undefined {
+    if (!this.#askReadersToLeave()) return undefined;
+    this.#isExclusive = true;
+    return {
+      [Symbol.dispose]: () => {
+        this.#isExclusive = false;
+        this.#events.emit('free');
+      },
+    };
+  }
+
+  /** Call this before stopping etcd, which waits for open streams. Readers that get a copy in time can continue. */
+  async evictReaders(): Promise<void> {
+    await pollUntil({ timeoutMs: graceMs + leaveTimeoutMs, intervalMs: checkEveryMs }, (hasTimedOut) =>
+      Promise.resolve(this.#askReadersToLeave() || hasTimedOut() ? undefined : keepPolling),
+    );
+    for (const lease of this.#leases) lease.end('an operation is stopping the member');
+  }
+
+  /** @returns whether all have left. */
+  #askReadersToLeave(): boolean {
+    for (const lease of this.#leases) lease.isAskedToLeave = true;
+    return this.#leases.size === 0;
+  }
+}
+
+/** Enforces `judgeReader` on one transaction, on a timer, so that it doesn't depend on the consumer. */
+export class ReadLease implements Disposable {
+  isAskedToLeave = false;
+  readonly #reader: Reader;
+  readonly #released = new AbortController();
+  #usedAtMs = performance.now();
+
+  constructor(reader: Reader, watch: MemberWatch, onRelease: () => void) {
+    this.#reader = reader;
+    this.#released.signal.addEventListener('abort', onRelease);
+    // Rejects only when the lease is released.
+    this.#enforce(watch, this.#released.signal).catch(() => undefined);
+  }
+
+  /** Records that the reader is making progress. */
+  touch(): void {
+    this.#usedAtMs = performance.now();
+  }
+
+  end(why: string): void {
+    this.#reader.end(readEndedFailure(why));
+    this[Symbol.dispose]();
+  }
+
+  [Symbol.dispose](): void {
+    this.#released.abort();
+  }
+
+  async #enforce(member: MemberWatch, signal: AbortSignal): Promise<void> {
+    using watch = member;
+    const begunMs = performance.now();
+    const { moveToCopy } = this.#reader;
+    let copy: ReaderState['copy'] = moveToCopy === undefined ? 'impossible' : 'possible';
+    let defragmentingSinceMs: number | undefined;
+    for (;;) {
+      await sleep(checkEveryMs, undefined, { signal, ref: false });
+      const growth = await watch.growth();
+      const isDefragmenting = await watch.isDefragmenting();
+      signal.throwIfAborted();
+      const nowMs = performance.now();
+      defragmentingSinceMs = isDefragmenting ? (defragmentingSinceMs ?? nowMs) : undefined;
+      const verdict = judgeReader({
+        ...growth,
+        copy,
+        heldMs: nowMs - begunMs,
+        idleMs: nowMs - this.#usedAtMs,
+        isAskedToLeave: this.isAskedToLeave,
+        defragmentingMs: defragmentingSinceMs === undefined ? undefined : nowMs - defragmentingSinceMs,
+      });
+      if (typeof verdict === 'object') this.end(verdict.end);
+      if (verdict !== 'copy') continue;
+      copy = 'running';
+      void moveToCopy?.().then((isCopied) => {
+        if (!isCopied) copy = 'impossible';
+      });
+    }
+  }
+}
+
+export function readEndedFailure(why: string): Failure {
+  return new Failure({
+    reason: 'snapshot-interrupted',
+    what: 'the agent stopped reading the database, to protect etcd',
+    why,
+    next: advise`try again; if it fails again, check the free space on the node: $ kubectl etcd doctor`,
+  });
+}

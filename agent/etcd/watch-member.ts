@@ -1,0 +1,78 @@
+/** Collects the facts that admission.ts decides on: what a transaction does to a member, and who else is reading it. */
+import { readdir } from 'node:fs/promises';
+import { dirname } from 'node:path';
+import { getFreeDiskSpace } from '../../core/files/room.ts';
+import { defaultQuotaBytes } from '../config-files/options.ts';
+import { isDefragTempFile } from '../host/defrag-leftovers.ts';
+import type { MemberWatch, Reader, ReadLease } from './admission.ts';
+import { MemberClient, type MemberEndpoint } from './member-client.ts';
+import { readMetrics, sumMetric } from './metrics.ts';
+
+/** Short, because a member that is being defragmented doesn't answer. */
+const statusTimeoutMs = 500;
+const metricsTimeoutMs = 5_000;
+const maxQuotaShare = 0.9;
+/** Room for a few of etcd's 64 MB log files. */
+const minFreeBytes = 256 * 1024 ** 2;
+
+/** @returns undefined for an etcd that serves nobody else, such as one that runs on a copy of a member's data. */
+export async function admitReader(
+  endpoint: MemberEndpoint,
+  reader: Reader,
+  signal: AbortSignal,
+): Promise<ReadLease | undefined> {
+  return await endpoint.admission?.admitReader(reader, await watchMember(endpoint), signal);
+}
+
+async function watchMember(endpoint: MemberEndpoint): Promise<MemberWatch> {
+  const folder = await endpoint.findDatabase?.().then(dirname, () => undefined);
+  const listTempFiles = async () =>
+    folder === undefined ? [] : (await readdir(folder).catch(() => [])).filter(isDefragTempFile);
+  const leftovers = await listTempFiles();
+  // Connect only when needed: most readers are done before the first check.
+  let client: MemberClient | undefined;
+  let firstBytes: number | undefined;
+  let sizeBytes = 0;
+  return {
+    isDefragmenting: async () => (await listTempFiles()).some((name) => !leftovers.includes(name)),
+    growth: async () => {
+      try {
+        client ??= new MemberClient({ ...endpoint, isShared: false });
+        sizeBytes = (await client.status(statusTimeoutMs)).dbSize;
+        firstBytes ??= sizeBytes;
+      } catch {
+        // The last known size stands, and the deadlines still apply.
+      }
+      if (firstBytes === undefined || sizeBytes <= firstBytes) return { sizeBytes, danger: undefined };
+      // The quota of a member on another machine is unknown. If its database is larger than the default, it was raised.
+      const quotaBytes = endpoint.quotaBytes ?? (firstBytes < defaultQuotaBytes ? defaultQuotaBytes : 1.5 * firstBytes);
+      if (sizeBytes > maxQuotaShare * quotaBytes)
+        return { sizeBytes, danger: 'the database has grown close to its quota during the read' };
+      const disk = folder === undefined ? undefined : await getFreeDiskSpace(folder).catch(() => undefined);
+      const isFull = disk !== undefined && disk.freeBytes < minFreeBytes;
+      return { sizeBytes, danger: isFull ? "the database has nearly filled etcd's disk during the read" : undefined };
+    },
+    [Symbol.dispose]: () => client?.[Symbol.dispose](),
+  };
+}
+
+/** Describes a long read that any program is running on a member. Undefined if there is none, or the metrics are unreadable. */
+export async function findLongRead({ url, credentials }: MemberEndpoint): Promise<string | undefined> {
+  return await readMetrics(url, credentials, AbortSignal.timeout(metricsTimeoutMs)).then(longReadIn, () => undefined);
+}
+
+/**
+ * Counts unfinished calls. etcd_mvcc_db_open_read_transactions won't do: etcd updates it only when it commits, so it is
+ * stale on an idle or full member, and it includes every short read.
+ */
+function longReadIn(metrics: string): string | undefined {
+  const isRunning = (method: string) => {
+    const lines = metrics.split('\n').filter((line) => line.includes(`grpc_method="${method}"`));
+    const count = (state: string) => sumMetric(lines.join('\n'), `grpc_server_${state}_total`);
+    return count('started') > count('handled');
+  };
+  if (isRunning('Snapshot')) return 'a client is reading a snapshot';
+  if (isRunning('HashKV') || isRunning('Hash')) return 'a client is hashing the database';
+  const isSending = sumMetric(metrics, 'etcd_network_snapshot_send_inflights_total') > 0;
+  return isSending ? 'etcd is sending its database to another member' : undefined;
+}

@@ -1,0 +1,70 @@
+import { setImmediate } from 'node:timers/promises';
+import { expect, test } from '@jest/globals';
+import {
+  judgeReader,
+  MemberAdmission,
+  readDeadlineMs,
+  whyNotAdmitted,
+  type MemberWatch,
+  type ReaderState,
+} from '../../../agent/etcd/admission.ts';
+
+const sizeBytes = 1024 ** 3;
+const hourMs = 3_600_000;
+const usual: ReaderState = {
+  sizeBytes,
+  heldMs: 2_000,
+  idleMs: 0,
+  copy: 'possible',
+  isAskedToLeave: false,
+  defragmentingMs: undefined,
+  danger: undefined,
+};
+const noRoom = { copy: 'impossible', heldMs: hourMs } as const;
+
+test.each<[string, Partial<ReaderState>, string]>([
+  ['is within its deadline', {}, 'keep'],
+  ['has reached its deadline', { heldMs: readDeadlineMs(sizeBytes) }, 'copy'],
+  ['is asked to leave', { isAskedToLeave: true }, 'copy'],
+  ['is asked to leave, but has only just begun', { isAskedToLeave: true, heldMs: 250 }, 'keep'],
+  ['endangers the quota', { danger: 'quota' }, 'copy'],
+  ['endangers the quota while it copies', { danger: 'quota', copy: 'running', heldMs: hourMs }, 'keep'],
+  ['meets a defragmentation', { defragmentingMs: 0 }, 'copy'],
+  ['copies too slowly for a defragmentation', { defragmentingMs: 3_000, copy: 'running' }, 'end'],
+  ['has no room, and is slow but harmless', noRoom, 'keep'],
+  ['has no room, and is asked to leave', { ...noRoom, isAskedToLeave: true }, 'keep'],
+  ['has no room, and is stuck', { ...noRoom, idleMs: 60_000 }, 'end'],
+  ['has no room, and endangers the quota', { ...noRoom, danger: 'quota' }, 'end'],
+  ['has no room, and quickly reads a nearly full database', { copy: 'impossible', danger: 'quota' }, 'keep'],
+  ['has no room, and meets a defragmentation', { ...noRoom, defragmentingMs: 0 }, 'end'],
+  ['has no room, and trickles for six hours', { ...noRoom, heldMs: 6 * hourMs }, 'end'],
+])('a reader that %s', (_, state, expected) => {
+  const verdict = judgeReader({ ...usual, ...state });
+  expect(typeof verdict === 'string' ? verdict : 'end').toBe(expected);
+});
+
+test('a step on this node holds back its backups, but only a restore holds back retention', () => {
+  expect(whyNotAdmitted('backup', [{ on: 'member', why: 'a step' }])).toBe('a step');
+  expect(whyNotAdmitted('retention', [{ on: 'member', why: 'a step' }])).toBeUndefined();
+  expect(whyNotAdmitted('retention', [{ on: 'data', why: 'a restore' }])).toBe('a restore');
+});
+
+test('readers and a defragmentation exclude each other', async () => {
+  const watch: MemberWatch = {
+    isDefragmenting: () => Promise.resolve(false),
+    growth: () => Promise.resolve({ sizeBytes, danger: undefined }),
+    [Symbol.dispose]: () => undefined,
+  };
+  const admission = new MemberAdmission();
+  const admit = () => admission.admitReader({ end: () => undefined }, watch, new AbortController().signal);
+  {
+    using first = await admit();
+    expect(admission.tryExclusive()).toBeUndefined();
+    expect(first.isAskedToLeave).toBe(true);
+  }
+  const lock = admission.tryExclusive();
+  const second = admit();
+  expect(await Promise.race([second, setImmediate('waiting')])).toBe('waiting');
+  lock?.[Symbol.dispose]();
+  (await second)[Symbol.dispose]();
+});
