@@ -15,14 +15,23 @@ import { stuckMembers } from '../../cluster/lag.ts';
 /** The facts that `findRenewalObstacles` reads, besides `healthFacts`. */
 export const renewalFacts: readonly FactName[] = ['data', 'controlPlane', 'unreadableObjects'];
 
+/** This close to an expiry, which is a certain outage, a mere risk is no reason to wait. */
+const urgentMs = 7 * 24 * 3_600_000;
 const maxClockDifferenceMs = 3_600_000;
 /** Below this share of free space, the kubelet evicts pods and deletes the images of stopped containers. */
 const minFreeDiskShare = 0.1;
 
 /** Each unmet precondition, as a phrase. Empty if the renewal may start. */
 export function findRenewalObstacles(cluster: Cluster): string[] {
+  const isUrgent = reachableNodes(cluster)
+    .flatMap(({ details }) => allCertificates(details))
+    .some(({ facts }) => facts !== undefined && Date.parse(facts.notAfter) - cluster.nowMs < urgentMs);
   const onNodes = reachableNodes(cluster).flatMap((node) => {
-    const obstacle = whyBusy(node) ?? whyMemberMayNotReturn(node, cluster) ?? whyControlPlaneMayNotReturn(node);
+    const obstacle =
+      whyBusy(node) ??
+      whyMemberMayNotReturn(node, cluster) ??
+      whyControlPlaneMayNotReturn(node) ??
+      (isUrgent ? undefined : whyRisky(node));
     return obstacle === undefined ? [] : `${node.name}: ${obstacle}`;
   });
   return [...clusterObstacles(cluster), ...onNodes];
@@ -61,11 +70,9 @@ function whyMemberMayNotReturn(node: ReachableNode, { nowMs }: Cluster): string 
   if (backups?.damage !== undefined) return 'its database is damaged';
   const [alarm] = memberList?.alarms ?? [];
   if (alarm !== undefined) return `alarm ${alarm.alarm} is raised`;
-  if (details.etcd !== undefined && whyFailed(node, 'data') !== undefined) return "etcd's files could not be checked";
   if ((data?.writes ?? 'applied') !== 'applied') return 'its member did not apply a test write';
   if (data?.missingMount !== undefined) return `nothing is mounted at ${data.missingMount}`;
   if (disk?.hasMember === false) return `${disk.dataDir} has no data`;
-  if (disk !== undefined && disk.freeBytes < disk.totalBytes * minFreeDiskShare) return "etcd's disk is nearly full";
   if (lostAddresses?.isListenedOn === true) return 'etcd listens on an address that the machine no longer has';
   const unusable = allCertificates(details).find((each) =>
     certificateProblems(each, nowMs).some(({ trouble }) => isFatalCertificateProblem(trouble)),
@@ -74,16 +81,22 @@ function whyMemberMayNotReturn(node: ReachableNode, { nowMs }: Cluster): string 
 }
 
 function whyControlPlaneMayNotReturn(node: ReachableNode): string | undefined {
-  const { details, controlPlane, unreadableObjects } = node;
+  const { details, controlPlane } = node;
   if (details.apiServer !== undefined && !hasReadyApiServer(node)) return 'its API server is not ready';
-  if (whyFailed(node, 'controlPlane') !== undefined) return 'its control plane could not be checked';
-  for (const component of controlPlane?.components ?? []) {
-    const isBroken = component.state !== 'unknown' && !isComponentHealthy(component);
-    if (isBroken) return `${componentDisplayName(component)} is not healthy`;
-    if (component.slowSyncs !== undefined) return 'its disk is stalling etcd';
-  }
+  const broken = controlPlane?.components.find((each) => each.state !== 'unknown' && !isComponentHealthy(each));
+  if (broken !== undefined) return `${componentDisplayName(broken)} is not healthy`;
   const [fullDisk] = controlPlane?.fullDisks ?? [];
-  if (fullDisk !== undefined) return `${fullDisk.folder} is full`;
+  return fullDisk && `${fullDisk.folder} is full`;
+}
+
+/** A cluster can live with these for years, and usually survives a restart. */
+function whyRisky(node: ReachableNode): string | undefined {
+  const { details, controlPlane, unreadableObjects } = node;
+  const { etcd, disk } = details;
+  if (etcd !== undefined && whyFailed(node, 'data') !== undefined) return "etcd's files could not be checked";
+  if (whyFailed(node, 'controlPlane') !== undefined) return 'its control plane could not be checked';
+  if (disk !== undefined && disk.freeBytes < disk.totalBytes * minFreeDiskShare) return "etcd's disk is nearly full";
+  if (controlPlane?.components.some(({ slowSyncs }) => slowSyncs !== undefined)) return 'its disk is stalling etcd';
   const pods = details.manifests?.pods.map(({ namespace, name }) => `${namespace}/${name}`) ?? [];
   const copied = pods.find((pod, index) => pods.indexOf(pod) !== index);
   if (copied !== undefined) return `the kubelet has two manifests for ${copied}`;

@@ -134,7 +134,8 @@ async function insteadOfAutomaticRenewal(
     return nothingToDo(`No certificate on ${node} is due\n`);
   // The retries are frequent, so ask for the costly facts only if nothing else is in the way.
   assertClusterHealthy(health);
-  const wanted = ({ name }: InspectedNode) => (name === node ? renewalFacts : []);
+  const wanted = ({ name }: InspectedNode) =>
+    renewalFacts.filter((fact) => name === node || fact !== 'unreadableObjects');
   assertClusterHealthy(await inspect(connection, wanted, { signal, addTo: health, tryWrite: true }));
   return undefined;
 }

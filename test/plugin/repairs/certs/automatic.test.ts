@@ -126,3 +126,9 @@ test.each([
 ])('automatic renewal refuses a cluster with %s', (_, inspection, why) => {
   expect(() => assertClusterHealthy(inspection)).toThrow(why);
 });
+
+test('in the last week, automatic renewal accepts a risk, but not a member that would stay down', () => {
+  const urgent = { certificates: certificates(changed('etcd-peer', valid(-360, 5))) };
+  expect(() => assertClusterHealthy(inspected([{ disk: { ...disk, freeBytes: 9e9 } }, urgent]))).not.toThrow();
+  expect(() => assertClusterHealthy(inspected([{ disk: { ...disk, hasMember: false } }, urgent]))).toThrow('no data');
+});
