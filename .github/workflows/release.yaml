@@ -10,11 +10,31 @@ permissions:
   contents: read
 env:
   TAG: ${{ github.ref_name }}
-  IMAGE: ghcr.io/${{ github.repository_owner }}/kubectl-etcd-agent
-  CHARTS: ghcr.io/${{ github.repository_owner }}/charts
+defaults:
+  run:
+    # Naming the shell turns on pipefail.
+    shell: bash
 
 jobs:
+  check:
+    runs-on: ubuntu-24.04
+    outputs:
+      registry: ${{ steps.registry.outputs.name }}
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - if: ${{ github.event.repository.private }}
+        run: |
+          echo "::error::Make the repository public first. krew's downloads and the attestations need that."
+          exit 1
+      - run: hack/release check "$TAG" "$GITHUB_REPOSITORY"
+      # Image names must be in lower case.
+      - id: registry
+        run: echo "name=ghcr.io/${GITHUB_REPOSITORY_OWNER,,}" >> "$GITHUB_OUTPUT"
+
   test:
+    needs: check
     uses: ./.github/workflows/test.yaml
 
   archives:
@@ -28,7 +48,6 @@ jobs:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
-      - run: hack/release check "$TAG"
       - run: hack/release archives
       - uses: actions/attest@1e69f48acb82d1966a394da916b4c1698aa569d6 # v4.2.2
         with:
@@ -43,7 +62,9 @@ jobs:
           path: dist/npm/*.tgz
 
   image:
-    needs: test
+    needs: [check, test]
+    env:
+      IMAGE: ${{ needs.check.outputs.registry }}/kubectl-etcd-agent
     strategy:
       matrix:
         include:
@@ -63,13 +84,17 @@ jobs:
       - run: docker build --tag "$IMAGE:$TAG-${{ matrix.arch }}" . && docker push "$IMAGE:$TAG-${{ matrix.arch }}"
 
   publish:
-    needs: [archives, image]
+    needs: [check, archives, image]
+    env:
+      IMAGE: ${{ needs.check.outputs.registry }}/kubectl-etcd-agent
+      CHARTS: ${{ needs.check.outputs.registry }}/charts
     runs-on: ubuntu-24.04
     permissions:
       contents: write
       packages: write
       id-token: write
       attestations: write
+      artifact-metadata: write
     steps:
       - run: docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$TOKEN"
         env:
@@ -77,7 +102,9 @@ jobs:
       - id: image
         run: |
           docker buildx imagetools create --tag "$IMAGE:$TAG" "$IMAGE:$TAG-amd64" "$IMAGE:$TAG-arm64"
-          echo "digest=$(docker buildx imagetools inspect "$IMAGE:$TAG" --format '{{.Manifest.Digest}}')" >> "$GITHUB_OUTPUT"
+          # Without `json`, buildx ignores the template and prints a table.
+          digest=$(docker buildx imagetools inspect "$IMAGE:$TAG" --format '{{json .Manifest}}' | jq -er .digest)
+          echo "digest=$digest" >> "$GITHUB_OUTPUT"
       - uses: actions/attest@1e69f48acb82d1966a394da916b4c1698aa569d6 # v4.2.2
         with:
           subject-name: ${{ env.IMAGE }}
@@ -95,7 +122,6 @@ jobs:
           helm push chart/*.tgz "oci://$CHARTS" 2>&1 | tee pushed
           digest=$(grep -m1 -oE 'sha256:[0-9a-f]{64}' pushed)
           echo "digest=$digest" >> "$GITHUB_OUTPUT"
-        shell: bash
         env:
           TOKEN: ${{ github.token }}
       - uses: actions/attest@1e69f48acb82d1966a394da916b4c1698aa569d6 # v4.2.2
@@ -103,6 +129,17 @@ jobs:
           subject-name: ${{ env.CHARTS }}/kubectl-etcd
           subject-digest: ${{ steps.chart.outputs.digest }}
           push-to-registry: true
+      - run: gh release edit "$TAG" --draft=false --repo "$GITHUB_REPOSITORY"
+        env:
+          GH_TOKEN: ${{ github.token }}
+
+  # A job of its own, so that a missing token or a taken name doesn't hold back the rest of the release.
+  npm:
+    needs: publish
+    runs-on: ubuntu-24.04
+    permissions:
+      id-token: write
+    steps:
       - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
         with:
           name: npm
@@ -121,9 +158,8 @@ jobs:
             registry=$(npm config get registry)
             echo "${registry#https:}:_authToken=\${NPM_TOKEN}" >> ~/.npmrc
           fi
-          npx --yes npm@11 publish ./*.tgz --access public --provenance
+          # npm refuses a prerelease without a tag.
+          if [[ $TAG = *-* ]]; then set -- --tag next; fi
+          npx --yes npm@11 publish ./*.tgz --access public --provenance "$@"
         env:
           NPM_TOKEN: ${{ secrets.NPM_TOKEN }}
-      - run: gh release edit "$TAG" --draft=false --repo "$GITHUB_REPOSITORY"
-        env:
-          GH_TOKEN: ${{ github.token }}

@@ -54,5 +54,6 @@ describe.each(objects.map((object) => [object.kind, object] as const))('%s', (_k
 });
 
 test("the DaemonSet's image has the current version", () => {
-  expect(JSON.stringify(objects)).toContain(`"image":"ghcr.io/kubectl-etcd/kubectl-etcd-agent:v${programVersion}"`);
+  const image = `ghcr.io/kubectl-etcd/kubectl-etcd-agent:v${programVersion}`;
+  expect(JSON.stringify(objects)).toContain(`"image":"${image}"`);
 });

@@ -2,19 +2,21 @@
  * Checks what can be checked before tagging a release: the release scripts run, and the workflows use only pinned
  * dependencies.
  */
-import { execFile } from 'node:child_process';
-import { readdir, readFile } from 'node:fs/promises';
+import { cp, mkdtemp, readdir, readFile, rm } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, test } from '@jest/globals';
 import * as v from 'valibot';
 import { parse } from 'yaml';
 import { programVersion } from '../../core/version.ts';
+import { attempt } from '../lab/command.ts';
 
 const root = join(import.meta.dirname, '../..');
 const step = v.looseObject({ uses: v.optional(v.string()), run: v.optional(v.string()) });
 const job = v.looseObject({
   uses: v.optional(v.string()),
   needs: v.optional(v.union([v.string(), v.array(v.string())]), []),
+  permissions: v.optional(v.record(v.string(), v.string())),
   steps: v.optional(v.array(step), []),
 });
 const workflow = v.looseObject({ permissions: v.record(v.string(), v.string()), jobs: v.record(v.string(), job) });
@@ -23,20 +25,39 @@ const read = async (name: string) => v.parse(workflow, parse(await readFile(join
 const workflows = await Promise.all((await readdir(folder)).map(read));
 const steps = workflows.flatMap(({ jobs }) => Object.values(jobs)).flatMap((each) => each.steps);
 
-function release(
-  ...argv: string[]
-): Promise<{ readonly code: number | null; readonly stdout: string; readonly stderr: string }> {
-  return new Promise((resolve) => {
-    const child = execFile(join(root, 'hack/release'), argv, (_failed, stdout, stderr) => {
-      resolve({ code: child.exitCode, stdout, stderr });
-    });
-  });
-}
+const release = (...argv: string[]) => attempt([join(root, 'hack/release'), ...argv]);
 
 test('all files have the version of package.json', async () => {
   expect(await release('check', `v${programVersion}`)).toEqual({ code: 0, stdout: '', stderr: '' });
   expect(await release('check', 'v99.0.0')).toMatchObject({ code: 1, stderr: expect.stringContaining('package.json') });
 });
+
+test("another owner's release is refused until its links and images have moved", async () => {
+  const cwd = await mkdtemp(join(tmpdir(), 'kubectl-etcd-release-'));
+  const inCopy = (command: string) => attempt(['sh', '-c', command], { cwd });
+  const check = () => inCopy(`hack/release check v${programVersion} Some-One/etcd.tools`);
+  const textOf = (name: string) => readFile(join(cwd, name), 'utf8');
+  try {
+    for (const name of ['hack/release', 'package.json', 'CHANGELOG.md', 'SECURITY.md', 'krew', 'manifests'])
+      await cp(join(root, name), join(cwd, name), { recursive: true });
+    await inCopy('git init && git add .');
+    expect(await inCopy('hack/release move Some-One')).toMatchObject({ code: 1 });
+    // First nothing has moved, and then all but one file.
+    for (const left of ['.', 'package.json', 'krew/etcd.yaml', 'manifests/chart/values.yaml']) {
+      await inCopy(`git checkout -- ${left}`);
+      const { code, stderr } = await check();
+      expect({ left, code }).toEqual({ left, code: 1 });
+      await inCopy(/hack\/release move .*/.exec(stderr)?.[0] ?? '');
+      expect(await check()).toMatchObject({ code: 0, stderr: '' });
+    }
+    expect(await textOf('package.json')).toContain('github.com/Some-One/etcd.tools.git"');
+    expect(await textOf('krew/etcd.yaml')).toContain('github.com/Some-One/etcd.tools/releases/');
+    expect(await textOf('SECURITY.md')).toContain('--repo Some-One/etcd.tools\n');
+    expect(await textOf('manifests/daemonset.yaml')).toContain('image: ghcr.io/some-one/');
+  } finally {
+    await rm(cwd, { recursive: true });
+  }
+}, 30_000);
 
 test("the release notes are that version's section of the changelog", async () => {
   const { stdout } = await release('notes', `v${programVersion}`);
@@ -64,7 +85,9 @@ test('workflows are read-only by default, and no script interpolates the github 
 });
 
 test('nothing is released before the tests have passed', async () => {
-  const { test: tests, ...others } = (await read('release.yaml')).jobs;
+  const { check, test: tests, ...others } = (await read('release.yaml')).jobs;
+  expect(check?.permissions).toBeUndefined();
+  expect(tests?.needs).toBe('check');
   expect(tests?.uses).toBe('./.github/workflows/test.yaml');
   const waitsForTests = (name: string): boolean =>
     name === 'test' || [others[name]?.needs ?? []].flat().some(waitsForTests);
