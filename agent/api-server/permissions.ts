@@ -1,8 +1,12 @@
 /** Asks the API server what an identity may do. Roles and bindings are read only to explain a refusal. */
+import { X509Certificate } from 'node:crypto';
 import * as v from 'valibot';
 import { getValueAtPath } from '../../core/kubernetes/fields.ts';
-import { parseRequest, type Grant } from '../../core/kubernetes/grants.ts';
+import { kubeletClientGrant, parseRequest, type Grant } from '../../core/kubernetes/grants.ts';
+import type { ApiServerEndpoint } from '../../core/operation/plan.ts';
 import type { ProblemOf } from '../../core/protocol/kubernetes-health.ts';
+import type { HostFilesystem } from '../host/fs/root.ts';
+import { readKubeletSetting } from '../runtime/kubelet.ts';
 import type { KubernetesClient } from './kubernetes-client.ts';
 import type { Identity } from './logins.ts';
 
@@ -11,6 +15,24 @@ export function identityOf({ subject: { kind, name } }: Grant): Identity {
   if (kind === 'Group') return { user: '', groups: [name] };
   const groups = ['system:serviceaccounts', 'system:serviceaccounts:kube-system'];
   return { user: `system:serviceaccount:kube-system:${name}`, groups };
+}
+
+/** Whether the API server calls the kubelets as kubeadm's user without a group, and needs a role for that. False if unknown. */
+export async function needsKubeletClientGrant(
+  server: ApiServerEndpoint | undefined,
+  root: HostFilesystem,
+): Promise<boolean> {
+  if (server?.certificateFile === undefined) return false;
+  try {
+    const { subject } = new X509Certificate(await root.readText(server.certificateFile));
+    if (subject !== `CN=${kubeletClientGrant.subject.name}`) return false;
+    return (
+      (await readKubeletSetting(root, { flag: 'authorization-mode', field: 'authorization.mode' })) !== 'AlwaysAllow'
+    );
+  } catch {
+    // Other checks report an unreadable certificate or configuration.
+    return false;
+  }
 }
 
 /** The requests that are refused. A review is not stored, and covers every authorizer. */

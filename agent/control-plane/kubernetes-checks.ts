@@ -6,7 +6,7 @@ import { parseVersion } from '../../core/etcd-versions.ts';
 import { messageOf } from '../../core/failure.ts';
 import { parseBoundedYaml } from '../../core/files/bounded-yaml.ts';
 import { getStringAtPath, getValueAtPath } from '../../core/kubernetes/fields.ts';
-import { adminGrant, grants, type Grant } from '../../core/kubernetes/grants.ts';
+import { adminGrant, grants, kubeletClientGrant, type Grant } from '../../core/kubernetes/grants.ts';
 import type { ApiServerEndpoint } from '../../core/operation/plan.ts';
 import type { ComponentRole } from '../../core/protocol/control-plane.ts';
 import {
@@ -20,7 +20,7 @@ import { redactMessage } from '../../core/redact.ts';
 import { type ApiResponse, sendApiServerRequest } from '../api-server/ask-api-server.ts';
 import { statusMessageOf, type KubernetesClient } from '../api-server/kubernetes-client.ts';
 import { tryLogin, type LoginResult } from '../api-server/logins.ts';
-import { explainDenial, findDenied, identityOf } from '../api-server/permissions.ts';
+import { explainDenial, findDenied, identityOf, needsKubeletClientGrant } from '../api-server/permissions.ts';
 import { findStalledWork } from '../api-server/stalled-work.ts';
 import { findFlags } from '../config-files/flags.ts';
 import { namesOf } from '../config-files/read-certificates.ts';
@@ -144,13 +144,15 @@ function isForNodes({ holder }: Grant): boolean {
 async function checkGrant(grant: Grant, context: Context): Promise<KubernetesProblem | undefined> {
   const { api, logins } = context;
   const { binding, holder, subject } = grant;
+  const isKubeletClient = grant === kubeletClientGrant;
+  if (isKubeletClient && !(await needsKubeletClientGrant(context.place, context.root))) return undefined;
   const login = logins.find((each) => each.holder === holder);
   const flag = 'use-service-account-credentials';
   const isController = subject.kind === 'ServiceAccount';
   const usesAccounts = !/^(?:false|f|0)$/i.test(
     componentOf('kube-controller-manager', context)?.flags.get(flag) ?? 'false',
   );
-  const known = isController && usesAccounts ? identityOf(grant) : login?.identity;
+  const known = isKubeletClient || (isController && usesAccounts) ? identityOf(grant) : login?.identity;
   const identity = known ?? identityOf(grant);
   // An administrator who is locked out can't ask for a review, so that login has tried the requests itself.
   const denied = grant === adminGrant ? [...(login?.denied ?? [])] : await findDenied(api, identity, grant);

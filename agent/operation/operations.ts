@@ -33,6 +33,7 @@ import { databasePatch } from '../etcd-tools/patch.ts';
 import type { Hold } from '../etcd/admission.ts';
 import { HostFilesystem } from '../host/fs/root.ts';
 import { createHostCommandRunner } from '../host/host-commands.ts';
+import { needsKubeletClientGrant } from '../api-server/permissions.ts';
 import { readKubernetesCaIdentities } from '../inspect/cluster-marks.ts';
 import { findEtcdSetup, inspectNodeState, type NodeStateDependencies } from '../inspect/inspect-for-operation.ts';
 import { inspectMemberHost } from '../inspect/inspect-member-host.ts';
@@ -188,6 +189,7 @@ export class NodeOperationService implements NodeOperationContext {
       checksGmac: true,
       holdsWithoutRuntime: true,
       kubernetesCas: await readKubernetesCaIdentities(this),
+      needsKubeletClientGrant: await needsKubeletClientGrant(nodeState.apiServer, this.root),
       enrolled: fences.isEnrolled(),
       snapshots: await listSafetySnapshots(this),
       succeeded: await listClusterReplacements(this),

@@ -2,6 +2,7 @@ import { stat } from 'node:fs/promises';
 import { posix } from 'node:path';
 import { Failure, messageOf } from '../../core/failure.ts';
 import { parseCachedYaml } from '../../core/files/bounded-yaml.ts';
+import { getStringAtPath } from '../../core/kubernetes/fields.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 import { listAllPids, pidsOfUnit, readProcStrings } from '../host/proc.ts';
 
@@ -120,10 +121,7 @@ async function firstField(root: HostFilesystem, files: readonly string[], field:
 
 function fieldOf(text: string, { file, field }: { readonly file: string; readonly field: string }): string | undefined {
   try {
-    const config: unknown = parseCachedYaml(text);
-    if (typeof config !== 'object' || config === null) return undefined;
-    const value: unknown = Object.entries(config).find(([name]) => name === field)?.[1];
-    return typeof value === 'string' && value !== '' ? value : undefined;
+    return getStringAtPath(parseCachedYaml(text), ...field.split('.'));
   } catch (cause) {
     const why = messageOf(cause);
     throw new Failure({

@@ -10,6 +10,7 @@ import { measureLiveDataSize } from '../keyspace/usage.ts';
 import { createLeafRevisionScanner } from '../keyspace/newest-first.ts';
 import type { SortedKeys } from '../keyspace/sorted-keys.ts';
 import { EncryptionCounter, type EncryptionKeyUsage } from '../keyspace/stored-encryption.ts';
+import { kubeletClientGrant } from '../kubernetes/grants.ts';
 import { kubeadmConfigKey, kubernetesVersionInEtcdValue, newestVersion } from '../kubernetes/release.ts';
 import type { DatabaseContents } from '../protocol/found-backups.ts';
 import type { LiveKey } from '../protocol/key-records.ts';
@@ -57,6 +58,8 @@ export interface SnapshotFacts extends Digest {
   /** Such as `1.34.3`; undefined if the objects don't show it, or an older agent examined the snapshot. */
   readonly kubernetesVersion?: string | undefined;
   readonly hasKubeadmConfig?: boolean | undefined;
+  /** Whether it has `kubeletClientGrant`, or another binding for that user. Absent if an older agent examined the snapshot. */
+  readonly bindsKubeletClient?: boolean | undefined;
   /** When its leases were last renewed. */
   readonly takenAt?: string | undefined;
 }
@@ -138,6 +141,7 @@ export async function examineSnapshot(options: Examining): Promise<SnapshotExami
 
 // These assume the API server's default key prefix.
 export const agentDaemonSetKeyPrefix = '/registry/daemonsets/kubectl-etcd/';
+const bindingKey = '/registry/clusterrolebindings/';
 const bootstrapKey = '/bootstrap/';
 const webhookKey = /^\/registry\/(?:validating|mutating)webhookconfigurations\/(.+)$/;
 const mostNames = 100;
@@ -150,6 +154,7 @@ class ObjectFacts {
   readonly #authorities: string[] = [];
   #hasAgents = false;
   #hasKubeadmConfig = false;
+  #bindsKubeletClient = false;
   #kubernetesVersion: string | undefined;
   #liveKeys = 0;
   #contents: DatabaseContents = 'nothing';
@@ -163,6 +168,10 @@ class ObjectFacts {
     this.#authorities.push(...caIdentitiesInEtcdValue(key, value));
     this.#hasAgents ||= key.startsWith(agentDaemonSetKeyPrefix);
     this.#hasKubeadmConfig ||= key === kubeadmConfigKey;
+    // The value may be encrypted.
+    this.#bindsKubeletClient ||=
+      key.startsWith(bindingKey) &&
+      (key === bindingKey + kubeletClientGrant.binding || value.includes(kubeletClientGrant.subject.name));
     const version = kubernetesVersionInEtcdValue(key, value);
     if (version !== undefined) this.#kubernetesVersion = newestVersion([this.#kubernetesVersion, version]);
     if (key.startsWith(bootstrapKey) && this.#tokenHashes.length < mostNames)
@@ -180,6 +189,7 @@ class ObjectFacts {
       authorities: this.#authorities,
       hasAgents: this.#hasAgents,
       hasKubeadmConfig: this.#hasKubeadmConfig,
+      bindsKubeletClient: this.#bindsKubeletClient,
       kubernetesVersion: this.#kubernetesVersion,
       webhooks: this.#webhooks.toSorted(),
       tokenHashes: this.#tokenHashes.toSorted(),

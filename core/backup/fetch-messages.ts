@@ -92,6 +92,7 @@ const facts = v.object({
   clusterUid: maybeText,
   authorities: texts,
   kubernetesVersion: v.optional(v.string()),
+  bindsKubeletClient: v.optional(v.boolean()),
   hasKubeadmConfig: v.optional(v.boolean()),
   contents: v.exactOptional(v.picklist(databaseContents)),
 });

@@ -7,7 +7,13 @@ export interface Grant {
   readonly namespace?: string;
   /** A ServiceAccount is in kube-system. */
   readonly subject: { readonly kind: 'User' | 'Group' | 'ServiceAccount'; readonly name: string };
-  readonly holder: 'admin' | 'kube-controller-manager' | 'kube-scheduler' | 'joining-node' | 'renewing-node';
+  readonly holder:
+    | 'admin'
+    | 'kube-apiserver'
+    | 'kube-controller-manager'
+    | 'kube-scheduler'
+    | 'joining-node'
+    | 'renewing-node';
   /** Requests that the role must allow, as `VERB RESOURCE[.GROUP][/SUBRESOURCE] [NAME]`. */
   readonly allows: readonly string[];
 }
@@ -18,6 +24,18 @@ export const adminGrant: Grant = {
   subject: { kind: 'Group', name: 'kubeadm:cluster-admins' },
   holder: 'admin',
   allows: ['list nodes', 'create configmaps'],
+};
+
+/**
+ * Lets the API server call the kubelets, for logs and exec. Until its patch releases of May 2026, kubeadm put that
+ * certificate in an administrators' group instead (https://github.com/kubernetes/kubernetes/pull/138957).
+ */
+export const kubeletClientGrant: Grant = {
+  binding: 'kubeadm:apiserver-kubelet-client',
+  role: 'system:kubelet-api-admin',
+  subject: { kind: 'User', name: 'kube-apiserver-kubelet-client' },
+  holder: 'kube-apiserver',
+  allows: ['get nodes/proxy', 'create nodes/proxy'],
 };
 
 function ofComponent(holder: Grant['holder'], role: string, ...allows: string[]): Grant {
@@ -39,6 +57,7 @@ const signingRequests = 'certificatesigningrequests.certificates.k8s.io';
 /** Leaves out the two that kubeadm's documentation suggests deleting: public cluster-info, and approval of new nodes. */
 export const grants: readonly Grant[] = [
   adminGrant,
+  kubeletClientGrant,
   ofComponent(
     'kube-controller-manager',
     'system:kube-controller-manager',

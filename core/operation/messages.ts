@@ -216,6 +216,8 @@ export const nodeStateReply = v.object({
   kubernetesVersion: v.optional(v.string()),
   /** The node's Kubernetes CAs, each as its `caIdentityOf`. Agents that omit this lack `publish-control-plane`. */
   kubernetesCas: v.optional(v.array(v.string())),
+  /** Whether its API server can call the kubelets only with `kubeletClientGrant`. */
+  needsKubeletClientGrant: v.optional(v.boolean()),
   /** Whether this agent can reach the other agents. Without a CA, agents don't know about each other. */
   enrolled: v.optional(v.boolean()),
 });

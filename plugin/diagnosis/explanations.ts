@@ -239,12 +239,20 @@ export const explanations: readonly Explanation[] = [
         .every((each) => each.kind !== 'service' || each.uncovered !== undefined),
     misleading: 'advice',
   },
+  {
+    causes: ['role-binding-missing'],
+    effects: ['kubelet-unreachable'],
+    // The kubelet's refusal names the user.
+    holds: ({ cause, effect }) =>
+      cause.component === 'kube-apiserver' && effect.evidence.some((line) => line.includes('Forbidden (user=')),
+    misleading: 'finding',
+  },
   { causes: ['webhook-down'], effects: ['kubelet-unreachable'], holds: cannotReviewAccess, misleading: 'advice' },
   {
     causes: ['login-fails', 'role-binding-missing'],
     effects: ['kubeconfig-unusable'],
-    // Only the findings about admin.conf name neither a controller nor the kubelet.
-    holds: ({ cause }) => (cause.component ?? 'kube-apiserver') === 'kube-apiserver',
+    // Only the findings about admin.conf.
+    holds: ({ cause }) => cause.component === (cause.rule === 'login-fails' ? 'kube-apiserver' : undefined),
     spreads: true,
     misleading: 'advice',
   },

@@ -177,7 +177,8 @@ export const findingsByTopic: Record<string, Record<string, string>> = {
     'kubeadm-object':
       "One of kubeadm's objects is missing or has changed, so a later join, upgrade or certificate renewal may fail.",
     'check-incomplete': "A node's control plane couldn't be inspected, so problems may have been missed.",
-    'role-binding-missing': 'The administrator, a controller or the scheduler has lost its permissions.',
+    'role-binding-missing':
+      'The administrator, the API server, a controller or the scheduler has lost its permissions.',
     'lease-expired': 'The controller-manager or the scheduler has stopped renewing its leader lease.',
     'kubelet-silent': 'A kubelet has stopped reporting to the API server.',
     'kubernetes-starting': "The control plane has just started, and some leases haven't been renewed yet.",

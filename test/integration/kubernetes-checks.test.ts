@@ -25,6 +25,8 @@ const subjects = {
   'super-admin': '/O=system:masters/CN=kubernetes-super-admin',
   'controller-manager': '/CN=system:kube-controller-manager',
   scheduler: '/CN=system:kube-scheduler',
+  'kubelet-client': '/CN=kube-apiserver-kubelet-client',
+  'old-kubelet-client': '/O=system:masters/CN=kube-apiserver-kubelet-client',
   stranger: '/CN=stranger',
 };
 const read = (file: string) => readFileSync(join(kubernetes.directory, file), 'utf8');
@@ -92,6 +94,22 @@ test.each([
   const [finding] = await findingsOf('role-binding-missing');
   expect(finding?.advice.at(-1)).toMatchObject({ on: 'cp1', run: expect.stringContaining('admin.conf') });
   expect(finding?.evidence.join()).toContain(cause);
+  await kubectl((finding?.advice.at(-1)?.run ?? '').replace('kubectl ', '').replace('/etc/', 'etc/'));
+  await eventually(async () => expect(await findingsOf('role-binding-missing')).toEqual([]), 5_000);
+});
+
+test("only a kubelet client without a group needs kubeadm's binding, and the advised command creates it", async () => {
+  const findingsWith = (name: string, mode: string) => {
+    mkdirSync(join(kubernetes.directory, 'var/lib/kubelet'), { recursive: true });
+    write('var/lib/kubelet/config.yaml', `authorization: {mode: ${mode}}`);
+    write('etc/client.crt', read(`${name}.crt`));
+    writeManifest('apiserver', [`--secure-port=${new URL(url).port}`, '--kubelet-client-certificate=/etc/client.crt']);
+    return findingsOf('role-binding-missing');
+  };
+  expect(await findingsWith('old-kubelet-client', 'Webhook')).toEqual([]);
+  expect(await findingsWith('kubelet-client', 'AlwaysAllow')).toEqual([]);
+  const [finding] = await findingsWith('kubelet-client', 'Webhook');
+  expect(finding?.evidence.join()).toContain('kubeadm:apiserver-kubelet-client is missing');
   await kubectl((finding?.advice.at(-1)?.run ?? '').replace('kubectl ', '').replace('/etc/', 'etc/'));
   await eventually(async () => expect(await findingsOf('role-binding-missing')).toEqual([]), 5_000);
 });

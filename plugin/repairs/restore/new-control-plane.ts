@@ -1,6 +1,7 @@
 /** The last steps of a restore onto a control plane that didn't write the snapshot. Pure. */
 import type { SnapshotFacts } from '../../../core/backup/examine.ts';
 import { advise } from '../../../core/failure.ts';
+import { kubeletClientGrant } from '../../../core/kubernetes/grants.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Phase, Plan, StepOfKind } from '../../../core/operation/plan.ts';
 import { isApiServer } from '../../../core/operation/workload.ts';
@@ -77,5 +78,21 @@ export function publicationWarnings(publication: Publication | undefined, worker
   return [
     `the snapshot has another CA than this control plane, so its other control-plane Nodes are removed, and ${ofWorkers}`,
     newTokensEffect,
+  ];
+}
+
+/** The nodes may have certificates from a newer kubeadm than the snapshot's cluster had. */
+export function missingGrantWarnings(
+  { bindsKubeletClient, clusterUid }: Pick<SnapshotFacts, 'bindsKubeletClient' | 'clusterUid'>,
+  nodeStates: readonly Pick<NodeState, 'node' | 'needsKubeletClientGrant'>[],
+) {
+  const needing = nodeStates.find(({ needsKubeletClientGrant }) => needsKubeletClientGrant);
+  if (needing === undefined || clusterUid === undefined || bindsKubeletClient !== false) return [];
+  const { binding, role, subject } = kubeletClientGrant;
+  return [
+    {
+      what: `the snapshot lacks the ClusterRoleBinding ${binding}, which this control plane needs for kubectl logs and exec`,
+      next: advise`after the restore, create it on ${needing.node}: $ kubectl --kubeconfig /etc/kubernetes/admin.conf create clusterrolebinding ${binding} --clusterrole ${role} --user ${subject.name}`,
+    },
   ];
 }

@@ -39,7 +39,12 @@ import { restoreFollowUps, missingApiServerWarnings, kubernetesVersionGap, separ
 import { excludedMachines, nodesByRole } from './api-server-nodes.ts';
 import { chooseRestoreRevisionBump } from './bump.ts';
 import { selectNodes, parseNodeSelection } from './left-out.ts';
-import { newCaFollowUp, publicationAfterRestore, publicationWarnings } from './new-control-plane.ts';
+import {
+  missingGrantWarnings,
+  newCaFollowUp,
+  publicationAfterRestore,
+  publicationWarnings,
+} from './new-control-plane.ts';
 import { safetySnapshotNodes, planRestore } from './plan-restore.ts';
 import type { RestorableNode } from './ready-node.ts';
 import { assertSameCluster, requireRestorableNodes } from './refusals.ts';
@@ -172,7 +177,6 @@ async function inspectAndPlan(request: RestoreRequest, sources: WithSnapshot): P
     part,
   });
   const { bump, warnings: ofBump } = chooseRestoreRevisionBump(bumpRevision, snapshot, nodes, Date.now());
-  const missing = apiServerNodes.length > 0 ? [] : missingApiServerWarnings(nodes, snapshot);
   const memberCount = nodes.length + leftOut.length;
   const losesNothing = hasAllAcknowledgedWrites(snapshot.manifest?.salvaged, { nodeStates, memberCount, salvagedNode });
   const doubt = snapshotOriginWarning(identities);
@@ -180,6 +184,10 @@ async function inspectAndPlan(request: RestoreRequest, sources: WithSnapshot): P
   const lost = await computeDataLoss(checked, { connection, nodes, keys, signal });
   const replaced = nodes.map(({ name }) => name).filter((name) => name !== salvagedNode);
   const restored = [...nodes.map(({ nodeState }) => nodeState), ...apiServerNodes];
+  const missing = [
+    ...(apiServerNodes.length > 0 ? [] : missingApiServerWarnings(nodes, snapshot)),
+    ...missingGrantWarnings(snapshot, restored),
+  ];
   const gap = kubernetesVersionGap(snapshot, restored);
   const { rest, builtInRoles } = separateBuiltInRoles(lost, gap);
   const publication = publicationAfterRestore({

@@ -204,3 +204,18 @@ test.each([
     cause,
   );
 });
+
+test.each([
+  ['403 Forbidden (user=kube-apiserver-kubelet-client, verb=get, resource=nodes)', false],
+  ['503 connection refused', true],
+])("without the kubelet client's binding, the answer %j is a finding of its own: %s", (why, isOwn) => {
+  const binding = 'kubeadm:apiserver-kubelet-client';
+  const denial = { kind: 'permission' as const, binding, user: '', denied: [], cause: 'binding-missing' as const };
+  const checks = [{ name: 'node', problems: [denial, { kind: 'node', trouble: 'unreachable', why } as const] }];
+  const { findings } = diagnose(
+    inspected([], { ofNodes: [{ kubernetes: { writes: [], leaders: [], checks } }] }),
+  ).diagnosis;
+  const advice = findings.flatMap(({ commands }) => commands).join();
+  expect(advice).toContain(`create clusterrolebinding ${binding}`);
+  expect(advice.includes('--kubelet-*')).toBe(isOwn);
+});

@@ -169,6 +169,7 @@ function createKubeconfig(name: string, { details }: ReachableNode, { nodes }: C
 
 const lossOf: Readonly<Record<Grant['holder'], string>> = {
   admin: 'the administrator in admin.conf is locked out',
+  'kube-apiserver': 'the API server has no permission to call the kubelets, so kubectl logs and exec fail',
   'kube-controller-manager': 'the controller-manager has lost its permissions, so it cannot do its work',
   'kube-scheduler': 'the scheduler has lost its permissions, so it cannot do its work',
   'joining-node': 'new nodes lack the permissions for kubeadm join',
@@ -183,7 +184,7 @@ function ofPermission(problem: ProblemOf<'permission'>, node: ReachableNode, clu
   const isForLater = holder === 'joining-node' || holder === 'renewing-node';
   const refusal = `${user} may not ${denied.join(' or ')}`;
   if (cause === 'other-identity')
-    return isForLater
+    return isForLater || holder === 'kube-apiserver'
       ? []
       : ofLogin(
           { holder, file, why: `its user ${refusal}; it should log in as ${subject.name}`, trouble: 'rejected' },

@@ -7,6 +7,7 @@ import {
   kubernetesVersionGap,
   separateBuiltInRoles,
 } from '../../../../plugin/repairs/restore/aftermath.ts';
+import { missingGrantWarnings } from '../../../../plugin/repairs/restore/new-control-plane.ts';
 import { asText } from '../../../local/as-text.ts';
 import { snapshotWith } from './facts.ts';
 
@@ -81,3 +82,17 @@ test.each([
   const lost = differenceOf('clusterrolebindings/system:controller:new-controller', ...keys);
   expect(restoreFollowUps(snapshotWith(), comparison({ lost }), { bumped: true })).toHaveLength(count);
 });
+
+test.each([
+  [false, true, 1],
+  [true, true, 0],
+  [false, false, 0],
+  [undefined, true, 0],
+  [false, undefined, 0],
+])(
+  "the kubelet client's binding is in the snapshot: %s, and needed: %s",
+  (bindsKubeletClient, needsKubeletClientGrant, count) => {
+    const nodes = [{ node: 'cp1' }, { node: 'cp2', needsKubeletClientGrant }];
+    expect(missingGrantWarnings({ bindsKubeletClient, clusterUid: 'a' }, nodes)).toHaveLength(count);
+  },
+);
