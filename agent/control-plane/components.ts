@@ -14,6 +14,7 @@ import { apiServerFlagsOf, apiServerUnitOn } from '../api-server/api-server.ts';
 import { containersOf, parseManifest, type Pod, type PodContainer } from '../config-files/static-manifest.ts';
 import { pathExists } from '../host/fs/durable.ts';
 import type { HostNode } from '../host/fs/root.ts';
+import { containerdConfigFile, listContainerdFiles } from '../runtime/containerd.ts';
 import { kubeletConfigurationFiles } from '../runtime/kubelet.ts';
 import { defaultManifestFolder, readManifests } from '../runtime/manifest-directory.ts';
 import { findSystemdUnitFile, readSystemdService } from '../runtime/service.ts';
@@ -46,7 +47,6 @@ const kubernetes = ['kube-apiserver', 'kube-controller-manager', 'kube-scheduler
 const loadBalancers = ['haproxy', 'keepalived', 'kube-vip'];
 /** Files that a service reads although no flag names them. */
 const implicitFiles: Readonly<Record<string, string>> = {
-  containerd: '/etc/containerd/config.toml',
   crio: '/etc/crio/crio.conf',
   docker: '/etc/docker/daemon.json',
   haproxy: '/etc/haproxy/haproxy.cfg',
@@ -152,10 +152,12 @@ async function service(name: string, role: ComponentRole, host: HostNode): Promi
   if (read === undefined || read instanceof Failure) return { ...bare, source: file, definition: [file] };
   const flags = apiServerFlagsOf(read.argv);
   const own = read.files.map(({ path }) => path).filter((path) => !path.startsWith('/run/'));
+  // Imports are not part of the definition, because `config repair` removes a part that it has never seen working.
+  const ofContainerd = name === 'containerd' ? await listContainerdFiles(containerdConfigFile({ flags }), root) : [];
   const named =
     role === 'kubelet'
       ? await kubeletConfigurationFiles(root, read.argv)
-      : [flags.get('config-file') ?? implicitFiles[name] ?? []].flat();
+      : [ofContainerd[0] ?? flags.get('config-file') ?? implicitFiles[name] ?? []].flat();
   const present = await Promise.all(
     named.map(async (path) => ((await pathExists(await root.here(path))) ? [path] : [])),
   );
@@ -166,7 +168,7 @@ async function service(name: string, role: ComponentRole, host: HostNode): Promi
     ...bare,
     source: named.at(-1) ?? own.at(-1),
     definition: role === 'load-balancer' ? own : [...own, ...present.flat()],
-    reads: [...reads, ...named],
+    reads: [...reads, ...named, ...ofContainerd.slice(1)],
     flags,
     program: read.program,
   };

@@ -1,9 +1,15 @@
 /** Compares the cgroup drivers of the kubelet and the container runtime. */
 import * as v from 'valibot';
 import type { CgroupMismatch } from '../../core/protocol/component-history.ts';
+import type { NamedSettings } from '../../core/protocol/configuration.ts';
 import { pathExists } from '../host/fs/durable.ts';
-import type { HostFilesystem } from '../host/fs/root.ts';
-import type { HostCommandRunner } from '../host/host-commands.ts';
+import type { HostFilesystem, HostNode } from '../host/fs/root.ts';
+import {
+  containerdConfigFile,
+  type ContainerdHost,
+  dumpContainerdConfig,
+  findContainerdCommand,
+} from './containerd.ts';
 import { ContainerRuntime } from './cri.ts';
 import { findKubeletCommandLine, readKubeletSetting } from './kubelet.ts';
 import { findRuntimeSocket } from './socket.ts';
@@ -17,9 +23,10 @@ type Driver = CgroupMismatch['runtime'];
  * @throws {Failure} if the runtime or the kubelet's configuration can't be read.
  */
 export async function findCgroupMismatch(
-  { root, run }: { readonly root: HostFilesystem; readonly run: HostCommandRunner },
+  host: HostNode & ContainerdHost,
   losesSandboxes: boolean,
 ): Promise<CgroupMismatch | undefined> {
+  const { root, run } = host;
   using client = new ContainerRuntime(await findRuntimeSocket(root));
   const [setting, { announced, configuration }] = await Promise.all([
     readKubeletSetting(root, { flag: 'cgroup-driver', field: 'cgroupDriver' }),
@@ -37,8 +44,11 @@ export async function findCgroupMismatch(
     if (!(Number(/v1\.(\d+)/.exec(await run([program, '--version']))?.[1]) < 31)) return undefined;
   }
   const { runtimeName } = await client.version();
-  const runtime = running ?? (runtimeName === 'containerd' && losesSandboxes ? await driverInFile(root) : undefined);
-  return runtime === undefined || runtime === kubelet ? undefined : { kubelet, runtime, runtimeName };
+  const command = runtimeName === 'containerd' ? await findContainerdCommand(host) : undefined;
+  const runtime =
+    running ?? (command && losesSandboxes ? driverIn(await dumpContainerdConfig(command, host)) : undefined);
+  if (runtime === undefined || runtime === kubelet) return undefined;
+  return { kubelet, runtime, runtimeName, ...(command && { configFile: containerdConfigFile(command) }) };
 }
 
 export async function hasCgroupV2(root: HostFilesystem): Promise<boolean> {
@@ -67,8 +77,8 @@ export function driverOfContainerd(configuration: string | undefined): Driver | 
   return isSet || output.systemdCgroup === true ? 'systemd' : 'cgroupfs';
 }
 
-async function driverInFile(root: HostFilesystem): Promise<Driver | undefined> {
-  const text = (await root.readTextIfThere('/etc/containerd/config.toml')) ?? '';
-  if (/^\s*imports\s*=\s*\[\s*["']/m.test(text)) return undefined;
-  return /^\s*systemd_?cgroup\s*=\s*true/im.test(text) ? 'systemd' : 'cgroupfs';
+function driverIn(settings: NamedSettings): Driver {
+  return [...settings].some(([name, value]) => /\.systemd_?cgroup$/i.test(name) && value === 'true')
+    ? 'systemd'
+    : 'cgroupfs';
 }

@@ -117,7 +117,7 @@ export async function readSystemdService(
 }
 
 /** Expands a glob pattern, sorted by name. */
-async function filesLike(pattern: string, root: HostFilesystem): Promise<readonly string[]> {
+export async function filesLike(pattern: string, root: HostFilesystem): Promise<readonly string[]> {
   if (!/[*?[]/.test(pattern)) return [pattern];
   const folder = posix.dirname(pattern);
   return ((await root.namesIn(folder)) ?? [])

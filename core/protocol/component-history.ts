@@ -33,5 +33,11 @@ export const restartLoop = v.object({
 export type RestartLoop = v.InferOutput<typeof restartLoop>;
 
 const driver = v.picklist(['systemd', 'cgroupfs']);
-export const cgroupMismatch = v.object({ kubelet: driver, runtime: driver, runtimeName: v.string() });
+export const cgroupMismatch = v.object({
+  kubelet: driver,
+  runtime: driver,
+  runtimeName: v.string(),
+  /** containerd's main file. */
+  configFile: v.optional(v.string()),
+});
 export type CgroupMismatch = v.InferOutput<typeof cgroupMismatch>;

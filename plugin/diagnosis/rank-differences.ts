@@ -120,6 +120,9 @@ function compareWithOtherNodes({ path, settings }: ComparedFile, node: Reachable
     const theirs = other.configuration?.files.find((each) => each.path === path)?.settings;
     if (other.name === node.name || theirs === undefined || !other.controlPlane?.components.every(isComponentHealthy))
       return [];
+    // containerd's formats have different names for the same settings.
+    const versions = [own, new Map(theirs)].flatMap((each) => each.get('version') ?? []);
+    if (path.endsWith('.toml') && new Set(versions).size > 1) return [];
     const words = identityOf(other);
     const pattern = words.flatMap((word) => word?.replace(/\W/g, '\\$&') ?? []).join('|');
     const translate = (value: string) =>

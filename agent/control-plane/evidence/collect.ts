@@ -36,7 +36,7 @@ export async function collectEvidence(host: ControlPlaneContext): Promise<Compon
         return text === undefined ? [] : { by: by.name, text };
       });
       const said = [error, exitReasonFromLog(lines) ?? '', ...complaintsIn(lines).map(({ text }) => text)];
-      const ofState = state === 'working' || state === 'stopped' ? [] : await testOwnState(component, said, host.root);
+      const ofState = state === 'working' || state === 'stopped' ? [] : await testOwnState(component, said, host);
       return {
         name,
         errors: findRepeatedErrors(log, state === 'exiting' ? (log.at(-1)?.atMs ?? 0) : Date.now()),

@@ -8,6 +8,13 @@ import { catchFailure, Failure } from '../../../core/failure.ts';
 import { openFile, type RandomAccessSource } from '../../../core/files/source.ts';
 import type { DependencyTest } from '../../../core/protocol/evidence.ts';
 import type { HostFilesystem } from '../../host/fs/root.ts';
+import {
+  type ContainerdCommand,
+  containerdConfigFile,
+  type ContainerdHost,
+  criSetting,
+  dumpContainerdConfig,
+} from '../../runtime/containerd.ts';
 import type { ConfiguredComponent } from '../components.ts';
 import { fileTypeOf } from '../configuration-files.ts';
 
@@ -16,12 +23,12 @@ const unusable = { kind: 'state', result: 'unusable', isNeeded: true } as const;
 
 /** Lists only failures. A test that can't be carried out is left out. @param errors not shortened. */
 export async function testOwnState(
-  { name, flags }: Pick<ConfiguredComponent, 'name' | 'flags'>,
+  { name, ...command }: Pick<ConfiguredComponent, 'name' | 'flags' | 'program'>,
   errors: readonly string[],
-  root: HostFilesystem,
+  host: ContainerdHost,
 ): Promise<DependencyTest[]> {
-  if (name === 'containerd') return await testDatabases(flags, root).catch(() => []);
-  return name === 'kubelet' ? await findRejectedCheckpoint(errors, root).catch(() => []) : [];
+  if (name === 'containerd') return await testDatabases(command, host).catch(() => []);
+  return name === 'kubelet' ? await findRejectedCheckpoint(errors, host.root).catch(() => []) : [];
 }
 
 async function findRejectedCheckpoint(errors: readonly string[], root: HostFilesystem): Promise<DependencyTest[]> {
@@ -31,13 +38,13 @@ async function findRejectedCheckpoint(errors: readonly string[], root: HostFiles
   return [{ ...unusable, target, setting: 'the checkpoint', file: posix.dirname(target), why }];
 }
 
-async function testDatabases(flags: ConfiguredComponent['flags'], root: HostFilesystem): Promise<DependencyTest[]> {
-  const file = flags.get('config') ?? flags.get('c') ?? '/etc/containerd/config.toml';
-  const text = (await fileTypeOf(root, file)) === 'missing' ? '' : await root.readText(file);
-  // A plugin's table may have a root of its own.
-  const [topLevel = ''] = text.split(/^[ \t]*\[/m);
-  const folder = flags.get('root') ?? /^[ \t]*root *= *["']([^"']+)/m.exec(topLevel)?.[1] ?? '/var/lib/containerd';
-  const [, snapshotter = 'overlayfs'] = /^[ \t]*snapshotter *= *["'](\w+)/m.exec(text) ?? [];
+async function testDatabases(command: ContainerdCommand, host: ContainerdHost): Promise<DependencyTest[]> {
+  const { root } = host;
+  const file = containerdConfigFile(command);
+  const settings = await dumpContainerdConfig(command, host);
+  const folder = command.flags.get('root') ?? settings.get('root');
+  if (folder === undefined) return [];
+  const snapshotter = criSetting(settings, 'containerd.snapshotter') ?? 'overlayfs';
   for (const name of ['metadata.v1.bolt/meta.db', `snapshotter.v1.${snapshotter}/metadata.db`]) {
     const target = posix.join(folder, `io.containerd.${name}`);
     await using source = await openFile(await root.here(target));

@@ -15,6 +15,7 @@ import { type ComponentDiscoveryContext, type ConfiguredComponent, findComponent
 import { fileTypeOf, isFileNotFoundError, pathsOfContainer } from '../configuration-files.ts';
 import { lastEditMs } from '../edits.ts';
 import type { ControlPlaneContext } from '../observe.ts';
+import { readContainerdConfig } from './containerd.ts';
 import { advertisedEndpoint, generateManifests, kubeconfigs, kubeletFlags } from './kubeadm.ts';
 import { type FileFormat, readNamedSettings, redactName, redactSettingValue } from './named-settings.ts';
 import { findReferences, type ReferenceContext } from './references.ts';
@@ -75,11 +76,18 @@ async function gatherContext(components: readonly ConfiguredComponent[], host: H
   const endpoint = advertisedEndpoint([manifest, ...stored.mirrorPods.map((each) => each.manifest)]);
   const { clusterConfiguration } = stored;
   const kubeadm = clusterConfiguration === undefined ? undefined : endpoint && { clusterConfiguration, endpoint };
-  const generated = kubeadm && (await generateManifests(kubeadm, host).catch(() => undefined));
-  return { ...host, stored, kubeadm, generated, address: endpoint?.address };
+  const runtime = components.find(({ name }) => name === 'containerd');
+  const [generated, containerd] = await Promise.all([
+    kubeadm && generateManifests(kubeadm, host).catch(() => undefined),
+    runtime && readContainerdConfig(runtime, host).catch(() => undefined),
+  ]);
+  return { ...host, stored, kubeadm, generated, containerd, address: endpoint?.address };
 }
 
-async function filesOfComponent(component: ConfiguredComponent, { root }: ReferenceContext): Promise<NeededFile[]> {
+async function filesOfComponent(
+  component: ConfiguredComponent,
+  { root, containerd }: ReferenceContext,
+): Promise<NeededFile[]> {
   const { name: reader, role, runsAs, definition, reads, manifest, program, source } = component;
   if (runsAs.by === 'static-pod') {
     const named = manifest === undefined ? [] : (await pathsOfContainer(manifest.container, root)).files;
@@ -89,7 +97,8 @@ async function filesOfComponent(component: ConfiguredComponent, { root }: Refere
     ];
   }
   if (role === 'load-balancer') return reads.map((path) => ({ path, reader, isOptional: true }));
-  const own = role === 'runtime' && source !== undefined ? [...definition, source] : definition;
+  const imported = containerd?.files.map(({ path }) => path) ?? [];
+  const own = role === 'runtime' && source !== undefined ? [...definition, source, ...imported] : definition;
   return [
     ...own.map((path) => ({ path, reader, format: formatOf(path, component), isOptional: true })),
     ...reads.filter((path) => !own.includes(path)).map((path) => ({ path, reader })),
@@ -108,6 +117,7 @@ async function runtimeHelpers(reader: string, root: Host['root']): Promise<Neede
 
 function formatOf(path: string, { role, reads }: ConfiguredComponent): FileFormat {
   if (/\.service$|service\.d\/[^/]+\.conf$/.test(path)) return 'unit';
+  if (role === 'runtime' && path.endsWith('.toml')) return 'toml';
   if (!reads.includes(path)) return 'environment';
   return role === 'runtime' && !path.endsWith('.json') ? 'toml' : 'yaml';
 }
@@ -188,7 +198,7 @@ async function compareFile(
   const problems = {
     missing: !exists,
     empty: isNeeded && stats?.isFile() === true && stats.size === 0,
-    invalid: format !== undefined && settings === undefined,
+    invalid: (format !== undefined && settings === undefined) || path === context.containerd?.invalidFile,
     'not-executable': uses.some(({ isProgram }) => isProgram) && ((stats?.mode ?? 0) & 0o111) === 0,
   };
   const comparisons = references.flatMap(({ reference, kind, expected }) =>

@@ -5,6 +5,8 @@ import { getStringAtPath, getValueAtPath } from '../../../core/kubernetes/fields
 import type { NamedSettings } from '../../../core/protocol/configuration.ts';
 import { readEnvironmentFile } from '../../config-files/environment-file.ts';
 import { findFlags, isMap } from '../../config-files/flags.ts';
+import { readToml } from '../../config-files/toml.ts';
+import { criKeyOf } from '../../runtime/containerd.ts';
 import { serviceSettings, splitWords } from '../../runtime/systemd-unit.ts';
 
 export type FileFormat = 'pod' | 'yaml' | 'kubeconfig' | 'toml' | 'unit' | 'environment';
@@ -18,7 +20,7 @@ const readers: Readonly<Record<FileFormat, (text: string) => Setting[]>> = {
     Object.entries(parseMap(text)).flatMap(([name, value]) =>
       ofTree(Array.isArray(value) && value.length === 1 ? value[0] : value, name),
     ),
-  toml: ofToml,
+  toml: readToml,
   unit: ofUnit,
   environment: (text) => Object.entries(readEnvironmentFile(text)).flatMap(ofVariable),
 };
@@ -104,22 +106,6 @@ function ofUnit(text: string): Setting[] {
   });
 }
 
-/** Reads tables, and keys with a value or a list. Judging the syntax is left to the runtime. */
-function ofToml(text: string): Setting[] {
-  const entries = text
-    .replace(/"""[^]*?"""|'''[^]*?'''/g, hidden)
-    .replace(/("[^"\n]*"|'[^'\n]*')|#.*/g, '$1')
-    .matchAll(/^[ \t]*(?:\[+([^\]\n]+)\]|([\w."'/-]+)[ \t]*=[ \t]*(?:\[([^\]]*)\]|(.*)))/gm);
-  const unquoted = (word: string) => word.replace(/["']/g, '').trim();
-  let table = '';
-  return [...entries].flatMap(([, header, key = '', list, value = '']): Setting[] => {
-    if (header === undefined)
-      return [[table + unquoted(key), (list?.split(',') ?? [value]).map(unquoted).filter(Boolean).join()]];
-    table = `${unquoted(header)}.`;
-    return [];
-  });
-}
-
 const mostShownChars = 200;
 
 /** A mistake in a file can turn a secret into a name. */
@@ -128,7 +114,7 @@ export function redactName(name: string): string {
 }
 
 export function redactSettingValue(name: string, value: string): string {
-  const parents = name.replace(/^env /, '').split('.');
+  const parents = (criKeyOf(name) ?? name).replace(/^env /, '').split('.');
   const own = parents.pop() ?? '';
   // A program, and the links between a kubeconfig's entries, are names.
   const isName = /^(?:command|current-context|contexts\.context\.\w+)$/.test(name) && /^[\w:@./-]+$/.test(value);

@@ -2,10 +2,10 @@
 import { posix } from 'node:path';
 import type { Comparison, NamedSettings } from '../../../core/protocol/configuration.ts';
 import type { ConfiguredComponent } from '../components.ts';
-import { readJournal } from '../journal.ts';
 import { findManifestCopies } from '../manifest-copies.ts';
 import type { ControlPlaneContext } from '../observe.ts';
 import { KnownGoodConfigStore, readHostFile } from '../working-versions.ts';
+import { asAtEarlierStart, asByDefault, type ContainerdConfig, inFormatOf } from './containerd.ts';
 import { expectedKubeconfig, type KubeadmInput, kubeconfigs, kubeletFlags } from './kubeadm.ts';
 import { type FileFormat, readNamedSettings } from './named-settings.ts';
 import type { StoredObjects } from './stored-objects.ts';
@@ -15,6 +15,8 @@ export interface ReferenceContext extends Pick<ControlPlaneContext, 'root' | 'no
   readonly address: string | undefined;
   readonly kubeadm: KubeadmInput | undefined;
   readonly generated: ReadonlyMap<string, string> | undefined;
+  /** Set if containerd is the node's runtime. */
+  readonly containerd: ContainerdConfig | undefined;
 }
 
 /** The file that needs references. */
@@ -43,14 +45,17 @@ export async function findReferences(subject: Subject, context: ReferenceContext
 }
 
 /** An edit may leave its own component running and break another. So the version from before the edit is preferred. */
-async function remembered({ path, component, changedMs }: Subject, context: ReferenceContext): Promise<Reference[]> {
+async function remembered(subject: Subject, context: ReferenceContext): Promise<Reference[]> {
+  const { path, component, changedMs } = subject;
   if (component === undefined) return [];
   const versions = new KnownGoodConfigStore(context.stateDirectory, component.name);
   const newest = await versions.newest();
   const hasEdit = Date.parse(newest?.workedAt ?? '') > changedMs && !hasWorkedSince(changedMs, context);
   const version = hasEdit ? await versions.beforeTrial(Infinity) : newest;
   const sha256 = version?.files.find((each) => each.path === path)?.content?.sha256;
-  const content = sha256 && (await versions.read(sha256))?.toString();
+  if (sha256 === undefined) return [];
+  const text = (await versions.read(sha256))?.toString();
+  const content = text && (await contentOfCopy({ text, path: versions.pathOf(sha256) }, subject, context));
   return [{ reference: 'the version that last worked', kind: 'used', content }];
 }
 
@@ -72,7 +77,8 @@ const kubeadmBackups = '/etc/kubernetes/tmp';
 const leftover = /^(?:~|[._-](?:dpkg-(?:old|dist)|rpm(?:save|orig|new)|ucf-old|bak|backup|orig|old|save)\b.*)$/;
 
 /** The newest copy that kubeadm, a package manager or a person has left. */
-async function copies({ path, format, component }: Subject, context: ReferenceContext): Promise<Reference[]> {
+async function copies(subject: Subject, context: ReferenceContext): Promise<Reference[]> {
+  const { path, format, component } = subject;
   const { root } = context;
   const pathsIn = async (folder: string) => ((await root.namesIn(folder)) ?? []).map((name) => `${folder}/${name}`);
   const beside = await pathsIn(posix.dirname(path));
@@ -88,16 +94,10 @@ async function copies({ path, format, component }: Subject, context: ReferenceCo
     format === 'pod'
       ? await findManifestCopies(component?.name ?? '', path, context)
       : await Promise.all(paths.slice(-20).map((each) => readHostFile(each, root).catch(() => undefined)));
-  return found
-    .filter((each) => each !== undefined)
-    .sort((one, other) => other.changedMs - one.changedMs)
-    .slice(0, 1)
-    .map((copy) => ({
-      reference: `the copy ${copy.path}`,
-      kind: 'copy',
-      content: String(copy.bytes),
-      path: copy.path,
-    }));
+  const [copy] = found.filter((each) => each !== undefined).sort((one, other) => other.changedMs - one.changedMs);
+  if (copy === undefined) return [];
+  const content = await contentOfCopy({ text: String(copy.bytes), path: copy.path }, subject, context);
+  return [{ reference: `the copy ${copy.path}`, kind: 'copy', content, path: copy.path }];
 }
 
 async function ofKubeadm(subject: Subject, context: ReferenceContext): Promise<Reference[]> {
@@ -126,45 +126,24 @@ async function ofKubeadm(subject: Subject, context: ReferenceContext): Promise<R
   return wrong.length === 0 ? [] : model(new Map([...settings, ...wrong]));
 }
 
-/** containerd prints its defaults on request, and logs the settings of its CRI plugin at every start. */
-async function ofContainerd(subject: Subject, context: ReferenceContext): Promise<Reference[]> {
-  const { format, component, settings, changedMs } = subject;
-  if (format !== 'toml' || component?.name !== 'containerd') return [];
-  const printed = await context.run(['timeout', '5', 'containerd', 'config', 'default']);
-  const defaults = readNamedSettings(printed, 'toml') ?? new Map<string, string>();
-  const bounded = { run: (argv: readonly string[]) => context.run(['timeout', '4', ...argv]) };
-  const starts = await readJournal(['--boot=all', '--unit=containerd', '--grep=start(ing)? cri plugin'], bounded);
-  const before = starts.sort((one, other) => one.atMs - other.atMs).findLast(({ atMs }) => atMs < changedMs);
-  const effective = new Map([...defaults, ...settings]);
-  const logged = new Map(loggedSettings(before?.text ?? '', effective));
-  const changed = [...logged].filter(([name, value]) => value !== effective.get(name));
-  // The defaults count only for keys that the file sets, and the log doesn't show.
-  const usual = [...effective.keys()].flatMap((name): [string, string][] => {
-    const value = (logged.has(name) ? settings : defaults).get(name);
-    return value !== undefined && (settings.has(name) || name === 'version') ? [[name, value]] : [];
-  });
+function ofContainerd(subject: Subject, { containerd }: ReferenceContext): Reference[] {
+  if (subject.format !== 'toml' || containerd === undefined) return [];
   return [
     {
       reference: "the log of containerd's earlier start",
       kind: 'copy',
-      content: before && new Map([...settings, ...changed]),
+      content: asAtEarlierStart(subject, containerd),
     },
-    { reference: "containerd's defaults", kind: 'defaults', content: new Map(usual) },
+    { reference: "containerd's defaults", kind: 'defaults', content: asByDefault(subject, containerd) },
   ];
 }
 
-/** The logged values of the keys in `effective`. The log has Go's or JSON's names, so only unambiguous keys count. */
-function loggedSettings(line: string, effective: NamedSettings): [string, string][] {
-  const plain = (name: string) => name.replace(/^.*\.|_/g, '').toLowerCase();
-  const fields = line.replace(/[\\"]/g, '').matchAll(/(?<=[ ,{[])(\w+):([^ ,{}[\]]*)(?=[ ,}\]])/g);
-  const logged = Map.groupBy(fields, ([, name = '']) => plain(name));
-  const keys = Map.groupBy(
-    [...effective.keys()].filter((name) => name.includes('.cri.')),
-    plain,
-  );
-  return [...keys].flatMap(([key, [name = '', ...namesakes]]) => {
-    const [[, , value = 'null'] = [], ...others] = logged.get(key) ?? [];
-    const isClear = namesakes.length + others.length === 0 && value !== 'null';
-    return isClear ? [[name, value]] : [];
-  });
+async function contentOfCopy(
+  copy: { readonly text: string; readonly path: string },
+  subject: Subject,
+  { containerd }: ReferenceContext,
+): Promise<Reference['content']> {
+  return subject.format === 'toml' && containerd !== undefined
+    ? await inFormatOf(subject, copy, containerd)
+    : copy.text;
 }

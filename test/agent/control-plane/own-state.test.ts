@@ -8,6 +8,8 @@ import { redactMessage } from '../../../core/redact.ts';
 import { scratchRoot } from '../host/fs/scratch-root.ts';
 
 const flags = new Map<string, string>();
+/** An excerpt of `containerd config dump`. */
+const run = () => Promise.resolve("root = '/data'");
 
 test.each([
   [[], false],
@@ -17,13 +19,13 @@ test.each([
   [[3], true],
 ])("judges containerd's database with the pages %j zeroed", async (zeroed: number[], isDamaged) => {
   const target = '/data/io.containerd.metadata.v1.bolt/meta.db';
-  await using scratch = await scratchRoot({ '/etc/containerd/config.toml': 'root = "/data"', [target]: '' });
+  await using scratch = await scratchRoot({ [target]: '' });
   const pages = [0, 1].map((page) => encodeMetaPage({ page, pageBytes: 4096, root: 3, freelist: 2, pageCount: 4 }));
   for (const flag of [pageFlag.freelist, pageFlag.leaf])
     pages.push(Buffer.alloc(4096).fill(pages.length, 0, 1).fill(flag, 8, 9));
   for (const page of zeroed) pages[page]?.fill(0);
   await writeFile(await scratch.root.here(target), Buffer.concat(pages));
-  expect(await testOwnState({ name: 'containerd', flags }, [], scratch.root)).toMatchObject(
+  expect(await testOwnState({ name: 'containerd', flags }, [], { ...scratch, run })).toMatchObject(
     isDamaged ? [{ target, folder: '/data' }] : [],
   );
 });
@@ -35,6 +37,6 @@ test('finds the checkpoint that the kubelet rejects, even in a quoted error', as
   const said = exitReasonFromLog([
     `E0101 1 kubelet.go:1] "Failed to start ContainerManager" err=${JSON.stringify(error)}`,
   ]);
-  expect(await testOwnState({ name: 'kubelet', flags }, [said ?? ''], scratch.root)).toMatchObject([{ target }]);
+  expect(await testOwnState({ name: 'kubelet', flags }, [said ?? ''], { ...scratch, run })).toMatchObject([{ target }]);
   expect(redactMessage(target)).toBe(target);
 });

@@ -21,6 +21,7 @@ test.each<[string, Replies, { isV2?: boolean; suffers?: boolean; version?: strin
 ])('a kubelet on systemd, with %s', async (_, replies, { isV2, suffers = false, version = '' }, isReported) => {
   await using scratch = await scratchRoot({
     '/var/lib/kubelet/config.yaml': 'cgroupDriver: systemd\ncontainerRuntimeEndpoint: unix:///cri.sock',
+    '/etc/systemd/system/containerd.service': '[Service]\nExecStart=/usr/bin/containerd --config /opt/c.toml',
     ...(isV2 === true ? { '/sys/fs/cgroup/cgroup.controllers': '' } : {}),
   });
   const { root } = scratch;
@@ -28,7 +29,9 @@ test.each<[string, Replies, { isV2?: boolean; suffers?: boolean; version?: strin
     Version: { runtimeName: 'containerd' },
     ...replies,
   });
-  expect(await findCgroupMismatch({ root, run: () => Promise.resolve(version) }, suffers)).toEqual(
-    isReported ? { kubelet: 'systemd', runtime: 'cgroupfs', runtimeName: 'containerd' } : undefined,
+  expect(await findCgroupMismatch({ root, node: 'cp1', run: () => Promise.resolve(version) }, suffers)).toEqual(
+    isReported
+      ? { kubelet: 'systemd', runtime: 'cgroupfs', runtimeName: 'containerd', configFile: '/opt/c.toml' }
+      : undefined,
   );
 });

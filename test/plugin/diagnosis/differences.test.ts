@@ -85,7 +85,7 @@ const files = {
   [manifest]: stringify(pod),
   [kubelet]: 'failSwapOn: false\nmaxPods: 110',
   [unit]: `[Service]\nExecStart=kubelet --config=${kubelet} --kubeconfig=/etc/kubernetes/kubelet.conf $MORE`,
-  [runtime]: `${cri}\n  sandbox_image = "pause:3.2" # local`,
+  [runtime]: `version = 2\n${cri}\n  sandbox_image = "pause:3.2" # local`,
   '/etc/systemd/system/containerd.service': '[Service]\nExecStart=containerd',
   '/var/lib/kubelet/kubeadm-flags.env': 'MORE=',
   '/etc/hosts': '127.0.0.1 localhost',
@@ -97,7 +97,8 @@ const files = {
 };
 /** Excerpts of what containerd 1.6 prints. */
 const outputs = {
-  'containerd config default': `${cri}\n    sandbox_image = "pause:3.6"`,
+  // Both `config default` and `config dump`.
+  ' config d': `${cri}\n    sandbox_image = "pause:3.6"`,
   journalctl:
     '1000.5 cp1 containerd[71]: msg="Start cri plugin with config {PluginConfig:{SandboxImage:pause:3.2 StatsCollectPeriod:10}}"',
 };

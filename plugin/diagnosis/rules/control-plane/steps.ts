@@ -232,7 +232,7 @@ function stepsForFault(
 function useOtherSandboxImage(on: string, runtime: string): Advice {
   const setting =
     runtime === 'containerd'
-      ? 'sandbox_image (since containerd 2: pinned_images.sandbox) in /etc/containerd/config.toml'
+      ? "sandbox_image (pinned_images.sandbox if the file's version is 3 or later) in containerd's config.toml"
       : `the pause image in ${runtime}'s configuration`;
   return {
     when: 'if "crictl images" lists another pause image',
@@ -367,14 +367,17 @@ function keepAnonymousOff(on: string, source = 'its manifest'): Advice {
 }
 
 /** Changes the runtime, because kubeadm overwrites the kubelet's configuration at every upgrade. */
-function alignCgroupDrivers(on: string, { kubelet, runtimeName }: CgroupMismatch): Advice[] {
+function alignCgroupDrivers(
+  on: string,
+  { kubelet, runtimeName, configFile = '/etc/containerd/config.toml' }: CgroupMismatch,
+): Advice[] {
   if (runtimeName !== 'containerd')
     return [{ on, note: `set ${runtimeName}'s cgroup manager to ${kubelet}, and reboot the node` }];
   return [
     {
-      when: 'if /etc/containerd/config.toml is missing',
+      when: `if ${configFile} is missing`,
       on,
-      run: 'mkdir -p /etc/containerd && containerd config default > /etc/containerd/config.toml',
+      run: quotedCommand`mkdir -p ${posix.dirname(configFile)} && containerd config default > ${configFile}`,
     },
     {
       on,

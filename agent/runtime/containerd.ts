@@ -1,0 +1,95 @@
+/** Asks containerd's program for its configuration, so that its own rules for versions and imports apply. It need not be running. */
+import { posix } from 'node:path';
+import { catchFailure, Failure } from '../../core/failure.ts';
+import type { NamedSettings } from '../../core/protocol/configuration.ts';
+import { parseFlagsToMap } from '../config-files/flags.ts';
+import { readToml } from '../config-files/toml.ts';
+import { pathExists } from '../host/fs/durable.ts';
+import type { HostFilesystem, HostNode } from '../host/fs/root.ts';
+import type { HostCommandRunner } from '../host/host-commands.ts';
+import { filesLike, findSystemdUnitFile, readSystemdService } from './service.ts';
+
+/** How its unit starts containerd. */
+export interface ContainerdCommand {
+  readonly program?: string | undefined;
+  readonly flags: ReadonlyMap<string, string>;
+}
+
+export interface ContainerdHost {
+  readonly root: HostFilesystem;
+  readonly run: HostCommandRunner;
+}
+
+/** Without a readable unit, assumes that containerd has no flags. */
+export async function findContainerdCommand(host: HostNode): Promise<ContainerdCommand> {
+  const unit = await findSystemdUnitFile(host.root, 'containerd.service');
+  const service = unit === undefined ? undefined : await catchFailure(readSystemdService(unit, host));
+  const argv = service instanceof Failure ? [] : (service?.argv ?? []);
+  return { program: argv[0], flags: parseFlagsToMap(argv.slice(argv.findIndex((word) => word.startsWith('-')))) };
+}
+
+export function containerdConfigFile({ flags }: ContainerdCommand): string {
+  return flags.get('config') ?? flags.get('c') ?? '/etc/containerd/config.toml';
+}
+
+/**
+ * The settings that containerd would start with, named as in its newest format. They may hold registry passwords.
+ * @throws {Failure} `host-command-failed`, with containerd's objection to the file.
+ */
+export async function dumpContainerdConfig(
+  command: ContainerdCommand,
+  host: ContainerdHost,
+  file = containerdConfigFile(command),
+): Promise<NamedSettings> {
+  // containerd 1 starts without its file, but refuses to dump it.
+  if (file === containerdConfigFile(command) && !(await pathExists(await host.root.here(file))))
+    return await containerdDefaults(command, host);
+  return await print(command, ['--config', file, 'config', 'dump'], host);
+}
+
+/** @throws {Failure} `host-command-failed`. */
+export function containerdDefaults(command: ContainerdCommand, host: ContainerdHost): Promise<NamedSettings> {
+  return print(command, ['config', 'default'], host);
+}
+
+async function print({ program = '' }: ContainerdCommand, words: readonly string[], { run }: ContainerdHost) {
+  // A wrapper script might ignore our arguments, and start the daemon.
+  const containerd = program.endsWith('/containerd') ? program : 'containerd';
+  return new Map(readToml(await run(['timeout', '5', containerd, ...words])));
+}
+
+const maxFiles = 32;
+
+/**
+ * The main file, followed by the files that it imports. containerd 2 doesn't list them, and no version does if one is broken.
+ * @param defaultImports the patterns to use if the main file has none, separated by commas.
+ */
+export async function listContainerdFiles(main: string, root: HostFilesystem, defaultImports = ''): Promise<string[]> {
+  const files = new Set([main]);
+  for (const file of files) {
+    const own = new Map(readToml(await root.readText(file).catch(() => ''))).get('imports');
+    for (const pattern of (own ?? (file === main ? defaultImports : '')).split(',').filter(Boolean)) {
+      const found = await filesLike(posix.resolve(posix.dirname(file), pattern), root).catch(() => []);
+      for (const path of found.slice(0, maxFiles - files.size)) files.add(path);
+    }
+  }
+  return [...files];
+}
+
+const criTable = /^plugins\.(?:cri|io\.containerd\.(?:grpc\.v1\.cri|cri\.v1\.(?:images|runtime)))\./;
+/** The keys that format 3 has renamed, with their earlier names (containerd, docs/cri/config.md). */
+const renamedKeys = [
+  [/^pinned_images\.sandbox$/, 'sandbox_image'],
+  [/^(?:snapshotter|disable_snapshot_annotations|discard_unpacked_layers)$/, 'containerd.$&'],
+  [/\.sandboxer$/, '.sandbox_mode'],
+] as const;
+
+/** Identifies a CRI setting in any format, by its key in format 2, such as `sandbox_image`. Undefined for other settings. */
+export function criKeyOf(name: string): string | undefined {
+  if (!criTable.test(name)) return undefined;
+  return renamedKeys.reduce((key, [now, before]) => key.replace(now, before), name.replace(criTable, ''));
+}
+
+export function criSetting(settings: NamedSettings, key: string): string | undefined {
+  return [...settings].find(([name]) => criKeyOf(name) === key)?.[1];
+}
