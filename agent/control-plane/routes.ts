@@ -1,5 +1,6 @@
 import type * as v from 'valibot';
 import { omitUndefined } from '../../core/defined.ts';
+import { catchFailure, Failure } from '../../core/failure.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
 import { requireComponentByName, controlPlanePath } from '../../core/protocol/control-plane.ts';
 import { kubernetesHealthPath } from '../../core/protocol/kubernetes-health.ts';
@@ -14,8 +15,13 @@ import type { NodeData } from '../../core/protocol/node-data.ts';
 import { componentLogsPath, readLogsQuery } from '../../core/protocol/paths.ts';
 import { listNodeReadiness } from '../api-server/kubelets.ts';
 import { parseManifest } from '../config-files/static-manifest.ts';
-import type { HostFilesystem, HostNode } from '../host/fs/root.ts';
 import { driverOfContainerd, hasCgroupV2 } from '../runtime/cgroup-drivers.ts';
+import {
+  containerdConfigFile,
+  criSetting,
+  dumpContainerdConfig,
+  findContainerdCommand,
+} from '../runtime/containerd.ts';
 import { ContainerRuntime } from '../runtime/cri.ts';
 import type { StaticPodManifests } from '../runtime/manifest-directory.ts';
 import type { Routes } from '../serve/server.ts';
@@ -27,6 +33,7 @@ import { findComponents } from './components.ts';
 import { inspectControlPlane } from './inspect-control-plane.ts';
 import { inspectKubernetes } from './kubernetes-health.ts';
 import { probeLocalApiServer, observeComponents, type ControlPlaneContext } from './observe.ts';
+import { portTrialRoutes } from './port-trial.ts';
 import { readPreviousFileVersion } from './working-versions.ts';
 
 type Manifest = StaticPodManifests['pods'][number];
@@ -41,6 +48,7 @@ export function controlPlaneRoutes(
   const cached = () => withCachedEtcd({ ...host, root: root.cached() });
   return {
     ...newMachineRoutes(host),
+    ...portTrialRoutes(),
 
     [controlPlanePath.report]: async () => ({ json: await inspectControlPlane(cached()) }),
 
@@ -90,10 +98,10 @@ async function earlierEtcdManifest(host: ControlPlaneContext): Promise<Manifest 
 
 // Answers a rebuild's questions about a machine whose kubelet has no configuration yet, and later about the Nodes.
 
-function newMachineRoutes(host: HostNode): Routes {
+function newMachineRoutes(host: ControlPlaneContext): Routes {
   return {
     [`POST ${newMachinePath.runtime}`]: async ({ json }) => ({
-      json: await inspectRuntime(await json(runtimeRequest), host.root),
+      json: await inspectRuntime(await json(runtimeRequest), host),
     }),
 
     [`POST ${newMachinePath.pull}`]: async ({ json }) => {
@@ -112,12 +120,20 @@ function newMachineRoutes(host: HostNode): Routes {
 /** @throws {Failure} `runtime-unavailable`. */
 async function inspectRuntime(
   { socket, images }: v.InferOutput<typeof runtimeRequest>,
-  root: HostFilesystem,
+  host: ControlPlaneContext,
 ): Promise<RuntimeReport> {
+  const { root } = host;
   using runtime = new ContainerRuntime(await root.here(socket));
   const { runtimeName } = await runtime.version();
   const { announced, configuration } = await runtime.cgroupSettings();
-  const wanted = images.concat((await runtime.sandboxImage()) ?? []);
+  const command = runtimeName === 'containerd' ? await findContainerdCommand(host) : undefined;
+  let sandboxImage = await runtime.sandboxImage();
+  if (sandboxImage === undefined && command !== undefined) {
+    // containerd 2 leaves this image out of its status.
+    const settings = await catchFailure(dumpContainerdConfig(command, host));
+    if (!(settings instanceof Failure)) sandboxImage = criSetting(settings, 'sandbox_image');
+  }
+  const wanted = images.concat(sandboxImage ?? []);
   const ids = await Promise.all(wanted.map((image) => runtime.imageId(image)));
   return {
     name: runtimeName,
@@ -125,6 +141,8 @@ async function inspectRuntime(
     cgroupDriver: announced ?? driverOfContainerd(configuration),
     announcesDriver: announced !== undefined,
     hasCgroupV2: await hasCgroupV2(root),
+    configFile: command && containerdConfigFile(command),
+    isSandboxImageUnknown: sandboxImage === undefined,
     missingImages: wanted.filter((_, at) => ids[at] === undefined),
   };
 }

@@ -28,6 +28,8 @@ const stateless: ReadonlySet<string> = new Set(
     maintenancePath.writeTest,
     newMachinePath.runtime,
     newMachinePath.pull,
+    newMachinePath.listen,
+    newMachinePath.connect,
     changesPath,
     keyInspectionPath,
     keyChangePath,

@@ -1,4 +1,4 @@
-/** What a rebuild asks the agent on a new machine: about its runtime beforehand, and about the Nodes afterwards. */
+/** What a rebuild asks the agent on a new machine: about its runtime and ports beforehand, and about the Nodes afterwards. */
 import * as v from 'valibot';
 
 export const newMachinePath = {
@@ -6,6 +6,10 @@ export const newMachinePath = {
   runtime: '/v1/runtime/inspect',
   /** POST pullRequest: an empty object. */
   pull: '/v1/runtime/pull',
+  /** POST portsRequest: an empty object. Listens for a minute, or until the next such request. */
+  listen: '/v1/ports/listen',
+  /** POST portsRequest: closedPortsReply. */
+  connect: '/v1/ports/connect',
   /** GET: nodeReadinessReply. Each `node=NAME` adds that node's `unreadyPods`. */
   nodes: '/v1/node-readiness',
 } as const;
@@ -19,6 +23,9 @@ export const runtimeReply = v.object({
   /** Whether it tells the kubelet which driver to use. */
   announcesDriver: v.boolean(),
   hasCgroupV2: v.boolean(),
+  /** containerd's main file. */
+  configFile: v.optional(v.string()),
+  isSandboxImageUnknown: v.optional(v.boolean()),
   /** The requested images that it lacks, and its own sandbox image if it lacks that. */
   missingImages: v.array(v.string()),
 });
@@ -26,6 +33,10 @@ export type RuntimeReport = v.InferOutput<typeof runtimeReply>;
 
 export const pullRequest = v.object({ socket: v.string(), image: v.string() });
 export const pullTimeoutMs = 600_000;
+
+/** Each as `tcp://ADDRESS:PORT`. */
+export const portsRequest = v.object({ urls: v.pipe(v.array(v.pipe(v.string(), v.url())), v.maxLength(256)) });
+export const closedPortsReply = v.object({ closed: v.array(v.object({ url: v.string(), why: v.string() })) });
 
 const readyCondition = v.object({
   status: v.string(),

@@ -196,7 +196,14 @@ function runtimeLacks(machine: Machine, wanted: MachineRequirements): Lack[] {
       },
     ];
   if (runtime === undefined || runtime instanceof Failure) return [];
-  const { name, criVersion, cgroupDriver, announcesDriver, hasCgroupV2 } = runtime;
+  const {
+    name,
+    criVersion,
+    cgroupDriver,
+    announcesDriver,
+    hasCgroupV2,
+    configFile = '/etc/containerd/config.toml',
+  } = runtime;
   const isAfter = (minor: string) => isNewerMinor(kubelet.slice(1), `${minor}.0`);
   if (criVersion !== 'v1' && isAfter('1.25'))
     return [
@@ -223,7 +230,7 @@ function runtimeLacks(machine: Machine, wanted: MachineRequirements): Lack[] {
       why: "the control plane's pods would not stay up",
       next:
         name === 'containerd'
-          ? advise`in /etc/containerd/config.toml, set SystemdCgroup = ${String(expected === 'systemd')} in the table that ends in runtimes.runc.options ("containerd config default" prints a whole file); then: $ systemctl restart containerd`
+          ? advise`in ${configFile}, set SystemdCgroup = ${String(expected === 'systemd')} in the table that ends in runtimes.runc.options ("containerd config default" prints a whole file); then: $ systemctl restart containerd`
           : `set ${name}'s cgroup manager to ${expected}, and restart it`,
     },
   ];
@@ -251,7 +258,7 @@ function kernelLacks(
 }
 
 /** A kubelet that was set up by hand has its settings in its unit and its own file, not in kubeadm's ConfigMap. */
-function kubeletSetting(
+export function kubeletSetting(
   { cluster, old, files }: MachineRequirements,
   { flag, field }: { readonly flag: string; readonly field: string },
 ): string | undefined {
@@ -374,7 +381,14 @@ export function machineWarnings(machines: readonly Machine[], { files, endpoint 
       if (machine.runtimes[0]?.endsWith('dockershim.sock') === true)
         return `Docker's cgroup driver and images on ${destination} were not checked`;
       const missing = missingImagesOf(machine);
-      return missing.length === 0 ? [] : [`${destination} has to pull ${missing.join(', ')}`];
+      return [
+        ...(missing.length === 0 ? [] : [`${destination} has to pull ${missing.join(', ')}`]),
+        ...(runtime?.isSandboxImageUnknown === true
+          ? [
+              `cannot tell which pause image ${runtime.name} on ${destination} uses: make sure that the machine has it or can pull it`,
+            ]
+          : []),
+      ];
     }),
     ...(usesKms(files) ? ['the API servers need a KMS plugin: start it first, unless it runs as a static pod'] : []),
     ...(beyond.length === 0

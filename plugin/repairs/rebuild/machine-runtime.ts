@@ -14,7 +14,7 @@ export function imagesOf(pods: readonly { readonly text: string }[]): string[] {
 }
 
 /** Starts a temporary agent, unless the machine has one already. */
-async function agentOn({ destination }: Machine, context: CommandContext) {
+export async function agentOn({ destination }: Machine, context: CommandContext) {
   return await MachineConnections.of(context).open(destination, await logInTo(destination, context));
 }
 
@@ -77,7 +77,8 @@ export async function pullImage(
 
 /** Ends the temporary agent, and keeps its program for the installation, which would otherwise upload it again. */
 export async function retireTemporaryAgent(machine: Machine, context: CommandContext): Promise<void> {
-  if (machine.runtime === undefined || machine.runtime instanceof Failure) return;
+  const wasAsked = machine.runtime !== undefined && !(machine.runtime instanceof Failure);
+  if (!wasAsked && machine.hasTriedPorts !== true) return;
   await using opened = await agentOn(machine, context);
   await opened.temporary?.leaveProgram();
 }

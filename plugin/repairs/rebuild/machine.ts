@@ -40,6 +40,8 @@ export interface Machine {
   readonly runtimes: readonly string[];
   /** What that runtime says, or why it couldn't be asked. Undefined if it wasn't asked. */
   readonly runtime?: RuntimeReport | Failure | undefined;
+  /** Whether an agent on it has tried the other machines' ports. */
+  readonly hasTriedPorts?: boolean;
   readonly hasDocker: boolean;
   /** Whether its kubelet has registry credentials, which the runtime alone doesn't use. */
   readonly hasRegistryLogin: boolean;

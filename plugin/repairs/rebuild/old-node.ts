@@ -15,7 +15,12 @@ export interface BackedUpNode {
   /** All its names and addresses. */
   readonly hosts: readonly string[];
   /** Its etcd, which may have had a name and a network of its own. */
-  readonly member: { readonly name: string; readonly peerUrls: string; readonly hosts: readonly string[] };
+  readonly member: {
+    readonly name: string;
+    readonly peerUrls: string;
+    readonly clientUrls?: string | undefined;
+    readonly hosts: readonly string[];
+  };
   /** The addresses that the other nodes' static pods used, by node. Their Nodes may list different ones. */
   readonly peerHosts: ReadonlyMap<string, readonly string[]>;
   /** The addresses of kube-vip or keepalived. They are the cluster's, even if a Node listed one while it held it. */
@@ -88,7 +93,12 @@ export function readBackedUpNode(files: BundleFiles, cluster: ClusterInSnapshot)
       (host) => isOfOneMachine(host) && (host === address || !virtualAddresses.includes(host)),
     ),
     virtualAddresses,
-    member: { name: flagOf('etcd', 'name') ?? name, peerUrls, hosts: hostsOf('etcd') },
+    member: {
+      name: flagOf('etcd', 'name') ?? name,
+      peerUrls,
+      clientUrls: flagOf('etcd', 'advertise-client-urls'),
+      hosts: hostsOf('etcd'),
+    },
     peerHosts: new Map(
       [...Map.groupBy(apiServersFirst, (pod) => pod.node)].map(([peer, pods]) => [
         peer,

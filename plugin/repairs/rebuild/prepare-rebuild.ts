@@ -1,7 +1,8 @@
 /** Reads the backup and inspects the machines, and refuses or describes the rebuild. Changes nothing. */
 import { readdir } from 'node:fs/promises';
 import { dirname, resolve } from 'node:path';
-import { adviceLines } from '../../../core/advice.ts';
+import { defaultAgentPort } from '../../../core/access/names.ts';
+import { adviceLines, type Message } from '../../../core/advice.ts';
 import { missingItemBlocksRebuild } from '../../../core/bundle/lacks.ts';
 import {
   advise,
@@ -16,6 +17,7 @@ import { loadAccessFiles, accessDirectory } from '../../connect/agent/access-dir
 import { dialAddress } from '../../connect/agent/dial-place.ts';
 import type { CommandContext, ClusterAccessFlags } from '../../connect/context.ts';
 import { resolveAccessFile } from '../../connect/find-access.ts';
+import { parsePortFlag } from '../../deliver/agent-flags.ts';
 import type { ActionDraft, Sources } from '../../operation/propose.ts';
 import type { ConfirmationFlags } from '../../report/ask.ts';
 import { assertDisksMounted } from '../../safety/new-data-guards.ts';
@@ -26,7 +28,8 @@ import { parseStoreLocation, type SnapshotLocation, type StoreLocation } from '.
 import { connectToStore, findStore, type StoreContext } from '../../stores/store-connections.ts';
 import { withOnlyRecipients, readBundledRegister, updateAgentSettings, type AgentSettings } from './agent-settings.ts';
 import { listBundledStaticPods } from './files-for.ts';
-import { describeNeededFile, machineWarnings, machineBlockers } from './machine-lacks.ts';
+import { describeNeededFile, kubeletSetting, machineWarnings, machineBlockers } from './machine-lacks.ts';
+import { inspectPorts, judgePorts } from './machine-ports.ts';
 import { imagesOf, withRuntime } from './machine-runtime.ts';
 import type { Machine } from './machine.ts';
 import { readBackedUpNode } from './old-node.ts';
@@ -51,6 +54,7 @@ export interface RebuildRequest {
     ConfirmationFlags & {
       readonly lostDisk?: readonly string[] | undefined;
       readonly newKeys?: boolean;
+      readonly port?: string | undefined;
       readonly rehearse?: boolean;
       readonly encryptTo?: readonly string[];
     };
@@ -64,6 +68,7 @@ export async function prepareRebuild(
   { open, progress, held, signal }: Sources,
 ): Promise<Pick<ActionDraft, 'lines' | 'document'> & { readonly rebuild: RebuildInputs }> {
   const { encryptTo } = flags;
+  const agentPort = flags.port === undefined ? defaultAgentPort : parsePortFlag(flags.port);
   progress.wait('connecting to the store');
   const backup = held.use(await readBackup(given, { flags, context, open, progress }));
   const { snapshot, files, cluster } = backup;
@@ -99,6 +104,14 @@ export async function prepareRebuild(
   // When resuming, the machines are already partly set up.
   const isUnderWay = machines.some(({ operation }) => operation !== undefined);
   const lacks = isUnderWay ? [] : [...machineBlockers(machines, wanted), ...settingsRefusals({ ...wanted, machines })];
+  progress.wait('checking the ports');
+  const kubeletPort = Number(kubeletSetting(wanted, { flag: 'port', field: 'port' }) ?? 10_250);
+  const needed = { ...wanted, machines, agentPort, kubeletPort, isRehearsal: flags.rehearse === true };
+  // A control plane that is already there may need its ports at any moment.
+  const isOccupied = isUnderWay || machines.some(({ left, begun }) => left.length > 0 && begun === undefined);
+  const evidence = isOccupied ? undefined : await inspectPorts(needed, context);
+  const { refusals = [], warnings: ofPorts = [] } = evidence === undefined ? {} : judgePorts(evidence, needed);
+  lacks.push(...refusals);
   if (lacks.length > 0) throw combineRefusals('the machines are not ready', lacks);
 
   const hasNewCa = keys?.generated.includes('ca') === true;
@@ -109,11 +122,15 @@ export async function prepareRebuild(
     ...(settings?.doubts ?? []),
     ...(encryptTo !== undefined && settings === undefined ? [nothingToEncrypt] : []),
     ...machineWarnings(machines, wanted),
+    ...ofPorts,
     ...(cluster.network === undefined ? [] : webhookWarnings(cluster.network)),
     ...(hasNewCa ? [...skipped, newCaWarning] : []),
   ];
   return {
-    rebuild,
+    rebuild: {
+      ...rebuild,
+      machines: machines.map((each) => ({ ...each, hasTriedPorts: Array.isArray(evidence?.closed) })),
+    },
     lines: renderRebuildPlan({ ...rebuild, doubts }) + webhookLines(rebuild),
     document: {
       ...documentOf(rebuild, doubts),
@@ -158,7 +175,7 @@ function keysMayExist(signs: readonly string[]): Failure {
 
 function documentOf(
   { name, backup, endpoint, machines, workers, keys, settings, rehearsal }: RebuildInputs,
-  doubts: readonly string[],
+  doubts: readonly Message[],
 ) {
   const shown = machines.map(({ destination, name: node, address, kubelet, kubeadm }) => ({
     destination,
@@ -177,7 +194,7 @@ function documentOf(
     newKeys: keys?.generated ?? [],
     rehearsal: rehearsal !== undefined,
     agentSettings: settings === undefined ? null : describeAgentSettings(settings, Date.now()),
-    doubts,
+    doubts: doubts.map(String),
   };
 }
 

@@ -1,3 +1,4 @@
+import { adviceLines, type Message, stepsOf } from '../../../core/advice.ts';
 import { renderTable } from '../../report/table.ts';
 import { formatAge } from '../../report/units.ts';
 import { newTokensEffect } from '../restore/new-control-plane.ts';
@@ -12,7 +13,7 @@ export const newCaWarning =
   'the old keys were not found, so the cluster gets a new CA, and every old kubeconfig and token stops working. If you have a copy of /etc/kubernetes/pki, pass it with --pki';
 
 /** The plan as shown before confirmation. */
-export function renderRebuildPlan(shown: RebuildInputs & { readonly doubts: readonly string[] }): string {
+export function renderRebuildPlan(shown: RebuildInputs & { readonly doubts: readonly Message[] }): string {
   const { name, backup, machines, workers, keys, old, endpoint, rehearsal, doubts } = shown;
   const { snapshot, cluster, lacks } = backup;
   const { manifest, revision, liveKeys } = snapshot;
@@ -68,11 +69,18 @@ export function renderRebuildPlan(shown: RebuildInputs & { readonly doubts: read
       : []),
     ...settingsLines(planSettings({ ...shown, files: backup.files, cluster })),
     ...agentSettingsLines(shown, Date.now()),
-    ...[...lacks, ...doubts].map((each) => `  warning: ${each}`),
+    ...[...lacks, ...doubts].flatMap(warningLines),
     '',
   ]
     .map((line) => `${line}\n`)
     .join('');
+}
+
+/** A command gets a line of its own. */
+function warningLines(warning: Message): string[] {
+  return stepsOf(warning)
+    .flatMap(adviceLines)
+    .map((line, at) => `${at === 0 ? '  warning: ' : '    '}${String(line)}`);
 }
 
 function keyLines({ keys }: RebuildInputs): string[] {

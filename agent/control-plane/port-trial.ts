@@ -1,0 +1,59 @@
+/** Lets the new machines of a rebuild try each other's ports, before the programs that will use them exist. */
+import { once } from 'node:events';
+import { createServer, type Server } from 'node:net';
+import { Failure, messageOf, systemErrorCode } from '../../core/failure.ts';
+import { newMachinePath, portsRequest } from '../../core/protocol/new-machine.ts';
+import { hostOf } from '../../core/url.ts';
+import { connectionFault } from '../etcd/ask-peer.ts';
+import type { Routes } from '../serve/server.ts';
+
+/** Frees the ports even if the plugin is killed. */
+const maxListenMs = 60_000;
+/** A lost packet must not look like a firewall. */
+const maxAttempts = 3;
+
+export function portTrialRoutes(): Routes {
+  const servers: Server[] = [];
+  let timer: NodeJS.Timeout | undefined;
+  const release = () => {
+    clearTimeout(timer);
+    for (const server of servers.splice(0)) server.close();
+  };
+  return {
+    // Without a listener, a firewall that rejects connections would look like an open port.
+    [`POST ${newMachinePath.listen}`]: async ({ json }) => {
+      const { urls } = await json(portsRequest);
+      release();
+      timer = setTimeout(release, maxListenMs).unref();
+      for (const url of urls) {
+        const server = createServer((socket) => socket.destroy()).on('error', () => undefined);
+        servers.push(server.unref());
+        await listen(server, url);
+      }
+      return { json: {} };
+    },
+
+    [`POST ${newMachinePath.connect}`]: async ({ json }) => {
+      const { urls } = await json(portsRequest);
+      return { json: { closed: (await Promise.all(urls.map(tryPort))).flat() } };
+    },
+  };
+}
+
+async function listen(server: Server, url: string): Promise<void> {
+  try {
+    await once(server.listen({ host: hostOf(url), port: Number(new URL(url).port) }), 'listening');
+  } catch (cause) {
+    // The program that has the port will accept the connection.
+    if (systemErrorCode(cause) === 'EADDRINUSE') return;
+    throw new Failure({ reason: 'machine-not-ready', what: `cannot listen on ${url}`, why: messageOf(cause), cause });
+  }
+}
+
+async function tryPort(url: string): Promise<{ url: string; why: string }[]> {
+  for (let attempt = 1; ; attempt++) {
+    const fault = await connectionFault(url);
+    if (fault === undefined) return [];
+    if (attempt === maxAttempts) return [{ url, why: fault.why ?? '' }];
+  }
+}

@@ -1,0 +1,205 @@
+/**
+ * Finds the ports that a firewall closes, before a rebuild writes anything. The machines try each other's ports. Only
+ * where that is impossible, as on a single machine, the host firewall's rules are used as a hint.
+ */
+import * as v from 'valibot';
+import type { Message } from '../../../core/advice.ts';
+import { advise, catchFailure, Failure, formatFailureSummary, refusalFailure } from '../../../core/failure.ts';
+import { hostSearchPath } from '../../../core/files/host-path.ts';
+import { closedPortsReply, newMachinePath } from '../../../core/protocol/new-machine.ts';
+import { hostOf } from '../../../core/url.ts';
+import type { CommandContext } from '../../connect/context.ts';
+import { logInTo } from '../../deliver/machines/machines.ts';
+import script from './firewall.sh';
+import { agentOn } from './machine-runtime.ts';
+import type { Machine } from './machine.ts';
+import { bracketIfIpv6 } from './old-node.ts';
+import { counterpartOf } from './successors.ts';
+import type { RebuildTarget } from './target.ts';
+
+export interface PortRequirements extends RebuildTarget {
+  readonly machines: readonly Machine[];
+  readonly agentPort: number;
+  readonly kubeletPort: number;
+  readonly isRehearsal: boolean;
+}
+
+interface NeededPort {
+  readonly user: 'agent' | 'etcd clients' | 'etcd peers' | 'API server' | 'kubelet';
+  readonly address: string;
+  readonly port: number;
+}
+
+interface Firewall {
+  readonly name: string;
+  readonly zone: string;
+  /** Whether a rule names the port. Rules that admit a whole network are not understood. */
+  readonly opens: (port: number) => boolean;
+}
+
+interface ClosedPort {
+  readonly from: Machine;
+  readonly url: string;
+  readonly why: string;
+}
+
+export interface PortEvidence {
+  /** Undefined for a single machine. A Failure says why the ports could not be tried. */
+  readonly closed: readonly ClosedPort[] | Failure | undefined;
+  /** By address. */
+  readonly firewalls: ReadonlyMap<string, Firewall | undefined>;
+}
+
+/** The ports on which other machines connect to this one. */
+function neededPorts(machine: Machine, wanted: PortRequirements): NeededPort[] {
+  const { old, machines, agentPort, kubeletPort } = wanted;
+  const { address } = machine;
+  const ofEtcd = (user: NeededPort['user'], urls = ''): NeededPort[] => {
+    const [url = ''] = urls.split(',');
+    const port = Number(URL.parse(url)?.port ?? 0);
+    if (machines.length === 1 || port === 0) return [];
+    // etcd may have a network of its own.
+    const own = old.member.hosts.includes(hostOf(url)) ? counterpartOf(hostOf(url), machine, wanted) : address;
+    return [{ user, port, address: machine.addresses.includes(own) ? own : address }];
+  };
+  return [
+    { user: 'agent', address, port: agentPort },
+    ...ofEtcd('etcd clients', old.member.clientUrls),
+    ...ofEtcd('etcd peers', old.member.peerUrls),
+    { user: 'API server', address, port: old.port },
+    ...(old.kubeletConf === undefined ? [] : [{ user: 'kubelet', address, port: kubeletPort } as const]),
+  ];
+}
+
+function urlOf({ address, port }: NeededPort): string {
+  return `tcp://${bracketIfIpv6(address)}:${port}`;
+}
+
+/** Starts temporary agents if there are several machines. Leaves no listener behind. */
+export async function inspectPorts(wanted: PortRequirements, context: CommandContext): Promise<PortEvidence> {
+  const { machines } = wanted;
+  const closed = machines.length > 1 ? await catchFailure(tryPorts(wanted, context)) : undefined;
+  context.signal.throwIfAborted();
+  if (Array.isArray(closed) && closed.length === 0) return { closed, firewalls: new Map() };
+  const firewalls = machines.flatMap((machine) =>
+    [...new Set(neededPorts(machine, wanted).map(({ address }) => address))].map(async (address) => {
+      const { root } = await logInTo(machine.destination, context);
+      const link = machine.networks.find((each) => each.address === address)?.interface ?? '';
+      const shell = ['env', `PATH=${hostSearchPath}`, 'LC_ALL=C', 'timeout', '30', '/bin/sh', '-c'];
+      return [address, parseFirewall((await root.run([...shell, script, 'kubectl-etcd', link])).stdout)] as const;
+    }),
+  );
+  return { closed, firewalls: new Map(await Promise.all(firewalls)) };
+}
+
+async function tryPorts(wanted: PortRequirements, context: CommandContext): Promise<ClosedPort[]> {
+  const agents = await Promise.all(
+    wanted.machines.map(async (machine) => ({
+      machine,
+      session: await (await agentOn(machine, context)).agent.shared(),
+    })),
+  );
+  const portsOf = (machines: readonly Machine[]) => {
+    const urls = machines.flatMap((machine) => neededPorts(machine, wanted).map(urlOf));
+    return { send: { method: 'POST', json: { urls } }, timeoutMs: 20_000, signal: context.signal } as const;
+  };
+  try {
+    for (const { machine, session } of agents)
+      await session.get(newMachinePath.listen, v.object({}), portsOf([machine]));
+    const tried = agents.map(async ({ machine: from, session }) => {
+      const others = wanted.machines.filter((each) => each !== from);
+      const { closed } = await session.get(newMachinePath.connect, closedPortsReply, portsOf(others));
+      return closed.map((each) => ({ ...each, from }));
+    });
+    return (await Promise.all(tried)).flat();
+  } finally {
+    await Promise.allSettled(
+      agents.map(({ session }) => session.get(newMachinePath.listen, v.object({}), portsOf([]))),
+    );
+  }
+}
+
+/** Parses the output of firewall.sh. */
+export function parseFirewall(text: string): Firewall | undefined {
+  const [, name, zone = '', ports = ''] = /^(firewalld|ufw|iptables|nftables) ?(.*)([^]*)/m.exec(text) ?? [];
+  if (name === undefined) return undefined;
+  const ranges = [...ports.matchAll(/(\d+)(?:[-:](\d+))?/g)];
+  return {
+    name,
+    zone,
+    opens: (port) => ranges.some(([, from, to = from]) => port >= Number(from) && port <= Number(to)),
+  };
+}
+
+/** Refuses only if a connection has failed without which the cluster can't start. Pure. */
+export function judgePorts(
+  { closed, firewalls }: PortEvidence,
+  wanted: PortRequirements,
+): { readonly refusals: Failure[]; readonly warnings: Message[] } {
+  const refusals: Failure[] = [];
+  const warnings: Message[] = [];
+  if (closed instanceof Failure)
+    warnings.push(`the machines could not try each other's ports: ${formatFailureSummary(closed)}`);
+  // Nothing is meant to reach a rehearsal from outside.
+  if (closed === undefined && wanted.isRehearsal) return { refusals, warnings };
+  for (const machine of wanted.machines) {
+    const { destination: node } = machine;
+    for (const [address, needed] of Map.groupBy(neededPorts(machine, wanted), (each) => each.address)) {
+      const firewall = firewalls.get(address);
+      if (closed === undefined || closed instanceof Failure) {
+        const unlisted = needed.filter(({ port }) => firewall?.opens(port) === false);
+        if (firewall === undefined || unlisted.length === 0) continue;
+        const what = `${firewall.name} on ${node} has no rule for ${describePorts(unlisted)}, so other machines may be locked out`;
+        warnings.push(advise`${what}; ${howToOpen(unlisted, { ...wanted, firewall, node })}`);
+        continue;
+      }
+      const failuresOf = (port: NeededPort) => closed.filter(({ url }) => url === urlOf(port));
+      const ports = needed.filter((port) => failuresOf(port).length > 0);
+      if (ports.length === 0) continue;
+      const failures = ports.flatMap(failuresOf);
+      const sources = [...new Set(failures.map(({ from }) => from.name))].join(', ');
+      const what = `${sources} cannot connect to ${address} on ${describePorts(ports)}`;
+      const next = howToOpen(ports, { ...wanted, firewall, node });
+      if (ports.some((port) => failuresOf(port).some(({ from }) => isVital(port, from, wanted))))
+        refusals.push(refusalFailure({ reason: 'machine-not-ready', node, what, why: failures[0]?.why, next }));
+      else warnings.push(advise`${what}; ${next}`);
+    }
+  }
+  return { refusals, warnings };
+}
+
+/** An API server may admit only a load balancer, unless it is itself the cluster's address. */
+function isVital({ user, address, port }: NeededPort, from: Machine, { endpoint }: PortRequirements): boolean {
+  return user === 'etcd peers' || (endpoint.endsWith(`:${port}`) && from.endpoint.join() === address);
+}
+
+function describePorts(ports: readonly NeededPort[]): string {
+  return `${ports.length === 1 ? 'port' : 'ports'} ${ports.map(({ port, user }) => `${port} (${user})`).join(', ')}`;
+}
+
+function howToOpen(
+  needed: readonly NeededPort[],
+  {
+    firewall,
+    node,
+    isRehearsal,
+  }: { readonly firewall: Firewall | undefined; readonly node: string; readonly isRehearsal: boolean },
+): Message {
+  if (isRehearsal) return "allow these ports in your firewalls, but only between the rehearsal's machines";
+  const ports = needed.map(({ port }) => port).filter((port) => firewall?.opens(port) === false);
+  if (firewall === undefined || ports.length === 0)
+    return 'allow these ports in every firewall or security group between the machines, and check their routes';
+  switch (firewall.name) {
+    case 'firewalld': {
+      // A reload would discard the owner's temporary rules.
+      const words = ['--zone', firewall.zone, ...ports.flatMap((port) => ['--add-port', `${port}/tcp`])];
+      return advise`open the ports on ${node}: $ firewall-cmd ${words} && firewall-cmd --permanent ${words}`;
+    }
+    case 'ufw':
+      return advise`open the ports on ${node}: $ ufw allow ${`${ports.join()}/tcp`}`;
+    case 'iptables':
+      return advise`open the ports on ${node}, and add the rule to your saved ones: $ iptables -I INPUT -p tcp -m multiport --dports ${ports.join()} -j ACCEPT`;
+    default:
+      return `on ${node}, add "tcp dport { ${ports.join(', ')} } accept" to the input chain of nftables`;
+  }
+}

@@ -1,0 +1,88 @@
+/** @sequence A snapshot meets a newer kubeadm's certificate, and then machines with containerd 2 and a firewall. */
+import { afterAll, beforeAll, expect } from '@jest/globals';
+import { copyFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { discardLab } from '../lab/down.ts';
+import type { LabShape } from '../lab/lab-shape.ts';
+import { runOnNode } from '../lab/machine.ts';
+import { spareOf, wipeSpare } from '../lab/spare.ts';
+import { currentState } from '../lab/state.ts';
+import { nodeNumber } from '../lab/where.ts';
+import { done, expectCode } from '../local/expect-code.ts';
+import { everything, testAll } from '../local/tier.ts';
+import { consent, restoreCaseMs } from './restoring.ts';
+import { sshToNodes, type SshToNodes } from './ssh-to-nodes.ts';
+import { openStage, type Stage } from './stage.ts';
+
+const [first, spare] = [nodeNumber(1), spareOf({ count: 1 })];
+let before: LabShape;
+let stage: Stage;
+let ssh: SshToNodes;
+const shell = (script: string, node = first) => runOnNode(node, ['sh', '-ec', script]);
+const plugin = (line: string, ...more: string[]) =>
+  stage.plugin([...line.split(' '), ...more], { environment: { PATH: ssh.PATH } });
+const rebuild = (machines: string, ...more: string[]) =>
+  plugin(`rebuild --snapshot old.db --pki pki.tar --ssh ${machines}`, ...more);
+
+beforeAll(async () => {
+  if (!everything) return;
+  before = await currentState();
+  if (before.count !== 1 || before.containerd2 !== true) await discardLab({ ...before, count: 1, containerd2: true });
+  stage = await openStage();
+  ssh = await sshToNodes({ work: stage.work, lab: { ...stage.lab, nodes: [first, spare] } });
+  await stage.kubectl('delete', 'clusterrolebinding', 'kubeadm:apiserver-kubelet-client', '--ignore-not-found');
+  done(await plugin('snapshot save old.db'));
+  await shell('tar -cf /root/pki.tar /etc/kubernetes/pki');
+  await copyFile(join(first.root, 'root/pki.tar'), join(stage.work, 'pki.tar'));
+}, restoreCaseMs);
+afterAll(async () => {
+  if (!everything) return;
+  await ssh[Symbol.asyncDispose]();
+  await stage.close();
+  await discardLab(before);
+}, restoreCaseMs);
+
+testAll(
+  'restore and doctor print the binding that a certificate without a group needs',
+  async () => {
+    await shell(`cd /etc/kubernetes/pki; name=apiserver-kubelet-client
+    openssl req -new -key $name.key -subj /CN=kube-$name -addext extendedKeyUsage=clientAuth |
+      openssl x509 -req -CA ca.crt -CAkey ca.key -days 300 -copy_extensions copy -out $name.crt`);
+    const create = /kubectl --kubeconfig .* create clusterrolebinding .*/;
+    const { stderr } = done(await plugin('restore old.db', ...consent));
+    expect(stderr).toContain('warning: the snapshot lacks the ClusterRoleBinding');
+    const [command = 'false'] = create.exec(stderr) ?? [];
+    const readLog = () => stage.kubectl('-n', 'kube-system', 'logs', 'etcd-cp1', '--tail=1');
+    await expect(readLog()).rejects.toThrow('Forbidden');
+    const { stdout } = await plugin('doctor');
+    expect(stdout).toContain(command);
+    expect(stdout).not.toContain('--kubelet-*');
+
+    await shell(`${command}; systemctl restart kubelet; until ss -ltn | grep -q :10250; do sleep 0.2; done`);
+    await stage.kubectl('get', '--raw', '/api/v1/nodes/cp1/proxy/pods');
+    done(await plugin('snapshot save new.db'));
+    expect(done(await plugin('restore new.db --dry-run')).stdout).not.toMatch(create);
+  },
+  restoreCaseMs,
+);
+
+testAll(
+  'rebuild names the missing pause image and the closed ports, until they are opened',
+  async () => {
+    await Promise.all([stage.lab.happens('wipe', 'cp1'), wipeSpare()]);
+    const allowOwn = 'iptables -A INPUT -i lo -j ACCEPT; iptables -A INPUT -m state --state ESTABLISHED -j ACCEPT';
+    await shell(`${allowOwn}; iptables -A INPUT -j REJECT
+    sed -i 's#".*/pause:.*"#"localhost/pause:9"#' /etc/containerd/config.toml; systemctl restart containerd`);
+    const { stdout } = done(await rebuild('root@cp1', '--dry-run'));
+    expect(stdout).toContain('has to pull localhost/pause:9');
+    expect(stdout).toMatch(/warning: iptables on root@cp1 has no rule for .*6443/);
+
+    const { stderr } = expectCode(await rebuild('root@cp1,root@cp2', ...consent), 5);
+    expect(stderr).toMatch(/cp2 cannot connect to 10\.99\.0\.11 .*2380/);
+    expect(await shell('find /etc /var/lib -maxdepth 2 -name "kubectl-etcd*"; ss -Hltn sport 2380')).toBe('');
+    await shell(/iptables -I .*/.exec(stderr)?.[0] ?? 'false');
+    for (const machines of ['root@cp1', 'root@cp1,root@cp2'])
+      expect(done(await rebuild(machines, '--dry-run')).stdout).not.toMatch(/warning.* port/);
+  },
+  restoreCaseMs,
+);
