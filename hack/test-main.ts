@@ -34,7 +34,7 @@ const batchSize = 10;
 const playedAlone = ['test/integration/disasters.test.ts', 'test/integration/generated-disasters.test.ts'];
 
 /** Files that the sample leaves out, because they take far longer than its budget. */
-const neverSampled = /^test\/(?:packaging\/windows|e2e\/(?:kubeadm-upgrade|copies|rebuild-hardened))\./;
+const neverSampled = /^test\/(?:packaging\/windows|e2e\/(?:kubeadm-upgrade|copies|rebuild-hardened|newer-hosts))\./;
 
 const isSlow = (file: string) => slowFiles.some((pattern) => pattern.test(file));
 const canFetchKubernetes = () => succeeds(['sh', '-c', 'command -v micromamba >/dev/null']);
