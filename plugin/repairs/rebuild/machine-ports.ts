@@ -7,6 +7,7 @@ import type { Message } from '../../../core/advice.ts';
 import { advise, catchFailure, Failure, formatFailureSummary, refusalFailure } from '../../../core/failure.ts';
 import { hostSearchPath } from '../../../core/files/host-path.ts';
 import { closedPortsReply, newMachinePath } from '../../../core/protocol/new-machine.ts';
+import { quotedCommand } from '../../../core/shell.ts';
 import { hostOf } from '../../../core/url.ts';
 import type { CommandContext } from '../../connect/context.ts';
 import { logInTo } from '../../deliver/machines/machines.ts';
@@ -179,27 +180,63 @@ function describePorts(ports: readonly NeededPort[]): string {
 
 function howToOpen(
   needed: readonly NeededPort[],
-  {
-    firewall,
-    node,
-    isRehearsal,
-  }: { readonly firewall: Firewall | undefined; readonly node: string; readonly isRehearsal: boolean },
+  wanted: PortRequirements & { readonly firewall: Firewall | undefined; readonly node: string },
 ): Message {
+  const { firewall, node, machines, isRehearsal } = wanted;
   if (isRehearsal) return "allow these ports in your firewalls, but only between the rehearsal's machines";
-  const ports = needed.map(({ port }) => port).filter((port) => firewall?.opens(port) === false);
-  if (firewall === undefined || ports.length === 0)
-    return 'allow these ports in every firewall or security group between the machines, and check their routes';
+  const unlisted = needed.filter(({ port }) => firewall?.opens(port) === false);
+  if (firewall === undefined || unlisted.length === 0)
+    return 'allow these ports between the machines in every firewall or security group, and check the routes';
+  // The firewall may be all that protects etcd, so only the other members get in.
+  const ofOthers = machines
+    .filter(({ destination }) => destination !== node)
+    .flatMap((each) => neededPorts(each, wanted));
+  const openings = unlisted.flatMap(({ user, port }): { port: number; source?: string }[] =>
+    user === 'etcd clients' || user === 'etcd peers'
+      ? ofOthers.filter((each) => each.user === user).map(({ address }) => ({ port, source: address }))
+      : [{ port }],
+  );
+  const family = needed[0]?.address.includes(':') === true ? 6 : 4;
+  const rules = [...Map.groupBy(openings, ({ source }) => source)].map(([source, same]) => ({
+    source,
+    ports: same.map(({ port }) => port).join(),
+  }));
+  const lead = `on ${node}, open the ports to every address${rules.some(({ source }) => source) ? ", but etcd's only to the other machines" : ''}`;
+  const chain = (commands: readonly (readonly string[])[]) =>
+    commands.map((words) => quotedCommand`${words}`).join(' && ');
   switch (firewall.name) {
     case 'firewalld': {
-      // A reload would discard the owner's temporary rules.
-      const words = ['--zone', firewall.zone, ...ports.flatMap((port) => ['--add-port', `${port}/tcp`])];
-      return advise`open the ports on ${node}: $ firewall-cmd ${words} && firewall-cmd --permanent ${words}`;
+      const flags = openings.map(({ port, source }) =>
+        source === undefined
+          ? ['--add-port', `${port}/tcp`]
+          : [
+              '--add-rich-rule',
+              `rule family=ipv${family} source address=${source} port port=${port} protocol=tcp accept`,
+            ],
+      );
+      // firewall-cmd takes one kind of flag at a time. A reload would discard the owner's temporary rules.
+      const commands = [...Map.groupBy(flags, ([flag]) => flag).values()].flatMap((same) =>
+        [[], ['--permanent']].map((scope) => ['firewall-cmd', ...scope, '--zone', firewall.zone, ...same.flat()]),
+      );
+      return advise`${lead}: $ ${chain(commands)}`;
     }
     case 'ufw':
-      return advise`open the ports on ${node}: $ ufw allow ${`${ports.join()}/tcp`}`;
-    case 'iptables':
-      return advise`open the ports on ${node}, and add the rule to your saved ones: $ iptables -I INPUT -p tcp -m multiport --dports ${ports.join()} -j ACCEPT`;
-    default:
-      return `on ${node}, add "tcp dport { ${ports.join(', ')} } accept" to the input chain of nftables`;
+      return advise`${lead}: $ ${chain(rules.map(({ source = 'any', ports }) => `ufw allow proto tcp from ${source} to any port ${ports}`.split(' ')))}`;
+    case 'iptables': {
+      const commands = rules.map(({ source, ports }) => [
+        ...`${family === 6 ? 'ip6tables' : 'iptables'} -I INPUT -p tcp -m multiport --dports ${ports} -j ACCEPT`.split(
+          ' ',
+        ),
+        ...(source === undefined ? [] : ['-s', source]),
+      ]);
+      return advise`${lead}, and add these rules to your saved ones: $ ${chain(commands)}`;
+    }
+    default: {
+      const lines = rules.map(({ source, ports }) => {
+        const from = source === undefined ? [] : [family === 6 ? 'ip6' : 'ip', 'saddr', source];
+        return `"${[...from, `tcp dport { ${ports} } accept`].join(' ')}"`;
+      });
+      return `${lead}: add ${lines.join(' and ')} to the input chain of nftables`;
+    }
   }
 }

@@ -46,10 +46,10 @@ test.each([
     'firewalld work\n22/tcp\n2378-2380/tcp\n10250/tcp',
     /: firewall-cmd --zone work --add-port 6443\/tcp && firewall-cmd --permanent/,
   ],
-  ['ufw\n22/tcp', /: ufw allow 2378,6443,10250\/tcp$/],
+  ['ufw\n22/tcp', /: ufw allow proto tcp from any to any port 2378,6443,10250$/],
   ['ufw\n2378,6000:11000/tcp', /^$/],
   ['iptables\n6443', /--dports 2378,10250 -j ACCEPT$/],
-  ['nftables\n{ 22, 6443 }', /tcp dport \{ 2378, 10250 \} accept/],
+  ['nftables\n{ 22, 6443 }', /tcp dport \{ 2378,10250 \} accept/],
 ])('on a single machine, the rules %j lead at most to a warning', (text, warning) => {
   const { refusals, warnings } = judgePorts(
     { closed: undefined, firewalls: firewallsOf(text) },
@@ -62,7 +62,7 @@ test.each([
 test('only warns if the ports could not be tried', () => {
   const closed = new Failure({ reason: 'no-agent', what: 'the agent is too old' });
   const { refusals, warnings } = judgePorts({ closed, firewalls: firewallsOf('ufw') }, wanted);
-  expect(warnings.join()).toMatch(/could not try.*too old.*ufw allow 2379,2380/);
+  expect(warnings.join()).toMatch(/could not try.*too old.*ufw allow .* 2379,2380/);
   expect(refusals).toEqual([]);
 });
 
@@ -73,4 +73,17 @@ test('never advises opening a rehearsal to everyone', () => {
   expect(judgePorts({ closed, firewalls }, rehearsal).warnings.join()).toMatch(
     /only between the rehearsal's machines$/,
   );
+});
+
+test.each([
+  [
+    'firewalld public',
+    "--add-rich-rule 'rule family=ipv4 source address=172.20.0.52 port port=2379 protocol=tcp accept'",
+  ],
+  ['ufw', 'from 172.20.0.52 to any port 2379'],
+  ['iptables', '--dports 2379 -j ACCEPT -s 172.20.0.52'],
+  ['nftables', 'ip saddr 172.20.0.52 tcp dport { 2379 }'],
+])("with %s, opens etcd's ports only to the other machines", (text, rule) => {
+  const closed = [{ from: second, url: 'tcp://172.20.0.51:2379', why: 'timeout' }];
+  expect(judgePorts({ closed, firewalls: firewallsOf(text) }, wanted).warnings.join()).toContain(rule);
 });
