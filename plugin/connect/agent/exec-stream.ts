@@ -73,6 +73,7 @@ class ExecStream extends Duplex {
   readonly #pings: NodeJS.Timeout;
   #unanswered = 0;
   #reading = true;
+  #hasOutput = false;
   #stderr = Buffer.alloc(0);
 
   constructor(socket: WebSocket, node: string) {
@@ -93,6 +94,13 @@ class ExecStream extends Duplex {
   }
 
   override _write(chunk: Buffer, _encoding: BufferEncoding, done: (error?: Error | null) => void): void {
+    // If the kubelet refuses, the API server sends the reason and closes. A write would then fail with EPIPE, which
+    // discards the unread reason. Two turns of the event loop always include a read.
+    if (this.#hasOutput) this.#send(chunk, done);
+    else setImmediate(() => setImmediate(() => this.#send(chunk, done)));
+  }
+
+  #send(chunk: Buffer, done: (error?: Error | null) => void): void {
     if (this.#socket.readyState !== WebSocket.OPEN)
       return done(connectionLostFailure(this.#node, this.#stderr.toString()));
     const message = Buffer.concat([Buffer.of(channel.stdin), chunk]);
@@ -118,6 +126,7 @@ class ExecStream extends Duplex {
     this.#unanswered = 0;
     const body = data.subarray(1);
     if (data[0] === channel.stdout) {
+      this.#hasOutput ||= body.length > 0;
       if (body.length > 0 && !this.push(body)) {
         this.#reading = false;
         this.#socket.pause();

@@ -84,6 +84,16 @@ export function remoteExitFailure(statusText: string, stderr: string, node: stri
       next: advise`$ kubectl etcd install`,
     });
   const why = stderr.trim() || statusMessage(statusText) || 'it exited without a message';
+  // `kubectl logs` takes the same way, so it is no use as advice.
+  if (/unable to upgrade connection: (?:Forbidden|Unauthorized)/.test(why)) {
+    return new Failure({
+      reason: 'exec-refused',
+      what: "the kubelet rejects the API server, so the agent's pod can't be reached",
+      node,
+      why,
+      next: advise`$ kubectl etcd doctor --ssh ${`root@${node}`}`,
+    });
+  }
   return new Failure({
     reason: 'agent-not-answering',
     what: "the agent's pod runs, but its agent does not answer",

@@ -236,3 +236,12 @@ describe('exec over WebSocket', () => {
     expect(received).toBe(4096 * 32 * 1024);
   }, 120_000);
 });
+
+test("reports the kubelet's refusal, although the API server has closed the connection before the first write", async () => {
+  const { stream, peer, failed } = await opened(await farSide());
+  const status = { status: 'Failure', message: 'unable to upgrade connection: Forbidden' };
+  peer.send(Buffer.concat([Buffer.of(3), Buffer.from(JSON.stringify(status))]));
+  peer.terminate();
+  for (const frame of ['preface', 'settings', 'request']) stream.write(frame);
+  expect(await failed).toMatchObject({ reason: 'exec-refused', message: expect.stringContaining('Forbidden') });
+});
