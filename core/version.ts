@@ -8,7 +8,7 @@ export const programVersion: string = packageFile.version;
  * Orders builds that have the same version. Raise it whenever agents should be upgraded although the version stays.
  * Git can't provide it, because the image and source archives are built without git.
  */
-const buildNumber = 2;
+const buildNumber = 3;
 
 /** The built programs' entry files set this global variable to a hash of their code. It is unset when run from source. */
 export const codeHashGlobal = 'kubectlEtcdCodeHash';
