@@ -60,6 +60,17 @@ export async function fillEtcd(options: FillOptions): Promise<number> {
   }
 }
 
+/** Writes a finite sequence of keys. */
+export async function writeAll(target: GrpcTarget, writes: Iterator<Write, undefined>): Promise<void> {
+  using etcd = new RawEtcd(target);
+  const transactions = new Transactions(writes);
+  const send = async () => {
+    for (let request = transactions.next(); request.length > 0; request = transactions.next())
+      await etcd.call('KV/Txn', request);
+  };
+  await Promise.all(Array.from({ length: requestsInFlight }, send));
+}
+
 /** Deletes the filler keys and compacts, so that a defragmentation can shrink the file. */
 export async function emptyEtcd(target: GrpcTarget): Promise<void> {
   using etcd = new RawEtcd(target);
@@ -75,22 +86,27 @@ function* writesOf({ filling, seed = 'kubectl-etcd' }: FillOptions): Generator<W
 
 /** Batches writes into transactions. A transaction may contain a key only once, so duplicates wait for the next one. */
 class Transactions {
-  readonly #writes: Generator<Write, never>;
+  readonly #writes: Iterator<Write, undefined>;
   readonly #body = new ProtobufWriter();
   #waiting: Write[] = [];
 
-  constructor(writes: Generator<Write, never>) {
+  constructor(writes: Iterator<Write, undefined>) {
     this.#writes = writes;
   }
 
-  /** Encodes the next batch of puts as a protobuf TxnRequest. */
+  /** Encodes the next batch of puts as a protobuf TxnRequest, which is empty after the last write. */
   next(): Buffer {
     const keys = new Set<string>();
     const earlier = this.#waiting;
     this.#waiting = [];
     let lengthBytes = 0;
-    while (keys.size < mostOperations && lengthBytes < mostRequestBytes && this.#waiting.length < mostOperations) {
+    while (keys.size < mostOperations && this.#waiting.length < mostOperations) {
       const write = earlier.shift() ?? this.#writes.next().value;
+      if (write === undefined) break;
+      if (lengthBytes > 0 && lengthBytes + write.value.length > mostRequestBytes) {
+        this.#waiting.push(write);
+        break;
+      }
       if (keys.has(write.key)) {
         this.#waiting.push(write);
         continue;

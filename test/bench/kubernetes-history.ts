@@ -1,5 +1,5 @@
 /** Generates an endless sequence of the writes that a busy cluster makes. */
-import { environmentOf, podSpec } from './kubernetes-objects.ts';
+import { environmentOf, podSpec, stored } from './kubernetes-objects.ts';
 import type { Workload } from './kubernetes-objects.ts';
 import {
   configMapWrite,
@@ -46,6 +46,13 @@ export function* kubernetesHistory(options: {
   }
 }
 
+/** The objects of a large cluster, each written once. A tenant has 80 keys, and every fifth also a large Helm release. */
+export function* largeCluster(tenants: number): Generator<Write, undefined> {
+  const cluster = new BusyCluster(new SeededRandom('large'));
+  for (let index = 0; index < tenants; index += 1)
+    for (const { key, value } of cluster.tenant(index)) yield { key: `/registry${key}`, value };
+}
+
 class BusyCluster {
   readonly #random: SeededRandom;
   readonly #nodes: readonly WorkerNode[];
@@ -89,9 +96,29 @@ class BusyCluster {
     }
   }
 
-  #newApplication(): Application {
+  /** A namespace, a Node, and two applications with ten pods each. */
+  *tenant(index: number): Generator<Write> {
+    const at = this.#moment();
+    const namespace = index === 0 ? 'kube-system' : `team-${index}`;
+    const node = { name: `worker-${index}`, uid: at.random.uid() };
+    const bare = (kind: string, name: string) =>
+      stored('v1', kind, { name, namespace: '', uid: at.random.uid(), createdSeconds: at.seconds, managers: [] }, () => undefined);
+    yield { key: `/namespaces/${namespace}`, value: bare('Namespace', namespace) };
+    yield { key: `/minions/${node.name}`, value: bare('Node', node.name) };
+    yield leaseWrite(at, node);
+    for (const events of [23, 24]) {
+      const application = this.#newApplication(namespace);
+      while (application.pods.length < 10) application.pods.push(this.#newPod(application));
+      for (const write of [deploymentWrite, replicaSetWrite, endpointSliceWrite, configMapWrite, secretWrite])
+        yield write(at, application);
+      for (const pod of application.pods) yield podWrite(at, application, { pod, ready: true });
+      for (let count = 0; count < events; count += 1) yield eventWrite(at, application);
+    }
+    if (index % 5 === 0) yield secretWrite(at, this.#newApplication(namespace), 700_000);
+  }
+
+  #newApplication(namespace = this.#random.one(namespaces)): Application {
     const random = this.#random;
-    const namespace = random.one(namespaces);
     const name = `${random.one(names)}-${random.one(names)}-${random.suffix(3)}`;
     const hash = random.suffix(10);
     const workload: Workload = {

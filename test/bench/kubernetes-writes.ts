@@ -269,7 +269,7 @@ export function configMapWrite(at: Moment, { workload }: Application): Write {
 }
 
 /** Builds a Secret write. Releases, keys and tokens are the part of a database that does not compress. */
-export function secretWrite(at: Moment, { workload, generation }: Application): Write {
+export function secretWrite(at: Moment, { workload, generation }: Application, spreadBytes = 12_000): Write {
   const name = `sh.helm.release.v1.${workload.name}.v${generation}`;
   const value = stored(
     'v1',
@@ -277,7 +277,7 @@ export function secretWrite(at: Moment, { workload, generation }: Application): 
     metadata(workload, name, { managers: [manager(at, 'helm', 'v1', fieldsOf.data)] }),
     (object) =>
       object
-        .map(2, { release: at.random.bytes(2000 + at.random.below(12_000)).toString('base64') })
+        .map(2, { release: at.random.bytes(2000 + at.random.below(spreadBytes)).toString('base64') })
         .text(3, 'helm.sh/release.v1'),
   );
   return { key: `/secrets/${workload.namespace}/${name}`, value };
