@@ -1,4 +1,4 @@
-import { decodeLiveKeyValue } from '../../core/database/key-value-stream.ts';
+import { decodeLiveKeyValue, type LiveKeyValue } from '../../core/database/key-value-stream.ts';
 import { openDatabase } from '../../core/database/open-database.ts';
 import { omitUndefined } from '../../core/defined.ts';
 import { advise, Failure } from '../../core/failure.ts';
@@ -94,12 +94,11 @@ async function* recordsOf(
 
 class Listing {
   readonly #own: MemberEndpoint;
-  readonly #client: MemberClient;
+  readonly #pages: PageReader;
   readonly #wanted: KeySelection;
   readonly #signal: AbortSignal;
   readonly #writer = new KeyRecordWriter();
   #revision: number;
-  #limit: number;
   /** The page that `begin` fetched. */
   #first: KeyPageReply | undefined;
 
@@ -110,11 +109,10 @@ class Listing {
     readonly signal: AbortSignal;
   }) {
     this.#own = of.own;
-    this.#client = of.client;
+    this.#pages = new PageReader(of.client, of.wanted.values === true);
     this.#wanted = of.wanted;
     this.#signal = of.signal;
     this.#revision = of.wanted.revision ?? 0;
-    this.#limit = of.wanted.values === true ? valuesPerPage : keysPerPage;
   }
 
   /** The requested keys and prefixes, sorted and without overlaps. */
@@ -188,10 +186,56 @@ class Listing {
   }
 
   async #page(range: KeyRange): Promise<KeyPageReply> {
-    const { values = false } = this.#wanted;
+    return await this.#pages.read(range, this.#revision);
+  }
+}
+
+/**
+ * Reads the keys of a range with their values, each page at the newest revision. Holds nothing in etcd between pages, so
+ * the caller may stop at any key and continue later.
+ * @throws {Failure} `etcd-silent`, `keys-refused`.
+ */
+export async function* readCurrentPages(
+  client: MemberClient,
+  whole: KeyRange,
+  node: string,
+): AsyncGenerator<LiveKeyValue[], void, undefined> {
+  const pages = new PageReader(client, true);
+  for (let range: KeyRange | undefined = whole; range !== undefined;) {
+    const page = await pages.read(range, 0).catch((thrown: unknown) => {
+      throw whyUnlisted(thrown, node);
+    });
+    const found = page.kvs.flatMap((each) => decodeLiveKeyValue(each) ?? []);
+    if (found.length > 0) yield found;
+    range = nextPageKeyRange(
+      range,
+      listedPage(
+        page,
+        found.map(({ key }) => key),
+      ),
+      whole.end,
+    );
+    if (range !== undefined && range.end.compare(whole.end) > 0) range = { from: range.from, end: whole.end };
+  }
+}
+
+/** Adapts the number of keys per page to the size of their values. */
+class PageReader {
+  readonly #client: MemberClient;
+  readonly #withValues: boolean;
+  #limit: number;
+
+  constructor(client: MemberClient, withValues: boolean) {
+    this.#client = client;
+    this.#withValues = withValues;
+    this.#limit = withValues ? valuesPerPage : keysPerPage;
+  }
+
+  async read(range: KeyRange, revision: number): Promise<KeyPageReply> {
+    const values = this.#withValues;
     for (;;)
       try {
-        const asked = { ...range, revision: this.#revision, limit: this.#limit, values };
+        const asked = { ...range, revision, limit: this.#limit, values };
         const page = await this.#client.keys(asked, pageWithinMs);
         if (values && page.kvs.length > 0) {
           const keyBytes = page.kvs.reduce((sum, { length }) => sum + length, 0) / page.kvs.length;

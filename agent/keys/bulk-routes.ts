@@ -1,5 +1,5 @@
 import { Failure, messageOf } from '../../core/failure.ts';
-import { unreadableObjectsPath } from '../../core/protocol/inspection.ts';
+import { scanAfterQueryParam, unreadableObjectsPath } from '../../core/protocol/inspection.ts';
 import {
   maxRangesPerDelete,
   rangeDeletion,
@@ -16,8 +16,12 @@ import { findUnreadableObjects } from './unreadable-objects.ts';
 /** Routes that check or delete many keys at once. */
 export function bulkKeyRoutes({ etcd, node, root }: HostNode & { readonly etcd: LocalEtcdAccessor }): Routes {
   return {
-    [unreadableObjectsPath]: async ({ signal }) => ({
-      json: await findUnreadableObjects(await etcd.endpoint(), { root, node }, signal),
+    [unreadableObjectsPath]: async ({ query, signal }) => ({
+      json: await findUnreadableObjects(
+        await etcd.endpoint(),
+        { root, node },
+        { after: query.get(scanAfterQueryParam) ?? undefined, signal },
+      ),
     }),
 
     [`POST ${deleteRangesPath}`]: async (asked) => {

@@ -1,20 +1,34 @@
 /** Finds the objects that the API server can't read, and any file on the node that has their encryption key. */
 import { posix } from 'node:path';
-import { readKeyValueStream } from '../../core/database/key-value-stream.ts';
+import type { LiveKeyValue } from '../../core/database/key-value-stream.ts';
 import { Failure, catchFailure } from '../../core/failure.ts';
 import { AtRestEncryptionKeys } from '../../core/keyspace/decrypt.ts';
 import { defaultPrefix, parseObjectKey } from '../../core/kubernetes/key-name.ts';
-import { decodeObject } from '../../core/kubernetes/object.ts';
-import type { UnreadableObjects } from '../../core/protocol/inspection.ts';
+import { decodeObject, isProtobufObject } from '../../core/kubernetes/object.ts';
+import { addUnreadableExample, type UnreadableObjects } from '../../core/protocol/inspection.ts';
+import { scaledDelayMs } from '../../core/time-scale.ts';
 import { readEncryptionFile } from '../api-server/encryption-config.ts';
-import { openLiveKeyStream } from '../etcd/live-keys.ts';
-import type { MemberEndpoint } from '../etcd/member-client.ts';
+import { readCurrentPages } from '../etcd/live-keys.ts';
+import { MemberClient, type MemberEndpoint } from '../etcd/member-client.ts';
 import { type HostNode, type HostFilesystem, NotAFileFailure } from '../host/fs/root.ts';
-import { keysReply } from '../serve/stream-replies.ts';
 
-/** Time limit, so that a large database doesn't delay the diagnosis. */
-const scanForMs = 5_000;
-const mostListed = 20;
+/** The time limit of one request. The plugin decides whether to continue. */
+const scanForMs = scaledDelayMs(4_000);
+/**
+ * The key ranges in the order of the scan; `0` is the character after the slash. Secrets and ConfigMaps are the likeliest
+ * to be encrypted. Pods and Events are numerous, and must not delay the other resources.
+ */
+const scanOrder = [
+  ['/secrets/', '/secrets0'],
+  ['/configmaps/', '/configmaps0'],
+  ['/secrets0', '0'],
+  ['/pods0', '/secrets/'],
+  ['/events0', '/pods/'],
+  ['/configmaps0', '/events/'],
+  ['/', '/configmaps/'],
+  ['/pods/', '/pods0'],
+  ['/events/', '/events0'],
+].map(([from = '', end = '']) => ({ from: defaultPrefix + from, end: defaultPrefix + end }));
 /** The prefix of CBOR values. Newer API servers can store CBOR, which we don't decode. */
 const cborMagic = Buffer.from([0xd9, 0xd9, 0xf7]);
 
@@ -22,45 +36,54 @@ const cborMagic = Buffer.from([0xd9, 0xd9, 0xf7]);
 export async function findUnreadableObjects(
   own: MemberEndpoint,
   host: HostNode,
-  signal: AbortSignal,
+  { after, signal }: { readonly after: string | undefined; readonly signal: AbortSignal },
 ): Promise<UnreadableObjects> {
   const { node } = host;
   const file = await catchFailure(readEncryptionFile(host));
   const atRest = file instanceof Failure ? undefined : new AtRestEncryptionKeys(file?.text ?? '');
-  const read = async (wanted: { prefixes: string[] } | { keys: string[] }) => {
-    const keys = await openLiveKeyStream(own, { node, wanted: { ...wanted, values: true }, signal });
-    const { bytes } = keysReply(keys, node) as { readonly bytes: AsyncIterable<Buffer> };
-    return readKeyValueStream(bytes, { what: 'the list of keys', node });
-  };
+  using client = new MemberClient(own);
+  async function* read(ranges: typeof scanOrder): AsyncGenerator<LiveKeyValue[]> {
+    for (const { from, end } of ranges)
+      yield* readCurrentPages(client, { from: Buffer.from(from, 'latin1'), end: Buffer.from(end, 'latin1') }, node);
+  }
   const found: UnreadableObjects = { objects: [], count: 0, isComplete: true };
   // If this namespace is missing, Kubernetes doesn't store its objects under this prefix.
-  let isKubernetes = false;
-  for await (const { value } of await read({ keys: [`${defaultPrefix}/namespaces/kube-system`] }))
-    isKubernetes = decodeObject(value).form !== 'other';
-  if (!isKubernetes) return found;
+  const from = `${defaultPrefix}/namespaces/kube-system`;
+  const [namespace] = (await Array.fromAsync(read([{ from, end: `${from}\0` }]))).flat();
+  if (namespace === undefined || decodeObject(namespace.value).form === 'other') return found;
   const encrypted: StoredValue[] = [];
   const endMs = performance.now() + scanForMs;
-  for await (const { key, value } of await read({ prefixes: [`${defaultPrefix}/`] })) {
+  for await (const page of read(rangesAfter(after))) {
+    signal.throwIfAborted();
+    for (const { key, value } of page) {
+      const bytes = Buffer.from(key, 'latin1');
+      const why = whyUnreadable(bytes, value, file === undefined ? 'none' : atRest);
+      const resource = why && parseObjectKey(bytes.toString(), defaultPrefix)?.resource;
+      if (why === undefined || resource === undefined) continue;
+      found.count += 1;
+      // aescbc has no checksum, so a wrong key may yield garbage instead of an error.
+      const lacksKey = decodeObject(value).form === 'encrypted';
+      const isListed = addUnreadableExample(found.objects, { key: bytes.toString(), resource, why, lacksKey });
+      if (isListed && lacksKey) encrypted.push({ key: bytes, value });
+    }
     if (performance.now() > endMs) {
       found.isComplete = false;
+      found.lastKey = page.at(-1)?.key;
       break;
     }
-    const bytes = Buffer.from(key, 'latin1');
-    const why = whyUnreadable(bytes, value, file === undefined ? 'none' : atRest);
-    const resource = why && parseObjectKey(bytes.toString(), defaultPrefix)?.resource;
-    if (why === undefined || resource === undefined) continue;
-    found.count += 1;
-    if (found.objects.length === mostListed) continue;
-    // aescbc has no checksum, so a wrong key may yield garbage instead of an error.
-    const lacksKey = decodeObject(value).form === 'encrypted';
-    if (lacksKey) encrypted.push({ key: bytes, value: Buffer.from(value) });
-    found.objects.push({ key: bytes.toString(), resource, why, lacksKey });
   }
   if (encrypted.length === 0 || file instanceof Failure) return found;
   return {
     ...found,
     encryption: { configuredFile: file?.file, ...(await findKeyFiles(encrypted, file?.file, host.root)) },
   };
+}
+
+/** The ranges that are left of a scan that has stopped at this key. */
+export function rangesAfter(key = ''): typeof scanOrder {
+  const at = scanOrder.findIndex(({ from, end }) => from <= key && key < end);
+  const current = scanOrder[at];
+  return current === undefined ? scanOrder : [{ ...current, from: `${key}\0` }, ...scanOrder.slice(at + 1)];
 }
 
 /** @param atRest undefined if the API server's keys are unknown, and `none` if it has no encryption configuration. */
@@ -70,6 +93,7 @@ export function whyUnreadable(
   atRest: AtRestEncryptionKeys | 'none' | undefined,
 ): string | undefined {
   const plain = (atRest === 'none' ? undefined : atRest?.decrypt(key, value)) ?? value;
+  if (isProtobufObject(plain)) return undefined;
   const stored = decodeObject(plain);
   if (stored.form === 'other') return plain.subarray(0, 3).equals(cborMagic) ? undefined : stored.why;
   if (stored.form !== 'encrypted' || atRest === undefined) return undefined;

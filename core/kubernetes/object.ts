@@ -31,6 +31,11 @@ export function decodeObject(value: Buffer): StoredObject {
   return { form: 'other', why: value.length === 0 ? 'it is empty' : 'it is neither protobuf nor JSON of Kubernetes' };
 }
 
+/** Whether `decodeObject` would return a protobuf object. Much faster, because only the outer fields decide that. */
+export function isProtobufObject(value: Buffer): boolean {
+  return isProtobuf(value) && tryDecodeProtobuf(() => [...readFields(envelopeOf(value).raw)]) !== undefined;
+}
+
 /** Decodes only the metadata, which is much faster than the whole object. Undefined if there is none. */
 export function metadataOf(value: Buffer): Readonly<Record<string, Json>> | undefined {
   const stored = isProtobuf(value) ? undefined : decodeObject(value);

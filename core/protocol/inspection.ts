@@ -240,9 +240,11 @@ export type KeySpaceHash = v.InferOutput<typeof keySpaceHash>;
 
 /** GET: unreadableObjects. */
 export const unreadableObjectsPath = '/v1/unreadable-objects';
+/** Continues a scan: the `lastKey` of the previous reply. */
+export const scanAfterQueryParam = 'after';
 
 export const unreadableObjects = v.object({
-  /** The first few unreadable objects. */
+  /** Examples: see `addUnreadableExample`. */
   objects: v.array(
     v.object({
       key: v.string(),
@@ -265,5 +267,23 @@ export const unreadableObjects = v.object({
   ),
   /** False if there was no time to read all objects. */
   isComplete: v.boolean(),
+  /** Where an incomplete scan has stopped. Older agents can't continue a scan. */
+  lastKey: v.optional(v.string()),
 });
 export type UnreadableObjects = v.InferOutput<typeof unreadableObjects>;
+
+const usualExamples = 20;
+const maxExamples = 200;
+
+/** Keeps the first few, and then one for each further resource and cause. @returns whether the object was added. */
+export function addUnreadableExample(
+  examples: UnreadableObjects['objects'],
+  object: UnreadableObjects['objects'][number],
+): boolean {
+  const isKnown = examples.some(
+    ({ resource, lacksKey }) => resource === object.resource && lacksKey === object.lacksKey,
+  );
+  if (examples.length >= (isKnown ? usualExamples : maxExamples)) return false;
+  examples.push(object);
+  return true;
+}

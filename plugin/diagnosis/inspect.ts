@@ -1,13 +1,21 @@
 /** Reads everything that the rules judge. */
 import { setTimeout as sleep } from 'node:timers/promises';
-import { type FactName, factNames, facts } from '../../core/facts/facts.ts';
+import { type FactName, factNames, facts, timeoutMsOf } from '../../core/facts/facts.ts';
 import { Failure, catchFailure } from '../../core/failure.ts';
+import { parseObjectKey } from '../../core/kubernetes/key-name.ts';
 import {
   clusterQueryParam,
   foundBackupsPath,
   foundBackupsReply,
   scopeQueryParam,
 } from '../../core/protocol/found-backups.ts';
+import {
+  addUnreadableExample,
+  scanAfterQueryParam,
+  unreadableObjects,
+  unreadableObjectsPath,
+  type UnreadableObjects,
+} from '../../core/protocol/inspection.ts';
 import { fetchClusterIdentifiers } from '../cluster/cluster-marks.ts';
 import {
   clusterOf,
@@ -47,6 +55,8 @@ const readWithinMs = 5_000;
 const askAgainAfterMs = 2_000;
 /** An agent searches for 5 s, and verifies for 20 s. */
 const answersWithinMs = 35_000;
+/** How long the scan for unreadable objects may delay the report of a critical problem. */
+const urgentScanMs = 10_000;
 
 /** Asks for the health of all nodes first, because that decides what else is worth asking. Works with every role. */
 export async function inspectForDiagnosis(given: ClusterConnection, options: Options): Promise<Cluster> {
@@ -69,9 +79,10 @@ export async function inspectForDiagnosis(given: ClusterConnection, options: Opt
   const examined = await withTroubleFacts(cluster, connection, options);
   const later = await onceKubernetesSettles(examined, connection, options);
   const settled = later === examined ? later : await withTroubleFacts(later, connection, options);
-  if (!needsBackupSearch(settled)) return settled;
+  const scanned = await withRemainingObjects(settled, connection, options);
+  if (!needsBackupSearch(scanned)) return scanned;
   progress.wait('looking for backups on the nodes');
-  return await withFoundBackups(settled, connection, signal);
+  return await withFoundBackups(scanned, connection, signal);
 }
 
 /** The facts that aren't asked of every node that answers. */
@@ -191,6 +202,45 @@ async function withTroubleFacts(
   if (!isWrong || cluster.nodes.flatMap(wanted).length === 0) return cluster;
   progress.wait('looking for the cause');
   return await inspect(connection, wanted, { signal, addTo: cluster, isForAnyRole: true });
+}
+
+/** Continues the scan for unreadable objects, which takes several requests in a large cluster. */
+async function withRemainingObjects(
+  cluster: Cluster,
+  connection: ClusterConnection,
+  { signal, progress }: Options,
+): Promise<Cluster> {
+  const node = cluster.nodes.find((each) => each.unreadableObjects?.lastKey !== undefined);
+  if (node?.unreadableObjects === undefined) return cluster;
+  const isUrgent = diagnose(cluster).diagnosis.findings.some(({ severity }) => severity === 'critical');
+  const endMs = performance.now() + (isUrgent ? urgentScanMs : Infinity);
+  let found = node.unreadableObjects;
+  while (found.lastKey !== undefined && performance.now() < endMs) {
+    progress.wait(
+      `checking whether all objects are readable: ${parseObjectKey(found.lastKey)?.resource ?? 'other keys'}`,
+    );
+    const target = `${unreadableObjectsPath}?${scanAfterQueryParam}=${encodeURIComponent(found.lastKey)}`;
+    const request = { target, schema: unreadableObjects, withinMs: timeoutMsOf('unreadableObjects') };
+    const more = await catchFailure(askAgent(connection, getNodeByName(connection, node.name), request, signal));
+    signal.throwIfAborted();
+    // The scan stays incomplete, and is reported as not checked.
+    if (more instanceof Failure) break;
+    found = mergeScans(found, more);
+  }
+  const nodes = cluster.nodes.map((each) => (each === node ? { ...node, unreadableObjects: found } : each));
+  return clusterOf({ ...cluster, nodes });
+}
+
+function mergeScans(earlier: UnreadableObjects, later: UnreadableObjects): UnreadableObjects {
+  const objects = [...earlier.objects];
+  for (const each of later.objects) addUnreadableExample(objects, each);
+  const searches = [earlier, later].flatMap((each) => each.encryption ?? []);
+  const encryption = searches[0] && {
+    ...searches[0],
+    keyFiles: [...new Set(searches.flatMap(({ keyFiles }) => keyFiles))],
+    isSearchComplete: searches.every(({ isSearchComplete }) => isSearchComplete),
+  };
+  return { ...later, objects, count: earlier.count + later.count, encryption };
 }
 
 /** Adds the backups that the agents find on their nodes, and the searches that failed. */

@@ -102,7 +102,12 @@ class BusyCluster {
     const namespace = index === 0 ? 'kube-system' : `team-${index}`;
     const node = { name: `worker-${index}`, uid: at.random.uid() };
     const bare = (kind: string, name: string) =>
-      stored('v1', kind, { name, namespace: '', uid: at.random.uid(), createdSeconds: at.seconds, managers: [] }, () => undefined);
+      stored(
+        'v1',
+        kind,
+        { name, namespace: '', uid: at.random.uid(), createdSeconds: at.seconds, managers: [] },
+        () => undefined,
+      );
     yield { key: `/namespaces/${namespace}`, value: bare('Namespace', namespace) };
     yield { key: `/minions/${node.name}`, value: bare('Node', node.name) };
     yield leaseWrite(at, node);

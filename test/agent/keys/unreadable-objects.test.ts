@@ -1,7 +1,10 @@
 import { expect, test } from '@jest/globals';
-import { findKeyFiles, whyUnreadable } from '../../../agent/keys/unreadable-objects.ts';
+import fc from 'fast-check';
+import { findKeyFiles, rangesAfter, whyUnreadable } from '../../../agent/keys/unreadable-objects.ts';
 import { AtRestEncryptionKeys } from '../../../core/keyspace/decrypt.ts';
 import { parseEncryptionConfiguration } from '../../../core/keyspace/encryption-configuration.ts';
+import { decodeObject } from '../../../core/kubernetes/object.ts';
+import { largeCluster } from '../../bench/kubernetes-history.ts';
 import { scratchRoot } from '../host/fs/scratch-root.ts';
 
 const sealed = `k8s:enc:aescbc:v1:old:${'x'.repeat(32)}`;
@@ -56,4 +59,38 @@ test('finds the files whose key decrypts a value, also through an old manifest',
     keyFiles: ['/etc/enc/now.yaml.bak', '/opt/keys/old'],
     isSearchComplete: true,
   });
+});
+
+test('the quick check agrees with a full decoding, wherever an object is damaged', () => {
+  const values = [...largeCluster(2)].map(({ value }) => value).filter(({ length }) => length < 20_000);
+  fc.assert(
+    fc.property(fc.constantFrom(...values), fc.oneof(fc.nat(60), fc.nat()), fc.nat(255), (value, at, byte) => {
+      const damaged = Buffer.from(value);
+      damaged[at % value.length] = byte;
+      const why = whyUnreadable(Buffer.from('/registry/pods/a/b'), damaged, undefined);
+      expect(why !== undefined).toBe(decodeObject(damaged).form === 'other');
+    }),
+  );
+});
+
+test('scans every key once, Secrets first and Events last, wherever the scan is interrupted', () => {
+  const folders = [
+    'a.io',
+    'configmaps',
+    'deployments',
+    'events',
+    'events.io',
+    'minions',
+    'pods',
+    'podtemplates',
+    'secrets',
+    'z.io',
+  ];
+  const keys = folders.flatMap((folder) => [`/registry/${folder}/a`, `/registry/${folder}/b`]);
+  const scan = (after?: string) =>
+    rangesAfter(after).flatMap(({ from, end }) => keys.filter((key) => from <= key && key < end));
+  const all = scan();
+  expect(all.toSorted()).toEqual(keys.toSorted());
+  expect([all[0], all.at(-1)]).toEqual(['/registry/secrets/a', '/registry/events/b']);
+  for (const [at, key] of all.entries()) expect(scan(key)).toEqual(all.slice(at + 1));
 });
