@@ -112,14 +112,17 @@ export type FetchProgress = Extract<v.InferOutput<typeof fetchEvent>, { event: '
 
 export const compareBackupRequest = v.object({ clusterUid: v.optional(v.string()) });
 
+const keyCount = v.object({ keys: nonNegativeInt, examples: texts });
 const difference = v.object({
   keys: nonNegativeInt,
   groups: v.array(
     v.object({ resource: v.string(), namespace: v.exactOptional(v.string()), keys: nonNegativeInt, examples: texts }),
   ),
-  others: v.object({ keys: nonNegativeInt, examples: texts }),
+  others: keyCount,
   namespaces: texts,
   permissions: texts,
+  nodes: v.exactOptional(texts),
+  secrets: v.exactOptional(v.object({ helmRecords: keyCount, bootstrapTokens: keyCount, others: keyCount })),
 });
 
 export const dataLossDocumentSchema = v.union([

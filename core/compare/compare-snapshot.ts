@@ -8,7 +8,7 @@ import type { FailureRecord, KeyListingSource } from '../protocol/messages.ts';
 import type { SnapshotManifest } from '../snapshot/manifest.ts';
 import { type KeyDiffSummary, KeyDiffCounter } from './difference.ts';
 
-/** For `-o json`. Counts are complete, but the lists `namespaces`, `groups` and `examples` are capped. */
+/** For `-o json`. Counts are complete, but the lists are capped. */
 export type DataLossDocument = LiveComparison | SkippedComparison;
 
 export interface LiveComparison {

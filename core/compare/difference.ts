@@ -1,5 +1,5 @@
 /** Counts differing keys by resource and namespace, in bounded memory. */
-import { defaultPrefix, parseObjectKey } from '../kubernetes/key-name.ts';
+import { defaultPrefix, isEventOrLease, parseObjectKey, type ParsedObjectKey } from '../kubernetes/key-name.ts';
 
 export interface KeyDiffGroup {
   /** The plural, as kubectl takes it: `pods`, `widgets.example.com`. */
@@ -11,21 +11,27 @@ export interface KeyDiffGroup {
   readonly examples: readonly string[];
 }
 
+export type KeyCount = Pick<KeyDiffGroup, 'keys' | 'examples'>;
+
 export interface KeyDiffSummary {
   readonly keys: number;
   /** In key order. */
   readonly groups: readonly KeyDiffGroup[];
   /** Keys that aren't Kubernetes objects. */
-  readonly others: { readonly keys: number; readonly examples: readonly string[] };
-  /** The names of the Namespace objects among the keys; at most a thousand. */
+  readonly others: KeyCount;
+  /** The names of the Namespace objects among the keys; at most 10,000. */
   readonly namespaces: readonly string[];
-  /** The roles and bindings among the keys, such as `rolebindings/shop/viewers`; at most a thousand. */
+  /** The roles and bindings among the keys, such as `rolebindings/shop/viewers`; at most 10,000. */
   readonly permissions: readonly string[];
+  /** The names of the Nodes among the keys; at most 10,000. Absent if an older agent made the comparison. */
+  readonly nodes?: readonly string[];
+  /** The Secrets among the keys by their purpose, with examples as `NAMESPACE/NAME`. Absent like `nodes`. */
+  readonly secrets?: Readonly<Record<'helmRecords' | 'bootstrapTokens' | 'others', KeyCount>>;
 }
 
 const mostExamples = 3;
-const mostNamespaces = 1_000;
-const mostPermissions = 1_000;
+/** Kubernetes supports 5,000 nodes and 10,000 namespaces. */
+const maxNames = 10_000;
 const permissionKinds: ReadonlySet<string> = new Set(['clusterrolebindings', 'clusterroles', 'rolebindings', 'roles']);
 /** Limits the number of groups. Beyond the limit, further keys are counted by resource only. */
 const usualMostGroups = 10_000;
@@ -40,9 +46,11 @@ export class KeyDiffCounter {
   readonly #etcdPrefix: string;
   readonly #mostGroups: number;
   readonly #groups = new Map<string, Group>();
-  readonly #others: Count = { keys: 0, examples: [] };
+  readonly #others = emptyCount();
   readonly #namespaces: string[] = [];
   readonly #permissions: string[] = [];
+  readonly #nodes: string[] = [];
+  readonly #secrets = { helmRecords: emptyCount(), bootstrapTokens: emptyCount(), others: emptyCount() };
   #keys = 0;
 
   /** @param options.mostGroups lowered in tests. */
@@ -55,16 +63,18 @@ export class KeyDiffCounter {
   add(key: string): void {
     this.#keys += 1;
     const name = parseObjectKey(key, this.#etcdPrefix);
-    const group = name === undefined ? undefined : this.#groupOf(name.resource, name.namespace);
+    const group = name === undefined ? undefined : this.#groupOf(name);
     if (name === undefined || group === undefined) {
       count(this.#others, key);
       return;
     }
     count(group, name.name);
-    if (name.resource === 'namespaces' && this.#namespaces.length < mostNamespaces)
-      this.#namespaces.push(asText(name.name));
-    if (permissionKinds.has(name.resource) && this.#permissions.length < mostPermissions)
-      this.#permissions.push(asText([name.resource, name.namespace, name.name].filter(Boolean).join('/')));
+    if (name.resource === 'namespaces') addName(this.#namespaces, name.name);
+    else if (name.resource === 'nodes') addName(this.#nodes, name.name);
+    else if (name.resource === 'secrets')
+      count(this.#secrets[purposeOfSecret(name)], `${name.namespace ?? ''}/${name.name}`);
+    else if (permissionKinds.has(name.resource))
+      addName(this.#permissions, [name.resource, name.namespace, name.name].filter(Boolean).join('/'));
   }
 
   finish(): KeyDiffSummary {
@@ -74,16 +84,21 @@ export class KeyDiffCounter {
       others: this.#others,
       namespaces: this.#namespaces,
       permissions: this.#permissions,
+      nodes: this.#nodes,
+      secrets: this.#secrets,
     };
   }
 
-  #groupOf(resource: string, namespace: string | undefined): Group | undefined {
+  #groupOf(name: ParsedObjectKey): Group | undefined {
+    const { resource, namespace } = name;
     const id = `${resource}\0${namespace ?? ''}`;
     const known = this.#groups.get(id);
     if (known !== undefined) return known;
-    // Reserve half of the groups for counts without a namespace.
-    const isRoom = this.#groups.size < (namespace === undefined ? this.#mostGroups : this.#mostGroups / 2);
-    if (!isRoom) return namespace === undefined ? undefined : this.#groupOf(resource, undefined);
+    // Reserve half of the groups for counts without a namespace. Events come early in key order, and change in every
+    // namespace, so they must leave room for the rest.
+    const share = isEventOrLease(name) ? 0.1 : 0.5;
+    const isRoom = this.#groups.size < this.#mostGroups * (namespace === undefined ? 1 : share);
+    if (!isRoom) return namespace === undefined ? undefined : this.#groupOf({ ...name, namespace: undefined });
     const made: Group = {
       resource: asText(resource),
       ...(namespace === undefined ? {} : { namespace: asText(namespace) }),
@@ -93,6 +108,20 @@ export class KeyDiffCounter {
     this.#groups.set(id, made);
     return made;
   }
+}
+
+/** Helm and Kubernetes prescribe these names. */
+function purposeOfSecret({ namespace, name }: ParsedObjectKey): keyof NonNullable<KeyDiffSummary['secrets']> {
+  if (name.startsWith('sh.helm.release.')) return 'helmRecords';
+  return namespace === 'kube-system' && name.startsWith('bootstrap-token-') ? 'bootstrapTokens' : 'others';
+}
+
+function addName(names: string[], name: string): void {
+  if (names.length < maxNames) names.push(asText(name));
+}
+
+function emptyCount(): Count {
+  return { keys: 0, examples: [] };
 }
 
 function count(counted: Count, name: string): void {

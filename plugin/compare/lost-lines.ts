@@ -1,11 +1,15 @@
-import type { DataLossDocument } from '../../core/compare/compare-snapshot.ts';
+import type { DataLossDocument, LiveComparison } from '../../core/compare/compare-snapshot.ts';
 import type { KeyDiffSummary, KeyDiffGroup } from '../../core/compare/difference.ts';
+import { parseObjectKey } from '../../core/kubernetes/key-name.ts';
 import { toSingleLine, wrapLines } from '../report/text.ts';
 import { isUnimportantResource, importanceRankOf } from './importance.ts';
 
 /** How many resources and namespaces a line names. The rest are counted. */
 const mostNamed = 6;
 const mostNamespaces = 3;
+const maxPermissionItems = 24;
+/** Smaller groups of roles or bindings are always listed by name. */
+const minPermissionGroup = 4;
 
 const labels = {
   lost: 'Lost, compared with now:',
@@ -28,25 +32,64 @@ export function dataLossLines(document: DataLossDocument, builtInRoles: readonly
     return [line('lost', `unknown, because the running etcd cannot be read: ${reason}`)];
   }
   const { lost, broughtBack, setBack, setBackUnknown = '' } = document;
+  const permissions = listRbacRevivedByRestore(document);
+  const areAllNamed = permissions.every(({ count }) => count === 1);
   return [
     line('lost', itemsOf(lost, 'wholeNamespaces').join(', ')),
     line('broughtBack', itemsOf(broughtBack, 'wholeNamespaces').join(', ')),
     line('setBack', setBack === null ? `unknown: ${setBackUnknown}` : itemsOf(setBack).join(', ')),
-    ...permissionLines(labels.permissions, listRbacRevivedByRestore(document)),
+    ...permissionLines(
+      labels.permissions,
+      permissions.map(({ text }) => text),
+    ),
+    ...(areAllNamed ? [] : ['  (snapshot diff -o json lists their names)']),
     ...permissionLines('Built-in roles that differ, as is usual between Kubernetes versions:', builtInRoles),
   ];
 }
 
+interface PermissionItem {
+  /** A name, or a group such as `300 rolebindings in ci`. */
+  readonly text: string;
+  readonly count: number;
+}
+
 /**
- * Roles and bindings that were deleted or changed since the snapshot, and would grant access again. All are listed,
- * because even one matters. Built-in ones come last.
+ * Roles and bindings that were deleted or changed since the snapshot, and would grant access again. Even one matters, so
+ * a long list is shortened by counting its largest groups, which leaves the unusual ones visible. Cluster-wide ones come
+ * first, and built-in ones last.
  */
-export function listRbacRevivedByRestore(document: DataLossDocument): readonly string[] {
-  if (document.live === null) return [];
-  const { broughtBack, setBack } = document;
-  const found = [...broughtBack.permissions, ...(setBack?.permissions ?? [])];
-  const isOfKubernetes = (name: string) => /\/(?:system|kubeadm):/.test(name);
-  return [...found.filter((name) => !isOfKubernetes(name)), ...found.filter(isOfKubernetes)];
+export function listRbacRevivedByRestore({ broughtBack, setBack }: LiveComparison): PermissionItem[] {
+  const named = new Set(
+    [...broughtBack.permissions, ...(setBack?.permissions ?? [])].map((text) => {
+      const { resource = '', namespace, name = '' } = parseObjectKey(`/${text}`, '') ?? {};
+      return { text, count: 1, resource, namespace, name, isBuiltIn: /^(?:system|kubeadm):/.test(name) };
+    }),
+  );
+  const groups = [
+    ...Map.groupBy(named, ({ resource, namespace, isBuiltIn }) =>
+      [resource, isBuiltIn && 'named system:* or kubeadm:*', namespace && `in ${namespace}`].filter(Boolean).join(' '),
+    ),
+    ...Map.groupBy(named, ({ resource, name }) => `${resource} named ${name}`),
+  ].sort(([, one], [, other]) => other.length - one.length);
+  const counted: PermissionItem[] = [];
+  for (const [description, group] of groups) {
+    const members = group.filter((each) => named.has(each));
+    const isClusterWide = members.some(({ namespace, isBuiltIn }) => namespace === undefined && !isBuiltIn);
+    if (named.size + counted.length <= maxPermissionItems) break;
+    if (members.length < (isClusterWide ? maxPermissionItems : minPermissionGroup)) continue;
+    for (const each of members) named.delete(each);
+    counted.push({ text: `${members.length} ${description}`, count: members.length });
+  }
+  const own = [...named].filter(({ isBuiltIn }) => !isBuiltIn);
+  const items = [
+    ...own.filter(({ namespace }) => namespace === undefined),
+    ...own.filter(({ namespace }) => namespace !== undefined),
+    ...counted,
+    ...[...named].filter(({ isBuiltIn }) => isBuiltIn),
+  ];
+  if (items.length <= maxPermissionItems) return items;
+  const count = items.splice(maxPermissionItems - 1).reduce((sum, each) => sum + each.count, 0);
+  return [...items, { text: `${count} more`, count }];
 }
 
 function permissionLines(label: string, names: readonly string[]): string[] {

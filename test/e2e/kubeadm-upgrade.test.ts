@@ -145,7 +145,7 @@ testAll(
     await expectBackupAndNoWarning();
 
     // The roles and service accounts of 1.34 need no advice, because Kubernetes brings them back.
-    expect(said).not.toMatch(/in force again|credentials issued/);
+    expect(said).not.toMatch(/in force again|created since the snapshot/);
     expect(await user.kubectlOnNode('get clusterrole system:node -o yaml')).toContain('resourceclaims');
     const account = ['-n', 'kube-system', 'get', 'serviceaccount', 'resource-claim-controller'];
     await until('the service account', async () => (await user.lab.kubectl(account)).code === 0 || 'it is missing', {

@@ -5,7 +5,7 @@ import { openFile } from '../../../core/files/source.ts';
 import { once } from '../../../core/once.ts';
 import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
 import { resolveSnapshotSourceNode } from '../../cluster/choose-member.ts';
-import { importanceRankOf } from '../../compare/importance.ts';
+import { importanceRankOf, isUnimportantResource } from '../../compare/importance.ts';
 import { dataLossLines } from '../../compare/lost-lines.ts';
 import { compareSnapshotWithLiveEtcd } from '../../compare/lost.ts';
 import { openSession } from '../../connect/agent/connection.ts';
@@ -35,7 +35,7 @@ export async function runDiff(
   const compared = await compare(options);
   if (compared.live === null) throw failureFromRecord(compared.unreadable, undefined);
   if (format === 'json' || format === 'yaml') terminal.print(formatValue(compared, format));
-  else terminal.print(lines(compared, terminal).join('\n') + '\n');
+  else terminal.print(diffLines(compared, terminal).join('\n') + '\n');
   warnIfReadMayBeStale(compared.live, terminal);
   return exitCode.done;
 }
@@ -72,13 +72,8 @@ interface Row extends KeyDiffGroup {
   readonly change: string;
 }
 
-function lines(compared: LiveComparison, terminal: CommandContext['terminal']): string[] {
-  const { lost, broughtBack, setBack } = compared;
-  const rows = [
-    ...rowsOf('lost', lost),
-    ...rowsOf('brought back', broughtBack),
-    ...(setBack === null ? [] : rowsOf('set back', setBack)),
-  ];
+function diffLines(compared: LiveComparison, terminal: CommandContext['terminal']): string[] {
+  const { rows, more } = selectRows(compared);
   const columns: Column<Row>[] = [
     { header: 'change', cell: (row) => row.change },
     { header: 'resource', cell: (row) => row.resource },
@@ -86,20 +81,57 @@ function lines(compared: LiveComparison, terminal: CommandContext['terminal']): 
     { header: 'objects', cell: (row) => String(row.keys) },
     { header: 'names', cell: names, givesWay: true },
   ];
-  const shown = rows.slice(0, mostRows);
-  const more = rows.length - shown.length;
   return [
     ...dataLossLines(compared),
-    ...(rows.length === 0 ? [] : ['', ...renderTable(columns, shown, terminal)]),
+    ...(rows.length === 0 ? [] : ['', ...renderTable(columns, rows, terminal)]),
     ...(more > 0 ? [`and ${more} more: -o json`] : []),
   ];
 }
 
+/**
+ * Fits the differences into the table. First sums up a resource's namespaces in one row: always for Events and leases,
+ * and otherwise beginning with the resource that has the most rows. Then cuts, leaving each kind of change its share.
+ */
+export function selectRows({ lost, broughtBack, setBack }: LiveComparison): { rows: Row[]; more: number } {
+  const changes = [
+    rowsByResource('lost', lost),
+    rowsByResource('brought back', broughtBack),
+    setBack === null ? [] : rowsByResource('set back', setBack),
+  ];
+  let total = changes.flat(2).length;
+  for (const rows of changes.flat().sort((one, other) => other.length - one.length)) {
+    if (total <= mostRows) break;
+    total -= rows.length - 1;
+    rows.splice(0, rows.length, ...summedUp(rows));
+  }
+  const places = changes.flatMap((resources) => resources.flat().map((row, place) => ({ row, place })));
+  const kept = new Set(places.toSorted((one, other) => one.place - other.place).slice(0, mostRows));
+  return { rows: places.filter((each) => kept.has(each)).map(({ row }) => row), more: total - kept.size };
+}
+
 /** Sorted by importance. */
-function rowsOf(change: string, { groups, others }: KeyDiffSummary): Row[] {
-  const rows = groups.map((group) => ({ change, ...group }));
-  rows.sort((one, other) => importanceRankOf(one.resource) - importanceRankOf(other.resource) || other.keys - one.keys);
-  return others.keys === 0 ? rows : [...rows, { change, resource: '(no object)', ...others }];
+function rowsByResource(change: string, { groups, others }: KeyDiffSummary): Row[][] {
+  const all = groups.map((group) => ({ change, ...group }));
+  all.sort((one, other) => importanceRankOf(one.resource) - importanceRankOf(other.resource) || other.keys - one.keys);
+  if (others.keys > 0) all.push({ change, resource: '(no object)', ...others });
+  return [...Map.groupBy(all, ({ resource }) => resource)].map(([resource, rows]) =>
+    isUnimportantResource(resource) ? summedUp(rows) : rows,
+  );
+}
+
+function summedUp(rows: readonly Row[]): Row[] {
+  const [first] = rows;
+  if (first === undefined || rows.length === 1) return [...rows];
+  // A row without a namespace counts those beyond the comparison's limit.
+  const isExact = rows.every(({ namespace }) => namespace !== undefined);
+  return [
+    {
+      ...first,
+      namespace: `(${rows.length}${isExact ? '' : '+'} namespaces)`,
+      keys: rows.reduce((sum, { keys }) => sum + keys, 0),
+      examples: rows.slice(0, 3).map(({ namespace, examples: [name] }) => [namespace, name].filter(Boolean).join('/')),
+    },
+  ];
 }
 
 function names({ keys, examples }: Row): string {

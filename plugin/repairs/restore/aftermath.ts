@@ -4,15 +4,15 @@
  */
 import type { Message } from '../../../core/advice.ts';
 import type { SnapshotFacts } from '../../../core/backup/examine.ts';
-import type { DataLossDocument } from '../../../core/compare/compare-snapshot.ts';
-import type { KeyDiffGroup, KeyDiffSummary } from '../../../core/compare/difference.ts';
+import type { DataLossDocument, LiveComparison } from '../../../core/compare/compare-snapshot.ts';
+import type { KeyCount, KeyDiffGroup, KeyDiffSummary } from '../../../core/compare/difference.ts';
 import { minorOf, parseVersion } from '../../../core/etcd-versions.ts';
 import { advise } from '../../../core/failure.ts';
 import { newestVersion } from '../../../core/kubernetes/release.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import { isApiServer } from '../../../core/operation/workload.ts';
-import { listRbacRevivedByRestore } from '../../compare/lost-lines.ts';
+import { formatResourceCount, listRbacRevivedByRestore } from '../../compare/lost-lines.ts';
 import { agentNamespace } from '../../connect/kubeconfig/cluster.ts';
 import type { RestorableNode } from './ready-node.ts';
 
@@ -60,19 +60,7 @@ export function restoreFollowUps(
       what: 'the agents were reinstalled after this snapshot, so the restored DaemonSet is out of date. The agents on the nodes are unchanged',
       next: advise`install again, with the flags you last used: $ kubectl etcd install`,
     });
-  const nodes = groups
-    .filter(({ resource }) => resource === 'nodes')
-    .flatMap((group) => {
-      const examples = group.examples.filter((name) => !registered.includes(name));
-      const keys = group.keys - group.examples.length + examples.length;
-      return keys === 0 ? [] : [{ ...group, examples, keys }];
-    });
-  if (nodes.length > 0)
-    found.push({
-      what: `${namesIn(nodes)} joined after this snapshot, and will not register again by itself`,
-      next: advise`on each of them: $ systemctl restart kubelet`,
-    });
-  found.push(...unmarked(nodes, controlPlane));
+  if (lost.live !== null) found.push(...lostNodes(lost.lost, registered, controlPlane));
   if (!bumped && !losesNothing)
     found.push({
       what: 'the revision was not bumped: API server watches may show objects that no longer exist',
@@ -80,38 +68,86 @@ export function restoreFollowUps(
     });
   if (snapshot.webhooks.length > 0)
     found.push({
-      what: `webhooks may refuse writes until their pods run again: ${snapshot.webhooks.slice(0, 5).join(', ')}`,
+      what: `webhooks may refuse writes until their pods run again: ${namesIn([{ keys: snapshot.webhooks.length, examples: snapshot.webhooks }])}`,
       next: advise`$ kubectl get validatingwebhookconfigurations,mutatingwebhookconfigurations`,
     });
   if (hasNewCa) return found;
   if (!losesNothing) found.push(...permissionsOf(snapshot, lost));
-  const credentials = groups.filter(
-    (group) => credentialKinds.has(group.resource) && !areControllerAccounts(group, lost),
-  );
-  if (credentials.length > 0)
-    found.push({
-      what: `credentials issued since the snapshot are no longer valid: ${namesIn(credentials)}`,
-      next: advise`for a new bootstrap token: $ kubeadm token create; service accounts get new tokens when their pods restart`,
-    });
+  if (lost.live !== null) found.push(...lostCredentials(lost));
   const pods = groups.filter(({ resource }) => resource === 'pods').reduce((sum, { keys }) => sum + keys, 0);
   if (pods > 0)
     found.push({
-      what: `${pods} ${pods === 1 ? 'running pod is' : 'running pods are'} not in the restored data: the kubelets will stop them`,
+      what: `${pods} ${pods === 1 ? 'pod is' : 'pods are'} not in the restored data, so the kubelets will stop any that are running`,
       next: advise`$ kubectl get pods -A -w`,
     });
   return found;
 }
 
+/** Keeps a list of names within the length limit of a task in a plan. */
+const maxListLetters = 1_500;
+
+/** Names every Node, in several tasks if necessary: after the restore, nothing else records which ones there were. */
+function lostNodes(
+  { groups, nodes }: KeyDiffSummary,
+  registered: readonly string[],
+  controlPlane: readonly string[],
+): Aftermath[] {
+  const { keys = 0, examples = [] } = groups.find(({ resource }) => resource === 'nodes') ?? {};
+  const unnamed = keys - (nodes ?? examples).length;
+  const names = (nodes ?? examples).filter((name) => !registered.includes(name));
+  let letters = 0;
+  const lists = Map.groupBy([...names, ...(unnamed > 0 ? [formatResourceCount(unnamed, 'other nodes')] : [])], (name) =>
+    Math.floor((letters += name.length + 2) / maxListLetters),
+  );
+  return [
+    ...[...lists.values()].map((list) => ({
+      what: `${list.join(', ')} joined after this snapshot, and will not register again without a restart`,
+      next: advise`on each of them: $ systemctl restart kubelet`,
+    })),
+    ...unmarked(
+      names.filter((name) => controlPlane.includes(name)),
+      unnamed === 0,
+    ),
+  ];
+}
+
+/** Only tokens stop working. A certificate outlives its request, and a password outlives its Secret. */
+function lostCredentials(comparison: LiveComparison): Aftermath[] {
+  const { groups, secrets } = comparison.lost;
+  const groupsOf = (wanted: string) => groups.filter(({ resource }) => resource === wanted);
+  const task = (counts: readonly KeyCount[], what: string, next: Message): Aftermath[] =>
+    counts.some(({ keys }) => keys > 0) ? [{ what: `${what}: ${namesIn(counts)}`, next }] : [];
+  return [
+    ...task(
+      groupsOf('serviceaccounts').filter((group) => !areControllerAccounts(group, comparison)),
+      'service accounts created since the snapshot are gone, so their tokens are no longer valid',
+      'recreate those that you need, and restart their pods',
+    ),
+    ...task(
+      secrets === undefined ? [] : [secrets.bootstrapTokens],
+      'bootstrap tokens created since the snapshot are no longer valid',
+      advise`for a new one: $ kubeadm token create`,
+    ),
+    ...task(
+      secrets === undefined ? groupsOf('secrets') : [secrets.others],
+      'Secrets created since the snapshot are gone',
+      'recreate those that you need',
+    ),
+    ...task(
+      secrets === undefined ? [] : [secrets.helmRecords],
+      'Helm installs and upgrades since the snapshot are undone',
+      advise`see which ones to repeat: $ helm list -A`,
+    ),
+  ];
+}
+
 /** Whether these are the service accounts of controllers that an upgrade added. Kubernetes recreates them. */
-function areControllerAccounts({ resource, namespace, keys, examples }: KeyDiffGroup, lost: DataLossDocument): boolean {
-  if (lost.live === null || resource !== 'serviceaccounts' || namespace !== 'kube-system') return false;
+function areControllerAccounts({ namespace, keys, examples }: KeyDiffGroup, lost: LiveComparison): boolean {
+  if (namespace !== 'kube-system') return false;
   const prefix = 'clusterrolebindings/system:controller:';
   const bindings = lost.lost.permissions.filter((name) => name.startsWith(prefix));
   return keys <= bindings.length && examples.every((name) => bindings.includes(`${prefix}${name}`));
 }
-
-/** Keeps the text within the plan's length limit. */
-const mostPermissionLetters = 1_500;
 
 /** Warns that permissions revoked since the snapshot are in force again. */
 function permissionsOf({ clusterUid }: Pick<SnapshotFacts, 'clusterUid'>, lost: DataLossDocument): Aftermath[] {
@@ -120,11 +156,11 @@ function permissionsOf({ clusterUid }: Pick<SnapshotFacts, 'clusterUid'>, lost: 
     return clusterUid === undefined
       ? []
       : [{ what: 'roles and bindings that were deleted or changed since the snapshot are in force again', next }];
-  const names = listRbacRevivedByRestore(lost);
-  if (names.length === 0) return [];
+  const items = listRbacRevivedByRestore(lost);
+  if (items.length === 0) return [];
   let letters = 0;
-  const named = names.filter((name) => (letters += name.length + 2) <= mostPermissionLetters);
-  const more = names.length - named.length;
+  const named = items.map(({ text }) => text).filter((text) => (letters += text.length + 2) <= maxListLetters);
+  const more = items.slice(named.length).reduce((sum, { count }) => sum + count, 0);
   return [{ what: `permissions in force again: ${named.join(', ')}${more > 0 ? ` and ${more} more` : ''}`, next }];
 }
 
@@ -132,10 +168,7 @@ function permissionsOf({ clusterUid }: Pick<SnapshotFacts, 'clusterUid'>, lost: 
  * Advice for nodes that need their control-plane label again. A kubelet isn't allowed to set that label, so kubeadm
  * adds it after registration. Without it, the node gets no agent pod.
  */
-function unmarked(joined: readonly KeyDiffGroup[], controlPlane: readonly string[]): Aftermath[] {
-  const named = joined.flatMap(({ examples }) => examples);
-  const known = named.filter((name) => controlPlane.includes(name));
-  const areAllNamed = joined.reduce((sum, { keys }) => sum + keys, 0) === named.length;
+function unmarked(known: readonly string[], areAllNamed: boolean): Aftermath[] {
   const nodes = [...known, ...(areAllNamed ? [] : ['NODE'])].join(' ');
   if (nodes === '') return [];
   return [
@@ -148,15 +181,8 @@ function unmarked(joined: readonly KeyDiffGroup[], controlPlane: readonly string
 
 const roleKey = 'node-role.kubernetes.io/control-plane';
 
-const credentialKinds: ReadonlySet<string> = new Set([
-  'serviceaccounts',
-  'secrets',
-  'certificatesigningrequests',
-  'certificatesigningrequests.certificates.k8s.io',
-]);
-
 /** Lists the first few names, as in `worker-8, worker-9 and 3 more`. */
-function namesIn(groups: readonly KeyDiffGroup[]): string {
+function namesIn(groups: readonly Omit<KeyDiffGroup, 'resource'>[]): string {
   const named = groups.flatMap(({ examples, namespace }) =>
     examples.map((name) => (namespace === undefined ? name : `${namespace}/${name}`)),
   );

@@ -202,6 +202,7 @@ describe('keys that differ', () => {
       '/registry/services/specs/shop/cart',
     ];
     for (const key of keys) counter.add(key);
+    const none = { keys: 0, examples: [] };
     expect(counter.finish()).toEqual({
       keys: keys.length,
       groups: [
@@ -215,6 +216,8 @@ describe('keys that differ', () => {
       others: { keys: 3, examples: ['compact_rev_key', '/registry', '\ufffd\ufffd'] },
       namespaces: ['legacy'],
       permissions: [],
+      nodes: ['w1', 'w2', 'w3', 'w4'],
+      secrets: { helmRecords: none, bootstrapTokens: none, others: none },
     });
   });
 
@@ -230,6 +233,13 @@ describe('keys that differ', () => {
     counter.add('/other/pods/shop/a');
     counter.add('/registry/pods/shop/a');
     expect(counter.finish()).toMatchObject({ groups: [{ resource: 'pods' }], others: { keys: 1 } });
+  });
+
+  test('keep their namespace although Events have changed in many others', () => {
+    const counter = new KeyDiffCounter({ mostGroups: 100 });
+    for (let at = 0; at < 100; at += 1) counter.add(`/registry/events/n${at}/x`);
+    counter.add('/registry/secrets/shop/tls');
+    expect(counter.finish().groups.at(-1)).toMatchObject({ resource: 'secrets', namespace: 'shop' });
   });
 
   test('are all still counted, in coarser groups, when there are too many groups', () => {

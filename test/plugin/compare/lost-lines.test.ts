@@ -1,6 +1,7 @@
 import { describe, expect, test } from '@jest/globals';
 import type { LiveComparison } from '../../../core/compare/compare-snapshot.ts';
 import { KeyDiffCounter, type KeyDiffSummary } from '../../../core/compare/difference.ts';
+import { selectRows } from '../../../plugin/commands/snapshot/run-diff.ts';
 import { formatResourceCount, dataLossLines } from '../../../plugin/compare/lost-lines.ts';
 
 const several = (count: number, path: string) => Array.from({ length: count }, (_, at) => `${path}${at}`);
@@ -142,4 +143,51 @@ test.each([
   [1, 'boxes.example.com', '1 box.example.com'],
 ])('formats a count of %i %s as "%s"', (count, plural, text) => {
   expect(formatResourceCount(count, plural)).toBe(text);
+});
+
+describe('in a large cluster', () => {
+  const inNamespaces = (count: number, resource: string) =>
+    several(count, `${resource}/team-`).map((path) => `${path}/web`);
+
+  test.each([
+    [several(3_000, 'rolebindings/ci/job-'), '3000 rolebindings in ci'],
+    [inNamespaces(300, 'rolebindings'), '300 rolebindings named web'],
+    [several(300, 'clusterroles/operator-'), '300 clusterroles'],
+  ])('a flood of permissions leaves the unusual ones visible (%#)', (flood, text) => {
+    const broughtBack = difference(...flood, 'rolebindings/web/eve', 'clusterrolebindings/ex-admins');
+    expect(dataLossLines(document({ broughtBack })).slice(4)).toEqual([
+      `  clusterrolebindings/ex-admins, rolebindings/web/eve, ${text}`,
+      '  (snapshot diff -o json lists their names)',
+    ]);
+  });
+
+  test('permissions that form no group are cut off, but not the cluster-wide ones', () => {
+    const broughtBack = difference(...several(300, 'n').map((name) => `roles/${name}/${name}`));
+    const lines = dataLossLines(document({ broughtBack, setBack: difference('clusterrolebindings/admins') }));
+    expect(lines.slice(4).join(' ')).toMatch(/^ +clusterrolebindings\/admins, .* 278 more/);
+  });
+
+  test("snapshot diff's table sums up the churn, and keeps the rest", () => {
+    const { rows, more } = selectRows(
+      document({
+        lost: difference(...inNamespaces(200, 'pods'), ...inNamespaces(2, 'secrets')),
+        broughtBack: difference(...inNamespaces(26, 'events')),
+        setBack: difference('deployments/shop/cart'),
+      }),
+    );
+    expect(rows.map(({ change, resource, namespace, keys }) => [change, resource, namespace, keys].join(' '))).toEqual([
+      'lost secrets team-0 1',
+      'lost secrets team-1 1',
+      'lost pods (200 namespaces) 200',
+      'brought back events (26 namespaces) 26',
+      'set back deployments shop 1',
+    ]);
+    expect(more).toBe(0);
+  });
+
+  test("one kind of change can't push the others out of the table", () => {
+    const custom = several(100, 'example.com/kind').map((path) => `${path}/shop/a`);
+    const { rows, more } = selectRows(document({ lost: difference(...custom), setBack: difference('secrets/shop/a') }));
+    expect([rows.length, rows.at(-1)?.change, more]).toEqual([40, 'set back', 61]);
+  });
 });

@@ -1,13 +1,13 @@
 import { expect, test } from '@jest/globals';
 import type { LiveComparison, DataLossDocument } from '../../../../core/compare/compare-snapshot.ts';
-import type { KeyDiffSummary } from '../../../../core/compare/difference.ts';
+import { KeyDiffCounter, type KeyDiffSummary } from '../../../../core/compare/difference.ts';
 import { restoreFollowUps } from '../../../../plugin/repairs/restore/aftermath.ts';
 import { asText } from '../../../local/as-text.ts';
 import { manifestOf, prod, snapshotWith } from './facts.ts';
 
 /**
  * Returns the advice printed after a restore, given that these nodes joined after the snapshot. Only the first three
- * are known by name.
+ * are known by name, as when an older agent has compared.
  */
 function joinedSince(...nodes: string[]) {
   const group = { resource: 'nodes', keys: nodes.length, examples: nodes.slice(0, 3) };
@@ -84,9 +84,9 @@ test("lists the revoked permissions that a restore brings back, within the plan'
   expect(told(of('clusterrolebindings/system:x', 'rolebindings/shop/eve'), of('roles/shop/edit'))).toEqual([
     'permissions in force again: rolebindings/shop/eve, roles/shop/edit, clusterrolebindings/system:x',
   ]);
-  const many = Array.from({ length: 1_000 }, (_, at) => `rolebindings/shop/b${at}`);
+  const many = Array.from({ length: 1_000 }, (_, at) => `rolebindings/n${at}/${'b'.repeat(200)}${at}`);
   const [text = ''] = told(of(...many), null);
-  expect(text).toMatch(/^permissions .* rolebindings\/shop\/b\d+ and \d+ more$/);
+  expect(text).toMatch(/^permissions .* rolebindings\/n\d\/b+\d and 994 more$/);
   expect(text.length).toBeLessThan(2_000);
   const unknown = restoreFollowUps(snapshotWith(), { live: null } as DataLossDocument, { bumped: true });
   expect(unknown.map(({ what }) => what)).toEqual([expect.stringContaining('are in force again')]);
@@ -96,4 +96,41 @@ test("doesn't warn about old roles or stale watches if nothing is lost", () => {
   expect(
     restoreFollowUps(snapshotWith(), { live: null } as DataLossDocument, { bumped: false, losesNothing: true }),
   ).toEqual([]);
+});
+
+function tasksAfterLosing(paths: readonly string[]): string[] {
+  const counter = new KeyDiffCounter();
+  for (const path of paths) counter.add(`/registry/${path}`);
+  const lost = { live: {}, lost: counter.finish(), broughtBack: new KeyDiffCounter().finish(), setBack: null };
+  return restoreFollowUps(snapshotWith(), lost as LiveComparison, { bumped: true, controlPlane: ['cp1'] }).map(
+    ({ what }) => what,
+  );
+}
+
+test.each([8, 5_000])(
+  "names all of %d lost workers within the plan's length limit, without control-plane advice",
+  (count) => {
+    const names = Array.from({ length: count }, (_, at) => `worker-${at}.eu1.example.com`);
+    const tasks = tasksAfterLosing(names.map((name) => `minions/${name}`));
+    expect(tasks.flatMap((what) => what.replace(/ joined after this snapshot.*/, '').split(', '))).toEqual(names);
+    expect(Math.max(...tasks.map(({ length }) => length))).toBeLessThan(2_000);
+  },
+);
+
+test("tells tokens from Helm's records and other Secrets, and doesn't claim that pods run", () => {
+  expect(
+    tasksAfterLosing([
+      'certificatesigningrequests/csr-1',
+      'pods/shop/gated',
+      'pods/shop/finished',
+      'secrets/kube-system/bootstrap-token-abcdef',
+      ...[1, 2, 3, 4].map((revision) => `secrets/shop/sh.helm.release.v1.cart.v${revision}`),
+      'secrets/shop/tls',
+    ]),
+  ).toEqual([
+    'bootstrap tokens created since the snapshot are no longer valid: kube-system/bootstrap-token-abcdef',
+    'Secrets created since the snapshot are gone: shop/tls',
+    expect.stringMatching(/^Helm installs .*cart.v3 and 1 more$/),
+    '2 pods are not in the restored data, so the kubelets will stop any that are running',
+  ]);
 });
