@@ -4,6 +4,11 @@ import { request as requestTls, type RequestOptions } from 'node:https';
 
 export interface HttpRequest extends RequestOptions {
   readonly body?: Buffer | string | undefined;
+  /**
+   * Sends the request again if a kept-alive connection turns out to be closed, as after a restart of the server. Only for
+   * requests that are idempotent, or whose repetition the server refuses with HTTP 409.
+   */
+  readonly retriesStaleConnection?: boolean;
 }
 
 export interface HttpResponse {
@@ -20,7 +25,8 @@ const usualLimitBytes = 4 * 1024 * 1024;
  * response. `timeout` is how many milliseconds the connection may stay idle.
  * @throws the connection's error, or the signal's.
  */
-export async function sendRequest(url: URL | string, { body, ...options }: HttpRequest): Promise<IncomingMessage> {
+export async function sendRequest(url: URL | string, given: HttpRequest): Promise<IncomingMessage> {
+  const { body, retriesStaleConnection = false, ...options } = given;
   const target = new URL(url);
   // Importing node:http also loads Node's WebSocket client, which would slow down every short command.
   const send = target.protocol === 'https:' ? requestTls : (await import('node:http')).request;
@@ -29,8 +35,25 @@ export async function sendRequest(url: URL | string, { body, ...options }: HttpR
     const { timeout } = options;
     if (timeout !== undefined)
       request.on('timeout', () => request.destroy(new Error(`no answer within ${timeout / 1000} s`)));
-    request.on('error', reject).end(body);
+    let mayRetry = retriesStaleConnection;
+    request.once('response', () => (mayRetry = false));
+    request.on('error', (error: NodeJS.ErrnoException) => {
+      if (mayRetry && request.reusedSocket && ['ECONNRESET', 'EPIPE'].includes(error.code ?? ''))
+        resolve(sendAgain(url, given, error));
+      else reject(error);
+      mayRetry = false;
+    });
+    request.end(body);
   });
+}
+
+/** The retries end, because each failure uses up one of the kept connections. */
+async function sendAgain(url: URL | string, request: HttpRequest, firstError: Error): Promise<IncomingMessage> {
+  const response = await sendRequest(url, request);
+  if (response.statusCode !== 409) return response;
+  // The conflict may be with our own first attempt, so the outcome is unknown.
+  response.destroy();
+  throw firstError;
 }
 
 /** Sends a request and reads the whole answer. @throws like `sendRequest`, and if the answer exceeds `limitBytes`. */

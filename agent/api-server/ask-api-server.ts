@@ -124,7 +124,13 @@ async function askAs(
   const body = json === undefined ? undefined : JSON.stringify(json);
   const secureContext = clientTlsContext({ ...pair });
   const agent = isRead && url.startsWith('https:') && agentFor(secureContext);
-  const connection = { agent, timeout: withinMs, rejectUnauthorized: false, secureContext };
+  const connection = {
+    agent,
+    retriesStaleConnection: isRead,
+    timeout: withinMs,
+    rejectUnauthorized: false,
+    secureContext,
+  };
   const { status, text } = await requestText(new URL(path, url), { ...connection, method, headers, body, signal });
   return { status, body: text };
 }

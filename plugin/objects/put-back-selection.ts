@@ -44,6 +44,27 @@ export function resourceRestoreOrder(resource: string): number {
   return early >= 0 ? early : late >= 0 ? first.length + 1 + late : first.length;
 }
 
+/**
+ * Claims and Services compete for volumes and addresses, and a definition must be served before the next step. A Job takes
+ * several writes, and stays suspended if they are interrupted.
+ */
+const oneAtATime = new Set([crdResource, 'persistentvolumeclaims', 'persistentvolumes', 'services', 'jobs']);
+const maxBatchSize = 8;
+
+/**
+ * Splits sorted objects into batches that may be put back concurrently. The first object goes alone, because its failure
+ * may end the command before anything is touched.
+ */
+export function inRestoreBatches<Each extends Candidate>(objects: readonly Each[]): Each[][] {
+  const batches: Each[][] = [];
+  for (const each of objects) {
+    const batch = batches.length > 1 && !oneAtATime.has(each.resource) ? batches.at(-1) : undefined;
+    if (batch?.[0]?.resource === each.resource && batch.length < maxBatchSize) batch.push(each);
+    else batches.push([each]);
+  }
+  return batches;
+}
+
 /** Resources that a controller can recreate from its spec, unlike a generated password or a volume's data. */
 const disposable = new Set(['pods', 'replicasets', 'controllerrevisions', 'jobs', 'endpointslices']);
 const holdsData = new Set(['secrets', 'configmaps', 'persistentvolumeclaims']);

@@ -36,7 +36,7 @@ import {
   type ObjectRestoreContext,
   type ObjectRestoreResult,
 } from './put-back-result.ts';
-import { crdResource, isStatefulSetClaim } from './put-back-selection.ts';
+import { crdResource, inRestoreBatches, isStatefulSetClaim } from './put-back-selection.ts';
 import { restoreOwnerReferences, restoreObject } from './put-back.ts';
 
 /** `snapshot put-back`: restores an object, or a namespace with everything in it. */
@@ -86,19 +86,15 @@ export async function restoreAllObjects(found: ObjectsToRestore, options: Puttin
   await checkWanted().catch((thrown: unknown) => {
     throw isNoResponseFailure(thrown) ? (options.onSilence?.(thrown, wanted) ?? thrown) : thrown;
   });
-  for (const [at, each] of all.entries()) {
+  let doneCount = 0;
+  for (const batch of inRestoreBatches(all)) {
     signal.throwIfAborted();
-    progress.wait(`${at} of ${all.length} objects: ${objectDisplayName(each)}`);
-    const result = await resultOf(each).catch((thrown: unknown) => failed(each, thrown));
-    if (result === undefined) continue;
-    if (each.resource === crdResource && result.outcome === 'created') {
-      newKinds.add(each.object.metadata.name);
-      if (!run.dryRun) await waitForResource(each, run, signal);
-    }
-    if (each.resource === 'namespaces' && result.outcome === 'created') newNamespaces.add(each.object.metadata.name);
-    if (each.resource === 'persistentvolumeclaims' && result.outcome === 'failed')
-      failedClaims.push(each.object.metadata.name);
-    run.report(result);
+    progress.wait(`${doneCount} of ${all.length} objects: ${objectDisplayName(batch[0] ?? wanted)}`);
+    // Report what was put back even if another object of the batch ends the command.
+    const outcomes = await Promise.allSettled(batch.map(putBack));
+    for (const each of outcomes) if (each.status === 'fulfilled' && each.value !== undefined) run.report(each.value);
+    for (const each of outcomes) if (each.status === 'rejected') throw each.reason;
+    doneCount += batch.length;
   }
   for (const [orphan, { lost, mayChange }] of orphans)
     await adopt(orphan, lost, mayChange).catch((thrown: unknown) => run.report(failed(orphan, thrown)));
@@ -137,6 +133,19 @@ export async function restoreAllObjects(found: ObjectsToRestore, options: Puttin
         ? create
         : advise`to bring back the namespace with all of its objects: ${run.commandFor(`namespace/${namespace}`)}\nto put back only this object, create the namespace first: ${create}`,
     });
+  }
+
+  /** Also records what later objects need to know about this one. */
+  async function putBack(each: ObjectToRestore): Promise<ObjectRestoreResult | undefined> {
+    const result = await resultOf(each).catch((thrown: unknown) => failed(each, thrown));
+    const { name } = each.object.metadata;
+    if (each.resource === crdResource && result?.outcome === 'created') {
+      newKinds.add(name);
+      if (!run.dryRun) await waitForResource(each, run, signal);
+    }
+    if (each.resource === 'namespaces' && result?.outcome === 'created') newNamespaces.add(name);
+    if (each.resource === 'persistentvolumeclaims' && result?.outcome === 'failed') failedClaims.push(name);
+    return result;
   }
 
   /** Undefined for a CRD that already exists, which isn't worth reporting. */

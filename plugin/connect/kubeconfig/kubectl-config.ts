@@ -38,7 +38,10 @@ export class KubectlConfig implements KubeConfig {
     return this.#user;
   }
 
-  /** For requests and WebSockets. @throws {Failure} `no-credentials` */
+  /**
+   * For requests and WebSockets. Set `keepAlive` in the options only if you retry on a stale connection.
+   * @throws {Failure} `no-credentials`
+   */
   async applyToHTTPSOptions(options: Options): Promise<void> {
     const { actAs } = this.#user;
     const { disableCompression, server } = this.#cluster;
@@ -113,7 +116,6 @@ async function authenticatorFor(cluster: Cluster, user: User): Promise<Authentic
     config.loadFromClusterAndUser(cluster, user);
     return config;
   }
-  const agent = new SharedContextAgent();
   return {
     applyToHTTPSOptions: async (options) => {
       const tls = omitUndefined({
@@ -124,6 +126,7 @@ async function authenticatorFor(cluster: Cluster, user: User): Promise<Authentic
         rejectUnauthorized: !cluster.skipTLSVerify,
       });
       const headers = Object.assign({}, options.headers, user.token && { Authorization: `Bearer ${user.token}` });
+      const agent = 'keepAlive' in options ? keepAliveAgent : singleUseAgent;
       Object.assign(options, tls, { agent, headers });
     },
   };
@@ -136,6 +139,11 @@ class SharedContextAgent extends Agent {
     return super.createConnection(shared);
   }
 }
+
+// An agent tells its connections apart by server, CA and client certificate, so all configurations can share these.
+const singleUseAgent = new SharedContextAgent();
+/** Keeps an idle connection only briefly, because a load balancer or a failover may drop it without telling us. */
+const keepAliveAgent = new SharedContextAgent({ keepAlive: true, timeout: 1_000 });
 
 async function readPem(file: string | undefined, base64: string | undefined): Promise<Buffer | undefined> {
   if (file) return await readFile(file);

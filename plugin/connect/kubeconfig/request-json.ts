@@ -38,7 +38,7 @@ export async function requestJson(
   { signal, send }: { readonly signal: AbortSignal; readonly send?: ApiRequestBody | undefined },
 ): Promise<unknown> {
   const server = config.getCurrentCluster()?.server ?? '';
-  const options: RequestOptions = {};
+  const options: RequestOptions & { keepAlive: true } = { keepAlive: true };
   await config.applyToHTTPSOptions(options);
   options.method = send?.method ?? 'GET';
   options.signal = AbortSignal.any([signal, AbortSignal.timeout(requestTimeoutMs)]);
@@ -47,7 +47,12 @@ export async function requestJson(
     ...(send?.body === undefined ? {} : { 'content-type': send.type, 'content-length': send.body.length }),
     accept: 'application/json',
   };
-  const response = await sendRequest(`${server.replace(/\/$/, '')}${path}`, { ...options, body: send?.body });
+  // No write can take effect twice: it sets fields to given values, or creates or deletes an object by its name.
+  const response = await sendRequest(`${server.replace(/\/$/, '')}${path}`, {
+    ...options,
+    body: send?.body,
+    retriesStaleConnection: true,
+  });
   const body = await text(response);
   const { statusCode = 0 } = response;
   if (statusCode < 200 || statusCode > 299) throw new ApiStatusError(statusCode, body);

@@ -10,6 +10,7 @@ import { stringify } from 'yaml';
 import { openExecStream } from '../../../../plugin/connect/agent/exec-stream.ts';
 import { KubernetesClusterClient } from '../../../../plugin/connect/kubeconfig/cluster.ts';
 import { loadKubeConfig } from '../../../../plugin/connect/kubeconfig/connection.ts';
+import { requestJson } from '../../../../plugin/connect/kubeconfig/request-json.ts';
 import { SmallApiServer, type Asked } from './small-api-server.ts';
 
 let work: string;
@@ -217,4 +218,41 @@ test('honors proxy-url, HTTPS_PROXY, and HTTP_PROXY for a server without TLS', a
   const plain = `api.example:${plainPort}`;
   const environment = { http_proxy: proxy };
   expect(await proxied({ cluster: { server: `http://${plain}` }, environment })).toEqual([plain, plain]);
+});
+
+/** Returns a function that sends a write to this server, each time with a freshly loaded kubeconfig. */
+function writerTo(own: SmallApiServer, user: Fields = {}) {
+  const cluster = { server: `https://127.0.0.1:${own.tlsPort}`, 'certificate-authority': 'own.crt' };
+  writeFileSync(join(work, 'own.crt'), own.authority.certificate);
+  writeFileSync(join(work, 'config'), JSON.stringify(kubeconfig({ cluster, user })));
+  const send = { method: 'POST', type: 'application/json', body: Buffer.from('{}') } as const;
+  const load = () => loadKubeConfig({ kubeconfig: join(work, 'config') }, { environment: {} });
+  return () => requestJson(load(), '/api', { signal: AbortSignal.timeout(10_000), send });
+}
+
+test.each([
+  ['reuses the connection', [], 1, 'done'],
+  ['repeats a write on a new connection if the old one is stale', ['close'], 2, 'done'],
+  ["doesn't repeat a write that fails on a new connection", ['close', 'close'], 2, 'ECONNRESET'],
+  ["doesn't report a conflict that may be with its own first attempt", ['close', 409], 2, 'ECONNRESET'],
+  ['reports any other conflict', [409], 1, 409],
+] as const)('%s', async (_, answers, connections, code) => {
+  await using own = await SmallApiServer.start();
+  const write = writerTo(own);
+  await write();
+  own.nextAnswers.push(...answers);
+  expect(
+    await write().then(
+      () => ({ code: 'done' }),
+      (thrown: unknown) => thrown,
+    ),
+  ).toMatchObject({ code });
+  expect(own.tlsConnections).toBe(connections);
+});
+
+test("doesn't reuse a connection that has another user's certificate", async () => {
+  await using own = await SmallApiServer.start();
+  await writerTo(own, { 'client-certificate': 'me.crt', 'client-key': 'me.key' })();
+  await writerTo(own)();
+  expect(own.asked.map(({ certificate }) => certificate)).toEqual(['anna', undefined]);
 });

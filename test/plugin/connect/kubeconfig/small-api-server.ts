@@ -26,12 +26,21 @@ export class SmallApiServer implements AsyncDisposable {
   readonly proxied: string[] = [];
   /** Whether access reviews allow exec. */
   letsExec = true;
+  tlsConnections = 0;
+  /** What to do with the next requests: answer with this status, or close the connection as a restart would. */
+  readonly nextAnswers: (number | 'close')[] = [];
   readonly authority = createCertificateAuthority({ clusterName: 'kubernetes' });
   /** A user's credentials, signed by the CA. */
   readonly anna = this.#issue('anna');
   readonly #own = this.#issue('api');
   readonly #answer: RequestListener = (request, response) => {
     this.#note(request);
+    const next = this.nextAnswers.shift() ?? 200;
+    if (next === 'close') {
+      request.socket.destroy();
+      return;
+    }
+    response.statusCode = next;
     response.setHeader('content-type', 'application/json');
     const status = { allowed: this.letsExec };
     const metadata = { name: 'kube-system', uid: 'u' };
@@ -60,6 +69,7 @@ export class SmallApiServer implements AsyncDisposable {
   }
 
   private constructor() {
+    this.#tls.on('connection', () => (this.tlsConnections += 1));
     const sockets = new WebSocketServer({ noServer: true });
     for (const server of [this.#tls, this.#plain])
       server.on('upgrade', (request: IncomingMessage, socket, head) => {
