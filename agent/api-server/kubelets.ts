@@ -82,20 +82,36 @@ async function listUnreadyPods(api: KubernetesClient, node: string): Promise<Nod
     );
 }
 
+const nodeState = v.intersect([
+  nodeRecord,
+  v.object({ spec: v.nullish(v.object({ unschedulable: v.nullish(v.boolean()) })) }),
+]);
+const nodesAtOnce = 10;
+
 /** The kubelets whose leases have run out. A Node that is merely NotReady still renews its lease. */
-export async function findSilentKubelets(api: KubernetesClient): Promise<SilentKubelet[]> {
-  const expired = (await listLeases(api, 'kube-node-lease')).flatMap((lease) => {
+export async function findSilentKubelets(
+  api: KubernetesClient,
+): Promise<{ readonly silentKubelets: SilentKubelet[]; readonly reportingKubelets: number }> {
+  const leases = await listLeases(api, 'kube-node-lease');
+  const expired = leases.flatMap((lease) => {
     const silentSeconds = secondsSinceRenewal(lease, Date.now());
     return silentSeconds > lease.spec.leaseDurationSeconds ? { node: lease.metadata.name, silentSeconds } : [];
   });
   // Nodes are large, so list them all only if many are needed.
-  const selectors = expired.length > 10 ? [''] : expired.map(({ node }) => `?fieldSelector=metadata.name=${node}`);
-  const nodes = (await Promise.all(selectors.map((each) => api.list(`/api/v1/nodes${each}`, nodeRecord)))).flat();
-  const roles = new Map(nodes.map(({ name, isControlPlane }) => [name, isControlPlane]));
+  const areMany = expired.length > Math.max(nodesAtOnce, leases.length / 10);
+  const selectors = areMany ? [''] : expired.map(({ node }) => `?fieldSelector=metadata.name=${node}`);
+  const states = new Map<string, Pick<SilentKubelet, 'isControlPlane' | 'isCordoned'>>();
+  while (selectors.length > 0) {
+    const lists = selectors.splice(0, nodesAtOnce).map((each) => api.list(`/api/v1/nodes${each}`, nodeState));
+    for (const { name, isControlPlane, spec } of (await Promise.all(lists)).flat())
+      states.set(name, { isControlPlane, isCordoned: spec?.unschedulable === true });
+  }
   // A lease may outlive its Node.
-  return expired.flatMap((each) =>
-    roles.has(each.node) ? { ...each, isControlPlane: roles.get(each.node) === true } : [],
-  );
+  const silentKubelets = expired.flatMap((each) => {
+    const state = states.get(each.node);
+    return state === undefined ? [] : { ...each, ...state };
+  });
+  return { silentKubelets, reportingKubelets: leases.length - expired.length };
 }
 
 /** Undefined also if the API server is down, so that expired certificates can still be renewed. */

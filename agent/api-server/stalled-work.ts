@@ -1,10 +1,20 @@
-/** Looks for work that a component should have done long ago. A renewed lease shows only that its process runs. */
+/**
+ * Looks for components that have work waiting, and get none of it done. A renewed lease shows only that a process runs,
+ * and a long wait only that there is a queue.
+ */
+import { setTimeout as sleep } from 'node:timers/promises';
 import * as v from 'valibot';
 import type { ProblemOf } from '../../core/protocol/kubernetes-health.ts';
+import { scaledDelayMs } from '../../core/time-scale.ts';
 import type { KubernetesClient } from './kubernetes-client.ts';
 
 /** Each of these steps normally takes less than a second. The plugin decides how long to be patient. */
 const overdueMs = 4_000;
+/** A scheduler places about fifty pods a second. */
+const observeQueueMs = scaledDelayMs(3_000);
+const maxPodsLookedUp = 5;
+const smallObjectsPerPage = 500;
+const podsPerPage = 100;
 
 type Overdue = Pick<ProblemOf<'stalled'>, 'why' | 'waitedSeconds'>;
 
@@ -25,7 +35,9 @@ const pod = v.object({
   }),
 });
 
-/** @throws if a list can't be read. The scheduler's comes last, because a batch queue can make it too large. */
+type Pod = v.InferOutput<typeof pod>;
+
+/** @throws if a list can't be read. The scheduler comes last, because a long queue may use up the time. */
 export async function* findStalledWork(api: KubernetesClient, node: string): AsyncIterable<ProblemOf<'stalled'>> {
   const searches = [
     ['kube-controller-manager', ofControllers],
@@ -39,29 +51,52 @@ export async function* findStalledWork(api: KubernetesClient, node: string): Asy
 }
 
 async function ofControllers(api: KubernetesClient): Promise<Overdue | undefined> {
-  const [newest] = (await firstPage(api, '/api/v1/namespaces?limit=500', v.object({ metadata })))
-    .map((each) => each.metadata)
-    .filter((each) => !each.deletionTimestamp && isOverdue(each.creationTimestamp))
-    .sort((one, other) => other.creationTimestamp.localeCompare(one.creationTimestamp));
+  const newestFirst = async (path: string) =>
+    (await api.list(path, v.object({ metadata }), smallObjectsPerPage))
+      .map((each) => each.metadata)
+      .sort((one, other) => other.creationTimestamp.localeCompare(one.creationTimestamp));
+  const newest = (await newestFirst('/api/v1/namespaces')).find(
+    (each) => !each.deletionTimestamp && isOverdue(each.creationTimestamp),
+  );
   if (newest === undefined || (await api.has(`/api/v1/namespaces/${newest.name}/serviceaccounts/default`)))
     return undefined;
-  return overdue(newest.creationTimestamp, `the namespace ${newest.name} has no default ServiceAccount`);
+  const [lastCreated] = await newestFirst('/api/v1/serviceaccounts?fieldSelector=metadata.name=default');
+  const since = latestOf([newest.creationTimestamp, lastCreated?.creationTimestamp]);
+  return overdue(since, `the namespace ${newest.name} has no default ServiceAccount`);
 }
 
+/** Looks at the queue twice, because finding the pod that was scheduled last would mean reading every pod. */
 async function ofScheduler(api: KubernetesClient): Promise<Overdue | undefined> {
-  // A pod that is gated, or fits nowhere, has a condition. One that waits for a ResourceClaim has none.
-  const ignored = (await pendingPods(api, '')).find(
-    ({ spec, status }) =>
-      spec.schedulerName === 'default-scheduler' && status.conditions.length === 0 && spec.resourceClaims === undefined,
+  const readQueue = async () => (await pendingPods(api, '')).filter(awaitsScheduler);
+  const before = await readQueue();
+  if (!before.some((each) => isOverdue(lastProgressOf(each)))) return undefined;
+  await sleep(observeQueueMs);
+  const after = await readQueue();
+  const remaining = new Set(after.map((each) => each.metadata.uid));
+  // A pod also leaves the queue when it is deleted.
+  for (const { metadata: left } of before.filter((each) => !remaining.has(each.metadata.uid)).slice(-maxPodsLookedUp)) {
+    const now = v.parse(v.nullable(pod), await api.get(`/api/v1/namespaces/${left.namespace}/pods/${left.name}`));
+    if (now !== null && !awaitsScheduler(now)) return undefined;
+  }
+  const [oldest] = after;
+  return oldest && overdue(lastProgressOf(oldest), `it has not tried to schedule ${nameOf(oldest)}`);
+}
+
+/** A pod that is placed, is gated or fits nowhere has a condition. One that waits for a ResourceClaim has none. */
+function awaitsScheduler({ spec, status }: Pod): boolean {
+  return (
+    spec.schedulerName === 'default-scheduler' && status.conditions.length === 0 && spec.resourceClaims === undefined
   );
-  return ignored && overdue(lastProgressOf(ignored), `it has not tried to schedule ${nameOf(ignored)}`);
 }
 
 async function ofKubelet(api: KubernetesClient, node: string): Promise<Overdue | undefined> {
   const pods = await pendingPods(api, node);
   // The status of a mirror pod may lag by a minute.
   const ignored = pods.find((each) => !each.status.startTime && !each.metadata.name.endsWith(`-${node}`));
-  if (ignored !== undefined) return overdue(lastProgressOf(ignored), `it has not picked up ${nameOf(ignored)}`);
+  if (ignored !== undefined) {
+    const since = latestOf([lastProgressOf(ignored), ...pods.map(({ status }) => status.startTime)]);
+    if (isOverdue(since)) return overdue(since, `it has not picked up ${nameOf(ignored)}`);
+  }
   // Other pods also need the pod network for their sandbox.
   const stuck = pods.find(
     ({ spec, status: { conditions } }) =>
@@ -76,20 +111,25 @@ async function ofKubelet(api: KubernetesClient, node: string): Promise<Overdue |
 }
 
 /** The longest wait comes first. Reads the cache, which has an index by node. etcd would have to send every pod. */
-async function pendingPods(api: KubernetesClient, node: string): Promise<v.InferOutput<typeof pod>[]> {
-  const selector = `spec.nodeName=${encodeURIComponent(node)},status.phase=Pending`;
-  const pods = await firstPage(api, `/api/v1/pods?resourceVersion=0&fieldSelector=${selector}`, pod);
+async function pendingPods(api: KubernetesClient, node: string): Promise<Pod[]> {
+  const path = `/api/v1/pods?fieldSelector=spec.nodeName=${encodeURIComponent(node)},status.phase=Pending`;
+  // The cache ignores `limit`, so a long queue is too large for its one response.
+  const pods = await firstPage(api, `${path}&resourceVersion=0`, pod).catch(() => api.list(path, pod, podsPerPage));
   return pods
-    .filter((each) => !each.metadata.deletionTimestamp && isOverdue(lastProgressOf(each)))
+    .filter((each) => !each.metadata.deletionTimestamp)
     .sort((one, other) => lastProgressOf(one).localeCompare(lastProgressOf(other)));
 }
 
-function lastProgressOf({ metadata: { creationTimestamp }, status }: v.InferOutput<typeof pod>): string {
+function lastProgressOf({ metadata: { creationTimestamp }, status }: Pod): string {
+  return latestOf([creationTimestamp, ...status.conditions.map((each) => each.lastTransitionTime)]);
+}
+
+function latestOf(times: readonly (string | null | undefined)[]): string {
   return (
-    status.conditions
-      .flatMap((each) => each.lastTransitionTime ?? [])
+    times
+      .flatMap((each) => each ?? [])
       .sort()
-      .at(-1) ?? creationTimestamp
+      .at(-1) ?? ''
   );
 }
 
@@ -101,14 +141,14 @@ async function firstPage<Item extends v.GenericSchema>(
   return v.parse(v.object({ items: v.array(item) }), await api.get(path)).items;
 }
 
-function overdue(since: string, why: string): Overdue {
-  return { why, waitedSeconds: (Date.now() - Date.parse(since)) / 1000 };
+function overdue(since: string, why: string): Overdue | undefined {
+  return isOverdue(since) ? { why, waitedSeconds: (Date.now() - Date.parse(since)) / 1000 } : undefined;
 }
 
 function isOverdue(since: string): boolean {
   return Date.now() - Date.parse(since) > overdueMs;
 }
 
-function nameOf({ metadata: { namespace, name } }: v.InferOutput<typeof pod>): string {
+function nameOf({ metadata: { namespace, name } }: Pod): string {
   return `the pod ${namespace}/${name}`;
 }

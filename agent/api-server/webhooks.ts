@@ -25,7 +25,10 @@ export async function listWebhooks(api: KubernetesClient): Promise<ConfiguredWeb
       .flatMap((each) => webhooksIn(each, type))
       .map(({ webhook, rules, namespaceSelector }) => ({ webhook, rules, labels: selectorText(namespaceSelector) }));
   const found = (await Promise.all([ofType('mutating'), ofType('validating')])).flat();
-  const selectors = [...new Set(found.map(({ labels }) => labels))].filter(Boolean).slice(0, mostSelectors);
+  // A webhook that can block writes matters more than one that can only delay them.
+  const isOptional = ({ webhook }: (typeof found)[number]) => Number(webhook.failurePolicy === 'Ignore');
+  const blockingFirst = found.toSorted((one, other) => isOptional(one) - isOptional(other));
+  const selectors = [...new Set(blockingFirst.map(({ labels }) => labels))].filter(Boolean).slice(0, mostSelectors);
   const namespaces = await Promise.all(selectors.map((labels) => findNamespace(labels, api)));
   return found.map(({ labels, ...rest }) => ({ ...rest, namespace: namespaces[selectors.indexOf(labels)] }));
 }

@@ -35,12 +35,12 @@ export async function inspectKubernetes(host: ApiServerHost, signal: AbortSignal
     return undefined;
   };
   const components = (await ifReadable(findComponents(host))) ?? [];
-  const [webhooks = [], leaders = [], silentKubelets] = await Promise.all([
+  const [webhooks = [], leaders = [], kubelets] = await Promise.all([
     ifReadable(listWebhooks(api)),
     ifReadable(findLeaders(api, components, root)),
     ifReadable(findSilentKubelets(api)),
   ]);
-  const withLeases = leaders.some(({ state }) => state === 'expired') || (silentKubelets ?? []).length > 0;
+  const withLeases = leaders.some(({ state }) => state === 'expired') || (kubelets?.silentKubelets ?? []).length > 0;
   const { place, version } = server;
   const limited = AbortSignal.any([signal, AbortSignal.timeout(checkedWithinMs)]);
   const [writes, checks] = await Promise.all([
@@ -58,7 +58,7 @@ export async function inspectKubernetes(host: ApiServerHost, signal: AbortSignal
     .flatMap(({ problems }) => problems)
     .flatMap((each) => (each.kind === 'permission' && each.cause === 'binding-missing' ? each.binding : []));
   const lostBindings = leaderRoles.filter((role) => lost.includes(`system:${role}`));
-  return { checkedAt, writes, leaders, checks, lostBindings, ...omitUndefined({ silentKubelets, unchecked }) };
+  return { checkedAt, writes, leaders, checks, lostBindings, ...kubelets, ...omitUndefined({ unchecked }) };
 }
 
 async function findLeaders(

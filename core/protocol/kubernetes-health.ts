@@ -43,7 +43,13 @@ const leader = v.object({
 });
 export type Leader = v.InferOutput<typeof leader>;
 
-const silentKubelet = v.object({ node: v.string(), silentSeconds: nonNegativeInt, isControlPlane: v.boolean() });
+const silentKubelet = v.object({
+  node: v.string(),
+  silentSeconds: nonNegativeInt,
+  isControlPlane: v.boolean(),
+  /** Absent from older agents. */
+  isCordoned: v.optional(v.boolean()),
+});
 export type SilentKubelet = v.InferOutput<typeof silentKubelet>;
 
 export const loginHolders = ['admin', ...leaderRoles, 'kubelet'] as const;
@@ -121,6 +127,8 @@ export const kubernetesHealth = v.object({
   leaders: v.array(leader),
   /** Absent if the nodes' leases could not be read. */
   silentKubelets: v.optional(v.array(silentKubelet)),
+  /** How many kubelets renew their leases. Absent from older agents. */
+  reportingKubelets: v.optional(nonNegativeInt),
   /** Absent from older agents. */
   checks: v.optional(v.array(nodeCheck)),
   /** For builds that don't know `checks`: the components whose ClusterRoleBinding is gone. */

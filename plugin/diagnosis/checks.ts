@@ -5,7 +5,7 @@ import type { KubernetesHealth, NodeCheckName } from '../../core/protocol/kubern
 import { reachableNodes, type Cluster } from '../cluster/cluster.ts';
 import { sortBySeverity, type Finding } from './finding.ts';
 import { isControlPlaneHealthy } from './rules/control-plane/links.ts';
-import { hasUnprovenLeader } from './rules/kubernetes/leases.ts';
+import { hasUnprovenLeader, offlineWorkersIn } from './rules/kubernetes/leases.ts';
 import { findKubernetesProblems, hasExcusedProblem } from './rules/kubernetes/problems.ts';
 import { healthReports } from './rules/kubernetes/reports.ts';
 
@@ -108,8 +108,10 @@ const definitions: readonly Definition[] = [
       ? undefined
       : (unchecked ?? 'no renewal was seen'),
   ),
-  ofKubernetes('kubelets', "the kubelets' leases", /^(?:kubelet-silent|worker-)/, ({ silentKubelets, unchecked }) =>
-    silentKubelets?.length === 0 ? undefined : (unchecked ?? 'no renewal was seen'),
+  ofKubernetes('kubelets', "the kubelets' leases", /^(?:kubelet-silent|worker-)/, (report) =>
+    report.silentKubelets?.length === offlineWorkersIn(report).length
+      ? undefined
+      : (report.unchecked ?? 'no renewal was seen'),
   ),
   {
     name: 'kubeconfig',

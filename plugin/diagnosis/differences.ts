@@ -7,6 +7,7 @@ import { type AdviceStep, adviceText, asAlternative, stepRunsAnyCommand, toAdvic
 import { compareVersions, parseVersion } from '../../core/etcd-versions.ts';
 import { hidden } from '../../core/harmless-values.ts';
 import type { ComparedFile } from '../../core/protocol/configuration.ts';
+import { leaderRoles } from '../../core/protocol/kubernetes-health.ts';
 import { quotedCommand } from '../../core/shell.ts';
 import { type Cluster, type ReachableNode, reachableNodes } from '../cluster/cluster.ts';
 import type { RepairStep } from '../repairs/repair.ts';
@@ -38,7 +39,7 @@ export function withDifferences(findings: readonly Finding[], cluster: Cluster):
       );
     // A mistake in one component often shows in another.
     const ownerOf = ({ file, isRecent }: Difference) =>
-      here.find((each) => isAbout(each, file)) ?? (isRecent ? here[0] : undefined);
+      here.find((each) => isAbout(each, file)) ?? here.find((each) => isRecent && !isIndependent(each, file));
     const said = here.flatMap(({ what, evidence }) => [what, ...evidence]).join('\n');
     const ranked = rankDifferences(node, cluster, said).filter(ownerOf);
     const shown = ranked
@@ -49,6 +50,12 @@ export function withDifferences(findings: readonly Finding[], cluster: Cluster):
       if (owner !== undefined) result.set(owner, explain(result.get(owner) ?? owner, own, { node, cluster }));
   }
   return [...result.values()];
+}
+
+/** No running component needs the scheduler or the controller-manager to get its own work done. */
+function isIndependent({ rule }: Finding, { components }: ComparedFile): boolean {
+  const isLeader = (name: string) => leaderRoles.some((role) => role === name);
+  return rule === 'component-stalled' && components.length > 0 && components.every(isLeader);
 }
 
 /** A repair shows the edit that it would undo. */

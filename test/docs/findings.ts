@@ -166,7 +166,7 @@ export const findingsByTopic: Record<string, Record<string, string>> = {
       'An aggregated API is not available, so discovery fails and deleted namespaces stay Terminating.',
     'flag-wrong': 'A component is running, but one of its flags keeps the controllers or kubelets from working.',
     'component-stalled':
-      'A component is running, but has left a new namespace or pod waiting for more than 30 seconds.',
+      'A component is running, but has left a new namespace or pod waiting for 20 seconds, and its queue is not moving.',
     'api-server-outdated': 'The API server returns outdated objects from its cache.',
     'node-unregistered': 'A control-plane machine has no Node object.',
     'node-not-ready':
@@ -181,6 +181,8 @@ export const findingsByTopic: Record<string, Record<string, string>> = {
       'The administrator, the API server, a controller or the scheduler has lost its permissions.',
     'lease-expired': 'The controller-manager or the scheduler has stopped renewing its leader lease.',
     'kubelet-silent': 'A kubelet has stopped reporting to the API server.',
+    'workers-offline':
+      "Some workers don't report to the API server, but they are cordoned, or make up at most a tenth of the nodes.",
     'kubernetes-starting': "The control plane has just started, and some leases haven't been renewed yet.",
     'kubernetes-unchecked': "Some webhooks, controllers or kubelets couldn't be checked.",
     'former-control-plane':

@@ -4,7 +4,8 @@ import { execFileSync } from 'node:child_process';
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { compareCacheWithEtcd } from '../../agent/api-server/compare-cache.ts';
-import { createKubernetesClient } from '../../agent/api-server/kubernetes-client.ts';
+import { createKubernetesClient, type KubernetesClient } from '../../agent/api-server/kubernetes-client.ts';
+import { findSilentKubelets } from '../../agent/api-server/kubelets.ts';
 import { tryLogin } from '../../agent/api-server/logins.ts';
 import { findStalledWork } from '../../agent/api-server/stalled-work.ts';
 import { inspectKubernetes } from '../../agent/control-plane/kubernetes-health.ts';
@@ -213,4 +214,62 @@ test('reports an APIService without a server, until the advised command removes 
   expect(finding?.evidence.join()).toContain('ServiceNotFound');
   await kubectl((finding?.advice.at(-1)?.run ?? '').replace('kubectl ', '').replace('/etc/', 'etc/'));
   expect(await findingsOf('api-service-down')).toEqual([]);
+});
+
+const client = () =>
+  createKubernetesClient({ url }, { root, signal }, (what) => new Failure({ reason: 'api-error', what }));
+
+test('a queue that is too long for one response has stalled only if no pod gets scheduled', async () => {
+  const api = client();
+  const path = '/api/v1/namespaces/default/pods';
+  await api.create('/api/v1/namespaces/default/serviceaccounts', { metadata: { name: 'batch' } });
+  const containers = [{ name: 'a', image: 'a', args: ['x'.repeat(36_000)] }];
+  const spec = { serviceAccountName: 'batch', automountServiceAccountToken: false, containers };
+  await Promise.all(
+    Array.from({ length: 8 }, async (_, lane) => {
+      for (let at = lane; at < 120; at += 8) await api.create(path, { metadata: { name: `task-${at}` }, spec });
+    }),
+  );
+  using _later = jest.spyOn(Date, 'now').mockReturnValue(Date.now() + 60_000);
+  /** Makes the change after the first look at the queue. */
+  const stalledDespite = async (...changes: (() => Promise<unknown>)[]) => {
+    const list: KubernetesClient['list'] = async (...request) => {
+      const items = await api.list(...request);
+      if (request[0].includes('/pods')) await changes.pop()?.();
+      return items;
+    };
+    return (await Array.fromAsync(findStalledWork({ ...api, list }, 'cp1'))).map(({ component }) => component);
+  };
+  const binding = { metadata: { name: 'task-7' }, target: { name: 'w1' } };
+  expect(await stalledDespite(() => api.create(`${path}/task-7/binding`, binding))).not.toContain('kube-scheduler');
+  expect(await stalledDespite(() => api.delete(`${path}/task-8`))).toContain('kube-scheduler');
+}, 60_000);
+
+test("the controllers haven't stalled while they create service accounts for other namespaces", async () => {
+  const laterMs = Date.now() + 60_000;
+  await kubectl('create namespace waiting');
+  // Only a write to etcd can set the creation time.
+  const metadata = { name: 'default', namespace: 'other', uid: 'u', creationTimestamp: new Date(laterMs) };
+  const account = JSON.stringify({ apiVersion: 'v1', kind: 'ServiceAccount', metadata });
+  await kubernetes.etcdctl('put', '/registry/serviceaccounts/other/default', account);
+  using _later = jest.spyOn(Date, 'now').mockReturnValue(laterMs);
+  const stalled = await Array.fromAsync(findStalledWork(client(), 'cp1'));
+  expect(stalled.map(({ component }) => component)).not.toContain('kube-controller-manager');
+});
+
+test('tells cordoned workers from others that are silent, and counts those that report', async () => {
+  const api = client();
+  for (const name of ['parked', 'broken', 'working']) {
+    await api.create('/api/v1/nodes', { metadata: { name }, spec: { unschedulable: name === 'parked' } });
+    const spec = { leaseDurationSeconds: name === 'working' ? 3_600 : 40 };
+    await api.create('/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases', { metadata: { name }, spec });
+  }
+  using _later = jest.spyOn(Date, 'now').mockReturnValue(Date.now() + 60_000);
+  expect(await findSilentKubelets(api)).toMatchObject({
+    silentKubelets: [
+      { node: 'broken', isCordoned: false },
+      { node: 'parked', isCordoned: true },
+    ],
+    reportingKubelets: 1,
+  });
 });

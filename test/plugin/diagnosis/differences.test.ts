@@ -323,3 +323,25 @@ test("says where a kubeconfig's CA comes from, and restarts only after the edit"
   await edit(kubeconfig, 'server:', 'certificate-authority-data: LS0tLS1CRUdJTiBDRVJUSUZJQ0FURS0t\n      server:');
   expect((await doctor()).steps).toMatch(/base64 -w0 .*\nif it stays down: kubectl etcd config repair/);
 });
+
+test.each([
+  ['kube-controller-manager', 0],
+  ['kube-apiserver', 1],
+  ['kube-scheduler', 1],
+])('for a stalled scheduler, an edit of %s gets %d steps to undo it', async (owner, steps) => {
+  await edit(manifest, 'port=6443', 'port=6444');
+  const report = await collect();
+  const configuration = { ...report, files: report.files.map((file) => ({ ...file, components: [owner] })) };
+  const ofNodes = [{ controlPlane: controlPlaneOf(), configuration }];
+  const cluster = inspected([{ answeredAt: new Date().toISOString() }], { ofNodes });
+  const finding: Finding = {
+    severity: 'warning',
+    rule: 'component-stalled',
+    component: 'kube-scheduler',
+    what: '',
+    where: ['cp1'],
+    evidence: [],
+    commands: [],
+  };
+  expect(withDifferences([finding], cluster)[0]?.commands).toHaveLength(steps);
+});

@@ -26,6 +26,7 @@ const frozen: Seen = { leaders: [expired] };
 const silent = (node: string): Seen => ({
   silentKubelets: [{ node, silentSeconds: 90, isControlPlane: node.startsWith('cp') }],
 });
+const parked = { node: 'w2', silentSeconds: 90_000, isControlPlane: false, isCordoned: true };
 const startedAgo = (seconds: number): Troubles => ({
   'kube-apiserver': { startedAt: new Date(now - seconds * 1000).toISOString() },
 });
@@ -88,6 +89,26 @@ test.each<[string, Seen[], Troubles, string[]]>([
     ['warning component-down cp1'],
   ],
   ['a silent worker', [silent('w1')], {}, ['warning kubelet-silent w1']],
+  ['a silent worker among many', [{ ...silent('w1'), reportingKubelets: 9 }], {}, ['info workers-offline w1']],
+  ['a silent worker among few', [{ ...silent('w1'), reportingKubelets: 8 }], {}, ['warning kubelet-silent w1']],
+  [
+    'a silent control-plane node among many',
+    [{ ...silent('cp1'), reportingKubelets: 99 }],
+    {},
+    ['warning kubelet-silent cp1'],
+  ],
+  [
+    'a parked worker, just after a restart',
+    [{ silentKubelets: [parked] }],
+    startedAgo(10),
+    ['info workers-offline w2'],
+  ],
+  [
+    'a parked worker beside a broken one',
+    [{ silentKubelets: [parked, { ...parked, node: 'w1', isCordoned: false }], reportingKubelets: 3 }],
+    {},
+    ['warning kubelet-silent w1', 'info workers-offline w2'],
+  ],
   ['a kubelet that runs but is silent', [silent('cp1')], {}, ['warning kubelet-silent cp1']],
   ['a stopped kubelet', [silent('cp1')], { kubelet: { state: 'stopped' } }, ['warning component-down cp1']],
   ['leases that RBAC hides', [{ unchecked: '403' }], {}, ['info kubernetes-unchecked cp1']],
@@ -218,4 +239,10 @@ test.each([
   const advice = findings.flatMap(({ commands }) => commands).join();
   expect(advice).toContain(`create clusterrolebinding ${binding}`);
   expect(advice.includes('--kubelet-*')).toBe(isOwn);
+});
+
+test('a parked worker neither delays doctor nor fails the check of the kubelets', () => {
+  const inspection = cluster([{ silentKubelets: [parked] }]);
+  expect(mayLeasesRecover(inspection)).toBe(false);
+  expect(diagnose(inspection).diagnosis.checks.find(({ name }) => name === 'kubelets')?.state).toBe('passed');
 });

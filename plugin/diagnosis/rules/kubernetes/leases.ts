@@ -4,7 +4,12 @@
  */
 import type { Advice } from '../../../../core/advice.ts';
 import { isComponentHealthy, type ComponentRole } from '../../../../core/protocol/control-plane.ts';
-import { leaderRoles, type Leader, type SilentKubelet } from '../../../../core/protocol/kubernetes-health.ts';
+import {
+  leaderRoles,
+  type KubernetesHealth,
+  type Leader,
+  type SilentKubelet,
+} from '../../../../core/protocol/kubernetes-health.ts';
 import { quotedCommand } from '../../../../core/shell.ts';
 import { reachableNodes, type ReachableNode, type Cluster } from '../../../cluster/cluster.ts';
 import { componentDisplayName, hasReadyApiServer } from '../../../cluster/control-plane.ts';
@@ -19,11 +24,13 @@ const startsWithinSeconds = 60;
 /** A standby takes over within this time after the last renewal. */
 export const takeoverSeconds = 25;
 const mostNamed = 5;
+/** In a large cluster, some machines are always being replaced or repaired. */
+const maxOfflineShare = 0.1;
 
 type ExpiredLeader = Leader & { readonly nodes: readonly string[]; readonly isStarting: boolean };
 
 export const leasesRule: Rule = (cluster) => {
-  const { leaders, kubelets, starting } = findExpiredLeases(cluster);
+  const { leaders, kubelets, offline, starting } = findExpiredLeases(cluster);
   const denial = leaseWrites(cluster).find(({ verb, result }) => verb === 'update' && result === 'denied')?.why;
   const findings = [...leaders.map(ofLeader), ...(kubelets.length === 0 ? [] : [ofKubelets(kubelets)])].map((each) =>
     denial === undefined
@@ -34,6 +41,7 @@ export const leasesRule: Rule = (cluster) => {
           commands: ['exempt leases from the policy that denies them', ...each.commands.slice(0, 1)],
         },
   );
+  if (offline.length > 0) findings.push(ofOfflineWorkers(offline));
   if (starting.length === 0) return findings;
   const note: Finding = {
     severity: 'info',
@@ -85,8 +93,13 @@ function findExpiredLeases(cluster: Cluster) {
     leaseWrites(cluster).some(({ result }) => result === 'failed' || result === 'slow') ||
     reachableNodes(cluster).some(({ controlPlane }) => controlPlane?.endpoint?.why !== undefined);
   const leaders = isExplained ? [] : leaderRoles.flatMap((role) => expiredLeader(role, cluster));
-  const kubelets = isExplained ? [] : silentKubelets(cluster);
+  const silent = isExplained ? [] : silentKubelets(cluster);
+  const tolerated = new Set(healthReports(cluster).flatMap(offlineWorkersIn));
+  // A machine with an agent belongs to the control plane, whatever its labels say.
+  for (const { name } of cluster.nodes) tolerated.delete(name);
+  const kubelets = silent.filter(({ node }) => !tolerated.has(node));
   return {
+    offline: silent.filter(({ node }) => tolerated.has(node)),
     leaders: leaders.filter(({ isStarting }) => !isStarting),
     kubelets: kubelets.filter(({ isStarting }) => !isStarting),
     starting: [
@@ -94,6 +107,15 @@ function findExpiredLeases(cluster: Cluster) {
       ...kubelets.flatMap(({ node, isStarting }) => (isStarting ? `the kubelet on ${node}` : [])),
     ],
   };
+}
+
+/** The silent workers that are no sign of trouble in the control plane: they are cordoned, or a few among many. */
+export function offlineWorkersIn({ silentKubelets: silent = [], reportingKubelets = 0 }: KubernetesHealth): string[] {
+  const unexpected = silent.filter(({ isCordoned }) => isCordoned !== true).length;
+  const areFew = unexpected <= maxOfflineShare * (unexpected + reportingKubelets);
+  return silent
+    .filter(({ isControlPlane, isCordoned }) => !isControlPlane && (areFew || isCordoned === true))
+    .map(({ node }) => node);
 }
 
 function expiredLeader(role: Leader['role'], cluster: Cluster): ExpiredLeader[] {
@@ -178,7 +200,23 @@ function ofLeader({ role, holder, silentSeconds, nodes }: ExpiredLeader): Findin
   };
 }
 
-function ofKubelets(kubelets: readonly SilentKubelet[]): Finding {
+function ofOfflineWorkers(workers: readonly SilentKubelet[]): Finding {
+  const finding = ofKubelets(workers);
+  return {
+    ...finding,
+    severity: 'info',
+    rule: 'workers-offline',
+    what: `${workers.length === 1 ? '1 worker is' : `${workers.length} workers are`} offline: ${someOf(finding.where)}`,
+    commands: [{ when: 'if a machine is gone for good', run: 'kubectl delete node NAME' }],
+  };
+}
+
+/** Names the control-plane nodes first, and then those that fell silent last. */
+function ofKubelets(silent: readonly SilentKubelet[]): Finding {
+  const kubelets = silent.toSorted(
+    (one, other) =>
+      Number(other.isControlPlane) - Number(one.isControlPlane) || one.silentSeconds - other.silentSeconds,
+  );
   const where = kubelets.map(({ node }) => node);
   const [on = ''] = where;
   const remove: Advice[] = kubelets.every(({ isControlPlane }) => isControlPlane)
