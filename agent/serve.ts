@@ -30,6 +30,7 @@ import { followDeclaration } from './declaration/start.ts';
 import { DistributionRestoreService } from './distributions/routes.ts';
 import { factRoutes } from './facts/routes.ts';
 import { createHostCommandRunner } from './host/host-commands.ts';
+import { releaseMemoryWhenIdle } from './host/release-memory.ts';
 import { agentRoutes } from './inspect/agent-routes.ts';
 import { FormerMemberWatcher } from './inspect/former-members.ts';
 import { backupDiscoveryRoutes } from './inspect/found-backups/routes.ts';
@@ -115,6 +116,7 @@ export async function runAgentServer(configuration: AgentConfiguration, inPod?: 
         runKnownGoodConfigLoop({ ...controlPlane, say, outcomes: operations.outcomes }, ended.signal),
       ]);
       void coordinator.keep(ended.signal);
+      void releaseMemoryWhenIdle(ended.signal);
       void drills.sweep();
       void fetched.sweep();
       void scratch.keep();
