@@ -6,7 +6,7 @@ import type { Node } from '../lab/where.ts';
 import { megabytes } from './figures.ts';
 import type { LabBench } from './lab-bench.ts';
 import { agentOf, argvOf } from './lab-parts.ts';
-import { usedDuring } from './peak-memory.ts';
+import { memoryOf, usedDuring } from './peak-memory.ts';
 import type { Table } from './results.ts';
 
 export async function measureIdle({ lab, isSmall, signal }: LabBench): Promise<Table> {
@@ -46,13 +46,4 @@ async function podOf(node: Node): Promise<number[]> {
     return [pid, ...children.split(' ').filter(Boolean).map(Number)];
   }
   throw new Error(`the agent's pod does not run on ${node.name}`);
-}
-
-async function memoryOf(pids: readonly number[], field: 'VmRSS' | 'RssAnon'): Promise<number> {
-  let bytes = 0;
-  for (const pid of pids) {
-    const status = await readFile(`/proc/${pid}/status`, 'utf8').catch(() => '');
-    bytes += Number(new RegExp(`^${field}:\\s+(\\d+) kB$`, 'm').exec(status)?.[1] ?? 0) * 1024;
-  }
-  return bytes;
 }

@@ -12,6 +12,7 @@ import { measureHistory } from './history.ts';
 import { measureIdle } from './idle.ts';
 import { openLabBench } from './lab-bench.ts';
 import { measureLabSave } from './lab-save.ts';
+import { measureLargeCluster } from './large-cluster.ts';
 import { openLocalBench } from './local-bench.ts';
 import { measureRebuild } from './rebuild.ts';
 import { measureRecover } from './recover.ts';
@@ -24,7 +25,9 @@ import { measureSnapshotRead } from './snapshot-read.ts';
 
 /** In the order of the page. */
 export const parts: readonly string[] =
-  'restore remote recover rejoin rebuild backup save day history scale read choose del first everyday idle'.split(' ');
+  'restore remote recover rejoin rebuild backup save day history scale large read choose del first everyday idle'.split(
+    ' ',
+  );
 
 /** @param open creates an empty working directory, which is deleted on disposal. */
 export async function measureParts(
@@ -81,6 +84,10 @@ export async function measureParts(
     await using bench = await open();
     await using local = await openLocalBench(bench);
     await measure('history', measureHistory, local);
+  }
+  if (wants('large')) {
+    await using bench = await open();
+    await measure('large', measureLargeCluster, bench);
   }
   if (wants('day')) {
     await using bench = await open();

@@ -73,3 +73,13 @@ export function watchProcess(pid: number): { readonly stop: () => Used } {
     },
   };
 }
+
+/** The current memory of these processes together, in bytes. */
+export async function memoryOf(pids: readonly number[], field: 'VmRSS' | 'RssAnon'): Promise<number> {
+  let bytes = 0;
+  for (const pid of pids) {
+    const status = await readFile(`/proc/${pid}/status`, 'utf8').catch(() => '');
+    bytes += Number(new RegExp(`^${field}:\\s+(\\d+) kB$`, 'm').exec(status)?.[1] ?? 0) * 1024;
+  }
+  return bytes;
+}
