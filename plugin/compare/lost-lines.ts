@@ -1,8 +1,8 @@
 import type { DataLossDocument, LiveComparison } from '../../core/compare/compare-snapshot.ts';
 import type { KeyDiffSummary, KeyDiffGroup } from '../../core/compare/difference.ts';
+import { isUnimportantResource, importanceRankOf } from '../../core/kubernetes/importance.ts';
 import { parseObjectKey } from '../../core/kubernetes/key-name.ts';
 import { toSingleLine, wrapLines } from '../report/text.ts';
-import { isUnimportantResource, importanceRankOf } from './importance.ts';
 
 /** How many resources and namespaces a line names. The rest are counted. */
 const mostNamed = 6;

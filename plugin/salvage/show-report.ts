@@ -1,3 +1,4 @@
+import { importanceRankOf } from '../../core/kubernetes/importance.ts';
 import { parseObjectKey } from '../../core/kubernetes/key-name.ts';
 import { countFieldByRecoveryStatus, type KeyRecoveryStatus } from '../../core/salvage/report.ts';
 import type { SalvageResult } from '../../core/salvage/salvage.ts';
@@ -38,17 +39,25 @@ export function formatSalvageReport(salvaged: SalvageResult): string {
   ]);
 }
 
-/** Lists the keys with this verdict. Names only the first few, because there may be millions. */
+/** Lists the keys with this verdict. Names only the most important, because there may be millions. */
 function listOf({ report, inexactKeys }: SalvageResult, verdict: KeyRecoveryStatus, heading: string): string[] {
   const count = report.counts[countFieldByRecoveryStatus[verdict]];
   if (count === 0) return [];
-  let first: string[] = [];
-  for (const each of inexactKeys())
-    if (each.verdict === verdict && (first.length < mostListed || each.key < (first.at(-1) ?? '')))
-      first = [...first, each.key].sort().slice(0, mostListed);
-  const names = first.map((key) => `  ${JSON.stringify(objectNameOf(key)).slice(1, -1)}`);
+  const kept: string[] = [];
+  for (const each of inexactKeys()) {
+    const last = kept[mostListed - 1];
+    if (each.verdict !== verdict || (last !== undefined && byImportance(each.key, last) > 0)) continue;
+    kept.push(each.key);
+    kept.sort(byImportance).splice(mostListed);
+  }
+  const names = kept.sort().map((key) => `  ${JSON.stringify(objectNameOf(key)).slice(1, -1)}`);
   const more = count > mostListed ? [`  and ${count - mostListed} more: --dry-run -o json lists them all`] : [];
   return ['', `${heading}:`, ...names, ...more];
+}
+
+function byImportance(one: string, other: string): number {
+  const rankOf = (key: string) => importanceRankOf(parseObjectKey(key)?.resource ?? '');
+  return rankOf(one) - rankOf(other) || (one < other ? -1 : 1);
 }
 
 /** The machine-readable report, which lists every key that wasn't recovered exactly. */
