@@ -17,6 +17,8 @@ export interface HttpResponse {
   readonly text: string;
 }
 
+export class ResponseTooLargeError extends Error {}
+
 /** The largest answers that we expect are etcd's metrics, at 100 to 300 KiB. */
 const usualLimitBytes = 4 * 1024 * 1024;
 
@@ -66,7 +68,7 @@ export async function requestText(
   let lengthBytes = 0;
   for await (const chunk of response as AsyncIterable<Buffer>) {
     lengthBytes += chunk.length;
-    if (lengthBytes > limitBytes) throw new Error(`the answer is larger than ${limitBytes} bytes`);
+    if (lengthBytes > limitBytes) throw new ResponseTooLargeError(`the answer is larger than ${limitBytes} bytes`);
     chunks.push(chunk);
   }
   return { status: response.statusCode ?? 0, headers: response.headers, text: Buffer.concat(chunks).toString() };

@@ -52,7 +52,7 @@ export function createKubernetesClient(
     };
     const { status, body } = await sendApiServerRequest(apiServer, request, context).catch((thrown: unknown) => {
       context.signal.throwIfAborted();
-      throw failure(`${method} ${path}: ${messageOf(thrown)}`);
+      throw Object.assign(failure(`${method} ${path}: ${messageOf(thrown)}`), { cause: thrown });
     });
     if (status === 404) return undefined;
     if (status >= 200 && status < 300) return body;

@@ -4,6 +4,7 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises';
 import * as v from 'valibot';
+import { ResponseTooLargeError } from '../../core/http.ts';
 import type { ProblemOf } from '../../core/protocol/kubernetes-health.ts';
 import { scaledDelayMs } from '../../core/time-scale.ts';
 import type { KubernetesClient } from './kubernetes-client.ts';
@@ -114,7 +115,11 @@ async function ofKubelet(api: KubernetesClient, node: string): Promise<Overdue |
 async function pendingPods(api: KubernetesClient, node: string): Promise<Pod[]> {
   const path = `/api/v1/pods?fieldSelector=spec.nodeName=${encodeURIComponent(node)},status.phase=Pending`;
   // The cache ignores `limit`, so a long queue is too large for its one response.
-  const pods = await firstPage(api, `${path}&resourceVersion=0`, pod).catch(() => api.list(path, pod, podsPerPage));
+  const pods = await firstPage(api, `${path}&resourceVersion=0`, pod).catch((thrown: unknown) => {
+    if (thrown instanceof Error && thrown.cause instanceof ResponseTooLargeError)
+      return api.list(path, pod, podsPerPage);
+    throw thrown;
+  });
   return pods
     .filter((each) => !each.metadata.deletionTimestamp)
     .sort((one, other) => lastProgressOf(one).localeCompare(lastProgressOf(other)));

@@ -55,8 +55,8 @@ const readWithinMs = 5_000;
 const askAgainAfterMs = 2_000;
 /** An agent searches for 5 s, and verifies for 20 s. */
 const answersWithinMs = 35_000;
-/** How long the scan for unreadable objects may delay the report of a critical problem. */
-const urgentScanMs = 10_000;
+/** How long to continue the scan for unreadable objects. It must neither delay an urgent report nor burden a slow etcd. */
+const scanMs = { usual: 60_000, inTrouble: 10_000 };
 
 /** Asks for the health of all nodes first, because that decides what else is worth asking. Works with every role. */
 export async function inspectForDiagnosis(given: ClusterConnection, options: Options): Promise<Cluster> {
@@ -212,8 +212,10 @@ async function withRemainingObjects(
 ): Promise<Cluster> {
   const node = cluster.nodes.find((each) => each.unreadableObjects?.lastKey !== undefined);
   if (node?.unreadableObjects === undefined) return cluster;
-  const isUrgent = diagnose(cluster).diagnosis.findings.some(({ severity }) => severity === 'critical');
-  const endMs = performance.now() + (isUrgent ? urgentScanMs : Infinity);
+  const isInTrouble = diagnose(cluster).diagnosis.findings.some(
+    ({ severity, rule }) => severity === 'critical' || (severity === 'warning' && rule === 'slow-disk'),
+  );
+  const endMs = performance.now() + (isInTrouble ? scanMs.inTrouble : scanMs.usual);
   let found = node.unreadableObjects;
   while (found.lastKey !== undefined && performance.now() < endMs) {
     progress.wait(
