@@ -16,11 +16,11 @@ import { operationPath } from '../../core/operation/paths.ts';
 import { allSteps, type Plan } from '../../core/operation/plan.ts';
 import type { MembersReply } from '../../core/protocol/messages.ts';
 import type { BackupService } from '../backup/backups.ts';
-import { fetchPeerBackupStates, type PeerBackupState } from '../backup/peer-states.ts';
+import { fetchPeerBackupStates } from '../backup/peer-states.ts';
 import { fetchClusterView } from '../backup/view-cluster.ts';
 import { inspectMembers } from '../etcd/inspect-member.ts';
 import { assertStepRequirements } from '../operation/needs.ts';
-import { scheduleRequesterPrefix, type UnattendedOperations } from './unattended.ts';
+import { ownerOf, scheduleRequesterPrefix, type UnattendedOperations } from './unattended.ts';
 
 /**
  * Defragments after a scheduled backup. It runs as an operation on all agents, so that nothing else stops a member
@@ -37,26 +37,26 @@ export class ScheduledDefrag {
 
   async afterBackup(schedule: ScheduleRecord, signal: AbortSignal): Promise<void> {
     const { attempts, parts } = this.#backups;
-    const others = await fetchPeerBackupStates(parts.installation, signal).catch(() => []);
-    const why = await this.#run(schedule, others, signal).catch((thrown: unknown) =>
+    const open = await parts.operations.store.open().catch(() => undefined);
+    // With a store on each node, every node gets here. The one that is already defragmenting records the outcome.
+    if (open?.plan.kind === 'defrag' && ownerOf(open.plan) !== undefined) return;
+    const why = await this.#run(schedule, signal).catch((thrown: unknown) =>
       thrown instanceof Failure ? `${thrown.node ?? parts.node}: ${formatFailureSummary(thrown)}` : messageOf(thrown),
     );
     if (why !== undefined) parts.say(`schedule ${schedule.name} does not defragment now: ${why}`);
+    const others = await fetchPeerBackupStates(parts.installation, signal).catch(() => []);
     if (!signal.aborted) await attempts.record({ work: 'defragmentation', of: schedule.name }, why, others);
   }
 
   /** @returns why it isn't safe to defragment now, if it isn't. */
-  async #run(
-    schedule: ScheduleRecord,
-    others: readonly PeerBackupState[],
-    signal: AbortSignal,
-  ): Promise<string | undefined> {
+  async #run(schedule: ScheduleRecord, signal: AbortSignal): Promise<string | undefined> {
     const { node, parts } = this.#backups;
     const { operations } = parts;
-    const [view, memberList, damage] = await Promise.all([
+    const [view, memberList, damage, others] = await Promise.all([
       fetchClusterView(parts, signal),
       parts.etcd.endpoint().then((endpoint) => inspectMembers(endpoint, node)),
       parts.etcd.damage?.current(),
+      fetchPeerBackupStates(parts.installation, signal),
     ]);
     const checked = [{ node, damage }, ...others.map((other) => ({ node: other.node, damage: other.state.damage }))];
     const id = `d-${randomBytes(3).toString('hex')}`;
