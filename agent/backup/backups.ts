@@ -131,6 +131,7 @@ export class BackupService {
     await this.load();
     const others = await fetchPeerBackupStates(this.parts.installation, signal);
     for (const { state } of others) if (state.history !== undefined) await this.history.merge(state.history);
+    await this.attempts.learn(others);
     return others;
   }
 

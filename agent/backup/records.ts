@@ -1,7 +1,7 @@
 import { mkdir, open, readFile, rename } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import * as v from 'valibot';
-import { nextAttempt, type RecurringWork } from '../../core/backup/held-back.ts';
+import { lastAttempt, nextAttempt, type RecurringWork } from '../../core/backup/held-back.ts';
 import {
   workAttempt,
   type WorkAttempt,
@@ -194,6 +194,19 @@ export class WorkAttempts {
   ): Promise<void> {
     const known = [...(await this.all()), ...others.flatMap(({ state }) => state.attempts ?? [])];
     const attempt = nextAttempt(known, work, why, Date.now());
-    if (attempt !== undefined) await this.#remembered.set(`${work.work} ${work.of}`, JSON.stringify(attempt));
+    if (attempt !== undefined) await this.#save(attempt);
+  }
+
+  /** Replaces records that are out of date. An old skip would otherwise count again while the node that did the work is down. */
+  async learn(others: readonly { readonly state: BackupState }[]): Promise<void> {
+    const theirs = others.flatMap(({ state }) => state.attempts ?? []);
+    for (const own of await this.all()) {
+      const last = lastAttempt(theirs, own);
+      if (last !== undefined && last.atMs > own.atMs) await this.#save(last);
+    }
+  }
+
+  async #save(attempt: WorkAttempt): Promise<void> {
+    await this.#remembered.set(`${attempt.work} ${attempt.of}`, JSON.stringify(attempt));
   }
 }

@@ -90,6 +90,7 @@ export async function* streamAndVerifySnapshot(
         at,
       );
       at += bytesRead;
+      copy.touch();
       yield buffer.subarray(0, bytesRead);
     }
     either.throwIfAborted();

@@ -1,5 +1,6 @@
 import type { FileHandle } from 'node:fs/promises';
 import type { Failure } from '../../core/failure.ts';
+import { getFreeDiskSpace } from '../../core/files/room.ts';
 import { hasRoom } from '../host/fs/disk.ts';
 import { readEndedFailure } from './admission.ts';
 import type { MemberEndpoint } from './member-client.ts';
@@ -7,17 +8,23 @@ import type { MemberEndpoint } from './member-client.ts';
 /** etcd usually shares the disk, and its own fsyncs would wait behind a large backlog of our writes. */
 const syncEveryBytes = 4 * 1024 ** 2;
 const checkEveryMs = 250;
+const maxIdleMs = 3_600_000;
+/** By default, the kubelet evicts pods when less than 15 % of the disk with the images is free. */
+const minFreeShare = 0.17;
+/** The full sizes of this agent's copies. */
+const plannedBytes = new Map<DatabaseCopy, number>();
 
-/** A temporary copy of a member's database. It gives its space back as soon as the disk is down to its reserve. */
+/** A temporary copy of a member's database. It gives its space back if the disk is down to its reserve, or nobody reads it. */
 export class DatabaseCopy implements AsyncDisposable {
   readonly file: FileHandle;
   readonly path: string;
   sizeBytes = 0;
   #syncedBytes = 0;
+  #usedAtMs = performance.now();
   readonly #timer: NodeJS.Timeout;
 
   /**
-   * @param onLost called just before the copy is closed for lack of space.
+   * @param onLost called just before the copy gives its space back.
    * @returns undefined if there is no room.
    */
   static async open(
@@ -26,19 +33,37 @@ export class DatabaseCopy implements AsyncDisposable {
     onLost: (failure: Failure) => void,
   ): Promise<DatabaseCopy | undefined> {
     const file = await endpoint.openScratch?.(sizeBytes);
-    return file && new DatabaseCopy(file, onLost);
+    return file && new DatabaseCopy(file, sizeBytes, onLost);
   }
 
-  private constructor(file: FileHandle, onLost: (failure: Failure) => void) {
+  private constructor(file: FileHandle, sizeBytes: number, onLost: (failure: Failure) => void) {
+    plannedBytes.set(this, sizeBytes);
     this.file = file;
     this.path = `/proc/self/fd/${file.fd}`;
     const check = async () => {
-      if ((await hasRoom(this.path, 0)) || file.fd < 0) return;
-      onLost(readEndedFailure("the node's disk is nearly full, so the temporary copy of the database was deleted"));
+      const isIdle = performance.now() - this.#usedAtMs >= maxIdleMs;
+      if (((await hasRoom(this.path, 0)) && !isIdle) || file.fd < 0) return;
+      const why = isIdle ? 'the receiver has accepted nothing for an hour' : "the node's disk is nearly full";
+      onLost(readEndedFailure(`${why}, so the temporary copy of the database was deleted`));
       await this[Symbol.asyncDispose]();
     };
     // A check fails only if the file has just been closed.
     this.#timer = setInterval(() => void check().catch(() => undefined), checkEveryMs).unref();
+  }
+
+  /**
+   * Whether a reader that could do without this copy should make it. Each copy counts twice, because its consumer may
+   * write to the same disk, and would then lose the copy halfway.
+   */
+  async hasAmpleRoom(): Promise<boolean> {
+    const neededBytes = [...plannedBytes].reduce((sum, [copy, bytes]) => sum + 2 * bytes - copy.sizeBytes, 0);
+    const { freeBytes, totalBytes } = await getFreeDiskSpace(this.path);
+    return freeBytes - neededBytes >= minFreeShare * totalBytes && (await hasRoom(this.path, neededBytes));
+  }
+
+  /** Records that the reader is making progress. */
+  touch(): void {
+    this.#usedAtMs = performance.now();
   }
 
   async append(piece: Buffer): Promise<void> {
@@ -50,6 +75,7 @@ export class DatabaseCopy implements AsyncDisposable {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
+    plannedBytes.delete(this);
     clearInterval(this.#timer);
     await this.file.close();
   }

@@ -120,7 +120,7 @@ export class PinnedDatabaseReader implements AsyncDisposable {
     };
     try {
       const copy = (this.#copy = await DatabaseCopy.open(this.#endpoint, this.#sizeBytes, onLost));
-      if (copy === undefined) return false;
+      if (copy === undefined || !(await copy.hasAmpleRoom())) return false;
       const buffer = Buffer.allocUnsafe(pieceBytes);
       while (copy.sizeBytes < this.#sizeBytes) {
         const lengthBytes = Math.min(pieceBytes, this.#sizeBytes - copy.sizeBytes);
@@ -137,9 +137,10 @@ export class PinnedDatabaseReader implements AsyncDisposable {
       this.#endTransaction();
       return true;
     } catch (thrown) {
-      if (this.#file === original) await this.#copy?.[Symbol.asyncDispose]().catch(() => undefined);
-      else await this.#close(thrown);
+      if (this.#file !== original) await this.#close(thrown);
       return false;
+    } finally {
+      if (this.#file === original) await this.#copy?.[Symbol.asyncDispose]().catch(() => undefined);
     }
   }
 
@@ -170,7 +171,7 @@ export class PinnedDatabaseReader implements AsyncDisposable {
         signal.throwIfAborted();
         // Fail early: a slow consumer may need minutes to reach the end.
         this.#throwIfEnded();
-        this.#lease?.touch();
+        this.#touch();
         const { buffer, bytesRead } = await next;
         if (bytesRead === 0) throw new Error(`its database file ends at ${at} of ${this.#sizeBytes} bytes`);
         const piece = buffer.subarray(0, bytesRead);
@@ -208,7 +209,7 @@ export class PinnedDatabaseReader implements AsyncDisposable {
         if (performance.now() - turnedMs >= turnMs) {
           await setImmediate();
           this.#throwIfEnded();
-          this.#lease?.touch();
+          this.#touch();
           turnedMs = performance.now();
         }
         return bytes;
@@ -220,6 +221,11 @@ export class PinnedDatabaseReader implements AsyncDisposable {
 
   async [Symbol.asyncDispose](): Promise<void> {
     await this.#close(new Error('the database was closed'));
+  }
+
+  #touch(): void {
+    this.#lease?.touch();
+    this.#copy?.touch();
   }
 
   #throwIfEnded(): void {

@@ -273,6 +273,12 @@ export class NodeOperationService implements NodeOperationContext {
           steps: [{ id: does.kind, node, does }],
           nodes: where === 'here' ? [node] : plan.nodes,
         }),
+      verifyAgain: async () => {
+        const kept = await this.store.read(operation);
+        const running = kept.journal.findLast((record) => record.event === 'begun')?.step;
+        const phase = plan.phases.find(({ steps }) => steps.some(({ id }) => id === running));
+        if (phase !== undefined) await this.#assertAssumptionsHold(kept, phase);
+      },
       control: (workload) => this.#control(workload),
       fetch: (from, file) => joinChunks(freeChunksAfterUse(fromPeer(from, operationFilePath(operation, file), signal))),
       fetchArriving: (from, file) =>

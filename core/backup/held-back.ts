@@ -14,7 +14,10 @@ export interface RecurringWork {
 }
 
 /** The nodes take turns, so the last attempt may be in any node's records. */
-export function lastAttempt(known: readonly WorkAttempt[], { work, of }: RecurringWork): WorkAttempt | undefined {
+export function lastAttempt(
+  known: readonly WorkAttempt[],
+  { work, of }: Pick<WorkAttempt, 'work' | 'of'>,
+): WorkAttempt | undefined {
   return known.filter((each) => each.work === work && each.of === of).sort((one, other) => other.atMs - one.atMs)[0];
 }
 
@@ -91,5 +94,6 @@ function problemsOf(states: readonly BackupState[], work: RecurringWork, wording
   if (last?.skipped === undefined || !isSkippedForLong(last)) return [];
   const { why, sinceMs, times } = last.skipped;
   const evidence = [why, `skipped ${times} times since ${new Date(sinceMs).toISOString()}`];
-  return [{ kind: 'work-held-back' as const, ...wording, evidence }];
+  const kind = work.work === 'retention' ? ('backup-retention-failed' as const) : ('work-held-back' as const);
+  return [{ kind, ...wording, evidence }];
 }

@@ -45,7 +45,7 @@ export interface BackupVerdict {
   /**
    * - `restorable`: a recent backup of the cluster's current history is in a store, and nothing is known to be wrong.
    * - `pending`: the schedules are new or were resumed, and their first backups aren't due yet.
-   * - `at-risk`: there are problems.
+   * - `at-risk`: a problem endangers the backups.
    */
   readonly verdict: 'restorable' | 'pending' | 'at-risk';
   readonly problems: readonly BackupProblem[];
@@ -86,13 +86,17 @@ export function judgeBackups(
     ...schedules.flatMap((schedule) => problemsOf(schedule, { states, nowMs })),
     ...(only === undefined ? heldBackRenewals(states) : []),
   ];
-  const isProven = active.some(({ recent }) => recent);
+  const otherwise = active.some(({ recent }) => recent) ? 'restorable' : 'pending';
   return {
-    verdict: problems.length > 0 ? 'at-risk' : isProven ? 'restorable' : 'pending',
+    verdict: problems.some(endangersBackups) ? 'at-risk' : otherwise,
     problems,
     schedules,
     newest: newestVerifiedRestorePoint(states),
   };
+}
+
+export function endangersBackups({ kind }: BackupProblem): boolean {
+  return kind !== 'work-held-back';
 }
 
 /** Whatever is dated in the future would hide every failure and every missing backup until then. */

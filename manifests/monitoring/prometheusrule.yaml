@@ -162,7 +162,7 @@ spec:
           labels:
             severity: warning
           annotations:
-            summary: the backups of etcd are at risk ({{ $labels.problem }})
+            summary: the backups or scheduled maintenance of etcd need attention ({{ $labels.problem }})
             description: kubectl etcd schedule status says what is wrong, and what to do.
         - alert: EtcdBackupFails
           expr: sum by (job, schedule, reason) (delta(kubectl_etcd_backup_failures[6h])) >= 2

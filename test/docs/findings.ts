@@ -37,7 +37,8 @@ const backupFindings: Record<BackupProblemKind, string> = {
     'The schedules have stopped because etcd now holds a different cluster, for example after a new `kubeadm init`.',
   'backup-declaration-ignored':
     'The agents ignore the [settings from Git](gitops.md#changes), because the settings are invalid or a restore brought back old ones.',
-  'work-held-back': 'The agents keep skipping retention, a scheduled defragmentation or an automatic renewal.',
+  'work-held-back':
+    'The agents keep skipping a scheduled defragmentation or an automatic renewal. The backups are not affected.',
   'backup-retention-failed': "Old backups can't be deleted, so the store keeps growing.",
   'backup-clock-wrong': "A node's clock is off by more than five minutes, so backups may run at the wrong times.",
   'drill-failed': "The last test restore of a schedule's backups has failed.",

@@ -8,7 +8,7 @@ import { open, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from '@jest/globals';
-import { MemberAdmission } from '../../agent/etcd/admission.ts';
+import { MemberAdmission, readDeadlineMs } from '../../agent/etcd/admission.ts';
 import { PinnedDatabaseReader } from '../../agent/etcd/held-database.ts';
 import { MemberClient, type MemberEndpoint } from '../../agent/etcd/member-client.ts';
 import { openSnapshot } from '../../agent/etcd/snapshot.ts';
@@ -202,7 +202,7 @@ describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
     await expect(resume()).rejects.toMatchObject({ why: expect.stringContaining('accepted nothing') });
   });
 
-  testAll('the copy is deleted when its disk runs low', async () => {
+  testAll('a copy needs room for twice its size, and is deleted when its disk runs low', async () => {
     const disk = mkdtempSync(join(work, 'disk-'));
     execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=1200m', 'tmpfs', disk]);
     using _ = { [Symbol.dispose]: () => void execFileSync('umount', ['-l', disk]) };
@@ -213,6 +213,12 @@ describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
     execFileSync('mount', ['-o', 'remount,size=1000m', disk]);
     await until('the space', () => Promise.resolve(isEmpty() || 'it is in use'), { timeoutMs: 10_000 });
     await expect(resume()).rejects.toMatchObject({ why: expect.stringContaining('disk is nearly full') });
+
+    execFileSync('mount', ['-o', 'remount,size=1064m', disk]);
+    const withoutCopy = await stall({ openScratch: (sizeBytes) => openScratchFile(disk, sizeBytes) });
+    await sleep(readDeadlineMs(databaseBytes) + 1_500);
+    expect(isEmpty()).toBe(true);
+    expect(await withoutCopy()).toEqual(intact);
   });
 
   test("defrag waits for another program's reader, and etcd serves meanwhile", async () => {

@@ -3,6 +3,7 @@ import { mkdirSync, mkdtempSync, readdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, jest, test } from '@jest/globals';
 import * as v from 'valibot';
+import { streamSnapshot } from '../../agent/etcd/snapshot-stream.ts';
 import { backupState } from '../../core/backup/node-state.ts';
 import { backupPath } from '../../core/backup/paths.ts';
 import { defragPhases } from '../../core/operation/defrag.ts';
@@ -11,6 +12,7 @@ import { closeOperationPath, operationPath, operationsPrefix } from '../../core/
 import type { Plan } from '../../core/operation/plan.ts';
 import { reachByAccessFile } from '../../plugin/connect/agent/access-file.ts';
 import type { ClusterConnection } from '../../plugin/connect/agent/connection.ts';
+import { fillEtcd } from '../bench/fill.ts';
 import { until } from '../lab/command.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { asking } from '../local/ask-agents.ts';
@@ -119,5 +121,30 @@ testAll(
     await untilReported(false);
     await until('retention', () => Promise.resolve(backups() < 3 || `${backups()} backups`), { timeoutMs: 20_000 });
     expect(await ending('n1', 'd-5555')).toBeUndefined();
+    for (const node of nodes) await close(node, 'd-5555');
   },
 );
+
+testAll('a defragmentation stops if another member goes down while it waits for a reader', async () => {
+  const etcd = { url: cluster.member('n1').clientUrl, credentials: {} };
+  await fillEtcd({ etcd, filling: 'random', databaseBytes: 16e6 });
+  const reader = streamSnapshot(etcd, new AbortController().signal);
+  await reader.next();
+  let output = { stderr: '' };
+  const loseMember = async () => {
+    await until(
+      'defrag to wait',
+      () => Promise.resolve(output.stderr.includes('reading a snapshot') || output.stderr),
+      { timeoutMs: 60_000 },
+    );
+    await cluster.killEtcd('n2');
+    await reader.return();
+  };
+  const argv = ['defrag', 'n1', '--yes', '--cluster-name', 'local'];
+  const [{ stderr }] = await Promise.all([
+    runPlugin(argv, { environment: cluster.environment, meanwhile: (_, live) => (output = live) }),
+    loseMember(),
+  ]);
+  expect(stderr).toContain('without it quorum would be lost');
+  await cluster.restartEtcd('n2');
+});

@@ -72,7 +72,7 @@ interface Target {
  * Waits until nobody reads the member's database. etcd would otherwise do the waiting, with its locks taken. This
  * agent's readers are asked to leave, and those of another agent leave at their deadline.
  * @returns a lock that keeps this agent's readers away.
- * @throws {Failure} `member-busy`, or an unmet need.
+ * @throws {Failure} `member-busy`, `cluster-changed`, or an unmet need.
  */
 async function waitForReaders(
   { name, url, isOwn, metrics, sizeBytes }: Target,
@@ -80,7 +80,11 @@ async function waitForReaders(
 ): Promise<Disposable> {
   const { admission } = metrics;
   const timeoutMs = readersTimeoutMs + readDeadlineMs(sizeBytes);
+  let hasWaited = false;
   return await pollUntil({ timeoutMs, intervalMs: readersPollEveryMs, signal: context.signal }, async (hasTimedOut) => {
+    // Another member may have gone down in the meantime.
+    if (hasWaited) await context.verifyAgain();
+    hasWaited = true;
     // Check each time, because a reader's copy takes disk space too.
     await context.requireNeeds({ kind: 'defragment', endpoints: [{ name, url }] }, isOwn ? 'here' : 'everywhere');
     using lock = new DisposableStack();

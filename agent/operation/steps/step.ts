@@ -30,6 +30,8 @@ export interface StepContext extends HostNode {
   readonly etcdOptions?: () => Promise<ReadonlyMap<string, string> | undefined>;
   /** Checks what a step needs, on this node or on all nodes of the operation. @throws {Failure} the first unmet need. */
   readonly requireNeeds: (step: Step, where: 'here' | 'everywhere') => Promise<void>;
+  /** Checks the phase's assumptions again, after a wait. @throws {Failure} `cluster-changed`. */
+  readonly verifyAgain: () => Promise<void>;
   readonly control: (workload: Workload) => WorkloadControl;
   /** The nodes that must not run etcd any more. */
   readonly fences: Pick<FencedNodeRegistry, 'all' | 'put'>;

@@ -1,7 +1,12 @@
 import { inLines, type Message } from '../../../core/advice.ts';
 import { newestScheduleRecords, type ScheduleAssessment } from '../../../core/backup/assess.ts';
 import type { RunRecord } from '../../../core/backup/node-state.ts';
-import { judgeBackups, type BackupProblemKind, type BackupVerdict } from '../../../core/backup/verdict.ts';
+import {
+  endangersBackups,
+  judgeBackups,
+  type BackupProblemKind,
+  type BackupVerdict,
+} from '../../../core/backup/verdict.ts';
 import { exitCode, type ExitCode, advise } from '../../../core/failure.ts';
 import { unknownScheduleFailure } from '../../backups/schedule/run-run.ts';
 import { fetchBackupStates } from '../../cluster/backup-states.ts';
@@ -117,7 +122,8 @@ function answerOf({ verdict, problems, schedules }: BackupVerdict): string {
   return 'Backups are AT RISK';
 }
 
-function stateCell({ name, paused, underWay, recent }: ScheduleAssessment, { problems }: BackupVerdict): Cell {
+function stateCell({ name, paused, underWay, recent }: ScheduleAssessment, judged: BackupVerdict): Cell {
+  const problems = judged.problems.filter(endangersBackups);
   const problem =
     problems.find(({ schedule }) => schedule === name) ??
     (paused ? undefined : problems.find(({ schedule }) => schedule === null));

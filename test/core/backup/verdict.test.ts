@@ -80,7 +80,7 @@ test.each<[what: string, more: Partial<BackupState>, kind: BackupProblemKind]>([
     { runs: [], schedules: checked({ tick: ago(-month), fullTick: ago(-month) }) },
     'backup-overdue',
   ],
-  ['skipped retention', skipped('retention', 'main'), 'work-held-back'],
+  ['skipped retention', skipped('retention', 'main'), 'backup-retention-failed'],
   ['a skipped renewal', skipped('renewal', 'cp1'), 'work-held-back'],
   [
     'a skipped defragmentation',
@@ -103,23 +103,23 @@ test.each<[what: string, more: Partial<BackupState>, kind: BackupProblemKind]>([
 ])('%s is reported everywhere', async (_what, more, kind) => {
   const backups = state(more);
   const judged = judgeBackups([backups], nowMs);
-  expect([judged.verdict, ...judged.problems.map((problem) => problem.kind)]).toEqual(['at-risk', kind]);
+  const verdict = kind === 'work-held-back' ? 'restorable' : 'at-risk';
+  expect([judged.verdict, ...judged.problems.map((problem) => problem.kind)]).toEqual([verdict, kind]);
   const what = judged.problems[0]?.what ?? '';
 
   const lines = String(formatScheduleStatus(judged, nowMs, { widthColumns: undefined, paint: (_style, text) => text }));
   expect(lines).toContain(what);
-  expect(lines).not.toContain('on time');
-  expect(summarizeBackups([backups], nowMs)).toMatchObject({ verdict: 'at-risk', problems: [{ kind }] });
+  expect(lines.includes('on time')).toBe(verdict === 'restorable');
+  expect(summarizeBackups([backups], nowMs)).toMatchObject({ verdict, problems: [{ kind }] });
   const { findings } = diagnose(inspected([{}, {}, {}], { ofNodes: [{ backups }] })).diagnosis;
   expect(findings).toContainEqual(expect.objectContaining({ rule: kind, what }));
   const metrics = await buildMetricsRegistry('cp1', { ...everySignal, verdict: judged }).metrics();
-  expect(metrics).toContain('kubectl_etcd_backups_restorable{node="cp1"} 0');
+  expect(metrics).toContain(`kubectl_etcd_backups_restorable{node="cp1"} ${Number(verdict === 'restorable')}`);
   expect(metrics).toContain(`problem="${kind}"} 1`);
   expect(backupNoticeFor(schedule, judged, undefined)?.text).toContain(what);
 });
 
 test.each<[what: string, states: BackupState[], verdict: string]>([
-  ['a skipped defragmentation was turned off', [state(skipped('defragmentation', 'main'))], 'restorable'],
   ['a recent backup is in the store', [state()], 'restorable'],
   [
     'a new schedule has not been due',
@@ -218,4 +218,8 @@ test('reports a declaration that the agents ignore, but not a node that cannot r
   expect(kinds({ readAt, problem }, {})).toEqual(['backup-declaration-ignored']);
   expect(kinds({ problem }, {})).toEqual(['backup-declaration-ignored']);
   expect(kinds({ problem }, { readAt })).toEqual([]);
+});
+
+test('a skipped defragmentation is no longer reported once it is turned off', () => {
+  expect(judgeBackups([state(skipped('defragmentation', 'main'))], nowMs).problems).toEqual([]);
 });

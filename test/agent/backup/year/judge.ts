@@ -31,7 +31,7 @@ export interface Violation {
 type Court = Pick<World, 'time' | 'bucket' | 'ledger' | 'url' | 'clusters' | 'production' | 'identityOf' | 'tell'>;
 
 /** Problems that don't say that a restore may fail. */
-const sideIssues: ReadonlySet<string> = new Set(['backup-retention-failed', 'work-held-back']);
+const sideIssues: ReadonlySet<string> = new Set(['backup-retention-failed']);
 const never = new AbortController().signal;
 
 export class Judge {
