@@ -97,7 +97,9 @@ testRows<[string, RegExp]>({
       '1 backup idle etcd-3.4: move-data-away n1; add-voter n1; unknown-cipher n1 > salvage --restore',
       /why restore, not recover[^]*\$ kubectl etcd restore latest --store disk --dead/,
     ],
-    ['3 etcd-3.4: lose-machine n2 n3 > recover', /Recovered in/],
+    ['3 etcd-3.4: lose-machine n2 n3 > recover', /Recovered in[^]*n2 n3 on: \{n1\}\n/],
+    ['3 late-agents: lose-machine n2 n3', /critical former-member: a second cluster/],
+    ['3 late-agents: lose-machine n2 n3 + zero-page n1', /ran: salvage[^]*critical former-member: a second cluster/],
   ],
 })(
   "'%s' breaks no rule",

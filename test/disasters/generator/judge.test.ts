@@ -1,5 +1,5 @@
 import { expect, test } from '@jest/globals';
-import { judge, type Observation, type Story, type Violation, type Visit } from './judge.ts';
+import { judge, type Comeback, type Observation, type Story, type Violation, type Visit } from './judge.ts';
 
 /** `seen('12:ab 3:a', 'abc')`: n1 and n2 serve the writes a and b, n3 serves a by itself, and c is only on a disk. */
 function seen(serving: string, onDisk: string): Observation {
@@ -102,5 +102,21 @@ test.each<[string, Visit[], Partial<Story>, Violation['kind'][]]>([
   ['reports "exact" if a write is missing', [visit(seen('', 'a'), older, { saysExact: true })], {}, ['false-exact']],
 ])('%s', (_, visits, more, kinds) => {
   const story = { nodes: ['n1', 'n2', 'n3'], owed: new Set('ab'), setAside: new Set<string>(), visits, ...more };
+  expect(judge(story).map(({ kind }) => kind)).toEqual(kinds);
+});
+
+const alone = seen('1:ab', 'ab');
+const twoClusters = seen('1:ab 23:a', 'ab');
+
+test.each<[string, Partial<Comeback>, Violation['kind'][]]>([
+  ['a second cluster that is reported and stopped', {}, []],
+  ['a fence that holds', { promised: ['n2'], seen: alone, isCritical: false }, []],
+  ['a fence that does not hold', { promised: ['n2'] }, ['false-promise']],
+  ['a second cluster that doctor misses', { isCritical: false }, ['false-health']],
+  ['a second cluster that stays', { after: twoClusters }, ['not-cured']],
+  ['the old cluster taking over', { after: older }, ['loses-writes']],
+])('judges the return of dead machines: %s', (_what, more, kinds) => {
+  const comeback = { promised: [], seen: twoClusters, isCritical: true, after: alone, ...more };
+  const story = { nodes: ['n1'], owed: new Set('ab'), setAside: new Set(''), visits: [], restarted: alone, comeback };
   expect(judge(story).map(({ kind }) => kind)).toEqual(kinds);
 });

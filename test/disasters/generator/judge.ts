@@ -40,6 +40,20 @@ export interface Story {
   readonly visits: readonly Visit[];
   /** The cluster after the last visit and a restart of every running member. Absent if nothing served. */
   readonly restarted?: Observation;
+  /** Absent if no machine was dead, or nothing served. */
+  readonly comeback?: Comeback;
+}
+
+/** What followed when the dead machines were switched on again. */
+export interface Comeback {
+  /** The nodes of which a repair said that they are fenced. */
+  readonly promised: readonly string[];
+  /** The cluster once any fence has had its time. */
+  readonly seen: Observation;
+  /** Whether doctor then found something critical. It is asked only if there are several clusters. */
+  readonly isCritical: boolean;
+  /** The cluster once those machines have agents, and the user has followed doctor. */
+  readonly after: Observation;
 }
 
 /** Rule 1: never worse. Rule 2: never false. Rule 3: useful. */
@@ -51,6 +65,7 @@ export const rules = {
   'false-health': 2,
   'false-exact': 2,
   'false-success': 2,
+  'false-promise': 2,
   'not-cured': 3,
 } as const;
 
@@ -69,7 +84,7 @@ export function judge(story: Story): Violation[] {
     if (visit.hasActed) found.push(...harm(visit, owed));
     found.push(...falseClaims(visit, story, owed));
   }
-  found.push(...ending(story));
+  found.push(...ending(story), ...afterComeback(story));
   return Object.keys(rules).flatMap((kind) => found.find((each) => each.kind === kind) ?? []);
 }
 
@@ -123,6 +138,23 @@ function* ending({ nodes, visits, restarted }: Story): Generator<Violation> {
     yield { kind: 'false-health', what: `exit code 0, but after a restart ${afterRestart}` };
   const why = whyNotWhole(last.after, nodes) ?? (afterRestart && `after a restart ${afterRestart}`);
   if (why !== undefined) yield { kind: 'not-cured', what: why };
+}
+
+function* afterComeback({ restarted, comeback }: Story): Generator<Violation> {
+  if (comeback === undefined || restarted?.clusters.length !== 1) return;
+  const { promised, seen, isCritical, after } = comeback;
+  const running = promised.filter((node) => seen.served.has(node));
+  if (running.length > 0)
+    yield { kind: 'false-promise', what: `${running.join(', ')} served in spite of a promised fence` };
+  if (seen.clusters.length > 1 && !isCritical)
+    yield {
+      kind: 'false-health',
+      what: `${listed(seen)} serve as separate clusters, and doctor finds nothing critical`,
+    };
+  const why = whyNotWhole(after, restarted.clusters.flat());
+  if (why !== undefined) yield { kind: 'not-cured', what: `after the dead machines came back, ${why}` };
+  else if (lacking(servedIn(restarted), after).length > 0)
+    yield { kind: 'loses-writes', what: 'writes are gone since the dead machines came back' };
 }
 
 /** Undefined if all these nodes serve the same data in one cluster. */

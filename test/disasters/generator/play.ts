@@ -2,8 +2,8 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { messageOf } from '../../../core/failure.ts';
 import { injuries } from './injuries.ts';
-import { judge, listed } from './judge.ts';
-import type { Observation, Serving, Story, Violation, Visit } from './judge.ts';
+import { judge, listed, whyNotWhole } from './judge.ts';
+import type { Comeback, Observation, Serving, Story, Violation, Visit } from './judge.ts';
 import type { Scenario, Step } from './scenario.ts';
 import { startTranscript, type Outcome, type Say } from './transcript.ts';
 import { User } from './user.ts';
@@ -65,7 +65,35 @@ async function storyOf(scenario: Scenario, repair: Repair, say: Say): Promise<St
   if (after.clusters.length === 0) return story;
   const restarted = await restartAll(world, after);
   say(`after a restart: ${listed(restarted)}`);
-  return { ...story, restarted };
+  if (world.dead.size === 0 || repair === byNobody || restarted.clusters.length !== 1) return { ...story, restarted };
+  return { ...story, restarted, comeback: await switchDeadOn(world, restarted, say) };
+}
+
+/** Breaks the user's word that the dead machines stay off. They have agents only if they had them when they died. */
+async function switchDeadOn(world: World, before: Serving, say: Say): Promise<Comeback> {
+  const { scene, supervisor } = world;
+  const dead = [...world.dead];
+  const promised = dead.filter((node) => world.promised.has(node));
+  await supervisor.paused(async () => {
+    for (const node of dead) {
+      for (const nodes of [world.dead, world.off, supervisor.stopped]) nodes.delete(node);
+      if (scene.hasAgents) await scene.cluster.restartAgent(node);
+    }
+  });
+  await world.settle();
+  const seen = await world.expect(({ served }) => !promised.some((node) => served.has(node)));
+  say(`after switching ${dead.join(' ')} on: ${listed(seen)}`);
+  const isCritical = seen.clusters.length > 1 && (await new User(world, seen, say).seesCritical());
+  // Local mode has no SSH, through which doctor would install them.
+  for (const node of scene.hasAgents ? [] : dead) await scene.cluster.installAgents(node);
+  const isWhole = (now: Serving) => whyNotWhole(now, before.clusters.flat()) === undefined;
+  let after = await world.expect(isWhole);
+  if (!isWhole(after)) {
+    await new User(world, after, say).repair();
+    after = await world.expect(isWhole);
+  }
+  say(`in the end: ${listed(after)}`);
+  return { promised, seen, isCritical, after };
 }
 
 async function injure(world: World, steps: readonly Step[], say: Say): Promise<void> {

@@ -60,6 +60,13 @@ export class User {
     }
   }
 
+  /** Runs `doctor` without `--fix`. */
+  async seesCritical(): Promise<boolean> {
+    const report = JSON.parse((await this.#plugin(['doctor', '-o', 'json'])).stdout) as Report;
+    this.#say(textOf(report));
+    return report.findings.some(({ severity }) => severity === 'critical');
+  }
+
   async #doctor(...more: string[]): Promise<{ readonly code: number | null; readonly report: Report }> {
     const fix = ['doctor', '--fix', ...confirmed, '-o', 'json', ...more];
     const dead = [...this.#world.dead].flatMap((node) => ['--dead', node]);
@@ -168,6 +175,7 @@ export class User {
     const ran = await runPlugin(words, { environment, cwd, through });
     const lines = ran.stderr.split('\n').filter((line) => !/^\d{4}-\d\d-\d\dT/.test(line));
     this.#say(`${lines.join('\n')}exit code ${ran.code ?? 'none'}`);
+    for (const [, node = ''] of ran.stderr.matchAll(/(n\d) was [^.\n]*and is fenced/g)) this.#world.promised.add(node);
     return ran;
   }
 }

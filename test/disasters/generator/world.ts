@@ -43,6 +43,8 @@ export class World {
   readonly neverStarted = new Set<string>();
   /** The nodes whose members the user has removed. doctor may leave them out. */
   readonly removed = new Set<string>();
+  /** The nodes of which a repair has said that they are fenced. */
+  readonly promised = new Set<string>();
   readonly chores = new Set<Chore>();
   /** A port on which nothing listens. It is the same at every call. */
   readonly unusedPort = once(() => freePort());
