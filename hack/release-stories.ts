@@ -78,6 +78,7 @@ export const stories: readonly Story[] = [
 
   onLab(one, 'kubectl works on a snapshot', 'snapshot-open', 'serves a backup'),
   onLab(one, 'undelete brings a namespace back', 'undelete', 'without any backup'),
+  onLab(one, 'the tutorial and maintenance need only the API server', 'tutorial', 'one node'),
 
   ...onProcesses,
 ];

@@ -1,5 +1,7 @@
 /** What to tell a user whose cluster has no agents. Pure. */
+import type { AdviceStep } from '../../core/advice.ts';
 import type { ApiServerView } from '../connect/agent/connection.ts';
+import { isPrivateMountError, privateMountAdvice } from '../connect/container-nodes.ts';
 import { guessSshDestinations } from '../connect/ssh/guess-destinations.ts';
 import { formatCount } from '../report/counted.ts';
 import type { NodeAddresses } from './join-nodes.ts';
@@ -22,7 +24,9 @@ export function waysToRun(
   command: readonly string[],
   { whyNoPods }: ApiServerView,
   nodes: readonly NodeAddresses[],
-): { readonly note: string; readonly args: readonly string[] }[] {
+): readonly AdviceStep[] {
+  // The pods of `install` would fail in the same way.
+  if (isPrivateMountError(whyNoPods)) return privateMountAdvice;
   const flags = whyNoPods === null ? ['--temporary-pods'] : ['--ssh', guessSshDestinations(nodes)];
   return [
     { note: 'without installing anything', args: [...command, ...flags] },

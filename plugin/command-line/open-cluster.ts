@@ -1,7 +1,8 @@
 import { existsSync } from 'node:fs';
+import { networkInterfaces } from 'node:os';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { inLines } from '../../core/advice.ts';
-import { exitCode, Failure, catchFailure, type ExitCode } from '../../core/failure.ts';
+import { inLines, type Message } from '../../core/advice.ts';
+import { advise, exitCode, Failure, catchFailure, type ExitCode } from '../../core/failure.ts';
 import { defaultSocketPath } from '../../core/protocol/paths.ts';
 import type { ClusterConnection } from '../connect/agent/connection.ts';
 import type { CommandContext, ClusterAccessFlags, UnconnectedInput } from '../connect/context.ts';
@@ -10,13 +11,13 @@ import type { PodUse } from '../deliver/pods/before-install.ts';
 
 /**
  * How a command reaches installed agents. Default: through the API server, or directly if it is down.
- * `direct`: always directly, because the command may stop the API server.
- * `coordinated`: like `direct`, but the API server alone will do, because a node can finish the work.
- * `prefer-direct`: through the API server only if there is no other route.
+ * `operation`: directly, because the command may stop the API server. If no agent can be reached that way, the API
+ * server will do, because a node can finish the work.
+ * `prefer-direct`: the same, for commands that stop nothing, and so don't ask for an access file if they can't connect.
  * `quickly`: for commands that do only a brief read.
  * `inspecting`: the API server lists the nodes and authorizes the user, but the agents are asked directly if possible.
  */
-export type ConnectMode = 'direct' | 'coordinated' | 'prefer-direct' | 'quickly' | 'inspecting';
+export type ConnectMode = 'operation' | 'prefer-direct' | 'quickly' | 'inspecting';
 
 interface Opening extends UnconnectedInput<ClusterAccessFlags> {
   readonly connect?: ConnectMode | undefined;
@@ -53,7 +54,7 @@ export async function openCluster({
     const { connectToMachines } = await import('../deliver/machines/connect.ts');
     // Default to a direct connection, because `doctor` hands it to remedies that stop the API server.
     const usual = () =>
-      connectBy(connect === 'prefer-direct' || connect === 'quickly' ? connect : 'direct', flags, context);
+      connectBy(connect === 'prefer-direct' || connect === 'quickly' ? connect : 'operation', flags, context);
     return withSelectedEtcd(await connectToMachines(machines, { flags, context, usual }), flags);
   }
   const isChosen = flags.access !== undefined && flags.access !== '';
@@ -71,6 +72,12 @@ export async function openCluster({
   const instead = isLate && !existsSync(defaultSocketPath) ? await findThisNode() : undefined;
   if (instead !== undefined) return await startFrom(instead);
   const found = await connecting;
+  // The agents may not know the URL in a node's own kubeconfig, such as that of a load balancer.
+  const ownNode =
+    !(found instanceof Failure) && found.hasOnlyApiServer === true && includesThisMachine(found)
+      ? await findThisNode()
+      : undefined;
+  if (ownNode !== undefined) return await startFrom(ownNode);
   if (!(found instanceof Failure) && (isChosen || hasAgents(found))) return withSelectedEtcd(found, flags);
   if (found instanceof Failure && (isChosen || context.signal.aborted)) throw found;
   const here = await findThisNode(found instanceof Failure ? found : undefined);
@@ -85,8 +92,8 @@ export async function openCluster({
 }
 
 /**
- * Runs a command's work, which connects when it needs to. If that ends in a problem while no agent is installed, says
- * how to type the commands that were advised.
+ * Runs a command's work, which connects when it needs to. If that ends in a problem while the agents are missing or out
+ * of reach, says how to type the commands that were advised.
  */
 export async function withCluster(
   opening: Opening,
@@ -95,18 +102,32 @@ export async function withCluster(
   const { terminal } = opening.context;
   let last: ClusterConnection | undefined;
   const outcome = await catchFailure(work(async () => (last = await openCluster(opening))));
-  const hint = last?.toInstall?.hint();
+  if (outcome === exitCode.done) return outcome;
+  const wayIn = last && (await containerAdvice(last, opening.context.signal));
+  const hint = wayIn ?? last?.toInstall?.hint();
   if (outcome instanceof Failure) {
     const { reason, what, why, node, exit, advice, next } = outcome;
-    if (hint === undefined || next?.includes('kubectl etcd') !== true) throw outcome;
+    if (hint === undefined || (wayIn === undefined && next?.includes('kubectl etcd') !== true)) throw outcome;
     throw new Failure({ reason, what, why, node, exit, cause: outcome, next: inLines([advice, hint]) });
   }
-  if (hint !== undefined && outcome !== exitCode.done && terminal.hasShownCommand) terminal.note(`\n${hint}`);
+  if (hint !== undefined && (wayIn !== undefined || terminal.hasShownCommand)) terminal.note(advise`\n${hint}`);
   return outcome;
+}
+
+/** On kind, the way to agents that this machine can't reach. The command's own advice assumes SSH or an open port. */
+async function containerAdvice(connection: ClusterConnection, signal: AbortSignal): Promise<Message | undefined> {
+  if (connection.containerEngine === undefined || signal.aborted) return undefined;
+  return await (await import('../deliver/closed-ports.ts')).adviceForUnreachedContainers(connection, signal);
 }
 
 function isPendingAfter(work: Promise<unknown>, delayMs: number): Promise<boolean> {
   return Promise.race([work.then(() => false), sleep(delayMs, true, { ref: false })]);
+}
+
+/** Goes by address, because a copy of this machine's cluster has the same CA, UID and node names. */
+function includesThisMachine({ nodes }: ClusterConnection): boolean {
+  const own = Object.values(networkInterfaces()).flatMap((each) => each ?? []);
+  return own.some(({ address }) => nodes.some(({ addresses }) => addresses.includes(address)));
 }
 
 function hasAgents({ nodes, isUnenrolled }: ClusterConnection): boolean {
@@ -120,8 +141,6 @@ async function connectBy(
 ): Promise<ClusterConnection> {
   if (connect === undefined || connect === 'quickly' || connect === 'inspecting')
     return connectToCluster(flags, context, connect);
-  if (connect === 'direct')
-    return (await import('../connect/without-api-server.ts')).connectWithoutApiServer(flags, context);
   const { connectForOperation } = await import('../connect/for-operation.ts');
   try {
     return await connectForOperation(flags, context, { needsAccessFile: connect === 'prefer-direct' });

@@ -5,12 +5,13 @@ import type { KubernetesClusterClient, DiscoveredCluster } from './kubeconfig/cl
 /** The agents of a cluster, reached by exec through its API server. */
 export function connectThroughApi(
   cluster: KubernetesClusterClient,
-  { name, uid, nodes, unsupported }: DiscoveredCluster,
+  { name, uid, nodes, containerEngine, unsupported }: DiscoveredCluster,
 ): ConnectionBy<'api-server'> {
   return {
     route: 'api-server',
     cluster: { name: name ?? cluster.config.getCurrentCluster()?.name ?? 'kubernetes', uid },
     nodes,
+    containerEngine,
     unsupported: unsupported && asFailed(unsupported),
     open: async (node, signal) =>
       (await import('./agent/exec-stream.ts')).openExecStream(

@@ -4,10 +4,16 @@
  */
 import { isDeepStrictEqual } from 'node:util';
 import type { Message } from '../../core/advice.ts';
+import { isUnreachable } from '../../core/coordination/agents.ts';
 import { advise, Failure } from '../../core/failure.ts';
+import { fetchAgentReports } from '../cluster/ask-agent.ts';
+import { isAgentReport } from '../cluster/inspect-cluster.ts';
 import type { LoadedAccessFile } from '../connect/agent/access-directory.ts';
 import type { NetworkAccessFile } from '../connect/agent/access-file-format.ts';
+import { isExecTransportFailure, nodesWithAgent, type ClusterConnection } from '../connect/agent/connection.ts';
 import { dialAddress } from '../connect/agent/dial-place.ts';
+import { isAgentMissing } from '../connect/agent/link-failure.ts';
+import { runOnNodeAdvice } from '../connect/container-nodes.ts';
 import { guessSshDestinations } from '../connect/ssh/guess-destinations.ts';
 import { writeAccessFile } from './enroll/issue-access.ts';
 
@@ -63,11 +69,33 @@ export function formatAccessFileNotes(
   ];
   const connects = ways.length === 0 ? '' : `connects ${ways.join(' and ')} when the API server is down, `;
   return [
-    ...(lost.length === 0
-      ? []
-      : [
-          advise`warning: port ${String(lost[0]?.port)} of ${names(lost)} does not answer from this machine, so restore, recover and other commands that work without the API server would fail here\n  next  if the node is up, open the port, or use SSH instead: $ kubectl etcd install --ssh ${guessSshDestinations(lost)}`,
-        ]),
+    ...(lost.length === 0 ? [] : [closedPortNote(access, lost)]),
     `${written ? 'Wrote' : 'Kept'} ${path}: ${connects}valid until ${access.expiresAt.slice(0, 10)}.`,
   ];
+}
+
+function closedPortNote(access: NetworkAccessFile, lost: NetworkAccessFile['nodes']): Message {
+  // That is normal on kind, and the user can't change it.
+  if (access.containerEngine !== undefined)
+    return advise`This machine reaches kind's nodes through the API server. If that is ever down, run commands ${runOnNodeAdvice(access, ['doctor'])}`;
+  const names = lost.map(({ name }) => name).join(', ');
+  return advise`warning: port ${String(lost[0]?.port)} of ${names} does not answer from this machine, so you could not repair an outage of the API server from here\n  next  if the node is up, open the port, or use SSH instead: $ kubectl etcd install --ssh ${guessSshDestinations(lost)}`;
+}
+
+/** Undefined if this machine has a way to every one of kind's nodes that is running. */
+export async function adviceForUnreachedContainers(
+  connection: ClusterConnection,
+  signal: AbortSignal,
+): Promise<Message | undefined> {
+  const nodes = nodesWithAgent(connection);
+  const reports = await fetchAgentReports(connection, nodes, signal);
+  const reached = nodes.filter(({ name }) => isAgentReport(reports.get(name)));
+  const unreached = [...reports].flatMap(([name, report]) => {
+    const isCutOff = report instanceof Failure && (isExecTransportFailure(report) || isUnreachable(report));
+    return isCutOff && !isAgentMissing(report) ? name : [];
+  });
+  // If one node's port answers, the way to the others is open too.
+  if (unreached.length === 0 || (connection.route === 'access-file' && reached.length > 0)) return undefined;
+  const there = runOnNodeAdvice({ ...connection, nodes: [...reached, ...nodes] }, ['doctor']);
+  return advise`This machine cannot reach ${unreached.join(', ')}, and kind's nodes have no SSH. Run commands ${there}`;
 }

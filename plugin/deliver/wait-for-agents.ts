@@ -1,10 +1,12 @@
 import { setTimeout as sleep } from 'node:timers/promises';
+import { inLines } from '../../core/advice.ts';
 import { Failure } from '../../core/failure.ts';
 import type { AgentReport } from '../../core/protocol/messages.ts';
 import { programVersion } from '../../core/version.ts';
 import { fetchAgentReports } from '../cluster/ask-agent.ts';
 import { isAgentReport } from '../cluster/inspect-cluster.ts';
 import type { ClusterNodeInfo, ClusterConnection } from '../connect/agent/connection.ts';
+import { isPrivateMountError, privateMountAdvice } from '../connect/container-nodes.ts';
 import type { KubernetesClusterClient } from '../connect/kubeconfig/cluster.ts';
 import { connectThroughApi } from '../connect/through-api-server.ts';
 import type { Progress } from '../report/progress.ts';
@@ -33,6 +35,8 @@ export async function waitForAgents(options: {
   /** Set if the image doesn't contain the program. */
   readonly courier: PodProgramUploader | undefined;
   readonly progress: Progress;
+  /** Set if there were no pods before. An old pod may still show an error whose cause the user has just removed. */
+  readonly isFirstInstall: boolean;
   readonly timeoutMs: number;
   readonly signal: AbortSignal;
 }): Promise<AgentRolloutStatus> {
@@ -77,7 +81,10 @@ export async function waitForAgents(options: {
     const isSending = courier?.showOn(progress) === true;
     if (isSending) endMs = performance.now() + timeoutMs;
     // Delivery has already been retried, so waiting longer won't help.
-    const isInVain = waiting.length > 0 && waiting.every((node) => courier?.stateOf(node) instanceof Failure);
+    const isUndelivered = (node: ClusterNodeInfo) => courier?.stateOf(node) instanceof Failure;
+    const isInVain =
+      waiting.length > 0 &&
+      waiting.every((node) => isUndelivered(node) || (options.isFirstInstall && hasPrivateRoot(node)));
     if ((waiting.length === 0 && rolledOut) || isInVain || performance.now() > endMs)
       return { connection, reports: answered };
     if (isSending) told = '';
@@ -87,6 +94,22 @@ export async function waitForAgents(options: {
     }
     await sleep(pollEveryMs, undefined, { signal });
   }
+}
+
+function hasPrivateRoot({ agent }: ClusterNodeInfo): boolean {
+  return isPrivateMountError(agent?.reason);
+}
+
+/** @throws {Failure} `agent-not-started` if no node's runtime accepts the agent's mount of the host. */
+export function assertPodsCanMountHost({ nodes }: ClusterConnection): void {
+  if (nodes.length === 0 || !nodes.every(hasPrivateRoot)) return;
+  throw new Failure({
+    reason: 'agent-not-started',
+    what: "the agent's pod cannot start, because the node's / is a private mount",
+    node: nodes[0]?.name,
+    why: nodes[0]?.agent?.reason,
+    next: inLines(privateMountAdvice),
+  });
 }
 
 /** False for pods of an earlier installation, which also respond until they are replaced. */

@@ -19,6 +19,7 @@ import { type Consent, objectionsTo, review, type ReviewedPlan, reviewEffects } 
 import { withInitialAssumptions } from './assumptions.ts';
 import { chooseCoordinator, fetchCoordinatorCandidates } from './coordination/candidates.ts';
 import type { ExecuteOperationOptions } from './coordination/drive.ts';
+import { assertOwnApiServerReturns } from './coordination/only-api-server.ts';
 import { unfencedWarnings } from './fences.ts';
 import { assertPreflightPasses, buildPreflightRequests, checkApiServerSettings } from './needs.ts';
 import { assertAgentsUnderstand } from './older-agents.ts';
@@ -182,12 +183,14 @@ async function reviewOperation(draft: OperationDraft, sources: Sources): Promise
   ]);
   await assertAgentsUnderstand(connection, reviewed, signal);
   // Refuse now rather than after the prompt.
-  if (connection.hasOnlyApiServer === true)
+  if (connection.hasOnlyApiServer === true) {
+    assertOwnApiServerReturns(plan, connection);
     chooseCoordinator(await fetchCoordinatorCandidates(connection, plan, signal), {
       plan,
       connection,
       context: sources,
     });
+  }
   const effects = effectsOf(plan, cluster);
   const allNotes = [...notes, ...ofNodes.map((warning) => `warning: ${warning}`)];
   return {

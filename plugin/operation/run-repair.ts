@@ -12,6 +12,7 @@ import type { Terminal } from '../report/terminal.ts';
 import type { Effect } from '../safety/effects.ts';
 import type { DoubtFlags } from '../safety/guard.ts';
 import { type Consent, unsettledDoubts } from '../safety/review.ts';
+import { lockOutLines } from './coordination/only-api-server.ts';
 import { type Proposal, type Propose, proposing, type Refusal, type RunContext, type Sources } from './propose.ts';
 import { runOperation } from './run-operation.ts';
 
@@ -151,8 +152,8 @@ function documentOf(proposal: Proposal): object {
 
 function textOf(proposal: Proposal): Message {
   if (proposal.is !== 'operation') return proposal.lines;
-  const { lines, connection } = proposal;
-  return advise`${lines}${warningLines(proposal)}${installationLines(connection)}${connection.hasOnlyApiServer === true ? onlyApiServer : ''}`;
+  const { lines, plan, connection } = proposal;
+  return advise`${lines}${warningLines(proposal)}${installationLines(connection)}${lockOutLines(plan, connection)}`;
 }
 
 function warningLines({ warnings }: Proposal): Message {
@@ -161,11 +162,6 @@ function warningLines({ warnings }: Proposal): Message {
     '',
   );
 }
-
-const onlyApiServer = `
-This machine reaches the nodes only through the API server. Once that is stopped, a node finishes the operation, and Ctrl-C cannot stop it.
-If a step fails while the API server is down, you need a root shell on a control-plane node to resume or roll back.
-`;
 
 function installationLines({ toInstall }: ClusterConnection): string {
   if (toInstall === undefined) return '';

@@ -1,5 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { type Message, mapText } from '../../core/advice.ts';
+import { type Message, mapText, stepCommand } from '../../core/advice.ts';
 import { omitUndefined } from '../../core/defined.ts';
 import { advise, exitCode, Failure, type ExitCode } from '../../core/failure.ts';
 import { apiServerReply, controlPlanePath } from '../../core/protocol/control-plane.ts';
@@ -152,8 +152,8 @@ function withApiServerView(assessed: StatusAssessment, connection: ClusterConnec
     ...facts.map((what) => ({ node: null, what, next: null })),
     ...waysToRun(['status'], apiServerView, nodes).map((way) => ({
       node: null,
-      what: way.note,
-      next: advise`$ kubectl etcd ${way.args}`,
+      what: String(way.note),
+      next: advise`$ ${stepCommand(way) ?? ''}`,
     })),
   ];
   return { ...assessed, document: { ...assessed.document, apiServerView, problems } };

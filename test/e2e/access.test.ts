@@ -28,15 +28,14 @@ describe('access files', () => {
     expectCode(await straight(stage.accessFile), 0);
   });
 
-  test('without an access file, read-only commands use the API server and the others suggest access save', async () => {
+  test('without an access file, commands use the API server, and access show suggests access save', async () => {
     const home = join(stage.work, 'empty');
     mkdirSync(home);
     const run = (...argv: string[]) => stage.plugin(argv, { environment: { HOME: home } });
     for (const noun of ['member', 'operation', 'kept']) expectCode(await run(noun, 'list'), 0);
     const show = await run('access', 'show');
     expectCode(show, 2);
-    const defrag = await run('defrag', '--yes', '--cluster-name', 'demo');
-    expectCode(defrag, 5);
-    for (const { stderr } of [show, defrag]) expect(stderr).toContain('kubectl etcd access save');
+    expect(show.stderr).toContain('kubectl etcd access save');
+    expectCode(await run('defrag', 'cp2', '--yes', '--cluster-name', 'demo'), 0);
   });
 });

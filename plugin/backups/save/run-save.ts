@@ -1,5 +1,6 @@
 import { mkdir, stat } from 'node:fs/promises';
 import { join, basename, dirname, resolve, sep } from 'node:path';
+import { inLines } from '../../../core/advice.ts';
 import { chooseEncoding, type EncodingSettings } from '../../../core/backup/encoding.ts';
 import { parseBackupEncodingFlags } from '../../../core/backup/flags/seal-flags.ts';
 import { storePath } from '../../../core/backup/paths.ts';
@@ -18,6 +19,7 @@ import { whyMemberOutsideCluster } from '../../cluster/choose-member.ts';
 import { describeApiServerView } from '../../cluster/not-installed.ts';
 import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
+import { isPrivateMountError, privateMountAdvice } from '../../connect/container-nodes.ts';
 import type { CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
 import { glyphs } from '../../report/glyphs.ts';
 import { formatNames, formatValue, parseOutputFormat } from '../../report/output.ts';
@@ -76,7 +78,9 @@ function requireAgents(connection: ClusterConnection): ClusterConnection {
     reason: 'no-agents',
     what: 'there is no agent on any control-plane node',
     why: describeApiServerView(view).join('\n'),
-    next: advise`to save without installing anything, add ${flag}\nor install the agents: $ kubectl etcd install`,
+    next: isPrivateMountError(view.whyNoPods)
+      ? inLines(privateMountAdvice)
+      : advise`to save without installing anything, add ${flag}\nor install the agents: $ kubectl etcd install`,
   });
 }
 

@@ -87,7 +87,7 @@ const renew = defineCommand({
   details:
     'Issues new certificates with new keys from the authority on each node, and keeps the old ones. Then restarts etcd and the API server one node at a time, or on all at once if there is no quorum. A CA that has expired, or is not valid yet, is first signed again with the same key.\n\nWorks with the API server down. With --all, it ends by renewing the workers named in --ssh.',
   arguments: { '[node]': 'Only this node; default: all' },
-  connect: 'direct',
+  connect: 'operation',
   flags: {
     '--all': "Also renew the API server's certificates, the kubeconfigs in /etc/kubernetes and the kubelet's",
     '--extend-ca': "Extend etcd's CA to ten years although it has not expired; with --all, all three CAs",

@@ -26,7 +26,7 @@ const repair = defineCommand({
     '<node>': 'Node to repair',
     '[component]': 'Such as kubelet, etcd or kube-apiserver; default: the first broken one',
   },
-  connect: 'direct',
+  connect: 'operation',
   flags: { ...consentFlags, ...dryRunFlag, ...outputFlag('json or yaml') },
   examples: {
     'See what changed on cp1, and what would be put back': 'kubectl etcd config repair cp1 --dry-run',
@@ -50,7 +50,7 @@ const set = defineCommand({
   details:
     'Saves a snapshot, then restarts one member at a time. If a member does not come back, all get their old settings again. Also updates kubeadm-config, so that upgrades keep the settings.\n\nSettings: quota-backend-bytes, heartbeat-interval, election-timeout, snapshot-count, log-level and initial-cluster-state. The value "default" removes a setting.',
   arguments: { '<settings...>': 'One or more NAME=VALUE' },
-  connect: 'direct',
+  connect: 'operation',
   flags: { ...consentFlags, ...dryRunFlag, ...outputFlag('json or yaml') },
   examples: {
     'Raise the quota, and clear the NOSPACE alarm': 'kubectl etcd config set quota-backend-bytes=8GiB',

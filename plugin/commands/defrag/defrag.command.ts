@@ -7,7 +7,7 @@ export const defrag = defineCommand({
   details:
     'Defragments one member at a time, the leader last, and only while the others keep quorum. If a database has reached its quota, also compacts the history and clears the NOSPACE alarm, so that the cluster accepts writes again.',
   arguments: { '[node...]': 'Nodes to defragment, even if it frees little space; default: all where it is worthwhile' },
-  connect: 'direct',
+  connect: 'operation',
   flags: { ...etcdSelectorFlag, ...consentFlags, ...dryRunFlag, ...outputFlag('json or yaml') },
   examples: {
     'Show how much space it would free': 'kubectl etcd defrag --dry-run',

@@ -81,8 +81,7 @@ export function createRepairer({
 /** A repair that may stop the API server can't use doctor's own connection, which may go through it. */
 function connectModeOf({ kind }: Repair): ConnectMode | undefined {
   if (kind === 'save' || kind === 'disarm') return undefined;
-  if (['restore', 'resume', 'rollback'].includes(kind)) return 'coordinated';
-  return ['move-leader', 'publish', 'renew-workers', 'renew-kubeconfig'].includes(kind) ? 'prefer-direct' : 'direct';
+  return ['move-leader', 'publish', 'renew-workers', 'renew-kubeconfig'].includes(kind) ? 'prefer-direct' : 'operation';
 }
 
 /** Loads each planner when it is needed: a healthy cluster needs none. */

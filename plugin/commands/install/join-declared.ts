@@ -13,6 +13,7 @@ import type { KubernetesClusterClient } from '../../connect/kubeconfig/cluster.t
 import { connectThroughApi } from '../../connect/through-api-server.ts';
 import { probeClosedAgentPorts } from '../../deliver/closed-ports.ts';
 import { enrollNodesAndSaveAccessFile } from '../../deliver/enroll/enroll-and-save.ts';
+import { assertPodsCanMountHost } from '../../deliver/wait-for-agents.ts';
 import type { Progress } from '../../report/progress.ts';
 import { confirmNewNodes } from './confirm-new-nodes.ts';
 import type { InstallFlags } from './flags.ts';
@@ -52,6 +53,7 @@ export async function joinDeclaredAgents(options: {
       return isEnrolled || hasTimedOut() ? found : keepPolling;
     },
   );
+  assertPodsCanMountHost(connection);
   const reports = await fetchAgentReports(connection, connection.nodes, signal);
   const clusterName =
     flags.name ?? (await fetchEnrolledName(connection, declaredName, signal)) ?? connection.cluster.name;

@@ -24,7 +24,7 @@ import { parseLifetime } from '../../deliver/enroll/life-flag.ts';
 import { chooseImageCommonToNodes } from '../../deliver/pods/shared-image.ts';
 import { PodProgramUploader } from '../../deliver/program/pod-uploader.ts';
 import { ProgramCache } from '../../deliver/program/program-cache.ts';
-import { waitForAgents, type AgentRolloutStatus } from '../../deliver/wait-for-agents.ts';
+import { assertPodsCanMountHost, waitForAgents, type AgentRolloutStatus } from '../../deliver/wait-for-agents.ts';
 import { validateConfirmationFlags } from '../../report/ask.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
@@ -128,9 +128,11 @@ export async function runInstall(options: UnconnectedInput<InstallFlags>): Promi
     const objects = installationObjects({ ...choices, clusterName, installedAt: at });
     for (const object of objects) await cluster.apply(object);
     const template = podTemplateLabelValue(objects);
-    return waitForAgents({ cluster, template, installedAt: at, courier, progress, timeoutMs, signal });
+    const isFirstInstall = present === undefined;
+    return waitForAgents({ cluster, template, installedAt: at, isFirstInstall, courier, progress, timeoutMs, signal });
   };
   let agents = await install(installedAt);
+  assertPodsCanMountHost(agents.connection);
   // Agents that had no working pods can be asked only now.
   if (ownName === undefined && (present?.name !== undefined || clusterName === defaultName))
     clusterName = (await fetchEnrolledName(agents.connection, present?.name, signal)) ?? clusterName;

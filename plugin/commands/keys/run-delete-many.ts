@@ -15,9 +15,9 @@ import { rangeDeletionReply, deleteRangesPath } from '../../../core/protocol/key
 import { parseDurationFlag } from '../../../core/time-flag.ts';
 import { saveFromUndamagedMember } from '../../backups/save/from-sound-member.ts';
 import { saveSnapshot } from '../../backups/save/save.ts';
+import { openCluster } from '../../command-line/open-cluster.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandContext, CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
-import { connectWithoutApiServer } from '../../connect/without-api-server.ts';
 import { matchingCustomResources, resolveResourceName } from '../../keys/custom-resources.ts';
 import { LiveKeyReader } from '../../keys/live-keys.ts';
 import { encodeKeyAsByteString, creationTimeText, decodeKeyAsUtf8, type ListedKey } from '../../keys/reader.ts';
@@ -239,7 +239,8 @@ async function offerToReclaim({ flags, context }: Options, connection: ClusterCo
   const open = () => Promise.resolve(connection);
   await runCompact({ flags: { ...agreed, revision: 'latest' }, context, open });
   // Defragmenting a member also pauses its API server.
-  await runRepair(proposeDefrag, {}, { flags: agreed, context, open: () => connectWithoutApiServer(flags, context) });
+  const reopen = () => openCluster({ connect: 'operation', machines: connection.ssh?.nodes ?? [], flags, context });
+  await runRepair(proposeDefrag, {}, { flags: agreed, context, open: reopen });
 }
 
 // Selects the keys for a bulk `del`, measures them, and splits them into batches.

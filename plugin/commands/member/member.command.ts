@@ -33,7 +33,7 @@ const add = defineCommand({
   details:
     "The node needs an agent. If it lacks etcd's manifest or certificates, they are created; if it lacks etcd's certificate authority, that is copied from a healthy node with its private key.\n\nThe new member copies the data of the others before it votes. Then the manifests of the other members are updated, one node at a time.",
   arguments: { '<node>': 'Node to add the member on' },
-  connect: 'direct',
+  connect: 'operation',
   flags: {
     ...memberFlags,
     ...lostDiskFlag,
@@ -59,7 +59,7 @@ const fence = defineCommand({
   summary: 'Stop members that were left out, but are back',
   details:
     'For machines that missed a restore or a recovery, and have no agent to stop them. Installs the agent, which keeps etcd and the control plane stopped there and leaves the data in place. Then saves a snapshot of that data to the current directory, and says what was written there.',
-  connect: 'direct',
+  connect: 'operation',
   flags: { ...consentFlags, ...dryRunFlag, ...outputFlag('json or yaml') },
   examples: {
     'cp2 and cp3 are back after a recovery from cp1': 'kubectl etcd member fence --ssh root@cp1,root@cp2,root@cp3',
@@ -118,7 +118,7 @@ const rejoin = defineCommand({
 
 Only this node stops. Refuses if the others would have no quorum.`,
   arguments: { '<node>': 'Node whose member to repair' },
-  connect: 'direct',
+  connect: 'operation',
   flags: { ...memberFlags, ...lostDiskFlag },
   examples: {
     'Show the plan without changing anything': 'kubectl etcd member rejoin cp3 --dry-run',
@@ -139,7 +139,7 @@ const remove = defineCommand({
   details:
     'If its node answers, also stops etcd and the control plane there and moves the data aside. If not, make sure that it stays off. Refuses if the other members would have no quorum.',
   arguments: { '<node|id>': { text: 'Node, or ID of a member as shown by "member list"', field: 'member' } },
-  connect: 'direct',
+  connect: 'operation',
   flags: memberFlags,
   examples: {
     'Remove a machine that is gone for good': 'kubectl etcd member remove cp3',
@@ -159,7 +159,7 @@ const replace = defineCommand({
 
 A healthy member stays until the new one votes. Refuses if the others would have no quorum.`,
   arguments: { '<node>': 'Node whose member to replace' },
-  connect: 'direct',
+  connect: 'operation',
   flags: {
     ...memberFlags,
     ...lostDiskFlag,
@@ -188,7 +188,7 @@ const start = defineCommand({
   details:
     "Checks the member's files, stops etcd if it hangs, fixes the ownership of files in the data directory, and starts etcd. An API server that uses only this member is restarted too. Needs no quorum.",
   arguments: { '<node>': 'Node whose member to start' },
-  connect: 'direct',
+  connect: 'operation',
   flags: { ...consentFlags, ...dryRunFlag, ...outputFlag('json or yaml') },
   examples: { 'Start the member on cp3': 'kubectl etcd member start cp3' },
   exits: { done: 'etcd runs', ...operationExitCodes },

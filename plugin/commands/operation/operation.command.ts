@@ -32,7 +32,7 @@ const resume = defineCommand({
   details:
     "Continues with the steps that are not done. If a node has finished the operation meanwhile, prints its result. If a restore stopped more than ten minutes ago and etcd still runs, asks for the cluster's name first, because everything written since is lost.",
   arguments: operationArgument,
-  connect: 'coordinated',
+  connect: 'operation',
   flags: {
     '--dry-run': 'Only check that this is possible',
     ...consentFlags,
@@ -57,7 +57,7 @@ const rollback = defineCommand({
   details:
     'Puts data and manifests back as they were. Possible until an API server has started on the new data. After that, restore the snapshot that was taken before the operation.',
   arguments: operationArgument,
-  connect: 'coordinated',
+  connect: 'operation',
   flags: {
     '--dry-run': 'Only check that this is possible',
     ...consentFlags,

@@ -8,7 +8,7 @@ export const readdress = defineCommand({
   details: `Replaces the addresses in etcd's flags and member list, certificates, manifests, kubeconfigs, the kubelet's settings, /etc/hosts and kubeadm's ConfigMaps. Works for one node or all, with or without quorum, and keeps all data.
 
 The machines must already have their new addresses. Without arguments, each node proposes its own. Workers are updated too, if --ssh names them. If it is interrupted, run it again.`,
-  connect: 'direct',
+  connect: 'operation',
   arguments: {
     '[node=address...]': { text: 'New address of a node; default: the only unused one that it has', field: 'words' },
   },

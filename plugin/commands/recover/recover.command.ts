@@ -10,7 +10,7 @@ export const recover = defineCommand({
 If a backup is newer than every member that can start, and a damaged member's log is newer still, replays that log and restores the result.
 
 Refuses while there is a quorum, or while the members that do not answer could have one. Declare those that are gone for good with --dead.`,
-  connect: 'direct',
+  connect: 'operation',
   flags: recoverFlags,
   examples: {
     'Show the plan without changing anything': 'kubectl etcd recover --dry-run',

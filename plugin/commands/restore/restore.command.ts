@@ -12,7 +12,7 @@ Works without an API server.`,
     '<snapshot>':
       'File, data directory, backup folder, - for standard input, URL (s3://BUCKET/PREFIX/NAME), name in --store, or latest',
   },
-  connect: 'coordinated',
+  connect: 'operation',
   flags: restoreFlags,
   examples: {
     'Show the plan without changing anything': 'kubectl etcd restore prod-eu1-20261121T081500Z.db --dry-run',

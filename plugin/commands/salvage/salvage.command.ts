@@ -8,7 +8,7 @@ export const salvage = defineCommand({
 
 Without SOURCE, fetches the files from the nodes, and fills gaps from the newest backup. Works without an API server.`,
   arguments: { '[source]': 'A copied data directory, a tar of one, or a damaged snapshot' },
-  connect: 'direct',
+  connect: 'operation',
   flags: salvageFlags,
   examples: {
     'See what can be saved': 'kubectl etcd salvage --dry-run',

@@ -6,6 +6,7 @@ import * as v from 'valibot';
 import { apiServerRecord, storeOrScheduleRecord } from '../../../core/access/register.ts';
 import { clusterName, clusterUid, nodeName } from '../../../core/protocol/names.ts';
 import { port } from '../../../core/protocol/values.ts';
+import { containerEngines } from '../container-nodes.ts';
 
 export const accessFileVersion = 1;
 
@@ -35,6 +36,8 @@ export const networkAccessFileSchema = v.object({
   ),
   /** For each node whose port is closed to this machine, the SSH destination that `install --ssh` used. */
   ssh: v.optional(v.record(v.string(), v.string())),
+  /** Set for a kind cluster, so that our advice fits it even while its API server is down. */
+  containerEngine: v.optional(v.picklist(containerEngines)),
   /** The name that `access list` shows and `access revoke` takes. */
   holder: v.string(),
   issuedAt: v.string(),

@@ -3,6 +3,7 @@ import type { ApiServerRecord } from '../../../core/access/register.ts';
 import type { NodeAddresses } from '../../../core/cluster-view/node-of-member.ts';
 import { advise, Failure, wrongUsageFailure, isOneOf } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
+import type { ContainerEngine } from '../container-nodes.ts';
 import type { SshLogin } from '../ssh/logins.ts';
 import type { AgentSession } from './agent-session.ts';
 import { getIdleConnectionPool } from './idle-connections.ts';
@@ -57,6 +58,8 @@ interface ConnectedCluster {
   readonly open: OpenStream;
   /** The kubeconfig's API server, if a kubeconfig was used. Set even if the server doesn't answer. */
   readonly apiServer?: ApiServerRecord;
+  /** The program that runs the nodes of a kind cluster. */
+  readonly containerEngine?: ContainerEngine | undefined;
   /** Selects an etcd on each node other than the cluster's own. Only read-only commands support this. */
   readonly etcd?: string;
   /** The machines named in --ssh: control-plane nodes as they were given, and workers, which go with any route. */

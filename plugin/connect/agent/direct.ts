@@ -40,6 +40,7 @@ export async function connectDirectly(options: {
     // Prefer the agent's answer: the cluster may have been renamed, or restored from another cluster's snapshot.
     cluster: { name: told?.name ?? access.cluster.name, uid: told?.uid ?? access.cluster.uid },
     access: { path, holder: access.holder, expiresAt: access.expiresAt },
+    containerEngine: access.containerEngine,
     nodes: [...places.values()].map(clusterNodeFromAddress),
     open: withConnectionReuse<ClusterConnection['open']>(async ({ name }, signal) => {
       const place = places.get(name);

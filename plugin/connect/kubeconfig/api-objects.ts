@@ -14,6 +14,7 @@ export const namespace = v.object({ metadata });
 
 const node = v.object({
   metadata,
+  spec: v.optional(v.object({ providerID: text })),
   status: v.optional(
     v.object({
       addresses: v.optional(v.array(v.object({ type: v.string(), address: v.string() }))),

@@ -7,6 +7,7 @@ import { advise, Failure, catchFailure, messageOf, refusalFailure } from '../../
 import { clusterName } from '../../../core/protocol/names.ts';
 import type { ClusterNodeInfo } from '../agent/connection.ts';
 import type { ExecTarget } from '../agent/exec-stream.ts';
+import { containerEngineOf, type ContainerEngine } from '../container-nodes.ts';
 import { etcdEmptyFailure, etcdUnresponsiveFailure, isEtcdFailing } from '../etcd-behind.ts';
 import {
   agentsDaemonSet,
@@ -58,6 +59,7 @@ export interface DiscoveredCluster {
   /** The UID of the kube-system namespace, which identifies a cluster across restores and renames. */
   readonly uid: string;
   readonly nodes: readonly ClusterNodeInfo[];
+  readonly containerEngine?: ContainerEngine | undefined;
   /** Why a DaemonSet of agents would be of no use here, and what to do instead. Always set if there are no nodes. */
   readonly unsupported?: Failure | undefined;
 }
@@ -140,6 +142,7 @@ export class KubernetesClusterClient extends KubernetesApi {
       // Agents that already run may be used and updated, whatever the nodes look like.
       unsupported: views.every(({ agent }) => agent === undefined) ? unsupported : undefined,
       name: await clusterNameOf(pods),
+      containerEngine: containerEngineOf([...nodes.values()][0]?.spec?.providerID),
       nodes: views.sort((one, other) => compareNames(one.name, other.name)),
     };
   }

@@ -86,6 +86,7 @@ function broughtUpToDate(
   const others = access.cluster.apiServers.filter(({ url }) => !apiServers.some((known) => known.url === url));
   return {
     ...access,
+    ...omitUndefined({ containerEngine: connection.containerEngine }),
     cluster: { ...access.cluster, name, ...(uid === undefined ? {} : { uid }), apiServers: [...others, ...apiServers] },
     nodes: mergeReportedNodes(access.nodes, agentAddressesOf(activeNodeRecords(register), connection)) ?? access.nodes,
   };

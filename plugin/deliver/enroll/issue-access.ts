@@ -5,6 +5,7 @@ import { accessApiPaths } from '../../../core/access/paths.ts';
 import { readCertificate } from '../../../core/access/read-certificate.ts';
 import type { ApiServerRecord, NodeRecord } from '../../../core/access/register.ts';
 import { certificateRoleNames, type AccessRole } from '../../../core/access/roles.ts';
+import { omitUndefined } from '../../../core/defined.ts';
 import { advise, Failure, messageOf, refusalFailure, systemErrorCode } from '../../../core/failure.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import { accessFileVersion, type NetworkAccessFile } from '../../connect/agent/access-file-format.ts';
@@ -52,6 +53,7 @@ export async function issueAccessFile(options: {
       apiServers: apiServer === undefined ? known : [...known, apiServer],
     },
     nodes: agentAddressesOf(reply.nodes, connection),
+    ...omitUndefined({ containerEngine: connection.containerEngine }),
     holder,
     issuedAt: record.issuedAt,
     expiresAt: record.expiresAt,

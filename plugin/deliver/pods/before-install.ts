@@ -11,6 +11,7 @@ import { isMemberListConclusive, localMemberOfAgent } from '../../cluster/inspec
 import { getNodeByName, type ClusterConnection, type ConnectionBy } from '../../connect/agent/connection.ts';
 import { openExecStream } from '../../connect/agent/exec-stream.ts';
 import { connectionLostFailure } from '../../connect/agent/link-failure.ts';
+import { isPrivateMountError } from '../../connect/container-nodes.ts';
 import type { CommandContext, ConnectionFlags } from '../../connect/context.ts';
 import { readApiServerView } from '../../connect/kubeconfig/api-server-view.ts';
 import { KubernetesClusterClient, type NodePlatform } from '../../connect/kubeconfig/cluster.ts';
@@ -246,6 +247,7 @@ class TemporaryPods implements AsyncDisposable {
     await pollUntil(polling, async (hasTimedOut) => {
       const { phase, why } = await this.#api.podState(podNamespace, pod);
       if (phase === 'Running') return undefined;
+      if (isPrivateMountError(why)) throw notStarted(node, why);
       if (phase !== 'Pending') throw notStarted(node, `the pod has ended: ${why}`);
       if (hasTimedOut())
         throw notStarted(node, `the kubelet did not start the pod within ${startsWithinMs / 1000} s: ${why}`);

@@ -7,7 +7,9 @@ import { wrongUsage, advise, Failure, refusalFailure, formatFailureSummary } fro
 import { allSteps, type Plan } from '../../../core/operation/plan.ts';
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
+import { runOnNodeAdvice } from '../../connect/container-nodes.ts';
 import type { CommandContext } from '../../connect/context.ts';
+import { lockOutRefusal, nodesLosingApiServer } from './only-api-server.ts';
 
 /** Each node's answer. An older agent's is the failure `unknown-request`. */
 export type CoordinatorCandidates = ReadonlyMap<string, CoordinatorCandidate | Failure>;
@@ -58,14 +60,9 @@ export function chooseCoordinator(
 ): { readonly node: string } | { readonly whyNot: string } {
   const choice = isPluginWanted(context.environment)
     ? { whyNot: `${coordinatorVariable} is set` }
-    : bestOf(candidates, plan);
+    : bestOf(candidates, plan, connection.hasOnlyApiServer === true ? nodesLosingApiServer(plan) : []);
   if ('node' in choice || connection.hasOnlyApiServer !== true) return choice;
-  throw refusalFailure({
-    reason: 'no-way-past-api-server',
-    what: 'this operation would stop the API server, which is your only connection to the nodes',
-    why: `the nodes cannot finish the operation on their own (${choice.whyNot})`,
-    next: advise`add --ssh with the nodes' addresses, or run this as root on a control-plane node\nif this machine can reach the agents' port, get an access file:\n$ kubectl etcd access save`,
-  });
+  throw lockOutRefusal(connection, `the nodes cannot finish the operation on their own (${choice.whyNot})`);
 }
 
 /** Halting a coordinator could leave the API server stopped. @throws {Failure} if we depend on that server. */
@@ -85,11 +82,16 @@ export async function assertCanStopCoordinator(
     reason: 'no-way-past-api-server',
     what: `${running.node} is still running operation ${plan.id}`,
     why: 'halting the operation could leave the API server down, and that is your only connection to the nodes',
-    next: 'let the operation finish, or run this as root on a control-plane node',
+    next: advise`let the operation finish, or run this command ${runOnNodeAdvice(connection, ['COMMAND'])}`,
   });
 }
 
-function bestOf(candidates: CoordinatorCandidates, plan: Plan): ReturnType<typeof chooseCoordinator> {
+/** @param avoided nodes that this machine might be unable to follow to the end. */
+function bestOf(
+  candidates: CoordinatorCandidates,
+  plan: Plan,
+  avoided: readonly string[],
+): ReturnType<typeof chooseCoordinator> {
   for (const [node, answer] of candidates)
     if (answer instanceof Failure)
       return {
@@ -105,6 +107,7 @@ function bestOf(candidates: CoordinatorCandidates, plan: Plan): ReturnType<typeo
   const stepCount = (node: string) => allSteps(plan).filter((step) => step.node === node).length;
   const [best] = all.sort(
     (one, other) =>
+      Number(avoided.includes(one.node)) - Number(avoided.includes(other.node)) ||
       Number(one.isInPod) - Number(other.isInPod) ||
       stepCount(other.node) - stepCount(one.node) ||
       (one.node < other.node ? -1 : 1),

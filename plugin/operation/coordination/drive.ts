@@ -27,6 +27,7 @@ import { truncatedResponseFailure, parseJsonLines } from '../../../core/protocol
 import { scaledDelayMs } from '../../../core/time-scale.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import { type ClusterConnection, getNodeByName, openSession } from '../../connect/agent/connection.ts';
+import { runOnNodeAdvice } from '../../connect/container-nodes.ts';
 import type { CommandContext } from '../../connect/context.ts';
 import type { Terminal } from '../../report/terminal.ts';
 import { buildPreflightRequests, assertPreflightPasses } from '../needs.ts';
@@ -34,6 +35,7 @@ import { agentConnectionsOf, fetchOperationRecords } from '../session.ts';
 import { assertDeadNodesUnreachable } from '../verify.ts';
 import { OperationProgressDisplay, isHungUp } from '../view.ts';
 import { respondingCandidates, fetchCoordinatorCandidates, chooseCoordinator } from './candidates.ts';
+import { mustFinish } from './only-api-server.ts';
 import { AgentConnectionRelay } from './relay.ts';
 
 export interface ExecuteOperationOptions extends Pick<CoordinatorContext, 'plan' | 'before'> {
@@ -67,10 +69,7 @@ export async function executeOperation(parts: ExecuteOperationOptions, task: Tas
     known.find(({ coordinates }) => coordinates?.goal === goal && coordinates.version === (plan.version ?? 0))?.node;
   const choice = running === undefined ? chooseCoordinator(candidates, parts) : { node: running };
   // Created first, so that a Ctrl-C while the operation is being opened gets an answer too.
-  using view = new OperationProgressDisplay(terminal, plan, {
-    signal,
-    mayContinue: connection.hasOnlyApiServer === true,
-  });
+  using view = new OperationProgressDisplay(terminal, plan, { signal, mayContinue: mustFinish(plan, connection) });
   await task.open?.();
 
   const lastTerm = Math.max(0, ...known.map(({ term }) => term));
@@ -96,7 +95,7 @@ export async function executeOperation(parts: ExecuteOperationOptions, task: Tas
     goal,
     nodes: [...nodes],
     asksBeforeStopping,
-    mustFinish: connection.hasOnlyApiServer === true,
+    mustFinish: mustFinish(plan, connection),
   };
   const following = { ...run, ...choice, connection, terminal, job: running === undefined ? job : undefined };
   const ending = await new CoordinatorWatcher(following).untilEnd();
@@ -342,13 +341,14 @@ class CoordinatorWatcher {
   }
 
   #notFollowed(why: string): Failure {
-    const { plan, node, goal } = this.#run;
+    const { connection, plan, node, goal } = this.#run;
     return new Failure({
       reason: 'not-followed',
       what: `this command no longer watches operation ${plan.id}, but has not stopped it. The agent on ${node} continues the operation if it can`,
       why,
       next: inLines([
-        advise`check the operation's progress, from here or as root on a control-plane node:\n$ kubectl etcd operation show ${plan.id}`,
+        advise`check the operation's progress:\n$ kubectl etcd operation show ${plan.id}`,
+        advise`or ${runOnNodeAdvice(connection, ['operation', 'show', plan.id])}`,
         advise`wait for its result: $ kubectl etcd operation ${goal === 'done' ? 'resume' : 'rollback'} ${plan.id}`,
       ]),
       exit: exitCode.resumable,

@@ -2,6 +2,7 @@ import { exitCode, Failure, advise } from '../../../core/failure.ts';
 import { operationStateOf } from '../../../core/operation/state.ts';
 import type { Reason } from '../../../core/reasons.ts';
 import { healthFacts, inspect } from '../../cluster/inspect.ts';
+import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import { renderPhaseTable } from '../../operation/plan-parts.ts';
 import { type Propose, proposing, type Sources, type Draft, type RunContext } from '../../operation/propose.ts';
 import { rollBackAndCloseOperation, type RunOperationOptions } from '../../operation/run-operation.ts';
@@ -36,7 +37,7 @@ async function draftConfigSet(request: ConfigSetRequest, sources: Sources): Prom
     const isNotBack = exit === exitCode.resumable && cause instanceof Failure && notBack.has(cause.reason);
     return isNotBack ? await rollBack({ ...run, connection, plan }, cause) : failure;
   };
-  return { is: 'operation', connection, plan, cluster, lines: planLines(planned, changes), afterFailure };
+  return { is: 'operation', connection, plan, cluster, lines: planLines(planned, changes, connection), afterFailure };
 }
 
 /** Rolls back without asking. That is safe because, unlike other operations, this one changes no data. */
@@ -59,7 +60,16 @@ async function rollBack(run: RunOperationOptions, cause: Failure): Promise<Failu
   return new Failure({ reason, what, node, why, next, cause });
 }
 
-function planLines({ plan, members, warnings }: ConfigPlan, changes: SettingChanges): string {
+function planLines(
+  { plan, members, warnings }: ConfigPlan,
+  changes: SettingChanges,
+  { hasOnlyApiServer }: ClusterConnection,
+): string {
+  // It is this command that starts the rollback.
+  const ifNotBack =
+    hasOnlyApiServer === true
+      ? 'if a member does not come back and your API server stays down with it, nothing rolls back until you do so on a node'
+      : 'if a member does not come back, all get their old settings again';
   const rows = members.flatMap(({ node, before, differing, status: { version } }) =>
     differing.map((name) => ({
       node,
@@ -79,7 +89,7 @@ function planLines({ plan, members, warnings }: ConfigPlan, changes: SettingChan
       ? [`All members of ${plan.cluster.name} have these settings; nothing is restarted`, ...indented(warned)]
       : [
           `Change etcd's settings in ${plan.cluster.name}, one member at a time`,
-          ...indented(['if a member does not come back, all get their old settings again', ...warned]),
+          ...indented([ifNotBack, ...warned]),
           ...indented(renderTable(columns, rows)),
         ]),
     ...indented(renderPhaseTable(plan)),

@@ -21,6 +21,7 @@ import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts'
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
 import { type ClusterConnection, getNodeByName } from '../../connect/agent/connection.ts';
 import { detectEtcdInstaller } from '../../distributions/servers.ts';
+import { lockOutRefusal } from '../../operation/coordination/only-api-server.ts';
 import { type Draft, type Propose, proposing, type RunContext, type Sources } from '../../operation/propose.ts';
 import { confirmDestructiveAction } from '../../report/ask.ts';
 import { formatValue } from '../../report/output.ts';
@@ -34,6 +35,8 @@ export const proposeFence: Propose<object> = proposing(draftFence);
 
 async function draftFence(_: object, sources: Sources): Promise<Draft> {
   const connection = await sources.open();
+  if (connection.hasOnlyApiServer === true)
+    throw lockOutRefusal(connection, 'the API server that answers may be on a former member');
   sources.progress.wait('looking for former members');
   const cluster = await inspectFormerMembers(connection, sources);
   const { targets, unreached } = chooseTargets(cluster);

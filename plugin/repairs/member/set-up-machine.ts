@@ -110,7 +110,7 @@ export async function draftMachineSetup(
     progress.wait(`waiting until all agents know ${target}`);
     await untilKnown(target, { ...connection, nodes: enrolled }, signal);
     // The first connection doesn't know the new agent.
-    return await join({ ...later, open: once(() => openCluster({ connect: 'direct', flags, context })) });
+    return await join({ ...later, open: once(() => openCluster({ connect: 'operation', flags, context })) });
   };
   return { is: 'preparation', lines: `${would}\n`, document: { node, machine: ssh, would }, prepare };
 }
