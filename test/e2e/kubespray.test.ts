@@ -87,6 +87,14 @@ story('an install with only a kubeconfig keeps the name and the etcd machines', 
   await expectMembers('cp1', 'etcd2', 'etcd3');
 });
 
+story('without an access file, a renewal does not overlook the etcd machines', async () => {
+  const ran = await stage.plugin(['certs', 'renew', '--dry-run'], {
+    environment: { HOME: join(stage.work, 'nobody') },
+  });
+  expectCode(ran, 5);
+  expect(ran.stderr).toMatch(/etcd2[^]*not a Kubernetes node/);
+});
+
 story("the API server keeps serving while its node's member rejoins, although etcd has to be killed", async () => {
   // A harmless stop signal stands for an etcd that hangs on SIGTERM, as it may when its peers have just died.
   await stage.shell(
