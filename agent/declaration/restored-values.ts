@@ -3,6 +3,7 @@ import { isDeepStrictEqual } from 'node:util';
 import * as v from 'valibot';
 import { activeStoresOrSchedules, type AgentRegistry } from '../../core/access/register.ts';
 import { parseBoundedYaml } from '../../core/files/bounded-yaml.ts';
+import { onOrOff } from './schema.ts';
 
 /** Reads a part of a declaration, even if the rest of it is invalid. */
 function partOf<Schema extends v.GenericSchema>(schema: Schema, text: string): v.InferOutput<Schema> | undefined {
@@ -20,7 +21,7 @@ export function revisionIn(text: string): string {
   return String(partOf(withRevision, text)?.backups.revision ?? '');
 }
 
-const keys = v.object({ encryptTo: v.optional(v.array(v.string()), []), encryption: v.optional(v.boolean()) });
+const keys = v.object({ encryptTo: v.optional(v.array(v.string()), []), encryption: onOrOff });
 const withKeys = v.object({
   backups: v.object({ ...keys.entries, stores: v.optional(v.record(v.string(), keys), {}) }),
 });

@@ -15,7 +15,10 @@ import { storeOptions } from '../../core/store/definition.ts';
 
 /** A flag's argument. YAML makes a number of `7`. */
 const argument = v.exactOptional(v.pipe(v.union([v.pipe(v.string(), v.nonEmpty()), v.number()]), v.transform(String)));
-const onOrOff = v.exactOptional(v.boolean());
+/** Helm reads YAML 1.1, where `yes` and `off` are booleans too. kustomize passes them on as they were typed. */
+export const onOrOff = v.exactOptional(
+  v.pipe(v.unknown(), v.transform(asBoolean), v.boolean('it is neither true nor false')),
+);
 const secretName = v.exactOptional(
   v.pipe(v.string(), v.regex(/^[a-z0-9][-a-z0-9.]{0,252}$/, 'it is not the name of a Secret')),
 );
@@ -36,6 +39,7 @@ export const declaredStore = settings({
   existingSecret: secretName,
   nodeCredentialsFile: v.exactOptional(v.pipe(v.string(), v.startsWith('/', 'it is not an absolute path'))),
   ...serverOptions,
+  pathStyle: onOrOff,
   hostKey,
   ...encryption,
   compress: argument,
@@ -92,6 +96,12 @@ export function parseDeclaration(text: string): Declaration {
   const read = v.safeParse(declaration, value);
   if (read.success) return read.output;
   throw badDeclaration(describeIssue(read.issues));
+}
+
+function asBoolean(value: unknown): unknown {
+  if (typeof value !== 'string') return value;
+  if (/^(y|yes|on)$/i.test(value)) return true;
+  return /^(n|no|off)$/i.test(value) ? false : value;
 }
 
 export function secretsNamedIn({ backups: { stores, schedules } }: Declaration): string[] {

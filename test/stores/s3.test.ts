@@ -206,6 +206,17 @@ describe('under faults', () => {
   }, 60_000);
 });
 
+test('names a comment in a secret key that the server rejects', async () => {
+  const { endpoint, region, credentials: right } = swift;
+  const credentials = { ...right, secretAccessKey: `${right.secretAccessKey} # prod` };
+  const definition = { url: 's3://bucket/comment', credentials, options: { endpoint, region } };
+  const store = await openStore(definition, { signal: never, onNode: true });
+  await expect(listed(store).finally(() => store.close())).rejects.toMatchObject({
+    reason: 'store-credentials-refused',
+    why: expect.stringContaining('seems to end in a # comment'),
+  });
+});
+
 describe('gives a specific reason for', () => {
   test.each([
     ['a missing bucket', { url: 's3://no-such-bucket/x' }, 'store-bucket-missing'],

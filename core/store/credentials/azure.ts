@@ -9,7 +9,12 @@ import {
   type FoundAzureCredentials,
 } from '../azure/azure-settings.ts';
 import { parseSecret } from '../settings/parse-settings.ts';
-import { badCredentialsFailure, assertNoPlaceholders, findUniqueSetting } from '../settings/setting.ts';
+import {
+  badCredentialsFailure,
+  assertNoComments,
+  assertNoPlaceholders,
+  findUniqueSetting,
+} from '../settings/setting.ts';
 import {
   importedOptionNotes,
   describeCredentialSource,
@@ -30,6 +35,7 @@ export async function readAzureStoreCredentials(
   const found = await foundIn(reading);
   const { credentials, used } = found;
   assertNoPlaceholders(used);
+  assertNoComments(used);
   if (
     credentials.accountKey !== undefined &&
     !/^([A-Za-z0-9+/]{4})+([A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$/.test(credentials.accountKey)

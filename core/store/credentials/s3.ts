@@ -24,7 +24,9 @@ import { parseSecret, parseSettings } from '../settings/parse-settings.ts';
 import {
   badCredentialsFailure,
   matchingSettings,
+  assertNoComments,
   assertNoPlaceholders,
+  findComment,
   settingsFromValues,
   type SettingsSection,
   type Setting,
@@ -48,6 +50,8 @@ export async function readS3StoreCredentials(bucket: Bucket, reading: Credential
   checkKeys(keys);
   const { options, notes } = await resolveS3Options({ bucket, settings, keys }, reading);
   const from = describeCredentialSource(reading.source);
+  // Only a warning, because MinIO and others allow any character in a secret key.
+  const comment = findComment(keys.secret.value);
   const isObvious = name === undefined || name === 'default';
   return {
     credentials: { kind: 's3', ...accessKeysFromSettings(keys) },
@@ -56,6 +60,7 @@ export async function readS3StoreCredentials(bucket: Bucket, reading: Credential
       ...(isObvious ? [] : [`From ${from}: the keys of ${name}`]),
       ...(reading.source.kind === 'environment' && keys.prefix !== 'aws' ? [`From ${from}: ${keys.id.name}`] : []),
       ...notes,
+      ...(comment === undefined ? [] : [`warning: the value of ${keys.secret.name} ${comment}`]),
       ...(keys.token === undefined
         ? []
         : [`warning: these keys are temporary (${keys.token.name}): backups will fail once they expire`]),
@@ -93,6 +98,7 @@ async function profileInConfig(path: string, { name, settings }: SettingsSection
  */
 function checkKeys({ id, secret, token }: S3KeySettings): void {
   assertNoPlaceholders([id, secret, token]);
+  assertNoComments([id, token]);
   if (!/^[!-~]{1,300}$/.test(id.value) || /=[^=]|[,;"']$/.test(id.value))
     throw badCredentialsFailure(`the value of ${id.name} is not a key ID`, 'put each setting on a line of its own');
   if (/\s[\w-]+=/.test(secret.value))

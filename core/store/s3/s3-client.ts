@@ -13,7 +13,7 @@ import type { StoreAddress } from '../not-answered.ts';
 import type { StoreUrl } from '../parse-store-url.ts';
 import { resolveUnderHostRoot } from '../path-here.ts';
 import { parseSettings } from '../settings/parse-settings.ts';
-import type { Setting } from '../settings/setting.ts';
+import { findComment, type Setting } from '../settings/setting.ts';
 import { credentialsMissingFailure } from '../store-failure.ts';
 import {
   endpointHostAndPort,
@@ -47,6 +47,8 @@ export interface S3Session extends StoreAddress {
   readonly serverSideEncryption: string | undefined;
   /** Amazon is known to honour If-None-Match. Other servers may silently ignore it. */
   readonly isAmazon: boolean;
+  /** What looks wrong with the secret key. It is reported only if the server rejects the key. */
+  readonly secretKeyProblem: string | undefined;
 }
 
 /**
@@ -96,7 +98,8 @@ export async function openS3Session(
   const address = endpoint === undefined ? 's3.amazonaws.com:443' : endpointHostAndPort(endpoint);
   const hasTls = endpoint?.toLowerCase().startsWith('http:') !== true;
   const asked = { checksums: mode, wantsMd5: false, storageClass, serverSideEncryption };
-  return { client, url, bucket, prefix, address, hasTls, isAmazon, ...asked };
+  const secretKeyProblem = typeof credentials === 'object' ? findComment(credentials.secretAccessKey) : undefined;
+  return { client, url, bucket, prefix, address, hasTls, isAmazon, secretKeyProblem, ...asked };
 }
 
 function silent(): void {

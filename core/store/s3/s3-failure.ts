@@ -21,10 +21,13 @@ export function parseS3Error(thrown: unknown): { readonly code: string; readonly
 
 export function s3Failure(session: S3Session, doing: string, thrown: unknown): Failure {
   if (thrown instanceof Failure) return thrown;
-  const { url, bucket } = session;
+  const { url, bucket, secretKeyProblem } = session;
   const error = parseS3Error(thrown);
   if (error === undefined) return s3NoResponseFailure(session, doing, thrown);
-  const why = whyOf(thrown, error);
+  const why =
+    error.code === 'SignatureDoesNotMatch' && secretKeyProblem !== undefined
+      ? `${error.status} ${error.code}: the secret key ${secretKeyProblem}`
+      : whyOf(thrown, error);
   const told: Told = (failure) => new Failure({ ...failure, why, cause: thrown });
   switch (error.code) {
     case 'NoSuchBucket':

@@ -78,9 +78,30 @@ export function findPlaceholder(value: string): string | undefined {
   return placeholders.find(([pattern]) => pattern.test(value))?.[1];
 }
 
-/** @throws {Failure} `bad-credentials` for a value that a template or script was meant to fill in. */
+const keptByKubectl = 'which kubectl keeps when it makes a Secret from an env file';
+
+/** Why a value seems to include a comment, as a clause to follow the setting's name. */
+export function findComment(value: string): string | undefined {
+  return /\s#/.test(value) ? `seems to end in a # comment, ${keptByKubectl}` : undefined;
+}
+
+/** Only for values that never contain a space. @throws {Failure} `bad-credentials`. */
+export function assertNoComments(settings: readonly (Setting | undefined)[]): void {
+  for (const { name, value } of settings.filter((setting) => setting !== undefined)) {
+    const why = findComment(value);
+    if (why !== undefined) throw badCredentialsFailure(`the value of ${name} ${why}`, 'remove the comment');
+  }
+}
+
+/** @throws {Failure} `bad-credentials` for a value that a template or script was meant to fill in or unquote. */
 export function assertNoPlaceholders(settings: readonly (Setting | undefined)[]): void {
   for (const { name, value } of settings.filter((setting) => setting !== undefined)) {
+    if (/^(["']).*\1(\s+#.*)?$/.test(value)) {
+      throw badCredentialsFailure(
+        `the value of ${name} is in quotation marks, ${keptByKubectl}`,
+        'remove the quotation marks',
+      );
+    }
     const why = findPlaceholder(value);
     if (why !== undefined) throw badCredentialsFailure(`the value of ${name} ${why}`, 'write the actual value there');
   }

@@ -6,6 +6,7 @@ import * as v from 'valibot';
 import type { ObjectVersion } from '../../../agent/api-server/agents-namespace.ts';
 import { FollowedMark } from '../../../agent/declaration/follower.ts';
 import { reconcile } from '../../../agent/declaration/reconcile.ts';
+import { keepsRecipients } from '../../../agent/declaration/restored-values.ts';
 import { badDeclaration } from '../../../agent/declaration/schema.ts';
 import {
   activeStoresOrSchedules,
@@ -138,12 +139,30 @@ test.each<[object, string]>([
     'backups.schedules.main.keepDayly: there is no such setting',
   ],
   [{ schedules: { main: { ...schedule, keepDaily: 0 } } }, 'keepDaily takes a number from 1'],
+  [{ schedules: { main: { ...schedule, suspend: 'never' } } }, 'suspend: it is neither true nor false'],
   [{ schedules: { main: { ...schedule, every: '50m' } } }, 'every takes an interval'],
   [{ schedules: { main: { ...schedule, notify: ['/etc/hostname'] } } }, 'neither a URL'],
 ])('rejects %j, and still gives the last good declaration a rotated Secret', async (change, why) => {
   const cluster = await following();
   await cluster.write('daemonSet', values(change)).write('secret', login('second')).follow();
   expect(cluster.inForce).toEqual({ key: keys[0], login: 'second', problem: containing(why) });
+});
+
+test.each([
+  ['yes', 'no'],
+  ['On', 'OFF'],
+  ['y', 'n'],
+])('reads %s and %s as booleans, as Helm does', async (yes, no) => {
+  const follow = async (on: unknown, off: unknown) => {
+    const stores = { main: { ...store, pathStyle: on, encryption: off } };
+    const schedules = { main: { ...schedule, suspend: off }, paused: { ...schedule, suspend: on } };
+    const text = JSON.stringify(values({ stores, schedules }));
+    const { register, problem } = await new Cluster().write('daemonSet', text).follow();
+    return { text, result: { problem, stores: register.stores, schedules: register.schedules } };
+  };
+  const [words, booleans] = [await follow(yes, no), await follow(true, false)];
+  expect(words.result).toEqual({ ...booleans.result, problem: '' });
+  expect(keepsRecipients(words.text, booleans.text, 'main')).toBe(true);
 });
 
 test('rejects text that is not YAML, or has no backups', async () => {

@@ -91,6 +91,7 @@ test.each<[string, Input, string]>([
     'Azure needs',
   ],
   ['an unexpanded variable', 'AZURE_STORAGE_KEY=${KEY}', 'not expanded'],
+  ['a Secret with a comment after the key', { secret: { AZURE_STORAGE_KEY: `${secret} # prod` } }, 'comment'],
   ['a malformed account key', `AZURE_STORAGE_KEY=${secret}!`, 'not an account key'],
   ['a connection string for another account', connection.replace('acct', 'another'), 'AccountName is not acct'],
   [

@@ -66,6 +66,14 @@ test.each<[string, Input]>([
 });
 
 test.each([
+  [`${secret} # prod`, [expect.stringContaining('AWS_SECRET_ACCESS_KEY seems to end in a # comment')]],
+  [`${secret}#prod`, []],
+])('keeps the secret key %j of a Secret, and warns only about a likely comment', async (secretAccessKey, notes) => {
+  const read = await taken(url, { secret: { ...environment, AWS_SECRET_ACCESS_KEY: secretAccessKey } });
+  expect(read).toMatchObject({ credentials: { secretAccessKey }, notes });
+});
+
+test.each([
   ['MINIO_ROOT_USER=AK\nMINIO_ROOT_PASSWORD=a#b$c;d\n', 'a#b$c;d'],
   ['accessKey: AK\nsecretKey: 0123e4\n', '0123e4'],
   ['[default]\naccess_key = AK\nsecret_key = a=b:c#d\n', 'a=b:c#d'],
@@ -199,6 +207,21 @@ test.each<[string, Input, string]>([
   ],
   ['a key ID in curly quotes', withId('“AK”'), 'quotation mark'],
   ['a key ID with an unclosed quote', withId('"AK'), 'quotation mark'],
+  [
+    'a Secret with a quoted key',
+    { secret: { ...environment, AWS_SECRET_ACCESS_KEY: `"${secret}"` } },
+    'quotation marks, which kubectl keeps',
+  ],
+  [
+    'a Secret with a quoted key ID and a comment',
+    { secret: { ...environment, AWS_ACCESS_KEY_ID: "'AK' # prod" } },
+    'quotation marks, which kubectl keeps',
+  ],
+  [
+    'a Secret with a comment after the key ID',
+    { secret: { ...environment, AWS_ACCESS_KEY_ID: 'AK # prod' } },
+    'comment, which kubectl keeps',
+  ],
   ['a key ID with an invisible character', withId('A\u200bK'), 'invisible'],
   ['two variables on one line', withId(`AK AWS_SESSION_TOKEN=${secret}`), 'not a key ID'],
   [
