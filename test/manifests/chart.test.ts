@@ -1,7 +1,7 @@
 /** Lints the chart, and checks what Helm makes of it. */
 import { beforeAll, expect, test } from '@jest/globals';
 import { generateIdentity, identityToRecipient } from 'age-encryption';
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { globSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { parse, parseAllDocuments } from 'yaml';
 import { parseDeclaration } from '../../agent/declaration/schema.ts';
@@ -171,3 +171,16 @@ test('accepts the namespace default only without a cluster', async () => {
   const { stderr } = await helm('template', '-n', 'default', '--api-versions', 'apps/v1/DaemonSet');
   expect(stderr).toContain('add --namespace kubectl-etcd');
 });
+
+test.each(globSync('test/released/data/*/declaration', { cwd: checkout }))(
+  'the released values in %s still give the same declaration',
+  async (sample) => {
+    const argv = ['template', chart, '-n', 'kubectl-etcd', '-f', join(checkout, sample, 'values.yaml')];
+    const { stdout } = done(await attempt([await helmProgram(), ...argv]));
+    const pod = podOf(parseAllDocuments(stdout).map((document) => document.toJS() as Rendered));
+    const { daemonSet } = JSON.parse(readFileSync(join(checkout, sample, 'objects.json'), 'utf8')) as {
+      daemonSet: { content: string };
+    };
+    expect(parse(pod?.metadata.annotations[declarationAnnotation] ?? '')).toEqual(parse(daemonSet.content));
+  },
+);

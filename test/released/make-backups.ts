@@ -80,7 +80,7 @@ export async function snapshots(recipient: string): Promise<void> {
     await plugin(['snapshot', 'save', './store', ...how]);
     await secondPasses();
   }
-  await plugin(['snapshot', 'import', 'files/plain.db', './store', '--compress', 'zstd']);
+  await plugin(['snapshot', 'import', 'files/plain.db', './store', '--compress', 'zstd', '--no-encryption']);
 }
 
 /** Waits for the next second, because snapshot names in a store have a resolution of one second. */

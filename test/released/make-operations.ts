@@ -91,6 +91,7 @@ export async function operations(): Promise<void> {
   cluster.startDescribed('n3');
   cluster.startAgent('n3');
   await until('the fence of n3', () => existsSync(join(folderOf('n3'), 'state/fence.json')));
+  await until('the end of the restore on n3', () => openOperations('n3').length === 0);
   await plugin(['member', 'rejoin', 'n3', ...consent]);
   await cluster.untilServing(...nodes);
 
@@ -150,8 +151,8 @@ function journalOf(node: string, id: string): string {
   return readFileSync(join(folderOf(node), 'state/operations', id, 'journal.jsonl'), 'utf8');
 }
 
-function openOperations(): string[] {
-  return operationsOf('n1').filter((id) => !journalOf('n1', id).includes('"event":"closed"'));
+function openOperations(node = 'n1'): string[] {
+  return operationsOf(node).filter((id) => !journalOf(node, id).includes('"event":"closed"'));
 }
 
 /** Kills the plugin when a phase has begun, and waits for the agents to finish the current step. */

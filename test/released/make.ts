@@ -6,6 +6,7 @@ import { generateIdentity, identityToRecipient } from 'age-encryption';
 import { nodes, folderOf } from './cluster.ts';
 import { notified, snapshots, stores, unreachable } from './make-backups.ts';
 import { cluster, plugin, makePki, enrolAgents, fill } from './make-cluster.ts';
+import { forked } from './make-history.ts';
 import { increments } from './make-increments.ts';
 import { indexed } from './make-index.ts';
 import { damaged, dataGone, operations, reconfigured, interrupted } from './make-operations.ts';
@@ -33,6 +34,7 @@ async function make(): Promise<void> {
   // Bundles read the agents' keys from this path.
   symlinkSync(join(folderOf('n1'), 'state'), '/var/lib/kubectl-etcd');
   await fill();
+  await forked();
 
   const identity = await generateIdentity();
   const recipient = await identityToRecipient(identity);
@@ -80,6 +82,7 @@ function keep(): void {
   for (const name of [
     ...access,
     ...backups,
+    'forked-store',
     'contents.json',
     'moments.json',
     'changes.json',

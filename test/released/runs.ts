@@ -15,7 +15,9 @@ import {
 } from './check-agents.ts';
 import { openChains, restoreChains, searchChains } from './check-chains.ts';
 import { checkControlPlane } from './check-control-plane.ts';
+import { followDeclaration, recognizeRestoredDeclaration } from './check-declaration.ts';
 import { checkFiles } from './check-files.ts';
+import { checkHistory } from './check-history.ts';
 import { decryptOnNode, searchIndex } from './check-index.ts';
 import { otherCommands, withoutQuorum } from './check-output.ts';
 import { runScripts } from './check-scripts.ts';
@@ -77,6 +79,7 @@ async function checkVersion(trial: Trial, isNewest: boolean): Promise<void> {
     if (has('indexed.json')) await searchIndex(trial);
     if (has('node-disk')) await checkRememberedFiles(trial);
     if (has('control-plane')) await checkControlPlane(trial);
+    if (has('declaration')) await followDeclaration(trial);
   };
   const both = await Promise.allSettled([files(), checkCluster(trial, isNewest)]);
   for (const result of both) if (result.status === 'rejected') throw result.reason;
@@ -86,7 +89,9 @@ async function checkCluster(trial: Trial, isNewest: boolean): Promise<void> {
   await trial.cluster.untilServing(...nodes);
   await agentState(trial);
   if (has('job.json')) await coordination(trial);
+  if (has('forked-store')) await checkHistory(trial);
   await resumeOpenOperation(trial);
+  if (has('declaration')) await recognizeRestoredDeclaration(trial);
   await restoreSealed(trial);
   if (has('moments.json')) await restoreChains(trial);
   if (has('changes.json')) await searchChains(trial);

@@ -1,8 +1,8 @@
 /** Lists everything that scripts may rely on, one item per line. Run this file to print the list. */
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
-import { dirname, join, resolve } from 'node:path';
+import { basename, dirname, join, resolve } from 'node:path';
 import { pathToFileURL } from 'node:url';
-import { parseAllDocuments } from 'yaml';
+import { parse, parseAllDocuments } from 'yaml';
 import { checkout } from './cluster.ts';
 import { runAll } from './runs.ts';
 
@@ -32,7 +32,7 @@ interface Command {
 /** The items that can be read from the source. Output fields need real runs: see runs.ts. */
 export async function sourceSurface(): Promise<Set<string>> {
   const parts = await Promise.all(
-    [commands, routes, variables, objects, metrics, words].map((part) => Promise.resolve(part())),
+    [commands, routes, variables, objects, chartValues, metrics, words].map((part) => Promise.resolve(part())),
   );
   return new Set(parts.flat());
 }
@@ -175,6 +175,42 @@ function objects(): string[] {
       ];
     }),
   );
+}
+
+interface ValuesSchema {
+  readonly $ref?: string;
+  readonly type?: string | readonly string[];
+  readonly enum?: readonly string[];
+  readonly required?: readonly string[];
+  readonly properties?: Readonly<Record<string, ValuesSchema>>;
+  readonly additionalProperties?: ValuesSchema | boolean;
+  readonly items?: ValuesSchema;
+  readonly definitions?: Readonly<Record<string, ValuesSchema>>;
+}
+
+/** The chart's values, with their types, choices and defaults, and whether they may be left out. */
+function chartValues(): string[] {
+  const read = (name: string): unknown => parse(readFileSync(join(checkout, 'manifests/chart', name), 'utf8'));
+  const whole = read('values.schema.json') as ValuesSchema;
+  const accepted = (path: string, schema: ValuesSchema): string[] => {
+    if (schema.$ref !== undefined) return accepted(path, whole.definitions?.[basename(schema.$ref)] ?? {});
+    const { type = [], enum: choices = [], required = [], properties = {}, additionalProperties, items } = schema;
+    return [
+      ...[type, choices].flat().map((each) => `${path || '.'} takes ${each}`),
+      ...Object.keys(properties).flatMap((name) => (required.includes(name) ? [] : `${path}.${name} is optional`)),
+      ...Object.entries(properties).flatMap(([name, inner]) => accepted(`${path}.${name}`, inner)),
+      ...(typeof additionalProperties === 'object' ? accepted(`${path}.*`, additionalProperties) : []),
+      ...(items === undefined ? [] : accepted(`${path}[]`, items)),
+    ];
+  };
+  const defaults = (path: string, value: unknown): string[] => {
+    // It depends on who publishes the release.
+    if (path === '.image.repository') return [];
+    return typeof value === 'object' && value !== null && !Array.isArray(value)
+      ? Object.entries(value).flatMap(([name, inner]) => defaults(`${path}.${name}`, inner))
+      : [`${path}, by default ${JSON.stringify(value)}`];
+  };
+  return [...accepted('', whole), ...defaults('', read('values.yaml'))].map((line) => `chart value ${line}`);
 }
 
 /** Metric names, including metrics that no test run produces. Their labels are collected from the runs. */

@@ -27,7 +27,10 @@ export interface SwiftServer {
   stop(): Promise<void>;
 }
 
-export async function makeBucket({ endpoint, region, credentials }: SwiftServer, bucket: string): Promise<void> {
+export async function makeBucket(
+  { endpoint, region, credentials }: Pick<SwiftServer, 'endpoint' | 'region' | 'credentials'>,
+  bucket: string,
+): Promise<void> {
   const client = new S3Client({ endpoint, region, credentials, forcePathStyle: true });
   await client.send(new CreateBucketCommand({ Bucket: bucket }));
   client.destroy();
