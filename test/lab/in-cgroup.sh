@@ -13,6 +13,16 @@ if [ "$record" != - ]; then
 fi
 if [ -e /sys/fs/cgroup/cgroup.controllers ]; then
   mkdir -p "/sys/fs/cgroup/$cgroup"
+  if [ "$record" != - ]; then
+    # A kubelet needs controllers, and a cgroup has only those that each of its ancestors passes down.
+    for ancestor in /sys/fs/cgroup "/sys/fs/cgroup/${cgroup%/*}"; do
+      sed -E 's/[^ ]+/+&/g' "$ancestor/cgroup.controllers" >"$ancestor/cgroup.subtree_control" || {
+        echo "cannot enable the controllers in $ancestor; a container needs --privileged --cgroupns=host" >&2
+        exit 1
+      }
+    done
+    echo 800 >"/sys/fs/cgroup/${cgroup%/*}/cpu.weight"
+  fi
   echo $$ >"/sys/fs/cgroup/$cgroup/cgroup.procs"
 else
   for hierarchy in /sys/fs/cgroup/*/; do
