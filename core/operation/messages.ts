@@ -240,6 +240,8 @@ export const agentCapabilities = [
   'checksGmac',
   // `withoutRuntime` in a `stop` step.
   'holdsWithoutRuntime',
+  // `watch` in a `fence` step, and `hasAgent` in a plan's `leftOut`.
+  'watchesFormerMembers',
 ] as const;
 
 export function agentCan(state: NodeState, capability: (typeof agentCapabilities)[number]): boolean {

@@ -29,9 +29,7 @@ export function decodeInstructions<Schema extends v.GenericSchema>(
  * an outage.
  */
 const notes: ReadonlySet<string> = new Set([
-  'fence.watch',
   'force-new-cluster.source',
-  'leftOut.hasAgent',
   'leftOut.isMemberId',
   'plan.isRebuild',
   'plan.salvagedFrom',

@@ -7,7 +7,9 @@ import {
   hasEnrolledAgent,
 } from '../../core/access/register.ts';
 import type { Message } from '../../core/advice.ts';
+import { omitUndefined } from '../../core/defined.ts';
 import { advise } from '../../core/failure.ts';
+import { agentCan, type NodeState } from '../../core/operation/messages.ts';
 import type { Plan } from '../../core/operation/plan.ts';
 import { guessSshDestinations } from '../connect/ssh/guess-destinations.ts';
 
@@ -45,4 +47,23 @@ export function describeFences(register: AgentRegistry): DescribedFence[] {
     if (hasEnrolledAgent(register, node)) return { fence };
     return { fence, unenforced: { what: nothingStops(node), next: wayBackWithoutAgent(node, member?.name ?? 'NODE') } };
   });
+}
+
+/** Older agents refuse a plan with fields that they don't know. A repair must not fail over that, so it goes unwatched. */
+export function withFencesForAgents(plan: Plan, nodeStates: readonly NodeState[]): Plan {
+  if (nodeStates.every((each) => !plan.nodes.includes(each.node) || agentCan(each, 'watchesFormerMembers')))
+    return plan;
+  const leftOut = plan.leftOut?.map(({ node, declaredDead, isMemberId }) => ({
+    node,
+    declaredDead,
+    ...omitUndefined({ isMemberId }),
+  }));
+  const phases = plan.phases.map((phase) => ({
+    ...phase,
+    steps: phase.steps.map(({ does, ...step }) => ({
+      ...step,
+      does: does.kind === 'fence' ? { kind: does.kind, nodes: does.nodes, by: does.by } : does,
+    })),
+  }));
+  return { ...plan, ...omitUndefined({ leftOut }), phases };
 }

@@ -20,7 +20,7 @@ import { withInitialAssumptions } from './assumptions.ts';
 import { chooseCoordinator, fetchCoordinatorCandidates } from './coordination/candidates.ts';
 import type { ExecuteOperationOptions } from './coordination/drive.ts';
 import { assertOwnApiServerReturns } from './coordination/only-api-server.ts';
-import { unfencedWarnings } from './fences.ts';
+import { withFencesForAgents, unfencedWarnings } from './fences.ts';
 import { assertPreflightPasses, buildPreflightRequests, checkApiServerSettings } from './needs.ts';
 import { assertAgentsUnderstand } from './older-agents.ts';
 
@@ -172,7 +172,7 @@ async function reviewOperation(draft: OperationDraft, sources: Sources): Promise
   const { progress, signal } = sources;
   const consent = { ...sources.consent, ...draft.consent };
   const { plan: reviewed, warnings } = review(
-    withInitialAssumptions(plan, [...(sources.assumes ?? []), ...assumes]),
+    withInitialAssumptions(withFencesForAgents(plan, cluster.nodeStates), [...(sources.assumes ?? []), ...assumes]),
     cluster,
     consent,
   );

@@ -1,4 +1,5 @@
 /** Members that an operation has left out, and whose machines are on again. */
+import { activeFences } from '../../../core/access/register.ts';
 import type { Advice } from '../../../core/advice.ts';
 import { describeRunning } from '../../../core/protocol/former-members.ts';
 import { hostOf } from '../../../core/url.ts';
@@ -13,6 +14,11 @@ export const formerMemberRule: Rule = (cluster) => {
   const running = returned.filter(({ answer }) => answer !== undefined);
   const where = returned.map(({ node, on }) => on?.name ?? node);
   const isReached = returned.some(({ on }) => on !== undefined);
+  // A rebuild sets no fence, and may have made a copy of a cluster that is meant to keep running.
+  const fences = cluster.nodes.flatMap(({ access }) => activeFences(access?.register ?? {}));
+  const mayBeOriginal = running.some(
+    ({ node, answer }) => answer?.hasQuorum === true && fences.every((fence) => fence.node !== node),
+  );
   return {
     severity: 'critical',
     rule: 'former-member',
@@ -26,14 +32,17 @@ export const formerMemberRule: Rule = (cluster) => {
       return `operation ${operation} left ${node} out${seen ?? ''}`;
     }),
     commands: [
+      ...(mayBeOriginal
+        ? ['if this cluster is a copy of that one, stop nothing: block its traffic to those addresses instead']
+        : []),
       ...(isReached ? [{ note: 'stop it, and keep its data', ...repairStep({ kind: 'fence' }) }] : []),
       ...unreachedAdvice(
         returned.filter(({ on }) => on === undefined),
         cluster,
       ),
     ],
-    // Only a person may decide to stop the one cluster that works.
-    remedies: isReached && cluster.quorum === 'kept' ? [{ kind: 'fence' }] : [],
+    // Only a person may decide to stop the one cluster that works, or what may be the original.
+    remedies: isReached && !mayBeOriginal && cluster.quorum === 'kept' ? [{ kind: 'fence' }] : [],
   };
 };
 

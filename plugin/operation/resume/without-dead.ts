@@ -54,10 +54,8 @@ export function planWithoutDeadNodes(plan: Plan, dead: readonly string[], states
   const removed = allSteps(plan).flatMap(({ node, does }) =>
     dead.includes(node) && does.kind === 'member-remove' ? [does.member] : [],
   );
-  // A dead node may have the old data or the restored data, so its member's ID is unknown.
-  const watch = gone.map(({ name, peerUrls }) => ({ node: nodeOf(plan, name), name, peerUrls }));
   // Every node records the fence, as in any plan, so that any survivor can lift it.
-  for (const node of living) add('fence', node, { kind: 'fence', nodes: [...dead], by: plan.by, watch });
+  for (const node of living) add('fence', node, { kind: 'fence', nodes: [...dead], by: plan.by });
   for (const member of [...gone, ...removed]) add('remove-members', first, { kind: 'member-remove', member });
 
   const dropped = new Set<string>();
@@ -101,7 +99,7 @@ export function planWithoutDeadNodes(plan: Plan, dead: readonly string[], states
     ...plan,
     version,
     nodes: living,
-    leftOut: [...(plan.leftOut ?? []), ...dead.map((node) => ({ node, declaredDead: true, hasAgent: true as const }))],
+    leftOut: [...(plan.leftOut ?? []), ...dead.map((node) => ({ node, declaredDead: true }))],
     phases: phases.filter(({ steps }) => steps.length > 0),
     aftermath: [...dead.map(aftermathOfDead), ...(plan.aftermath ?? [])],
   };
@@ -230,7 +228,7 @@ function withPhases({ phases }: Plan): Phase[] {
 
 function aftermathOfDead(node: string) {
   return {
-    what: `${node} was declared dead during the operation, and is fenced. When it returns, its agent stops etcd and the API server, and leaves its data untouched`,
+    what: `${node} was declared dead during the operation, and is fenced. Once its agent runs again and reaches another agent, it stops etcd and the API server, and leaves its data untouched`,
     next: advise`$ kubectl etcd member rejoin ${node}`,
   };
 }

@@ -27,7 +27,7 @@ function clusterWith(changes: readonly Change[], { names = ['cp2', 'cp3'], isRun
 
 test.each<[string, Change[], Parameters<typeof clusterWith>[1], string[] | undefined]>([
   ['stops an old cluster that outnumbers the new one', [alone, {}, {}], {}, ['fence']],
-  ['stops the old machines after a rebuild, which sets no fence', [alone, {}, {}], { isFenced: false }, ['fence']],
+  ['leaves it to the user after a rebuild, which may be a copy', [alone, {}, {}], { isFenced: false }, []],
   ['only reports an old cluster that it cannot reach', [alone, agentSilent, agentSilent], {}, []],
   ['leaves the only working cluster to the user', [exits('no space'), {}, {}], {}, []],
   [

@@ -72,7 +72,7 @@ test('runs a plan although an early agent drops its notes', async () => {
     isRebuild: true,
     salvagedFrom: 'n1',
     unrecordedMoves: [{ from: '10.0.0.1', to: '10.0.0.2' }],
-    leftOut: [{ node: 'a1b2', declaredDead: true, isMemberId: true, hasAgent: true }],
+    leftOut: [{ node: 'a1b2', declaredDead: true, isMemberId: true }],
   };
   expect(await run({ ...plan, ...notes })).toBe(0);
 });

@@ -42,7 +42,7 @@ describe.each(['cp1', 'cp2', 'cp3'])('continuing a restore without the dead node
       expect(v.is(planSchema, plan)).toBe(true);
       expect(plan.nodes).toEqual(living);
       expect(plan.version).toBe(2);
-      expect(plan.leftOut).toEqual([{ node: dead, declaredDead: true, hasAgent: true }]);
+      expect(plan.leftOut).toEqual([{ node: dead, declaredDead: true }]);
       expect(allSteps(plan).filter(({ node }) => node === dead)).toEqual([]);
       expect(new Set(allSteps(plan).map(({ id }) => id)).size).toBe(allSteps(plan).length);
       expect(stepsIn(plan, 'fence')).toEqual(living.map((node) => `${node} fence`));
