@@ -31,7 +31,11 @@ const slowFiles = [
 const batchSize = 10;
 
 /** With `--all`, each of these files runs three clusters at once. Another file beside it would starve their agents. */
-const playedAlone = ['test/integration/disasters.test.ts', 'test/integration/generated-disasters.test.ts'];
+const playedAlone = [
+  'test/integration/collisions/collisions.test.ts',
+  'test/integration/disasters.test.ts',
+  'test/integration/generated-disasters.test.ts',
+];
 
 /** Files that the sample leaves out, because they take far longer than its budget. */
 const neverSampled = /^test\/(?:packaging\/windows|e2e\/(?:kubeadm-upgrade|copies|rebuild-hardened|newer-hosts))\./;
