@@ -1,4 +1,4 @@
-import { type Message, joinAdvice } from '../../../core/advice.ts';
+import { type Message, inLines, joinAdvice } from '../../../core/advice.ts';
 import { Failure, advise } from '../../../core/failure.ts';
 import { formatSize } from '../../../core/files/format-size.ts';
 import { revisionHistory, maintenancePath, type RevisionHistory } from '../../../core/protocol/maintenance.ts';
@@ -11,7 +11,7 @@ import { type Propose, proposing, type Sources, type Draft } from '../../operati
 import { renderTable } from '../../report/table.ts';
 import { connectToInspect, newPlanOrigin, nothingToDo } from '../drafts.ts';
 import { nothingToDefragmentText } from './defrag-advice.ts';
-import { planDefrag, type DefragMember, type DefragPlan } from './plan-defrag.ts';
+import { planDefrag, unreachedMemberWarnings, type DefragMember, type DefragPlan } from './plan-defrag.ts';
 
 export interface DefragRequest {
   /** Nodes to defragment regardless of the gain. Default: all where it is worthwhile. */
@@ -33,7 +33,7 @@ async function draftDefrag({ nodes: named = [] }: DefragRequest, sources: Source
       await historyIfKnown(connection, signal),
       voters.map(({ name }) => name),
     );
-    return nothingToDo(advise`${nothing}\n`, { defragmented: [] });
+    return nothingToDo(inLines([nothing, ...unreachedMemberWarnings(inspection), '']), { defragmented: [] });
   }
   const { plan } = planned;
   return { is: 'operation', connection, plan, cluster: inspection, lines: planLines(planned) };

@@ -158,12 +158,23 @@ function refusedForLearner(node: string, raisesAlarm: boolean): Failure {
   );
 }
 
+/** Names the members that no agent reports, so that a result without them doesn't pass for complete. */
+export function unreachedMemberWarnings({ members, answering }: Cluster): Message[] {
+  return members
+    .filter(({ node }) => !answering.some(({ name }) => name === node))
+    .map(
+      (member) =>
+        advise`${memberDisplayName(member)} is left out, because the member or its agent does not answer: $ kubectl etcd doctor`,
+    );
+}
+
 function warningsOf(members: readonly DefragMember[], inspection: Cluster): Message[] {
   return [
     ...learnersOf(inspection).map(
       ({ name }) =>
         advise`${name} is left out: a learner cannot be defragmented until it votes. To promote it: $ kubectl etcd member promote ${name}`,
     ),
+    ...unreachedMemberWarnings(inspection),
     ...defragDoubleApplyWarnings(members.map(({ node: name, version }) => ({ name, version }))),
   ];
 }

@@ -83,6 +83,13 @@ describe('defragment', () => {
     expect(() => planned([open], 'cp2')).toThrow(expect.objectContaining({ reason: 'operation-open', exit: 5 }));
   });
 
+  test('names a member whose agent does not answer', () => {
+    const all = inspected();
+    const inspection = { ...all, answering: all.answering.slice(1) };
+    const { warnings } = planDefrag({ id: 'd-1', now: new Date(), by: 'test', inspection, named: ['cp2'] }) ?? {};
+    expect(asText(warnings)).toEqual([expect.stringMatching(/^cp1 is left out/)]);
+  });
+
   test('skips a learner, with a warning', () => {
     const { plan, warnings } = planned([sized(0, 900, 90, full), learner(900), sized(2, 900, 90)]) ?? {};
     expect(plan?.phases.map(({ steps: [first] }) => first?.node)).toEqual(['cp3', 'cp3', 'cp1', 'cp3']);
