@@ -6,15 +6,17 @@ import { recordedAdvice } from '../../../core/protocol/failure-record.ts';
 import { isWarningOf } from '../../../core/protocol/node-warnings.ts';
 import type { Reason } from '../../../core/reasons.ts';
 import { quotedCommand } from '../../../core/shell.ts';
-import { reachableNodes, type Cluster } from '../../cluster/cluster.ts';
+import { reachableNode, reachableNodes, type Cluster } from '../../cluster/cluster.ts';
 import { hasReadyApiServer } from '../../cluster/control-plane.ts';
 import { isAgentMissing } from '../../connect/agent/link-failure.ts';
 import { detectEtcdInstaller } from '../../distributions/servers.ts';
+import { describeFences } from '../../operation/fences.ts';
 import { grounds } from '../../repairs/grounds.ts';
 import { repairStep } from '../../repairs/repair.ts';
 import { nodesByRole } from '../../repairs/restore/api-server-nodes.ts';
 import { selectNodes } from '../../repairs/restore/left-out.ts';
 import { nodeRefusals } from '../../repairs/restore/refusals.ts';
+import { formatCount } from '../../report/counted.ts';
 import { formatAge } from '../../report/units.ts';
 import { expectedEffects } from '../../safety/effects.ts';
 import { objectionsTo } from '../../safety/review.ts';
@@ -41,6 +43,8 @@ export const agentUnavailableRule: Rule = (cluster) => {
   return cluster.nodes.flatMap(({ name, unread: { details: why } }): Findings => {
     // If etcd is down too, the member or quorum finding covers the node.
     if (why === undefined || isDown(name) || cluster.main === undefined) return [];
+    const unfenced = leftOutWithoutAgent(name, cluster);
+    if (unfenced !== undefined) return unfenced;
     const old = why.reason === 'unknown-request';
     const isMissing = isAgentMissing(why);
     // An unreachable node without a member, such as one left out of a recovery. We can't tell whether anything runs
@@ -65,6 +69,27 @@ export const agentUnavailableRule: Rule = (cluster) => {
   });
 };
 
+/** The usual advice is to switch a silent node on, which here could start a second cluster. */
+function leftOutWithoutAgent(name: string, { nodes, members }: Cluster): Finding | undefined {
+  if (members.some(({ node }) => node === name)) return undefined;
+  const { fence, unenforced } =
+    nodes
+      .flatMap(({ access }) => (access === undefined ? [] : describeFences(access.register)))
+      .find((each) => each.fence.node === name) ?? {};
+  if (fence === undefined || unenforced === undefined) return undefined;
+  return {
+    severity: 'warning',
+    rule: 'agent-silent',
+    what: unenforced.what,
+    where: [name],
+    evidence: [`operation ${fence.operation} left ${name} out`],
+    commands: [
+      unenforced.next,
+      { when: 'if it is gone for good', run: quotedCommand`kubectl delete node ${name} --ignore-not-found` },
+    ],
+  };
+}
+
 function withoutMember(name: string, { message }: Failure): Finding {
   return {
     severity: 'warning',
@@ -88,7 +113,9 @@ export const directAccessRule: Rule = (cluster) => {
     .flatMap(({ access: state }) => state ?? [])
     .toSorted((one, other) => Number(one.authority === undefined) - Number(other.authority === undefined));
   const known = { state: first, file, expected, peers: new Map(others.map((state) => [state.node, state])) };
-  const names = nodes.map(({ name }) => name);
+  const names = nodes
+    .map(({ name }) => name)
+    .filter((name) => leftOutWithoutAgent(name, cluster) === undefined || reachableNode(cluster, name) !== undefined);
   return findDirectAccessProblems(summarizeDirectAccess(known, names), known, { nowMs }).map(
     ({ node, what, next }) => ({
       severity: 'warning',
@@ -98,7 +125,9 @@ export const directAccessRule: Rule = (cluster) => {
       evidence:
         first === undefined
           ? []
-          : [`according to the agent on ${first.node}, ${activeNodeRecords(first.register).length} nodes are enrolled`],
+          : [
+              `the agent on ${first.node} knows of ${formatCount(activeNodeRecords(first.register).length, 'enrolled node')}`,
+            ],
       commands: next === null ? [] : [next],
     }),
   );

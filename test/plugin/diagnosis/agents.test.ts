@@ -36,3 +36,20 @@ test('asks an enrolled agent which nodes are enrolled', () => {
   const inspection = inspected([], { expectsEnrolment: true, ofNodes: states.map((access) => ({ access })) });
   expect(rulesIn(inspection)).toEqual(['warning access cp1']);
 });
+
+test.each([awaiting, agentSilent])(
+  'gives the safe way back for a node that was left out without an agent',
+  (answer) => {
+    const nodes = ['cp1', 'cp2', 'cp3'].map((name) => ({ version: 1, name, addresses: [], port: 2378 }));
+    const fences = [{ node: 'cp4', operation: 'v-1', at: inDays(0), by: 'test' }];
+    const access: AccessState = {
+      node: 'cp1',
+      listening: true,
+      authority: { certificate: '', fingerprint: '00', expiresAt: inDays(3_000) },
+      register: { nodes, fences, certificates: [], revocations: [] },
+    };
+    const inspection = inspected([{}, {}, {}, answer], { expectsEnrolment: true, ofNodes: [{ access }] });
+    expect(rulesIn(inspection)).toEqual(['warning agent-silent cp4']);
+    expect(found(inspection, 'agent-silent').commands[0]).toMatch(/^keep it off.* --fix --ssh root@cp1,root@cp4$/);
+  },
+);
