@@ -330,6 +330,8 @@ describeEach(etcdVersions, ['3.5'])('etcd %s, three members', (version) => {
 function hasConnected({ pid }: ChildProcess): boolean {
   const folder = `/proc/${pid ?? 0}/fd`;
   try {
+    // The launcher's shell keeps copies of the standard streams while it redirects them.
+    if (!readlinkSync(`/proc/${pid ?? 0}/exe`).endsWith('/node')) return false;
     return readdirSync(folder).some((fd) => Number(fd) > 2 && readlinkSync(join(folder, fd)).startsWith('socket:'));
   } catch {
     // A file was closed since the listing.
