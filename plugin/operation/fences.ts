@@ -15,7 +15,10 @@ import { guessSshDestinations } from '../connect/ssh/guess-destinations.ts';
 
 /** Shown before the confirmation. */
 export function unfencedWarnings({ leftOut = [] }: Pick<Plan, 'leftOut'>): string[] {
-  const names = leftOut.flatMap(({ node, hasAgent }) => (hasAgent === true ? [] : node)).join(', ');
+  const names = leftOut
+    .flatMap(({ node, hasAgent }) => (hasAgent === true ? [] : node))
+    .sort()
+    .join(', ');
   return names === '' ? [] : [`${nothingStops(names)}. Keep ${names} off, or there may be two clusters`];
 }
 
