@@ -6,6 +6,7 @@ import { advise, exitCode, Failure, catchFailure, type ExitCode } from '../../co
 import { defaultSocketPath } from '../../core/protocol/paths.ts';
 import type { ClusterConnection } from '../connect/agent/connection.ts';
 import type { CommandContext, ClusterAccessFlags, UnconnectedInput } from '../connect/context.ts';
+import { perCommand } from '../connect/per-command.ts';
 import { connectToCluster, withSelectedEtcd } from '../connect/connect.ts';
 import type { PodUse } from '../deliver/pods/before-install.ts';
 
@@ -34,13 +35,15 @@ interface OpenClusterOptions extends UnconnectedInput<ClusterAccessFlags> {
  * inspected locally whatever the API server answers, so waiting longer is pointless.
  */
 const apiServerWaitMs = 1_500;
-/** Set after a fallback to this machine, so that later connections don't wait for the API server again. */
-const localFallbacks = new WeakMap<object, readonly string[]>();
-/**
- * Caches the connection through temporary pods, so that the rest of the run reuses the pods, for example when `doctor`
- * checks its advice.
- */
-const podConnections = new WeakMap<object, ClusterConnection>();
+
+/** The route that a command has already found. `doctor` connects again, for example to check its advice. */
+interface KnownRoute {
+  /** Set after a fallback to this machine, so that later connections don't wait for the API server again. */
+  localMachines?: readonly string[];
+  /** The connection through temporary pods, so that the pods are reused. */
+  podConnection?: ClusterConnection;
+}
+const knownRouteOf = perCommand((): KnownRoute => ({}));
 
 /**
  * Connects to the cluster by the first route that applies: the machines in --ssh, the installed agents, a temporary
@@ -54,10 +57,9 @@ export async function openCluster({
   flags,
   context,
 }: OpenClusterOptions): Promise<ClusterConnection> {
-  const cacheKey = context.resources ?? context;
-  const cachedConnection = podConnections.get(cacheKey);
-  if (cachedConnection !== undefined) return withSelectedEtcd(cachedConnection, flags);
-  const machines = sshMachines.length > 0 ? sshMachines : (localFallbacks.get(cacheKey) ?? []);
+  const knownRoute = knownRouteOf(context);
+  if (knownRoute.podConnection !== undefined) return withSelectedEtcd(knownRoute.podConnection, flags);
+  const machines = sshMachines.length > 0 ? sshMachines : (knownRoute.localMachines ?? []);
   if (machines.length > 0) {
     const { connectToMachines } = await import('../deliver/machines/connect.ts');
     // Default to a direct connection, because `doctor` reuses this connection for remedies that stop the API server.
@@ -72,7 +74,7 @@ export async function openCluster({
     return await findLocalFallbackDestination(failure, { flags, context, isDiagnosis });
   };
   const connectLocally = (localMachine: string) => {
-    localFallbacks.set(cacheKey, [localMachine]);
+    knownRoute.localMachines = [localMachine];
     return openCluster({ connect, flags, context });
   };
   const pendingConnection = catchFailure(connectWithMode(connect, flags, context));
@@ -98,7 +100,7 @@ export async function openCluster({
   }
   const { connectBeforeInstall } = await import('../deliver/pods/before-install.ts');
   const connection = await connectBeforeInstall(result, { podTargets: pods, flags, context });
-  if (hasAgents(connection)) podConnections.set(cacheKey, connection);
+  if (hasAgents(connection)) knownRoute.podConnection = connection;
   return withSelectedEtcd(connection, flags);
 }
 

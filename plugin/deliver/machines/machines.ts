@@ -1,6 +1,7 @@
 import { Failure, catchFailure } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
 import type { CommandContext } from '../../connect/context.ts';
+import { perCommand } from '../../connect/per-command.ts';
 import { SshLoginPool, getOrOpenSshLogin, type SshLogin } from '../../connect/ssh/agent-over-ssh.ts';
 import { Progress } from '../../report/progress.ts';
 import { ProgramCache } from '../program/program-cache.ts';
@@ -14,7 +15,6 @@ import { isLocalDestination, createLocalShell } from './this-machine.ts';
  * can't delay the command for long.
  */
 const guessedLoginTimeoutMs = 4_000;
-const instancesByRun = new WeakMap<object, MachineConnections>();
 
 /**
  * The logins and agents of this run of the program. `doctor --fix` connects many times, and must neither log in nor
@@ -33,12 +33,7 @@ export class MachineConnections {
     this.#context = context;
   }
 
-  static forCommand(context: CommandContext): MachineConnections {
-    const key = context.resources ?? context;
-    const machines = instancesByRun.get(key) ?? new MachineConnections(context);
-    instancesByRun.set(key, machines);
-    return machines;
-  }
+  static readonly forCommand = perCommand((context: CommandContext) => new MachineConnections(context));
 
   /** Logs in to a machine that the user named. May prompt for a host key or a password. */
   logIn(destination: string): Promise<SshLogin | Failure> {

@@ -4,6 +4,7 @@
  */
 import { Failure } from '../../../core/failure.ts';
 import type { CommandContext } from '../../connect/context.ts';
+import { perCommand } from '../../connect/per-command.ts';
 import { unreachableFailure } from '../../connect/ssh/failures.ts';
 import { Progress } from '../../report/progress.ts';
 
@@ -11,7 +12,6 @@ type Context = Pick<CommandContext, 'terminal' | 'signal' | 'resources'>;
 
 /** A login is overdue once it has taken twice as long as the first successful one, plus this margin. */
 const marginMs = 1_000;
-const trackersByRun = new WeakMap<object, OverdueLogins>();
 
 /**
  * Runs `work`, whose connections treat machines with overdue logins as unreachable, and then waits for those logins.
@@ -31,12 +31,7 @@ export class OverdueLogins {
     this.#terminal = terminal;
   }
 
-  static forCommand(context: Context): OverdueLogins {
-    const key = context.resources ?? context;
-    const tracker = trackersByRun.get(key) ?? new OverdueLogins(context);
-    trackersByRun.set(key, tracker);
-    return tracker;
-  }
+  static readonly forCommand = perCommand((context: Context) => new OverdueLogins(context));
 
   /**
    * Times a login that has just started.

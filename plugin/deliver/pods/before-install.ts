@@ -13,6 +13,7 @@ import { openExecStream } from '../../connect/agent/exec-stream.ts';
 import { connectionLostFailure } from '../../connect/agent/link-failure.ts';
 import { isPrivateMountError } from '../../connect/container-nodes.ts';
 import type { CommandContext, ConnectionFlags } from '../../connect/context.ts';
+import { perCommand } from '../../connect/per-command.ts';
 import { readApiServerView } from '../../connect/kubeconfig/api-server-view.ts';
 import { KubernetesClusterClient, type NodePlatform } from '../../connect/kubeconfig/cluster.ts';
 import { loadKubeConfig, type KubeConfig } from '../../connect/kubeconfig/connection.ts';
@@ -36,7 +37,7 @@ interface PreInstallOptions {
  * Caches the result of starting the pods. `doctor` and `status --watch` connect many times, but must prompt the user
  * and start pods only once.
  */
-const podConnectionCache = new WeakMap<object, Promise<ClusterConnection | Failure | undefined>>();
+const startedPodsOf = perCommand((): { outcome?: Promise<ClusterConnection | Failure | undefined> } => ({}));
 
 /**
  * Uses temporary pods if the user and the cluster allow them. Otherwise returns `apiConnection` with the API server's
@@ -53,9 +54,7 @@ export async function connectBeforeInstall(
     podTargets !== 'none' && (flags.temporaryPods ?? (await confirmTemporaryPods(apiConnection, podTargets, context)))
       ? await catchFailure(connectThroughPods(apiConnection, { podTargets, api, context }))
       : undefined;
-  const cacheKey = context.resources ?? context;
-  if (!podConnectionCache.has(cacheKey)) podConnectionCache.set(cacheKey, connect());
-  const outcome = await podConnectionCache.get(cacheKey);
+  const outcome = await (startedPodsOf(context).outcome ??= connect());
   context.signal.throwIfAborted();
   if (outcome !== undefined && !(outcome instanceof Failure)) return outcome;
   const view = await readApiServerView(api, context.signal);
