@@ -9,7 +9,7 @@ import type { PlanningContext } from '../../operation/propose.ts';
 import { PrivateTempDirectory } from '../../snapshot-files/private-folder.ts';
 import type { CheckedSnapshot } from '../../transfer/checked-snapshot.ts';
 
-/** A smaller snapshot is copied and loaded in about a second. */
+/** Below this size, compacting would save about a second at most. */
 const minSnapshotBytes = 64 * 1024 ** 2;
 /** Even a database without history or free pages may be only half full. */
 const maxKeptShare = 0.4;

@@ -18,7 +18,7 @@ test('a stalled upload releases the waiting nodes, and never starts a listener',
   expect(node.close).toHaveBeenCalled();
 });
 
-test('a source outlasts a slow upload and a slow copy, and closes once it is idle', async () => {
+test('the first node offers the program until slow transfers have ended, and then closes its port', async () => {
   const [source, node] = [new PeerSource(), sourceNode()];
   for (let chunk = 0; chunk < 5; chunk += 1) {
     await jest.advanceTimersByTimeAsync(10_000);
