@@ -1,6 +1,6 @@
 /** The text of a recovery's plan, and of its preview with `--method restore`. Pure. */
 import { dataOverheadBytes } from '../../../core/operation/needs-of.ts';
-import type { Plan } from '../../../core/operation/plan.ts';
+import { allSteps, type Plan } from '../../../core/operation/plan.ts';
 import type { SurvivorCandidate } from '../../cluster/survivors/choose-survivor.ts';
 import { lastCommittedEntry } from '../../cluster/survivors/rank.ts';
 import { unfencedNodesText, unfencedWarnings } from '../../operation/fences.ts';
@@ -27,6 +27,7 @@ export function formatRecoveryPlan(plan: Plan, recovery: RecoveryInput): string 
   } = recovery;
   const { name, raft, places } = survivor;
   const rejoiningNodes = others.filter((node) => !blockedNodes.has(node.name)).map((node) => node.name);
+  const releasesLeases = allSteps(plan).some(({ does }) => does.kind === 'start' && does.releasesLeases === true);
   return joinWithNewlines([
     `Recover ${plan.cluster.name} from ${name}: start a one-member cluster with its data (revision ${raft.revision})` +
       (rejoiningNodes.length === 0 ? '' : `, then bring back ${rejoiningNodes.join(', ')}`),
@@ -41,6 +42,7 @@ export function formatRecoveryPlan(plan: Plan, recovery: RecoveryInput): string 
     '  Writes that this member never received are lost.',
     ...(revisionBump.why === undefined ? [] : [`  ${revisionBump.why}`]),
     ...uncommittedEntryLines(survivor).map((line) => `  ${line}`),
+    ...(releasesLeases ? ['  Expired leader leases are released, so that the controllers start at once.'] : []),
     ...warningLines(recovery),
     ...agentlessMembers.map((member) => `  warning: ${member} leaves the cluster; ${unfencedNodesText('its machine')}`),
     ...participants

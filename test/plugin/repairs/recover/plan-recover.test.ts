@@ -68,7 +68,7 @@ describe('phases', () => {
     [['releasesLeases'], ['start-api-server']],
     [[], []],
   ])("with another agent that can do %j, releases the controllers' leases in %j", (capabilities, expectedPhases) => {
-    const { plan } = planned(
+    const { plan, may } = planned(
       ['cp3'],
       [
         { ...live('cp1'), capabilities: ['releasesLeases'] },
@@ -79,6 +79,7 @@ describe('phases', () => {
       .parse(planSchema, plan)
       .phases.filter(({ steps }) => steps.some(({ does }) => 'releasesLeases' in does));
     expect(phases.map(({ name }) => name)).toEqual(expectedPhases);
+    expect(formatRecoveryPlan(plan, may).includes('leases are released')).toBe(expectedPhases.length > 0);
   });
 
   test('stops all nodes first, and rejoins wiped ones one at a time once the API is served', () => {
