@@ -191,6 +191,6 @@ function clustersDifferFailure(nodeStates: readonly NodeState[]): Failure {
           : `${state.node}: cluster ${state.raft.clusterId}, revision ${state.raft.revision}`,
       )
       .join('\n'),
-    next: 'choose the node to rebuild from with --node NODE',
+    next: advise`to see which cluster each node belongs to: $ kubectl etcd doctor; then run this command again with --node NODE`,
   });
 }

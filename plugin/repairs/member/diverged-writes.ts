@@ -85,7 +85,7 @@ export function assertFencedDataIsKept(
     what: 'its old data may have writes that the cluster lacks',
     why: divergedWrites
       ? describeDivergedWrites(node, divergedWrites)
-      : 'that data was never compared with the cluster',
+      : 'the operation that fenced it does not show that the cluster has all of its writes',
     next: advise`to rejoin anyway, keeping the old data on the node: $ kubectl etcd member rejoin ${node} --allow-data-loss`,
   });
 }
