@@ -88,7 +88,9 @@ function createStatusContext(cluster: Cluster & RelayedReports): StatusContext {
   return {
     ...cluster,
     access: cluster.access ?? { state: undefined, file: undefined },
-    agentByNode: new Map(nodes.map((node) => [node.name, describeNodeAgent(node)])),
+    agentByNode: new Map(
+      nodes.map((node) => [node.name, describeNodeAgent(node, cluster.agentBuilds?.get(node.name))]),
+    ),
     agentReports: new Map(nodes.flatMap(({ name, report }) => (report === undefined ? [] : [[name, report]]))),
     ambiguousView: reply instanceof Failure || view.verdict === 'found' ? undefined : view,
   };
@@ -165,7 +167,6 @@ function findMismatchedAgentBuilds({ agentByNode, agentBuilds, pluginVersion }: 
     if (agent === null) return [];
     // A pod's label has the version but not the build, so use the label only if its version differs from ours.
     const podVersion = agent.version === pluginVersion.split('+')[0] ? undefined : agent.version;
-    // Prefer the agent's own answer: after a restore or `install --ssh`, the pod can be older than the agent.
     const build = agentBuilds?.get(node) ?? podVersion ?? pluginVersion;
     const order = compareBuilds(build, pluginVersion);
     return order === 'same' ? [] : [{ node, build, order }];
@@ -212,9 +213,11 @@ function listProblems(summary: StatusSummary, rows: readonly MemberRow[], contex
  * The state of a node's agent. An agent that doesn't answer counts as not ready, whatever Kubernetes says: after a
  * power cut, the pod's status takes a minute to change.
  */
-function describeNodeAgent({ agent, report, unread }: InspectedNode): NodeAgent | null {
+function describeNodeAgent({ agent, report, unread }: InspectedNode, build: string | undefined): NodeAgent | null {
   if (agent === undefined) return null;
-  const { pod, ready, version, reason } = agent;
+  const { pod, ready, reason } = agent;
+  // Prefer the agent's own answer: after a restore or `install --ssh`, the pod can be older than the agent.
+  const version = build?.split('+')[0] ?? agent.version;
   if (unread.report !== undefined) {
     return { pod, ready: false, version: version ?? null, reason: reason ?? describeFailure(unread.report) };
   }

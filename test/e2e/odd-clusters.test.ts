@@ -1,4 +1,5 @@
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
+import { programVersion } from '../../core/version.ts';
 import { eventually } from '../support/local/local-kubernetes.ts';
 import { testAll } from '../support/local/tier.ts';
 import { untilEtcd, discardLabOf } from './injuries.ts';
@@ -27,7 +28,7 @@ describe('misconfigured clusters', () => {
       // status falls back on the label if the agent is slow to answer.
       await eventually(async () => {
         const { document } = await stage.status();
-        expect(document.members.find((member) => member.node === node)?.agent?.version).toBe('0.0.9');
+        expect(document.members.find((member) => member.node === node)?.agent?.version).toBe(programVersion);
         expect(document.agents.otherVersion).toEqual([]);
       });
     },

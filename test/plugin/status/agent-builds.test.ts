@@ -32,4 +32,5 @@ test("goes by an older pod's label only if the agent has not reported its build"
     ]),
   });
   expect(document.agents.otherVersion).toEqual(['cp2', 'cp3']);
+  expect(document.members.map(({ agent }) => agent?.version)).toEqual(['0.2.0', '0.1.0', '0.1.0']);
 });
