@@ -81,6 +81,13 @@ describe.each(['3.5', '3.4'] as const)('etcd %s', (version) => {
     }
   });
 
+  testAll('rolls back after the plugin is killed during the upload, and can then be repeated', async () => {
+    const before = readAll('n1').kvs;
+    expectCode(await scene.plugin('operation', 'rollback', await scene.killPluginAt('stage.n1.receive', restore)), 0);
+    for (const node of scene.names) expect(readAll(node).kvs).toEqual(before);
+    expectRestored(await restoreWithTemp('temp'));
+  });
+
   testAll('resumes after the plugin is killed', async () => {
     expectRestored(await scene.plugin('operation', 'resume', await scene.killPluginAt('prepare.n2.build', restore)));
   });
