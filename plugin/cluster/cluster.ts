@@ -156,6 +156,8 @@ interface InspectionResults {
   readonly unsupportedChecks?: readonly UnsupportedCheck[];
   /** Set by `doctor`: the control-plane machines in --ssh. */
   readonly sshLogins?: readonly string[] | undefined;
+  /** Set by `doctor`: the machines in --ssh that don't answer, and aren't known nodes. */
+  readonly unidentifiedMachines?: readonly string[] | undefined;
 }
 
 /** The raw results, and the fields derived from them. After changing `nodes` or `deadNodes`, call `clusterOf` again. */

@@ -57,10 +57,11 @@ echo "$host"; timeout 3 getent ahosts "$host" | cut -d' ' -f1`,
 
 /**
  * For the repairs of workers, which would otherwise succeed without one that the user has named.
+ * @param machines the machines that the repair is for; by default, all in --ssh.
  * @throws {Failure} `ssh-unreachable`.
  */
-export function assertWorkersAnswer({ ssh }: Pick<ClusterConnection, 'ssh'>): void {
-  const [machine] = ssh?.unidentified ?? [];
+export function assertWorkersAnswer({ ssh }: Pick<ClusterConnection, 'ssh'>, machines?: readonly string[]): void {
+  const machine = ssh?.unidentified?.find((destination) => machines?.includes(destination) ?? true);
   if (machine === undefined) return;
   throw new Failure({
     reason: 'ssh-unreachable',

@@ -211,7 +211,14 @@ export function listChecks(cluster: Cluster, findings: readonly Finding[]): Chec
         ? []
         : [{ name, subject, state: 'not-checked', why: uncheckedReason }];
     });
-  return [...checks, ...unreadFactChecks];
+  return [...silentMachineChecks(cluster), ...checks, ...unreadFactChecks];
+}
+
+function silentMachineChecks({ unidentifiedMachines = [] }: Cluster): Check[] {
+  if (unidentifiedMachines.length === 0) return [];
+  return [
+    { name: 'machines', subject: unidentifiedMachines.join(', '), state: 'not-checked', why: 'no answer by SSH' },
+  ];
 }
 
 /**

@@ -82,6 +82,7 @@ export async function inspectForDiagnosis(baseConnection: ClusterConnection, opt
     deadNodes,
     unsupportedChecks,
     sshLogins,
+    unidentifiedMachines: connection.ssh?.unidentified,
   });
   if (reachableNodes(cluster).length === 0 || connection.etcd !== undefined) return cluster;
   // Look for causes first, because a known cause makes waiting for the leases unnecessary. If we do wait, look again

@@ -35,7 +35,7 @@ export const proposeRenewWorkers: Propose<WorkersRequest> = defineRepair(draftRe
 
 async function draftRenewWorkers({ ssh = [] }: WorkersRequest, { open }: RepairSources): Promise<Draft> {
   const connection = await open();
-  assertWorkersAnswer(connection);
+  assertWorkersAnswer(connection, ssh);
   const selectedWorkers = (connection.ssh?.workers ?? []).filter(({ machine }) => ssh.includes(machine));
   const lines = joinWithNewlines(selectedWorkers.map(({ machine }) => `Renew the kubelet's certificate on ${machine}`));
   return { is: 'action', lines, run: (runContext) => renewAndList(selectedWorkers, connection, runContext) };

@@ -48,6 +48,13 @@ test.each([
   expect(exit).toBe(code);
 });
 
+test('names the machines in --ssh that did not answer as not checked', () => {
+  const checksWith = (...unidentifiedMachines: string[]) =>
+    diagnose({ ...inspected([]), unidentifiedMachines }).diagnosis.checks.filter(({ name }) => name === 'machines');
+  expect(checksWith()).toEqual([]);
+  expect(describeUnchecked(checksWith('root@w1', 'root@w2'))).toContain('root@w1, root@w2');
+});
+
 test.each([
   ['ours', 'critical cluster-started-empty cp1,cp2,cp3'],
   ['theirs', 'info backup-of-another-cluster'],
