@@ -6,6 +6,7 @@ import { afterAll, beforeAll, expect } from '@jest/globals';
 import type { ChildProcess } from 'node:child_process';
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { useLab } from '../lab/cluster.ts';
 import { until } from '../lab/command.ts';
 import { done, expectCode } from '../support/local/expect-code.ts';
 import { everything, testAll } from '../support/local/tier.ts';
@@ -18,12 +19,22 @@ const caseMs = 480_000;
 const consent = ['--yes', '--cluster-name', clusterName];
 const manifest = '/etc/kubernetes/manifests/etcd.yaml';
 const mib = 1024 ** 2;
+/**
+ * A controller exits when it loses its lease. Whether `--fix` must then end its back-off would depend on how long
+ * etcd was down in this case and in earlier ones.
+ */
+const disableLeaderElection = `cd /etc/kubernetes/manifests
+  for file in kube-controller-manager.yaml kube-scheduler.yaml; do
+    sed s/leader-elect=true/leader-elect=false/ $file > ../$file && mv ../$file .
+  done
+  until [ "$(pgrep -fc '^kube-.*leader-elect=false')" = 2 ]; do sleep 0.5; done`;
 let stage: Stage;
 let countBefore: number;
 
 beforeAll(async () => {
   if (!everything) return;
   countBefore = await labOf(1);
+  done(await (await useLab()).on('cp1', ['sh', '-ec', disableLeaderElection]));
   stage = await openStage();
 }, caseMs);
 afterAll(async () => {
