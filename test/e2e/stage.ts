@@ -43,8 +43,21 @@ export async function openStage(options: { readonly installed: boolean } = { ins
   const work = await mkdtemp('/tmp/kubectl-etcd-e2e-');
   // install writes an access file under HOME, and every command looks for one there.
   const environment = { ...process.env, KUBECONFIG: lab.kubeconfig, HOME: join(work, 'home'), NO_COLOR: '1' };
+  const reportsAtClose: (() => void)[] = [];
   const plugin: Stage['plugin'] = (argv, more = {}) =>
-    runPlugin(argv, { cwd: work, ...more, environment: { ...environment, ...more.environment } });
+    runPlugin(argv, {
+      cwd: work,
+      ...more,
+      environment: { ...environment, ...more.environment },
+      meanwhile: (child, output) => {
+        // When a test times out, Jest doesn't say which command hung, or where.
+        reportsAtClose.push(() => {
+          if (child.exitCode !== null || child.signalCode !== null) return;
+          process.stderr.write(`still running: kubectl etcd ${argv.join(' ')}\n${output.stdout}${output.stderr}\n`);
+        });
+        more.meanwhile?.(child, output);
+      },
+    });
   const stage: Stage = {
     lab,
     work,
@@ -68,7 +81,10 @@ export async function openStage(options: { readonly installed: boolean } = { ins
         if (attempt === 3) throw new Error(`the agents do not get well: ${ran.stdout}${ran.stderr}`);
       }
     },
-    close: () => rm(work, { recursive: true, force: true }),
+    close: async () => {
+      for (const report of reportsAtClose) report();
+      await rm(work, { recursive: true, force: true });
+    },
   };
   if (options.installed) await installQuickly(stage);
   return stage;
