@@ -96,7 +96,7 @@ exec unshare --mount sh -c 'mount --bind ${varLib()} /var/lib && sh -c "$SSH_ORI
       const { environment } = machine;
       const status = await plugin(['status'], { environment });
       expect(status.stdout + status.stderr).toMatch(/kubectl get nodes(?!.*--ssh)/);
-      expect(status.stderr).not.toContain('In these commands');
+      expect(status.stdout + status.stderr).toContain('kubectl etcd doctor --ssh root@n1');
       const doctor = await plugin(['doctor'], { environment });
       expect(doctor.stdout).toContain('rebuild --snapshot BACKUP --ssh root@n1');
     },

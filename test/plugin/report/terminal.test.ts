@@ -18,6 +18,15 @@ test('results go to standard output, everything else to standard error', () => {
 });
 
 test.each([
+  ['kubectl get nodes', false],
+  ['kubectl etcd doctor', true],
+])('notices whether "%s" advises one of our commands', (advice, isOurs) => {
+  const { terminal } = openScreen();
+  terminal.note(advice);
+  expect(terminal.hasShownCommand).toBe(isOurs);
+});
+
+test.each([
   { env: {}, onTerminal: true, colours: true },
   { env: {}, onTerminal: false, colours: false },
   { env: { NO_COLOR: '1' }, onTerminal: true, colours: false },
