@@ -6,14 +6,13 @@ import { afterAll, beforeAll, expect } from '@jest/globals';
 import type { ChildProcess } from 'node:child_process';
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { useLab } from '../lab/cluster.ts';
 import { until } from '../lab/command.ts';
 import { done, expectCode } from '../support/local/expect-code.ts';
 import { everything, testAll } from '../support/local/tier.ts';
 import { becomesUnit, variables } from './as-unit.ts';
 import { expiredCertificate } from './expired-certificate.ts';
 import { labOf, discardLabOf, replaced } from './injuries.ts';
-import { clusterName, openStage, type Stage } from './stage.ts';
+import { clusterName, openStage, wholeLab, type Stage } from './stage.ts';
 
 const caseMs = 480_000;
 const consent = ['--yes', '--cluster-name', clusterName];
@@ -34,7 +33,7 @@ let countBefore: number;
 beforeAll(async () => {
   if (!everything) return;
   countBefore = await labOf(1);
-  done(await (await useLab()).on('cp1', ['sh', '-ec', disableLeaderElection]));
+  done(await (await wholeLab()).on('cp1', ['sh', '-ec', disableLeaderElection]));
   stage = await openStage();
 }, caseMs);
 afterAll(async () => {
