@@ -1,6 +1,7 @@
 import { constants } from 'node:fs';
-import { cp, mkdir, rm } from 'node:fs/promises';
+import { cp, lstat, mkdir, rm, utimes, writeFile } from 'node:fs/promises';
 import { basename, join } from 'node:path';
+import { readFileWithReusedBuffer } from '../../core/protocol/block-buffers.ts';
 import { pathSizeBytes } from '../host/fs/durable.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 import type { MemberDataPaths } from './member-files.ts';
@@ -49,14 +50,35 @@ export async function copyMemberData(
       .catch(() => undefined);
   }, pollIntervalMs);
   try {
-    // Use reflinks where the file system supports them. Skip etcd's preallocated .tmp files, which hold no data.
-    const options = { recursive: true, mode: constants.COPYFILE_FICLONE } as const;
-    const filter = (path: string) =>
-      [source.member, source.wal].includes(path) || (!path.endsWith('.tmp') && basename(path) !== '.kubectl-etcd');
-    await cp(source.member, target.member, { ...options, filter });
-    if (walDir !== undefined) await cp(source.wal, target.wal, { ...options, filter });
+    await copyEtcdFolder(source.member, target.member);
+    if (walDir !== undefined) await copyEtcdFolder(source.wal, target.wal);
   } finally {
     clearInterval(progressTimer);
   }
   return totalBytes;
+}
+
+/**
+ * Copies a member or WAL directory, with reflinks where possible. Skips etcd's preallocated .tmp files, which hold no
+ * data, and the old data that operations keep in `.kubectl-etcd`.
+ */
+export async function copyEtcdFolder(
+  source: string,
+  target: string,
+  { preserveTimestamps = false }: { readonly preserveTimestamps?: boolean } = {},
+): Promise<void> {
+  const walFiles = new Map<string, string>();
+  const filter = async (path: string, copyPath: string) => {
+    if (path === source) return true;
+    if (path.endsWith('.wal') && (await lstat(path)).isFile()) walFiles.set(path, copyPath);
+    return !walFiles.has(path) && !path.endsWith('.tmp') && basename(path) !== '.kubectl-etcd';
+  };
+  await cp(source, target, { recursive: true, preserveTimestamps, mode: constants.COPYFILE_FICLONE, filter });
+  // `cp` never returns if a file shrinks meanwhile. A starting etcd truncates the unused end of its WAL, and may crash
+  // before it allocates that space again.
+  for (const [path, copyPath] of walFiles) {
+    const { mode, atime, mtime } = await lstat(path);
+    await writeFile(copyPath, readFileWithReusedBuffer(path), { mode });
+    if (preserveTimestamps) await utimes(copyPath, atime, mtime);
+  }
 }

@@ -1,6 +1,5 @@
-import { constants } from 'node:fs';
-import { cp, open, rename, rm } from 'node:fs/promises';
-import { basename, join } from 'node:path';
+import { open, rename, rm } from 'node:fs/promises';
+import { join } from 'node:path';
 import type { PageCheckResult } from '../../../core/database/check-pages.ts';
 import { SnapshotHasher } from '../../../core/database/checksum.ts';
 import { readSummary } from '../../../core/database/summary.ts';
@@ -10,6 +9,7 @@ import { SequentialFileWriter } from '../../../core/files/sequential-file-writer
 import { openFile, type RandomAccessSource } from '../../../core/files/source.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
 import { verifySnapshot } from '../../../core/snapshot/verify.ts';
+import { copyEtcdFolder } from '../../data-dir/copy-member.ts';
 import { openSnapshot } from '../../etcd/snapshot.ts';
 import { pathExists, fsyncPath, fsyncTree } from '../../host/fs/durable.ts';
 import type { StepContext, StepDriver } from './step.ts';
@@ -109,14 +109,10 @@ async function copyFiles({ file, places }: StepOfKind<'safeguard'>, context: Ste
   const copyPath = join(folder, copyPathOf(file));
   const partialPath = `${copyPath}.part`;
   await rm(partialPath, { recursive: true, force: true });
-  // Uses reflinks if the file system supports them.
-  const options = { recursive: true, preserveTimestamps: true, mode: constants.COPYFILE_FICLONE } as const;
-  await cp(memberDirectory, join(partialPath, 'member'), options);
+  const options = { preserveTimestamps: true };
+  await copyEtcdFolder(memberDirectory, join(partialPath, 'member'), options);
   if (places.walDir !== undefined) {
-    const walDir = await root.localPath(places.walDir);
-    // Skip `.kubectl-etcd`. If the WAL directory is a mount point, earlier operations have kept their old data there.
-    const filter = (path: string) => path === walDir || basename(path) !== '.kubectl-etcd';
-    await cp(walDir, join(partialPath, 'wal'), { ...options, filter });
+    await copyEtcdFolder(await root.localPath(places.walDir), join(partialPath, 'wal'), options);
   }
   await fsyncTree(partialPath);
   await rename(partialPath, copyPath);
