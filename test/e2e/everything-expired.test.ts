@@ -15,10 +15,19 @@ const pki = '/etc/kubernetes/pki';
 let stage: WorkerStage;
 let nodes: string[];
 let authorities: CertificateAndKey[];
+/**
+ * Kubernetes' own unit for the kubelet has no start limit. The lab's has systemd's default of five starts in ten
+ * seconds, which a kubelet with an expired certificate uses up.
+ */
+const removeStartLimit = `mkdir -p /etc/systemd/system/kubelet.service.d
+printf '[Unit]\\nStartLimitIntervalSec=0\\n' > /etc/systemd/system/kubelet.service.d/no-start-limit.conf
+systemctl daemon-reload`;
+
 beforeAll(async () => {
   stage = await openWorkerStage();
   nodes = stage.lab.nodes.map(({ name }) => name);
   authorities = await readAuthorities(stage, '/var/lib/kubectl-etcd/access/ca');
+  for (const { name } of stage.machines) await stage.shell(name, removeStartLimit);
 }, storyTimeoutMs);
 afterAll(() => stage.close(), storyTimeoutMs);
 
@@ -97,7 +106,7 @@ test(
       return await stage.lab.on('worker1', ['sh'], { stdinFile });
     };
     expect(await renew('worker10')).toMatchObject({ code: 1, stderr: expect.stringContaining('is not worker10') });
-    expect(await renew('worker1')).toMatchObject({ code: 0 });
+    done(await renew('worker1'));
     await expectCured();
     done(await stage.plugin(['certs', 'workers']));
     // Both the access file and the node's register were written for the old CA.
