@@ -1,9 +1,7 @@
+import { checksumMismatchText, missingChecksumText } from '../../core/database/checksum.ts';
 import { quoteMessage } from '../../core/redact.ts';
 import { lastErrorInLog } from '../runtime/logs/last-error.ts';
 import { isStackTraceLine } from '../runtime/logs/log-lines.ts';
-
-export const checksumMismatchText = 'its content does not match the checksum at its end';
-export const missingChecksumText = "it does not end in a checksum: it is truncated, or is a member's own database file";
 
 /**
  * Extracts a one-line reason for failure from the output of an etcd program, skipping log lines and stack traces.

@@ -1,6 +1,7 @@
 import { join } from 'node:path';
 import { readSummary, type SnapshotSummary } from '../../core/database/summary.ts';
 import { openFile } from '../../core/files/source.ts';
+import { readInitialCluster } from '../../core/operation/identity.ts';
 import { membersOf, readRaftSnapshot, type RaftMember } from '../data-dir/raft-snapshot.ts';
 
 export interface RestoredData {
@@ -45,15 +46,4 @@ function fillInMemberNames(members: readonly RaftMember[], initialCluster: strin
     name: namesByPeerUrls.get([...peerUrls].sort().join()) ?? '',
     peerUrls,
   }));
-}
-
-/** Parses `a=https://1:2380,a=https://2:2380,b=…` into each name's sorted peer URLs. */
-export function readInitialCluster(initialCluster: string): ReadonlyMap<string, readonly string[]> {
-  const peerUrlsByName = new Map<string, string[]>();
-  for (const entry of initialCluster.split(',')) {
-    const equalsIndex = entry.indexOf('=');
-    const name = entry.slice(0, equalsIndex).trim();
-    peerUrlsByName.set(name, [...(peerUrlsByName.get(name) ?? []), entry.slice(equalsIndex + 1).trim()].sort());
-  }
-  return peerUrlsByName;
 }

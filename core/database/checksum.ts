@@ -2,6 +2,9 @@ import { createHash } from 'node:crypto';
 
 /** etcd ends a snapshot with the sha256 of all preceding bytes. */
 export const checksumTrailerBytes = 32;
+export const checksumMismatchText = 'its content does not match the checksum at its end';
+export const missingChecksumText = "it does not end in a checksum: it is truncated, or is a member's own database file";
+
 /** A file has a checksum if its size is a multiple of this number, plus 32. etcdutl uses the same rule. */
 const sectorBytes = 512;
 

@@ -38,6 +38,17 @@ export function formatInitialClusterFlag(
   return members.flatMap(({ name, peerUrls }) => peerUrls.map((url) => `${name}=${url}`)).join(',');
 }
 
+/** Parses `a=https://1:2380,a=https://2:2380,b=…` into each name's sorted peer URLs. */
+export function readInitialCluster(initialCluster: string): ReadonlyMap<string, readonly string[]> {
+  const peerUrlsByName = new Map<string, string[]>();
+  for (const entry of initialCluster.split(',')) {
+    const equalsIndex = entry.indexOf('=');
+    const name = entry.slice(0, equalsIndex).trim();
+    peerUrlsByName.set(name, [...(peerUrlsByName.get(name) ?? []), entry.slice(equalsIndex + 1).trim()].sort());
+  }
+  return peerUrlsByName;
+}
+
 /** The hash's first eight bytes in hexadecimal, without leading zeros, as etcdctl prints IDs. */
 function idFromHash(hash: ReturnType<typeof createHash>): string {
   return hash.digest().readBigUInt64BE(0).toString(16);

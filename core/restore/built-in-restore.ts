@@ -1,23 +1,22 @@
-/** Does what `etcdutl snapshot restore` does (etcdutl/snapshot/v3_snapshot.go), for nodes that have no such tool. */
+/** Does what `etcdutl snapshot restore` does (etcdutl/snapshot/v3_snapshot.go), without that tool. */
 import { mkdir, open, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import type { Database } from '../../../core/bbolt/database.ts';
-import type { Page } from '../../../core/bbolt/page.ts';
-import { scanLeaves } from '../../../core/bbolt/scan.ts';
-import { writeDatabase, type BucketToWrite, type BucketPut } from '../../../core/bbolt/write-database.ts';
-import { crc32c } from '../../../core/crc32c.ts';
-import { hashSource } from '../../../core/database/hash-source.ts';
-import { openDatabase } from '../../../core/database/open-database.ts';
-import { revisionKey } from '../../../core/database/revision.ts';
-import { lastRevisionOf } from '../../../core/database/summary.ts';
-import { etcdVersionHasBehavior } from '../../../core/etcd-versions.ts';
-import { SequentialFileWriter } from '../../../core/files/sequential-file-writer.ts';
-import { openFile, type RandomAccessSource, type ProgressOptions } from '../../../core/files/source.ts';
-import { restoredClusterIdentity } from '../../../core/operation/identity.ts';
-import { writeFields } from '../../../core/protobuf.ts';
-import { hardStateRecord, recordType, encodeWalRecords, type WalRecordInput } from '../../../core/wal/record.ts';
-import { missingChecksumText, checksumMismatchText } from '../failure-reason.ts';
-import { readInitialCluster } from '../restored-data.ts';
+import type { Database } from '../bbolt/database.ts';
+import type { Page } from '../bbolt/page.ts';
+import { scanLeaves } from '../bbolt/scan.ts';
+import { writeDatabase, type BucketToWrite, type BucketPut } from '../bbolt/write-database.ts';
+import { crc32c } from '../crc32c.ts';
+import { checksumMismatchText, missingChecksumText } from '../database/checksum.ts';
+import { hashSource } from '../database/hash-source.ts';
+import { openDatabase } from '../database/open-database.ts';
+import { revisionKey } from '../database/revision.ts';
+import { lastRevisionOf } from '../database/summary.ts';
+import { etcdVersionHasBehavior } from '../etcd-versions.ts';
+import { SequentialFileWriter } from '../files/sequential-file-writer.ts';
+import { openFile, type RandomAccessSource, type ProgressOptions } from '../files/source.ts';
+import { readInitialCluster, restoredClusterIdentity } from '../operation/identity.ts';
+import { writeFields } from '../protobuf.ts';
+import { hardStateRecord, recordType, encodeWalRecords, type WalRecordInput } from '../wal/record.ts';
 
 export interface BuiltInRestoreOptions extends NewClusterOptions, DatabaseOptions {
   readonly snapshot: string;
