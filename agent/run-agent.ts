@@ -35,7 +35,7 @@ import { DistributionRestoreService } from './distributions/restore-service.ts';
 import { factRoutes } from './facts/routes.ts';
 import { createHostCommandRunner } from './host/host-commands.ts';
 import { releaseMemoryWhenIdle } from './host/release-memory.ts';
-import { route, type Routes } from './http/route.ts';
+import { route, type Routes } from '../core/server/route.ts';
 import { agentRoutes, type AgentState } from './inspect/agent-routes.ts';
 import { FormerMemberWatcher } from './inspect/former-members.ts';
 import { backupDiscoveryRoutes } from './inspect/found-backups/routes.ts';
@@ -45,7 +45,6 @@ import { inspectionRoutes } from './inspect/routes.ts';
 import { uninstalledExitCode } from './install/paths.ts';
 import { removeCachedState } from './install/remove.ts';
 import { installedAgentRoutes } from './install/routes.ts';
-import { bulkKeyRoutes } from './keys/bulk-routes.ts';
 import { keyRoutes } from './keys/routes.ts';
 import { runCertificateRenewalLoop } from './maintenance/auto-renewal.ts';
 import { maintenanceRoutes } from './maintenance/routes.ts';
@@ -59,7 +58,8 @@ import { memberRoutes } from './operation/member-routes.ts';
 import { NodeOperationService } from './operation/operations.ts';
 import { createOperationCoordinator, operationRoutes } from './operation/routes.ts';
 import { createLogger, spoolLine, takeSpooledLines } from './http/log.ts';
-import { createAgentServer, listenOnSocket } from './http/server.ts';
+import { listenOnSocket } from './http/listen.ts';
+import { createAgentServer } from '../core/server/server.ts';
 import { temporaryAgentRoutes } from './http/temporary.ts';
 import { createLocalEtcdAccessor, withCachedEtcd, type LocalEtcdAccessor } from './setups/local-etcd.ts';
 import { inspectPeers } from './setups/peers.ts';
@@ -222,7 +222,6 @@ function createRoutes(services: Services, allRoutes: () => Routes): Routes {
     ),
     ...backupDiscoveryRoutes({ etcd: etcdEvenIfHeld(inspectionDependencies), node, root, stateDirectory }),
     ...keyRoutes({ etcd, node, root }),
-    ...bulkKeyRoutes({ etcd, node, root }),
     ...maintenanceRoutes({ etcd, node }),
     ...memberRoutes({
       node,

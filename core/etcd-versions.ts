@@ -151,3 +151,6 @@ function isAtLeast(version: EtcdVersion, minVersion: string): boolean {
   const minimum = parseVersion(minVersion);
   return minimum !== undefined && compareVersions(version, minimum) >= 0;
 }
+
+/** etcd's default of --quota-backend-bytes (server/storage/quota.go, DefaultQuotaBytes). */
+export const defaultQuotaBytes = 2 * 1024 ** 3;

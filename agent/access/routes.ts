@@ -26,9 +26,14 @@ import { advise, exitCode, Failure, refusalFailure } from '../../core/failure.ts
 import { applyAddressMappings } from '../../core/operation/address-moves.ts';
 import { snapshotSourceHeader } from '../../core/protocol/paths.ts';
 import { programBuild } from '../../core/version.ts';
-import { requireAgentCaller, requireLocalSocket, type IncomingRequest, type RequestOrigin } from '../http/request.ts';
-import { mayReadSecrets } from '../http/permissions.ts';
-import { findExactRoute, type Reply, route, type Routes } from '../http/route.ts';
+import {
+  requireAgentCaller,
+  requireLocalSocket,
+  type IncomingRequest,
+  type RequestOrigin,
+} from '../../core/server/request.ts';
+import { mayReadSecrets } from '../../core/server/permissions.ts';
+import { findExactRoute, type Reply, route, type Routes } from '../../core/server/route.ts';
 import type { AgentIdentity } from './agent-identity.ts';
 import type { RevocationSyncTracker } from './missed-revocations.ts';
 import type { PeerAgentClient } from './peers.ts';

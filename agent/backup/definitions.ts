@@ -15,9 +15,9 @@ import { advise, messageOf, refusalFailure, wrongUsageFailure, type Failure } fr
 import { decode } from '../../core/protocol/decode.ts';
 import { redactStoreDefinition, storeDefinition, type StoreDefinition } from '../../core/store/definition.ts';
 import { parseStoreUrl } from '../../core/store/parse-store-url.ts';
-import type { RequestOrigin } from '../http/request.ts';
-import { mayReadSecrets } from '../http/permissions.ts';
-import { route, type Routes } from '../http/route.ts';
+import type { RequestOrigin } from '../../core/server/request.ts';
+import { mayReadSecrets } from '../../core/server/permissions.ts';
+import { route, type Routes } from '../../core/server/route.ts';
 import type { LocalEtcdAccessor } from '../setups/local-etcd.ts';
 import { unencryptedPkiFailure, getScheduleByName, type BackupService } from './backup-service.ts';
 import { unknownStoreFailure } from './node-stores.ts';

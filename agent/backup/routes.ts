@@ -2,7 +2,7 @@ import type { BackupEvent } from '../../core/backup/messages.ts';
 import { defaultTimeLimitSeconds } from '../../core/backup/schedule.ts';
 import { backupApi, scheduleApi } from '../../core/endpoints/backups.ts';
 import { isAnswered } from '../../core/snapshot/answers.ts';
-import { route, type Routes } from '../http/route.ts';
+import { route, type Routes } from '../../core/server/route.ts';
 import { getScheduleByName, type BackupService } from './backup-service.ts';
 import { cleanUpAfterBackup } from './clean-up.ts';
 import { requesterOf, storeAndScheduleRoutes } from './definitions.ts';

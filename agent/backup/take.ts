@@ -27,8 +27,8 @@ import {
   buildSnapshotManifest,
 } from '../../core/snapshot/new-snapshot.ts';
 import type { Store } from '../../core/store/store.ts';
-import { MemberClient, type MemberEndpoint } from '../etcd/member-client.ts';
-import { openSnapshot, type SnapshotStream, type SnapshotOptions } from '../etcd/snapshot.ts';
+import { MemberClient, type MemberEndpoint } from '../../core/etcd/member-client.ts';
+import { openSnapshot, type SnapshotStream, type SnapshotOptions } from '../../core/etcd/snapshot.ts';
 import type { PersistentCache } from '../host/fs/persistent-cache.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 import { collectRecoveryBundleFiles } from './collect-bundle.ts';

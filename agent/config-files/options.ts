@@ -4,6 +4,7 @@ import { Failure } from '../../core/failure.ts';
 import type { EtcdSetup } from '../../core/protocol/messages.ts';
 import { sortLoopbackLast, isLoopback } from '../../core/url.ts';
 import type { EtcdOptions } from './flags.ts';
+import { defaultQuotaBytes } from '../../core/etcd-versions.ts';
 
 /** etcd's TLS files, as host paths. */
 export interface TlsFiles extends KeyPairFiles {
@@ -28,9 +29,6 @@ export interface MemberConfiguration {
   /** Directories that exist only inside etcd's container, each with the flag that names it. */
   readonly containerOnlyPaths: readonly string[];
 }
-
-/** etcd's default of --quota-backend-bytes (server/storage/quota.go, DefaultQuotaBytes). */
-export const defaultQuotaBytes = 2 * 1024 ** 3;
 
 /**
  * Reads a member's options, and fills in etcd's defaults.

@@ -8,7 +8,7 @@ import { findApiServer } from '../api-server/api-server.ts';
 import { compareCacheWithEtcd, type OutdatedCache } from '../api-server/compare-cache.ts';
 import { createKubernetesClient } from '../api-server/kubernetes-client.ts';
 import { connectionFault } from '../etcd/ask-peer.ts';
-import { MemberClient } from '../etcd/member-client.ts';
+import { MemberClient } from '../../core/etcd/member-client.ts';
 import type { HostNode } from '../host/fs/root.ts';
 import { readProcStrings } from '../host/proc.ts';
 import { findListeningProcesses } from '../inspect/needs/port-holders.ts';

@@ -8,7 +8,7 @@ import { newMachineApi } from '../../core/endpoints/new-machine.ts';
 import { Failure, messageOf, systemErrorCode } from '../../core/failure.ts';
 import { hostOf } from '../../core/url.ts';
 import { connectionFault } from '../etcd/ask-peer.ts';
-import { route, type Routes } from '../http/route.ts';
+import { route, type Routes } from '../../core/server/route.ts';
 
 /** The test listeners close after this long, so that the ports are freed even if the plugin is killed. */
 const maxListenMs = 60_000;

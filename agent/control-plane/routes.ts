@@ -12,7 +12,7 @@ import { pullTimeoutMs, type runtimeRequest, type RuntimeReport } from '../../co
 import type { NodeData } from '../../core/protocol/node-data.ts';
 import { listNodeReadiness } from '../api-server/kubelets.ts';
 import { parseManifest } from '../config-files/static-manifest.ts';
-import { route, type Routes } from '../http/route.ts';
+import { route, type Routes } from '../../core/server/route.ts';
 import { driverOfContainerd, hasCgroupV2 } from '../runtime/cgroup-drivers.ts';
 import {
   containerdConfigFile,
@@ -22,7 +22,7 @@ import {
 } from '../runtime/containerd.ts';
 import { ContainerRuntime } from '../runtime/cri.ts';
 import type { StaticPodManifests } from '../runtime/manifest-directory.ts';
-import { logReply } from '../http/stream-replies.ts';
+import { logReply } from '../../core/server/stream-replies.ts';
 import { streamJournaldLogs } from '../setups/journal.ts';
 import { withCachedEtcd } from '../setups/local-etcd.ts';
 import { readContainerLog } from '../setups/static-pod.ts';

@@ -11,7 +11,7 @@ import {
   type WalEndState,
 } from '../../core/wal/log-end.ts';
 import type { WalFolder } from '../../core/wal/read-wal.ts';
-import { MemberClient } from '../etcd/member-client.ts';
+import { MemberClient } from '../../core/etcd/member-client.ts';
 import { listWalFiles, findMissingMount, ownerAndMountOf } from './data-location.ts';
 import { EmptyDataGuard } from './empty-guard.ts';
 import {

@@ -20,7 +20,7 @@ import { backupDeadline } from '../backup/schedule/time-limit.ts';
 import { backupNodeOrder } from '../backup/node-order.ts';
 import { fetchClusterView } from '../backup/view-cluster.ts';
 import type { AgentConfiguration } from '../configuration.ts';
-import { MemberClient } from '../etcd/member-client.ts';
+import { MemberClient } from '../../core/etcd/member-client.ts';
 import { readManifests } from '../runtime/manifest-directory.ts';
 import { localOrRemoteMemberEndpoint } from '../setups/local-etcd.ts';
 import { declaredRecords } from './apply.ts';

@@ -5,7 +5,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import type { Message } from '../../core/advice.ts';
 import { Failure, messageOf, systemErrorCode } from '../../core/failure.ts';
 import { keepPolling, pollUntil } from '../../core/poll.ts';
-import { MemberClient, type MemberEndpoint } from '../etcd/member-client.ts';
+import { MemberClient, type MemberEndpoint } from '../../core/etcd/member-client.ts';
 import { findLockHolderPid } from '../host/fs/lock-holder.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 import { raiseOomScore, lowerPriority } from '../host/lower-priority.ts';

@@ -10,8 +10,8 @@ import type { PeerProbe } from '../../core/protocol/node-data.ts';
 import { connectionCauseOf } from '../../core/system-errors.ts';
 import { hostOf } from '../../core/url.ts';
 import type { TlsFiles } from '../config-files/options.ts';
-import { fetchEtcdHttpPage } from '../data-dir/fetch-http-page.ts';
-import type { TlsCredentials } from '../grpc/session.ts';
+import { fetchEtcdHttpPage } from '../../core/etcd/fetch-http-page.ts';
+import type { TlsCredentials } from '../../core/grpc/session.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 
 const urlListSchema = v.nullish(v.array(v.string()), []);

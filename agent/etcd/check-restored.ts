@@ -6,8 +6,8 @@ import { messageOf, type Failure } from '../../core/failure.ts';
 import type { StepOfKind } from '../../core/operation/plan.ts';
 import { keepPolling, pollUntil } from '../../core/poll.ts';
 import type { KeySpaceHash } from '../../core/protocol/inspection.ts';
-import { GrpcError, grpcStatus } from '../grpc/session.ts';
-import type { MemberClient } from './member-client.ts';
+import { GrpcError, grpcStatus } from '../../core/grpc/session.ts';
+import type { MemberClient } from '../../core/etcd/member-client.ts';
 
 interface Member {
   readonly name: string;

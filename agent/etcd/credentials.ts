@@ -5,7 +5,7 @@ import { omitUndefined } from '../../core/defined.ts';
 import { advise, Failure, messageOf } from '../../core/failure.ts';
 import type { TlsFiles } from '../config-files/options.ts';
 import { parsePemCertificates, certificateUnreadableFailure } from '../config-files/read-certificates.ts';
-import type { TlsCredentials } from '../grpc/session.ts';
+import type { TlsCredentials } from '../../core/grpc/session.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 
 /** TLS credentials for this node's etcd, in PEM. Keys are never logged and never leave the agent. */

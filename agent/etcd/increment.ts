@@ -10,11 +10,11 @@ import {
 } from '../../core/snapshot/increment/fingerprint.ts';
 import { createIncrementalBackupStream } from '../../core/snapshot/increment/increment.ts';
 import type { SnapshotManifest, NamedBackup } from '../../core/snapshot/manifest.ts';
-import { ByteCounter } from './byte-counter.ts';
-import { describeSnapshotSource } from './describe-source.ts';
-import { openLiveDatabase, type LiveDatabase } from './live-database.ts';
-import type { MemberEndpoint } from './member-client.ts';
-import type { SnapshotStream } from './snapshot.ts';
+import { ByteCounter } from '../../core/etcd/byte-counter.ts';
+import { describeSnapshotSource } from '../../core/etcd/describe-source.ts';
+import { openLiveDatabase, type LiveDatabase } from '../../core/etcd/live-database.ts';
+import type { MemberEndpoint } from '../../core/etcd/member-client.ts';
+import type { SnapshotStream } from '../../core/etcd/snapshot.ts';
 
 /**
  * Opens a stream of the changes that this node's member has written since a backup. Reads only the pages with those

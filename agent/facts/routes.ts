@@ -15,11 +15,11 @@ import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import { collectEvidence } from '../control-plane/evidence/collect.ts';
 import type { ControlPlaneContext } from '../control-plane/observe.ts';
 import { compareConfiguration } from '../control-plane/references/compare-files.ts';
-import { route, type Routes } from '../http/route.ts';
+import { route, type Routes } from '../../core/server/route.ts';
 import type { FormerMemberWatcher } from '../inspect/former-members.ts';
-import type { IncomingRequest } from '../http/request.ts';
-import { assertMayReadFact } from '../http/permissions.ts';
-import { jsonLinesReply, UnknownRequest } from '../http/server.ts';
+import type { IncomingRequest } from '../../core/server/request.ts';
+import { assertMayReadFact } from '../../core/server/permissions.ts';
+import { jsonLinesReply, UnknownRequest } from '../../core/server/server.ts';
 import { withCachedEtcd } from '../setups/local-etcd.ts';
 
 type FactSources = ControlPlaneContext & { readonly formerMembers?: Pick<FormerMemberWatcher, 'inspect'> };

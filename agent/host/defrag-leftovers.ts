@@ -1,12 +1,8 @@
 import { posix } from 'node:path';
-import type { DefragLeftover } from '../../core/protocol/defrag-leftovers.ts';
+import { isDefragTempFile, type DefragLeftover } from '../../core/protocol/defrag-leftovers.ts';
 import { pathSizeBytes } from './fs/durable.ts';
 import { findLockHolderPid } from './fs/lock-holder.ts';
 import type { HostFilesystem } from './fs/root.ts';
-
-export function isDefragTempFile(name: string): boolean {
-  return name.startsWith('db.tmp');
-}
 
 /** The copies that etcd writes while it defragments, and leaves behind if that fails. */
 export async function findDefragTempFiles(dataDir: string, root: HostFilesystem): Promise<DefragLeftover[]> {

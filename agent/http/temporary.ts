@@ -1,5 +1,5 @@
 import { advise, refusalFailure, type Failure } from '../../core/failure.ts';
-import type { Routes } from './route.ts';
+import type { Routes } from '../../core/server/route.ts';
 
 /**
  * Restricts a temporary agent to requests that store nothing. Its state is deleted when the command ends, so it would

@@ -5,18 +5,18 @@ import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import type { AgentReport, UnfinishedOperation } from '../../core/protocol/messages.ts';
 import { protocolVersion } from '../../core/protocol/paths.ts';
 import { programBuild, programVersion } from '../../core/version.ts';
-import { inspectMembers } from '../etcd/inspect-member.ts';
-import { openSnapshot } from '../etcd/snapshot.ts';
-import { route, type Routes } from '../http/route.ts';
-import { logReply, snapshotReply, keysReply } from '../http/stream-replies.ts';
+import { inspectMembers } from '../../core/etcd/inspect-member.ts';
+import { route, type Routes } from '../../core/server/route.ts';
+import { logReply, keysReply } from '../../core/server/stream-replies.ts';
 import {
   type LocalEtcdAccessor,
   selectEtcdFromQuery,
-  localOrRemoteMemberEndpoint,
   listMembersFromAnyEndpoint,
   listAllKeys,
+  servedMemberOf,
   withCachedEtcd,
 } from '../setups/local-etcd.ts';
+import { snapshotRoute } from '../../core/member/snapshot-route.ts';
 
 /** The agent's own state, for its reports. */
 export interface AgentState {
@@ -49,13 +49,7 @@ export function agentRoutes(etcd: LocalEtcdAccessor, node: string, agentState = 
       return { ...memberList, openOperation: await agentState.openOperation() };
     }),
 
-    route(agentApi.snapshot, async ({ query, signal }) => {
-      const { allowDamaged, compression } = query;
-      const snapshot = await openSnapshot(await localOrRemoteMemberEndpoint(selectEtcd(query)), node, signal, {
-        allowDamaged,
-      });
-      return snapshotReply(snapshot, compression, node);
-    }),
+    snapshotRoute(servedMemberOf(etcd, node)),
 
     route(agentApi.keys, async ({ query, signal }) =>
       keysReply(await listAllKeys(selectEtcd(query), node, signal), node),

@@ -14,8 +14,8 @@ import { scaledDelayMs } from '../../core/time-scale.ts';
 import { isLoopback } from '../../core/url.ts';
 import { readMembersFromDisk } from '../data-dir/stored-members.ts';
 import { connectionFault, fetchPeerMembership, peerCredentials } from '../etcd/ask-peer.ts';
-import { MemberClient, type MemberEndpoint } from '../etcd/member-client.ts';
-import { peerMemberEndpoint, whyNotServing } from '../etcd/other-member.ts';
+import { MemberClient, type MemberEndpoint } from '../../core/etcd/member-client.ts';
+import { peerMemberEndpoint, whyNotServing } from '../../core/etcd/other-member.ts';
 import type { HostNode } from '../host/fs/root.ts';
 import type { LocalEtcdAccessor } from '../setups/local-etcd.ts';
 

@@ -18,11 +18,11 @@ import { readMemberWalFolder, type MemberDataPaths } from '../data-dir/member-fi
 import { readIfUnchanged } from '../data-dir/read-unchanged.ts';
 import { readMembersFromDisk, membersFromSummary } from '../data-dir/stored-members.ts';
 import { peerCredentials, probePeer } from '../etcd/ask-peer.ts';
-import { askMember } from '../etcd/inspect-member.ts';
-import { openLiveDatabase } from '../etcd/live-database.ts';
-import { MemberClient } from '../etcd/member-client.ts';
-import { isAuthError } from '../etcd/silent-member.ts';
-import { GrpcError } from '../grpc/session.ts';
+import { askMember } from '../../core/etcd/inspect-member.ts';
+import { openLiveDatabase } from '../../core/etcd/live-database.ts';
+import { MemberClient } from '../../core/etcd/member-client.ts';
+import { isAuthError } from '../../core/etcd/silent-member.ts';
+import { GrpcError } from '../../core/grpc/session.ts';
 import { hasMemberFolder } from '../host/fs/durable.ts';
 import { findLockHolderPid } from '../host/fs/lock-holder.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';

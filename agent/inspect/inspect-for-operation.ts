@@ -24,10 +24,10 @@ import {
 } from '../data-dir/stored-members.ts';
 import { findEtcdProgram } from '../etcd-tools/find-etcd.ts';
 import { findBestRestoreTool } from '../etcd-tools/find-tool.ts';
-import { toMemberStatus, askMember } from '../etcd/inspect-member.ts';
-import type { MemberEndpoint } from '../etcd/member-client.ts';
-import type { StatusReply } from '../etcd/messages.ts';
-import { memberNotRespondingFailure } from '../etcd/silent-member.ts';
+import { toMemberStatus, askMember } from '../../core/etcd/inspect-member.ts';
+import type { MemberEndpoint } from '../../core/etcd/member-client.ts';
+import type { StatusReply } from '../../core/etcd/messages.ts';
+import { memberNotRespondingFailure } from '../../core/etcd/silent-member.ts';
 import { readFilesystemStats } from '../host/fs/disk.ts';
 import { hasMemberFolder, pathSizeBytes, pathExists } from '../host/fs/durable.ts';
 import { findFullDisks } from '../host/fs/full-disks.ts';

@@ -1,8 +1,8 @@
 import { agentApi } from '../../core/endpoints/agent.ts';
 import { advise, refusalFailure, type Failure } from '../../core/failure.ts';
 import type { AgentConfiguration } from '../configuration.ts';
-import { requireLocalSocket } from '../http/request.ts';
-import { route, type Routes } from '../http/route.ts';
+import { requireLocalSocket } from '../../core/server/request.ts';
+import { route, type Routes } from '../../core/server/route.ts';
 import { removeInstalledAgent } from './remove.ts';
 
 const replyDeliveryDelayMs = 1_000;

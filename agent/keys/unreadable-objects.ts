@@ -8,8 +8,8 @@ import { decodeObject, isProtobufObject } from '../../core/kubernetes/object.ts'
 import { addUnreadableExample, type UnreadableObjects } from '../../core/protocol/inspection.ts';
 import { scaledDelayMs } from '../../core/time-scale.ts';
 import { readEncryptionFile } from '../api-server/encryption-config.ts';
-import { readCurrentPages } from '../etcd/live-keys.ts';
-import { MemberClient, type MemberEndpoint } from '../etcd/member-client.ts';
+import { readCurrentPages } from '../../core/etcd/live-keys.ts';
+import { MemberClient, type MemberEndpoint } from '../../core/etcd/member-client.ts';
 import { type HostNode, type HostFilesystem, NotAFileFailure } from '../host/fs/root.ts';
 
 /** How long one request may scan. The plugin then decides whether to continue with another request. */

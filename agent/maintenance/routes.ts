@@ -1,52 +1,27 @@
 import { randomBytes } from 'node:crypto';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { KeyValueParser } from '../../core/database/key-value.ts';
 import { Deadline } from '../../core/deadline.ts';
 import { omitUndefined } from '../../core/defined.ts';
 import { maintenanceApi } from '../../core/endpoints/maintenance.ts';
-import type { CommonQuery } from '../../core/endpoints/query.ts';
-import { Failure, refusalFailure } from '../../core/failure.ts';
-import type { RevisionHistory, MemberLoad, WriteBenchmarkResult } from '../../core/protocol/maintenance.ts';
-import { toMemberStatus } from '../etcd/inspect-member.ts';
-import { MemberClient } from '../etcd/member-client.ts';
-import { parseHistogram, sumMetric } from '../etcd/metrics.ts';
-import { memberNotRespondingFailure } from '../etcd/silent-member.ts';
-import { route, type Routes } from '../http/route.ts';
+import type { MemberLoad, WriteBenchmarkResult } from '../../core/protocol/maintenance.ts';
+import { toMemberStatus } from '../../core/etcd/inspect-member.ts';
+import type { MemberClient } from '../../core/etcd/member-client.ts';
+import { parseHistogram, sumMetric } from '../../core/etcd/metrics.ts';
+import { route, type Routes } from '../../core/server/route.ts';
 import { tryReadEtcdMetrics } from '../inspect/inspect-node.ts';
-import { selectEtcdFromQuery, type LocalEtcdAccessor } from '../setups/local-etcd.ts';
+import { selectEtcdFromQuery, servedMemberOf, type LocalEtcdAccessor } from '../setups/local-etcd.ts';
+import { memberMaintenanceRoutes, withMemberClient } from '../../core/member/maintenance-routes.ts';
 
-/** Compaction timeout, long enough for gigabytes of history. */
-const compactTimeoutMs = 30 * 60_000;
 const requestTimeoutMs = 5_000;
 
 /** Routes for compaction, alarms and performance checks, through this node's member. */
 export function maintenanceRoutes({ etcd, node }: { readonly etcd: LocalEtcdAccessor; readonly node: string }): Routes {
-  /** Calls `action` with a client for the requested etcd. */
-  const withClient = async <Result>(query: CommonQuery, action: (client: MemberClient) => Promise<Result>) => {
-    using client = new MemberClient(await selectEtcdFromQuery(etcd, query).endpoint());
-    try {
-      return await action(client);
-    } catch (error) {
-      throw error instanceof Failure ? error : memberNotRespondingFailure(error, node);
-    }
-  };
+  const member = servedMemberOf(etcd, node);
   return [
-    route(maintenanceApi.history, ({ query }) => withClient(query, readRevisionHistory)),
-
-    route(maintenanceApi.compact, ({ query, json }) =>
-      withClient(query, async (client) => {
-        const { revision } = await json();
-        const { header } = await client.status(requestTimeoutMs);
-        // Reject a future revision ourselves. etcd returns the same status code for future and already compacted
-        // revisions, and `compact` treats that code as success.
-        if (revision > header.revision) throw futureRevisionFailure(revision, header.revision, node);
-        await client.compact(revision, compactTimeoutMs);
-        return await readRevisionHistory(client);
-      }),
-    ),
+    ...memberMaintenanceRoutes(member),
 
     route(maintenanceApi.load, ({ query, signal }) =>
-      withClient(query, async (client) => {
+      withMemberClient(member, query, async (client) => {
         const selectedEtcd = selectEtcdFromQuery(etcd, query);
         using deadline = new Deadline(requestTimeoutMs, signal);
         return await readMemberLoad(
@@ -57,67 +32,9 @@ export function maintenanceRoutes({ etcd, node }: { readonly etcd: LocalEtcdAcce
     ),
 
     route(maintenanceApi.writeTest, ({ query, signal }) =>
-      withClient(query, (client) => runWriteBenchmark(client, signal)),
-    ),
-
-    route(maintenanceApi.disarm, ({ query, json }) =>
-      withClient(query, async (client) => {
-        for (const { memberId, alarm } of (await json()).alarms) {
-          await client.disarm(memberId, alarm, requestTimeoutMs);
-        }
-        return { alarms: await client.alarms(requestTimeoutMs) };
-      }),
+      withMemberClient(member, query, (client) => runWriteBenchmark(client, signal)),
     ),
   ];
-}
-
-function futureRevisionFailure(revision: number, newestRevision: number, node: string): Failure {
-  return refusalFailure({
-    reason: 'future-revision',
-    what: `there is no revision ${revision} yet`,
-    node,
-    next: `the newest revision is ${newestRevision}`,
-  });
-}
-
-const historyTimeoutMs = 2_000;
-/**
- * API servers write this key at each compaction. The next compaction goes up to the revision of that write
- * (apiserver/pkg/storage/etcd3/compact.go).
- */
-const compactionKey = Buffer.from('compact_rev_key');
-
-/** The range of revisions that a member still has. Needs no quorum. */
-export async function readRevisionHistory(client: MemberClient): Promise<RevisionHistory> {
-  const { header, dbSize, dbSizeInUse } = await client.status(historyTimeoutMs);
-  const { revision } = header;
-  return {
-    revision,
-    oldestRevision: await findOldestRevision(client, revision),
-    ...omitUndefined({ nextRevision: await readNextCompactionRevision(client) }),
-    dbSizeBytes: dbSize,
-    dbInUseBytes: dbSizeInUse,
-  };
-}
-
-/**
- * Finds the oldest available revision by binary search, because etcd reports the compacted revision only along with a
- * full hash.
- */
-async function findOldestRevision(client: MemberClient, newestRevision: number): Promise<number> {
-  let [low, high] = [1, newestRevision];
-  while (low < high) {
-    const middle = Math.floor((low + high) / 2);
-    if (await client.hasRevision(middle, historyTimeoutMs)) high = middle;
-    else low = middle + 1;
-  }
-  return high;
-}
-
-async function readNextCompactionRevision(client: MemberClient): Promise<number | undefined> {
-  const record = await client.keyValue(compactionKey, historyTimeoutMs);
-  const parser = new KeyValueParser();
-  return record !== undefined && parser.parse(record, 0, record.length) ? parser.modRevision : undefined;
 }
 
 const loadTimeoutMs = 1_500;

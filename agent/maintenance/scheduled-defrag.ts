@@ -19,7 +19,7 @@ import type { MembersReply } from '../../core/protocol/messages.ts';
 import type { BackupService } from '../backup/backup-service.ts';
 import { fetchPeerBackupStates } from '../backup/peer-states.ts';
 import { fetchClusterView } from '../backup/view-cluster.ts';
-import { inspectMembers } from '../etcd/inspect-member.ts';
+import { inspectMembers } from '../../core/etcd/inspect-member.ts';
 import { assertStepRequirements } from '../operation/needs.ts';
 import type { UnattendedOperations } from './unattended.ts';
 

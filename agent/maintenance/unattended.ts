@@ -17,8 +17,8 @@ import { operationStateOf } from '../../core/operation/state.ts';
 import { failureFromRecord } from '../../core/protocol/failure-record.ts';
 import { scaledDelayMs } from '../../core/time-scale.ts';
 import type { BackupDependencies } from '../backup/backup-service.ts';
-import { isReadConfirmedByQuorum, MemberClient } from '../etcd/member-client.ts';
-import { whyNotServing } from '../etcd/other-member.ts';
+import { isReadConfirmedByQuorum, MemberClient } from '../../core/etcd/member-client.ts';
+import { whyNotServing } from '../../core/etcd/other-member.ts';
 import { closeOperation } from '../operation/close.ts';
 
 const checkEveryMs = scaledDelayMs(10_000);

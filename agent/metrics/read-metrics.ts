@@ -9,7 +9,7 @@ import { findApiServer } from '../api-server/api-server.ts';
 import { controlPlaneCertificates } from '../api-server/control-plane-certificates.ts';
 import { certificateLocations, inspectCertificateFile } from '../config-files/read-certificates.ts';
 import type { RaftLogPositionTracker } from '../data-guard/log-position-tracker.ts';
-import { inspectMembers } from '../etcd/inspect-member.ts';
+import { inspectMembers } from '../../core/etcd/inspect-member.ts';
 import type { FormerMemberWatcher } from '../inspect/former-members.ts';
 import type { NodeOperationService } from '../operation/operations.ts';
 import { readManifests } from '../runtime/manifest-directory.ts';

@@ -12,7 +12,7 @@ import { findFormerControlPlane, listKubelets, reportPublication } from '../api-
 import { controlPlaneCertificates } from '../api-server/control-plane-certificates.ts';
 import { certificateLocations, clientCertificateLocations } from '../config-files/read-certificates.ts';
 import type { HostNode } from '../host/fs/root.ts';
-import { route, type Routes } from '../http/route.ts';
+import { route, type Routes } from '../../core/server/route.ts';
 import { readManifests } from '../runtime/manifest-directory.ts';
 import type { DetectedEtcdConfig } from '../setups/driver.ts';
 

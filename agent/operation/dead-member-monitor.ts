@@ -6,7 +6,7 @@ import { parseCertificates } from '../../core/certificates/identity.ts';
 import { hostOf } from '../../core/url.ts';
 import { explicitPortOf } from '../config-files/options.ts';
 import { peerCredentials } from '../etcd/ask-peer.ts';
-import type { TlsCredentials } from '../grpc/session.ts';
+import type { TlsCredentials } from '../../core/grpc/session.ts';
 import type { HostNode } from '../host/fs/root.ts';
 import type { LocalEtcdAccessor } from '../setups/local-etcd.ts';
 import { inspectPeers } from '../setups/peers.ts';

@@ -21,7 +21,7 @@ import { decodeJson } from '../../core/protocol/decode.ts';
 import { SerialQueue } from '../../core/serial-queue.ts';
 import { createWorkloadControl } from '../control/control.ts';
 import { databasePatch } from '../etcd-tools/patch.ts';
-import type { Hold } from '../etcd/admission.ts';
+import type { Hold } from '../../core/etcd/admission.ts';
 import { HostFilesystem } from '../host/fs/root.ts';
 import { createHostCommandRunner } from '../host/host-commands.ts';
 import { needsKubeletClientGrant } from '../api-server/permissions.ts';

@@ -13,7 +13,7 @@ import {
   cacheEtcdTools,
   etcdVersionInImage,
 } from '../etcd-tools/cache-tools.ts';
-import { MemberClient } from '../etcd/member-client.ts';
+import { MemberClient } from '../../core/etcd/member-client.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 import { type LocalEtcdAccessor, withCachedEtcd } from '../setups/local-etcd.ts';
 

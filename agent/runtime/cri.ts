@@ -1,8 +1,8 @@
 import * as v from 'valibot';
 import { advise, Failure, messageOf } from '../../core/failure.ts';
 import { decode } from '../../core/protocol/decode.ts';
-import { GrpcError, grpcStatus } from '../grpc/session.ts';
-import { UnaryGrpcClient } from '../grpc/unary.ts';
+import { GrpcError, grpcStatus } from '../../core/grpc/session.ts';
+import { UnaryGrpcClient } from '../../core/grpc/unary.ts';
 import {
   containerStatusReply,
   criProtoDefinitions,

@@ -10,12 +10,12 @@ import { sortLoopbackLast, isLoopback } from '../../core/url.ts';
 import { findApiServer } from '../api-server/api-server.ts';
 import type { TlsFiles } from '../config-files/options.ts';
 import type { AgentConfiguration } from '../configuration.ts';
-import { MemberAdmission } from '../etcd/admission.ts';
+import { MemberAdmission } from '../../core/etcd/admission.ts';
 import { chooseCredentials } from '../etcd/credentials.ts';
-import { inspectMembers } from '../etcd/inspect-member.ts';
-import { openLiveKeyStream, type LiveKeyStream } from '../etcd/live-keys.ts';
-import { type MemberEndpoint, isReadConfirmedByQuorum, MemberClient } from '../etcd/member-client.ts';
-import type { TlsCredentials } from '../grpc/session.ts';
+import { inspectMembers } from '../../core/etcd/inspect-member.ts';
+import { openLiveKeyStream, type LiveKeyStream } from '../../core/etcd/live-keys.ts';
+import { type MemberEndpoint, isReadConfirmedByQuorum, MemberClient } from '../../core/etcd/member-client.ts';
+import type { TlsCredentials } from '../../core/grpc/session.ts';
 import { DatabaseDamageMarker } from '../host/damage-mark.ts';
 import { HostFilesystem, type HostNode } from '../host/fs/root.ts';
 import { openScratchFile } from '../host/fs/disk.ts';
@@ -25,6 +25,7 @@ import type { EtcdRuntimeDriver, DetectedEtcdConfig } from './driver.ts';
 import { findUnlinkedDatabase } from './open-files.ts';
 import { openEtcdInstanceCache } from './other-etcds.ts';
 import { createMissingManifestDriver } from './static-pod.ts';
+import type { ServedMember } from '../../core/member/served-member.ts';
 
 type AccessorOptions = Pick<AgentConfiguration, 'node' | 'hostRoot' | 'processDirectory'> &
   Partial<Pick<AgentConfiguration, 'stateDirectory' | 'etcd'>>;
@@ -163,6 +164,14 @@ export async function localOrRemoteMemberEndpoint(
     if (!(error instanceof Failure) || error.reason !== 'etcd-external' || etcd.remote === undefined) throw error;
     return { ...(await etcd.remote()), isRemote: true };
   }
+}
+
+export function servedMemberOf(etcd: LocalEtcdAccessor, node: string): ServedMember {
+  return {
+    node,
+    own: (query) => selectEtcdFromQuery(etcd, query).endpoint(),
+    ownOrRemote: (query) => localOrRemoteMemberEndpoint(selectEtcdFromQuery(etcd, query)),
+  };
 }
 
 /** The member list from `localOrRemoteMemberEndpoint`. */

@@ -10,7 +10,7 @@ import { readSummary } from '../../core/database/summary.ts';
 import { openFile } from '../../core/files/source.ts';
 import { findAsync } from '../../core/find-async.ts';
 import type { EtcdProcess, EtcdSetup } from '../../core/protocol/messages.ts';
-import type { UnlinkedDatabase } from '../etcd/member-client.ts';
+import type { UnlinkedDatabase } from '../../core/etcd/member-client.ts';
 import { isSameFile } from '../host/fs/durable.ts';
 import { findLockHolderPid } from '../host/fs/lock-holder.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';

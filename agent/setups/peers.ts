@@ -6,7 +6,7 @@ import { findApiServer } from '../api-server/api-server.ts';
 import { resolveMemberPaths } from '../data-dir/copy-member.ts';
 import { readWalTail } from '../data-dir/member-files.ts';
 import { readMembersFromDisk } from '../data-dir/stored-members.ts';
-import { MemberClient } from '../etcd/member-client.ts';
+import { MemberClient } from '../../core/etcd/member-client.ts';
 import type { HostNode } from '../host/fs/root.ts';
 import { readManifests } from '../runtime/manifest-directory.ts';
 import { findBareMachine } from './bare-machine.ts';

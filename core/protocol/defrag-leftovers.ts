@@ -8,6 +8,10 @@ import { nonNegativeInt } from './values.ts';
 export const defragLeftover = v.object({ file: v.string(), sizeBytes: nonNegativeInt });
 export type DefragLeftover = v.InferOutput<typeof defragLeftover>;
 
+export function isDefragTempFile(name: string): boolean {
+  return name.startsWith('db.tmp');
+}
+
 export function describeLeftover({ file, sizeBytes }: DefragLeftover): string {
   return `${file} (${formatSize(sizeBytes)}) is an unfinished copy from a defragmentation; etcd does not use it`;
 }

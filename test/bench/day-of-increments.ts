@@ -4,7 +4,7 @@
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { openIncrementalBackupStream } from '../../agent/etcd/increment.ts';
-import { openSnapshot } from '../../agent/etcd/snapshot.ts';
+import { openSnapshot } from '../../core/etcd/snapshot.ts';
 import type { CertificateAndKey } from '../../core/access/certificates.ts';
 import { BackupIndex } from '../../core/backup/backup-index.ts';
 import { publishSnapshot } from '../../core/backup/publish.ts';

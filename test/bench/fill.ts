@@ -4,8 +4,8 @@
  */
 import type { ClientHttp2Session } from 'node:http2';
 import { buffer } from 'node:stream/consumers';
-import { beginCall, openSession, waitForCallStatus } from '../../agent/grpc/session.ts';
-import type { GrpcTarget } from '../../agent/grpc/session.ts';
+import { beginCall, openSession, waitForCallStatus } from '../../core/grpc/session.ts';
+import type { GrpcTarget } from '../../core/grpc/session.ts';
 import { readFields } from '../../core/protobuf.ts';
 import { kubernetesHistory } from './kubernetes-history.ts';
 import type { Write } from './kubernetes-writes.ts';

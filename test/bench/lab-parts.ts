@@ -3,7 +3,7 @@ import { readFile } from 'node:fs/promises';
 import type { Lab } from '../lab/cluster.ts';
 import { processesIn } from '../lab/cgroups.ts';
 import { etcdctlOnNode } from '../lab/health.ts';
-import type { GrpcTarget } from '../../agent/grpc/session.ts';
+import type { GrpcTarget } from '../../core/grpc/session.ts';
 
 /** Path on the node where etcdctl saves the snapshot. */
 export const onNode = '/var/lib/kubectl-etcd-bench.db';

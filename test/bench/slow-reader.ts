@@ -4,8 +4,8 @@
  */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { MemberClient, type MemberEndpoint } from '../../agent/etcd/member-client.ts';
-import { openSnapshot } from '../../agent/etcd/snapshot.ts';
+import { MemberClient, type MemberEndpoint } from '../../core/etcd/member-client.ts';
+import { openSnapshot } from '../../core/etcd/snapshot.ts';
 import { createLocalEtcdAccessor } from '../../agent/setups/local-etcd.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { startLocalCluster } from '../support/local/local-cluster.ts';

@@ -3,7 +3,7 @@ import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { appendFileSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { MemberClient } from '../../agent/etcd/member-client.ts';
+import { MemberClient } from '../../core/etcd/member-client.ts';
 import type { AccessState } from '../../core/access/messages.ts';
 import { emptyRegistry, activeNodeRecords, type AgentRegistry } from '../../core/access/register.ts';
 import { accessApi } from '../../core/endpoints/access.ts';

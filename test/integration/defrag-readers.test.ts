@@ -5,7 +5,7 @@ import { mkdtempSync, readdirSync, rmSync, statfsSync, statSync } from 'node:fs'
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { afterEach, beforeEach, expect, test } from '@jest/globals';
-import { readDeadlineMs } from '../../agent/etcd/admission.ts';
+import { readDeadlineMs } from '../../core/etcd/admission.ts';
 import { runStep } from '../../core/coordination/coordinate.ts';
 import { scheduleRequesterPrefix } from '../../core/operation/defrag.ts';
 import { allSteps, type Plan } from '../../core/operation/plan.ts';

@@ -1,9 +1,9 @@
 /** Deletes a flood of objects from a real etcd. */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { mkdtempSync, readdirSync, rmSync } from 'node:fs';
-import { MemberClient } from '../../agent/etcd/member-client.ts';
-import { deleteRanges } from '../../agent/keys/bulk-routes.ts';
-import { createEtcd3Client, type Etcd3 } from '../../agent/keys/etcd3-client.ts';
+import { MemberClient } from '../../core/etcd/member-client.ts';
+import { deleteRanges } from '../../core/member/delete-ranges.ts';
+import { createEtcd3Client, type Etcd3 } from '../../core/member/etcd3-client.ts';
 import { writeFlood } from '../bench/delete-flood.ts';
 import { Scene } from '../faults/disasters/scene.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';

@@ -3,7 +3,7 @@
  * field in our decoder's table, and is written straight to etcd, where nothing validates it.
  */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
-import { MemberClient } from '../../agent/etcd/member-client.ts';
+import { MemberClient } from '../../core/etcd/member-client.ts';
 import { isObject } from '../../core/kubernetes/decode-message.ts';
 import { parseLosslessJson, type Json } from '../../core/kubernetes/exact-json.ts';
 import { getValueAtPath } from '../../core/kubernetes/fields.ts';

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { buildDataDirFromSnapshot } from '../../agent/etcd-tools/build-data.ts';
 import { findRestoreTool } from '../../agent/etcd-tools/find-tool.ts';
-import { MemberClient } from '../../agent/etcd/member-client.ts';
+import { MemberClient } from '../../core/etcd/member-client.ts';
 import { HostFilesystem } from '../../agent/host/fs/root.ts';
 import { openFile } from '../../core/files/source.ts';
 import { mergeSnapshotAndIncrementals } from '../../core/snapshot/increment/join.ts';

@@ -9,7 +9,7 @@ import { findSilentKubelets } from '../../agent/api-server/kubelets.ts';
 import { tryLogin } from '../../agent/api-server/logins.ts';
 import { findStalledWork } from '../../agent/api-server/stalled-work.ts';
 import { inspectKubernetes } from '../../agent/control-plane/kubernetes-health.ts';
-import { MemberClient } from '../../agent/etcd/member-client.ts';
+import { MemberClient } from '../../core/etcd/member-client.ts';
 import { HostFilesystem } from '../../agent/host/fs/root.ts';
 import { kubeconfigText } from '../../core/certificates/kubeconfig.ts';
 import { Failure } from '../../core/failure.ts';

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import type { EtcdProcessSpec } from '../../agent/setups/process.ts';
-import { whyNotServing } from '../../agent/etcd/other-member.ts';
+import { whyNotServing } from '../../core/etcd/other-member.ts';
 import { omitUndefined } from '../../core/defined.ts';
 import { reachByAccessFile } from '../../plugin/connect/agent/access-file.ts';
 import { enrol } from '../../plugin/deliver/enroll/enroll.ts';

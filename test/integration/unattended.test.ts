@@ -2,7 +2,7 @@
 import { mkdirSync, mkdtempSync, readdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, jest, test } from '@jest/globals';
-import { streamSnapshot } from '../../agent/etcd/snapshot-stream.ts';
+import { streamSnapshot } from '../../core/etcd/snapshot-stream.ts';
 import { backupApi } from '../../core/endpoints/backups.ts';
 import { operationApi } from '../../core/endpoints/operations.ts';
 import { defragPhases } from '../../core/operation/defrag.ts';

@@ -8,7 +8,7 @@ import * as v from 'valibot';
 import type { ObjectVersion } from '../../agent/api-server/agents-namespace.ts';
 import { FollowedMark } from '../../agent/declaration/follower.ts';
 import { reconcile } from '../../agent/declaration/reconcile.ts';
-import { MemberClient } from '../../agent/etcd/member-client.ts';
+import { MemberClient } from '../../core/etcd/member-client.ts';
 import { createLocalEtcdAccessor, localOrRemoteMemberEndpoint } from '../../agent/setups/local-etcd.ts';
 import { agentRegistry, emptyRegistry, type AgentRegistry } from '../../core/access/register.ts';
 import { folderOf, readJson } from './cluster.ts';

@@ -14,7 +14,7 @@ import { failureFromRecord, failureToRecord } from '../../../core/protocol/failu
 import { generateAgeIdentity } from '../../../core/seal/new-identity.ts';
 import { emptyHistory, type BackupHistory } from '../../../core/snapshot/lineage.ts';
 import { scaledDelayMs } from '../../../core/time-scale.ts';
-import { isReadConfirmedByQuorum, type MemberClient } from '../../etcd/member-client.ts';
+import { isReadConfirmedByQuorum, type MemberClient } from '../../../core/etcd/member-client.ts';
 import { localOrRemoteMemberEndpoint, type LocalEtcdAccessor } from '../../setups/local-etcd.ts';
 import type { AgentIdentity } from '../agent-identity.ts';
 import type { PeerAccess } from '../shared-register.ts';

@@ -11,8 +11,8 @@ import { nodeName } from '../../../core/protocol/names.ts';
 import { compressAndEncrypt } from '../../../core/seal/seal.ts';
 import { decryptAndDecompress } from '../../../core/seal/unseal.ts';
 import { backupHistory } from '../../../core/snapshot/lineage.ts';
-import { MemberClient, type MemberEndpoint } from '../../etcd/member-client.ts';
-import { GrpcError, grpcStatus } from '../../grpc/session.ts';
+import { MemberClient, type MemberEndpoint } from '../../../core/etcd/member-client.ts';
+import { GrpcError, grpcStatus } from '../../../core/grpc/session.ts';
 
 const requestSchema = v.pipe(
   v.string(),

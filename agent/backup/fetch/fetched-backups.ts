@@ -12,7 +12,7 @@ import { once } from '../../../core/once.ts';
 import { readFileWithReusedBuffer } from '../../../core/protocol/block-buffers.ts';
 import { readBlocks } from '../../../core/protocol/block-reader.ts';
 import { buildMergedManifest } from '../../../core/snapshot/increment/chain.ts';
-import type { EndpointRequest } from '../../http/route.ts';
+import type { EndpointRequest } from '../../../core/server/route.ts';
 import type { BackupService } from '../backup-service.ts';
 import { downloadBackup, uncompressedSizeOf } from './download.ts';
 

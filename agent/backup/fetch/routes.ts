@@ -15,11 +15,11 @@ import { openDatabaseChanges, incrementalRevisionSpan } from '../../../core/snap
 import { selectChanges } from '../../../core/snapshot/history/select.ts';
 import { skipIncrementalHeader } from '../../../core/snapshot/increment/join.ts';
 import { UnreadableChainFileFailure } from '../../../core/unpack/unreadable-link.ts';
-import { route, type Routes } from '../../http/route.ts';
+import { route, type Routes } from '../../../core/server/route.ts';
 import type { NodeOperationService } from '../../operation/operations.ts';
 import { alreadyClosedRefusal } from '../../operation/store.ts';
-import { jsonLinesReply } from '../../http/server.ts';
-import { encodeKeyStream } from '../../http/stream-replies.ts';
+import { jsonLinesReply } from '../../../core/server/server.ts';
+import { encodeKeyStream } from '../../../core/server/stream-replies.ts';
 import { selectEtcdFromQuery, listAllKeys } from '../../setups/local-etcd.ts';
 import type { BackupService } from '../backup-service.ts';
 import { eventStreamReply } from '../event-stream.ts';

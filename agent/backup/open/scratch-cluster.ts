@@ -16,7 +16,7 @@ import type { ApiServerProgram } from '../../api-server/api-server-program.ts';
 import { exitReasonFromLog } from '../../control-plane/log-errors.ts';
 import type { EtcdProgram } from '../../etcd-tools/find-etcd.ts';
 import { withStandaloneMember } from '../../etcd-tools/standalone-member.ts';
-import type { MemberClient } from '../../etcd/member-client.ts';
+import type { MemberClient } from '../../../core/etcd/member-client.ts';
 import { pathExists } from '../../host/fs/durable.ts';
 import type { HostNode, HostFilesystem } from '../../host/fs/root.ts';
 import { wrapCommandForHost } from '../../host/host-commands.ts';

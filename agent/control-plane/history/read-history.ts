@@ -4,7 +4,7 @@ import { omitUndefined } from '../../../core/defined.ts';
 import { Failure, catchFailure } from '../../../core/failure.ts';
 import type { RestartLoop } from '../../../core/protocol/component-history.ts';
 import type { Component } from '../../../core/protocol/control-plane.ts';
-import { MemberClient } from '../../etcd/member-client.ts';
+import { MemberClient } from '../../../core/etcd/member-client.ts';
 import { readEndedRuns, type EndedRun } from '../../runtime/container-runs.ts';
 import { lastErrorInLog } from '../../runtime/logs/last-error.ts';
 import { readLastLogLines } from '../../runtime/logs/log-file.ts';

@@ -19,7 +19,7 @@ import { BackupSurvey } from '../../../core/survey/survey.ts';
 import { sortedSegments } from '../../../core/wal/segments.ts';
 import { findLockHolderPid } from '../../host/fs/lock-holder.ts';
 import type { HostNode, HostFilesystem } from '../../host/fs/root.ts';
-import { route, type Routes } from '../../http/route.ts';
+import { route, type Routes } from '../../../core/server/route.ts';
 import { encodeAsBlockStream, readSourceInChunks, readFileInChunks } from '../file-blocks.ts';
 import { candidateDatabasePath, openPlainDatabase, scratchIn, toBackupFiles } from './node-files.ts';
 import { backupLocations } from './locations.ts';

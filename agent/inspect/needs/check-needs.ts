@@ -20,9 +20,9 @@ import {
 } from '../../../core/operation/unmet-space.ts';
 import { describeLeftover, leftoverRemovalCommand } from '../../../core/protocol/defrag-leftovers.ts';
 import { failureToRecord } from '../../../core/protocol/failure-record.ts';
-import { PinnedDatabaseReader } from '../../etcd/pinned-database.ts';
-import { MemberClient } from '../../etcd/member-client.ts';
-import { createPeerMemberClient } from '../../etcd/other-member.ts';
+import { PinnedDatabaseReader } from '../../../core/etcd/pinned-database.ts';
+import { MemberClient } from '../../../core/etcd/member-client.ts';
+import { createPeerMemberClient } from '../../../core/etcd/other-member.ts';
 import { findDefragLeftovers } from '../../host/defrag-leftovers.ts';
 import { readFilesystemStats } from '../../host/fs/disk.ts';
 import { isFolder, pathSizeBytes } from '../../host/fs/durable.ts';

@@ -1,5 +1,5 @@
 import type { ControlDependencies } from '../../control/workload-control.ts';
-import type { MemberEndpoint } from '../../etcd/member-client.ts';
+import type { MemberEndpoint } from '../../../core/etcd/member-client.ts';
 import type { DetectedEtcdConfig } from '../../setups/driver.ts';
 
 /** The node whose needs are checked. */

@@ -2,7 +2,7 @@ import { Failure } from '../../../core/failure.ts';
 import type { EtcdFlags } from '../../../core/operation/plan.ts';
 import { keepPolling, pollUntil } from '../../../core/poll.ts';
 import { scaledDelayMs } from '../../../core/time-scale.ts';
-import { whyNotServing } from '../../etcd/other-member.ts';
+import { whyNotServing } from '../../../core/etcd/other-member.ts';
 import type { StepDriverWithoutUndo, StepContext, StepDriver } from './step.ts';
 import { abortOnCrashLoop, watchedEtcd } from './watch-exits.ts';
 

@@ -1,8 +1,8 @@
 import { advise, Failure, messageOf } from '../../../core/failure.ts';
 import { sendApiServerRequest } from '../../api-server/send-request.ts';
 import { checkRestoredCluster, describeHash } from '../../etcd/check-restored.ts';
-import { MemberClient } from '../../etcd/member-client.ts';
-import { createPeerMemberClient } from '../../etcd/other-member.ts';
+import { MemberClient } from '../../../core/etcd/member-client.ts';
+import { createPeerMemberClient } from '../../../core/etcd/other-member.ts';
 import type { StepDriverWithoutUndo, StepContext } from './step.ts';
 
 const resumeOrRollBackAdvice = advise`find the cause: $ kubectl etcd logs NODE; then: $ kubectl etcd operation resume; or roll back, which is safe because no API server has seen the new data`;

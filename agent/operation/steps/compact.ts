@@ -1,4 +1,4 @@
-import { MemberClient } from '../../etcd/member-client.ts';
+import { MemberClient } from '../../../core/etcd/member-client.ts';
 import type { StepDriverWithoutUndo } from './step.ts';
 
 const requestTimeoutMs = 10_000;

@@ -17,7 +17,7 @@ import { buildDataDirFromSnapshot, removeBuiltDataDirs } from '../../etcd-tools/
 import { findEtcdProgram } from '../../etcd-tools/find-etcd.ts';
 import { findRestoreTool } from '../../etcd-tools/find-tool.ts';
 import { stopStandaloneMember, withStandaloneMember } from '../../etcd-tools/standalone-member.ts';
-import type { MemberClient } from '../../etcd/member-client.ts';
+import type { MemberClient } from '../../../core/etcd/member-client.ts';
 import { fsyncTree, fsyncPath } from '../../host/fs/durable.ts';
 import { deleteStagedDataDirs, assertMembersAsPlanned } from './build.ts';
 import { findMemberByPeerUrls } from './membership.ts';

@@ -7,10 +7,10 @@ import type { MemberIdentity } from '../../../core/operation/identity.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
 import { keepPolling, pollUntil } from '../../../core/poll.ts';
 import { decodeJson } from '../../../core/protocol/decode.ts';
-import { MemberClient, type MemberEndpoint } from '../../etcd/member-client.ts';
-import type { ListedMember } from '../../etcd/messages.ts';
-import { whyNotServing, createPeerMemberClient } from '../../etcd/other-member.ts';
-import { GrpcError } from '../../grpc/session.ts';
+import { MemberClient, type MemberEndpoint } from '../../../core/etcd/member-client.ts';
+import type { ListedMember } from '../../../core/etcd/messages.ts';
+import { whyNotServing, createPeerMemberClient } from '../../../core/etcd/other-member.ts';
+import { GrpcError } from '../../../core/grpc/session.ts';
 import { pathExists, writeDurably } from '../../host/fs/durable.ts';
 import { removeMember } from './member-remove.ts';
 import {

@@ -1,10 +1,10 @@
 import { advise, Failure, refusalFailure, isOneOf } from '../../../core/failure.ts';
 import { keepPolling, pollUntil } from '../../../core/poll.ts';
 import { keepsQuorum } from '../../../core/quorum.ts';
-import { MemberClient } from '../../etcd/member-client.ts';
-import type { ListedMember } from '../../etcd/messages.ts';
-import { createPeerMemberClient } from '../../etcd/other-member.ts';
-import { GrpcError } from '../../grpc/session.ts';
+import { MemberClient } from '../../../core/etcd/member-client.ts';
+import type { ListedMember } from '../../../core/etcd/messages.ts';
+import { createPeerMemberClient } from '../../../core/etcd/other-member.ts';
+import { GrpcError } from '../../../core/grpc/session.ts';
 import { memberRequestTimeoutMs, membershipChangeTimeoutMs, changeMembership, listMembers } from './membership.ts';
 import type { StepDriverWithoutUndo, StepContext } from './step.ts';
 

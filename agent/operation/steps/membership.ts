@@ -5,9 +5,9 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { advise, Failure } from '../../../core/failure.ts';
 import { keepPolling, pollUntil } from '../../../core/poll.ts';
-import { isReadConfirmedByQuorum, MemberClient } from '../../etcd/member-client.ts';
-import type { ListedMember } from '../../etcd/messages.ts';
-import { GrpcError } from '../../grpc/session.ts';
+import { isReadConfirmedByQuorum, MemberClient } from '../../../core/etcd/member-client.ts';
+import type { ListedMember } from '../../../core/etcd/messages.ts';
+import { GrpcError } from '../../../core/grpc/session.ts';
 import type { StepContext } from './step.ts';
 
 export const memberRequestTimeoutMs = 2_000;

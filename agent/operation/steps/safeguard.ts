@@ -10,7 +10,7 @@ import { openFile, type RandomAccessSource } from '../../../core/files/source.ts
 import type { StepOfKind } from '../../../core/operation/plan.ts';
 import { verifySnapshot } from '../../../core/snapshot/verify.ts';
 import { copyEtcdFolder } from '../../data-dir/copy-member.ts';
-import { openSnapshot } from '../../etcd/snapshot.ts';
+import { openSnapshot } from '../../../core/etcd/snapshot.ts';
 import { pathExists, fsyncPath, fsyncTree } from '../../host/fs/durable.ts';
 import type { StepContext, StepDriver } from './step.ts';
 

@@ -2,8 +2,8 @@ import { advise, Failure } from '../../../core/failure.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
 import { keepPolling, pollUntil } from '../../../core/poll.ts';
 import { scaledDelayMs } from '../../../core/time-scale.ts';
-import { isReadConfirmedByQuorum, MemberClient, type MemberEndpoint } from '../../etcd/member-client.ts';
-import { createPeerMemberClient, whyNotServing } from '../../etcd/other-member.ts';
+import { isReadConfirmedByQuorum, MemberClient, type MemberEndpoint } from '../../../core/etcd/member-client.ts';
+import { createPeerMemberClient, whyNotServing } from '../../../core/etcd/other-member.ts';
 import type { StepContext, StepDriver } from './step.ts';
 
 const settleTimeoutMs = 90_000;

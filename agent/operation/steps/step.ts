@@ -6,7 +6,7 @@ import type { EtcdProcess, EtcdSetup } from '../../../core/protocol/messages.ts'
 import type { FencedNodeRegistry } from '../../access/fences.ts';
 import type { WorkloadControl } from '../../control/workload-control.ts';
 import type { DatabasePatch } from '../../etcd-tools/patch.ts';
-import type { MemberEndpoint } from '../../etcd/member-client.ts';
+import type { MemberEndpoint } from '../../../core/etcd/member-client.ts';
 import type { HostNode } from '../../host/fs/root.ts';
 import type { HostCommandRunner } from '../../host/host-commands.ts';
 import type { ReceivedFileHashes } from '../received-file-hashes.ts';

@@ -1,6 +1,6 @@
 import { advise, Failure } from '../../../core/failure.ts';
-import { MemberClient } from '../../etcd/member-client.ts';
-import { GrpcError } from '../../grpc/session.ts';
+import { MemberClient } from '../../../core/etcd/member-client.ts';
+import { GrpcError } from '../../../core/grpc/session.ts';
 import type { StepDriverWithoutUndo } from './step.ts';
 
 /** A newly started member must first elect itself and write its initial entries. */

@@ -16,7 +16,7 @@ import { PeerAgentClient } from '../../../agent/access/peers.ts';
 import { AccessStateStore } from '../../../agent/access/store.ts';
 import { storeAndScheduleRoutes } from '../../../agent/backup/definitions.ts';
 import { BackupStoreManager } from '../../../agent/backup/node-stores.ts';
-import type { IncomingRequest } from '../../../agent/http/request.ts';
+import type { IncomingRequest } from '../../../core/server/request.ts';
 import { handlerOf } from '../../support/local/raw-endpoints.ts';
 
 const node = 'cp1';

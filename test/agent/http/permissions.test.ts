@@ -1,6 +1,6 @@
 import { expect, test } from '@jest/globals';
-import type { Caller } from '../../../agent/http/request.ts';
-import { assertCallerAuthorized } from '../../../agent/http/permissions.ts';
+import type { Caller } from '../../../core/server/request.ts';
+import { assertCallerAuthorized } from '../../../core/server/permissions.ts';
 import type { Role } from '../../../core/access/read-certificate.ts';
 
 const caller = (role: Role): Caller => ({ by: 'network', role, name: 'anna', serial: '01', expiresAtMs: Infinity });

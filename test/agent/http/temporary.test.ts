@@ -1,5 +1,5 @@
 import { expect, test } from '@jest/globals';
-import type { IncomingRequest } from '../../../agent/http/request.ts';
+import type { IncomingRequest } from '../../../core/server/request.ts';
 import { temporaryAgentRoutes } from '../../../agent/http/temporary.ts';
 import { agentApi } from '../../../core/endpoints/agent.ts';
 import type { EndpointAddress } from '../../../core/endpoints/endpoint.ts';

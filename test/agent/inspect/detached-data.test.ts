@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { isFreshlyRestored } from '../../../agent/data-dir/member-files.ts';
-import { openSnapshot } from '../../../agent/etcd/snapshot.ts';
+import { openSnapshot } from '../../../core/etcd/snapshot.ts';
 import { HostFilesystem } from '../../../agent/host/fs/root.ts';
 import { findDetachedData } from '../../../agent/inspect/detached-data.ts';
 import { findUnlinkedDatabase } from '../../../agent/setups/open-files.ts';

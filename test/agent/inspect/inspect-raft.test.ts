@@ -6,7 +6,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, test } from '@jest/globals';
 import { readWalTail } from '../../../agent/data-dir/member-files.ts';
 import { advanceWalCommitIndex } from '../../../agent/data-dir/raise-commit.ts';
-import { MemberClient } from '../../../agent/etcd/member-client.ts';
+import { MemberClient } from '../../../core/etcd/member-client.ts';
 import { HostFilesystem } from '../../../agent/host/fs/root.ts';
 import { inspectNodeState } from '../../../agent/inspect/inspect-for-operation.ts';
 import { readRaftState } from '../../../agent/inspect/inspect-raft.ts';

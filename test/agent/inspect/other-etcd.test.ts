@@ -1,6 +1,6 @@
 import { expect, test } from '@jest/globals';
 import { inspectionRoutes } from '../../../agent/inspect/routes.ts';
-import type { IncomingRequest } from '../../../agent/http/request.ts';
+import type { IncomingRequest } from '../../../core/server/request.ts';
 import { createLocalEtcdAccessor } from '../../../agent/setups/local-etcd.ts';
 import { inspectionApi } from '../../../core/endpoints/inspection.ts';
 import { handlerOf } from '../../support/local/raw-endpoints.ts';

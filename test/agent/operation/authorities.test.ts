@@ -5,7 +5,7 @@
 import { X509Certificate } from 'node:crypto';
 import { describe, expect, test } from '@jest/globals';
 import { readCaKeyPairsForPeer, issueKeyPairForPeer } from '../../../agent/operation/routes.ts';
-import type { Caller } from '../../../agent/http/request.ts';
+import type { Caller } from '../../../core/server/request.ts';
 import type { DetectedEtcdConfig } from '../../../agent/setups/driver.ts';
 import { createCertificateAuthority } from '../../../core/access/certificates.ts';
 import { Failure } from '../../../core/failure.ts';

@@ -1,7 +1,7 @@
 /** The compiler runs these checks: `tsc` fails if a line that expects an error has none. */
 import { expect, test } from '@jest/globals';
-import type { IncomingRequest } from '../../../agent/http/request.ts';
-import { route } from '../../../agent/http/route.ts';
+import type { IncomingRequest } from '../../../core/server/request.ts';
+import { route } from '../../../core/server/route.ts';
 import { backupApi, scheduleApi } from '../../../core/endpoints/backups.ts';
 import { inspectionApi } from '../../../core/endpoints/inspection.ts';
 import { operationApi } from '../../../core/endpoints/operations.ts';

@@ -2,8 +2,8 @@
 import type { FencedNodeRegistry } from '../../../agent/access/fences.ts';
 import type { StreamingPeerRequestFn } from '../../../agent/access/open-access.ts';
 import type { AgentConfiguration } from '../../../agent/configuration.ts';
-import type { IncomingRequest, Caller } from '../../../agent/http/request.ts';
-import { type Reply, matchRoute, type Route } from '../../../agent/http/route.ts';
+import type { IncomingRequest, Caller } from '../../../core/server/request.ts';
+import { type Reply, matchRoute, type Route } from '../../../core/server/route.ts';
 import {
   emptyRegistry,
   mergeRegistries,
@@ -104,7 +104,7 @@ export class Agent {
     void this.program.run(() => coordinator.run(new AbortController().signal), openOperation(world));
   }
 
-  /** Routes a request as agent/http/server.ts does. Errors propagate to the caller. */
+  /** Routes a request as core/server/server.ts does. Errors propagate to the caller. */
   async answer({ method, target, caller, body }: Request): Promise<Reply> {
     const url = new URL(target, 'http://agent');
     const { pathname, searchParams: query } = url;

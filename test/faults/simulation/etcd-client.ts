@@ -1,6 +1,6 @@
-/** Replaces agent/etcd/member-client.ts: the same methods, answered by the simulated etcd instead of over gRPC. */
-import type { MemberClient, LinearizableReadResult } from '../../../agent/etcd/member-client.ts';
-import type { MemberListReply, RaisedAlarm, StatusReply } from '../../../agent/etcd/messages.ts';
+/** Replaces core/etcd/member-client.ts: the same methods, answered by the simulated etcd instead of over gRPC. */
+import type { MemberClient, LinearizableReadResult } from '../../../core/etcd/member-client.ts';
+import type { MemberListReply, RaisedAlarm, StatusReply } from '../../../core/etcd/messages.ts';
 import { noAnswerError } from '../../../core/protocol/no-answer.ts';
 import { quorumSize } from '../../../core/quorum.ts';
 import { hashAt, keysIn, touchedBy, voters, type Entry, type Member } from './log.ts';

@@ -3,7 +3,7 @@
  * JSON and decoded.
  */
 import type * as v from 'valibot';
-import type { Reply } from '../../../agent/http/route.ts';
+import type { Reply } from '../../../core/server/route.ts';
 import type { AgentRequest } from '../../../core/endpoints/endpoint.ts';
 import { operationApi } from '../../../core/endpoints/operations.ts';
 import { Failure } from '../../../core/failure.ts';

@@ -18,10 +18,10 @@ import type * as buildDataDirFromSnapshot from '../../../agent/etcd-tools/build-
 import type * as findEtcdProgram from '../../../agent/etcd-tools/find-etcd.ts';
 import type * as findRestoreTool from '../../../agent/etcd-tools/find-tool.ts';
 import type * as loneMember from '../../../agent/etcd-tools/standalone-member.ts';
-import type * as memberClient from '../../../agent/etcd/member-client.ts';
-import type * as snapshot from '../../../agent/etcd/snapshot.ts';
-import type * as session from '../../../agent/grpc/session.ts';
-import type * as unary from '../../../agent/grpc/unary.ts';
+import type * as memberClient from '../../../core/etcd/member-client.ts';
+import type * as snapshot from '../../../core/etcd/snapshot.ts';
+import type * as session from '../../../core/grpc/session.ts';
+import type * as unary from '../../../core/grpc/unary.ts';
 import type * as dataHolder from '../../../agent/host/fs/lock-holder.ts';
 import type * as hostCommands from '../../../agent/host/host-commands.ts';
 import type * as etcdVersion from '../../../agent/inspect/etcd-version.ts';
@@ -84,8 +84,8 @@ for (const [path, module] of Object.entries({ 'node:http': http, 'node:https': h
   );
   standIn<typeof module>(path, { ...module, ...Object.fromEntries(closed) });
 }
-standIn<typeof session>('../../../agent/grpc/session.ts', { GrpcError, grpcStatus });
-standIn<typeof unary>('../../../agent/grpc/unary.ts', {});
+standIn<typeof session>('../../../core/grpc/session.ts', { GrpcError, grpcStatus });
+standIn<typeof unary>('../../../core/grpc/unary.ts', {});
 // Makes operation IDs depend only on the seed.
 standIn<typeof crypto>('node:crypto', { ...crypto, randomInt: (limit: number) => world().random.below(limit) });
 standIn<typeof timers>('node:timers/promises', {
@@ -167,11 +167,11 @@ standIn<typeof etcdVersion>('../../../agent/inspect/etcd-version.ts', {
 standIn<typeof readWal>('../../../core/wal/read-wal.ts', { readWal: tools.readWal });
 
 // etcd, the container runtime, and etcd's tools.
-standIn<typeof memberClient>('../../../agent/etcd/member-client.ts', {
+standIn<typeof memberClient>('../../../core/etcd/member-client.ts', {
   MemberClient: SimulatedClient,
   isReadConfirmedByQuorum: tools.isReadConfirmedByQuorum,
 });
-standIn<typeof snapshot>('../../../agent/etcd/snapshot.ts', { openSnapshot: tools.openSnapshot });
+standIn<typeof snapshot>('../../../core/etcd/snapshot.ts', { openSnapshot: tools.openSnapshot });
 standIn<typeof etcdContainer>('../../../agent/runtime/etcd-container.ts', { readContainerState: containerState });
 standIn<typeof hostCommands>('../../../agent/host/host-commands.ts', { createHostCommandRunner: () => runOnHost });
 standIn<typeof cri>('../../../agent/runtime/cri.ts', { ContainerRuntime: SimulatedRuntime });

@@ -3,7 +3,7 @@ import { beforeEach, describe, expect, test } from '@jest/globals';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Duplex } from 'node:stream';
-import { assertCallerAuthorized } from '../../../agent/http/permissions.ts';
+import { assertCallerAuthorized } from '../../../core/server/permissions.ts';
 import { claimOperationOnNodes } from '../../../core/coordination/requests.ts';
 import { coordinatorApi, operationApi } from '../../../core/endpoints/operations.ts';
 import { Failure, catchFailure, refusalFailure } from '../../../core/failure.ts';

@@ -1,6 +1,6 @@
 /** Untyped routes and requests, for tests of the transport and of invalid messages. */
 import * as v from 'valibot';
-import type { Route, Routes } from '../../../agent/http/route.ts';
+import type { Route, Routes } from '../../../core/server/route.ts';
 import { allEndpoints } from '../../../core/endpoints/all.ts';
 import type { AgentRequest, EndpointAddress, EndpointDeclaration } from '../../../core/endpoints/endpoint.ts';
 

@@ -1,7 +1,7 @@
 import { readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { openIncrementalBackupStream } from '../../../agent/etcd/increment.ts';
-import { openSnapshot } from '../../../agent/etcd/snapshot.ts';
+import { openSnapshot } from '../../../core/etcd/snapshot.ts';
 import { SnapshotHasher } from '../../../core/database/checksum.ts';
 import { readSummary } from '../../../core/database/summary.ts';
 import { inMemorySource } from '../../../core/files/source.ts';

@@ -1,6 +1,6 @@
 /** Stands in for an etcd that makes one write a second. Its backups hold a few bytes that say whose data they are. */
 import { createHash, hash } from 'node:crypto';
-import type { SnapshotStream } from '../../../../agent/etcd/snapshot.ts';
+import type { SnapshotStream } from '../../../../core/etcd/snapshot.ts';
 import { signManifest } from '../../../../core/seal/sign.ts';
 import {
   manifestPath,

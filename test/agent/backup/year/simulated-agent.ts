@@ -19,7 +19,7 @@ import { backupRoutes } from '../../../../agent/backup/routes.ts';
 import { pauseUntil } from '../../../../agent/backup/schedule/pause-until.ts';
 import { ScheduleRunner } from '../../../../agent/backup/schedule/schedule-runner.ts';
 import { HostFilesystem } from '../../../../agent/host/fs/root.ts';
-import { type Routes, findExactRoute } from '../../../../agent/http/route.ts';
+import { type Routes, findExactRoute } from '../../../../core/server/route.ts';
 import type { AgentRequest } from '../../../../core/endpoints/endpoint.ts';
 import { Failure } from '../../../../core/failure.ts';
 import type { NamedBackup, SnapshotManifest } from '../../../../core/snapshot/manifest.ts';

@@ -2,7 +2,7 @@
 import { afterAll, beforeAll, expect, jest, test } from '@jest/globals';
 import { once } from 'node:events';
 import { createServer, type AddressInfo } from 'node:net';
-import { MemberClient } from '../../../../agent/etcd/member-client.ts';
+import { MemberClient } from '../../../../core/etcd/member-client.ts';
 import { checkClusterStep } from '../../../../agent/operation/steps/check.ts';
 import type { StepContext } from '../../../../agent/operation/steps/step.ts';
 import type { StepOfKind } from '../../../../core/operation/steps.ts';

@@ -1,6 +1,6 @@
 /** Lists the members of three real etcd processes while quorum is lost and regained. */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
-import { MemberClient } from '../../../../agent/etcd/member-client.ts';
+import { MemberClient } from '../../../../core/etcd/member-client.ts';
 import { listMembersWithRetry } from '../../../../agent/operation/steps/membership.ts';
 import { ThreeEtcds } from './three-etcds.ts';
 

@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, test } from '@jest/globals';
-import { GrpcError } from '../../../../agent/grpc/session.ts';
+import { GrpcError } from '../../../../core/grpc/session.ts';
 import { waitForMemberCatchUpStep } from '../../../../agent/operation/steps/member-add.ts';
 import type { StepContext } from '../../../../agent/operation/steps/step.ts';
 import { abortOnCrashLoop, watchedEtcd } from '../../../../agent/operation/steps/watch-exits.ts';

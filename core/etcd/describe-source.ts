@@ -1,0 +1,43 @@
+import type { SnapshotSource } from '../protocol/messages.ts';
+import { MemberClient, type MemberEndpoint } from './member-client.ts';
+import type { StatusReply } from './messages.ts';
+import { memberNotRespondingFailure } from './silent-member.ts';
+
+const requestTimeoutMs = 2_000;
+
+/**
+ * Collects the member's details for the manifest just before a snapshot. Also makes the member apply all acknowledged
+ * writes.
+ */
+export async function describeSnapshotSource(endpoint: MemberEndpoint, node: string): Promise<SnapshotSource> {
+  using client = new MemberClient(endpoint);
+  const [status, memberList, readCheck] = await Promise.all([
+    client.status(requestTimeoutMs),
+    client.members(requestTimeoutMs),
+    client.confirmRead(requestTimeoutMs),
+  ]).catch((error: unknown) => {
+    throw memberNotRespondingFailure(error, node);
+  });
+  const memberId = status.header.memberId;
+  return {
+    node,
+    etcdClusterId: status.header.clusterId,
+    memberId,
+    memberName: memberList.members.find((member) => member.id === memberId)?.name ?? '',
+    etcdVersion: status.version,
+    role: roleOf(status),
+    raftTerm: status.raftTerm,
+    raftIndex: status.raftIndex,
+    members: memberList.members,
+    dbSizeBytes: status.dbSize,
+    dbInUseBytes: status.dbSizeInUse,
+    ...('revision' in readCheck ? { confirmedRevision: readCheck.revision } : { unconfirmed: readCheck.unconfirmed }),
+    ...(endpoint.excludedEtcds === undefined ? {} : { without: [...endpoint.excludedEtcds] }),
+  };
+}
+
+function roleOf({ learner, leader, header }: StatusReply): SnapshotSource['role'] {
+  if (learner) return 'learner';
+  if (leader === '0') return 'no leader';
+  return leader === header.memberId ? 'leader' : 'follower';
+}

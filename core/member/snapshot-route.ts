@@ -1,0 +1,13 @@
+import { agentApi } from '../endpoints/agent.ts';
+import { openSnapshot } from '../etcd/snapshot.ts';
+import { route, type Route } from '../server/route.ts';
+import { snapshotReply } from '../server/stream-replies.ts';
+import type { ServedMember } from './served-member.ts';
+
+export function snapshotRoute({ node, ownOrRemote }: ServedMember): Route {
+  return route(agentApi.snapshot, async ({ query, signal }) => {
+    const { allowDamaged, compression } = query;
+    const snapshot = await openSnapshot(await ownOrRemote(query), node, signal, { allowDamaged });
+    return snapshotReply(snapshot, compression, node);
+  });
+}
