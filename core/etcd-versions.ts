@@ -118,6 +118,8 @@ const behaviors = {
   deprecatesExperimentalFlags: { ranges: [['3.6.0', '3.7.0']], source: 'the guide to upgrading to 3.7' },
   /** --snapshot-count defaults to 10000 instead of 100000. */
   snapshotsMoreOften: { ranges: [['3.6.0']], source: '#15408' },
+  /** A member's status has its storage version, quota and downgrade, and `etcdctl endpoint status` prints them. */
+  reportsStorageVersion: { ranges: [['3.6.0']], source: 'the output of etcdctl 3.5.16 and 3.6.5' },
   /** `etcdctl snapshot restore` exists. */
   etcdctlRestores: { ranges: [['3.0.0', '3.6.0']], source: '#13809' },
   /** `etcdutl snapshot restore` exists. */

@@ -124,6 +124,9 @@ export function toMemberStatus(reply: StatusReply, read: LinearizableReadResult 
     revision: reply.header.revision,
     learner: reply.learner,
     errors: reply.errors,
+    ...(reply.storageVersion ? { storageVersion: reply.storageVersion } : {}),
+    ...(reply.dbSizeQuota ? { reportedQuotaBytes: reply.dbSizeQuota } : {}),
+    ...(reply.downgradeInfo ? { downgrade: reply.downgradeInfo } : {}),
     ...(read !== undefined && isReadConfirmedByQuorum(read) ? { readMs: read.tookMs } : {}),
     ...(read !== undefined && 'refused' in read ? { wantsUser: read.refused } : {}),
   };

@@ -56,8 +56,12 @@ export const etcdProtoDefinitions = loadProtoDefinitions({
           errors: repeatedField('string', 8),
           dbSizeInUse: int64Field(9),
           learner: boolField(10),
+          storageVersion: stringField(11),
+          dbSizeQuota: int64Field(12),
+          downgradeInfo: messageField('DowngradeInfo', 13),
         },
       },
+      DowngradeInfo: { fields: { enabled: boolField(1), targetVersion: stringField(2) } },
       RangeRequest: {
         fields: {
           key: bytesField(1),
@@ -151,6 +155,10 @@ export const statusReply = v.object({
   errors: v.array(v.string()),
   dbSizeInUse: countSchema,
   learner: v.boolean(),
+  /** The next three are empty before etcd 3.6. The quota is negative if it is turned off. */
+  storageVersion: v.optional(v.string()),
+  dbSizeQuota: v.optional(v.pipe(v.string(), v.transform(Number))),
+  downgradeInfo: v.nullish(v.object({ enabled: v.boolean(), targetVersion: v.string() })),
 });
 export type StatusReply = v.InferOutput<typeof statusReply>;
 

@@ -222,6 +222,11 @@ export const memberStatus = v.object({
   readMs: v.optional(v.number()),
   /** etcd's error message, if it confirmed the read but denied the agent access because authentication is enabled. */
   wantsUser: v.optional(v.string()),
+  /** The next three are absent before etcd 3.6, and from older agents. */
+  storageVersion: v.optional(v.string()),
+  /** etcd 3.6.5 leaves this out if the quota is the default. */
+  reportedQuotaBytes: v.optional(v.number()),
+  downgrade: v.optional(v.object({ enabled: v.boolean(), targetVersion: v.string() })),
 });
 export type MemberStatus = v.InferOutput<typeof memberStatus>;
 

@@ -20,7 +20,7 @@ import { hardStateRecord, recordType, encodeWalRecords, type WalRecordInput } fr
 
 export interface BuiltInRestoreOptions extends NewClusterOptions, DatabaseOptions {
   readonly snapshot: string;
-  /** A directory that doesn't exist yet. */
+  /** A new or empty directory. */
   readonly targetDir: string;
   readonly targetWalDir: string | undefined;
   readonly skipHashCheck?: boolean | undefined;
@@ -32,8 +32,11 @@ const segmentBytes = 64_000_000;
 /**
  * Writes a member's database, log and raft snapshot, in a few MiB of memory. The caller syncs and commits them, and
  * cleans up after a failure.
+ * @returns the new IDs, in hexadecimal.
  */
-export async function runBuiltInRestore(options: BuiltInRestoreOptions): Promise<void> {
+export async function runBuiltInRestore(
+  options: BuiltInRestoreOptions,
+): Promise<{ readonly memberId: string; readonly clusterId: string }> {
   const { snapshot, targetDir, targetWalDir = join(targetDir, 'member/wal'), skipHashCheck = false, signal } = options;
   const cluster = computeNewClusterState(options);
   await using source = await openFile(snapshot);
@@ -49,6 +52,7 @@ export async function runBuiltInRestore(options: BuiltInRestoreOptions): Promise
   await using walFile = await open(join(targetWalDir, raftFileName(0, 0, 'wal')), 'wx', 0o600);
   await walFile.writeFile(initialWalSegment(cluster));
   await walFile.truncate(segmentBytes);
+  return { memberId: cluster.ownId.toString(16), clusterId: cluster.id.toString(16) };
 }
 
 async function assertChecksum(source: RandomAccessSource, signal: AbortSignal | undefined): Promise<void> {

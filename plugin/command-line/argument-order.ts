@@ -1,11 +1,13 @@
 import type { Command } from 'commander';
+import { renameEtcdctlFlags } from './etcdctl-spellings.ts';
 
 /**
  * Puts the arguments in the order that commander expects. `help snapshot save` becomes `snapshot save --help`. Flags
- * before the command, which kubectl allows, are moved after it. If any of those flags is unknown, nothing is moved, so
- * that commander reports the flag.
+ * before the command, which kubectl allows, are moved after it. An unknown flag or command is put ahead of the known
+ * flags, so that commander reports the right word.
  */
-export function reorderArguments(program: Command, args: readonly string[]): string[] {
+export function reorderArguments(program: Command, typedArgs: readonly string[]): string[] {
+  const args = renameEtcdctlFlags(typedArgs);
   const [first, topic, ...rest] = args;
   if (first === 'help') {
     if (topic === undefined) return ['--help'];
@@ -18,7 +20,7 @@ export function reorderArguments(program: Command, args: readonly string[]): str
     const word = args[index] ?? '';
     const subcommand = findSubcommand(word, command);
     const wordCount = subcommand === undefined ? flagWordCount(word, program) : 1;
-    if (wordCount === 0) return [...args];
+    if (wordCount === 0) return [...path, ...args.slice(index), ...flags];
     (subcommand === undefined ? flags : path).push(...args.slice(index, index + wordCount));
     command = subcommand ?? command;
     index += wordCount;

@@ -95,8 +95,8 @@ export function addCommand(
   return group.command(name, { hidden }).summary(summary).aliases(aliases);
 }
 
-/** The same command under a name that it had in an earlier release. */
-export function legacyCommandAlias(name: string, definition: CommandDefinition): CommandDefinition {
+/** The same command under a name that it had in an earlier release, or has in etcdctl. */
+export function hiddenAlias(name: string, definition: CommandDefinition): CommandDefinition {
   return { ...definition, name, hidden: true };
 }
 

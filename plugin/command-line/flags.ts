@@ -201,6 +201,16 @@ export function outputFlag(formats: string): Record<'-o, --output <format>', str
   return { '-o, --output <format>': `Output format: ${formats}` };
 }
 
+/** etcdctl's -w. See `renameEtcdctlFlags` for the short form. */
+export const writeOutFlag = {
+  '--write-out <format>': { text: "etcdctl's output format: simple, json or table", hidden: true },
+} as const;
+
+/** etcdctl's --cluster. See `renameEtcdctlFlags`. */
+export const allMembersFlag = {
+  '--all-members': { text: 'With --endpoints: also contact the members that they list', hidden: true },
+} as const;
+
 const compressFlag = {
   '--compress <method>': "Compression: zstd, gzip or none; default: the store's, or zstd",
 } as const;
@@ -249,7 +259,9 @@ export const retentionFlags = {
   '--max-size <size>': 'Keep the newest snapshots up to this total size: 50GiB',
 } as const;
 
-export const revisionFlag = { '--revision <number>': 'Show the state at this older revision' } as const;
+export const revisionFlag = {
+  '--revision <number>': { text: 'Show the state at this older revision', aliases: ['--rev'] },
+} as const;
 
 export const etcdPrefixFlag = {
   '--etcd-prefix <prefix>': { text: "The API server's prefix in etcd", default: '/registry' },

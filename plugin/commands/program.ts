@@ -1,6 +1,6 @@
 import type { Command } from 'commander';
 import { programVersion } from '../../core/version.ts';
-import { addCommand, type CommandDefinition } from '../command-line/command.ts';
+import { addCommand, hiddenAlias, type CommandDefinition } from '../command-line/command.ts';
 import { globalHeading, versionFlag } from '../command-line/help.ts';
 import { KubectlCommand } from '../command-line/kubectl-command.ts';
 import type { CommandContext } from '../connect/context.ts';
@@ -16,6 +16,7 @@ import { config } from './config/config.command.ts';
 import { defrag } from './defrag/defrag.command.ts';
 import { doctor } from './doctor/doctor.command.ts';
 import { drill } from './drill/drill.command.ts';
+import { endpoint } from './endpoint/endpoint.command.ts';
 import { history, undelete } from './history/history.command.ts';
 import { install, uninstall } from './install/install.command.ts';
 import { retainedDataCommands } from './kept/kept.command.ts';
@@ -41,7 +42,18 @@ const commandsByTask: Readonly<Record<string, readonly CommandDefinition[]>> = {
   'Back up:': [snapshot, store, schedule, drill, bundle],
   'Recover:': [undelete, restore, recover, salvage, readdress, rebuild, member, operation, retainedDataCommands],
   'Read and change keys:': [get, ls, history, usage, watch, put, del],
-  'Maintain etcd:': [top, check, defrag, compact, alarm, config, certs, logs],
+  'Maintain etcd:': [
+    top,
+    check,
+    defrag,
+    compact,
+    alarm,
+    config,
+    certs,
+    logs,
+    endpoint,
+    hiddenAlias('compaction', compact),
+  ],
   'Manage the plugin and its agents:': [access, completion, version, uninstall],
 };
 
@@ -70,7 +82,9 @@ export function kubectlEtcd(context: CommandContext, args?: readonly string[]): 
     for (const definition of definitions) {
       const command = addCommand(program, definition, Object.values(commandsByTask).flat()).helpGroup(task);
       const isNamed = [command.name(), ...command.aliases()].some((name) => args?.includes(name) !== false);
-      if (isNamed) definition.complete(command, context);
+      // To find an unknown command behind connection flags, some command has to define those flags.
+      const lendsFlags = definition === status && args?.[0]?.startsWith('-') === true && args.length > 1;
+      if (isNamed || lendsFlags) definition.complete(command, context);
     }
   }
   return program;

@@ -14,9 +14,19 @@ export async function listKeys(options: {
   readonly withValues: boolean;
   readonly isJson: boolean;
   readonly terminal: Terminal;
+  readonly limit?: number;
 }): Promise<ExitCode> {
   await options.terminal.printAll(generateKeyLines(options));
   return exitCode.done;
+}
+
+/** Stops reading after `limit` keys. */
+export async function* firstKeys<Key>(keys: AsyncIterable<Key>, limit: number): AsyncGenerator<Key, void, undefined> {
+  let count = 0;
+  for await (const key of keys) {
+    yield key;
+    if ((count += 1) >= limit) return;
+  }
 }
 
 /** Rejects -n for raw keys, where it would be ignored. @throws {Failure} `wrong-usage`. */
@@ -28,14 +38,20 @@ export function assertNoNamespace(prefix: string, namespace: string | undefined)
   );
 }
 
-async function* generateKeyLines({ reader, prefix, withValues, isJson }: Parameters<typeof listKeys>[0]) {
+async function* generateKeyLines({
+  reader,
+  prefix,
+  withValues,
+  isJson,
+  limit = Infinity,
+}: Parameters<typeof listKeys>[0]) {
   const prefixes = [encodeKeyAsByteString(prefix)];
   const keys: AsyncIterable<ListedKey | KeyWithValue> = withValues
     ? reader.keysWithValues(prefixes)
     : reader.keys(prefixes);
   let count = 0;
   let text = '';
-  for await (const key of keys) {
+  for await (const key of limit === Infinity ? keys : firstKeys(keys, limit)) {
     const value = 'value' in key ? formatKeyValue(key.value) : undefined;
     text += isJson ? `${jsonText(keyToJsonOutput(key, value))}\n` : `${formatKeyLine(key, value)}\n`;
     count += 1;

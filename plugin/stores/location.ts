@@ -1,6 +1,7 @@
 /** Parses STORE and SNAPSHOT arguments. Pure. */
-import { isAbsolute, sep } from 'node:path';
+import { basename, dirname, isAbsolute, sep } from 'node:path';
 import { advise, wrongUsageFailure, type Failure } from '../../core/failure.ts';
+import { parseBackupFileName } from '../../core/snapshot/store-names.ts';
 import { isUrl, validateStoreName } from '../../core/store/store-name.ts';
 import { parseDuration } from '../../core/time-flag.ts';
 import { splitEntry } from '../../core/unpack/entry-name.ts';
@@ -71,6 +72,12 @@ export function parseSnapshotLocation(snapshotRef: string, store: string | undef
   // `latest` always refers to the store. For a local file with that name, the user must write ./latest.
   if (snapshotRef === 'latest' || parseLatestSelector(snapshotRef) !== undefined) {
     return { kind: 'stored', storeLocation: { kind: 'only' }, name: snapshotRef };
+  }
+  // An increment is of no use without the earlier backups beside it, so read its folder as a store.
+  if (parseBackupFileName(basename(snapshotRef))?.kind === 'inc') {
+    const folder = dirname(snapshotRef);
+    const url = isAbsolute(folder) || folder.startsWith('.') ? folder : `./${folder}`;
+    return { kind: 'stored', storeLocation: { kind: 'url', url }, name: basename(snapshotRef) };
   }
   return { kind: 'file', file: snapshotRef };
 }

@@ -1,5 +1,5 @@
 import { defineCommand, runRepair } from '../../command-line/command.ts';
-import { consentFlags, dryRunFlag, etcdSelectorFlag, outputFlag } from '../../command-line/flags.ts';
+import { allMembersFlag, consentFlags, dryRunFlag, etcdSelectorFlag, outputFlag } from '../../command-line/flags.ts';
 
 export const defrag = defineCommand({
   name: 'defrag',
@@ -8,7 +8,7 @@ export const defrag = defineCommand({
     'Defragments one member at a time, the leader last, and only while the others keep quorum. If a database has reached its quota, also compacts the history and clears the NOSPACE alarm, so that the cluster accepts writes again.',
   arguments: { '[node...]': 'Nodes to defragment, even if it frees little space; default: all where it is worthwhile' },
   connect: 'operation',
-  flags: { ...etcdSelectorFlag, ...consentFlags, ...dryRunFlag, ...outputFlag('json or yaml') },
+  flags: { ...allMembersFlag, ...etcdSelectorFlag, ...consentFlags, ...dryRunFlag, ...outputFlag('json or yaml') },
   examples: {
     'Show how much space it would free': 'kubectl etcd defrag --dry-run',
     'Free space, and clear a NOSPACE alarm': 'kubectl etcd defrag',

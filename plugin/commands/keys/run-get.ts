@@ -2,7 +2,7 @@ import { wrongUsage, advise, asFailure, exitCode, Failure, type ExitCode } from 
 import type { CommandInput } from '../../connect/context.ts';
 import { resolveResourceName } from '../../keys/custom-resources.ts';
 import { assertNotAllNamespaces, getObjects, listFormatOf } from '../../keys/get-objects.ts';
-import { assertNoNamespace, keyToJsonOutput, listKeys, formatKeyValue } from '../../keys/list-keys.ts';
+import { assertNoNamespace, firstKeys, keyToJsonOutput, listKeys, formatKeyValue } from '../../keys/list-keys.ts';
 import { LiveKeyReader } from '../../keys/live-keys.ts';
 import { formatStoredObject } from '../../keys/print-object.ts';
 import { encodeKeyAsByteString, decodeKeyAsUtf8, type KeyWithValue } from '../../keys/reader.ts';
@@ -29,13 +29,17 @@ export async function runGet(options: Options): Promise<ExitCode> {
       advise`$ kubectl etcd get --help`,
     );
   }
+  const limit = parseLimit(flags.limit);
+  if (flags.printValueOnly === true) return await printValues(options, { revision, limit });
   const firstQuery = flags.prefix === true ? undefined : { keys: candidateKeys(options), values: true };
   using reader = await LiveKeyReader.open({ ...options, revision, first: firstQuery });
   if (flags.prefix === true && flags.keysOnly === true) {
-    return await listKeys({ reader, prefix: target, withValues: false, isJson: format === 'json', terminal });
+    return await listKeys({ reader, prefix: target, withValues: false, isJson: format === 'json', terminal, limit });
   }
   if (flags.prefix === true) {
-    await terminal.printAll(formatDocuments(reader.keysWithValues([encodeKeyAsByteString(target)]), options));
+    await terminal.printAll(
+      formatDocuments(firstKeys(reader.keysWithValues([encodeKeyAsByteString(target)]), limit), options),
+    );
     return exitCode.done;
   }
   const hasListFlags =
@@ -46,11 +50,39 @@ export async function runGet(options: Options): Promise<ExitCode> {
     mayBeList &&
     (hasListFlags || (await resolveResourceName(reader, target, flags.etcdPrefix)) !== undefined)
   ) {
+    if (limit !== Infinity) {
+      throw wrongUsage('--limit cannot be used with a resource', 'use a prefix of keys, with --prefix');
+    }
     return await getObjects({ reader, resource: target, flags, format: listFormatOf(options), context });
   }
   if (entry === undefined) throw nothingFoundFailure(options);
   if (flags.keysOnly === true) terminal.print(`${decodeKeyAsUtf8(entry)}\n`);
   else terminal.print(format === 'raw' ? entry.value : await formatEntry(entry, options));
+  return exitCode.done;
+}
+
+/** As in etcdctl, 0 means no limit. */
+function parseLimit(text = '0'): number {
+  if (!/^\d+$/.test(text)) throw wrongUsage(`--limit cannot be "${text}"`, 'give a whole number');
+  return Number(text) || Infinity;
+}
+
+/** `--print-value-only` is for scripts written for etcdctl. So KEY is always a key, and a missing key is no error. */
+async function printValues(
+  options: Options,
+  { revision, limit }: { readonly revision: number | undefined; readonly limit: number },
+): Promise<ExitCode> {
+  const { target, name, flags, hasFormat, context } = options;
+  if (hasFormat || (name ?? flags.namespace ?? flags.allNamespaces ?? flags.keysOnly) !== undefined) {
+    throw wrongUsage('--print-value-only takes one key or prefix, and no -o, -n, -A or --keys-only');
+  }
+  using reader = await LiveKeyReader.open({ ...options, revision });
+  const key = encodeKeyAsByteString(target);
+  async function* lines() {
+    const entries = flags.prefix === true ? firstKeys(reader.keysWithValues([key]), limit) : [await reader.find([key])];
+    for await (const entry of entries) if (entry !== undefined) yield Buffer.concat([entry.value, Buffer.from('\n')]);
+  }
+  await context.terminal.printAll(lines());
   return exitCode.done;
 }
 

@@ -28,8 +28,9 @@ export async function runWatch(
 ): Promise<ExitCode> {
   const { target, flags, context } = options;
   const { terminal, signal } = context;
-  const format = parseOutputFormat(flags.output, flags.events === true ? ['json'] : ['json', 'yaml']);
-  const defaultSeconds = terminal.isLive || flags.events === true ? undefined : 10;
+  const showsEvents = flags.events === true || flags.prefix === true;
+  const format = parseOutputFormat(flags.output, showsEvents ? ['json'] : ['json', 'yaml']);
+  const defaultSeconds = terminal.isLive || showsEvents ? undefined : 10;
   const seconds = flags.for === undefined ? defaultSeconds : parseDurationFlag('--for', flags.for);
   using reader = await LiveKeyReader.open({ ...options, revision: undefined });
   const { session } = reader;
@@ -45,7 +46,7 @@ export async function runWatch(
     stopSignal,
   );
   progress.end();
-  if (flags.events === true) {
+  if (showsEvents) {
     for await (const write of writes) {
       terminal.print(
         format === 'json' ? `${jsonText({ ...write, key: decodeKeyAsUtf8(write) })}\n` : formatWrite(write),
@@ -86,14 +87,16 @@ async function prefixesToWatch(
   flags: WatchFlags,
   reader: LiveKeyReader,
 ): Promise<readonly string[]> {
-  if (target === undefined || target.startsWith('/')) return [encodeKeyAsByteString(target ?? '')];
+  if (target === undefined || target.startsWith('/') || flags.prefix === true) {
+    return [encodeKeyAsByteString(target ?? '')];
+  }
   const resource = await resolveResourceName(reader, target, flags.etcdPrefix);
   if (resource !== undefined) return keyPrefixesToScan(resource, flags);
   for await (const _ of reader.keys([encodeKeyAsByteString(target)])) return [encodeKeyAsByteString(target)];
   throw new Failure({
     reason: 'nothing-found',
     what: `etcd has no resource ${JSON.stringify(target)}, and no keys that start with it`,
-    next: advise`list the resources: $ kubectl etcd ls`,
+    next: advise`list the resources: $ kubectl etcd ls; to wait for such keys, add --prefix`,
   });
 }
 

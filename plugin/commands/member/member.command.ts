@@ -7,6 +7,7 @@ import {
   consentFlags,
   dryRunFlag,
   multiValueFlag,
+  writeOutFlag,
 } from '../../command-line/flags.ts';
 
 /** For commands that add, repair or remove members. */
@@ -89,7 +90,7 @@ const list = defineCommand({
   name: 'list',
   summary: 'List the members and their nodes',
   connect: 'prefer-direct',
-  flags: outputFlag('wide, json, yaml or name'),
+  flags: { ...outputFlag('wide, json, yaml or name'), ...writeOutFlag },
   examples: { 'List all members': 'kubectl etcd member list', 'Add their URLs': 'kubectl etcd member list -o wide' },
   anyRole: true,
   exits: { done: 'listed' },

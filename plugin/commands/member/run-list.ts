@@ -1,6 +1,6 @@
 import { agentApi } from '../../../core/endpoints/agent.ts';
 import { exitCode, Failure, type ExitCode, isOneOf } from '../../../core/failure.ts';
-import type { MembersReply } from '../../../core/protocol/messages.ts';
+import type { ListedMember, MembersReply } from '../../../core/protocol/messages.ts';
 import { authRequiredText } from '../../../core/protocol/auth-required.ts';
 import { emptyClusterOf, type Cluster } from '../../cluster/cluster.ts';
 import { askAnyAgent, isForbidden } from '../../connect/agent/ask-agents.ts';
@@ -12,6 +12,14 @@ import {
   memberListsByNode,
   type MemberOnNode,
 } from '../../repairs/member/membership.ts';
+import {
+  decimalId,
+  formatLikeEtcdctl,
+  omitEmpty,
+  parseWriteOut,
+  type EtcdctlColumn,
+  type EtcdctlFormat,
+} from '../../report/etcdctl-format.ts';
 import { formatCount } from '../../report/format-count.ts';
 import { formatNames, formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
@@ -53,14 +61,19 @@ const wideColumns: readonly Column<MemberRow>[] = [
 ];
 
 /** `member list`: reads the list from a member with quorum, or else from any that responds. */
-export async function runMemberList(options: CommandInput): Promise<ExitCode> {
+export async function runMemberList(
+  options: CommandInput<{ readonly output?: string; readonly writeOut?: string }>,
+): Promise<ExitCode> {
   const { context, open } = options;
   const { terminal, signal } = context;
   const format = parseOutputFormat(options.flags.output, ['wide', 'json', 'yaml', 'name']);
-  const { members, clusterId, leader } = await fetchMembership(open, context);
+  const etcdctlFormat = parseWriteOut(options.flags);
+  const { members, clusterId, leader, reply } = await fetchMembership(open, context);
   signal.throwIfAborted();
   const rows = members.map((member) => toMemberRow(member, leader));
-  if (format === 'json' || format === 'yaml') {
+  if (etcdctlFormat !== undefined) {
+    terminal.print(formatEtcdctlList(reply, etcdctlFormat));
+  } else if (format === 'json' || format === 'yaml') {
     terminal.print(formatValue({ etcdClusterId: clusterId, members: rows }, format));
   } else if (format === 'name') {
     terminal.print(
@@ -90,7 +103,9 @@ async function fetchMembership(open: () => Promise<ClusterConnection>, { termina
     },
   );
   try {
-    return readMembership(cluster);
+    const membership = readMembership(cluster);
+    const reply = cluster.memberLists.get(membership.viaNode.node);
+    return reply === undefined ? await longestMemberList(cluster, connection, signal) : { ...membership, reply };
   } catch (error) {
     if (!(error instanceof Failure) || !isOneOf(error.reason, 'no-quorum', 'two-clusters', 'etcd-wants-user')) {
       throw error;
@@ -107,7 +122,30 @@ async function longestMemberList(cluster: Cluster, connection: ClusterConnection
   const [longestList] = [...cluster.memberLists.values()].sort((a, b) => b.members.length - a.members.length);
   const memberList: MembersReply = longestList ?? (await askAnyAgent(connection, agentApi.members.request(), signal));
   const members: MemberOnNode[] = memberList.members.map((member) => ({ ...member, isHealthy: false }));
-  return { members, clusterId: memberList.etcdClusterId, leader: '0' };
+  return { members, clusterId: memberList.etcdClusterId, leader: '0', reply: memberList };
+}
+
+const etcdctlColumns: readonly EtcdctlColumn<ListedMember>[] = [
+  ['id', ({ id }) => id],
+  ['status', ({ name }) => (name === '' ? 'unstarted' : 'started')],
+  ['name', ({ name }) => name],
+  ['peer addrs', ({ peerUrls }) => peerUrls.join()],
+  ['client addrs', ({ clientUrls }) => clientUrls.join()],
+  ['is learner', ({ learner }) => learner],
+];
+
+function formatEtcdctlList({ etcdClusterId, memberId, members }: MembersReply, format: EtcdctlFormat): string {
+  const json = {
+    header: omitEmpty({
+      cluster_id: decimalId(etcdClusterId),
+      member_id: decimalId(memberId),
+      raft_term: members.find(({ id }) => id === memberId)?.status?.raftTerm,
+    }),
+    members: members.map(({ id, name, peerUrls, clientUrls, learner }) =>
+      omitEmpty({ ID: decimalId(id), name, peerURLs: peerUrls, clientURLs: clientUrls, isLearner: learner }),
+    ),
+  };
+  return formatLikeEtcdctl(format, { json, columns: etcdctlColumns, rows: members });
 }
 
 function toMemberRow(member: MemberOnNode, leaderId: string): MemberRow {

@@ -3,6 +3,13 @@ import { readStatus, type SnapshotStatus } from '../../../core/database/status.t
 import { exitCode, type ExitCode } from '../../../core/failure.ts';
 import { readManifest, type SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import { readTakenTime } from '../../../core/survey/taken-time.ts';
+import {
+  formatDecimalSize,
+  formatLikeEtcdctl,
+  parseWriteOut,
+  type EtcdctlColumn,
+  type EtcdctlFormat,
+} from '../../report/etcdctl-format.ts';
 import { formatCount } from '../../report/format-count.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
@@ -14,11 +21,12 @@ import { openSnapshot, type SnapshotReadInput } from '../../snapshot-source/open
  * details.
  */
 export async function runFileStatus(
-  options: SnapshotReadInput & { readonly flags: { readonly output?: string } },
+  options: SnapshotReadInput & { readonly flags: { readonly output?: string; readonly writeOut?: string } },
 ): Promise<ExitCode> {
   const { file, flags, context } = options;
   const { terminal, signal } = context;
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
+  const etcdutlFormat = parseWriteOut(flags);
   await using source = await openSnapshot(options);
   const manifest = await readManifest(source.plainFile);
   using progress = new Progress(terminal, `reading ${file}`);
@@ -29,7 +37,9 @@ export async function runFileStatus(
   const takenAt = await readTakenTime(await openDatabase(source));
   progress.end();
   signal.throwIfAborted();
-  if (format === 'json' || format === 'yaml') {
+  if (etcdutlFormat !== undefined) {
+    terminal.print(formatLikeEtcdutl(status, etcdutlFormat));
+  } else if (format === 'json' || format === 'yaml') {
     terminal.print(formatValue({ ...buildDocument(source.name, status, manifest), takenAt }, format));
   } else {
     terminal.print(
@@ -39,6 +49,23 @@ export async function runFileStatus(
     );
   }
   return exitCode.done;
+}
+
+/**
+ * Prints what the etcdutl of the snapshot's version does. Since 3.6, which also introduced the storage version, it
+ * prints that version and counts only live keys.
+ */
+function formatLikeEtcdutl({ hash, summary, liveKeys, totalEntries }: SnapshotStatus, format: EtcdctlFormat): string {
+  const { revision, databaseBytes: totalSize, storageVersion: version } = summary;
+  const json = { hash, revision, totalKey: version === undefined ? totalEntries : liveKeys, totalSize, version };
+  const columns: EtcdctlColumn<typeof json>[] = [
+    ['hash', () => hash.toString(16)],
+    ['revision', () => revision],
+    ['total keys', ({ totalKey }) => totalKey],
+    ['total size', () => formatDecimalSize(totalSize)],
+  ];
+  if (version !== undefined) columns.push(['version', () => version]);
+  return formatLikeEtcdctl(format, { json, columns, rows: [json] });
 }
 
 /** The first four fields match etcdutl's JSON. */

@@ -1,5 +1,5 @@
 import { saveFlags, type SaveFlags } from '../../backups/save/flags.ts';
-import { defineGroup, legacyCommandAlias, defineCommand } from '../../command-line/command.ts';
+import { defineGroup, hiddenAlias, defineCommand } from '../../command-line/command.ts';
 import {
   outputFlag,
   snapshotFlags,
@@ -8,10 +8,12 @@ import {
   targetNodeFlag,
   consentFlags,
   retentionFlags,
+  writeOutFlag,
 } from '../../command-line/flags.ts';
 import { putBackCommandFlags } from '../../objects/flags.ts';
 import { parseObjectArguments } from '../../snapshot-source/read-flags.ts';
 import { open } from './open/open.command.ts';
+import { restoreToDirectory } from './restore/restore.command.ts';
 import {
   snapshotArgument,
   storeArgument,
@@ -178,7 +180,7 @@ const statusCommand = defineCommand({
   summary: 'Show hash, revision and size of a snapshot',
   details: 'Shows the same figures as "etcdutl snapshot status". Reads the whole file once.',
   arguments: snapshotArgument,
-  flags: { ...snapshotFlags, ...outputFlag('json or yaml') },
+  flags: { ...snapshotFlags, ...outputFlag('json or yaml'), ...writeOutFlag },
   examples: {
     'Inspect a snapshot file': 'kubectl etcd snapshot status backup.db',
     'Read an encrypted file': 'kubectl etcd snapshot status backup.db.zst.age --identity key.txt',
@@ -305,8 +307,9 @@ export const snapshot = defineGroup({
     deleteCommand,
     pruneCommand,
     statusCommand,
+    restoreToDirectory,
     objectsCommand,
-    legacyCommandAlias('ls', objectsCommand),
+    hiddenAlias('ls', objectsCommand),
     getCommand,
     open,
     putBackObjectCommand,

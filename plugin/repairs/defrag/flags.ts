@@ -2,6 +2,7 @@ import { consentFlags, dryRunFlag, etcdSelectorFlag, outputFlag, type CommandFla
 
 export const compactFlags = {
   '--revision <revision>': 'Remove everything before this revision, or before the latest one',
+  '--physical': { text: 'Ignored: compact always waits until the history is removed', hidden: true },
   ...etcdSelectorFlag,
   ...consentFlags,
   ...dryRunFlag,

@@ -18,6 +18,9 @@ const reading: readonly Step[] = [
   ['completion bash', 0, /__kubectl_etcd/],
   ['__complete snap', 0, /^snapshot/m],
   ['member list', 0, /n3 +started/],
+  ['member list -w simple', 0, /^\w+, started, n3, http/m],
+  ['endpoint health', 0, /^(?:http\S+ is healthy: .*\n){3}$/],
+  ['endpoint status --cluster -w json', 0, /^\[(?:\{"Endpoint":"http.*?){3}\]$/m],
   ['logs n1 --tail 5', 0, /"level":/],
   ['top', 0, /3 of 3 members answer/],
   // The latency check can fail on a busy machine.
@@ -43,6 +46,7 @@ const keys: readonly Step[] = [
 const snapshots: readonly Step[] = [
   ['snapshot save now.db', 0, /Saved/],
   ['snapshot verify now.db', 0, /intact/],
+  ['snapshot restore now.db --data-dir now.etcd', 0, /Restored now\.db to now\.etcd/],
   ['salvage now.db --dry-run', 0, /keys are exact/],
   ['snapshot diff now.db', 0, /Lost.*nothing/],
   ['snapshot keys now.db --values', 0, /colour/],
@@ -112,6 +116,7 @@ const stores: readonly Step[] = [
 
 const operations: readonly Step[] = [
   [`compact --revision latest ${yes}`, 0, /Removed the history/],
+  [`compaction 1 ${yes}`, 0, /Nothing to do/],
   ['config get', 0, /log-level +info/],
   ['config set log-level=warn --dry-run', 0, /n1 +log-level/],
   ['config repair n1 --dry-run', 5, /no static pods or units/],

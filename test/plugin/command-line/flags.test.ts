@@ -72,6 +72,7 @@ test('a flag that takes a list in one command takes a list in every command', ()
 test.each<[line: string, flags: Record<string, unknown>]>([
   ['status --context a --context b', { context: 'b' }],
   ['status --as-group cn=a,ou=b --as-group c', { asGroup: ['cn=a,ou=b', 'c'] }],
+  ['defrag --cluster prod', { cluster: 'prod' }],
   ['restore x --dead a,\tb', { dead: ['a', 'b'] }],
   ['schedule set x --no-notify --notify https://a', { notify: ['https://a'] }],
   ['recover --from a --node a', { from: 'a' }],
@@ -127,6 +128,16 @@ test.each([
   ['snapshot put-back x --snapshot a', 'snapshot put-back x --from a'],
   ['rebuild --snapshot a', 'rebuild --from a'],
   ['defrag --yes', '-y defrag'],
+  ['get x --revision 4', 'get x --rev=4'],
+  ['compact 4', 'compaction 4'],
+  ['status --watch', '-w status'],
+  ['member list --write-out json', '-w json member list'],
+  ['member list --write-out table', 'member list -w=table'],
+  ['snapshot status x --write-out simple', 'snapshot status -wsimple x'],
+  ['endpoint status --all-members --write-out table', 'endpoint status --cluster -w table'],
+  ['endpoint health --all-members', 'endpoint --cluster health'],
+  ['endpoint health', 'endpoint health --cluster=false'],
+  ['defrag --all-members', 'defrag --cluster'],
 ])('"%s" can be written as "%s"', async (shown, other) => {
   expect(await parse(other)).toEqual(await parse(shown));
 });
@@ -140,9 +151,18 @@ test('the help omits the old spellings', () => {
 test.each([
   ['backup', 'kubectl etcd snapshot save'],
   ['backup create nightly', 'kubectl etcd snapshot save'],
-  ['snapshot restore a.db --data-dir /x', 'kubectl etcd restore SNAPSHOT'],
-  ['endpoint status --cluster -w table', 'kubectl etcd status -o wide'],
-  ['endpoint health', 'kubectl etcd status'],
+  ['restore a.db --data-dir /x', 'kubectl etcd snapshot restore SNAPSHOT --data-dir DIR'],
+  ['endpoint hashkv --cluster', 'kubectl etcd check'],
+  ['--context a cluster-health', 'kubectl etcd endpoint health --cluster'],
+  ['--context a --ca-file ca.crt cluster-health', '--cacert'],
+  ['member list --cert-file=a.crt', '--cert'],
+  ['--force-new-cluster', 'kubectl etcd recover'],
+  ['member add m4 --peer-urls=https://10.0.0.4:2380', 'member add NODE --peer-url URL'],
+  ['member update 8e9e05c52164694d --peer-urls=https://10.0.0.4:2380', 'kubectl etcd readdress'],
+  ['lease grant 60', 'use etcdctl'],
+  ['get foo -w json', 'use -o'],
+  ['-w json alarm list', 'use -o'],
+  ['status -w table', 'use -o'],
   ['constructor', 'kubectl etcd --help'],
 ])('suggests the right command for "%s"', async (line, next) => {
   await expect(parse(line)).rejects.toMatchObject({ exit: exitCode.usage, next: expect.stringContaining(next) });

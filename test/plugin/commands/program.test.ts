@@ -160,7 +160,12 @@ test('commands are grouped by task', async () => {
     [...rows.matchAll(/^ {2}(\w+)/gm)].map(([, name]) => name),
   ]);
   expect(tasks.length).toBeGreaterThan(3);
-  expect(tasks.flatMap(([, names]) => names)).toEqual(program.commands.map((command) => command.name()));
+  expect(tasks.flatMap(([, names]) => names)).toEqual(
+    program
+      .createHelp()
+      .visibleCommands(program)
+      .map((command) => command.name()),
+  );
   expect(Object.fromEntries(tasks)).toMatchObject({ 'Back up': expect.arrayContaining(['snapshot', 'schedule']) });
 });
 

@@ -38,6 +38,11 @@ describe('SNAPSHOT', () => {
   test.each<[given: string, store: string | undefined, expected: string]>([
     ['prod.db', undefined, '{kind:file,file:prod.db}'],
     ['./latest', undefined, '{kind:file,file:./latest}'],
+    [
+      'b/prod-20261121T101502Z.inc.zst',
+      undefined,
+      '{kind:stored,storeLocation:{kind:url,url:./b},name:prod-20261121T101502Z.inc.zst}',
+    ],
     ['s3://b/prod.db', undefined, `{kind:stored,${bucket},name:prod.db}`],
     ['s3://b/latest', undefined, `{kind:stored,${bucket},name:latest}`],
     ['node:///d/prod.db', undefined, '{kind:stored,storeLocation:{kind:url,url:node:///d},name:prod.db}'],

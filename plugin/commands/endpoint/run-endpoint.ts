@@ -1,0 +1,133 @@
+/** `endpoint health` and `endpoint status`, with etcdctl's texts, streams and exit codes. */
+import { etcdVersionHasBehavior } from '../../../core/etcd-versions.ts';
+import { exitCode, type ExitCode } from '../../../core/failure.ts';
+import { parseAlarms } from '../../../core/protocol/alarm-text.ts';
+import type { MemberStatus } from '../../../core/protocol/messages.ts';
+import type { CommandInput } from '../../connect/context.ts';
+import {
+  decimalId,
+  formatDecimalSize,
+  formatGoDuration,
+  formatLikeEtcdctl,
+  omitEmpty,
+  parseWriteOut,
+  type EtcdctlColumn,
+} from '../../report/etcdctl-format.ts';
+import { toSingleLine } from '../../report/text.ts';
+import { probeEndpoints, type AnsweringEndpoint, type ProbedEndpoint } from './probe-endpoints.ts';
+
+type Options = CommandInput<{ readonly allMembers?: boolean; readonly writeOut?: string }>;
+
+interface Health {
+  readonly endpoint: string;
+  readonly health: boolean;
+  readonly took: string;
+  readonly error: string | undefined;
+}
+
+const healthColumns: readonly EtcdctlColumn<Health>[] = [
+  ['endpoint', ({ endpoint }) => endpoint],
+  ['health', ({ health }) => health],
+  ['took', ({ took }) => took],
+  ['error', ({ error }) => error ?? ''],
+];
+
+export async function runEndpointHealth(options: Options): Promise<ExitCode> {
+  const { terminal } = options.context;
+  const format = parseWriteOut(options.flags) ?? 'simple';
+  const rows = (await probeEndpoints(options)).map(toHealth);
+  if (format === 'simple') {
+    for (const { endpoint, took, error } of rows) {
+      if (error === undefined) {
+        terminal.print(`${toSingleLine(endpoint)} is healthy: successfully committed proposal: took = ${took}\n`);
+      } else terminal.note(toSingleLine(`${endpoint} is unhealthy: failed to commit proposal: ${error}`));
+    }
+  } else terminal.print(formatLikeEtcdctl(format, { json: rows, columns: healthColumns, rows }));
+  if (rows.every(({ health }) => health)) return exitCode.done;
+  terminal.note('Error: unhealthy cluster');
+  return exitCode.failed;
+}
+
+function toHealth(probed: ProbedEndpoint): Health {
+  const error = 'error' in probed ? probed.error : whyUnhealthy(probed.status);
+  const took = formatGoDuration('error' in probed ? 0 : (probed.status.readMs ?? 0));
+  return { endpoint: probed.endpoint, health: error === undefined, took, error };
+}
+
+function whyUnhealthy({ learner, readMs, wantsUser, errors }: MemberStatus): string | undefined {
+  if (learner) return 'it is a learner';
+  if (readMs === undefined) return 'no quorum confirmed a read';
+  // A user who may not read the test key has still reached a quorum. Anyone else can't use this etcd at all.
+  if (wantsUser !== undefined && !wantsUser.includes('permission denied')) return wantsUser;
+  const alarms = parseAlarms(errors);
+  return alarms.length === 0 ? undefined : `Active Alarm(s): ${alarms.map(({ alarm }) => `${alarm} `).join('')}`;
+}
+
+/** The third element marks the columns that etcdctl 3.6 added. */
+const statusColumns: readonly (readonly [...EtcdctlColumn<AnsweringEndpoint>, isNew?: true])[] = [
+  ['endpoint', ({ endpoint }) => endpoint],
+  ['id', ({ memberId }) => memberId],
+  ['version', ({ status }) => status.version],
+  ['storage version', ({ status }) => status.storageVersion ?? '', true],
+  ['db size', ({ status }) => formatDecimalSize(status.dbSizeBytes)],
+  ['in use', ({ status }) => formatDecimalSize(status.dbInUseBytes), true],
+  [
+    'percentage not in use',
+    ({ status }) => `${100 - Math.floor((100 * status.dbInUseBytes) / status.dbSizeBytes)}%`,
+    true,
+  ],
+  ['quota', ({ status }) => formatDecimalSize(status.reportedQuotaBytes ?? 0), true],
+  ['is leader', ({ status, memberId }) => status.leader === memberId],
+  ['is learner', ({ status }) => status.learner],
+  ['raft term', ({ status }) => status.raftTerm],
+  ['raft index', ({ status }) => status.raftIndex],
+  ['raft applied index', ({ status }) => status.raftAppliedIndex],
+  ['errors', ({ status }) => status.errors.join(', ')],
+  ['downgrade target version', ({ status }) => status.downgrade?.targetVersion ?? '', true],
+  ['downgrade enabled', ({ status }) => status.downgrade?.enabled ?? false, true],
+];
+
+/** The columns are those of the etcdctl that comes with the oldest member, which a script was most likely written for. */
+export async function runEndpointStatus(options: Options): Promise<ExitCode> {
+  const { terminal } = options.context;
+  const format = parseWriteOut(options.flags) ?? 'simple';
+  const probed = await probeEndpoints(options);
+  const rows = probed.filter((row) => 'status' in row);
+  for (const { endpoint, error } of probed.filter((row) => 'error' in row)) {
+    terminal.note(toSingleLine(`Failed to get the status of endpoint ${endpoint} (${error})`));
+  }
+  const hasNewColumns =
+    rows.length > 0 && rows.every(({ status }) => etcdVersionHasBehavior(status.version, 'reportsStorageVersion'));
+  const columns = statusColumns.flatMap(([header, cell, isNew = false]) =>
+    isNew && !hasNewColumns ? [] : [[header, cell] as const],
+  );
+  terminal.print(formatLikeEtcdctl(format, { json: rows.map(toStatusJson), columns, rows }));
+  return rows.length === probed.length ? exitCode.done : exitCode.failed;
+}
+
+function toStatusJson({ endpoint, clusterId, memberId, status }: AnsweringEndpoint): object {
+  const { version, revision, raftIndex, raftTerm, raftAppliedIndex, errors, storageVersion, downgrade } = status;
+  return {
+    Endpoint: endpoint,
+    Status: omitEmpty({
+      header: omitEmpty({
+        cluster_id: decimalId(clusterId),
+        member_id: decimalId(memberId),
+        revision,
+        raft_term: raftTerm,
+      }),
+      version,
+      dbSize: status.dbSizeBytes,
+      leader: decimalId(status.leader),
+      raftIndex,
+      raftTerm,
+      raftAppliedIndex,
+      errors,
+      dbSizeInUse: status.dbInUseBytes,
+      isLearner: status.learner,
+      storageVersion,
+      dbSizeQuota: status.reportedQuotaBytes,
+      downgradeInfo: downgrade && omitEmpty(downgrade),
+    }),
+  };
+}
