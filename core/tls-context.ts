@@ -18,16 +18,25 @@ export function clientTlsContext({
   cert,
   key,
   minVersion,
+  allowPartialTrustChain,
 }: {
   readonly ca?: Pem;
   readonly cert?: Pem;
   readonly key?: Pem;
   readonly minVersion?: SecureVersion | undefined;
+  /** Trusts an intermediate CA in `ca` without its root, as Go programs do. */
+  readonly allowPartialTrustChain?: boolean;
 }): SecureContext {
   // Append a newline so that the text is never empty. Node treats an empty string as unset, and would trust the public
   // CAs instead of none.
   const toPemText = (pem: Pem) => (pem === undefined ? undefined : `${pem.toString()}\n`);
   return getCachedContext(
-    JSON.stringify({ ca: toPemText(ca), cert: toPemText(cert), key: toPemText(key), minVersion }),
+    JSON.stringify({
+      ca: toPemText(ca),
+      cert: toPemText(cert),
+      key: toPemText(key),
+      minVersion,
+      allowPartialTrustChain,
+    }),
   );
 }

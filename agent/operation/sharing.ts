@@ -7,7 +7,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { type Plan, allSteps } from '../../core/operation/plan.ts';
 import { readFileWithReusedBuffer, joinChunks } from '../../core/protocol/block-buffers.ts';
 import { pathExists } from '../host/fs/durable.ts';
-import { openScratchFile } from '../host/fs/disk.ts';
+import { openScratchFile } from '../../core/files/unlinked-file.ts';
 
 /**
  * How long to wait for the upload or build to begin. A short wait is enough, because all nodes start a phase at the

@@ -18,7 +18,7 @@ import { type MemberEndpoint, isReadConfirmedByQuorum, MemberClient } from '../.
 import type { TlsCredentials } from '../../core/grpc/session.ts';
 import { DatabaseDamageMarker } from '../host/damage-mark.ts';
 import { HostFilesystem, type HostNode } from '../host/fs/root.ts';
-import { openScratchFile } from '../host/fs/disk.ts';
+import { openScratchFile } from '../../core/files/unlinked-file.ts';
 import { readManifests } from '../runtime/manifest-directory.ts';
 import { detectEtcd, listEtcdsAndInstallers, type NodeEtcdInventory } from './detect.ts';
 import type { EtcdRuntimeDriver, DetectedEtcdConfig } from './driver.ts';

@@ -54,4 +54,6 @@ export interface KnownMember {
   readonly clientUrls?: readonly string[] | undefined;
   /** The status that the member gave to any agent. Absent if it didn't respond as a member of this cluster. */
   readonly status?: MemberStatus | undefined;
+  /** Set if --endpoints doesn't lead to the member, so that nobody has asked it. */
+  readonly isUnreached?: boolean | undefined;
 }

@@ -35,11 +35,11 @@ export function observationFromDetails(node: string, details: NodeDetails | Fail
   const { etcd, noEtcd, member, process, silent, disk, fencedBy, lockedBy } = details;
   if (fencedBy !== undefined) return { node, etcd: { state: 'left-out' } };
   if (details.bare !== undefined) return { node, etcd: { state: 'bare', ...details.bare } };
-  if (etcd === undefined) return { node, etcd: observationFromFailure(noEtcd ?? unknownEtcdFailure) };
   if (member !== undefined) {
     const { etcdClusterId: clusterId, memberId, members, status } = member;
-    return { node, ...identityOf(etcd), etcd: { state: 'answering', clusterId, memberId, members, status } };
+    return { node, ...(etcd && identityOf(etcd)), etcd: { state: 'answering', clusterId, memberId, members, status } };
   }
+  if (etcd === undefined) return { node, etcd: observationFromFailure(noEtcd ?? unknownEtcdFailure) };
   const diskContents = disk?.hasMember === false ? 'nothing' : 'unread';
   if (isIsolatedByExpiry(details) || lockedBy !== undefined) {
     return { node, ...identityOf(etcd), etcd: { state: 'stopped', holds: diskContents } };

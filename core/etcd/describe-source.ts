@@ -18,7 +18,8 @@ export async function describeSnapshotSource(endpoint: MemberEndpoint, node: str
   ]).catch((error: unknown) => {
     throw memberNotRespondingFailure(error, node);
   });
-  const memberId = status.header.memberId;
+  // Behind a proxy that picks a member for each call, nothing tells us which member sends the snapshot.
+  const memberId = endpoint.given?.isBalancedPerCall === true ? '0' : status.header.memberId;
   return {
     node,
     etcdClusterId: status.header.clusterId,
@@ -32,6 +33,7 @@ export async function describeSnapshotSource(endpoint: MemberEndpoint, node: str
     dbSizeBytes: status.dbSize,
     dbInUseBytes: status.dbSizeInUse,
     ...('revision' in readCheck ? { confirmedRevision: readCheck.revision } : { unconfirmed: readCheck.unconfirmed }),
+    ...(endpoint.given !== undefined && { fromEndpoint: true }),
     ...(endpoint.excludedEtcds === undefined ? {} : { without: [...endpoint.excludedEtcds] }),
   };
 }

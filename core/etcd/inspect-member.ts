@@ -8,7 +8,7 @@ import {
   type LinearizableReadResult,
 } from './member-client.ts';
 import type { ListedMember, MemberListReply, StatusReply } from './messages.ts';
-import { createPeerMemberClient } from './other-member.ts';
+import { peerMemberEndpoint } from './other-member.ts';
 import { memberNotRespondingFailure } from './silent-member.ts';
 
 /** A member that takes longer than this is shown as not answering, so that `status` finishes within 3 s. */
@@ -75,10 +75,14 @@ async function probeMember(
   { ownEndpoint: endpoint, header, members }: ProbeOptions,
 ): Promise<MemberWithStatus> {
   const isLocalMember = member.id === header.memberId;
-  const url = isLocalMember ? endpoint.url : member.clientUrls[0];
-  if (url === undefined) return { ...member, error: 'it was added but never started' };
+  const [advertisedUrl] = member.clientUrls;
+  if (!isLocalMember && advertisedUrl === undefined) return { ...member, error: 'it was added but never started' };
+  const target = isLocalMember ? endpoint : findPeer(member, advertisedUrl ?? '', endpoint);
+  if (target === undefined) return { ...member, error: 'no given endpoint reached it', isUnreached: true };
+  if (target instanceof Error) return { ...member, error: target.message };
+  const { url } = target;
   try {
-    using peerClient = isLocalMember ? undefined : createPeerMemberClient(url, endpoint);
+    using peerClient = isLocalMember ? undefined : new MemberClient(target);
     const [status, readCheck, peerMemberList] = await Promise.all([
       peerClient?.status(requestTimeoutMs) ?? askMember(endpoint, 'status'),
       peerClient?.confirmRead(requestTimeoutMs) ?? askMember(endpoint, 'confirmRead'),
@@ -105,6 +109,10 @@ async function probeMember(
   } catch (error) {
     return { ...member, endpoint: url, error: messageOf(error) };
   }
+}
+
+function findPeer(member: ListedMember, url: string, ownEndpoint: MemberEndpoint): MemberEndpoint | Error | undefined {
+  return ownEndpoint.given === undefined ? peerMemberEndpoint(url, ownEndpoint) : ownEndpoint.given.findPeer(member);
 }
 
 function memberNameOf(id: string, members: readonly ListedMember[]): string {

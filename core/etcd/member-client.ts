@@ -9,6 +9,7 @@ import {
   hashReply,
   keyPageReply,
   leaseReply,
+  maxBalancerAttempts,
   memberAddReply,
   memberListReply,
   emptyReply,
@@ -16,6 +17,7 @@ import {
   statusReply,
   transactionReply,
   type KeyPageReply,
+  type ListedMember,
   type MemberListReply,
   type RaisedAlarm,
   type StatusReply,
@@ -43,6 +45,17 @@ export interface MemberEndpoint extends GrpcTarget {
   readonly onChecked?: (damage: string | undefined) => Promise<void>;
   /** The other etcds on this machine. Their data isn't part of this member's snapshots. */
   readonly excludedEtcds?: readonly string[];
+  /** Set for a member without a node. We may then contact only the endpoints that the user gave. */
+  readonly given?: GivenMember;
+}
+
+/** A member that answered at one of the endpoints in --endpoints. */
+export interface GivenMember {
+  readonly memberId: string;
+  /** Set behind a proxy that picks a member for each call, so that even one connection reaches several. */
+  readonly isBalancedPerCall: boolean;
+  /** Finds another member among the endpoints. Returns an Error if its endpoint failed, and undefined if it has none. */
+  readonly findPeer: (member: ListedMember) => MemberEndpoint | Error | undefined;
 }
 
 export interface UnlinkedDatabase {
@@ -80,14 +93,18 @@ export interface KeyRange {
  */
 export class MemberClient implements Disposable {
   readonly #grpc: UnaryGrpcClient;
+  readonly #given: GivenMember | undefined;
 
   constructor(endpoint: MemberEndpoint) {
+    this.#given = endpoint.given;
     this.#grpc = new UnaryGrpcClient({ ...endpoint, definitions: etcdProtoDefinitions });
   }
 
   /** This member's own view of the membership. Not linearizable, so that it works without a quorum. */
   async members(timeoutMs: number): Promise<MemberListReply> {
-    return this.#call(memberListReply, 'Cluster', 'MemberList', { linearizable: false }, timeoutMs);
+    return this.#fromOwnMember(() =>
+      this.#call(memberListReply, 'Cluster', 'MemberList', { linearizable: false }, timeoutMs),
+    );
   }
 
   /** The membership as confirmed by the leader (etcd 3.5 and later). Needs a quorum. */
@@ -128,7 +145,7 @@ export class MemberClient implements Disposable {
   }
 
   async status(timeoutMs: number): Promise<StatusReply> {
-    return this.#call(statusReply, 'Maintenance', 'Status', {}, timeoutMs);
+    return this.#fromOwnMember(() => this.#call(statusReply, 'Maintenance', 'Status', {}, timeoutMs));
   }
 
   /**
@@ -286,6 +303,15 @@ export class MemberClient implements Disposable {
 
   [Symbol.dispose](): void {
     this.#grpc[Symbol.dispose]();
+  }
+
+  /** Repeats a read while a proxy passes it to other members. */
+  async #fromOwnMember<Reply extends Pick<StatusReply, 'header'>>(read: () => Promise<Reply>): Promise<Reply> {
+    for (let attempt = 0; attempt < maxBalancerAttempts; attempt += 1) {
+      const reply = await read();
+      if (this.#given?.isBalancedPerCall !== true || reply.header.memberId === this.#given.memberId) return reply;
+    }
+    throw new GrpcError(grpcStatus.unavailable, 'only other members answer at this endpoint now');
   }
 
   async #call<Schema extends Parameters<typeof decode>[0]>(

@@ -13,6 +13,9 @@ import {
   uint64Field,
 } from '../grpc/definitions.ts';
 
+/** How often to try until a load balancer picks a certain member. If it picks one of five at random, 1 in 7,500 runs out. */
+export const maxBalancerAttempts = 40;
+
 const header = messageField('ResponseHeader', 1);
 
 export const etcdProtoDefinitions = loadProtoDefinitions({
@@ -100,9 +103,12 @@ export const etcdProtoDefinitions = loadProtoDefinitions({
       AlarmResponse: { fields: { header, alarms: repeatedField('AlarmMember', 2) } },
       HashKVRequest: { fields: { revision: int64Field(1) } },
       HashKVResponse: { fields: { header, hash: messageField('uint32', 2), compactRevision: int64Field(3) } },
+      AuthenticateRequest: { fields: { name: stringField(1), password: stringField(2) } },
+      AuthenticateResponse: { fields: { header, token: stringField(2) } },
       Done: { fields: {} },
       Cluster: defineService(['MemberList', 'MemberAdd'], ['MemberRemove', 'MemberUpdate', 'MemberPromote']),
       Maintenance: defineService(['Status', 'HashKV', 'Alarm'], ['Defragment', 'MoveLeader']),
+      Auth: defineService(['Authenticate']),
       Lease: defineService(['LeaseGrant'], ['LeaseRevoke']),
       KV: defineService(['Range', 'Txn'], ['Put', 'DeleteRange', 'Compact']),
     },
@@ -188,6 +194,8 @@ export const alarmReply = v.object({
   alarms: v.array(v.object({ memberId: hexIdSchema, alarm: v.picklist(['NONE', 'NOSPACE', 'CORRUPT']) })),
 });
 export type RaisedAlarm = v.InferOutput<typeof alarmReply>['alarms'][number];
+
+export const authenticateReply = v.object({ token: v.string() });
 
 /** For replies whose content is ignored. */
 export const emptyReply = v.object({});

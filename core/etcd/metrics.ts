@@ -2,6 +2,8 @@ import { Failure, messageOf } from '../failure.ts';
 import type { Histogram } from '../protocol/inspection.ts';
 import { fetchEtcdHttpPage } from './fetch-http-page.ts';
 import type { TlsCredentials } from '../grpc/session.ts';
+import type { MemberEndpoint } from './member-client.ts';
+import { maxBalancerAttempts } from './messages.ts';
 
 /**
  * Fetches etcd's metrics as text.
@@ -16,6 +18,21 @@ export async function readMetrics(url: string, credentials: TlsCredentials, sign
     const why = messageOf(cause);
     throw new Failure({ reason: 'metrics-silent', what: `etcd's metrics at ${url} cannot be read`, why, cause });
   }
+}
+
+/** Like `readMetrics`, but asks again if a load balancer has passed the request to another member. */
+export async function readMemberMetrics(
+  { credentials, given }: MemberEndpoint,
+  url: string,
+  signal: AbortSignal,
+): Promise<string> {
+  for (let attempt = 0; attempt < maxBalancerAttempts; attempt += 1) {
+    const text = await readMetrics(url, credentials, signal);
+    const serverId = /^etcd_server_id\{server_id="([0-9a-f]+)"/m.exec(text)?.[1];
+    if (given === undefined || serverId === given.memberId) return text;
+    if (serverId === undefined) break;
+  }
+  throw new Failure({ reason: 'metrics-silent', what: `the metrics at ${url} are not those of this member` });
 }
 
 /** Parses an unlabelled histogram from Prometheus text. Undefined if it is missing or invalid. */

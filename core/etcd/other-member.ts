@@ -6,10 +6,12 @@ import { isReadConfirmedByQuorum, MemberClient, type MemberEndpoint } from './me
 const requestTimeoutMs = 2_000;
 
 /** Uses the local member's credentials, but not its TLS server name, which doesn't apply to other members. */
-export function peerMemberEndpoint(
-  url: string,
-  { credentials: { ca, certificate, key } }: MemberEndpoint,
-): MemberEndpoint {
+export function peerMemberEndpoint(url: string, ownEndpoint: MemberEndpoint): MemberEndpoint {
+  if (ownEndpoint.given !== undefined) {
+    if (url === ownEndpoint.url) return ownEndpoint;
+    throw new Error(`${url} is not among the given endpoints`);
+  }
+  const { ca, certificate, key } = ownEndpoint.credentials;
   return { url, credentials: omitUndefined({ ca, certificate, key }) };
 }
 

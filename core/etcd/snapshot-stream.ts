@@ -2,7 +2,7 @@ import { constants, type ClientHttp2Stream } from 'node:http2';
 import { advise, Failure, messageOf } from '../failure.ts';
 import { BufferRing, freeChunksAfterUse } from '../protocol/block-buffers.ts';
 import { ChunkQueue } from '../protocol/chunk-queue.ts';
-import { beginCall, openSession, waitForCallStatus } from '../grpc/session.ts';
+import { beginCall, connectForStream, waitForCallStatus } from '../grpc/session.ts';
 import type { MemberEndpoint } from './member-client.ts';
 import { admitReader } from './watch-member.ts';
 
@@ -30,10 +30,21 @@ export async function* streamSnapshot(
   const signal = AbortSignal.any([callerSignal, controller.signal]);
   using lease = await admitReader(endpoint, { end: (failure) => controller.abort(failure) }, callerSignal);
   signal.throwIfAborted();
-  const session = openSession(endpoint, windowBytes);
+  const { session, headers } = await connectForStream(endpoint, windowBytes).catch((error: unknown) => {
+    throw brokenStreamFailure(error, signal);
+  });
   try {
+    signal.throwIfAborted();
     // An empty message: SnapshotRequest has no fields.
-    const stream = beginCall(session, '/etcdserverpb.Maintenance/Snapshot', Buffer.alloc(0));
+    const stream = beginCall(session, '/etcdserverpb.Maintenance/Snapshot', Buffer.alloc(0), headers);
+    const limitMs = endpoint.dialer?.maxCallMs;
+    using _limit =
+      limitMs === undefined
+        ? undefined
+        : setTimeout(
+            () => stream.destroy(new Error(`it took longer than --command-timeout, ${limitMs / 1000} s`)),
+            limitMs,
+          );
     const cancel = () => {
       stream.close(constants.NGHTTP2_CANCEL);
       session.destroy();

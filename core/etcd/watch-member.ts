@@ -8,11 +8,11 @@ import { dirname } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { defaultQuotaBytes, etcdVersionHasBehavior } from '../etcd-versions.ts';
 import { getFreeDiskSpace } from '../files/free-space.ts';
-import { beginCall, openSession, waitForCallStatus } from '../grpc/session.ts';
+import { beginCall, connectForStream, waitForCallStatus } from '../grpc/session.ts';
 import { isDefragTempFile } from '../protocol/defrag-leftovers.ts';
 import type { MemberWatch, Reader, ReadLease } from './admission.ts';
 import { MemberClient, type MemberEndpoint } from './member-client.ts';
-import { readMetrics, sumMetric } from './metrics.ts';
+import { readMemberMetrics, sumMetric } from './metrics.ts';
 
 /** Short, because a member that is being defragmented doesn't answer. */
 const statusTimeoutMs = 500;
@@ -76,7 +76,7 @@ async function watchMember(endpoint: MemberEndpoint): Promise<MemberWatch> {
 /** Describes a long read that any program is running on a member. Undefined if there is none, or the metrics are unreadable. */
 export async function findLongRead(member: MemberEndpoint, metricsUrl = member.url): Promise<string | undefined> {
   try {
-    const metrics = await readMetrics(metricsUrl, member.credentials, AbortSignal.timeout(metricsTimeoutMs));
+    const metrics = await readMemberMetrics(member, metricsUrl, AbortSignal.timeout(metricsTimeoutMs));
     const call = findUnfinishedCall(metrics);
     const version = /^etcd_server_version\{server_version="([^"]+)"/m.exec(metrics)?.[1] ?? '';
     if (call !== undefined || !etcdVersionHasBehavior(version, 'countsCallsOfOneListener')) return call;
@@ -109,7 +109,7 @@ function findUnfinishedCall(metrics: string): string | undefined {
 async function hasLastingTransaction(member: MemberEndpoint, metricsUrl: string): Promise<boolean> {
   for (let sample = 0; sample < transactionSamples; sample += 1) {
     await forceCommit(member);
-    const metrics = await readMetrics(metricsUrl, member.credentials, AbortSignal.timeout(metricsTimeoutMs));
+    const metrics = await readMemberMetrics(member, metricsUrl, AbortSignal.timeout(metricsTimeoutMs));
     if (sumMetric(metrics, 'etcd_mvcc_db_open_read_transactions') <= 1) return false;
   }
   return true;
@@ -121,9 +121,9 @@ async function hasLastingTransaction(member: MemberEndpoint, metricsUrl: string)
  * @throws if etcd does not answer, or refuses the call.
  */
 export async function forceCommit(member: MemberEndpoint): Promise<void> {
-  const session = openSession(member, 16 * 1024);
+  const { session, headers } = await connectForStream(member, 16 * 1024);
   try {
-    const stream = beginCall(session, '/etcdserverpb.Maintenance/Snapshot', Buffer.alloc(0));
+    const stream = beginCall(session, '/etcdserverpb.Maintenance/Snapshot', Buffer.alloc(0), headers);
     const callError = await Promise.race([
       once(stream, 'data', { signal: AbortSignal.timeout(metricsTimeoutMs) }).then(() => undefined),
       waitForCallStatus(stream),

@@ -7,6 +7,7 @@ import { openSync, unlinkSync } from 'node:fs';
 import { open, rm, type FileHandle } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { hasFreeSpace } from './free-space.ts';
 
 /** @param purpose becomes part of the name that `lsof` shows. */
 export async function openUnlinkedFile(purpose: string, folder = tmpdir()): Promise<FileHandle> {
@@ -14,6 +15,15 @@ export async function openUnlinkedFile(purpose: string, folder = tmpdir()): Prom
   const handle = await open(path, 'wx+', 0o600);
   await rm(path, { force: true });
   return handle;
+}
+
+/**
+ * Opens an unlinked temporary file, so that nothing is left behind even if the agent crashes.
+ * @returns undefined if `sizeBytes` wouldn't fit without using the disk's reserve.
+ */
+export async function openScratchFile(folder: string, sizeBytes: number): Promise<FileHandle | undefined> {
+  if (!(await hasFreeSpace(folder, sizeBytes).catch(() => false))) return undefined;
+  return await openUnlinkedFile('scratch', folder).catch(() => undefined);
 }
 
 /** For synchronous code. @returns the file descriptor. */

@@ -18,10 +18,37 @@ export interface TlsCredentials {
    * The name to verify the server's certificate against, if the certificate isn't valid for the address we connect to.
    */
   readonly serverName?: string;
+  /** Accepts any server certificate. Set only by --insecure-skip-tls-verify. */
+  readonly skipsVerification?: boolean;
 }
 
-export function tlsOptionsOf({ ca, certificate: cert, key, serverName: servername }: TlsCredentials) {
-  return { secureContext: clientTlsContext({ ca, cert, key }), ...omitUndefined({ servername }) };
+export function tlsOptionsOf({
+  ca,
+  certificate: cert,
+  key,
+  serverName: servername,
+  skipsVerification,
+}: TlsCredentials) {
+  return {
+    secureContext: clientTlsContext({ ca, cert, key, allowPartialTrustChain: true }),
+    rejectUnauthorized: skipsVerification !== true,
+    ...omitUndefined({ servername }),
+  };
+}
+
+/**
+ * Supplies the connections for a URL behind which several servers may answer, such as a load balancer's. All of them
+ * reach the same server. Every method rejects with a GrpcError.
+ */
+export interface Dialer {
+  /** The connection for unary calls. The dialer closes it. */
+  shared(): Promise<ClientHttp2Session>;
+  /** A new connection, which the caller must destroy. */
+  open(windowBytes: number): Promise<ClientHttp2Session>;
+  /** The headers of each call, such as a user's token. */
+  headers(): Promise<Record<string, string>>;
+  /** Shortens the timeout of every call. */
+  readonly maxCallMs?: number | undefined;
 }
 
 export interface GrpcTarget {
@@ -30,6 +57,7 @@ export interface GrpcTarget {
   readonly credentials: TlsCredentials;
   /** Lets unary calls use a connection that was opened a moment ago. Only for inspections. */
   readonly isShared?: boolean | undefined;
+  readonly dialer?: Dialer | undefined;
 }
 
 /** The gRPC status codes that we distinguish. */
@@ -83,9 +111,24 @@ export function openSession({ url, credentials }: GrpcTarget, windowBytes: numbe
   return session;
 }
 
+/** Opens a connection of its own for a streamed call. The caller must destroy the session. @throws {GrpcError} */
+export async function connectForStream(
+  target: GrpcTarget,
+  windowBytes: number,
+): Promise<{ readonly session: ClientHttp2Session; readonly headers: Record<string, string> }> {
+  const headers = (await target.dialer?.headers()) ?? {};
+  return { session: (await target.dialer?.open(windowBytes)) ?? openSession(target, windowBytes), headers };
+}
+
 /** Starts a call and sends its single request message. `path` is `/package.Service/Method`. */
-export function beginCall(session: ClientHttp2Session, path: string, message: Uint8Array): ClientHttp2Stream {
+export function beginCall(
+  session: ClientHttp2Session,
+  path: string,
+  message: Uint8Array,
+  headers: Record<string, string> = {},
+): ClientHttp2Stream {
   const stream = session.request({
+    ...headers,
     ':method': 'POST',
     ':path': path,
     'content-type': 'application/grpc',

@@ -23,8 +23,12 @@ export class UnaryGrpcClient implements Disposable {
   /** Calls once, and waits at most `timeoutMs`. @returns the undecoded reply. @throws {GrpcError}. */
   async call(service: string, method: string, request: object, timeoutMs: number): Promise<unknown> {
     const definition = this.#findMethod(service, method);
-    const stream = beginCall(this.#openSession(), definition.path, definition.requestSerialize(request));
-    const timer = setTimeout(() => stream.destroy(noAnswerError(timeoutMs)), timeoutMs);
+    const { dialer } = this.#target;
+    const headers = dialer && (await dialer.headers());
+    const session = dialer === undefined ? this.#openSession() : await dialer.shared();
+    const stream = beginCall(session, definition.path, definition.requestSerialize(request), headers);
+    const limitMs = Math.min(timeoutMs, dialer?.maxCallMs ?? Infinity);
+    const timer = setTimeout(() => stream.destroy(noAnswerError(limitMs)), limitMs);
     try {
       // Cannot reject unobserved: this promise never rejects.
       const pendingStatus = waitForCallStatus(stream);

@@ -1,6 +1,10 @@
+import { isIP } from 'node:net';
+import { checkServerIdentity } from 'node:tls';
+import { Channel, ChannelCredentials, InterceptingCall, type ClientOptions, type Interceptor } from '@grpc/grpc-js';
 import { Etcd3, type IOptions } from 'etcd3';
-import { omitUndefined } from '../defined.ts';
 import type { MemberEndpoint } from '../etcd/member-client.ts';
+import { tlsOptionsOf, type TlsCredentials } from '../grpc/session.ts';
+import { hostOf } from '../url.ts';
 
 export type { Etcd3 };
 
@@ -17,19 +21,40 @@ const noRetryPolicy: Policy = {
 const requestTimeoutMs = 10_000;
 
 /** Opens an etcd3 client for watches and transactions, for one member and without retries. Close it when done. */
-export function createEtcd3Client({ url, credentials }: MemberEndpoint): Etcd3 {
-  const { ca, certificate, key, serverName } = credentials;
+export async function createEtcd3Client({ url, credentials, dialer }: MemberEndpoint): Promise<Etcd3> {
+  const headers = (await dialer?.headers()) ?? {};
+  const timeoutMs = Math.min(requestTimeoutMs, dialer?.maxCallMs ?? Infinity);
+  const addHeaders: Interceptor = (options, nextCall) =>
+    new InterceptingCall(nextCall(options), {
+      start: (metadata, listener, next) => {
+        for (const [name, value] of Object.entries(headers)) metadata.set(name, value);
+        next(metadata, listener);
+      },
+    });
+  const grpcOptions: ClientOptions = {
+    'grpc.enable_retries': 0,
+    'grpc.enable_http_proxy': 0,
+    interceptors: [addHeaders],
+    ...(url.startsWith('https:') && tlsChannelOptions(url, credentials)),
+  };
   return new Etcd3({
     hosts: url,
-    ...(ca === undefined
-      ? {}
-      : { credentials: { rootCertificate: ca, ...omitUndefined({ privateKey: key, certChain: certificate }) } }),
     faultHandling: { global: noRetryPolicy, host: () => noRetryPolicy },
-    defaultCallOptions: ({ isStream }) => (isStream ? {} : { deadline: Date.now() + requestTimeoutMs }),
-    grpcOptions: {
-      'grpc.enable_retries': 0,
-      'grpc.enable_http_proxy': 0,
-      ...omitUndefined({ 'grpc.ssl_target_name_override': serverName }),
-    },
+    defaultCallOptions: ({ isStream }) => (isStream ? {} : { deadline: Date.now() + timeoutMs }),
+    grpcOptions,
   });
+}
+
+/** Makes etcd3 trust the same servers as our own client. Its options cover neither a partial chain nor skipping the check. */
+function tlsChannelOptions(url: string, credentials: TlsCredentials): ClientOptions {
+  const { secureContext, rejectUnauthorized, servername = hostOf(url) } = tlsOptionsOf(credentials);
+  const channelCredentials = ChannelCredentials.createFromSecureContext(secureContext, {
+    rejectUnauthorized,
+    checkServerIdentity: (_, certificate) => checkServerIdentity(servername, certificate),
+  });
+  return {
+    // grpc-js always sends a server name, and Node prints a warning if that is an IP address.
+    'grpc.ssl_target_name_override': isIP(servername) === 0 ? servername : 'etcd.invalid',
+    channelFactoryOverride: (address, _, options) => new Channel(address, channelCredentials, options),
+  };
 }

@@ -4,7 +4,7 @@ import { omitUndefined } from '../defined.ts';
 import { agentApi } from '../endpoints/agent.ts';
 import { keyApi } from '../endpoints/keys.ts';
 import { advise, Failure, messageOf, refusalFailure, nothingTouched, asFailure } from '../failure.ts';
-import type { RandomAccessSource } from '../files/source.ts';
+import { inMemorySource, sourceOfHandle, type RandomAccessSource } from '../files/source.ts';
 import { createKeyValueDecrypter, AtRestEncryptionKeys } from '../keyspace/decrypt.ts';
 import { parseEncryptionConfiguration } from '../keyspace/encryption-configuration.ts';
 import type { KeyInspection, KeyInspectionRequest } from '../keyspace/key-facts.ts';
@@ -22,6 +22,7 @@ import { route, type Routes } from '../server/route.ts';
 import { keysReply } from '../server/stream-replies.ts';
 import { deleteRanges } from './delete-ranges.ts';
 import type { ServedMember } from './served-member.ts';
+import { describeSnapshotSource } from '../etcd/describe-source.ts';
 
 /**
  * Reads the API server's encryption configuration. Resolves to undefined if the API server encrypts nothing, and rejects
@@ -107,7 +108,7 @@ async function putOrDeleteKey(endpoint: MemberEndpoint, node: string, change: Ke
     lease === undefined ? { ignore_lease: keepsLease } : { lease: BigInt.asIntN(64, BigInt(`0x${lease}`)).toString() };
   // Import the etcd3 client lazily, because it is large and rarely needed.
   const { createEtcd3Client } = await import('./etcd3-client.ts');
-  const etcd = createEtcd3Client(endpoint);
+  const etcd = await createEtcd3Client(endpoint);
   try {
     const { succeeded, header } = await etcd.kv.txn({
       compare: [{ key, target: 'Mod', result: 'Equal', mod_revision: seenRevision }],
@@ -161,7 +162,7 @@ async function inspectKeyBeforeChange(
 
 async function readStoredValue(endpoint: MemberEndpoint, key: Buffer, node: string): Promise<KeyInspection['stored']> {
   const { createEtcd3Client } = await import('./etcd3-client.ts');
-  const etcd = createEtcd3Client(endpoint);
+  const etcd = await createEtcd3Client(endpoint);
   try {
     // Use a serializable read, so that a dry run works without a quorum. A stale result is safe, because the actual
     // change checks the revision.
@@ -199,10 +200,7 @@ async function inspectEncryption(
 }
 
 const progressIntervalMs = 500;
-/**
- * The size limit for reading a snapshot into memory, which we do if the member's database file is very small or
- * unreadable.
- */
+/** The largest database that we read into memory, if its file is out of reach. */
 const maxInMemoryBytes = 64 * 1024 * 1024;
 
 /** Reports what takes up space in this member's database. Reads its file while etcd holds a transaction open. */
@@ -211,7 +209,7 @@ async function* streamUsageReport(
   { node, etcdPrefix, signal }: { node: string; etcdPrefix: string | undefined; signal: AbortSignal },
 ): AsyncGenerator<UsageLine, void, undefined> {
   await using reader = await PinnedDatabaseReader.forMember(endpoint, signal);
-  const source = reader?.source() ?? (await readSnapshotIntoMemory(endpoint, node, signal));
+  await using source = reader?.source() ?? (await copyDatabase(endpoint, node, signal));
   let progress = { doneBytes: 0, totalBytes: source.sizeBytes };
   const onProgress = (doneBytes: number, totalBytes: number) => (progress = { doneBytes, totalBytes });
   const usageTask = readUsage(source, { etcdPrefix, signal, onProgress });
@@ -222,39 +220,29 @@ async function* streamUsageReport(
   yield { end: summary };
 }
 
-async function readSnapshotIntoMemory(
-  endpoint: MemberEndpoint,
-  node: string,
-  signal: AbortSignal,
-): Promise<RandomAccessSource> {
-  const chunks: Buffer[] = [];
-  let sizeBytes = 0;
-  for await (const chunk of streamSnapshot(endpoint, signal)) {
-    sizeBytes += chunk.length;
-    if (sizeBytes > maxInMemoryBytes) {
-      throw new Failure({
-        reason: 'database-out-of-reach',
-        what: "cannot read etcd's database file",
-        node,
-        next: advise`save a snapshot: $ kubectl etcd snapshot save now.db; then analyze that file: $ kubectl etcd snapshot usage now.db`,
-      });
-    }
-    // Copy the chunk, since its buffer is reused.
-    chunks.push(Buffer.from(chunk));
+/** Reads a snapshot into memory, or into a temporary file if it is large. @throws {Failure} `database-out-of-reach`. */
+async function copyDatabase(endpoint: MemberEndpoint, node: string, signal: AbortSignal): Promise<RandomAccessSource> {
+  const name = "the member's database";
+  const { dbSizeBytes } = await describeSnapshotSource(endpoint, node);
+  if (dbSizeBytes <= maxInMemoryBytes) {
+    // Copy each chunk, since its buffer is reused.
+    const chunks = await Array.fromAsync(streamSnapshot(endpoint, signal), (chunk) => Buffer.from(chunk));
+    return inMemorySource(name, Buffer.concat(chunks));
   }
-  const bytes = Buffer.concat(chunks);
-  return {
-    name: "the member's database",
-    sizeBytes,
-    read: (offset, lengthBytes, target) => {
-      const slice = bytes.subarray(offset, offset + lengthBytes);
-      if (target === undefined) return Promise.resolve(slice);
-      slice.copy(target);
-      return Promise.resolve(target.subarray(0, lengthBytes));
-    },
-    assertUnchanged: () => Promise.resolve(),
-    [Symbol.asyncDispose]: () => Promise.resolve(),
-  };
+  await using cleanup = new AsyncDisposableStack();
+  const file = cleanup.use(await endpoint.openScratch?.(dbSizeBytes));
+  if (file === undefined) {
+    throw new Failure({
+      reason: 'database-out-of-reach',
+      what: "cannot read etcd's database file, and there is no room for a temporary copy",
+      node,
+      next: advise`save a snapshot: $ kubectl etcd snapshot save now.db; then analyze that file: $ kubectl etcd snapshot usage now.db`,
+    });
+  }
+  for await (const chunk of streamSnapshot(endpoint, signal)) await file.appendFile(chunk);
+  const source = await sourceOfHandle(name, file);
+  cleanup.move();
+  return source;
 }
 
 /** Buffer limit for a slow reader. Further writes are counted and dropped. */
@@ -266,7 +254,7 @@ async function* watchWrites(
   { node, prefixes, signal }: { node: string; prefixes: readonly string[]; signal: AbortSignal },
 ): AsyncGenerator<KeyWriteEvent | undefined, void, undefined> {
   const { createEtcd3Client } = await import('./etcd3-client.ts');
-  const etcd = createEtcd3Client(endpoint);
+  const etcd = await createEtcd3Client(endpoint);
   const notifier = new EventTarget();
   let bufferedWrites: KeyWriteEvent[] = [];
   let missedCount = 0;

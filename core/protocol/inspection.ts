@@ -108,6 +108,8 @@ export const localMemberInfo = v.object({
   status: memberStatus,
   /** Empty for a learner, which returns no member list. */
   members: v.array(listedMember),
+  /** The quota according to etcd's metrics. Set only with --endpoints, where etcd's settings are out of reach. */
+  quotaBytes: v.optional(nonNegativeInt),
 });
 export type LocalMemberInfo = v.InferOutput<typeof localMemberInfo>;
 

@@ -248,6 +248,8 @@ const memberWithStatus = v.object({
   status: v.optional(memberStatus),
   /** The connection error, if there is no status. */
   error: v.optional(v.string()),
+  /** Set if --endpoints doesn't lead to this member, so that its state is unknown. */
+  isUnreached: v.optional(v.boolean()),
   /**
    * The other cluster's ID, if the etcd at that URL belongs to another cluster. Most likely the member was wiped and
    * started a new cluster.
@@ -295,6 +297,8 @@ export const snapshotSource = v.object({
   unconfirmed: v.optional(v.string()),
   /** Other etcd instances on the node, whose data (usually events) isn't in this snapshot. */
   without: v.optional(v.array(v.string())),
+  /** Set for a member without a node. */
+  fromEndpoint: v.optional(v.boolean()),
 });
 export type SnapshotSource = v.InferOutput<typeof snapshotSource>;
 

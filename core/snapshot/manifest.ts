@@ -97,6 +97,8 @@ const manifestFieldsSchema = v.object({
   confirmed: v.union([v.object({ revision: nonNegativeInt }), v.object({ unconfirmed: v.string() })]),
   /** Why the snapshot's member may not belong to the cluster. Set only if the user explicitly chose such a member. */
   outside: v.optional(v.string()),
+  /** Set if the snapshot was saved with --endpoints. Nobody could sign it, and `node` is only the member's name. */
+  fromEndpoint: v.optional(v.boolean()),
   /** Set if the snapshot was salvaged from damaged files. Counts its keys by certainty. */
   salvaged: v.optional(
     v.object({

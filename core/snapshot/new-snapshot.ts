@@ -78,7 +78,13 @@ export function buildSnapshotManifest(options: {
       source.confirmedRevision === undefined
         ? { unconfirmed: source.unconfirmed ?? 'the member could not confirm reads' }
         : { revision: source.confirmedRevision },
-    ...omitUndefined({ outside, without: source.without, keys: summary.keys, inUseBytes: source.dbInUseBytes }),
+    ...omitUndefined({
+      outside,
+      without: source.without,
+      fromEndpoint: source.fromEndpoint,
+      keys: summary.keys,
+      inUseBytes: source.dbInUseBytes,
+    }),
     ...(unleased === undefined ? {} : { unleased, pagesChecked: true }),
   };
 }

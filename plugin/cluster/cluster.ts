@@ -63,6 +63,8 @@ export interface MemberObservation extends ListedMember {
   readonly status: MemberStatus | undefined;
   /** Whether the member is voting, as far as we know; undefined for a learner. */
   readonly standing: VoterState | undefined;
+  /** See `KnownMember.isUnreached`. */
+  readonly isUnreached?: boolean | undefined;
 }
 
 /** How far a node's clock is ahead of ours, with an uncertainty of half the round trip. */
@@ -480,8 +482,13 @@ export function returnedMembers(cluster: Pick<Cluster, 'nodes'>): ReturnedMember
 /** At this share of its quota, a database is about to raise the NOSPACE alarm. */
 const nearQuotaRatio = 0.9;
 
-export function isDatabaseNearQuota({ details: { etcd, member } }: ReachableNode): boolean {
-  return etcd !== undefined && member !== undefined && member.status.dbSizeBytes >= nearQuotaRatio * etcd.quotaBytes;
+export function isDatabaseNearQuota(node: ReachableNode): boolean {
+  return (node.details.member?.status.dbSizeBytes ?? 0) >= nearQuotaRatio * (quotaBytesOf(node) ?? Infinity);
+}
+
+/** The quota in etcd's settings, or else the one that the member reports. */
+export function quotaBytesOf({ details: { etcd, member } }: ReachableNode): number | undefined {
+  return etcd?.quotaBytes ?? member?.quotaBytes;
 }
 
 /** Sorts by display name. etcd's own order is by ID, which means nothing to users. */

@@ -5,6 +5,7 @@
 import { Argument, type Command, type Option } from 'commander';
 import type { ExitCode } from '../../core/failure.ts';
 import type { CommandContext, CommandInput } from '../connect/context.ts';
+import { assertNoOtherRoute, hasEndpointFlag } from '../connect/endpoints/selection.ts';
 import type { PodUse } from '../deliver/pods/before-install.ts';
 import type { runRepair as runLoadedRepair } from '../operation/run-repair.ts';
 import type { RunningCommand } from '../report/running-command.ts';
@@ -12,6 +13,7 @@ import { addFlag } from './add-flag.ts';
 import { withForbiddenExitCode, type ExitCodeDescriptions } from './exits.ts';
 import {
   connectionFlags,
+  endpointFlags,
   flagDetailsOf,
   sshNodesFlag,
   clusterAccessFlags,
@@ -21,7 +23,7 @@ import {
   type ArgumentValues,
   type CommandFlags,
 } from './flags.ts';
-import { connectionHeading, type Examples } from './help.ts';
+import { connectionHeading, fullCommandName, type Examples } from './help.ts';
 import type { KubectlCommand } from './kubectl-command.ts';
 import { withCluster, type ConnectMode } from './open-cluster.ts';
 
@@ -42,6 +44,10 @@ interface CommandSpec<Flags, Arguments> extends CommandHelp {
   readonly flags?: Flags & FlagDefinitions;
   /** Set if the command works with any access file, even a read-only one. */
   readonly anyRole?: true;
+  /**
+   * Set if the command works with --endpoints, where there is no node. Lists the flags that need the node even so.
+   */
+  readonly withoutNode?: true | { readonly except: readonly string[] };
   readonly exits: ExitCodeDescriptions;
   /** How the command reaches the cluster, which also selects its connection flags. */
   readonly connect?: ConnectMode | 'api-server' | 'none';
@@ -104,7 +110,7 @@ export function hiddenAlias(name: string, definition: CommandDefinition): Comman
 export function defineCommand<const Flags, const Arguments>(
   definition: CommandSpec<Flags, Arguments>,
 ): CommandDefinition {
-  const { name, summary, connect, run, exits } = definition;
+  const { name, summary, connect, run, exits, withoutNode } = definition;
   return {
     name,
     summary,
@@ -121,6 +127,16 @@ export function defineCommand<const Flags, const Arguments>(
           addFlag(command, term, spec, connectionHeading);
         }
       }
+      // Every command takes etcdctl's flags, so that it can say why they aren't enough.
+      const isEndpointUseful = connectsToAgents && withoutNode !== undefined;
+      for (const [term, spec] of Object.entries(connect === 'none' ? {} : endpointFlags)) {
+        addFlag(
+          command,
+          term,
+          { ...flagDetailsOf(spec), ...(!isEndpointUseful && { hidden: true }) },
+          connectionHeading,
+        );
+      }
       for (const [term, spec] of Object.entries<FlagSpec>(definition.flags ?? {})) addFlag(command, term, spec);
       // Add the standard --ssh flag, unless the command defines its own. A few commands use --ssh to name a machine to
       // add or remove.
@@ -136,7 +152,17 @@ export function defineCommand<const Flags, const Arguments>(
           : (definition.logins?.(flags) ?? []);
         const isDefault = (field: string) => command.getOptionValueSource(field) === 'default';
         const pods = definition.pods?.(flags);
-        const openOptions = { connect: connectsToAgents ? connect : undefined, machines, pods, flags, context };
+        const givenFlags = givenOptionsOf(command).map(({ long = '' }) => long);
+        const needsNode = connect === 'none' ? undefined : whatNeedsNode(command, withoutNode, givenFlags);
+        if (needsNode === undefined && hasEndpointFlag(flags)) assertNoOtherRoute(givenFlags);
+        const openOptions = {
+          connect: connectsToAgents ? connect : undefined,
+          machines,
+          pods,
+          needsNode,
+          flags,
+          context,
+        };
         context.terminal.runningCommand = describeRunningCommand(command, machines.length > 0);
         await context.run(() => withCluster(openOptions, (open) => run({ flags, context, open, isDefault }, operands)));
       });
@@ -144,17 +170,30 @@ export function defineCommand<const Flags, const Arguments>(
   };
 }
 
+/** The options on the command line, with their aliases. */
+function givenOptionsOf(command: KubectlCommand): Option[] {
+  return command.options.filter((option) => command.getOptionValueSource(option.attributeName()) === 'cli');
+}
+
+/** Names the command, or its flag, if etcd's API isn't enough for it. */
+function whatNeedsNode(
+  command: KubectlCommand,
+  withoutNode: CommandSpec<unknown, unknown>['withoutNode'],
+  givenFlags: readonly string[],
+): string | undefined {
+  if (withoutNode === undefined) return fullCommandName(command);
+  return withoutNode === true ? undefined : withoutNode.except.find((flag) => givenFlags.includes(flag));
+}
+
 function describeRunningCommand(command: KubectlCommand, usesSsh: boolean): RunningCommand {
-  const explicitOptions = command.options.filter(
-    (option) => command.getOptionValueSource(option.attributeName()) === 'cli',
-  );
+  const explicitOptions = givenOptionsOf(command);
   // Drop aliases by keeping the first option for each field. A flag's main name is registered before its aliases.
   const flags = explicitOptions.filter(
     (option) => explicitOptions.find((other) => other.attributeName() === option.attributeName()) === option,
   );
   const flagToArguments = (flag: Option): [string, ...string[]][] => {
     const [name, value] = [flag.long ?? '', command.getOptionValue(flag.attributeName()) as unknown];
-    if (typeof value === 'boolean') return [[name]];
+    if (typeof value === 'boolean') return [[name.startsWith('--insecure-') && !value ? `${name}=false` : name]];
     return (name === '--as-group' ? [value].flat() : [value]).map((item) => [name, String(item)]);
   };
   const path: string[] = [];
@@ -162,7 +201,10 @@ function describeRunningCommand(command: KubectlCommand, usesSsh: boolean): Runn
   return {
     args: [...path, ...command.args, ...flags.flatMap(flagToArguments).flat()],
     connection: flags
-      .filter(({ helpGroupHeading, long }) => helpGroupHeading === connectionHeading || (usesSsh && long === '--ssh'))
+      .filter(
+        ({ helpGroupHeading, long }) =>
+          helpGroupHeading === connectionHeading || long === '--all-members' || (usesSsh && long === '--ssh'),
+      )
       .flatMap(flagToArguments),
   };
 }

@@ -119,7 +119,7 @@ export const connectionFlags: FlagDefinitions = withLastWins({
   '--kubeconfig <file>': 'Path to the kubeconfig file',
   '--context <name>': 'Name of the kubeconfig context',
   '--cluster <name>': 'Name of the kubeconfig cluster',
-  '--user <name>': 'Name of the kubeconfig user',
+  '--user <name>': "Name of the kubeconfig user; with --endpoints, etcd's user as NAME[:PASSWORD]",
   '-s, --server <url>': 'Address of the API server',
   '--token <token>': { text: 'Bearer token for the API server', hidden: true },
   '--certificate-authority <file>': { text: 'CA certificate of the API server', hidden: true },
@@ -132,6 +132,20 @@ export const connectionFlags: FlagDefinitions = withLastWins({
   // kubectl doesn't split this flag at commas, because LDAP group names contain them.
   '--as-group <group>': { ...multiValueFlag('Group to impersonate', (group) => [group]), hidden: true },
 });
+
+/** etcdctl's connection flags. It shares --user and --insecure-skip-tls-verify with kubectl. */
+export const endpointFlags: FlagDefinitions = {
+  '--endpoints <urls>': multiValueFlag('Talk to etcd itself, without a kubeconfig or an agent'),
+  '--cacert <file>': "With --endpoints: CA of etcd's certificate",
+  '--cert <file>': 'With --endpoints: client certificate',
+  '--key <file>': 'With --endpoints: key of the client certificate',
+  '--password <password>': { text: "Password of etcd's user", hidden: true },
+  '--dial-timeout <time>': { text: 'How long to wait for a connection to etcd', hidden: true },
+  '--command-timeout <time>': { text: 'How long etcd may take for one request', hidden: true },
+  '--insecure-transport': { text: 'Without certificates, use plain HTTP', hidden: true },
+  '--no-insecure-skip-tls-verify': { text: "Check etcd's certificate", hidden: true },
+  '--no-insecure-transport': { text: 'Use TLS even without certificates', hidden: true },
+};
 
 /** kubectl's connection flags, plus `--access` to bypass the API server. */
 export const clusterAccessFlags: FlagDefinitions = {

@@ -6,6 +6,7 @@ import { advise, exitCode, Failure, catchFailure, type ExitCode } from '../../co
 import { defaultSocketPath } from '../../core/protocol/paths.ts';
 import type { ClusterConnection } from '../connect/agent/connection.ts';
 import type { CommandContext, ClusterAccessFlags, UnconnectedInput } from '../connect/context.ts';
+import { hasEndpointFlag, hasEndpointHint, needsNodeFailure } from '../connect/endpoints/selection.ts';
 import { perCommand } from '../connect/per-command.ts';
 import { connectToCluster, withSelectedEtcd } from '../connect/connect.ts';
 import type { PodUse } from '../deliver/pods/before-install.ts';
@@ -28,6 +29,8 @@ interface OpenClusterOptions extends UnconnectedInput<ClusterAccessFlags> {
   readonly machines?: readonly string[];
   /** Set for commands that work before `install`. */
   readonly pods?: PodUse | undefined;
+  /** Set if etcd's API isn't enough. Names what needs the node, for the refusal. */
+  readonly needsNode?: string | undefined;
 }
 
 /**
@@ -42,15 +45,42 @@ interface KnownRoute {
   localMachines?: readonly string[];
   /** The connection through temporary pods, so that the pods are reused. */
   podConnection?: ClusterConnection;
+  /** Set once we talk to etcd itself. */
+  usesEndpoints?: boolean;
 }
 const knownRouteOf = perCommand((): KnownRoute => ({}));
 
 /**
- * Connects to the cluster by the first route that applies: the machines in --ssh, the installed agents, a temporary
- * agent on this machine if it is one of the cluster's nodes, or temporary pods.
- * @throws {Failure} if the agents can't be reached, with advice on how to connect from this machine.
+ * Connects to etcd itself if etcdctl's flags ask for that, and otherwise to the agents. The ETCDCTL_* variables alone
+ * are the last resort.
+ * @throws {Failure} if the cluster can't be reached, with advice on how to connect from this machine; `needs-node`.
  */
-export async function openCluster({
+export async function openCluster(options: OpenClusterOptions): Promise<ClusterConnection> {
+  const { flags, context, machines = [] } = options;
+  if (knownRouteOf(context).usesEndpoints !== true && !hasEndpointFlag(flags)) {
+    const connection = await catchFailure(openAgents(options));
+    if (!(connection instanceof Failure)) return connection;
+    if (machines.length > 0 || !hasEndpointHint(flags, context.environment)) throw connection;
+    const { hasNoOtherRoute } = await import('../connect/endpoints/last-resort.ts');
+    if (!(await hasNoOtherRoute(connection, flags, context.environment))) throw connection;
+  }
+  chooseEndpoints(options);
+  return await (await import('../connect/endpoints/connect-endpoints.ts')).connectToEndpoints(flags, context);
+}
+
+/** Makes the command talk to etcd itself. @throws {Failure} `needs-node`. */
+function chooseEndpoints({ context, needsNode }: OpenClusterOptions): void {
+  if (needsNode !== undefined) throw needsNodeFailure(needsNode);
+  const { terminal } = context;
+  knownRouteOf(context).usesEndpoints = true;
+  terminal.runningCommand &&= { ...terminal.runningCommand, usesEndpoints: true };
+}
+
+/**
+ * Connects by the first route that applies: the machines in --ssh, the installed agents, a temporary agent on this
+ * machine if it is one of the cluster's nodes, or temporary pods.
+ */
+async function openAgents({
   connect,
   machines: sshMachines = [],
   pods,
@@ -75,7 +105,7 @@ export async function openCluster({
   };
   const connectLocally = (localMachine: string) => {
     knownRoute.localMachines = [localMachine];
-    return openCluster({ connect, flags, context });
+    return openAgents({ connect, flags, context });
   };
   const pendingConnection = catchFailure(connectWithMode(connect, flags, context));
   const isConnectingSlowly =
@@ -113,6 +143,7 @@ export async function withCluster(
   runCommand: (open: () => Promise<ClusterConnection>) => Promise<ExitCode>,
 ): Promise<ExitCode> {
   const { terminal } = options.context;
+  if (hasEndpointFlag(options.flags)) chooseEndpoints(options);
   let lastConnection: ClusterConnection | undefined;
   const outcome = await catchFailure(runCommand(async () => (lastConnection = await openCluster(options))));
   if (outcome === exitCode.done) return outcome;

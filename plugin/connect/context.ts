@@ -37,7 +37,19 @@ export interface ReadContext extends Pick<CommandContext, 'environment' | 'signa
   readonly terminal: Dialog;
 }
 
-export type ClusterAccessFlags = ConnectionFlags & { readonly access?: string; readonly etcd?: string };
+/** etcdctl's connection flags, apart from those that kubectl has too. */
+interface EndpointFlags {
+  readonly endpoints?: readonly string[];
+  readonly cacert?: string;
+  readonly cert?: string;
+  readonly key?: string;
+  readonly password?: string;
+  readonly dialTimeout?: string;
+  readonly commandTimeout?: string;
+  readonly insecureTransport?: boolean;
+}
+
+export type ClusterAccessFlags = ConnectionFlags & EndpointFlags & { readonly access?: string; readonly etcd?: string };
 
 /** What a command receives if it makes its own connections. */
 export interface UnconnectedInput<Flags extends object> {

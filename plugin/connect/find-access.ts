@@ -2,6 +2,7 @@ import { advise, Failure, wrongUsageFailure } from '../../core/failure.ts';
 import { accessDirectory, loadAccessFiles, findAccessFile, type LoadedAccessFile } from './agent/access-directory.ts';
 import { readAccessFile } from './agent/access-file.ts';
 import type { ConnectionFlags } from './context.ts';
+import { hasEndpointFlag } from './endpoints/selection.ts';
 import { apiServerOf } from './kubeconfig/api-server.ts';
 
 /**
@@ -14,6 +15,10 @@ export async function resolveAccessFile(
   flags: ConnectionFlags,
   environment: NodeJS.ProcessEnv,
 ): Promise<LoadedAccessFile> {
+  // The access files on this machine may be for other clusters, whose keys must not sign or judge this one's backups.
+  if (hasEndpointFlag(flags)) {
+    throw wrongUsageFailure({ reason: 'no-access-file', what: '--endpoints uses no access file' });
+  }
   if (path !== undefined && path !== '') {
     const access = await readAccessFile(path);
     if ('authority' in access) return { path, access };

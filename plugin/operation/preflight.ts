@@ -58,9 +58,7 @@ export async function runPreflightChecks(
     return request === undefined ? { unmet: [], warnings: [] } : await checkNode(connection, node, request, signal);
   });
   const warnings = [...replies].flatMap(([node, reply]) =>
-    (reply instanceof Failure ? [`its disk and ports were not checked: ${reply.what}`] : reply.warnings).map(
-      (text) => ({ node, text }),
-    ),
+    (reply instanceof Failure ? [notCheckedText(reply)] : reply.warnings).map((text) => ({ node, text })),
   );
   return {
     unmet: [...replies.values()].flatMap((reply) => (reply instanceof Failure ? [] : reply.unmet)),
@@ -68,6 +66,11 @@ export async function runPreflightChecks(
       ([text, group]) => `${group.map(({ node }) => node).join(', ')}: ${text}`,
     ),
   };
+}
+
+function notCheckedText({ reason, what }: Failure): string {
+  if (reason === 'needs-node') return 'free disk space was not checked, because an endpoint does not show it';
+  return `its disk and ports were not checked: ${what}`;
 }
 
 /**

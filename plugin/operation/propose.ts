@@ -203,6 +203,9 @@ async function reviewOperation(draft: OperationDraft, sources: RepairSources): P
     cluster,
     consent,
   );
+  if (connection.endpoints !== undefined) {
+    (await import('./without-nodes.ts')).assertCanAddressMembers(plan, connection.endpoints);
+  }
   progress.wait('checking disks and ports');
   const [nodeWarnings, apiServerWarnings] = await Promise.all([
     assertPreflightPasses(connection, buildPreflightRequests(plan), signal),

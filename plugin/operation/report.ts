@@ -13,12 +13,14 @@ import { phaseTimes, phaseRangeDurationMs } from './times.ts';
 export function printReport(options: {
   readonly plan: Plan;
   readonly journals: ReadonlyMap<string, readonly JournalRecord[]>;
+  /** False if no node keeps the operation, so that its ID is of no use. */
+  readonly isRecorded?: boolean;
   readonly terminal: Terminal;
   readonly format: OutputFormat;
   /** How long this command has been running the plan. */
   readonly elapsedMs: number;
 }): void {
-  const { plan, journals, terminal, format, elapsedMs } = options;
+  const { plan, journals, isRecorded = true, terminal, format, elapsedMs } = options;
   const times = phaseTimes(plan, journals);
   const journalDurationMs = phaseRangeDurationMs(times, times[0]?.phase.name ?? '', times.at(-1)?.phase.name ?? '');
   const durations = {
@@ -40,7 +42,7 @@ export function printReport(options: {
     terminal.print(
       formatValue(
         {
-          operation: plan.id,
+          operation: isRecorded ? plan.id : null,
           title: plan.title,
           outcome: 'done',
           ...durations,
@@ -63,8 +65,8 @@ export function printReport(options: {
   terminal.printAdvice(
     joinAdvice(
       [
-        `${getOperationKindMessages(plan).successVerb}${totalText}${downtimes.length === 0 ? '' : `: ${downtimes.join(', ')}`}. `,
-        advise`Operation ${plan.id}${describeKeptFiles(plan)}\n`,
+        `${getOperationKindMessages(plan).successVerb}${totalText}${downtimes.length === 0 ? '' : `: ${downtimes.join(', ')}`}.`,
+        isRecorded ? advise` Operation ${plan.id}${describeKeptFiles(plan)}\n` : '\n',
       ],
       '',
     ),

@@ -31,6 +31,12 @@ export async function runOperation(options: RunOperationOptions & { readonly pla
     nodes: options.connection.nodes.filter(({ name }) => plan.nodes.includes(name)),
   };
   const startMs = performance.now();
+  if (connection.endpoints !== undefined) {
+    const records = await (await import('./without-nodes.ts')).runPlanWithoutNodes(plan, connection.endpoints, context);
+    const elapsedMs = Math.round(performance.now() - startMs);
+    printReport({ plan, journals: new Map([['', records]]), isRecorded: false, terminal, format, elapsedMs });
+    return exitCode.done;
+  }
   const openOperation = () =>
     openOperationOnAgents(connection, plan, { nodes: nodesToOpen, by: plan.by, signal, mustUnderstand: true });
   const result = await executeOperation(options, { goal: 'done', nodes: nodesToClose, open: openOperation });

@@ -2,7 +2,13 @@ import { distinctMessages, joinAdvice, type Message } from '../../core/advice.ts
 import { maintenanceApi } from '../../core/endpoints/maintenance.ts';
 import { advise, exitCode, refusalFailure, type ExitCode } from '../../core/failure.ts';
 import { parseAlarms, type RaisedAlarm } from '../../core/protocol/alarm-text.ts';
-import { isDatabaseNearQuota, memberDisplayName, type MemberObservation, type Cluster } from '../cluster/cluster.ts';
+import {
+  isDatabaseNearQuota,
+  memberDisplayName,
+  quotaBytesOf,
+  type MemberObservation,
+  type Cluster,
+} from '../cluster/cluster.ts';
 import { findHashDifferences } from '../cluster/data-differences.ts';
 import { findWritableMemberNode } from '../cluster/inspect-cluster.ts';
 import { assertAnyMemberAnswers, healthFacts, inspect } from '../cluster/inspect.ts';
@@ -175,10 +181,11 @@ function assessAlarm({ alarm }: RaisedAlarm, member: MemberObservation | undefin
 function assessNoSpaceAlarm(member: MemberObservation, { respondingNodes }: Cluster): AlarmVerdict {
   const memberNode = respondingNodes.find(({ details }) => details.member?.memberId === member.id);
   const next = advise`$ kubectl etcd defrag`;
-  if (memberNode?.details.etcd === undefined) {
+  const quotaBytes = memberNode && quotaBytesOf(memberNode);
+  if (memberNode === undefined || quotaBytes === undefined) {
     return { why: 'its database has reached its quota; its current size is unknown', isOver: false, next };
   }
-  const usageText = `${formatSize(memberNode.details.member?.status.dbSizeBytes ?? 0)} of ${formatSize(memberNode.details.etcd.quotaBytes)}`;
+  const usageText = `${formatSize(memberNode.details.member?.status.dbSizeBytes ?? 0)} of ${formatSize(quotaBytes)}`;
   return !isDatabaseNearQuota(memberNode)
     ? resolvedVerdict(`the database is well below its quota again: ${usageText}`)
     : { why: `the database has reached its quota: ${usageText}`, isOver: false, next };

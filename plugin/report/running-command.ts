@@ -7,7 +7,13 @@ export interface RunningCommand {
   readonly args: readonly string[];
   /** The connection flags in `args`, each followed by its value. */
   readonly connection: readonly (readonly [flag: string, ...value: string[]])[];
+  /** Set if the command talks to etcd itself, so that its flags are of no use to a command that needs the node. */
+  readonly usesEndpoints?: boolean;
 }
+
+/** The commands that declare `withoutNode`. A test checks this pattern. */
+export const withoutNodePattern =
+  /^kubectl etcd (?:status|member list|alarm \w+|compact|compaction|defrag|endpoint \w+|get|ls|put|del|watch|usage|bundle \w+|snapshot (?:save|restore|verify|list|copy|import|delete|prune|status|objects|get|keys|usage|diff))(?= |$)/;
 
 /** Commands that get no connection flags, because they connect to no cluster or already specify one. */
 const noConnectionPattern = /^kubectl (?:config|krew|etcd (?:completion|rebuild))\b| --(?:help|kubeconfig|context)\b/;
@@ -17,6 +23,7 @@ const noConnectionPattern = /^kubectl (?:config|krew|etcd (?:completion|rebuild)
  */
 const excludedCommandsByFlag: Readonly<Record<string, RegExp>> = {
   '--access': /^kubectl (?!etcd )|^kubectl etcd (?:install|uninstall|access save)\b| --ssh\b/,
+  '--all-members': /^(?!kubectl etcd (?:defrag|endpoint)\b)/,
   '--ssh': /^kubectl (?!etcd )|^kubectl etcd (?:install|uninstall)\b| --access\b/,
 };
 /**
@@ -59,15 +66,25 @@ export function fitAdvice(message: Message, runningCommand: RunningCommand | und
   return new Instructions(parts);
 }
 
-function withConnectionFlags(call: string, { connection }: RunningCommand): string {
+function withConnectionFlags(call: string, { connection, usesEndpoints = false }: RunningCommand): string {
   if (!call.startsWith('kubectl ') || noConnectionPattern.test(call)) return call;
+  if (usesEndpoints && !withoutNodePattern.test(call)) {
+    // Without a flag, the command would use the kubeconfig, which may be for another cluster.
+    return /^kubectl etcd (?!.*--ssh\b)/.test(call) ? `${call} --ssh USER@NODE` : call;
+  }
   const words = call.split(/[ =]/);
   const extraFlags = connection
     .filter(([flag]) => !words.includes(flag) && excludedCommandsByFlag[flag]?.test(call) !== true)
     .filter(([flag, value = '']) => flag !== '--ssh' || value.includes(',') || !machineSetupPattern.test(call))
     .filter(([flag]) => !(identityFlagPattern.test(flag) && permissionGrantPattern.test(call)))
-    .flatMap((flagWithValue) => (flagWithValue[0] === '--token' ? ['--token', 'TOKEN'] : flagWithValue));
+    .flatMap((flagWithValue) => withoutSecret(flagWithValue, usesEndpoints));
   return extraFlags.length === 0 ? call : `${call} ${userCommand`${extraFlags}`}`;
+}
+
+function withoutSecret(flagWithValue: RunningCommand['connection'][number], usesEndpoints: boolean): readonly string[] {
+  const [flag, value = ''] = flagWithValue;
+  if (flag === '--token' || flag === '--password') return [flag, flag.slice(2).toUpperCase()];
+  return flag === '--user' && usesEndpoints ? [flag, value.replace(/:.*/s, ':PASSWORD')] : flagWithValue;
 }
 
 /** Returns the same text for commands that differ only in argument order, output format or confirmation flags. */

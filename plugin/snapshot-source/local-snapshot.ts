@@ -165,7 +165,11 @@ export async function findTrustedBackup(
     terminal.note(`warning: ${name} has no manifest: nothing shows its origin or whether it was changed`);
     return toForeignBackup((openOptions) => openForeignBackup(storedSnapshot, location.entry, openOptions));
   }
-  const verdict = enforceSnapshotSignature(name, manifest, { trust, rejectedVerdicts, terminal });
+  const verdict = enforceSnapshotSignature(name, manifest, {
+    trust,
+    rejectedVerdicts: storedSnapshot.mayBeUnsigned === true ? [] : rejectedVerdicts,
+    terminal,
+  });
   // Prompt before fetching, because the store's connection would time out while the user looks for the key.
   if (typeof identities === 'function' && (manifest.stored?.encryptTo ?? []).length > 0) await identities();
   for (const link of links) {

@@ -39,6 +39,7 @@ import {
   dataRegressionProblems,
   findProblems,
   openOperationProblems,
+  type MemberPlacement,
   type StatusSummary,
 } from './problems.ts';
 import type { DataLossReports } from './data-loss-reports.ts';
@@ -89,7 +90,9 @@ function createStatusContext(cluster: Cluster & RelayedReports): StatusContext {
     ...cluster,
     access: cluster.access ?? { state: undefined, file: undefined },
     agentByNode: new Map(
-      nodes.map((node) => [node.name, describeNodeAgent(node, cluster.agentBuilds?.get(node.name))]),
+      nodes
+        .filter(({ agent }) => agent?.isInPlugin !== true)
+        .map((node) => [node.name, describeNodeAgent(node, cluster.agentBuilds?.get(node.name))]),
     ),
     agentReports: new Map(nodes.flatMap(({ name, report }) => (report === undefined ? [] : [[name, report]]))),
     ambiguousView: reply instanceof Failure || view.verdict === 'found' ? undefined : view,
@@ -193,7 +196,7 @@ function listProblems(summary: StatusSummary, rows: readonly MemberRow[], contex
       { ...summary, members: rows, nodesWithoutMember, agents: { ...summary.agents, missing: nodesWithoutAgent } },
       reply,
       otherBuildProblems(findMismatchedAgentBuilds(context), context.pluginVersion),
-      nodes.some(({ name }) => usesExternalEtcd(name, context) || mayHaveEtcdMachines(agentReports.get(name) ?? {})),
+      memberPlacementOf(context),
     ),
     ...fenceProblems.filter(({ node }) => runningFormerMembers.every((member) => member.node !== node)),
     ...damagedDatabaseProblems(context.backups),
@@ -207,6 +210,15 @@ function listProblems(summary: StatusSummary, rows: readonly MemberRow[], contex
     }),
     ...backupProblems(summary.backups),
   ];
+}
+
+function memberPlacementOf(context: StatusContext): MemberPlacement {
+  const { nodes, agentReports } = context;
+  if (nodes.some(({ agent }) => agent?.isInPlugin === true)) return 'unknown';
+  const isExternal = nodes.some(
+    ({ name }) => usesExternalEtcd(name, context) || mayHaveEtcdMachines(agentReports.get(name) ?? {}),
+  );
+  return isExternal ? 'external' : 'on-nodes';
 }
 
 /**
@@ -236,13 +248,15 @@ function describeQuorum(view: ClusterView, members: readonly MemberRow[]): Quoru
   const reliableVoters = activeVoters.filter(
     ({ id }) => !members.some((row) => row.id === id && row.alarms.includes('CORRUPT')),
   );
+  const unknown = members.filter(({ healthy, learner }) => healthy === null && !learner).length;
   return {
     members: voters,
     needed: quorumSize,
-    healthy: members.filter(({ healthy, learner }) => healthy && !learner).length,
+    healthy: members.filter(({ healthy, learner }) => healthy === true && !learner).length,
     // A confirmed read proves a quorum, even if a firewall hides the other members from us.
     voting: Math.max(activeVoters.length, state === 'kept' ? quorumSize : 0),
     canLose: Math.max(0, reliableVoters.length - quorumSize),
+    ...(unknown > 0 && { unknown }),
     ...(view.quorum === undefined && { isEstimate: true }),
   };
 }
@@ -254,10 +268,12 @@ function healthOf(
   hasOtherFault: boolean,
 ): Health {
   if (quorum === null) return 'unknown';
-  if (quorum.voting < quorum.needed) return 'quorum-lost';
+  if (quorum.voting < quorum.needed) {
+    return quorum.voting + (quorum.unknown ?? 0) < quorum.needed ? 'quorum-lost' : 'unknown';
+  }
   // An alarm applies even if it names a removed member, or no member at all.
   const hasAlarm = !(reply instanceof Failure) && reply.alarms.length > 0;
-  return hasOtherFault || hasAlarm || members.some(({ healthy }) => !healthy) ? 'degraded' : 'healthy';
+  return hasOtherFault || hasAlarm || members.some(({ healthy }) => healthy === false) ? 'degraded' : 'healthy';
 }
 
 /** Returns null if no agent reported a backup state, as with agents that predate backups. */
@@ -342,7 +358,7 @@ function restartLoopProblems(nodes: readonly string[] = []): Problem[] {
 /** Marks the members with these problems as unhealthy, although etcd itself reports them as healthy. */
 function markUnhealthy(rows: readonly MemberRow[], problems: readonly Problem[], status: string): MemberRow[] {
   return rows.map((row) =>
-    row.healthy && problems.some(({ node }) => node === row.node) ? { ...row, healthy: false, status } : row,
+    row.healthy === true && problems.some(({ node }) => node === row.node) ? { ...row, healthy: false, status } : row,
   );
 }
 

@@ -11,7 +11,8 @@ import type { DirectAccessSummary, Problem } from '../diagnosis/access.ts';
  * - `quorum-lost`: no answering member can write.
  * - `divided`: the members form several clusters, and it is unclear which is the right one.
  * - `unknown`: no member returned the member list and the agents' reports don't prove quorum loss; or a member lists
- *   only itself and nothing is known about the other nodes.
+ *   only itself and nothing is known about the other nodes; or the members in --endpoints show no quorum, and the others
+ *   may have one.
  */
 export type Health = 'healthy' | 'degraded' | 'quorum-lost' | 'divided' | 'unknown';
 
@@ -89,6 +90,8 @@ export interface Quorum {
   readonly voting: number;
   /** How many more voting members can fail before writes stop. Members with a CORRUPT alarm don't count. */
   readonly canLose: number;
+  /** How many members --endpoints doesn't lead to. If set, `voting` and `canLose` are lower bounds. */
+  readonly unknown?: number;
   /** Set if no member list could be read, so that `members` and `needed` come from the number of nodes. */
   readonly isEstimate?: true;
 }
@@ -101,7 +104,8 @@ export interface MemberRow {
   readonly node: string | null;
   readonly endpoint: string | null;
   readonly peerUrls: readonly string[];
-  readonly healthy: boolean;
+  /** Null if --endpoints doesn't lead to the member. */
+  readonly healthy: boolean | null;
   /** The member's state in a few words, such as `healthy`. */
   readonly status: string;
   readonly leader: boolean;

@@ -68,7 +68,7 @@ function memberRow(
     node,
     endpoint: member.endpoint ?? member.clientUrls[0] ?? null,
     peerUrls: member.peerUrls,
-    healthy: problem === undefined,
+    healthy: member.isUnreached === true ? null : problem === undefined,
     status: problem ?? 'healthy',
     ...(status === undefined ? emptyStatusFields : statusFields(status, member.id, leaderIndex)),
     learner: member.learner,
@@ -138,6 +138,7 @@ function whyUnhealthy(
 
 function whySilent(member: MemberWithStatus, report: AgentReport | undefined): string {
   if (member.name === '') return 'never started';
+  if (member.isUnreached === true) return 'unknown: not reached';
   const stopReason = report === undefined ? undefined : whyStopped(report);
   if (stopReason !== undefined) return stopReason;
   // Keep the status short. The agent's full message lists every place that it searched, so that message goes in

@@ -23,12 +23,15 @@ const quotaWarningRatio = 0.8;
 
 export type StatusSummary = Omit<StatusDocument, 'problems'>;
 
+/** Where the members run. With --endpoints, we know no nodes. */
+export type MemberPlacement = 'on-nodes' | 'external' | 'unknown';
+
 /** Lists the problems that need action, most urgent first, each with its next step. */
 export function findProblems(
   summary: StatusSummary,
   reply: MembersReply | Failure,
   buildProblems: readonly Problem[],
-  isExternal = false,
+  placement: MemberPlacement = 'on-nodes',
 ): Problem[] {
   // For an unsupported cluster, report nothing else. The other problems would advise `install`, which would be refused.
   if (reply instanceof Failure && reply.reason === 'unsupported-cluster') return [noMemberListProblem(reply, 0)];
@@ -45,7 +48,8 @@ export function findProblems(
       : alarmProblems(reply, summary.members)),
     ...summary.members.flatMap((member) => (isAlreadyReported(member) ? [] : memberProblem(member, summary, reply))),
     ...summary.members.flatMap(quotaProblems),
-    ...(isExternal ? missingAgentProblems(summary.members) : summary.members.flatMap(memberWithoutNodeProblems)),
+    ...(placement === 'external' ? missingAgentProblems(summary.members) : []),
+    ...(placement === 'on-nodes' ? summary.members.flatMap(memberWithoutNodeProblems) : []),
     ...summary.nodesWithoutMember.map((node) => ({
       node,
       what: 'this control-plane node has no etcd member',
@@ -113,6 +117,10 @@ function failedReadProblems({ health, quorum, members }: StatusSummary, reply: M
   if (quorum === null || health === 'quorum-lost' || members.some(({ readMs }) => readMs !== null)) return [];
   // Alarms are reported separately, and a CORRUPT alarm blocks reads on every member.
   if (reply instanceof Failure || reply.alarms.length > 0) return [];
+  if (health === 'unknown' && quorum.unknown !== undefined) {
+    const what = 'the members that were reached have no quorum, and the others may or may not have one';
+    return [{ node: null, what, next: 'add their client URLs to --endpoints' }];
+  }
   const what = 'no member serves consistent reads: an election may be in progress, which takes seconds';
   return [{ node: null, what, next: advise`$ kubectl etcd status --watch` }];
 }
@@ -154,7 +162,7 @@ function alarmProblems(reply: MembersReply, members: readonly MemberRow[]): Prob
 function memberProblem(member: MemberRow, { quorum }: StatusSummary, reply: MembersReply | Failure): Problem[] {
   const { healthy, started, learner, id, node, status, alarms: memberAlarms, knowsLeader, version } = member;
   // Alarms have their own lines, and the quorum line covers members that only lack a leader.
-  if (healthy || memberAlarms.length > 0 || (version !== null && !knowsLeader)) return [];
+  if (healthy !== false || memberAlarms.length > 0 || (version !== null && !knowsLeader)) return [];
   // If it is unclear which members form the cluster, a single line covers all members that answer.
   if (quorum === null && version !== null) return [];
   const name = nameOf(member);

@@ -17,7 +17,7 @@ import { renderTable, type Cell, type Column, type TableOptions } from '../repor
 import { toSingleLine, noColors, type Colorizer, joinMessageLines, toSingleLineMessage } from '../report/text.ts';
 import { formatAge, formatPercent, formatSize } from '../report/units.ts';
 import { assessStatus, type StatusAssessment } from './assess.ts';
-import type { MemberRow, StatusDocument } from './document.ts';
+import type { Health, MemberRow, Quorum, StatusDocument } from './document.ts';
 import { inspectStatus } from './inspect-status.ts';
 
 export type ShowStatusOptions = CommandInput;
@@ -219,12 +219,15 @@ function headline(
   if (quorum.isEstimate) return `${clusterLabel}   MEMBERS UNKNOWN   ${paint('red', 'QUORUM LOST')}${backupSuffix}`;
   const learnerCount = members.filter(({ learner }) => learner).length;
   const learnerText = learnerCount === 0 ? '' : ` and ${formatCount(learnerCount, 'learner')}`;
-  const isQuorumLost = quorum.voting < quorum.needed;
-  const margin = quorum.canLose === 0 ? 'may lose none' : `may lose ${quorum.canLose}`;
-  const quorumText = isQuorumLost
-    ? paint('red', `QUORUM LOST (needs ${quorum.needed})`)
-    : `QUORUM ${quorum.needed}, ${margin}`;
-  return `${clusterLabel}   MEMBERS ${quorum.healthy} of ${quorum.members} healthy${learnerText}   ${quorumText}${backupSuffix}`;
+  const unknownText = quorum.unknown === undefined ? '' : `, ${quorum.unknown} unknown`;
+  const quorumText = describeQuorum(quorum, health, paint);
+  return `${clusterLabel}   MEMBERS ${quorum.healthy} of ${quorum.members} healthy${unknownText}${learnerText}   ${quorumText}${backupSuffix}`;
+}
+
+function describeQuorum({ voting, needed, canLose, unknown }: Quorum, health: Health, paint: Colorizer): string {
+  if (voting < needed) return paint('red', `QUORUM ${health === 'unknown' ? 'UNKNOWN' : 'LOST'} (needs ${needed})`);
+  if (unknown !== undefined) return `QUORUM ${needed}, kept`;
+  return `QUORUM ${needed}, may lose ${canLose === 0 ? 'none' : canLose}`;
 }
 
 function backupText(backups: StatusDocument['backups'], paint: Colorizer): string {
@@ -275,7 +278,7 @@ function roleOf({ leader, learner, knowsLeader, version, started }: MemberRow): 
 }
 
 function statusCell({ healthy, status }: MemberRow): Cell {
-  return healthy ? status : { text: status, style: 'red' };
+  return healthy === false ? { text: status, style: 'red' } : status;
 }
 
 function sizeCell({ dbSizeBytes, dbInUseBytes }: MemberRow): string {

@@ -18,7 +18,7 @@ const endpoint = () => ({ url: cluster.member('n1').clientUrl, credentials: {} }
 beforeAll(async () => {
   const [directory, etcdDirectory] = [mkdtempSync('/tmp/kem-'), await directoryOfEtcd()];
   cluster = await startLocalCluster({ directory, etcdDirectory, members: 1, quotaBytes: 4_000_000 });
-  etcd = createEtcd3Client(endpoint());
+  etcd = await createEtcd3Client(endpoint());
 }, 60_000);
 afterAll(async () => {
   etcd.close();

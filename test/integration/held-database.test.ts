@@ -17,7 +17,7 @@ import { PinnedDatabaseReader } from '../../core/etcd/pinned-database.ts';
 import { MemberClient, type MemberEndpoint } from '../../core/etcd/member-client.ts';
 import { openSnapshot } from '../../core/etcd/snapshot.ts';
 import { findLongRead } from '../../core/etcd/watch-member.ts';
-import { openScratchFile } from '../../agent/host/fs/disk.ts';
+import { openScratchFile } from '../../core/files/unlinked-file.ts';
 import { Failure } from '../../core/failure.ts';
 import { openFile } from '../../core/files/source.ts';
 import { verifySnapshot } from '../../core/snapshot/verify.ts';

@@ -1,8 +1,7 @@
-import { stat, type FileHandle } from 'node:fs/promises';
+import { stat } from 'node:fs/promises';
 import { posix } from 'node:path';
 import { systemErrorCode } from '../../../core/failure.ts';
-import { getFreeDiskSpace, hasFreeSpace, type FreeSpace } from '../../../core/files/free-space.ts';
-import { openUnlinkedFile } from '../../../core/files/unlinked-file.ts';
+import { getFreeDiskSpace, type FreeSpace } from '../../../core/files/free-space.ts';
 
 export interface FilesystemStats extends FreeSpace {
   readonly totalBytes: number;
@@ -22,13 +21,4 @@ export async function readFilesystemStats(path: string): Promise<FilesystemStats
     if (systemErrorCode(error) === 'ENOENT' && path !== '/') return readFilesystemStats(posix.dirname(path));
     throw error;
   }
-}
-
-/**
- * Opens an unlinked temporary file, so that nothing is left behind even if the agent crashes.
- * @returns undefined if `sizeBytes` wouldn't fit without using the disk's reserve.
- */
-export async function openScratchFile(folder: string, sizeBytes: number): Promise<FileHandle | undefined> {
-  if (!(await hasFreeSpace(folder, sizeBytes).catch(() => false))) return undefined;
-  return await openUnlinkedFile('scratch', folder).catch(() => undefined);
 }

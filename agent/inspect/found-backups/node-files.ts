@@ -10,7 +10,8 @@ import {
   formatProbeLengthBytes,
   looksLikeBbolt,
 } from '../../../core/unpack/read-foreign.ts';
-import { readFilesystemStats, openScratchFile } from '../../host/fs/disk.ts';
+import { readFilesystemStats } from '../../host/fs/disk.ts';
+import { openScratchFile } from '../../../core/files/unlinked-file.ts';
 import { findLockHolderPid } from '../../host/fs/lock-holder.ts';
 import type { HostFilesystem } from '../../host/fs/root.ts';
 import type { BackupCandidate } from './search.ts';

@@ -61,7 +61,7 @@ function saveFromMember(
   const source = { connection, node, outside: pendingOutsideReason, progress };
   // A temporary agent doesn't write to stores, so relay its snapshot through this machine. Never relay with --with-pki:
   // the PKI must not pass through here.
-  const isTemporaryAgent = connection.toInstall?.nodes.includes(node.name) === true;
+  const isTemporaryAgent = connection.toInstall?.nodes.includes(node.name) === true || node.agent?.isInPlugin === true;
   const isRelayed = storeKind === 'file' || (isTemporaryAgent && storeKind !== 'node' && withPki !== true);
   return isRelayed ? saveThroughThisMachine(command, source) : saveThroughAgent(command, source);
 }

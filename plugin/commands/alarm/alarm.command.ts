@@ -8,6 +8,7 @@ const disarm = defineCommand({
     'NOSPACE is cleared once the database is below 90 % of its quota: kubectl etcd defrag frees space and then clears it, too. CORRUPT is cleared once all members hold the same data, which is compared first.',
   flags: { ...etcdSelectorFlag, ...outputFlag('json or yaml') },
   examples: { 'Accept writes again after raising the quota': 'kubectl etcd alarm disarm' },
+  withoutNode: true,
   exits: {
     done: 'cleared, or there was none',
     degraded: 'some were cleared; others still have a cause',
@@ -25,6 +26,7 @@ const list = defineCommand({
   flags: { ...etcdSelectorFlag, ...outputFlag('json or yaml') },
   examples: { 'Find out why etcd refuses writes': 'kubectl etcd alarm list' },
   anyRole: true,
+  withoutNode: true,
   exits: { done: 'no alarms', degraded: 'an alarm is raised' },
   run: async (input) => (await import('../../repairs/alarms.ts')).runAlarmList(input),
 });

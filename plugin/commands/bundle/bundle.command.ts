@@ -12,6 +12,7 @@ const extract = defineCommand({
     'Extract the newest bundle for a new machine':
       'kubectl etcd bundle extract latest ./pki --store offsite --identity key.txt',
   },
+  withoutNode: true,
   exits: {
     done: 'extracted',
     refused: 'refused, because the directory is not empty, or the bundle is not from this installation',
@@ -28,6 +29,7 @@ const show = defineCommand({
   examples: {
     'List the newest bundle in a store': 'kubectl etcd bundle show latest --store offsite --identity key.txt',
   },
+  withoutNode: true,
   exits: { done: 'listed' },
   run: async (input, { bundle }) => (await import('./run-bundle.ts')).runBundleShow({ ...input, bundleRef: bundle }),
 });

@@ -13,6 +13,7 @@ export const compact = defineCommand({
     'Show how much history there is': 'kubectl etcd compact --dry-run',
     'Remove all history': 'kubectl etcd compact --revision latest',
   },
+  withoutNode: true,
   exits: { done: 'removed, or nothing to remove', refused: 'refused; nothing was changed' },
   run: async (input, { revision }) => {
     const { flags } = input;

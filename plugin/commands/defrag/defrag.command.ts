@@ -14,6 +14,7 @@ export const defrag = defineCommand({
     'Free space, and clear a NOSPACE alarm': 'kubectl etcd defrag',
     'Run it in a script': 'kubectl etcd defrag --yes --cluster-name prod-eu1',
   },
+  withoutNode: true,
   exits: {
     done: 'defragmented, or there was nothing to free',
     refused: 'refused, because quorum is or would be lost, or a disk is too full; nothing was changed',

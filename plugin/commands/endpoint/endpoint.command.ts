@@ -12,6 +12,7 @@ const health = defineCommand({
   flags,
   examples: { 'Check all members': 'kubectl etcd endpoint health --cluster' },
   anyRole: true,
+  withoutNode: true,
   exits: { done: 'all are healthy', failed: 'an endpoint is unhealthy, or an alarm is raised' },
   run: async (input) => (await import('./run-endpoint.ts')).runEndpointHealth(input),
 });
@@ -23,6 +24,7 @@ const status = defineCommand({
   flags,
   examples: { 'Show all members': 'kubectl etcd endpoint status --cluster -w table' },
   anyRole: true,
+  withoutNode: true,
   exits: { done: 'shown', failed: 'an endpoint does not answer' },
   run: async (input) => (await import('./run-endpoint.ts')).runEndpointStatus(input),
 });

@@ -13,6 +13,7 @@ export const ls = defineCommand({
     'List the deployments of a namespace': 'kubectl etcd ls deployments -n shop',
     'List the keys below a prefix': 'kubectl etcd ls /registry/leases/',
   },
+  withoutNode: true,
   exits: { done: 'listed' },
   connect: 'quickly',
   run: async (input, { prefix: target }) => (await import('./run-ls.ts')).runLs({ ...input, target }),
@@ -34,6 +35,7 @@ export const put = defineCommand({
     'Put back an old value':
       'kubectl etcd put /registry/configmaps/shop/cart --file registry-configmaps-shop-cart.4812.value',
   },
+  withoutNode: true,
   exits: { done: 'written', ...keyChangeExitCodes },
   run: async (input, { key: target, value }) =>
     (await import('./run-change.ts')).runPut({ ...input, target, name: undefined, value }),
@@ -51,6 +53,7 @@ export const del = defineCommand({
       'kubectl etcd del /registry/validatingwebhookconfigurations/broken',
     'Delete a flood of objects, and free their space': 'kubectl etcd del events -A --older-than 1h --reclaim',
   },
+  withoutNode: true,
   exits: { done: 'deleted', degraded: 'some keys changed in the meantime, and were kept', ...keyChangeExitCodes },
   run: async (input, { key: target, name }) => {
     const { prefix, all, allNamespaces, olderThan } = input.flags;
@@ -67,6 +70,7 @@ export const usage = defineCommand({
     'Shows live data, history that a compaction frees, and free space that "defrag" returns: by resource, by namespace, and the largest objects.',
   flags: liveUsageFlags,
   examples: { 'Find out why the database grows': 'kubectl etcd usage' },
+  withoutNode: true,
   exits: { done: 'shown' },
   run: async (input) => (await import('./run-usage.ts')).runUsage(input),
 });
@@ -82,6 +86,7 @@ export const watch = defineCommand({
     'Find the busiest writers': 'kubectl etcd watch',
     'Follow the changes in a namespace': 'kubectl etcd watch pods -n shop --events',
   },
+  withoutNode: true,
   exits: { done: 'shown' },
   run: async (input, { prefix: target }) => (await import('./run-watch.ts')).runWatch({ ...input, target }),
 });
@@ -101,6 +106,7 @@ export const get = defineCommand({
     'Print it as it was at an older revision': 'kubectl etcd get deploy/cart -n shop --revision 48120994',
     'List keys, as "etcdctl get --prefix --keys-only"': 'kubectl etcd get /registry/leases/ --prefix --keys-only',
   },
+  withoutNode: { except: ['--via-server'] },
   exits: { done: 'printed' },
   connect: 'quickly',
   run: async (input, { key: target, name }) =>

@@ -93,6 +93,7 @@ const list = defineCommand({
   flags: { ...outputFlag('wide, json, yaml or name'), ...writeOutFlag },
   examples: { 'List all members': 'kubectl etcd member list', 'Add their URLs': 'kubectl etcd member list -o wide' },
   anyRole: true,
+  withoutNode: true,
   exits: { done: 'listed' },
   run: async (input) => (await import('./run-list.ts')).runMemberList(input),
 });

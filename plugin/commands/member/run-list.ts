@@ -33,7 +33,8 @@ interface MemberRow {
   readonly node: string | null;
   readonly status: 'started' | 'unstarted';
   readonly role: 'leader' | 'voter' | 'learner';
-  readonly healthy: boolean;
+  /** Null if --endpoints doesn't lead to the member. */
+  readonly healthy: boolean | null;
   readonly peerUrls: readonly string[];
   readonly clientUrls: readonly string[];
   readonly version: string | null;
@@ -49,7 +50,8 @@ const defaultColumns: readonly Column<MemberRow>[] = [
   { header: 'role', cell: ({ role }) => role },
   {
     header: 'healthy',
-    cell: ({ healthy, why }) => (healthy ? 'yes' : `no: ${why ?? 'it does not confirm reads'}`),
+    cell: ({ healthy, why }) =>
+      healthy === true ? 'yes' : `${healthy === null ? 'unknown' : 'no'}: ${why ?? 'it does not confirm reads'}`,
     canShrink: true,
   },
 ];
@@ -158,7 +160,7 @@ function toMemberRow(member: MemberOnNode, leaderId: string): MemberRow {
     node: node ?? null,
     status: name === '' ? 'unstarted' : 'started',
     role: roleOf(member, leaderId),
-    healthy: isHealthy && status?.wantsUser === undefined,
+    healthy: member.isUnreached === true ? null : isHealthy && status?.wantsUser === undefined,
     version: status?.version ?? null,
     dbSizeBytes: status?.dbSizeBytes ?? null,
     why: status?.wantsUser === undefined ? (error ?? null) : authRequiredText(status.wantsUser),

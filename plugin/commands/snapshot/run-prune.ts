@@ -5,7 +5,7 @@ import { once } from '../../../core/once.ts';
 import { planCheckedRetention, type RetentionOptions } from '../../../core/retention/plan-retention.ts';
 import { damagedBackupText } from '../../../core/snapshot/catalog.ts';
 import { emptyHistory, historyOf } from '../../../core/snapshot/lineage.ts';
-import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
+import type { ClusterIdentity, SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import { fetchBackupStates } from '../../cluster/backup-states.ts';
 import type { CommandContext, CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
 import { confirmDestructiveAction } from '../../report/ask.ts';
@@ -18,7 +18,7 @@ import { formatAge, formatSize } from '../../report/units.ts';
 import type { DeleteFlags } from '../../snapshot-source/flags.ts';
 import type { Catalog } from '../../stores/catalog/catalog.ts';
 import { readCatalog } from '../../stores/catalog/stored-snapshot.ts';
-import { loadTrustAnchors } from '../../stores/catalog/trust.ts';
+import { isEndpointSave, loadTrustAnchors } from '../../stores/catalog/trust.ts';
 import { parseStoreLocation } from '../../stores/location.ts';
 import { findStore, connectToStore } from '../../stores/store-connections.ts';
 import { deleteCatalogEntries, formatTotalSize } from './run-delete.ts';
@@ -137,8 +137,9 @@ export async function planPrune(
     // Plain files are never signed, and nor is anything that the `backup` role saves. In a directory on this machine,
     // file permissions vouch for them instead. They are judged apart, so that they never push out a signed backup.
     // The name must match too, because a staging copy has the original's UID.
-    const needsNoSignature = ({ signature, cluster: { uid, name } }: SnapshotManifest) =>
-      store.url.startsWith('file:') &&
+    // The same goes for snapshots that were saved with --endpoints, in any store.
+    const needsNoSignature = ({ signature, fromEndpoint, cluster: { uid, name } }: SnapshotManifest) =>
+      (store.url.startsWith('file:') || fromEndpoint === true) &&
       signature === undefined &&
       uid === owner.cluster.uid &&
       name === owner.cluster.name;
@@ -162,7 +163,18 @@ export async function planPrune(
       }
     }
   }
+  warnings.push(...endpointSaveWarnings(decisions, owner.cluster));
   return { decisions: decisions.sort((a, b) => (timeOf(a) < timeOf(b) ? 1 : -1)), warnings };
+}
+
+/** Says what we took on trust about the snapshots that were saved with --endpoints. */
+function endpointSaveWarnings(decisions: readonly PruneDecision[], { name, uid }: ClusterIdentity): string[] {
+  const { length } = decisions.filter(
+    ({ entry: { entry }, isForeign }) => !isForeign && entry.kind === 'snapshot' && isEndpointSave(entry.manifest),
+  );
+  if (length === 0) return [];
+  const sameNameText = uid === undefined ? `; another etcd with the same cluster ID is also named ${name}` : '';
+  return [`not verified: who wrote the ${formatCount(length, 'unsigned snapshot')} from --endpoints${sameNameText}`];
 }
 
 async function hasWrongChecksum({ store, entry }: PruneDecision['entry'], signal: AbortSignal): Promise<boolean> {

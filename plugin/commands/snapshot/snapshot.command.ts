@@ -50,6 +50,7 @@ A snapshot contains every Secret of the cluster. Files have mode 0600; use --enc
     if (from !== undefined) return { node: from };
     return stopped === true ? 'all' : 'any';
   },
+  withoutNode: { except: ['--stopped', '--with-pki'] },
   exits: {
     done: 'saved and verified',
     degraded: 'saved with --allow-damaged, and damaged: it cannot be restored',
@@ -69,6 +70,7 @@ const verifyCommand = defineCommand({
     'Verify a file': 'kubectl etcd snapshot verify prod-eu1-20261121T101502Z.db',
     'Verify the newest snapshot in a store': 'kubectl etcd snapshot verify latest --store offsite --identity key.txt',
   },
+  withoutNode: true,
   exits: {
     done: 'complete and unaltered',
     failed: 'verification failed; the output says why',
@@ -90,6 +92,7 @@ const listCommand = defineCommand({
     'Look into a folder or an archive of backups': 'kubectl etcd snapshot list /var/backups/etcd',
     'List them on a new laptop, without a cluster': 'kubectl etcd snapshot list s3://etcd-backups/prod-eu1',
   },
+  withoutNode: true,
   exits: { done: 'listed', degraded: 'listed, except for nodes that do not answer' },
   run: async (input, { store }) => (await import('./run-list.ts')).runSnapshotList({ ...input, store }),
 });
@@ -106,6 +109,7 @@ const copyCommand = defineCommand({
     'Copy it to the current directory': 'kubectl etcd snapshot copy latest --store offsite ./',
     'Copy it to the disk of a node': 'kubectl etcd snapshot copy latest --store offsite node:///var/backups --node cp1',
   },
+  withoutNode: true,
   exits: {
     done: 'copied and verified',
     refused: 'refused, because it exists there or the disk is full; nothing was changed',
@@ -127,6 +131,7 @@ const importCommand = defineCommand({
     'Import a snapshot made by a script':
       'kubectl etcd snapshot import prod-backup-etcd-3.5.16-20261101.db.tar.gz offsite',
   },
+  withoutNode: true,
   exits: { done: 'verified and saved', refused: 'refused, because it is damaged or exists there; nothing was changed' },
   run: async (input, { file, to }) =>
     (await import('../../backups/save/run-import.ts')).runSnapshotImport({ ...input, file, to }),
@@ -146,6 +151,7 @@ const deleteCommand = defineCommand({
     ...outputFlag('json or yaml'),
   },
   examples: { 'Delete a snapshot': 'kubectl etcd snapshot delete offsite prod-eu1-20261121T101502Z.db.zst' },
+  withoutNode: true,
   exits: { done: 'deleted', refused: 'refused, because it was not confirmed or is the newest verified one' },
   run: async (input, { store, name: names }) =>
     (await import('./run-delete.ts')).runSnapshotDelete({ ...input, operands: [store, ...names] }),
@@ -167,6 +173,7 @@ const pruneCommand = defineCommand({
     'Show what would be deleted': 'kubectl etcd snapshot prune offsite --keep-last 3 --keep-daily 7 --dry-run',
     'Run it in a script': 'kubectl etcd snapshot prune offsite --max-age 15d --yes --cluster-name prod-eu1',
   },
+  withoutNode: true,
   exits: {
     done: 'deleted, or there was nothing to delete',
     degraded: "nothing was deleted, because no file in the store is known to be this cluster's snapshot",
@@ -185,6 +192,7 @@ const statusCommand = defineCommand({
     'Inspect a snapshot file': 'kubectl etcd snapshot status backup.db',
     'Read an encrypted file': 'kubectl etcd snapshot status backup.db.zst.age --identity key.txt',
   },
+  withoutNode: true,
   exits: { done: 'shown' },
   run: async (input, { snapshot: file }) => (await import('./run-file-status.ts')).runFileStatus({ ...input, file }),
 });
@@ -196,6 +204,7 @@ const objectsCommand = defineCommand({
   arguments: { ...snapshotArgument, '[resource]': 'As for kubectl get: pods, deploy, widgets.example.com' },
   flags: readFlags,
   examples: { 'Look for a deleted deployment': 'kubectl etcd snapshot objects backup.db deployments -n shop' },
+  withoutNode: true,
   exits: { done: 'listed' },
   run: async (input, { snapshot: file, resource }) =>
     (await import('./run-read.ts')).runLs({ ...input, file, resource }),
@@ -215,6 +224,7 @@ const getCommand = defineCommand({
   examples: {
     'Bring back a deleted object': 'kubectl etcd snapshot get backup.db deployment cart -n shop | kubectl create -f -',
   },
+  withoutNode: { except: ['--via-server'] },
   exits: { done: 'printed' },
   run: async (input, { snapshot: file, resource, name }) => {
     const { runGet, runGetAll } = await import('./run-read.ts');
@@ -258,6 +268,7 @@ const keysCommand = defineCommand({
   arguments: { ...snapshotArgument, '[prefix]': { text: 'List only keys that start with this', default: '' } },
   flags: keysFlags,
   examples: { 'List the keys of all pods in a namespace': 'kubectl etcd snapshot keys backup.db /registry/pods/shop/' },
+  withoutNode: true,
   exits: { done: 'listed' },
   run: async (input, { snapshot: file, prefix }) => (await import('./run-read.ts')).runKeys({ ...input, file, prefix }),
 });
@@ -270,6 +281,7 @@ const usageCommand = defineCommand({
   arguments: snapshotArgument,
   flags: usageFlags,
   examples: { 'Find out why the database grows': 'kubectl etcd snapshot usage backup.db' },
+  withoutNode: true,
   exits: { done: 'shown' },
   run: async (input, { snapshot: file }) => (await import('./run-usage.ts')).runUsage({ ...input, file }),
 });
@@ -287,6 +299,7 @@ const diffCommand = defineCommand({
     'List the namespaces that were deleted since':
       "kubectl etcd snapshot diff backup.db -o json | jq -r '.broughtBack.namespaces[]'",
   },
+  withoutNode: true,
   exits: { done: 'compared, with or without differences' },
   run: async (input, { snapshot: snapshotRef }) => (await import('./run-diff.ts')).runDiff({ ...input, snapshotRef }),
 });

@@ -19,6 +19,7 @@ export const status = defineCommand({
   },
   anyRole: true,
   pods: () => 'all',
+  withoutNode: true,
   exits: {
     done: 'etcd is healthy; doctor also checks Kubernetes',
     degraded: 'degraded; a member or an alarm needs attention',

@@ -2,6 +2,7 @@ import type { Duplex } from 'node:stream';
 import type { ApiServerRecord } from '../../../core/access/register.ts';
 import type { NodeAddresses } from '../../../core/cluster-view/node-of-member.ts';
 import { Deadline } from '../../../core/deadline.ts';
+import type { MemberEndpoint } from '../../../core/etcd/member-client.ts';
 import { advise, Failure, wrongUsageFailure, isOneOf } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
 import type { ContainerEngine } from '../container-nodes.ts';
@@ -30,6 +31,8 @@ export interface ClusterNodeInfo extends NodeAddresses {
     readonly reason?: string;
     /** Set if we already know that this command can't reach the node. */
     readonly isUnreachable?: boolean;
+    /** Set with --endpoints: there is no agent, and the plugin serves the member's routes itself. */
+    readonly isInPlugin?: boolean;
   };
 }
 
@@ -146,8 +149,18 @@ interface Routes {
      */
     readonly withAllNodes?: () => Promise<ClusterConnection>;
   };
+  /** Straight to etcd. Each member that answers stands in for a node. */
+  endpoints: { readonly endpoints: readonly GivenEndpoint[] };
   /** The sockets of a test cluster on this machine. */
   sockets: object;
+}
+
+/** One of --endpoints, with the member that answered there or the reason why none did. */
+export interface GivenEndpoint {
+  readonly url: string;
+  readonly node?: string;
+  readonly member?: MemberEndpoint;
+  readonly failure?: Failure;
 }
 
 interface WithoutPods {

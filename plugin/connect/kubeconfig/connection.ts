@@ -198,8 +198,9 @@ function userFor(flags: ConnectionFlags, name: string | undefined, users: readon
   if (entry === undefined && flags.user !== undefined) {
     throw usageFailure(
       'unknown-user',
-      `the kubeconfig has no user "${flags.user}"`,
-      advise`$ kubectl config get-users`,
+      // This may be etcdctl's NAME:PASSWORD.
+      `the kubeconfig has no user "${flags.user.replace(/:.*/s, ':...')}"`,
+      advise`$ kubectl config get-users${flags.user.includes(':') ? '\nfor a user of etcd, add --endpoints' : ''}`,
     );
   }
   const { certData, certFile, keyData, keyFile, token, tokenFile, actAs, ...rest } = entry ?? { name: 'none' };

@@ -6,7 +6,13 @@ import { defragPhases, isWorthDefragmenting, sortLeaderLast } from '../../../cor
 import type { Plan, StepOfKind } from '../../../core/operation/plan.ts';
 import type { Reason } from '../../../core/reasons.ts';
 import { defragDoubleApplyWarnings } from '../../cluster/defrag-warnings.ts';
-import { isDatabaseNearQuota, memberDisplayName, type ReachableNode, type Cluster } from '../../cluster/cluster.ts';
+import {
+  isDatabaseNearQuota,
+  memberDisplayName,
+  quotaBytesOf,
+  type ReachableNode,
+  type Cluster,
+} from '../../cluster/cluster.ts';
 import { endpointsOf } from '../../operation/assumptions.ts';
 import { createPhase, mutatingPhaseOptions, type PlanOrigin } from '../../operation/plan-parts.ts';
 import { participatingNodes } from '../participating-nodes.ts';
@@ -110,8 +116,12 @@ function assertCanPauseMember({ quorum, voters, aliveVoters, quorumSize, members
       advise`$ kubectl etcd doctor`,
     );
   }
-  if (voters < 3 || aliveVoters - 1 >= quorumSize) return;
-  const silentVoters = members.filter(({ learner, status }) => !learner && status === undefined).map(memberDisplayName);
+  // A member that --endpoints doesn't lead to isn't down. The plan warns that it wasn't checked.
+  const unreachedVoters = members.filter(({ learner, isUnreached }) => !learner && isUnreached === true);
+  if (voters < 3 || aliveVoters + unreachedVoters.length - 1 >= quorumSize) return;
+  const silentVoters = members
+    .filter(({ learner, status, isUnreached }) => !learner && status === undefined && isUnreached !== true)
+    .map(memberDisplayName);
   throw refusal(
     'no-member-to-spare',
     `${silentVoters.join(', ')} ${silentVoters.length === 1 ? 'does' : 'do'} not answer: pausing one more would lose quorum`,
@@ -182,9 +192,10 @@ function learnerRefusal(node: string, raisesAlarm: boolean): Failure {
 export function unreachedMemberWarnings({ members, respondingNodes }: Cluster): Message[] {
   return members
     .filter(({ node }) => !respondingNodes.some(({ name }) => name === node))
-    .map(
-      (member) =>
-        advise`${memberDisplayName(member)} is left out, because the member or its agent does not answer: $ kubectl etcd doctor`,
+    .map((member) =>
+      member.isUnreached === true
+        ? `${memberDisplayName(member)} is left out, because no given endpoint reached it. If it is down, etcd may lose quorum while another member pauses`
+        : advise`${memberDisplayName(member)} is left out, because the member or its agent does not answer: $ kubectl etcd doctor`,
     );
 }
 
@@ -199,11 +210,16 @@ function defragWarnings(members: readonly DefragMember[], inspection: Cluster): 
   ];
 }
 
-function toDefragMember({ name: node, details: { etcd, member } }: ReachableNode): DefragMember[] {
-  if (etcd === undefined || member === undefined) return [];
+function toDefragMember(reachableNode: ReachableNode): DefragMember[] {
+  const {
+    name: node,
+    details: { etcd, member },
+  } = reachableNode;
+  if (member === undefined) return [];
   const { dbSizeBytes: sizeBytes, dbInUseBytes: inUseBytes, leader, version } = member.status;
-  const url = etcd.advertisedClientUrls[0] ?? etcd.clientUrl;
-  const endpoint = { name: etcd.name, url, quotaBytes: etcd.quotaBytes };
+  const listedMember = member.members.find(({ id }) => id === member.memberId);
+  const url = etcd?.advertisedClientUrls[0] ?? etcd?.clientUrl ?? listedMember?.clientUrls[0] ?? '';
+  const endpoint = { name: etcd?.name ?? node, url, quotaBytes: quotaBytesOf(reachableNode) };
   return [{ node, endpoint, sizeBytes, inUseBytes, isLeader: leader === member.memberId, version }];
 }
 

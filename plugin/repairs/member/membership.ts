@@ -55,7 +55,9 @@ export async function inspectMembers(
   const factNames = dataFacts.filter((fact) => fact !== 'hash' || options.keepsAllData !== true);
   const cluster = await inspect(connection, factNames, options);
   const answeringNodes = new Set(
-    cluster.nodeStates.flatMap(({ node, status }) => (status === undefined ? [] : [node])),
+    cluster.nodes.flatMap(({ name, state, unread }) =>
+      state?.status !== undefined || unread.state?.reason === 'needs-node' ? name : [],
+    ),
   );
   const narrowedConnection = {
     ...connection,

@@ -11,6 +11,8 @@ export interface StoredSnapshot {
   readonly manifest: SnapshotManifest | undefined;
   /** For an increment: its chain, starting with the full snapshot. */
   readonly links?: readonly StoredBackupChainFile[] | undefined;
+  /** Set if `latest` chose a snapshot that was saved with --endpoints, which has no signature. */
+  readonly mayBeUnsigned?: boolean;
   /** When a file without a manifest was stored, which is the only clue to its age. */
   readonly storedAt?: string | undefined;
 }

@@ -3,13 +3,7 @@ import { advise, refusalFailure, type Failure } from '../../../core/failure.ts';
 import { writtenByCopy } from '../../../core/retention/ownership.ts';
 import { quotedCommand, userCommand } from '../../../core/shell.ts';
 import { isQuorumConfirmed, isSnapshotSuperseded } from '../../../core/snapshot/confirmed.ts';
-import {
-  emptyHistory,
-  isInHistory,
-  isNewestOfListing,
-  sortByHistory,
-  withAncestorsOf,
-} from '../../../core/snapshot/lineage.ts';
+import { emptyHistory, isNewestOfListing, sortByHistory, withAncestorsOf } from '../../../core/snapshot/lineage.ts';
 import { maxRecentMs, sharesOrigin, takenMs } from '../../../core/snapshot/lines.ts';
 import { isSameCluster, type SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import { sanitizeClusterName, parseBackupFileName } from '../../../core/snapshot/store-names.ts';
@@ -20,7 +14,8 @@ import type { Catalog, StoredBackupChainFile, StoredSnapshot, ClusterSelector } 
 import { onlyLiveLine, doubtAbout, whichLatestRefusal } from './doubts.ts';
 import { withHiddenVersionsAdvice } from './hidden-versions.ts';
 import { createBackupChainLookup } from './links.ts';
-import { isPlainSave, type SignatureChecker, type SignatureVerdict } from './trust.ts';
+import { isEndpointSave, type SignatureChecker, type SignatureVerdict } from './trust.ts';
+import { mayUseEndpointSaves, whyNotCounted } from './counted.ts';
 
 export interface LatestOptions {
   readonly cluster: ClusterSelector;
@@ -64,7 +59,9 @@ interface Candidate extends StoredBackupChainFile {
  * holds more data. Warns about each newer snapshot that is skipped, since the user loses its data.
  * @throws {Failure} `no-verified-snapshot`, `whose-latest`, `which-latest`; exit code 5.
  */
-export function latestSnapshotOf(catalog: Catalog, options: ChoiceOptions): StoredSnapshot {
+export function latestSnapshotOf(catalog: Catalog, givenOptions: ChoiceOptions): StoredSnapshot {
+  const acceptsEndpointSaves = mayUseEndpointSaves(catalog, givenOptions);
+  const options = { ...givenOptions, trust: { ...givenOptions.trust, acceptsEndpointSaves } };
   const { entries, failuresByNode } = catalog;
   const { beforeMs = Infinity, terminal } = options;
   const ranking = rankSnapshots(catalog, options);
@@ -83,7 +80,13 @@ export function latestSnapshotOf(catalog: Catalog, options: ChoiceOptions): Stor
     const foreignBackups = foreignBackupsBetween(candidate.timeMs, beforeMs, entries);
     warnOfSkipped([...skipped, ...brokenBackups, ...foreignBackups], ranking.storeName, terminal);
     const { store, name, manifest } = candidate;
-    return { store, name, manifest, ...(manifest.increment && { links }) };
+    return {
+      store,
+      name,
+      manifest,
+      ...(manifest.increment && { links }),
+      ...(isEndpointSave(manifest) && { mayBeUnsigned: true }),
+    };
   }
   const earlierBackup = latestOfEarlierInstallation(catalog, ranking, options);
   if (earlierBackup !== undefined) return earlierBackup;
@@ -307,7 +310,7 @@ function withForeignUnchecked(trust: SignatureChecker): SignatureChecker {
     const signature = trust.check(manifest);
     return signature.verdict === 'foreign' ? { ...signature, verdict: 'unchecked' } : signature;
   };
-  return { check, isKnown: false };
+  return { ...trust, check, isKnown: false, mayBeOutdated: undefined };
 }
 
 function noSnapshotOfClusterFailure(
@@ -411,31 +414,6 @@ export function isFromCopy(manifest: SnapshotManifest, cluster: ClusterSelector,
     whyNotCounted(manifest, cluster, trust) === writtenByCopy
   );
 }
-
-/** Why a backup with the cluster's identity can't be its `latest`. */
-export function whyNotCounted(
-  manifest: SnapshotManifest,
-  cluster: ClusterSelector,
-  trust: SignatureChecker,
-): string | undefined {
-  const belongsToHistory = cluster?.history === undefined || isInHistory(manifest, cluster.history);
-  return whyUntrusted(manifest, trust.check(manifest)) ?? (belongsToHistory ? undefined : writtenByCopy);
-}
-
-function whyUntrusted(manifest: SnapshotManifest, { verdict }: SignatureVerdict): string | undefined {
-  if (isPlainSave(manifest)) return 'it was saved as a plain file, so it is not signed';
-  if (manifest.verified === undefined) return 'it is not verified';
-  return reasonByVerdict[verdict];
-}
-
-const reasonByVerdict: Readonly<Record<SignatureVerdict['verdict'], string | undefined>> = {
-  good: undefined,
-  unchecked: undefined,
-  unsigned: 'it is not signed',
-  foreign: 'it is signed by another installation',
-  revoked: 'it is signed with a revoked key',
-  forged: 'it was changed after it was signed',
-};
 
 /**
  * Broken entries (unfinished, damaged, or without a manifest) whose names indicate a snapshot of this cluster taken

@@ -19,6 +19,8 @@ export interface SignatureChecker {
   readonly isKnown: boolean;
   /** Set if we know the CA only from an expired access file, so the CA may have been replaced since. */
   readonly mayBeOutdated?: boolean | undefined;
+  /** Set if `latest` may be a snapshot that was saved with --endpoints, and therefore has no signature. */
+  readonly acceptsEndpointSaves?: boolean;
 }
 
 type DoubtfulVerdict = 'unsigned' | 'foreign' | 'revoked';
@@ -93,6 +95,11 @@ const verdictOfReason: Readonly<Partial<Record<Reason, 'unsigned' | 'foreign' | 
 /** Whether the snapshot was saved directly to a file, rather than made for a store. */
 export function isPlainSave({ signature, stored, verified, schedule, bundle }: SnapshotManifest): boolean {
   return (signature ?? stored ?? verified ?? schedule ?? bundle) === undefined;
+}
+
+/** Whether the snapshot lacks a signature only because it was saved with --endpoints, or claims so. */
+export function isEndpointSave({ fromEndpoint, signature }: SnapshotManifest): boolean {
+  return fromEndpoint === true && signature === undefined;
 }
 
 /**

@@ -4,7 +4,6 @@ import { cyclesIn, files, imports, read, sides, within, type Import } from './im
 
 /** Packages for building and testing, which are not bundled. */
 const tools = [
-  '@grpc/grpc-js',
   '@jest/globals',
   '@typescript/native',
   'esbuild',
@@ -28,6 +27,7 @@ const onlyIn: Readonly<Record<string, readonly string[]>> = {
   commander: ['plugin/main.ts', 'plugin/command-line', 'plugin/commands'],
   '@aws-sdk/client-s3': ['core/store/s3'],
   '@noble/ciphers': ['core/keyspace/decrypt.ts'],
+  '@grpc/grpc-js': ['core/member/etcd3-client.ts'],
   etcd3: ['core/member/etcd3-client.ts'],
   ssh2: ['core/store/sftp', 'plugin/connect/ssh'],
   'age-encryption': ['core/seal', 'plugin/snapshot-source/identity-file.ts'],

@@ -18,6 +18,7 @@ To restore a running cluster instead, use "kubectl etcd restore".`,
       'kubectl etcd snapshot restore latest --store ./backups --identity key.txt --data-dir restored.etcd',
   },
   anyRole: true,
+  withoutNode: true,
   exits: {
     done: 'written',
     refused: 'refused, because the directory is not empty, the snapshot is damaged or the disk is full',

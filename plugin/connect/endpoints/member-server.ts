@@ -1,0 +1,118 @@
+/** Serves an agent's routes for one member inside the plugin, so that commands need not know that there is no agent. */
+import { tmpdir } from 'node:os';
+import { duplexPair, type Duplex } from 'node:stream';
+import { Deadline } from '../../../core/deadline.ts';
+import { agentApi } from '../../../core/endpoints/agent.ts';
+import { scheduleApi } from '../../../core/endpoints/backups.ts';
+import { inspectionApi } from '../../../core/endpoints/inspection.ts';
+import { storeApi } from '../../../core/endpoints/stores.ts';
+import { askMember, inspectMembers, toMemberStatus } from '../../../core/etcd/inspect-member.ts';
+import { openLiveKeyStream } from '../../../core/etcd/live-keys.ts';
+import type { MemberEndpoint } from '../../../core/etcd/member-client.ts';
+import { readMemberMetrics, sumMetric } from '../../../core/etcd/metrics.ts';
+import { memberNotRespondingFailure } from '../../../core/etcd/silent-member.ts';
+import { Failure } from '../../../core/failure.ts';
+import { openScratchFile } from '../../../core/files/unlinked-file.ts';
+import { memberKeyRoutes } from '../../../core/member/key-routes.ts';
+import { memberMaintenanceRoutes } from '../../../core/member/maintenance-routes.ts';
+import type { ServedMember } from '../../../core/member/served-member.ts';
+import { snapshotRoute } from '../../../core/member/snapshot-route.ts';
+import type { LocalMemberInfo } from '../../../core/protocol/inspection.ts';
+import { protocolVersion } from '../../../core/protocol/paths.ts';
+import { route, type Route, type Routes } from '../../../core/server/route.ts';
+import { createAgentServer, UnknownRequest } from '../../../core/server/server.ts';
+import { keysReply } from '../../../core/server/stream-replies.ts';
+import { programBuild, programVersion } from '../../../core/version.ts';
+import { needsNodeFailure } from './selection.ts';
+import { isAuthErrorText } from '../../../core/protocol/auth-required.ts';
+
+const metricsTimeoutMs = 2_000;
+
+/** @returns a function that opens a connection. The connection is a pair of streams, so no other process can use it. */
+export function serveMember(member: MemberEndpoint, node: string): () => Duplex {
+  const server = createAgentServer(routesOf(member, node).map(withEndpointAdvice), node);
+  return () => {
+    const [pluginSide, serverSide] = duplexPair();
+    serverSide.on('error', () => undefined);
+    pluginSide.once('close', () => serverSide.destroy());
+    server.emit('connection', serverSide);
+    return pluginSide;
+  };
+}
+
+function routesOf(member: MemberEndpoint, node: string): Routes {
+  const served = (endpoint: MemberEndpoint): ServedMember => {
+    const find = () => Promise.resolve(endpoint);
+    return { node, own: find, ownOrRemote: find };
+  };
+  // A save needs no temporary copy, because the plugin checks the pages in the file that it writes anyway.
+  const withScratch = { ...member, openScratch: (sizeBytes: number) => openScratchFile(tmpdir(), sizeBytes) };
+  return [
+    snapshotRoute(served(member)),
+    ...memberKeyRoutes(served(withScratch), () => Promise.reject(needsNodeFailure('decryption'))),
+    ...memberMaintenanceRoutes(served(member)),
+    route(agentApi.members, () => inspectMembers(member, node)),
+    route(agentApi.keys, async ({ signal }) => keysReply(await openLiveKeyStream(member, { node, signal }), node)),
+    route(agentApi.report, () => ({ protocol: protocolVersion, version: programVersion, build: programBuild, node })),
+    route(inspectionApi.details, async ({ signal }) => {
+      const receivedAt = new Date().toISOString();
+      const info = await describeMember(member, node, signal);
+      const answeredAt = new Date().toISOString();
+      return { node, member: info, receivedAt, answeredAt, warnings: [], certificates: [], snapshots: [] };
+    }),
+    // Stores and schedules are defined on the nodes.
+    route(storeApi.list, () => ({ node, stores: [] })),
+    route(scheduleApi.list, () => ({ node, schedules: [] })),
+    // The caller then asks for each fact by itself, which costs nothing here.
+    route(inspectionApi.facts, () => Promise.reject(new UnknownRequest('GET', inspectionApi.facts.path))),
+    refusal('/v1/store', 'a named store, or one on the nodes,'),
+    refusal('/v1/backup', 'a store on the nodes'),
+    refusal('/', 'this command'),
+  ];
+}
+
+/** Answers every other request that starts with `path`. */
+function refusal(path: string, subject: string): Route {
+  return { endpoint: { method: 'any', path, role: 'admin' }, handle: () => Promise.reject(needsNodeFailure(subject)) };
+}
+
+async function describeMember(member: MemberEndpoint, node: string, signal: AbortSignal): Promise<LocalMemberInfo> {
+  using deadline = new Deadline(metricsTimeoutMs, signal);
+  const [status, read, list, metrics] = await Promise.all([
+    askMember(member, 'status'),
+    askMember(member, 'confirmRead'),
+    // A learner doesn't list the members.
+    askMember(member, 'members').catch(() => undefined),
+    readMemberMetrics(member, member.url, deadline.signal).catch(() => ''),
+  ]).catch((error: unknown) => {
+    throw memberNotRespondingFailure(error, node);
+  });
+  const quotaBytes = sumMetric(metrics, 'etcd_server_quota_backend_bytes');
+  return {
+    etcdClusterId: status.header.clusterId,
+    memberId: status.header.memberId,
+    status: toMemberStatus(status, read),
+    members: list?.members ?? [],
+    ...(quotaBytes > 0 && { quotaBytes }),
+  };
+}
+
+/** Replaces the advice for a refused user, which is meant for an agent's certificate. */
+function withEndpointAdvice({ endpoint, handle }: Route): Route {
+  const explain = (error: unknown) => {
+    if (!(error instanceof Error) || !isAuthErrorText(error instanceof Failure ? (error.why ?? '') : error.message)) {
+      throw error;
+    }
+    throw userRefusedFailure(error instanceof Failure ? error.why : error.message);
+  };
+  return { endpoint, handle: (request) => handle(request).catch(explain) };
+}
+
+function userRefusedFailure(why: string | undefined): Failure {
+  return new Failure({
+    reason: 'endpoint-login-refused',
+    what: 'etcd does not allow this user to do that',
+    why,
+    next: 'use --user NAME for a user that has the right; snapshots, status and maintenance need the role root',
+  });
+}

@@ -1,0 +1,141 @@
+/**
+ * Runs a plan from this process, for members without a node. There is nowhere to keep a journal, so it supports only
+ * steps that need no undo, and that are safe to repeat by running the command again.
+ */
+import { omitUndefined } from '../../core/defined.ts';
+import { askMember } from '../../core/etcd/inspect-member.ts';
+import type { MemberEndpoint } from '../../core/etcd/member-client.ts';
+import { whyNotServing } from '../../core/etcd/other-member.ts';
+import { memberNotRespondingFailure } from '../../core/etcd/silent-member.ts';
+import { advise, Failure, messageOf, nothingTouched, refusalFailure } from '../../core/failure.ts';
+import { defragmentMember } from '../../core/member/defragment.ts';
+import { clearAlarms, compactAllHistory } from '../../core/member/free-space.ts';
+import type { DefragResult, JournalRecord } from '../../core/operation/journal.ts';
+import { allSteps, type NodeStep, type Plan } from '../../core/operation/plan.ts';
+import { keepPolling, pollUntil } from '../../core/poll.ts';
+import { scaledDelayMs } from '../../core/time-scale.ts';
+import type { GivenEndpoint } from '../connect/agent/connection.ts';
+import { abortable } from '../connect/agent/dial-address.ts';
+import type { CommandContext } from '../connect/context.ts';
+import { needsNodeFailure } from '../connect/endpoints/selection.ts';
+import { Progress } from '../report/progress.ts';
+
+const settleTimeoutMs = scaledDelayMs(90_000);
+const pollIntervalMs = 150;
+
+interface StepContext {
+  /** The members of the plan, by node. */
+  readonly members: ReadonlyMap<string, MemberEndpoint>;
+  /** The members that must serve before each pause. */
+  readonly voters: readonly { readonly node: string; readonly member: MemberEndpoint }[];
+  readonly progress: (text: string) => void;
+  readonly signal: AbortSignal;
+}
+
+/** @throws {Failure} `endpoint-is-balanced`, exit code 5, if we can't choose the member that a call reaches. */
+export function assertCanAddressMembers(plan: Plan, endpoints: readonly GivenEndpoint[]): void {
+  const balanced = endpoints.find(
+    ({ node, member }) =>
+      member?.given?.isBalancedPerCall === true && allSteps(plan).some((step) => step.node === node),
+  );
+  if (balanced === undefined) return;
+  throw refusalFailure({
+    reason: 'endpoint-is-balanced',
+    what: `${balanced.url} sends each call to another member, so we cannot choose which one pauses`,
+    next: advise`${nothingTouched}; give the members' own client URLs in --endpoints`,
+  });
+}
+
+/** @returns the records that the nodes' journals would have. @throws {Failure} of the first step that fails. */
+export async function runPlanWithoutNodes(
+  plan: Plan,
+  endpoints: readonly GivenEndpoint[],
+  { terminal, signal }: Pick<CommandContext, 'terminal' | 'signal'>,
+): Promise<JournalRecord[]> {
+  using progress = new Progress(terminal, plan.title);
+  const members = new Map(
+    endpoints.flatMap(({ node = '', member }) => (member && plan.nodes.includes(node) ? [[node, member]] : [])),
+  );
+  const voters = await findVoters(members);
+  const context = { members, voters, signal, progress: (text: string) => progress.wait(text) };
+  const records: JournalRecord[] = [];
+  for (const step of allSteps(plan)) {
+    signal.throwIfAborted();
+    const start = new Date();
+    records.push({ event: 'begun', step: step.id, at: start.toISOString() });
+    const result = await abortable(runStep(step, context), signal).catch((error: unknown) => {
+      throw memberNotRespondingFailure(error, step.node);
+    });
+    records.push({ event: 'done', step: step.id, at: new Date().toISOString(), tookMs: Date.now() - +start, result });
+  }
+  return records;
+}
+
+/** Leaves out only the members that say they are learners. One that no longer answers must come back first. */
+async function findVoters(members: StepContext['members']): Promise<StepContext['voters']> {
+  const voters = await Promise.all(
+    [...members].map(async ([node, member]) => {
+      const status = await askMember(member, 'status').catch(() => undefined);
+      return status?.learner === true ? [] : { node, member };
+    }),
+  );
+  return voters.flat();
+}
+
+async function runStep({ node, does }: NodeStep, context: StepContext): Promise<unknown> {
+  const member = context.members.get(node);
+  if (member === undefined) throw needsNodeFailure(`a step on ${node}`);
+  if (does.kind === 'compact') {
+    await compactAllHistory(member, context.progress).then(() => undefined);
+    return;
+  }
+  if (does.kind === 'disarm') return await clearAlarms(member, does);
+  if (does.kind === 'settle') {
+    await waitUntilVotersServe(context).then(() => undefined);
+    return;
+  }
+  if (does.kind !== 'defragment') throw needsNodeFailure(`the step ${does.kind}`);
+  const sizes = await defragmentMember(
+    { name: node, member, isOwn: false },
+    {
+      ...context,
+      node,
+      verifyAgain: () => waitUntilVotersServe(context),
+      describeFailure: (cause) => Promise.resolve(defragmentationFailure(cause, node)),
+    },
+  );
+  const quotaBytes = does.endpoints[0]?.quotaBytes;
+  return { members: [{ name: node, ...sizes, ...omitUndefined({ quotaBytes }) }] } satisfies DefragResult;
+}
+
+/** Waits until every voter that has answered serves reads. @throws {Failure} `members-not-healthy`. */
+async function waitUntilVotersServe({ voters, progress, signal }: StepContext): Promise<void> {
+  await pollUntil({ timeoutMs: settleTimeoutMs, intervalMs: pollIntervalMs, signal }, async (hasTimedOut) => {
+    const problems = await Promise.all(
+      voters.map(async ({ node, member }) => {
+        const why = await whyNotServing(member.url, member, { id: member.given?.memberId });
+        return why === undefined ? [] : `${node} ${why}`;
+      }),
+    );
+    const why = problems.flat().join('; ');
+    if (why === '') return undefined;
+    progress(`waiting for the members: ${why}`);
+    if (!hasTimedOut()) return keepPolling;
+    throw new Failure({
+      reason: 'members-not-healthy',
+      what: `the members are not all ready within ${settleTimeoutMs / 1000} s`,
+      why,
+      next: advise`run the command again once they are healthy: $ kubectl etcd status`,
+    });
+  });
+}
+
+function defragmentationFailure(cause: unknown, node: string): Failure {
+  return new Failure({
+    reason: 'defragment-failed',
+    what: `etcd did not confirm the defragmentation of ${node}`,
+    why: messageOf(cause),
+    next: advise`etcd may still be at work; check the member before you try again: $ kubectl etcd status`,
+    cause,
+  });
+}
