@@ -72,8 +72,6 @@ export function hintForCommand(args: readonly string[]): Message | undefined {
   return match === undefined ? undefined : commandHints[match];
 }
 
-/** @param flag as typed, perhaps with `=VALUE`. */
-export function hintForFlag(flag: string): Message | undefined {
-  const [name = ''] = flag.split('=');
+export function hintForFlag(name: string): Message | undefined {
   return Object.hasOwn(flagHints, name) ? flagHints[name] : undefined;
 }

@@ -24,7 +24,9 @@ export class KubectlCommand extends Command {
 
   /** Points to the command or flag that the user probably meant, or to the help. */
   override error(message: string, options?: ErrorOptions): never {
-    const [what = '', ...hints] = message.replace(/^error: /, '').split('\n');
+    // Don't repeat an unknown flag's value, which may be a password.
+    const text = message.replace(/^error: /, '').replace(/^(unknown option '--[^=']+)=.*'/, "$1'");
+    const [what = '', ...hints] = text.split('\n');
     const args = this.parent === null ? this.args : [this.name(), ...this.args];
     const [, unknownFlag = ''] = /^unknown option '(.*)'$/.exec(what) ?? [];
     const suggestion = options?.code === 'commander.unknownCommand' ? hintForCommand(args) : hintForFlag(unknownFlag);

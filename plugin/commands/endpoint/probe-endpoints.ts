@@ -1,8 +1,13 @@
 import { agentApi } from '../../../core/endpoints/agent.ts';
-import { Failure } from '../../../core/failure.ts';
+import { inspectionApi } from '../../../core/endpoints/inspection.ts';
+import { advise, catchFailure, Failure, formatFailureSummary } from '../../../core/failure.ts';
 import type { MembersReply, MemberStatus } from '../../../core/protocol/messages.ts';
 import { askAnyAgent, askEachAgent } from '../../connect/agent/ask-agents.ts';
-import type { ClusterConnection } from '../../connect/agent/connection.ts';
+import {
+  NoEndpointAnswersFailure,
+  type ClusterConnection,
+  type GivenEndpoint,
+} from '../../connect/agent/connection.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { Progress } from '../../report/progress.ts';
 
@@ -17,11 +22,56 @@ export type ProbedEndpoint = AnsweringEndpoint | { readonly endpoint: string; re
 
 /** Asks each endpoint for its status. Needs no quorum. */
 export async function probeEndpoints({
+  flags,
   open,
   context: { terminal, signal },
 }: CommandInput<{ readonly allMembers?: boolean }>): Promise<ProbedEndpoint[]> {
   using _progress = new Progress(terminal, 'connecting to etcd');
-  return await probeThroughAgents(await open(), signal);
+  const connection = await catchFailure(open());
+  if (connection instanceof NoEndpointAnswersFailure) {
+    if (connection.advice !== undefined) terminal.note(advise`warning: no endpoint answers; ${connection.advice}`);
+    return connection.endpoints.map(({ spelling, failure }) => failedEndpoint(spelling, failure));
+  }
+  if (connection instanceof Failure) throw connection;
+  if (connection.endpoints === undefined) return await probeThroughAgents(connection, signal);
+  return await probeGivenEndpoints(connection, connection.endpoints, { allMembers: flags.allMembers === true, signal });
+}
+
+function failedEndpoint(endpoint: string, failure: Failure | undefined): ProbedEndpoint {
+  return { endpoint, error: formatFailureSummary(failure) || 'it does not answer' };
+}
+
+/** With `allMembers`, the rows are the members, under the URLs that they advertise. */
+async function probeGivenEndpoints(
+  connection: ClusterConnection,
+  endpoints: readonly GivenEndpoint[],
+  { allMembers, signal }: { readonly allMembers: boolean; readonly signal: AbortSignal },
+): Promise<ProbedEndpoint[]> {
+  const replies = await askEachAgent(connection, inspectionApi.details.request(), signal);
+  const probe = (endpoint: string, given: GivenEndpoint | undefined): ProbedEndpoint => {
+    const reply = given?.failure ?? replies.get(given?.node ?? '');
+    if (reply instanceof Failure) return failedEndpoint(endpoint, reply);
+    if (reply?.member === undefined) return failedEndpoint(endpoint, undefined);
+    const { etcdClusterId: clusterId, memberId, status } = reply.member;
+    return { endpoint, clusterId, memberId, status };
+  };
+  if (!allMembers) return endpoints.map((given) => probe(given.spelling, given));
+  const [members = []] = [...replies.values()]
+    .map((reply) => (reply instanceof Failure ? [] : (reply.member?.members ?? [])))
+    .sort((a, b) => b.length - a.length);
+  if (members.length === 0) {
+    throw new Failure({
+      reason: 'no-member-answers',
+      what: 'no endpoint lists the members',
+      next: 'give the endpoint of a voting member, or leave out --cluster',
+    });
+  }
+  return members.flatMap(({ id, clientUrls }) => {
+    const given =
+      endpoints.find(({ member }) => member?.given?.memberId === id) ??
+      endpoints.find(({ url, failure }) => failure !== undefined && clientUrls.includes(url));
+    return clientUrls.slice(0, 1).map((url) => probe(url, given));
+  });
 }
 
 const membersRequest = () => agentApi.members.request({ query: { allowRemote: true } });

@@ -3,7 +3,7 @@ import type { ApiServerRecord } from '../../../core/access/register.ts';
 import type { NodeAddresses } from '../../../core/cluster-view/node-of-member.ts';
 import { Deadline } from '../../../core/deadline.ts';
 import type { MemberEndpoint } from '../../../core/etcd/member-client.ts';
-import { advise, Failure, wrongUsageFailure, isOneOf } from '../../../core/failure.ts';
+import { advise, Failure, wrongUsageFailure, isOneOf, type FailureDetails } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
 import type { ContainerEngine } from '../container-nodes.ts';
 import type { SshLogin } from '../ssh/logins.ts';
@@ -158,9 +158,21 @@ interface Routes {
 /** One of --endpoints, with the member that answered there or the reason why none did. */
 export interface GivenEndpoint {
   readonly url: string;
+  /** As the user wrote it, perhaps without a scheme. */
+  readonly spelling: string;
   readonly node?: string;
   readonly member?: MemberEndpoint;
   readonly failure?: Failure;
+}
+
+/** None of --endpoints led to a member. */
+export class NoEndpointAnswersFailure extends Failure {
+  readonly endpoints: readonly GivenEndpoint[];
+
+  constructor(details: FailureDetails, endpoints: readonly GivenEndpoint[]) {
+    super(details);
+    this.endpoints = endpoints;
+  }
 }
 
 interface WithoutPods {

@@ -11,7 +11,7 @@ import { Failure, formatFailureSummary, messageOf, wrongUsage, wrongUsageFailure
 import { tlsOptionsOf, type TlsCredentials } from '../../../core/grpc/session.ts';
 import { nodeName } from '../../../core/protocol/names.ts';
 import { askSecret } from '../../report/ask-secret.ts';
-import type { ConnectionBy, GivenEndpoint } from '../agent/connection.ts';
+import { NoEndpointAnswersFailure, type ConnectionBy, type GivenEndpoint } from '../agent/connection.ts';
 import type { ClusterAccessFlags, CommandContext } from '../context.ts';
 import { perCommand } from '../per-command.ts';
 import { readClusterIdentity } from './cluster-identity.ts';
@@ -59,8 +59,11 @@ export async function connectToEndpoints(
   signal.throwIfAborted();
   const answers = [...results.values()].flatMap((result) => (result instanceof Failure ? [] : result));
   const failures = new Map([...results].flatMap(([url, result]) => (result instanceof Failure ? [[url, result]] : [])));
+  const named = (url: string) => ({ url, spelling: settings.spellings.get(url) ?? url });
   const [firstAnswer] = answers;
-  if (firstAnswer === undefined) throw noEndpointAnswersFailure([...failures.values()]);
+  if (firstAnswer === undefined) {
+    throw noEndpointAnswersFailure([...failures].map(([url, failure]) => ({ ...named(url), failure })));
+  }
   assertOneCluster(answers);
   for (const failure of failures.values()) terminal.noteOnce(`warning: ${formatFailureSummary(failure)}`);
 
@@ -79,7 +82,9 @@ export async function connectToEndpoints(
       agent: { pod: '', ready: true, isInPlugin: true },
     })),
     endpoints: [...results].map(([url, result]): GivenEndpoint =>
-      result instanceof Failure ? { url, failure: result } : { url, ...members.get(result.memberId) },
+      result instanceof Failure
+        ? { ...named(url), failure: result }
+        : { ...named(url), ...members.get(result.memberId) },
     ),
     open: ({ name }) => {
       const open = openers.get(name);
@@ -172,13 +177,17 @@ function assertOneCluster(answers: readonly Answer[]): void {
 }
 
 /** Leads with a mistake in the flags, which explains more than an endpoint that is down. */
-function noEndpointAnswersFailure(failures: readonly Failure[]): Failure {
+function noEndpointAnswersFailure(endpoints: readonly GivenEndpoint[]): Failure {
+  const failures = endpoints.flatMap(({ failure }) => failure ?? []);
   const [first, ...others] = failures.toSorted(
     (a, b) => Number(a.reason === 'endpoint-unreachable') - Number(b.reason === 'endpoint-unreachable'),
   );
   if (first === undefined) return wrongUsage('--endpoints is empty');
   const why = [first.why, ...others.map(formatFailureSummary)].filter(Boolean).join('\n');
-  return new Failure({ reason: first.reason, what: first.what, why, next: first.advice, cause: first.cause });
+  return new NoEndpointAnswersFailure(
+    { reason: first.reason, what: first.what, why, next: first.advice, cause: first.cause },
+    endpoints,
+  );
 }
 
 /** @throws {Failure} `endpoint-file-unusable`, exit code 2. */

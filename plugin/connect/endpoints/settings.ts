@@ -6,6 +6,8 @@ import type { ClusterAccessFlags } from '../context.ts';
 export interface EndpointSettings {
   /** Each with a scheme and a port. */
   readonly urls: readonly string[];
+  /** How the user wrote each of `urls`. */
+  readonly spellings: ReadonlyMap<string, string>;
   readonly files: Readonly<Record<'cacert' | 'cert' | 'key', string | undefined>>;
   readonly skipsVerification: boolean;
   /** The password is undefined if we must ask for it. */
@@ -41,8 +43,10 @@ export function endpointSettingsOf(flags: ClusterAccessFlags, environment: NodeJ
     (flags.insecureTransport ?? switchVariable('INSECURE_TRANSPORT')) === false;
   const endpoints = flags.endpoints ?? (variable('ENDPOINTS') ?? defaultEndpoint).split(',');
   const dialTimeout = flags.dialTimeout ?? variable('DIAL_TIMEOUT');
+  const spellings = new Map(endpoints.map((endpoint) => [toUrl(endpoint.trim(), isTlsDefault), endpoint.trim()]));
   return {
-    urls: [...new Set(endpoints.map((endpoint) => toUrl(endpoint.trim(), isTlsDefault)))],
+    urls: [...spellings.keys()],
+    spellings,
     files,
     skipsVerification,
     user: parseUser(flags.user ?? variable('USER'), flags.password ?? variable('PASSWORD')),

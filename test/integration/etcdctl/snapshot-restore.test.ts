@@ -34,7 +34,10 @@ beforeAll(async () => {
   await startMembers(members, { tools, cwd, flags: [`--initial-cluster=${initialClusterOf(members)}`] }, stack);
   const etcdctl = `etcdctl --endpoints=${members[0]?.clientUrl}`;
   await real(`${etcdctl} put colour needle-blue && ${etcdctl} snapshot save snapshot.db
-    for i in $(seq 12); do head -c 1000000 /dev/zero | ${etcdctl} put large$i; done; ${etcdctl} snapshot save large.db`);
+    for i in $(seq 12); do head -c 1000000 /dev/zero | ${etcdctl} put large$i; done; ${etcdctl} snapshot save large.db
+    ${etcdctl} put last write`);
+  await stack.disposeAsync();
+  execFileSync('chmod', ['-R', 'a+rX', work]);
   const bytes = readFileSync(join(work, 'snapshot.db'));
   writeFileSync(join(work, 'unsummed.db'), bytes.subarray(0, -32));
   writeFileSync(join(work, 'cut.db'), bytes.subarray(0, 3 * 4096));
@@ -95,7 +98,7 @@ test('fills an empty directory whose parent is read-only, keeps the data private
   await using server = createServer((socket) => void (socket.destroy(), (connections += 1))).listen(0, '127.0.0.1');
   await once(server, 'listening');
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
-  const line = `etcdctl --server=${url} snapshot restore ${work}/snapshot.db --data-dir lib/etcd`;
+  const line = `etcdctl --endpoints=${url} --cacert=gone.crt --cert=gone.crt --key=gone.key snapshot restore ${work}/snapshot.db --data-dir lib/etcd`;
   expect(await ours(`mkdir -p lib/etcd; chmod 555 lib; ${line}; code=$?; chmod 755 lib; exit $code`)).toMatchObject({
     code: 0,
     stderr: '',
@@ -121,6 +124,11 @@ test.each([
   expect(ran).toEqual({ code, stdout: '', stderr: expect.stringContaining(text) });
   expect(readdirSync(cwd, { recursive: true }).sort()).toEqual(['used', 'used/file']);
   expect(readFileSync(join(cwd, 'used/file'), 'utf8')).toBe('mine\n');
+});
+
+test("applies the log of a member's own database", async () => {
+  const ran = await ours(`etcdutl snapshot restore ${work}/m1.etcd/member/snap/db --data-dir data --skip-hash-check`);
+  expect(ran).toMatchObject({ code: 0, stdout: expect.stringContaining('revision 15,') });
 });
 
 test.each(['unsummed.db', 'altered.db'])('--skip-hash-check accepts %s', async (file) => {

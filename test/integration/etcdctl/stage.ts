@@ -1,5 +1,5 @@
 /** Real etcds, and a shell in which `etcdctl` and `etcdutl` are either the real tools or the built plugin. */
-import { spawn } from 'node:child_process';
+import { spawn, type ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
 import { chmodSync, mkdtempSync } from 'node:fs';
 import { join } from 'node:path';
@@ -81,7 +81,7 @@ export async function startMembers(
   members: readonly Member[],
   { tools, cwd, flags = [] }: { readonly tools: string; readonly cwd: string; readonly flags?: readonly string[] },
   stack: AsyncDisposableStack,
-): Promise<void> {
+): Promise<ChildProcess[]> {
   const startMember = async ({ name, peerUrl, clientUrl }: Member) => {
     const urls = [`--listen-peer-urls=${peerUrl}`, `--initial-advertise-peer-urls=${peerUrl}`];
     urls.push(`--listen-client-urls=${clientUrl}`, `--advertise-client-urls=${clientUrl}`);
@@ -102,6 +102,7 @@ export async function startMembers(
       });
       closed.then(() => reject(new Error(`${name} has exited:\n${log}`)), reject);
     });
+    return etcd;
   };
-  await Promise.all(members.map(startMember));
+  return await Promise.all(members.map(startMember));
 }

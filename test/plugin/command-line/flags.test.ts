@@ -142,6 +142,11 @@ test.each([
   expect(await parse(other)).toEqual(await parse(shown));
 });
 
+test("does not repeat an unknown flag's value", async () => {
+  const failure = { what: "unknown option '--username'", next: 'use --user' };
+  await expect(parse('status --username=root:secret')).rejects.toMatchObject(failure);
+});
+
 test('the help omits the old spellings', () => {
   const help = (command: Command): string => [command.helpInformation(), ...command.commands.map(help)].join('');
   const text = help(newProgram()).replace(/--force +Roll back/, '');

@@ -1,5 +1,5 @@
 /** A smoke test of the Windows archive under Wine, against three agents on loopback. Wine is not Windows. */
-import { copyFile, mkdir } from 'node:fs/promises';
+import { copyFile, mkdir, readdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { programVersion } from '../../../core/version.ts';
@@ -74,6 +74,17 @@ const onCluster = (line: string) => typed(`${line} --access access.json`);
       await typed(`snapshot verify ${file}`);
       await onCluster(`restore ${file} ${consent.join(' ')}`);
       for (const name of scene.names) expect(scene.keysOn(name)).toEqual(['/kept']);
+    },
+    caseMs,
+  );
+
+  test(
+    'writes a data directory at a Windows path',
+    async () => {
+      await onCluster('snapshot save local.db');
+      await typed('snapshot restore local.db --data-dir "Z:\\work\\my backups\\new\\data" --wal-dir log');
+      expect(await readdir(join(laptop, 'my backups/new/data/member/snap'))).toContain('db');
+      expect(await readdir(join(laptop, 'log'))).toEqual([expect.stringMatching(/\.wal$/)]);
     },
     caseMs,
   );
