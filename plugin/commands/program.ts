@@ -78,14 +78,19 @@ export function kubectlEtcd(context: CommandContext, args?: readonly string[]): 
       getOutHelpWidth: () => Math.min(terminal.widthColumns ?? 80, 80),
     })
     .exitOverride();
+  let namesCommand = false;
+  let unnamedStatus: KubectlCommand | undefined;
   for (const [task, definitions] of Object.entries(commandsByTask)) {
     for (const definition of definitions) {
       const command = addCommand(program, definition, Object.values(commandsByTask).flat()).helpGroup(task);
       const isNamed = [command.name(), ...command.aliases()].some((name) => args?.includes(name) !== false);
-      // To find an unknown command behind connection flags, some command has to define those flags.
-      const lendsFlags = definition === status && args?.[0]?.startsWith('-') === true && args.length > 1;
-      if (isNamed || lendsFlags) definition.complete(command, context);
+      if (isNamed) definition.complete(command, context);
+      else if (definition === status) unnamedStatus = command;
+      namesCommand ||= isNamed;
     }
   }
+  // To find an unknown command behind connection flags, some command has to define those flags.
+  const mayHideCommand = !namesCommand && args?.[0]?.startsWith('-') === true && args.length > 1;
+  if (mayHideCommand && unnamedStatus !== undefined) status.complete(unnamedStatus, context);
   return program;
 }

@@ -33,7 +33,7 @@ function leavesOf(command: Command, path: readonly string[]): { path: string; co
 /** Resolves the words after `kubectl etcd` to a command, and returns the first unknown word. */
 function follow(words: readonly string[]): { command: Command; unknown: string | undefined } {
   let command = program;
-  for (const word of words) {
+  for (const word of words.filter((candidate) => !/^--[a-z-]+=/.test(candidate))) {
     if (command.commands.length === 0 || !/^[a-z][a-z-]*$/.test(word)) return { command, unknown: undefined };
     const next = command.commands.find((sub) => sub.name() === word);
     if (next === undefined) return { command, unknown: word };
