@@ -4,6 +4,7 @@ import type { Bench } from './bench.ts';
 import { measureChoice } from './choose.ts';
 import { measureDay } from './day.ts';
 import { measureDeleteFlood } from './delete-flood.ts';
+import { measureEndpointSave } from './endpoint-save.ts';
 import { measureEveryday } from './everyday.ts';
 import { fillEtcd } from './fill.ts';
 import { whileFilled } from './filled-lab.ts';
@@ -27,7 +28,7 @@ import { measureUploads } from './uploads.ts';
 
 /** In the order of the page. */
 export const parts: readonly string[] =
-  'rescue rescue-remote uploads restore remote recover rejoin rebuild backup save day history scale large read choose del first everyday idle'.split(
+  'rescue rescue-remote uploads restore remote recover rejoin rebuild backup save endpoint day history scale large read choose del first everyday idle'.split(
     ' ',
   );
 
@@ -80,6 +81,10 @@ export async function measureParts(
     });
     await measure('backup', measureBackup, local);
     await measure('read', measureSnapshotRead, local);
+  }
+  if (wants('endpoint')) {
+    await using bench = await open();
+    await measure('endpoint', measureEndpointSave, bench);
   }
   if (wants('choose')) {
     await using bench = await open();
