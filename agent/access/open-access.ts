@@ -7,7 +7,7 @@ import type { Failure } from '../../core/failure.ts';
 import { scaledDelayMs } from '../../core/time-scale.ts';
 import type { AgentConfiguration } from '../configuration.ts';
 import type { Routes } from '../../core/server/route.ts';
-import { createAgentServer } from '../../core/server/server.ts';
+import { createAgentServer } from '../http/server.ts';
 import { TlsListener } from '../http/tls-listener.ts';
 import { createLocalEtcdAccessor } from '../setups/local-etcd.ts';
 import { ReservedPorts } from '../setups/reserved-ports.ts';

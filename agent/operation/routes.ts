@@ -27,7 +27,7 @@ import { findFilesWithAddresses } from '../inspect/addresses.ts';
 import { inspectSharedKeys } from '../inspect/shared-keys.ts';
 import { readManifests } from '../runtime/manifest-directory.ts';
 import type { IncomingRequest } from '../../core/server/request.ts';
-import { jsonLinesReply } from '../../core/server/server.ts';
+import { jsonLinesReply } from '../http/server.ts';
 import { snapshotReply } from '../../core/server/stream-replies.ts';
 import type { DetectedEtcdConfig } from '../setups/driver.ts';
 import { closeOperation } from './close.ts';

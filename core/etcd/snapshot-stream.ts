@@ -11,6 +11,8 @@ import { admitReader } from './watch-member.ts';
  * memory.
  */
 const windowBytes = 1024 * 1024;
+/** A member without a node may be far away, and must keep sending while this thread hashes. */
+const remoteWindowBytes = 8 * 1024 * 1024;
 const pieceBytes = 128 * 1024;
 /**
  * Timeout for a stream that sends nothing. etcd sends the first bytes immediately, and stalls only if its disk does.
@@ -30,7 +32,10 @@ export async function* streamSnapshot(
   const signal = AbortSignal.any([callerSignal, controller.signal]);
   using lease = await admitReader(endpoint, { end: (failure) => controller.abort(failure) }, callerSignal);
   signal.throwIfAborted();
-  const { session, headers } = await connectForStream(endpoint, windowBytes).catch((error: unknown) => {
+  const { session, headers } = await connectForStream(
+    endpoint,
+    endpoint.given === undefined ? windowBytes : remoteWindowBytes,
+  ).catch((error: unknown) => {
     throw brokenStreamFailure(error, signal);
   });
   try {

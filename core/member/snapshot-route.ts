@@ -4,10 +4,11 @@ import { route, type Route } from '../server/route.ts';
 import { snapshotReply } from '../server/stream-replies.ts';
 import type { ServedMember } from './served-member.ts';
 
-export function snapshotRoute({ node, ownOrRemote }: ServedMember): Route {
+/** @param ownCompression overrides what the caller asks for. */
+export function snapshotRoute({ node, ownOrRemote }: ServedMember, ownCompression?: 'never'): Route {
   return route(agentApi.snapshot, async ({ query, signal }) => {
     const { allowDamaged, compression } = query;
     const snapshot = await openSnapshot(await ownOrRemote(query), node, signal, { allowDamaged });
-    return snapshotReply(snapshot, compression, node);
+    return snapshotReply(snapshot, ownCompression ?? compression, node);
   });
 }

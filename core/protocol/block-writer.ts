@@ -34,9 +34,9 @@ export async function* writeBlocks(
   options: {
     /**
      * `when-slow` compresses only if the reader is the bottleneck. `none` doesn't compress, and sends each chunk
-     * immediately, for live output.
+     * immediately, for live output. `never` sends full blocks, for a reader in this process.
      */
-    readonly compression: Compression;
+    readonly compression: Compression | 'never';
     readonly end: () => BlockStreamTrailer;
     readonly failure: (error: unknown) => FailureRecord;
   },
@@ -95,11 +95,13 @@ async function* sendBlock(
  */
 class LinkMonitor {
   #isSlow: boolean;
+  readonly #isMeasured: boolean;
   #sentBytes = 0;
   #waitedMs = 0;
   readonly #startMs = performance.now();
 
-  constructor(compression: Exclude<Compression, 'none'>) {
+  constructor(compression: Exclude<Compression, 'none'> | 'never') {
+    this.#isMeasured = compression === 'when-slow';
     this.#isSlow = compression === 'zstd';
   }
 
@@ -108,7 +110,7 @@ class LinkMonitor {
   }
 
   recordSend(bytes: number, waitedMs: number): void {
-    if (this.#isSlow) return;
+    if (this.#isSlow || !this.#isMeasured) return;
     this.#sentBytes += bytes;
     this.#waitedMs += waitedMs;
     const elapsedMs = performance.now() - this.#startMs;

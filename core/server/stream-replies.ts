@@ -19,7 +19,7 @@ export function logReply(lines: AsyncIterable<Buffer>, node: string): StreamRepl
 
 export function snapshotReply(
   { source, bytes, end }: SnapshotStream,
-  compression: Compression,
+  compression: Compression | 'never',
   node: string,
 ): StreamReply {
   return {

@@ -3,7 +3,7 @@ import type { Duplex } from 'node:stream';
 import type { ApiServerRecord, AgentRegistry } from '../../core/access/register.ts';
 import { accessApi } from '../../core/endpoints/access.ts';
 import { advise, asFailure, Failure } from '../../core/failure.ts';
-import { AgentSession } from '../connect/agent/agent-session.ts';
+import { RemoteSession, type AgentSession } from '../connect/agent/agent-session.ts';
 import type { ClusterNodeInfo } from '../connect/agent/connection.ts';
 import type { CommandContext } from '../connect/context.ts';
 import type { SshLogin } from '../connect/ssh/agent-over-ssh.ts';
@@ -153,7 +153,7 @@ async function startAgent(
   if (code !== 0) throw notStartedFailure(host, stderr || stdout);
 
   const open = () => root.open([agentPath, 'bridge']);
-  const session = resources.use(new AgentSession(await open(), host));
+  const session = resources.use(new RemoteSession(await open(), host));
   const {
     node,
     authority,

@@ -28,7 +28,15 @@ export async function measureEndpointSave(bench: Bench): Promise<Table> {
   const credentials = { ca: await readFile(ca), certificate: await readFile(certificate), key: await readFile(key) };
   await fillEtcd({ ...bench, etcd: { url, credentials }, filling: 'realistic' });
 
-  const save = [`--endpoints=${url}`, `--cacert=${ca}`, `--cert=${certificate}`, `--key=${key}`, 'snapshot', 'save', 'b.db'];
+  const save = [
+    `--endpoints=${url}`,
+    `--cacert=${ca}`,
+    `--cert=${certificate}`,
+    `--key=${key}`,
+    'snapshot',
+    'save',
+    'b.db',
+  ];
   const script = `${etcdDirectory}/etcdctl ${save.join(' ')}\n${etcdDirectory}/etcdutl snapshot status b.db`;
   const plugin = pluginOf(bench, {});
   const thenDelete = async <Result>(run: Promise<Result>) => {

@@ -17,7 +17,7 @@ import { emptyHistory } from '../../core/snapshot/lineage.ts';
 import { confirmNewNodes } from '../../plugin/commands/install/confirm-new-nodes.ts';
 import { fetchEnrolledName } from '../../plugin/connect/enrolled-name.ts';
 import { connectToAgentsCa } from '../../plugin/repairs/member/set-up-machine.ts';
-import { AgentSession } from '../../plugin/connect/agent/agent-session.ts';
+import { RemoteSession } from '../../plugin/connect/agent/agent-session.ts';
 import { askAgent, askAnyAgent } from '../../plugin/connect/agent/ask-agents.ts';
 import { getNodeByName, type ClusterConnection } from '../../plugin/connect/agent/connection.ts';
 import { enrol } from '../../plugin/deliver/enroll/enroll.ts';
@@ -205,7 +205,7 @@ describe('an agent that missed a revocation', () => {
   };
   const ask = async <Schema extends v.GenericSchema>(request: AgentRequest<Schema>) => {
     const place = { node: 'cp1', addresses: ['127.0.0.1'], port: first?.port ?? 0 };
-    using session = new AgentSession(await dialAgent(place, thief, signal()), 'cp1');
+    using session = new RemoteSession(await dialAgent(place, thief, signal()), 'cp1');
     return await session.ask(request, { timeoutMs: 5_000 });
   };
 

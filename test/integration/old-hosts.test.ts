@@ -12,7 +12,7 @@ import { describe, expect } from '@jest/globals';
 import * as v from 'valibot';
 import { agentApi } from '../../core/endpoints/agent.ts';
 import { installationObjects } from '../../plugin/commands/install/objects.ts';
-import { AgentSession } from '../../plugin/connect/agent/agent-session.ts';
+import { RemoteSession } from '../../plugin/connect/agent/agent-session.ts';
 import { programReceiverCommand, uploadProgram } from '../../plugin/deliver/program/deliver.ts';
 import { ProgramCache } from '../../plugin/deliver/program/program-cache.ts';
 import { cached } from '../lab/cache.ts';
@@ -97,7 +97,7 @@ describe.each([
       const ofPod = ['/usr/local/bin/node', '/usr/local/lib/kubectl-etcd/kubectl-etcd-agent.cjs'];
       for (const agent of [ofPod, [`${program}/kubectl-etcd-agent`]]) {
         await using bridge = startIn(root, [...agent, 'bridge']);
-        using session = new AgentSession(bridge.stream, 'old');
+        using session = new RemoteSession(bridge.stream, 'old');
         const options = { timeoutMs: 60_000, signal: new AbortController().signal };
         expect(await session.ask(agentApi.report.request(), options)).toMatchObject({ node: 'old' });
       }

@@ -11,12 +11,12 @@ import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { openLiveKeyStream } from '../../core/etcd/live-keys.ts';
 import type { Routes } from '../../core/server/route.ts';
 import { agentRoutes } from '../../agent/inspect/agent-routes.ts';
-import { createAgentServer } from '../../core/server/server.ts';
+import { createAgentServer } from '../../agent/http/server.ts';
 import type { LocalEtcdAccessor } from '../../agent/setups/local-etcd.ts';
 import type { DataLossDocument } from '../../core/compare/compare-snapshot.ts';
 import { agentApi } from '../../core/endpoints/agent.ts';
 import { compareSnapshotWithLiveEtcd } from '../../plugin/compare/data-loss.ts';
-import { AgentSession } from '../../plugin/connect/agent/agent-session.ts';
+import { RemoteSession, type AgentSession } from '../../plugin/connect/agent/agent-session.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { etcdVersions } from '../lab/where.ts';
 import { expectCode } from '../support/local/expect-code.ts';
@@ -226,7 +226,7 @@ describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
       const [far] = (await once(listener, 'connection')) as [Socket];
       listener.close();
       createAgentServer(change(agentRoutes(etcd, 'n1')), 'n1').emit('connection', far);
-      using session = new AgentSession(near, 'n1');
+      using session = new RemoteSession(near, 'n1');
       return await ask(session);
     }
 

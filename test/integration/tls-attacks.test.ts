@@ -14,7 +14,7 @@ import {
 import { dialAgent } from '../../core/access/dial.ts';
 import { accessApi } from '../../core/endpoints/access.ts';
 import { forwardedTo, forwardedToAll } from '../../core/endpoints/forwarding.ts';
-import { AgentSession } from '../../plugin/connect/agent/agent-session.ts';
+import { RemoteSession } from '../../plugin/connect/agent/agent-session.ts';
 import { askAnyAgent } from '../../plugin/connect/agent/ask-agents.ts';
 import { LoneAgent, type Person } from '../support/local/lone-agent.ts';
 import { expectInTime } from '../support/local/time-limits.ts';
@@ -38,7 +38,7 @@ afterAll(() => agent[Symbol.asyncDispose]());
 async function expectServed(person: Person = anna): Promise<void> {
   const begunMs = performance.now();
   const target = { node: agent.node, addresses: ['127.0.0.1'], port: agent.port };
-  using session = new AgentSession(await dialAgent(target, person, AbortSignal.timeout(5_000)), agent.node);
+  using session = new RemoteSession(await dialAgent(target, person, AbortSignal.timeout(5_000)), agent.node);
   await session.ask(accessApi.state.request(), { timeoutMs: 5_000 });
   expectInTime(performance.now() - begunMs, servedTimeoutMs);
 }
@@ -188,7 +188,7 @@ test('reports a port that is in use, and binds it once it is free', async () => 
 describe('socket-only requests', () => {
   test('refuses network requests for the CA key, for updates to the node register and for one-off certificates', async () => {
     const target = { node: agent.node, addresses: ['127.0.0.1'], port: agent.port };
-    using session = new AgentSession(await dialAgent(target, anna, AbortSignal.timeout(5_000)), agent.node);
+    using session = new RemoteSession(await dialAgent(target, anna, AbortSignal.timeout(5_000)), agent.node);
     const register = { nodes: [], certificates: [], revocations: [] };
     const told = session.ask(accessApi.mergeRegister.request({ body: register }), { timeoutMs: 2_000 });
     await expect(told).rejects.toMatchObject({ reason: 'socket-only' });

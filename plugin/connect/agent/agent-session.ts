@@ -28,26 +28,11 @@ interface SessionOptions {
 }
 
 /** One caller's requests to an agent. Disposing of the session cancels those that are still running. */
-export class AgentSession implements Disposable {
+export abstract class AgentSession implements Disposable {
   readonly node: string;
-  readonly #connection: AgentConnection;
-  /** Which etcd on the node to address (`--etcd`). */
-  readonly #etcd: string | undefined;
-  readonly #activeStreams = new Set<ClientHttp2Stream>();
-  #releaseConnection: SessionOptions['release'];
-  #isDisposed = false;
-  #parentSession: AgentSession | undefined;
 
-  constructor(
-    transport: Duplex | AgentConnection,
-    node: string,
-    { pingIntervalMs, etcd, release }: SessionOptions = {},
-  ) {
+  constructor(node: string) {
     this.node = node;
-    this.#etcd = etcd;
-    this.#connection =
-      transport instanceof AgentConnection ? transport : new AgentConnection(transport, node, pingIntervalMs);
-    this.#releaseConnection = release;
   }
 
   /**
@@ -72,6 +57,47 @@ export class AgentSession implements Disposable {
    * Sends a request and resolves with the streamed response once the agent accepts it. Aborting the signal or breaking
    * out of the loop cancels the request.
    */
+  abstract stream(request: AgentRequest, signal: AbortSignal): Promise<StreamingResponse>;
+
+  /** Creates a second session on the same connection. Disposing of the new session cancels only its own requests. */
+  abstract lend(): AgentSession;
+
+  abstract get isOpen(): boolean;
+
+  abstract [Symbol.dispose](): void;
+
+  #timeoutFailure(timeoutMs: number): Failure {
+    return new Failure({
+      reason: 'agent-silent',
+      what: `the agent does not answer within ${timeoutMs / 1000} s`,
+      node: this.node,
+      next: advise`see which nodes answer: $ kubectl etcd status`,
+    });
+  }
+}
+
+/** A session over HTTP/2, with an agent in another process. */
+export class RemoteSession extends AgentSession {
+  readonly #connection: AgentConnection;
+  /** Which etcd on the node to address (`--etcd`). */
+  readonly #etcd: string | undefined;
+  readonly #activeStreams = new Set<ClientHttp2Stream>();
+  #releaseConnection: SessionOptions['release'];
+  #isDisposed = false;
+  #parentSession: RemoteSession | undefined;
+
+  constructor(
+    transport: Duplex | AgentConnection,
+    node: string,
+    { pingIntervalMs, etcd, release }: SessionOptions = {},
+  ) {
+    super(node);
+    this.#etcd = etcd;
+    this.#connection =
+      transport instanceof AgentConnection ? transport : new AgentConnection(transport, node, pingIntervalMs);
+    this.#releaseConnection = release;
+  }
+
   async stream(request: AgentRequest, signal: AbortSignal): Promise<StreamingResponse> {
     signal.throwIfAborted();
     if (!this.isOpen) throw this.#rootCause(new Error('it is closed'), signal);
@@ -104,9 +130,8 @@ export class AgentSession implements Disposable {
     }
   }
 
-  /** Creates a second session on the same connection. Disposing of the new session cancels only its own requests. */
   lend(): AgentSession {
-    const session = new AgentSession(this.#connection, this.node, {
+    const session = new RemoteSession(this.#connection, this.node, {
       etcd: this.#etcd,
       release: this.#releaseConnection,
     });
@@ -155,15 +180,6 @@ export class AgentSession implements Disposable {
       return signal.reason;
     }
     return error instanceof Failure ? error : (this.#connection.disconnectFailure ?? this.#connection.failure(error));
-  }
-
-  #timeoutFailure(timeoutMs: number): Failure {
-    return new Failure({
-      reason: 'agent-silent',
-      what: `the agent does not answer within ${timeoutMs / 1000} s`,
-      node: this.node,
-      next: advise`see which nodes answer: $ kubectl etcd status`,
-    });
   }
 }
 

@@ -150,7 +150,11 @@ interface Routes {
     readonly withAllNodes?: () => Promise<ClusterConnection>;
   };
   /** Straight to etcd. Each member that answers stands in for a node. */
-  endpoints: { readonly endpoints: readonly GivenEndpoint[] };
+  endpoints: {
+    readonly endpoints: readonly GivenEndpoint[];
+    /** Takes the place of `open`: the routes are served in this process, so there is no stream. */
+    readonly openInPlugin: (node: ClusterNodeInfo) => AgentSession;
+  };
   /** The sockets of a test cluster on this machine. */
   sockets: object;
 }
@@ -233,11 +237,12 @@ export async function openSession(
       next: advise`$ kubectl etcd install`,
     });
   }
+  if (connection.openInPlugin !== undefined) return connection.openInPlugin(node);
   using deadline = new Deadline(openTimeoutMs, signal);
   try {
     const idlePool = signal.aborted ? undefined : getIdleConnectionPool(connection.open);
     const transport = idlePool?.take(node.name) ?? (await connection.open(node, deadline.signal));
-    return new (await loadAgentSessionModule()).AgentSession(transport, node.name, {
+    return new (await loadAgentSessionModule()).RemoteSession(transport, node.name, {
       etcd: connection.etcd,
       release: idlePool?.release,
     });
@@ -279,7 +284,7 @@ async function createSession(
   { name }: ClusterNodeInfo,
   connection: ClusterConnection,
 ): Promise<AgentSession> {
-  return new (await loadAgentSessionModule()).AgentSession(stream, name, connection);
+  return new (await loadAgentSessionModule()).RemoteSession(stream, name, connection);
 }
 
 /**

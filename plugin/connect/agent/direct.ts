@@ -12,7 +12,7 @@ import { Failure } from '../../../core/failure.ts';
 import { hostOf } from '../../../core/url.ts';
 import type { NetworkAccessFile } from './access-file-format.ts';
 import { AgentConnection } from './agent-connection.ts';
-import { AgentSession } from './agent-session.ts';
+import { RemoteSession, type AgentSession } from './agent-session.ts';
 import type { ClusterConnection, ConnectionBy } from './connection.ts';
 import { abortable, dialAddress, clusterNodeFromAddress, type AgentAddress } from './dial-address.ts';
 import { PreopenedAgentConnections } from './preopened-connections.ts';
@@ -153,7 +153,7 @@ async function fetchClusterInfo(
   // Return the connection to the pool when the signal aborts, which happens once any agent has answered. The abort also
   // cancels the request below, so the session needn't be disposed of.
   signal.addEventListener('abort', () => idlePool.release(connection), { once: true });
-  const session = new AgentSession(connection, name);
+  const session = new RemoteSession(connection, name);
   const state = await session.ask(accessApi.state.request(), { timeoutMs: requestTimeoutMs, signal });
   const agentAddresses = activeNodeRecords(state.register).map(({ name, addresses, port }) => ({
     name,

@@ -4,7 +4,7 @@ import type { AccessState } from '../../../core/access/messages.ts';
 import { activeNodeRecords } from '../../../core/access/register.ts';
 import { accessApi } from '../../../core/endpoints/access.ts';
 import { advise, Failure, systemErrorCode } from '../../../core/failure.ts';
-import { AgentSession } from './agent-session.ts';
+import { RemoteSession } from './agent-session.ts';
 import type { ClusterConnection, ConnectionBy } from './connection.ts';
 import { abortable, dialAddress, clusterNodeFromAddress } from './dial-address.ts';
 import { PreopenedAgentConnections } from './preopened-connections.ts';
@@ -31,7 +31,7 @@ export interface LocalNode {
 export async function findLocalNode(socketPath: string, signal: AbortSignal): Promise<LocalNode | undefined> {
   try {
     const stream = await openSocketStream(socketPath, 'this node', signal);
-    using session = new AgentSession(stream, 'this node');
+    using session = new RemoteSession(stream, 'this node');
     const timeoutMs = requestTimeoutMs;
     return { socketPath, state: await session.ask(accessApi.state.request(), { timeoutMs, signal }) };
   } catch (error) {
@@ -106,7 +106,7 @@ async function requestTemporaryCredentials(
   signal: AbortSignal,
 ): Promise<DialCredentials> {
   const { key, publicKey } = (await import('../../../core/access/certificates.ts')).generatePemKeyPair();
-  using session = new AgentSession(stream, node);
+  using session = new RemoteSession(stream, node);
   const request = accessApi.issueTemporaryCertificate.request({ body: { publicKey } });
   return { ...(await session.ask(request, { timeoutMs: certificateTimeoutMs, signal })), key };
 }

@@ -17,7 +17,9 @@ import { perCommand } from '../per-command.ts';
 import { readClusterIdentity } from './cluster-identity.ts';
 import { explainEndpointFailure, peerPort } from './explain-failure.ts';
 import { MemberDialer, type DialOptions } from './member-dialer.ts';
-import { serveMember } from './member-server.ts';
+import { InPluginSession } from './in-plugin-session.ts';
+import { memberRoutes } from './member-routes.ts';
+import { needsNodeFailure } from './selection.ts';
 import { endpointSettingsOf, type EndpointSettings } from './settings.ts';
 
 interface Answer extends Pick<GivenMember, 'memberId' | 'isBalancedPerCall'> {
@@ -68,7 +70,7 @@ export async function connectToEndpoints(
   for (const failure of failures.values()) terminal.noteOnce(`warning: ${formatFailureSummary(failure)}`);
 
   const members = toMembers(answers, failures);
-  const openers = new Map([...members.values()].map(({ node, member }) => [node, serveMember(member, node)]));
+  const routesByNode = new Map([...members.values()].map(({ node, member }) => [node, memberRoutes(member, node)]));
   const { options, dialer, clusterId } = firstAnswer;
   const cluster = await readClusterIdentity({ url: options.url, credentials, dialer }, clusterId).catch(
     async (error: unknown) => Promise.reject(await explainEndpointFailure(error, options)),
@@ -76,7 +78,7 @@ export async function connectToEndpoints(
   return {
     route: 'endpoints',
     cluster,
-    nodes: [...openers.keys()].map((name) => ({
+    nodes: [...routesByNode.keys()].map((name) => ({
       name,
       addresses: [],
       agent: { pod: '', ready: true, isInPlugin: true },
@@ -86,10 +88,8 @@ export async function connectToEndpoints(
         ? { ...named(url), failure: result }
         : { ...named(url), ...members.get(result.memberId) },
     ),
-    open: ({ name }) => {
-      const open = openers.get(name);
-      return open === undefined ? Promise.reject(new Error(`no endpoint leads to ${name}`)) : Promise.resolve(open());
-    },
+    open: () => Promise.reject(needsNodeFailure('this command')),
+    openInPlugin: ({ name }) => new InPluginSession(routesByNode.get(name) ?? [], name),
   };
 }
 
@@ -109,7 +109,7 @@ async function askOrExplain(options: DialOptions, dialer: MemberDialer): Promise
   const earlyAnswer = await Promise.race([pendingAnswer, sleep(probeDelayMs, undefined, { ref: false })]);
   if (earlyAnswer !== undefined) return earlyAnswer;
   const pendingCause = explainEndpointFailure(undefined, options).then((failure) =>
-    failure.reason === 'endpoint-unreachable' ? pendingAnswer : failure,
+    failure.reason === 'endpoint-certificate-refused' ? failure : pendingAnswer,
   );
   return await Promise.race([pendingAnswer, pendingCause]);
 }

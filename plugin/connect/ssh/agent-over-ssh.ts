@@ -3,7 +3,7 @@ import type { AccessState } from '../../../core/access/messages.ts';
 import { accessApi } from '../../../core/endpoints/access.ts';
 import { SerialQueue } from '../../../core/serial-queue.ts';
 import { AgentConnection } from '../agent/agent-connection.ts';
-import { AgentSession } from '../agent/agent-session.ts';
+import { RemoteSession, type AgentSession } from '../agent/agent-session.ts';
 import type { CommandContext } from '../context.ts';
 import { SshLoginPool, type SshLogin } from './logins.ts';
 
@@ -25,7 +25,7 @@ export function getOrOpenSshLogin(destination: string, context: CommandContext):
 }
 
 /** A session that several callers share. Disposing of it does nothing; it closes when the SSH login ends. */
-class SharedSession extends AgentSession {
+class SharedSession extends RemoteSession {
   override [Symbol.dispose](): void {}
 }
 

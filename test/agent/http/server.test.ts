@@ -5,7 +5,7 @@ import { connect } from 'node:http2';
 import type { AddressInfo } from 'node:net';
 import { text } from 'node:stream/consumers';
 import type { Routes } from '../../../core/server/route.ts';
-import { createAgentServer } from '../../../core/server/server.ts';
+import { createAgentServer } from '../../../agent/http/server.ts';
 import { stubRoute } from '../../support/local/raw-endpoints.ts';
 
 test('lets a client upload a megabyte per round trip, instead of the default 64 KiB', async () => {

@@ -2,7 +2,7 @@ import { expect, test } from '@jest/globals';
 import { once } from 'node:events';
 import { connect } from 'node:http2';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { createAgentServer } from '../../../core/server/server.ts';
+import { createAgentServer } from '../../../agent/http/server.ts';
 import { TlsListener } from '../../../agent/http/tls-listener.ts';
 import { issueCertificate, createCertificateAuthority, generatePemKeyPair } from '../../../core/access/certificates.ts';
 import { dialAgent } from '../../../core/access/dial.ts';

@@ -104,7 +104,7 @@ export class Agent {
     void this.program.run(() => coordinator.run(new AbortController().signal), openOperation(world));
   }
 
-  /** Routes a request as core/server/server.ts does. Errors propagate to the caller. */
+  /** Routes a request as agent/http/server.ts does. Errors propagate to the caller. */
   async answer({ method, target, caller, body }: Request): Promise<Reply> {
     const url = new URL(target, 'http://agent');
     const { pathname, searchParams: query } = url;

@@ -52,6 +52,8 @@ test.each(steps)(
     const said = ran.stdout + ran.stderr;
     const [operation] = /(?<=Operation )r-\w+/.exec(said) ?? [];
     if (operation !== undefined) values['operation'] = operation;
+    const [endpointCluster] = /(?<=^CLUSTER )etcd-\w+/.exec(said) ?? [];
+    if (endpointCluster !== undefined) values['endpointCluster'] = endpointCluster;
     expect(said).toMatch(output);
     expect([code].flat()).toContain(ran.code);
   },

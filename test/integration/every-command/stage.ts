@@ -80,6 +80,7 @@ export async function setStage(stack: AsyncDisposableStack): Promise<Stage> {
       work,
       socket: cluster.member('n1').socketPath,
       sockets: cluster.socketAccessFile,
+      endpoint: cluster.member('n1').clientUrl,
       closedPort: String(closedPort),
       metrics: `http://127.0.0.1:${metricsPort}/metrics`,
       recipient: await identityToRecipient(identity),

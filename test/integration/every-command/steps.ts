@@ -71,6 +71,13 @@ const snapshots: readonly Step[] = [
 ];
 
 /** `store test` writes, reads and deletes a file, both from the plugin and from each agent. */
+/** The name of an etcd without Kubernetes depends on its ports, so `{endpointCluster}` comes from `status`. */
+const withoutNode: readonly Step[] = [
+  ['status --endpoints {endpoint}', 0, /1 of 3 healthy, 2 unknown/],
+  ['defrag n1 --endpoints {endpoint} --yes --cluster-name {endpointCluster}', 0, /Defragmented/],
+  ['snapshot save s3://etcd/endpoint --endpoints {endpoint} --encrypt-to {recipient}', 0, /Saved .*\.zst\.age to s3:/],
+];
+
 const stores: readonly Step[] = [
   ['store add disk node://{work}/disk --no-encryption', 0, /is defined/],
   [
@@ -165,7 +172,15 @@ const installation: readonly Step[] = [
   [`access replace-ca --access {sockets} ${yes}`, 0, /Replaced the CA/],
 ];
 
-export const steps: readonly Step[] = [...reading, ...keys, ...snapshots, ...stores, ...operations, ...installation];
+export const steps: readonly Step[] = [
+  ...reading,
+  ...keys,
+  ...snapshots,
+  ...withoutNode,
+  ...stores,
+  ...operations,
+  ...installation,
+];
 
 /** Lazily loaded modules that no step can reach, each with the reason. The test only checks that they load. */
 export const onlyLoaded: Readonly<Record<string, string>> = {
@@ -175,6 +190,8 @@ export const onlyLoaded: Readonly<Record<string, string>> = {
     'is imported lazily only by doctor; test/integration/disasters.test.ts covers it',
   'plugin/repairs/recover/recover.ts':
     'is imported lazily only by doctor; test/integration/disasters.test.ts covers it',
+  'plugin/connect/endpoints/last-resort.ts':
+    'needs a machine without an access file; test/integration/endpoints/endpoints.test.ts covers it',
   'plugin/cluster/inspect.ts': 'is imported lazily only by a status that no member answers',
   'agent/backup/open/relay.ts': 'needs a kube-apiserver; test/integration/snapshot-open.test.ts covers it',
   'plugin/connect/agent/exec-stream.ts': 'needs agents in pods; test/e2e/restore.test.ts covers it',

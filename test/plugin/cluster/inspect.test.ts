@@ -5,7 +5,7 @@ import type { ControlPlaneContext } from '../../../agent/control-plane/observe.t
 import { factRoutes } from '../../../agent/facts/routes.ts';
 import type { Caller } from '../../../core/server/request.ts';
 import type { Reply, Routes } from '../../../core/server/route.ts';
-import { createAgentServer } from '../../../core/server/server.ts';
+import { createAgentServer } from '../../../agent/http/server.ts';
 import { agentApi } from '../../../core/endpoints/agent.ts';
 import { inspectionApi } from '../../../core/endpoints/inspection.ts';
 import { nodeStateApi } from '../../../core/endpoints/node-state.ts';

@@ -5,6 +5,7 @@ import { exitCode, Failure } from '../../../core/failure.ts';
 import { reorderArguments } from '../../../plugin/command-line/argument-order.ts';
 import { kubectlEtcd } from '../../../plugin/commands/program.ts';
 import { commandsWithEtcdFlag } from '../../../plugin/cluster/other-etcd.ts';
+import { withoutNodePattern } from '../../../plugin/report/running-command.ts';
 import { Terminal } from '../../../plugin/report/terminal.ts';
 import { everything } from '../../support/local/tier.ts';
 
@@ -87,6 +88,18 @@ test('knowEtcd lists exactly the commands that accept --etcd', async () => {
     return command?.options.some(({ long }) => long === '--etcd') === true;
   });
   expect(knowing.map((path) => path.join(' ')).sort()).toEqual([...commandsWithEtcdFlag].sort());
+});
+
+test('advice keeps --endpoints for exactly the commands that work with it', async () => {
+  const { program } = await said('--version');
+  const namesOf = (command: Command, name: string): [string, boolean][] =>
+    command.commands.length > 0
+      ? command.commands.flatMap((subcommand) => namesOf(subcommand, `${name} ${subcommand.name()}`))
+      : [[name, command.options.some(({ long, hidden }) => long === '--endpoints' && !hidden)]];
+  const mismatches = namesOf(program, 'kubectl etcd').filter(
+    ([name, works]) => withoutNodePattern.test(name) !== works,
+  );
+  expect(mismatches).toEqual([]);
 });
 
 describe.each(commands)('kubectl etcd %s %s', (...path) => {

@@ -3,7 +3,7 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
-import { createAgentServer } from '../../../core/server/server.ts';
+import { createAgentServer } from '../../../agent/http/server.ts';
 import { keysReply } from '../../../core/server/stream-replies.ts';
 import { TlsListener } from '../../../agent/http/tls-listener.ts';
 import { issueCertificate, createCertificateAuthority, generatePemKeyPair } from '../../../core/access/certificates.ts';

@@ -8,7 +8,7 @@ import { sendPeerRequest } from '../../../agent/access/peers.ts';
 import { RelayConnections } from '../../../agent/access/relays.ts';
 import { assertCallerAuthorized } from '../../../core/server/permissions.ts';
 import type { Routes } from '../../../core/server/route.ts';
-import { createAgentServer } from '../../../core/server/server.ts';
+import { createAgentServer } from '../../../agent/http/server.ts';
 import { TlsListener } from '../../../agent/http/tls-listener.ts';
 import { issueCertificate, createCertificateAuthority, generatePemKeyPair } from '../../../core/access/certificates.ts';
 import { dialAgent } from '../../../core/access/dial.ts';

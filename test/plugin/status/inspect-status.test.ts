@@ -1,6 +1,6 @@
 import { duplexPair } from 'node:stream';
 import { afterEach, describe, expect, jest, test } from '@jest/globals';
-import { createAgentServer } from '../../../core/server/server.ts';
+import { createAgentServer } from '../../../agent/http/server.ts';
 import { emptyRegistry } from '../../../core/access/register.ts';
 import { accessApi } from '../../../core/endpoints/access.ts';
 import { agentApi } from '../../../core/endpoints/agent.ts';

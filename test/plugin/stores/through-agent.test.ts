@@ -12,7 +12,7 @@ import { backupRoutes } from '../../../agent/backup/routes.ts';
 import { readConfiguration } from '../../../agent/configuration.ts';
 import { NodeOperationService } from '../../../agent/operation/operations.ts';
 import { createLocalEtcdAccessor } from '../../../agent/setups/local-etcd.ts';
-import { createAgentServer } from '../../../core/server/server.ts';
+import { createAgentServer } from '../../../agent/http/server.ts';
 import type { ClusterConnection } from '../../../plugin/connect/agent/connection.ts';
 import { AgentProxiedStore } from '../../../plugin/stores/through-agent.ts';
 

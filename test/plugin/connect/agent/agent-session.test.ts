@@ -5,9 +5,9 @@ import type { Http2Server } from 'node:http2';
 import type { Duplex } from 'node:stream';
 import * as v from 'valibot';
 import type { Routes } from '../../../../core/server/route.ts';
-import { createAgentServer } from '../../../../core/server/server.ts';
+import { createAgentServer } from '../../../../agent/http/server.ts';
 import { Failure } from '../../../../core/failure.ts';
-import { AgentSession } from '../../../../plugin/connect/agent/agent-session.ts';
+import { RemoteSession, type AgentSession } from '../../../../plugin/connect/agent/agent-session.ts';
 import { rawGet, stubRoute } from '../../../support/local/raw-endpoints.ts';
 
 /** The tests connect the plugin's real session to the agent's real server. */
@@ -25,7 +25,7 @@ async function joined(
   opened.push(near, far);
   const server = createAgentServer(routes, 'cp1');
   server.emit('connection', far);
-  return { session: new AgentSession(near, 'cp1'), near, far, server };
+  return { session: new RemoteSession(near, 'cp1'), near, far, server };
 }
 
 async function collect(bytes: AsyncIterable<Buffer>): Promise<number> {
@@ -195,7 +195,7 @@ describe('requests to an agent', () => {
     await once(listener, 'listening');
     const near = connect((listener.address() as AddressInfo).port, '127.0.0.1');
     opened.push(near);
-    using session = new AgentSession(near, 'cp1', { pingIntervalMs: 50 });
+    using session = new RemoteSession(near, 'cp1', { pingIntervalMs: 50 });
     await expect(session.stream(rawGet('/v1/snapshot'), never)).rejects.toMatchObject({
       reason: 'link-lost',
       node: 'cp1',

@@ -2,7 +2,7 @@ import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { once } from 'node:events';
 import { connect, createServer, type AddressInfo, type Server, type Socket } from 'node:net';
 import * as v from 'valibot';
-import { createAgentServer } from '../../../../core/server/server.ts';
+import { createAgentServer } from '../../../../agent/http/server.ts';
 import { Failure } from '../../../../core/failure.ts';
 import {
   connectDirectlyIfAuthorized,

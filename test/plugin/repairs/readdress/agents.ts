@@ -1,6 +1,6 @@
 /** Agents in memory that answer the questions of `readdress`. Everything is healthy unless a test says otherwise. */
 import { duplexPair } from 'node:stream';
-import { createAgentServer } from '../../../../core/server/server.ts';
+import { createAgentServer } from '../../../../agent/http/server.ts';
 import { inspectionApi } from '../../../../core/endpoints/inspection.ts';
 import { memberApi } from '../../../../core/endpoints/members.ts';
 import { nodeStateApi } from '../../../../core/endpoints/node-state.ts';

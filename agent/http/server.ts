@@ -1,16 +1,20 @@
+import { once } from 'node:events';
+import { chmod, mkdir, unlink } from 'node:fs/promises';
 import { createServer, type Http2Server, type IncomingHttpHeaders, type ServerHttp2Stream } from 'node:http2';
-import { Failure } from '../failure.ts';
-import { failureToRecord } from '../protocol/failure-record.ts';
-import { sendChunk } from '../protocol/send-chunk.ts';
-import { upgradeAgentsAdvice } from '../upgrade-advice.ts';
-import { bodyOf, callerOf, readJsonRequestBody } from './request.ts';
-import { assertCallerAuthorized } from './permissions.ts';
-import { matchRoute, type Routes, type StreamReply } from './route.ts';
+import { dirname } from 'node:path';
+import { advise, Failure, systemErrorCode } from '../../core/failure.ts';
+import { failureToRecord } from '../../core/protocol/failure-record.ts';
+import { sendChunk } from '../../core/protocol/send-chunk.ts';
+import { upgradeAgentsAdvice } from '../../core/upgrade-advice.ts';
+import { bodyOf, callerOf, readJsonRequestBody } from '../../core/server/request.ts';
+import { assertCallerAuthorized } from '../../core/server/permissions.ts';
+import { matchRoute, type Routes, type StreamReply } from '../../core/server/route.ts';
+import { isSocketListening } from '../runtime/socket.ts';
 
 /** The flow-control window per stream and connection. It limits how much the agent buffers for a slow reader. */
 const windowBytes = 1024 * 1024;
 
-/** An HTTP/2 server for `routes` that isn't listening yet. Pass it connections, or let it listen. */
+/** An HTTP/2 server for `routes` that isn't listening yet. Pass it connections, or call `listenOnSocket`. */
 export function createAgentServer(routes: Routes, node: string): Http2Server {
   const server = createServer({
     settings: {
@@ -39,6 +43,25 @@ export function createAgentServer(routes: Routes, node: string): Http2Server {
   // Accepting a connection can fail, for example when file descriptors run out. The server keeps listening.
   server.on('error', () => undefined);
   return server;
+}
+
+/** Listens on a unix socket that only root can open. Replaces the socket of a dead agent. @throws {Failure} `socket-in-use`. */
+export async function listenOnSocket(server: Http2Server, socketPath: string, node: string): Promise<void> {
+  await mkdir(dirname(socketPath), { recursive: true, mode: 0o700 });
+  if (await isSocketListening(socketPath)) {
+    throw new Failure({
+      reason: 'socket-in-use',
+      what: `another agent answers on ${socketPath}`,
+      node,
+      next: advise`a node can only run one agent; look for others: $ kubectl get pods -A -o wide`,
+    });
+  }
+  await unlink(socketPath).catch((error: unknown) => {
+    if (systemErrorCode(error) !== 'ENOENT') throw error;
+  });
+  server.listen(socketPath);
+  await once(server, 'listening');
+  await chmod(socketPath, 0o600);
 }
 
 interface RawRequest {

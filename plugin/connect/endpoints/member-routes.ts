@@ -1,6 +1,5 @@
-/** Serves an agent's routes for one member inside the plugin, so that commands need not know that there is no agent. */
+/** Those of an agent's routes that work without a node, so that commands need not know that there is no agent. */
 import { tmpdir } from 'node:os';
-import { duplexPair, type Duplex } from 'node:stream';
 import { Deadline } from '../../../core/deadline.ts';
 import { agentApi } from '../../../core/endpoints/agent.ts';
 import { scheduleApi } from '../../../core/endpoints/backups.ts';
@@ -20,27 +19,13 @@ import { snapshotRoute } from '../../../core/member/snapshot-route.ts';
 import type { LocalMemberInfo } from '../../../core/protocol/inspection.ts';
 import { protocolVersion } from '../../../core/protocol/paths.ts';
 import { route, type Route, type Routes } from '../../../core/server/route.ts';
-import { createAgentServer, UnknownRequest } from '../../../core/server/server.ts';
 import { keysReply } from '../../../core/server/stream-replies.ts';
 import { programBuild, programVersion } from '../../../core/version.ts';
 import { needsNodeFailure } from './selection.ts';
-import { isAuthErrorText } from '../../../core/protocol/auth-required.ts';
 
 const metricsTimeoutMs = 2_000;
 
-/** @returns a function that opens a connection. The connection is a pair of streams, so no other process can use it. */
-export function serveMember(member: MemberEndpoint, node: string): () => Duplex {
-  const server = createAgentServer(routesOf(member, node).map(withEndpointAdvice), node);
-  return () => {
-    const [pluginSide, serverSide] = duplexPair();
-    serverSide.on('error', () => undefined);
-    pluginSide.once('close', () => serverSide.destroy());
-    server.emit('connection', serverSide);
-    return pluginSide;
-  };
-}
-
-function routesOf(member: MemberEndpoint, node: string): Routes {
+export function memberRoutes(member: MemberEndpoint, node: string): Routes {
   const served = (endpoint: MemberEndpoint): ServedMember => {
     const find = () => Promise.resolve(endpoint);
     return { node, own: find, ownOrRemote: find };
@@ -48,7 +33,7 @@ function routesOf(member: MemberEndpoint, node: string): Routes {
   // A save needs no temporary copy, because the plugin checks the pages in the file that it writes anyway.
   const withScratch = { ...member, openScratch: (sizeBytes: number) => openScratchFile(tmpdir(), sizeBytes) };
   return [
-    snapshotRoute(served(member)),
+    snapshotRoute(served(member), 'never'),
     ...memberKeyRoutes(served(withScratch), () => Promise.reject(needsNodeFailure('decryption'))),
     ...memberMaintenanceRoutes(served(member)),
     route(agentApi.members, () => inspectMembers(member, node)),
@@ -64,14 +49,15 @@ function routesOf(member: MemberEndpoint, node: string): Routes {
     route(storeApi.list, () => ({ node, stores: [] })),
     route(scheduleApi.list, () => ({ node, schedules: [] })),
     // The caller then asks for each fact by itself, which costs nothing here.
-    route(inspectionApi.facts, () => Promise.reject(new UnknownRequest('GET', inspectionApi.facts.path))),
+    route(inspectionApi.facts, () =>
+      Promise.reject(new Failure({ reason: 'unknown-request', what: 'facts are served one by one' })),
+    ),
     refusal('/v1/store', 'a named store, or one on the nodes,'),
     refusal('/v1/backup', 'a store on the nodes'),
-    refusal('/', 'this command'),
   ];
 }
 
-/** Answers every other request that starts with `path`. */
+/** Refuses every other request that starts with `path`. */
 function refusal(path: string, subject: string): Route {
   return { endpoint: { method: 'any', path, role: 'admin' }, handle: () => Promise.reject(needsNodeFailure(subject)) };
 }
@@ -95,24 +81,4 @@ async function describeMember(member: MemberEndpoint, node: string, signal: Abor
     members: list?.members ?? [],
     ...(quotaBytes > 0 && { quotaBytes }),
   };
-}
-
-/** Replaces the advice for a refused user, which is meant for an agent's certificate. */
-function withEndpointAdvice({ endpoint, handle }: Route): Route {
-  const explain = (error: unknown) => {
-    if (!(error instanceof Error) || !isAuthErrorText(error instanceof Failure ? (error.why ?? '') : error.message)) {
-      throw error;
-    }
-    throw userRefusedFailure(error instanceof Failure ? error.why : error.message);
-  };
-  return { endpoint, handle: (request) => handle(request).catch(explain) };
-}
-
-function userRefusedFailure(why: string | undefined): Failure {
-  return new Failure({
-    reason: 'endpoint-login-refused',
-    what: 'etcd does not allow this user to do that',
-    why,
-    next: 'use --user NAME for a user that has the right; snapshots, status and maintenance need the role root',
-  });
 }

@@ -1,0 +1,47 @@
+/** What may stand between a user and etcd: load balancers and a slow link. Each resolves to its port on loopback. */
+import { once } from 'node:events';
+import { connect as connectHttp2, createServer as createHttp2Server } from 'node:http2';
+import { connect, createServer, type AddressInfo, type Server, type Socket } from 'node:net';
+import type { SecureContextOptions } from 'node:tls';
+
+async function listen(server: Server, stack: AsyncDisposableStack): Promise<number> {
+  const sockets = new Set<Socket>();
+  server.on('connection', (socket: Socket) => sockets.add(socket));
+  stack.defer(() => {
+    server.close();
+    for (const socket of sockets) socket.destroy();
+  });
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  return (server.address() as AddressInfo).port;
+}
+
+/** Sends each connection to the next URL. A connection stalls once etcd has sent `maxBytes` over it. */
+export function balanceConnections(urls: readonly string[], stack: AsyncDisposableStack, maxBytes = Infinity) {
+  let count = 0;
+  const server = createServer((client) => {
+    const etcd = connect(Number(new URL(urls[count++ % urls.length] ?? '').port), '127.0.0.1');
+    client.on('error', () => undefined).on('close', () => etcd.destroy());
+    etcd.on('error', () => undefined).on('close', () => client.destroy());
+    etcd.on('data', (chunk: Buffer) => (etcd.bytesRead > maxBytes ? etcd.pause() : client.write(chunk)));
+    client.pipe(etcd);
+  });
+  return listen(server, stack);
+}
+
+/** Accepts plain gRPC, and sends each call to the next URL. */
+export function balanceCalls(urls: readonly string[], tls: SecureContextOptions, stack: AsyncDisposableStack) {
+  const sessions = urls.map((url) => connectHttp2(url, tls).on('error', () => undefined));
+  stack.defer(() => sessions.forEach((session) => session.destroy()));
+  let count = 0;
+  const server = createHttp2Server().on('sessionError', () => undefined);
+  server.on('stream', (client, headers) => {
+    const etcd = sessions[count++ % sessions.length]?.request({ ...headers, ':scheme': 'https' });
+    if (etcd === undefined) return;
+    let trailers = {};
+    client.on('error', () => undefined).on('wantTrailers', () => client.sendTrailers(trailers));
+    etcd.on('error', () => client.destroy()).on('trailers', (received: object) => (trailers = received));
+    etcd.on('response', (reply) => client.closed || client.respond(reply, { waitForTrailers: true }));
+    client.pipe(etcd).pipe(client);
+  });
+  return listen(server, stack);
+}
