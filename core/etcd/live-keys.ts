@@ -9,7 +9,7 @@ import type { KeyListingSource } from '../protocol/messages.ts';
 import type { KeysQuery } from '../protocol/paths.ts';
 import { GrpcError, grpcStatus } from '../grpc/session.ts';
 import { PinnedDatabaseReader } from './pinned-database.ts';
-import { MemberClient, type KeyRange, type MemberEndpoint } from './member-client.ts';
+import { isReadConfirmedByQuorum, MemberClient, type KeyRange, type MemberEndpoint } from './member-client.ts';
 import type { KeyPageReply } from './messages.ts';
 import { nextPageKeyRange, rangeForKeyOrPrefix, type KeyPageSummary } from './next-range.ts';
 import { memberNotRespondingFailure } from './silent-member.ts';
@@ -68,7 +68,7 @@ export async function openLiveKeyStream(
         etcdClusterId,
         memberId,
         revision: selection.revision ?? revision,
-        ...('revision' in readCheck ? {} : { unconfirmed: readCheck.unconfirmed }),
+        ...(isReadConfirmedByQuorum(readCheck) ? {} : { unconfirmed: readCheck.unconfirmed }),
         ...omitUndefined({ members: memberList?.members.filter(({ learner }) => !learner).length }),
       },
       records: streamRecordsThenClose(listing, client, { node, signal }),

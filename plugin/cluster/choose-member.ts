@@ -93,7 +93,8 @@ export async function openMemberSession(
   withPki = false,
 ): Promise<AgentSession> {
   if (nodeName === undefined) {
-    const { session, answer: memberList } = await openFirstRespondingSession(connection, signal, fetchMembers);
+    const { session, answer: memberList } = await openFirstRespondingSession(connection, signal, fetchMembersIfAllowed);
+    if (memberList === undefined) return session;
     const localMember = memberList.members.find(({ id }) => id === memberList.memberId);
     const mayBeExternal = withPki && connection.nodes.length > memberList.members.length;
     if (!mayBeExternal && isMemberListConclusive(memberList, connection) && localMember?.status?.readMs !== undefined) {
@@ -106,6 +107,14 @@ export async function openMemberSession(
     await resolveSnapshotSourceNode(connection, nodeName, signal, new Set(), withPki),
     signal,
   );
+}
+
+/** Undefined for an etcd user who may use keys, but may not see the members' status. */
+async function fetchMembersIfAllowed(session: AgentSession, signal: AbortSignal): Promise<MembersReply | undefined> {
+  return await fetchMembers(session, signal).catch((error: unknown) => {
+    if (error instanceof Failure && error.reason === 'endpoint-login-refused') return undefined;
+    throw error;
+  });
 }
 
 /**

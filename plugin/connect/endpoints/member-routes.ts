@@ -16,6 +16,7 @@ import { memberKeyRoutes } from '../../../core/member/key-routes.ts';
 import { memberMaintenanceRoutes } from '../../../core/member/maintenance-routes.ts';
 import type { ServedMember } from '../../../core/member/served-member.ts';
 import { snapshotRoute } from '../../../core/member/snapshot-route.ts';
+import { authRequiredDetails, isAuthErrorText } from '../../../core/protocol/auth-required.ts';
 import type { LocalMemberInfo } from '../../../core/protocol/inspection.ts';
 import { protocolVersion } from '../../../core/protocol/paths.ts';
 import { route, type Route, type Routes } from '../../../core/server/route.ts';
@@ -36,7 +37,13 @@ export function memberRoutes(member: MemberEndpoint, node: string): Routes {
     snapshotRoute(served(member), 'never'),
     ...memberKeyRoutes(served(withScratch), () => Promise.reject(needsNodeFailure('decryption'))),
     ...memberMaintenanceRoutes(served(member)),
-    route(agentApi.members, () => inspectMembers(member, node)),
+    route(agentApi.members, async () => {
+      const reply = await inspectMembers(member, node);
+      // etcd 3.6 lists the members to every user, but shows their status only to root.
+      const { error = '' } = reply.members.find(({ id }) => id === reply.memberId) ?? {};
+      if (isAuthErrorText(error)) throw new Failure(authRequiredDetails(error, node));
+      return reply;
+    }),
     route(agentApi.keys, async ({ signal }) => keysReply(await openLiveKeyStream(member, { node, signal }), node)),
     route(agentApi.report, () => ({ protocol: protocolVersion, version: programVersion, build: programBuild, node })),
     route(inspectionApi.details, async ({ signal }) => {
