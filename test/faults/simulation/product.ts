@@ -206,7 +206,7 @@ standIn('../../../plugin/operation/coordination/relay.ts', {
     [Symbol.dispose] = () => undefined;
   },
 });
-standIn<typeof agentSession>('../../../plugin/connect/agent/agent-session.ts', { AgentSession: SimulatedSession });
+standIn<typeof agentSession>('../../../plugin/connect/agent/agent-session.ts', { RemoteSession: SimulatedSession });
 standIn<typeof ask>('../../../plugin/report/ask.ts', {
   confirmDestructiveAction: laptop.answered,
   validateConfirmationFlags: () => undefined,
