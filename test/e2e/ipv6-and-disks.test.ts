@@ -1,5 +1,9 @@
-/** The main commands on nodes that have no IPv4 addresses. The cases build on each other (@sequence). */
-import { expect } from '@jest/globals';
+/**
+ * The main commands on nodes that have no IPv4 addresses, and keep etcd's data on a disk of its own. The cases build
+ * on each other (@sequence).
+ */
+import { afterAll, expect } from '@jest/globals';
+import { moveDataToDisks } from '../lab/data-disk.ts';
 import { done } from '../support/local/expect-code.ts';
 import { testAll } from '../support/local/tier.ts';
 import { poweredOff } from './injuries.ts';
@@ -9,14 +13,20 @@ import { clusterName } from './stage.ts';
 import type { Stranger } from './stranger.ts';
 
 let user: Stranger;
+let disks: AsyncDisposable | undefined;
+afterAll(() => disks?.[Symbol.asyncDispose]());
 useOwnLab(
   (usual) => ({ ...usual, count: 3, worker: false, ipv6: true }),
-  (ready) => (user = ready),
+  async (ready) => {
+    user = ready;
+    disks = await moveDataToDisks(user.lab);
+  },
 );
 
 testAll(
   'doctor over SSH finds the other nodes from one, with nothing installed',
   async () => {
+    expect(await user.shell('cp1', 'findmnt -no FSTYPE,FSROOT /var/lib/etcd')).toMatch(/^ext4 +\/$/m);
     expect(await user.shell('cp1', 'ip -4 address show scope global')).toBe('');
     const { stdout } = await user.onLaptop(['doctor', '--ssh', 'deploy@[fd99::11]', '-o', 'json']);
     const { findings, ...report } = JSON.parse(stdout) as { findings: { severity: string; rule: string }[] };
