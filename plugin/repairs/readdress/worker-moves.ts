@@ -97,7 +97,9 @@ edit() {
     [ -f "$file" ] || continue
     file=$(readlink -f "$file")
     if sed -E "$moves" "$file" | cmp -s - "$file"; then continue; fi
-    cp -p --parents "$file" "$kept"
+    # In coreutils 9.1, cp -p --parents fails unless it runs in /.
+    mkdir -p "$kept\${file%/*}"
+    cp -p "$file" "$kept$file"
     cp -a "$file" "$file.new"
     sed -E "$moves" "$file" >"$file.new"
     sync "$kept$file" "$file.new"
