@@ -31,10 +31,21 @@ describe('prune --keep-last 1, with unsigned snapshots', () => {
     return { store, entry: { ...entry, manifest } };
   };
   const plain = (time: string, more = {}) => snapshot(time, { verified: false, ...more });
+  const fromEndpoint = (time: string) => {
+    const { entry } = plain(time);
+    if (entry.kind !== 'snapshot') throw new Error('not a snapshot');
+    return { store, entry: { ...entry, manifest: { ...entry.manifest, fromEndpoint: true } } };
+  };
 
   test.each([
     ['deletes the older ones from a local directory', 'file:///b', [plain('10:00'), plain('09:00')], ['09:00']],
     ['deletes none from a bucket', 's3://b', [plain('10:00'), plain('09:00')], []],
+    [
+      'judges those from --endpoints in a bucket too, apart from the signed backups',
+      's3://b',
+      [fromEndpoint('11:00'), fromEndpoint('10:00'), signed('09:00')],
+      ['10:00'],
+    ],
     [
       'never lets them push out a signed backup',
       'file:///b',
