@@ -62,7 +62,10 @@ export async function openCluster(options: OpenClusterOptions): Promise<ClusterC
     if (!(connection instanceof Failure)) return connection;
     if (machines.length > 0 || !hasEndpointHint(flags, context.environment)) throw connection;
     const { hasNoOtherRoute } = await import('../connect/endpoints/last-resort.ts');
-    if (!(await hasNoOtherRoute(connection, flags, context.environment))) throw connection;
+    const connectByDefault = () => connectToCluster(flags, context);
+    if (!(await hasNoOtherRoute(connection, { flags, environment: context.environment, connectByDefault }))) {
+      throw connection;
+    }
   }
   chooseEndpoints(options);
   return await (await import('../connect/endpoints/connect-endpoints.ts')).connectToEndpoints(flags, context);
