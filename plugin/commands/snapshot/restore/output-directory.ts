@@ -11,7 +11,10 @@ import { removeLeftoverFolders, tempFolderPrefix } from '../../../snapshot-files
  */
 export async function assertEmptyDirectory(directory: string, flag: string): Promise<void> {
   await removeLeftoverFolders(directory);
-  const names = await readdir(directory).catch(fallbackOn(['ENOENT'], []));
+  assertNoNames(directory, flag, await readdir(directory).catch(fallbackOn(['ENOENT'], [])));
+}
+
+function assertNoNames(directory: string, flag: string, names: readonly string[]): void {
   if (names.length === 0) return;
   throw refusalFailure({
     reason: 'directory-not-empty',
@@ -25,18 +28,26 @@ export async function assertEmptyDirectory(directory: string, flag: string): Pro
 export interface OutputDirectory {
   /** Where to write. It is inside the directory, because that may be a mount point, or its parent may be read-only. */
   readonly partPath: string;
-  /** Syncs the content, and moves it into place. */
+  /** Syncs the content, and moves it into place. @throws {Failure} `directory-not-empty` if a name is taken by now. */
   readonly commit: () => Promise<void>;
 }
 
 /** @param undo receives the steps that remove everything created here, even after `commit`. */
-export async function createOutputDirectory(directory: string, undo: AsyncDisposableStack): Promise<OutputDirectory> {
+export async function createOutputDirectory(
+  directory: string,
+  flag: string,
+  undo: AsyncDisposableStack,
+): Promise<OutputDirectory> {
   await createMissingDirectories(resolve(directory), undo);
   const partPath = await mkdtemp(join(directory, await tempFolderPrefix()));
   undo.defer(() => rm(partPath, { recursive: true, force: true }));
   const commit = async () => {
     await syncTree(partPath);
-    for (const name of await readdir(partPath)) {
+    const names = await readdir(partPath);
+    // An etcd may have started here while we read the snapshot, and a rename would replace its log.
+    const takenNames = (await readdir(directory)).filter((name) => names.includes(name));
+    assertNoNames(directory, flag, takenNames);
+    for (const name of names) {
       await rename(join(partPath, name), join(directory, name));
       undo.defer(() => rm(join(directory, name), { recursive: true, force: true }));
     }

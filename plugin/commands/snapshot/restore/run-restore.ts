@@ -134,8 +134,8 @@ async function writeDirectories(
 ) {
   const { dataDir, walDir } = request;
   await using undo = new AsyncDisposableStack();
-  const data = await createOutputDirectory(dataDir, undo);
-  const wal = walDir === undefined ? undefined : await createOutputDirectory(walDir, undo);
+  const data = await createOutputDirectory(dataDir, '--data-dir', undo);
+  const wal = walDir === undefined ? undefined : await createOutputDirectory(walDir, '--wal-dir', undo);
   requireFreeSpace(await getFreeDiskSpace(dataDir), { bytes: summary.databaseBytes }, (why) =>
     refusalFailure({
       reason: 'disk-full',
