@@ -5,7 +5,7 @@ import { once } from '../../../core/once.ts';
 import { planCheckedRetention, type RetentionOptions } from '../../../core/retention/plan-retention.ts';
 import { damagedBackupText } from '../../../core/snapshot/catalog.ts';
 import { emptyHistory, historyOf } from '../../../core/snapshot/lineage.ts';
-import type { ClusterIdentity, SnapshotManifest } from '../../../core/snapshot/manifest.ts';
+import { isSameCluster, type ClusterIdentity, type SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import { fetchBackupStates } from '../../cluster/backup-states.ts';
 import type { CommandContext, CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
 import { confirmDestructiveAction } from '../../report/ask.ts';
@@ -64,6 +64,7 @@ export async function runSnapshotPrune(
   const { decisions, warnings } = await planPrune(catalog, {
     rules,
     owner: ownership,
+    etcdClusterId: connection.route === 'endpoints' ? connection.etcdClusterId : undefined,
     snapshotsInUse,
     nowMs: Date.now(),
     signal,
@@ -118,18 +119,36 @@ export async function planPrune(
   {
     snapshotsInUse,
     owner,
+    etcdClusterId,
     isDamaged = () => Promise.resolve(false),
     ...retentionOptions
   }: Omit<RetentionOptions, 'inUse' | 'schedule'> & {
     /** Snapshots that an agent is reading for a restore or drill, as `URL NAME`. */
     readonly snapshotsInUse: ReadonlySet<string>;
+    /** Set with --endpoints, where neither a CA nor a history tells this cluster's snapshots from those of a copy. */
+    readonly etcdClusterId?: string | undefined;
     /** Checks a snapshot before others are deleted in its favor. */
     readonly isDamaged?: (entry: PruneDecision['entry']) => Promise<boolean>;
   },
 ): Promise<{ readonly decisions: PruneDecision[]; readonly warnings: string[] }> {
   const decisions: PruneDecision[] = [];
   const warnings: string[] = [];
-  for (const [store, storeEntries] of Map.groupBy(entries, (entry) => entry.store)) {
+  // A copy that was restored from a snapshot has the original's UID, and may have its name too.
+  const mayBeOfCopy = ({ entry }: PruneDecision['entry']) => {
+    if (etcdClusterId === undefined || entry.kind !== 'snapshot') return false;
+    const { cluster } = entry.manifest;
+    const isExactMatch =
+      cluster.uid === owner.cluster.uid &&
+      cluster.name === owner.cluster.name &&
+      cluster.etcdClusterId === etcdClusterId;
+    return isSameCluster(cluster, owner.cluster) && !isExactMatch;
+  };
+  for (const entry of entries.filter(mayBeOfCopy)) {
+    const because = ['from a copy of this cluster, or from before a restore: neither counted nor deleted'];
+    decisions.push({ entry, stays: true, because, isForeign: true });
+  }
+  const judgedEntries = entries.filter((entry) => !mayBeOfCopy(entry));
+  for (const [store, storeEntries] of Map.groupBy(judgedEntries, (entry) => entry.store)) {
     const snapshots = storeEntries.flatMap((catalogEntry) =>
       catalogEntry.entry.kind === 'snapshot' ? [{ ...catalogEntry.entry, catalogEntry }] : [],
     );

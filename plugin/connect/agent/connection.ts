@@ -152,6 +152,7 @@ interface Routes {
   /** Straight to etcd. Each member that answers stands in for a node. */
   endpoints: {
     readonly endpoints: readonly GivenEndpoint[];
+    readonly etcdClusterId: string;
     /** Takes the place of `open`: the routes are served in this process, so there is no stream. */
     readonly openInPlugin: (node: ClusterNodeInfo) => AgentSession;
   };

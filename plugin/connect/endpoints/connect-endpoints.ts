@@ -78,6 +78,7 @@ export async function connectToEndpoints(
   return {
     route: 'endpoints',
     cluster,
+    etcdClusterId: clusterId,
     nodes: [...routesByNode.keys()].map((name) => ({
       name,
       addresses: [],

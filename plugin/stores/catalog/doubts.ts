@@ -12,6 +12,7 @@ import {
   withoutSetAside,
   describeDifferences,
   findHeads,
+  maxRecentMs,
   readLines,
   recentlyReplaced,
   takenMs,
@@ -25,6 +26,7 @@ import {
   type NamedBackup,
 } from '../../../core/snapshot/manifest.ts';
 import type { ClusterSelector } from './catalog.ts';
+import { isEndpointSave } from './trust.ts';
 
 const chooseByNameAdvice = advise`instead of latest, use a snapshot name from this list: $ kubectl etcd snapshot list STORE --all-clusters`;
 const maxListed = 10;
@@ -122,6 +124,10 @@ export function doubtAbout(
   if (largerBackup !== undefined) {
     return { why: `it holds far less than ${largerBackup.name}: ${sizeDrop?.why}`, alternative: largerBackup };
   }
+  const rival = findRivalEndpointSave(latestManifest, ownBackups, cluster);
+  if (rival !== undefined) {
+    return { why: `it is not signed, and ${rival.name} is from another copy of the cluster`, alternative: rival };
+  }
   const newerBackup = possibleSuccessors(copies, { head: latestManifest, ownBackups, cluster })[0];
   if (newerBackup !== undefined) {
     return {
@@ -145,6 +151,28 @@ export function doubtAbout(
     alternative: ownBackups.find(({ manifest }) => manifest.revision === revision),
     mayBeIntended: true,
   };
+}
+
+/**
+ * A snapshot from --endpoints has no signature or lineage, and a copy of a cluster has the original's UID. Finds a recent
+ * backup that shows two copies at work: it has this cluster's name while `latest` doesn't, or another etcd saved it
+ * when the etcd of `latest` already existed. After a restore, the old etcd saves nothing more.
+ */
+function findRivalEndpointSave(
+  latest: SnapshotManifest,
+  backups: readonly ListedBackup[],
+  cluster: ClusterSelector,
+): ListedBackup | undefined {
+  if (!isEndpointSave(latest)) return undefined;
+  const isSameEtcd = ({ manifest }: ListedBackup) => manifest.cluster.etcdClusterId === latest.cluster.etcdClusterId;
+  const firstMs = backups.filter(isSameEtcd).reduce((ms, backup) => Math.min(ms, takenMs(backup)), Infinity);
+  const hasOwnName = (manifest: SnapshotManifest) => manifest.cluster.name === cluster?.name;
+  return backups
+    .filter((backup) => !isSameEtcd(backup) && Date.parse(latest.time) - takenMs(backup) < maxRecentMs)
+    .filter((backup) =>
+      hasOwnName(backup.manifest) === hasOwnName(latest) ? takenMs(backup) > firstMs : hasOwnName(backup.manifest),
+    )
+    .sort((a, b) => takenMs(b) - takenMs(a))[0];
 }
 
 /**
