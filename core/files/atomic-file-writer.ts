@@ -1,5 +1,5 @@
 import { constants } from 'node:fs';
-import { open, rename, unlink } from 'node:fs/promises';
+import { open, rename, stat, unlink } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import type { Failure } from '../failure.ts';
 import { SequentialFileWriter } from './sequential-file-writer.ts';
@@ -69,6 +69,10 @@ export class AtomicFileWriter implements AsyncDisposable {
     try {
       await this.#file.sync();
       await this.#file.close();
+      // If this process was suspended for long, another writer may have taken the temporary name.
+      if ((await stat(partPath)).size !== this.writtenBytes) {
+        throw new Error(`another program has replaced ${partPath}`);
+      }
       // The caller may have aborted during a long sync. In that case, the file must not get its final name.
       signal?.throwIfAborted();
       if (replace) await rename(partPath, path);

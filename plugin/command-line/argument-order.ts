@@ -7,7 +7,7 @@ import { renameEtcdctlFlags } from './etcdctl-spellings.ts';
  * flags, so that commander reports the right word.
  */
 export function reorderArguments(program: Command, typedArgs: readonly string[]): string[] {
-  const args = renameEtcdctlFlags(typedArgs).flatMap(withoutSwitchValue);
+  const args = renameEtcdctlFlags(typedArgs);
   const [first, topic, ...rest] = args;
   if (first === 'help') {
     if (topic === undefined) return ['--help'];
@@ -26,13 +26,6 @@ export function reorderArguments(program: Command, typedArgs: readonly string[])
     index += wordCount;
   }
   return [...path, ...flags, ...args.slice(index)];
-}
-
-/** Scripts for etcdctl give these switches a value, which commander doesn't accept. */
-function withoutSwitchValue(word: string): string[] {
-  const [, name, value] = /^--(insecure-transport|insecure-skip-tls-verify)=(true|false)$/.exec(word) ?? [];
-  if (name === undefined) return [word];
-  return [value === 'true' ? `--${name}` : `--no-${name}`];
 }
 
 function findSubcommand(word: string, group: Command): Command | undefined {

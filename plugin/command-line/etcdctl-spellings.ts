@@ -17,6 +17,8 @@ export function renameEtcdctlFlags(args: readonly string[]): string[] {
     if (word === '-w' && writeOutPattern.test(next)) return '--write-out';
     const [, attachedFormat = ''] = /^-w=?(.+)$/.exec(word) ?? [];
     if (writeOutPattern.test(attachedFormat)) return `--write-out=${attachedFormat}`;
+    const [, name, value] = /^--(insecure-transport|insecure-skip-tls-verify)=(true|false)$/.exec(word) ?? [];
+    if (name !== undefined) return value === 'true' ? `--${name}` : `--no-${name}`;
     if (!knowsAllMembers) return word;
     if (word === '--cluster=false') return [];
     const isBare = word === '--cluster' && /^(?:-|(?:endpoint|status|health|defrag)$)/.test(next);

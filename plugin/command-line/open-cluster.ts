@@ -60,7 +60,8 @@ export async function openCluster(options: OpenClusterOptions): Promise<ClusterC
   if (knownRouteOf(context).usesEndpoints !== true && !hasEndpointFlag(flags)) {
     const connection = await catchFailure(openAgents(options));
     if (!(connection instanceof Failure)) return connection;
-    if (machines.length > 0 || !hasEndpointHint(flags, context.environment)) throw connection;
+    if (machines.length > 0) throw connection;
+    if (!hasEndpointHint(flags, context.environment)) throw withEndpointsAdvice(connection, options);
     const { hasNoOtherRoute } = await import('../connect/endpoints/last-resort.ts');
     const connectByDefault = () => connectToCluster(flags, context);
     if (!(await hasNoOtherRoute(connection, { flags, environment: context.environment, connectByDefault }))) {
@@ -69,6 +70,13 @@ export async function openCluster(options: OpenClusterOptions): Promise<ClusterC
   }
   chooseEndpoints(options);
   return await (await import('../connect/endpoints/connect-endpoints.ts')).connectToEndpoints(flags, context);
+}
+
+function withEndpointsAdvice(failure: Failure, { needsNode }: OpenClusterOptions): Failure {
+  const { reason, what, why, exit, advice } = failure;
+  if (reason !== 'no-kubeconfig' || needsNode !== undefined) return failure;
+  const next = inLines([advice, "or talk to etcd itself, with etcdctl's --endpoints, --cacert, --cert and --key"]);
+  return new Failure({ reason, what, why, exit, cause: failure, next });
 }
 
 /** Makes the command talk to etcd itself. @throws {Failure} `needs-node`. */

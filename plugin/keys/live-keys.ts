@@ -1,6 +1,7 @@
 import { KeyValueReader } from '../../core/database/key-value-stream.ts';
 import { agentApi } from '../../core/endpoints/agent.ts';
 import type { AgentRequest } from '../../core/endpoints/endpoint.ts';
+import { advise, Failure } from '../../core/failure.ts';
 import { flatten } from '../../core/flatten.ts';
 import { decodeJson, type DecodeErrorContext } from '../../core/protocol/decode.ts';
 import { KeyRecordReader, readRecords, type RecordReader } from '../../core/protocol/key-records.ts';
@@ -35,6 +36,7 @@ export class LiveKeyReader implements KeyReader, Disposable {
   /**
    * Opens a session to an etcd member.
    * @param options.revision read the state right after this revision; default: the newest.
+   * @param options.needsQuorum fail instead of warning if the member may lack acknowledged writes.
    * @param options.first the first query, sent right away to save a round trip.
    * @throws {Failure} the same failures as `openMemberSession`.
    */
@@ -42,6 +44,7 @@ export class LiveKeyReader implements KeyReader, Disposable {
     options: CommandInput<{ readonly from?: string }> & {
       readonly revision: number | undefined;
       readonly first?: KeysQuery | undefined;
+      readonly needsQuorum?: boolean;
     },
   ): Promise<LiveKeyReader> {
     const { context, flags, open, first: firstQuery, revision } = options;
@@ -124,7 +127,7 @@ export class LiveKeyReader implements KeyReader, Disposable {
     query: KeysQuery,
     Reader: new (origin: DecodeErrorContext) => RecordReader<Key>,
   ): AsyncGenerator<Iterable<Key>, void, undefined> {
-    const { revision, context } = this.#options;
+    const { revision, context, needsQuorum = false } = this.#options;
     const { terminal, signal } = context;
     const { node } = this.session;
     const errorContext = { what: 'the list of keys', node };
@@ -134,6 +137,15 @@ export class LiveKeyReader implements KeyReader, Disposable {
     this.#startedRequest = undefined;
     const reply = earlyReply ?? (await this.session.stream(request, signal));
     const source = parseSourceHeader(reply, node);
+    if (needsQuorum && source.unconfirmed !== undefined) {
+      throw new Failure({
+        reason: 'no-quorum',
+        what: 'cannot confirm that the member has every acknowledged write',
+        node,
+        why: source.unconfirmed,
+        next: advise`to read its data anyway, add --consistency s`,
+      });
+    }
     for await (const keys of readRecords(withProgress(reply.bytes, progress), new Reader(errorContext))) {
       // On a terminal, end the progress line before yielding, or it would get mixed into the results.
       if (terminal.isTerminal) progress.end();

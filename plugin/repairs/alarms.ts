@@ -26,8 +26,13 @@ import { formatSize } from '../report/units.ts';
 export async function runAlarmList({ flags, context, open }: CommandInput): Promise<ExitCode> {
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
   using progress = new Progress(context.terminal, 'connecting to the nodes');
-  const { connection, alarms } = await inspectAlarms({ ...context, open, progress });
+  const { connection, alarms, quorum } = await inspectAlarms({ ...context, open, progress });
   progress.end();
+  if (quorum !== 'kept') {
+    context.terminal.note(
+      'warning: no quorum was confirmed, so these are only the alarms that the answering members know',
+    );
+  }
   printAlarms(
     { connection, alarms, context, format },
     alarms.length === 0 ? 'no alarms' : `${formatAlarmCount(alarms)} raised`,
@@ -90,6 +95,7 @@ async function inspectAlarms({ open, progress, signal }: Pick<RepairSources, 'op
     : alarms;
   return {
     connection,
+    quorum: cluster.quorum,
     alarms: assessments.map((assessment) => ({
       ...assessment,
       next: assessment.next && withEtcdFlag(assessment.next, connection.etcd),

@@ -1,3 +1,4 @@
+import { lstat, unlink } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import type { Message } from '../../core/advice.ts';
 import { advise, exitCode, Failure, messageOf, refusalFailure, systemErrorCode } from '../../core/failure.ts';
@@ -9,6 +10,8 @@ import { quotedCommand } from '../../core/shell.ts';
 import { diskCauseOf, isOutOfSpace } from '../../core/system-errors.ts';
 
 const overwriteAdvice = 'name another file, or overwrite it with --overwrite';
+/** A running save writes far more often. Without a limit, one killed cron job would block all later ones. */
+const abandonedAfterMinutes = 15;
 
 /**
  * Starts writing a local file as FILE.part.
@@ -21,11 +24,11 @@ export async function createPartFile(
   options: { readonly expectedBytes: number; readonly replace: boolean },
 ): Promise<AtomicFileWriter> {
   if (!options.replace && (await exists(path))) throw refusal('file-exists', `${path} exists`, overwriteAdvice);
-  const directory = dirname(path);
+  const [directory, partPath] = [dirname(path), `${path}.part`];
+  await removeIfAbandoned(partPath);
   requireFreeSpace(await readFreeSpace(directory), { bytes: options.expectedBytes }, (why) =>
     diskFullFailure(directory, why),
   );
-  const partPath = `${path}.part`;
   return await AtomicFileWriter.create({
     path,
     partPath,
@@ -38,10 +41,17 @@ export async function createPartFile(
       return refusal(
         'part-exists',
         `${path}.part exists: another save is writing it, or one was killed`,
-        advise`if none is running: $ rm ${path}.part`,
+        advise`if none is running: $ rm ${path}.part; a save does that itself once the file is ${abandonedAfterMinutes} minutes old`,
       );
     },
   });
+}
+
+/** If this fails, creating the file reports why. */
+async function removeIfAbandoned(partPath: string): Promise<void> {
+  const stats = await lstat(partPath).catch(() => undefined);
+  if (stats?.isFile() !== true || Date.now() - stats.mtimeMs < abandonedAfterMinutes * 60_000) return;
+  await unlink(partPath).catch(() => undefined);
 }
 
 async function exists(path: string): Promise<boolean> {

@@ -14,7 +14,7 @@ import type { Stranger } from './stranger.ts';
 
 let user: Stranger;
 let disks: AsyncDisposable | undefined;
-afterAll(() => disks?.[Symbol.asyncDispose]());
+afterAll(async () => await disks?.[Symbol.asyncDispose]());
 useOwnLab(
   (usual) => ({ ...usual, count: 3, worker: false, ipv6: true }),
   async (ready) => {

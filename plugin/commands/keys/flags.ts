@@ -34,6 +34,7 @@ export const liveGetFlags = {
   '--prefix': 'Print all keys that start with KEY',
   '--keys-only': 'Print names without values',
   '--print-value-only': { text: 'Print each value as it is, and a newline', hidden: true },
+  '--consistency <level>': { text: 'l fails without a quorum, and s only warns', hidden: true },
   '--limit <count>': 'With --prefix: print at most this many keys',
   '--show-managed-fields': 'Include managedFields',
   '--via-server': 'Let the API server decode unknown fields, using a dry run that stores nothing',

@@ -32,7 +32,7 @@ export async function runGet(options: Options): Promise<ExitCode> {
   const limit = parseLimit(flags.limit);
   if (flags.printValueOnly === true) return await printValues(options, { revision, limit });
   const firstQuery = flags.prefix === true ? undefined : { keys: candidateKeys(options), values: true };
-  using reader = await LiveKeyReader.open({ ...options, revision, first: firstQuery });
+  using reader = await LiveKeyReader.open({ ...options, revision, first: firstQuery, needsQuorum: needsQuorum(flags) });
   if (flags.prefix === true && flags.keysOnly === true) {
     return await listKeys({ reader, prefix: target, withValues: false, isJson: format === 'json', terminal, limit });
   }
@@ -61,6 +61,14 @@ export async function runGet(options: Options): Promise<ExitCode> {
   return exitCode.done;
 }
 
+/** A script for etcdctl relies on a failure if the value may be outdated. A person in an outage wants the value. */
+function needsQuorum({ printValueOnly, consistency = printValueOnly === true ? 'l' : 's' }: LiveGetFlags): boolean {
+  if (consistency !== 'l' && consistency !== 's') {
+    throw wrongUsage(`--consistency cannot be "${consistency}"`, 'give l (linearizable) or s (serializable)');
+  }
+  return consistency === 'l';
+}
+
 /** As in etcdctl, 0 means no limit. */
 function parseLimit(text = '0'): number {
   if (!/^\d+$/.test(text)) throw wrongUsage(`--limit cannot be "${text}"`, 'give a whole number');
@@ -76,7 +84,7 @@ async function printValues(
   if (hasFormat || (name ?? flags.namespace ?? flags.allNamespaces ?? flags.keysOnly) !== undefined) {
     throw wrongUsage('--print-value-only takes one key or prefix, and no -o, -n, -A or --keys-only');
   }
-  using reader = await LiveKeyReader.open({ ...options, revision });
+  using reader = await LiveKeyReader.open({ ...options, revision, needsQuorum: needsQuorum(flags) });
   const key = encodeKeyAsByteString(target);
   async function* lines() {
     const entries = flags.prefix === true ? firstKeys(reader.keysWithValues([key]), limit) : [await reader.find([key])];

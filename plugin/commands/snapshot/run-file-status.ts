@@ -28,7 +28,7 @@ export async function runFileStatus(
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
   const etcdutlFormat = parseWriteOut(flags);
   await using source = await openSnapshot(options);
-  const manifest = await readManifest(source.plainFile);
+  const foundManifest = await readManifest(source.plainFile);
   using progress = new Progress(terminal, `reading ${file}`);
   const status = await readStatus(source, {
     signal,
@@ -37,6 +37,10 @@ export async function runFileStatus(
   const takenAt = await readTakenTime(await openDatabase(source));
   progress.end();
   signal.throwIfAborted();
+  const manifest = foundManifest?.revision === status.summary.revision ? foundManifest : undefined;
+  if (manifest !== foundManifest) {
+    terminal.note(`warning: ignoring the manifest of ${file}, which describes another snapshot`);
+  }
   if (etcdutlFormat !== undefined) {
     terminal.print(formatLikeEtcdutl(status, etcdutlFormat));
   } else if (format === 'json' || format === 'yaml') {

@@ -192,7 +192,8 @@ function endpointSaveWarnings(decisions: readonly PruneDecision[], { name, uid }
     ({ entry: { entry }, isForeign }) => !isForeign && entry.kind === 'snapshot' && isEndpointSave(entry.manifest),
   );
   if (length === 0) return [];
-  const sameNameText = uid === undefined ? `; another etcd with the same cluster ID is also named ${name}` : '';
+  const sameNameText =
+    uid === undefined ? `; if another etcd has the same cluster ID, its snapshots count as ${name}'s too` : '';
   return [`not verified: who wrote the ${formatCount(length, 'unsigned snapshot')} from --endpoints${sameNameText}`];
 }
 

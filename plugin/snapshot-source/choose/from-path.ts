@@ -29,6 +29,7 @@ export async function openPath(snapshotRef: string, openOptions: SnapshotOpenOpt
   if (stats?.isDirectory() === true) return await openFolder(file, openOptions);
   if (stats?.isFile() !== true) return await openOneFile(file, undefined, openOptions);
   refuseDelta(file, userCommand`${dirname(file)}`);
+  await refuseManifest(file);
   const deltaWarning = describeDeltasAfter(basename(file), await listNames(dirname(file)));
   if (deltaWarning !== undefined) openOptions.warn(`${file}: ${deltaWarning}`);
   const open = (chosenEntry?: string) => openOneFile(file, chosenEntry, openOptions);
@@ -148,6 +149,17 @@ export function refuseDelta(file: string, alternative: string): void {
       next: `to use the newest full snapshot without them, give ${alternative} instead`,
     });
   }
+}
+
+/** `ls -t | head -n 1` picks the manifest, because that is written last. @throws {Failure} `not-a-database`. */
+async function refuseManifest(file: string): Promise<void> {
+  const snapshot = file.replace(/\.json$/, '');
+  if (snapshot === file || (await readManifest(snapshot).catch(() => undefined)) === undefined) return;
+  throw refusalFailure({
+    reason: 'not-a-database',
+    what: `${file} is a snapshot's manifest`,
+    next: `give ${userCommand`${snapshot}`} instead`,
+  });
 }
 
 async function listNames(folder: string): Promise<string[]> {

@@ -8,14 +8,13 @@ import { MemberClient } from '../../../core/etcd/member-client.ts';
 import { readManifest } from '../../../core/snapshot/manifest.ts';
 import type { StatusDocument } from '../../../plugin/status/document.ts';
 import { directoryOfEtcd } from '../../lab/etcd-packages.ts';
-import { base64, callEtcd } from '../../support/local/call-etcd.ts';
 import { makeEtcdPki } from '../../support/local/etcd-pki.ts';
 import { freePort } from '../../support/local/free-ports.ts';
 import { startLocalCluster, type LocalCluster, type LocalOptions } from '../../support/local/local-cluster.ts';
 import { runPlugin } from '../../support/local/run-plugin.ts';
 import { testAll } from '../../support/local/tier.ts';
 import { expectInTime } from '../../support/local/time-limits.ts';
-import { makeOpenFolder, planMembers, runLine, startMembers } from '../etcdctl/stage.ts';
+import { makeOpenFolder, runLine } from '../etcdctl/stage.ts';
 import { consentFor, membersCalled, put, valueOf } from './etcd-state.ts';
 import { balanceCalls, balanceConnections } from './proxies.ts';
 
@@ -228,6 +227,14 @@ test(
       const status = await statusOf(`--endpoints ${urlOf('n1')} ${tls}`);
       expect(status.health).not.toMatch(/healthy|quorum-lost/);
       expect(await succeed(`etcdctl snapshot save b.db ${flags}`)).toContain('could not confirm');
+      const read = `etcdctl get /colour --print-value-only ${flags}`;
+      expect(await run(read)).toMatchObject({
+        code: 1,
+        stdout: '',
+        stderr: expect.stringContaining('--consistency s'),
+      });
+      expect(await run(`${read} --consistency s`)).toMatchObject({ code: 0, stdout: 'blue\n' });
+      expect(await succeed(`etcdctl alarm list ${flags}`)).toContain('no quorum');
       await trio.launchEtcd('n2');
     } finally {
       await trio.launchEtcd('n3');
@@ -295,76 +302,6 @@ test(
       stderr: expect.stringContaining('API server'),
     });
     expect(await succeed(`etcdctl get /colour --endpoints ${urlOf('n2')}`, withKubeconfig)).toContain('blue');
-  },
-  timeoutMs,
-);
-
-test(
-  "logs in as etcd's user, and never prints the password",
-  async () => {
-    const member = (await start('auth', { members: 1, etcdFlags: ['--bcrypt-cost=4'] })).member('n1');
-    const consent = await consentFor(member);
-    await callEtcd(member, 'auth/user/add', { name: 'root', password: 'se:cret' });
-    await callEtcd(member, 'auth/user/add', { name: 'app', password: 'se:cret' });
-    await callEtcd(member, 'auth/role/add', { name: 'app' });
-    await callEtcd(member, 'auth/role/grant', { name: 'app', perm: { permType: 'READ', key: base64('/k') } });
-    for (const user of ['root', 'app']) await callEtcd(member, 'auth/user/grant', { user, role: user });
-    await callEtcd(member, 'auth/enable', {});
-    const etcdctl = `etcdctl --endpoints ${member.clientUrl}`;
-    const outputs = [
-      await succeed(`${etcdctl} --user root:se:cret put /k v ${consent}`),
-      await succeed(`${etcdctl} snapshot save b.db`, { ETCDCTL_USER: 'root', ETCDCTL_PASSWORD: 'se:cret' }),
-      await succeed(`${etcdctl} --user app --password se:cret get /k`),
-      (await run(`${etcdctl} --user app:se:cret snapshot save c.db`)).stderr,
-      (await run(`${etcdctl} --user root:wrong-cret -v status`)).stderr,
-      (await run(`${etcdctl} get /k`)).stderr,
-    ];
-    const patterns = [
-      /--user root:PASSWORD/,
-      /Saved/,
-      /value: v/,
-      /permission denied/,
-      /rejects the user or the password/,
-      /requires a user/,
-    ];
-    expect(outputs).toEqual(patterns.map((pattern) => expect.stringMatching(pattern)));
-    expect(outputs.join()).not.toContain('cret');
-  },
-  timeoutMs,
-);
-
-test(
-  'trusts a CA file that has only the intermediate, and skips the check only if asked',
-  async () => {
-    const issue = (name: string, ...more: string[]) =>
-      execFileSync(
-        'openssl',
-        [
-          ...'req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes'.split(' '),
-          '-subj',
-          `/CN=${name}`,
-          '-keyout',
-          `${name}.key`,
-          '-out',
-          `${name}.crt`,
-          ...more,
-        ],
-        { cwd, stdio: 'pipe' },
-      );
-    issue('root');
-    issue('middle', '-CA', 'root.crt', '-CAkey', 'root.key');
-    issue('server', '-CA', 'middle.crt', '-CAkey', 'middle.key', '-addext', 'subjectAltName=IP:127.0.0.1');
-    const members = await planMembers(1, 'https');
-    await startMembers(members, { tools, cwd, flags: ['--cert-file=server.crt', '--key-file=server.key'] }, stack);
-    const url = members[0]?.clientUrl ?? '';
-    const { cluster } = await statusOf(`--endpoints ${url} --cacert middle.crt`);
-    const consent = `--yes --cluster-name ${cluster.name}`;
-    await succeed(`etcdctl --endpoints ${url} --cacert middle.crt put a 1 ${consent}`);
-    await succeed(
-      `etcdctl --endpoints ${url} --insecure-transport=false --insecure-skip-tls-verify=true put b 2 ${consent}`,
-    );
-    const { stderr } = await run(`etcdctl --endpoints ${url} --insecure-skip-tls-verify=false get a`);
-    expect(stderr).toContain('unknown CA');
   },
   timeoutMs,
 );

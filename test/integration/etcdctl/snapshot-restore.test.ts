@@ -36,6 +36,8 @@ beforeAll(async () => {
   await real(`${etcdctl} put colour needle-blue && ${etcdctl} snapshot save snapshot.db
     for i in $(seq 12); do head -c 1000000 /dev/zero | ${etcdctl} put large$i; done; ${etcdctl} snapshot save large.db
     ${etcdctl} put last write`);
+  await outputOf(`${etcdctl} snapshot save replaced.db`, { tools: undefined, cwd });
+  cpSync(join(work, 'snapshot.db'), join(work, 'replaced.db'));
   await stack.disposeAsync();
   execFileSync('chmod', ['-R', 'a+rX', work]);
   const bytes = readFileSync(join(work, 'snapshot.db'));
@@ -114,6 +116,8 @@ test.each([
   ['altered.db --data-dir new/data', 5, 'is damaged'],
   ['unsummed.db --data-dir new/data', 5, 'add --skip-hash-check'],
   ['cut.db --data-dir new/data --skip-hash-check', 5, 'is damaged'],
+  ['replaced.db --data-dir new/data', 5, 'replaced.db.json describes another snapshot'],
+  ['replaced.db.json --data-dir new/data', 5, 'replaced.db instead'],
   ['snapshot.db --data-dir used', 5, 'used is not empty'],
   ['snapshot.db --data-dir new/data --wal-dir used', 5, 'give --wal-dir a new or empty directory'],
   ['snapshot.db --data-dir used/file', 1, 'cannot write the data directory'],

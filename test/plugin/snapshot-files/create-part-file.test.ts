@@ -1,6 +1,15 @@
 import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
 import { execFileSync } from 'node:child_process';
-import { mkdirSync, mkdtempSync, readFileSync, readdirSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import {
+  mkdirSync,
+  mkdtempSync,
+  readFileSync,
+  readdirSync,
+  rmSync,
+  statSync,
+  utimesSync,
+  writeFileSync,
+} from 'node:fs';
 import { join } from 'node:path';
 import { createPartFile } from '../../../plugin/snapshot-files/create-part-file.ts';
 
@@ -67,6 +76,19 @@ describe('a file that appears only when it is complete', () => {
     await first.write(Buffer.from('mine'));
     await first.commit({ replace: false });
     expect(readFileSync(path(), 'utf8')).toBe('mine');
+  });
+
+  test("takes over an abandoned part file, whose writer then can't commit the new one", async () => {
+    await using suspended = await createPartFile(path(), once);
+    await suspended.write(Buffer.from('complete'));
+    const anHourAgo = new Date(Date.now() - 3_600_000);
+    utimesSync(suspended.partPath, anHourAgo, anHourAgo);
+    await using next = await createPartFile(path(), once);
+    await next.write(Buffer.from('half'));
+    await expect(suspended.commit({ replace: false })).rejects.toMatchObject({ reason: 'file-unwritable' });
+    expect(readdirSync(directory)).toEqual(['x.db.part']);
+    await next.commit({ replace: false });
+    expect(readFileSync(path(), 'utf8')).toBe('half');
   });
 
   test('rejects a missing directory, and a path that is a directory', async () => {

@@ -15,7 +15,7 @@ import { getFreeDiskSpace, requireFreeSpace } from '../../../../core/files/free-
 import { openFile } from '../../../../core/files/source.ts';
 import { once } from '../../../../core/once.ts';
 import { runBuiltInRestore } from '../../../../core/restore/built-in-restore.ts';
-import { readManifest } from '../../../../core/snapshot/manifest.ts';
+import { manifestPath, readManifest } from '../../../../core/snapshot/manifest.ts';
 import { verifySnapshot } from '../../../../core/snapshot/verify.ts';
 import type { CommandInput } from '../../../connect/context.ts';
 import { Progress } from '../../../report/progress.ts';
@@ -100,6 +100,14 @@ async function checkSnapshot(
     onProgress: (doneBytes, totalBytes) => progress.bytes(doneBytes, totalBytes),
   });
   const blockers = problems.filter(({ reason }) => !skipHashCheck || reason !== 'altered');
+  if (trailer === 'matches' && blockers[0]?.reason === 'differs-from-manifest') {
+    throw refusalFailure({
+      reason: 'snapshot-not-sound',
+      what: `${title} is intact, but ${manifestPath(title)} describes another snapshot`,
+      why: blockers[0].text,
+      next: advise`${nothingTouched}; if you know who replaced the snapshot: $ rm ${manifestPath(title)}`,
+    });
+  }
   if (blockers.length > 0 || summary === undefined) {
     throw refusalFailure({
       reason: 'snapshot-not-sound',
