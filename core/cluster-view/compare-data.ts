@@ -59,11 +59,15 @@ function isAtLeastAsRecent(keptCopy: MemberDataCopy, copy: MemberDataCopy): bool
   return copy.newestRevision <= keptCopy.newestRevision && lastIndex <= (keptCopy.lastEntry?.index ?? 0);
 }
 
-/** `revision 90`, or `about revision 90` if it was estimated from log entries that the database has yet to apply. */
+/**
+ * `revision 90`, or `about revision 90` if it was estimated from log entries that the database has yet to apply. The log
+ * alone gives no estimate, because a restore or a recovery may have raised the revision by any amount.
+ */
 export function describeRevision({
   revision,
   newestRevision,
 }: Pick<MemberDataCopy, 'revision' | 'newestRevision'>): string {
+  if (revision === undefined) return 'an unknown revision';
   return `${newestRevision === revision ? '' : 'about '}revision ${newestRevision}`;
 }
 

@@ -106,7 +106,7 @@ export function findUnreplicatedWrites(
   return {
     copy,
     isAhead,
-    text: `the writes that only ${node} has (${folder} is at ${describeRevision(copy)}, and ${newestCopy.node} at ${newestCopy.revision === newestCopy.newestRevision ? '' : 'about '}${newestCopy.newestRevision})`,
+    text: `the writes that only ${node} has (${folder} is at ${describeRevision(copy)}, and ${newestCopy.node} at ${describeRevision(newestCopy).replace('revision ', '')})`,
   };
 }
 

@@ -35,5 +35,5 @@ function formatNodeNames({ holders }: MemberGroup): string {
 }
 
 export function describeGroupRevision({ revision, knownRevision }: MemberGroup): string {
-  return describeRevision({ revision: knownRevision, newestRevision: revision });
+  return describeRevision({ revision: knownRevision === 0 ? undefined : knownRevision, newestRevision: revision });
 }

@@ -25,6 +25,17 @@ export function findHashDifferences(cluster: Cluster): DataDifference[] {
   );
 }
 
+/** Whether all members that answer, including this node's, were hashed at the same revision and compaction point. */
+export function canCompareHash(node: string, { respondingNodes }: Cluster): boolean {
+  const ownHash = respondingNodes.find(({ name }) => name === node)?.hash;
+  return (
+    ownHash !== undefined &&
+    respondingNodes.every(
+      ({ hash }) => hash?.revision === ownHash.revision && hash.compactRevision === ownHash.compactRevision,
+    )
+  );
+}
+
 /** Members at the same raft index but different revisions, as after restoring each from a different snapshot. */
 export function findRevisionDifferences(cluster: Cluster): DataDifference[] {
   const statuses = cluster.respondingNodes.flatMap(({ details: { member }, memberList }) => [

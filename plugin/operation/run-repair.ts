@@ -94,7 +94,7 @@ export async function runRepair<Request>(
       if (!(error instanceof Failure)) throw error;
       const isUntouched = error.reason === 'cluster-changed' && error.exit === exitCode.refused;
       if (isUntouched && proposal.replan !== undefined) {
-        showNewPlan(terminal, await requestProposal(defineRepair(proposal.replan), runContext));
+        showNewPlan(terminal, proposal, await requestProposal(defineRepair(proposal.replan), runContext));
       }
       throw (await proposal.afterFailure?.(error, runContext)) ?? error;
     }
@@ -217,7 +217,9 @@ It runs the steps, and keeps the journal that lets you resume or roll back.
 }
 
 /** Shows the new plan, or why none is possible, if the cluster changed before the operation touched anything. */
-function showNewPlan(terminal: Terminal, newProposal: Proposal | Refusal): void {
+function showNewPlan(terminal: Terminal, oldProposal: Proposal, newProposal: Proposal | Refusal): void {
+  // The failure says what has changed. The same plan again would only hide that.
+  if (newProposal.is !== 'refusal' && String(newProposal.lines) === String(oldProposal.lines)) return;
   const planText =
     newProposal.is === 'refusal'
       ? `There is no longer a plan: ${formatFailureSummary(newProposal.failure)}`

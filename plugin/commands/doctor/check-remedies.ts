@@ -11,8 +11,9 @@ import {
   joinAdvice,
   adviceText,
 } from '../../../core/advice.ts';
+import { isUnreachable } from '../../../core/coordination/agents.ts';
 import { type Failure, isOneOf } from '../../../core/failure.ts';
-import type { Cluster } from '../../cluster/cluster.ts';
+import { type Cluster, reachableNode, unreachableNodesNotMarkedDead } from '../../cluster/cluster.ts';
 import { withAdvice, type ReportedFinding, type Finding } from '../../diagnosis/finding.ts';
 import { sortByDataLoss, formatRemedyCommand, type Remedy } from '../../diagnosis/remedy.ts';
 import { weighRemedy } from '../../diagnosis/weigh-remedy.ts';
@@ -38,15 +39,38 @@ export function runnableRemedies(findings: readonly Finding[]): Remedy[] {
 
 /**
  * Asks the repair's planner whether it is possible. Non-destructive repairs are accepted without asking, since trying
- * them does no harm.
+ * them does no harm. Asks a second time if an agent doesn't answer.
  */
 export async function askPlanner(repair: Repair, cluster: Cluster, repairer: Repairer): Promise<PlannerAnswer> {
-  return needsNoConfirmation(repair) ? { effects: [] } : await repairer.ask(repair, cluster);
+  if (needsNoConfirmation(repair)) return { effects: [] };
+  const answer = await repairer.ask(repair, cluster);
+  return isUnanswered(answer.failure, cluster) ? await repairer.ask(repair, cluster) : answer;
+}
+
+/**
+ * Whether the failure only means that an agent was late, although it answered the inspection. That says nothing about
+ * whether the repair is possible.
+ */
+export function isUnanswered(failure: Failure | undefined, cluster: Cluster): boolean {
+  if (failure === undefined) return false;
+  const { node, reason, cause } = failure;
+  const hasAnswered =
+    node === undefined
+      ? unreachableNodesNotMarkedDead(cluster).length === 0
+      : reachableNode(cluster, node) !== undefined;
+  return hasAnswered && (reason === 'node-not-reached' || [failure, cause].some(isUnreachable));
+}
+
+/** Whether `remedy` may lose data that `other` would keep. */
+export function mayLoseMoreThan(remedy: Remedy, other: Remedy): boolean {
+  if (remedy.loses === undefined) return false;
+  return other.loses === undefined || (remedy.keepsRevision ?? 0) <= (other.keepsRevision ?? Infinity);
 }
 
 /**
  * Keeps the remedies and steps that their planners accept, and records what data each remedy loses. A refused remedy or
- * step is replaced by the refusal's reason and advice.
+ * step is replaced by the refusal's reason and advice. If a remedy couldn't be checked, its step stays, and no remedy
+ * that may lose more is kept.
  * @param isForCaller if true, also reports refusals caused by this user's permissions or access, to explain why `--fix`
  * didn't act.
  */
@@ -74,9 +98,31 @@ export async function checkRemedies(
     },
   );
   const answers = new Map(await Promise.all(pendingAnswers));
-  return findings.map((finding) =>
-    applyPlannerAnswers(finding, cluster, (repair) => answers.get(formatRemedyCommand(repair)) ?? {}),
-  );
+  const answerTo = (repair: Repair): PlannerAnswer => answers.get(formatRemedyCommand(repair)) ?? {};
+  const isUnchecked = (repair: Repair) => isUnanswered(answerTo(repair).failure, cluster);
+  const uncheckedRemedies = runnableRemedies(findings).filter(isUnchecked);
+  return findings.map((finding) => {
+    const checkedFinding = applyPlannerAnswers(finding, cluster, (repair) =>
+      isUnchecked(repair) ? {} : answerTo(repair),
+    );
+    const { remedies = [], evidence, cautions = [] } = checkedFinding;
+    const isWithheld = (remedy: Remedy) =>
+      isUnchecked(remedy) || uncheckedRemedies.some((other) => mayLoseMoreThan(remedy, other));
+    if (!remedies.some(isWithheld)) return checkedFinding;
+    const notes = uncheckedRemedies
+      .slice(0, 1)
+      .map((remedy) => describeUncheckedRemedy(remedy, answerTo(remedy).failure?.message ?? ''));
+    return {
+      ...checkedFinding,
+      evidence: [...evidence, ...notes],
+      cautions: [...cautions, ...notes],
+      remedies: remedies.filter((remedy) => !isWithheld(remedy)),
+    };
+  });
+}
+
+export function describeUncheckedRemedy(remedy: Remedy, why: string): string {
+  return `could not check ${formatRemedyCommand(remedy)} (${joinWithSemicolons(why)}); try again before any repair that loses more`;
 }
 
 function applyPlannerAnswers(

@@ -8,7 +8,8 @@ import { listMemberDataCopies } from '../../../core/cluster-view/hazards.ts';
 import { exitCode, Failure, catchFailure, refusalFailure, isOneOf } from '../../../core/failure.ts';
 import { keepPolling, pollUntil } from '../../../core/poll.ts';
 import { scaledDelayMs } from '../../../core/time-scale.ts';
-import { snapshotSourceNodes, type Cluster, reachableNode } from '../../cluster/cluster.ts';
+import { snapshotSourceNodes, type Cluster, reachableNode, reachableNodes } from '../../cluster/cluster.ts';
+import { canCompareHash } from '../../cluster/data-differences.ts';
 import type { CommandContext } from '../../connect/context.ts';
 import { whileLoginsFinish } from '../../deliver/machines/overdue-logins.ts';
 import type { Finding } from '../../diagnosis/finding.ts';
@@ -20,7 +21,15 @@ import { assertCanConfirm, confirmDestructiveAction, type ConfirmationFlags } fr
 import type { Terminal } from '../../report/terminal.ts';
 import { formatFileTimestamp } from '../../report/units.ts';
 import type { Effect } from '../../safety/effects.ts';
-import { runnableRemedies, askPlanner, checkRemedies, type DiagnosisResult } from './check-remedies.ts';
+import {
+  runnableRemedies,
+  askPlanner,
+  checkRemedies,
+  type DiagnosisResult,
+  describeUncheckedRemedy,
+  isUnanswered,
+  mayLoseMoreThan,
+} from './check-remedies.ts';
 import { earlyRenewals, assertRenewalStillAllowed, postponedRenewalNote } from './early-renewal.ts';
 import type { Repairer } from './repairer.ts';
 
@@ -240,11 +249,14 @@ function attemptKey(remedy: Remedy, { nodes }: Cluster): string {
     : command;
 }
 
-/** @returns the best remedy that its planner accepts, and why the better ones were refused. */
+/**
+ * @returns the best remedy that its planner accepts, and why the better ones were refused. No remedy if a better one
+ * failed only because an agent was late.
+ */
 async function nextRemedy(
   { findings, inspection }: DiagnosisResult,
   attempts: readonly Attempt[],
-  { repairer }: FixContext,
+  { repairer, terminal }: FixContext,
 ): Promise<{ readonly remedy?: Remedy; readonly refusals: ReadonlyMap<string, string> }> {
   const nonRetryableAttempts = attempts.filter(({ failure, hasTimedOut }) => failure === undefined || hasTimedOut);
   const triedKeys = new Set([...nonRetryableAttempts, ...attemptsSinceLastSuccess(attempts)].map(({ key }) => key));
@@ -259,6 +271,10 @@ async function nextRemedy(
   const operationRemedies = proposedRemedies.filter(continuesOperation);
 
   const refusals = new Map<string, string>();
+  const unanswered: Pick<Attempt, 'remedy' | 'failure'>[] = attemptsSinceLastSuccess(attempts).filter(
+    ({ remedy, failure }) =>
+      isUnanswered(failure, inspection) && proposedRemedies.some((proposed) => isSameRepair(proposed, remedy)),
+  );
   let candidates = (
     operationRemedies.length > 0 ? [...componentRepairs, ...operationRemedies] : proposedRemedies
   ).filter((remedy) => findSharedFailure(remedy, attempts, inspection) === undefined);
@@ -271,9 +287,15 @@ async function nextRemedy(
       ),
     );
     if (bestRemedy === undefined) return { refusals };
+    const better = unanswered.find(({ remedy }) => mayLoseMoreThan(bestRemedy, remedy));
+    if (better !== undefined) {
+      terminal.noteOnce(`Stopped: ${describeUncheckedRemedy(better.remedy, better.failure?.message ?? '')}`);
+      return { refusals };
+    }
     if (acceptedRemedies.has(bestRemedy)) return { remedy: bestRemedy, refusals };
     triedKeys.add(attemptKey(bestRemedy, inspection));
     const { failure, effects } = await askPlanner(bestRemedy, inspection, repairer);
+    if (isUnanswered(failure, inspection)) unanswered.push({ remedy: bestRemedy, failure });
     const assessedRemedy = weighRemedy(bestRemedy, effects, inspection);
     if (assessedRemedy === undefined) continue;
     if (failure === undefined) acceptedRemedies.add(assessedRemedy);
@@ -344,21 +366,53 @@ async function assertStillBest(
   earlierCluster: Cluster,
   fixContext: FixContext,
 ): Promise<void> {
-  const { findings, inspection } = await diagnoseWhenPermitted(fixContext);
-  const isProposed = runnableRemedies(findings)
-    .flatMap((candidate) =>
-      isSameRepair(candidate, remedy) ? (weighRemedy(candidate, effects, inspection) ?? []) : [],
-    )
-    .some(({ loses }) => loses === undefined || remedy.loses !== undefined);
+  for (let inspectionCount = 1; ; inspectionCount += 1) {
+    const diagnosis = await diagnoseWhenPermitted(fixContext);
+    const change = describeChange(remedy, effects, earlierCluster, diagnosis);
+    if (change === undefined) return;
+    const missingAnswer = findMissingAnswer(remedy, earlierCluster, diagnosis.inspection);
+    if (missingAnswer === undefined) {
+      throw refusalFailure({
+        reason: 'cluster-changed',
+        what: 'the cluster has changed since it was diagnosed',
+        why: change,
+      });
+    }
+    if (inspectionCount === minInspections) throw missingAnswer;
+  }
+}
+
+/** Why the remedy is no longer the right one. Undefined if it still is. */
+function describeChange(
+  remedy: Remedy,
+  effects: readonly Effect[],
+  earlierCluster: Cluster,
+  { findings, inspection }: DiagnosisResult,
+): string | undefined {
   const nodesWithData = (cluster: Cluster) =>
     listMemberDataCopies(cluster.view).flatMap((copy) => (isEmptyCopy(copy) ? [] : copy.node));
   const nodesWithNewData = nodesWithData(inspection).filter((node) => !nodesWithData(earlierCluster).includes(node));
-  if (isProposed && nodesWithNewData.length === 0) return;
-  throw refusalFailure({
-    reason: 'cluster-changed',
-    what: 'the cluster has changed since it was diagnosed',
-    why: nodesWithNewData.length === 0 ? undefined : `there is data on ${nodesWithNewData.join(', ')} now`,
-  });
+  if (nodesWithNewData.length > 0) return `there is data on ${nodesWithNewData.join(', ')} now`;
+  const proposals = runnableRemedies(findings).flatMap((candidate) =>
+    isSameRepair(candidate, remedy) ? (weighRemedy(candidate, effects, inspection) ?? []) : [],
+  );
+  if (proposals.some(({ loses }) => loses === undefined || remedy.loses !== undefined)) return undefined;
+  if (proposals[0] !== undefined) return `the repair would now lose ${proposals[0].loses ?? ''}`;
+  const problem = findings.find(({ severity }) => severity !== 'info');
+  return problem === undefined ? 'the problem is gone' : `the first problem is now that ${problem.what}`;
+}
+
+/** A finding also disappears if the answer that it rests on is missing. That doesn't show that anything has changed. */
+function findMissingAnswer(remedy: Remedy, earlierCluster: Cluster, cluster: Cluster): Failure | undefined {
+  const createFailure = (node: string, why: string) =>
+    refusalFailure({ reason: 'agent-silent', node, what: 'cannot confirm that the repair is still needed', why });
+  const silentNode = reachableNodes(earlierCluster).find(({ name }) => reachableNode(cluster, name) === undefined);
+  if (silentNode !== undefined) return createFailure(silentNode.name, 'the agent does not answer');
+  return remedy.kind === 'rejoin' &&
+    canCompareHash(remedy.node, earlierCluster) &&
+    !canCompareHash(remedy.node, cluster)
+    ? createFailure(remedy.node, "its data could not be compared with the other members' again")
+    : undefined;
 }
 
 /** The remedies that would still help and lose nothing, but whose last attempt has failed. */

@@ -9,6 +9,7 @@ import type { Plan } from '../../../core/operation/plan.ts';
 import { isEtcd } from '../../../core/operation/workload.ts';
 import { quorumSize, keepsQuorum } from '../../../core/quorum.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
+import { type DataDifference, findHashDifferences, findRevisionDifferences } from '../../cluster/data-differences.ts';
 import { evenMemberCountWarning } from '../../report/even-count.ts';
 import { combineRefusals, obstaclesToRefusals, openOperationRefusals } from '../../safety/refusals.ts';
 import { shouldJoinAsLearner, learnerRestartBugWarnings, canAddMember } from './by-version.ts';
@@ -46,13 +47,15 @@ export interface JoinReplacementOptions {
    * there.
    */
   readonly host?: Pick<JoiningNode, 'setup' | 'parked'>;
+  /** Set if a diagnosis has found a fault in the member that leaves. */
+  readonly isFaulty?: boolean;
 }
 
 /** @throws {Failure} exit code 5, with every reason. */
 export function checkRejoin(
   target: string,
   cluster: Cluster,
-  { replaces, host }: JoinReplacementOptions = { replaces: 'own' },
+  { replaces, host, isFaulty = false }: JoinReplacementOptions = { replaces: 'own' },
 ): RejoinCheckResult {
   const failure = cluster.unreachableNodes.get(target);
   if (failure !== undefined) throw notReachedRefusal(target, failure);
@@ -96,7 +99,12 @@ export function checkRejoin(
 
   const voters = members.filter(({ learner }) => !learner);
   const healthyVoterCount = otherMembers.filter(({ learner, isHealthy }) => !learner && isHealthy).length;
-  const isDamaged = cluster.nodeStates.some((state) => state.node === leavingNode && state.damage !== undefined);
+  const isSuspect =
+    isFaulty ||
+    cluster.nodeStates.some((state) => state.node === leavingNode && state.damage !== undefined) ||
+    [...findHashDifferences(cluster), ...findRevisionDifferences(cluster)].some(({ values }) =>
+      isOutvoted(leavingNode, values),
+    );
   const followUps = copiedMember === undefined ? [] : [takeoverNotice(target, copiedMember)];
   return {
     planInput: {
@@ -120,10 +128,16 @@ export function checkRejoin(
       ...separateClusterWarnings(target, cluster, membership),
       ...(staleMembers.length === 0 ? [] : learnerRestartBugWarnings(otherMembers)),
       ...listedMembers
-        .filter(({ isHealthy, learner, status }) => isHealthy && !isDamaged && !learner && status?.errors.length === 0)
+        .filter(({ isHealthy, learner, status }) => isHealthy && !isSuspect && !learner && status?.errors.length === 0)
         .map(({ name }) => `member ${name} seems healthy: its data is replaced anyway`),
     ],
   };
+}
+
+/** Whether the node's value isn't that of most members. */
+function isOutvoted(node: string, values: DataDifference['values']): boolean {
+  const own = values.find(({ name }) => name === node);
+  return own !== undefined && values.filter(({ value }) => value === own.value).length < quorumSize(values.length);
 }
 
 /**

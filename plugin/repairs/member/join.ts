@@ -90,6 +90,7 @@ async function draftJoin(joinKind: JoinKind, request: ReplaceRequest, sources: R
   const checkResult = checkRejoin(node, joiningNode.inspection, {
     replaces: leavingMember ?? (joinKind === 'add' ? 'none' : 'own'),
     host: joiningNode,
+    isFaulty: 'because' in request,
   });
 
   // Compare the node's old data with the cluster's.

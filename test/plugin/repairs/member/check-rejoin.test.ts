@@ -3,8 +3,10 @@ import { describe, expect, test } from '@jest/globals';
 import { Failure } from '../../../../core/failure.ts';
 import type { NodeState } from '../../../../core/operation/messages.ts';
 import type { PeerProbe } from '../../../../core/protocol/node-data.ts';
+import { clusterOf } from '../../../../plugin/cluster/cluster.ts';
 import { checkRejoin } from '../../../../plugin/repairs/member/check-rejoin.ts';
 import { buildRejoinPhases } from '../../../../plugin/repairs/member/plan-rejoin.ts';
+import { details } from '../../diagnosis/inspections.ts';
 import { nodeStateOf, readyOf } from '../restore/facts.ts';
 import { inspectionOf, memberOf, raftOf, type ClusterSetup } from './inspections.ts';
 
@@ -220,6 +222,27 @@ test('says that a running member seems healthy, unless its database is known to 
   const damage = { foundAt: '2026-11-21T10:15:00Z', why: 'page 7' };
   expect(warningsOf({})).toContain('seems healthy');
   expect(warningsOf({ nodeStates: { cp3: { damage } } })).not.toContain('seems healthy');
+});
+
+test.each([
+  ['cp3', false],
+  ['cp2', true],
+])('with other data on cp3, says that %s seems healthy: %s', (target, seemsHealthy) => {
+  const cluster = inspectionOf({});
+  const nodes = cluster.nodes.map((node, at) => ({
+    ...node,
+    details: details(at),
+    hash: { hash: node.name === 'cp3' ? 7 : 8, revision: 90, compactRevision: -1 },
+  }));
+  const { warnings } = checkRejoin(target, {
+    ...cluster,
+    respondingNodes: clusterOf({ ...cluster, nodes }).respondingNodes,
+  });
+  expect(warnings.join().includes('seems healthy')).toBe(seemsHealthy);
+});
+
+test("doesn't say that a member seems healthy after a diagnosis has found a fault in it", () => {
+  expect(checkRejoin('cp3', inspectionOf({}), { replaces: 'own', isFaulty: true }).warnings).toEqual([]);
 });
 
 function placesWith(freeBytes: number) {

@@ -1,0 +1,116 @@
+/** A late answer means "unknown": it neither rules out a repair, nor shows that the cluster has changed. */
+import { describe, expect, test } from '@jest/globals';
+import { describeRevision } from '../../../../core/cluster-view/compare-data.ts';
+import { exitCode, Failure } from '../../../../core/failure.ts';
+import { type Cluster, clusterOf } from '../../../../plugin/cluster/cluster.ts';
+import { checkRemedies } from '../../../../plugin/commands/doctor/check-remedies.ts';
+import { applyRemedies } from '../../../../plugin/commands/doctor/fix.ts';
+import type { Repairer } from '../../../../plugin/commands/doctor/repairer.ts';
+import { withAdvice } from '../../../../plugin/diagnosis/finding.ts';
+import type { Remedy } from '../../../../plugin/diagnosis/remedy.ts';
+import { repairStep } from '../../../../plugin/repairs/repair.ts';
+import { because } from '../../diagnosis/weighed.ts';
+import { copy, inspectionOf, node } from '../../repairs/nodes-with-data.ts';
+import { accepts, fixing } from './fixing.ts';
+
+const findingWith = (...remedies: Remedy[]) =>
+  withAdvice(
+    {
+      severity: 'critical',
+      rule: 'member-down',
+      what: 'it is broken',
+      where: [],
+      evidence: [],
+      commands: [],
+      remedies,
+    },
+    remedies.map(repairStep),
+  );
+
+describe('a salvage and a restore that loses more', () => {
+  const inspection = inspectionOf([0, 1, 2].map((at) => node(at, 'damaged', copy(at, { 2: 25 }))));
+  const findings = [
+    findingWith({ kind: 'salvage', exact: true, because }),
+    findingWith({ kind: 'restore', snapshot: 'latest', because, loses: 'six objects', keepsRevision: 9 }),
+  ];
+  const late = new Failure({ reason: 'agent-silent', node: 'cp1', what: 'the agent does not answer within 15 s' });
+  const notReached = new Failure({ reason: 'node-not-reached', node: 'cp1', what: 'its agent does not answer' });
+  const refusal = new Failure({ reason: 'no-room', node: 'cp1', what: 'the disk is full' });
+  const failingSalvage = (failure: Failure, times: number): Repairer['ask'] => {
+    let count = 0;
+    return (repair, cluster) =>
+      repair.kind === 'salvage' && ++count <= times ? Promise.resolve({ failure }) : accepts(repair, cluster);
+  };
+  const fix = async (repairer: Partial<Repairer>) => {
+    const given = fixing(repairer, { allowDataLoss: true });
+    const { attemptedRemedies } = await applyRemedies({
+      ...given,
+      inspectAndDiagnose: () => Promise.resolve({ inspection, findings }),
+    });
+    return { kinds: attemptedRemedies.map(({ kind }) => kind), said: given.said() };
+  };
+
+  test.each([
+    ['one late answer', late, 1, ['salvage', 'restore']],
+    ['only late answers', late, Infinity, []],
+    ['a refusal that is due to a late answer', notReached, Infinity, []],
+    ['a real refusal', refusal, Infinity, ['restore']],
+  ])('after %s about the salvage', async (_, failure, times, kinds) => {
+    const checked = await checkRemedies(findings, inspection, fixing({ ask: failingSalvage(failure, times) }));
+    expect(checked.flatMap(({ remedies = [] }) => remedies.map(({ kind }) => kind))).toEqual(kinds);
+    expect(checked[1]?.cautions?.join().includes('could not check kubectl etcd salvage') ?? false).toBe(
+      kinds.length === 0,
+    );
+    expect((await fix({ ask: failingSalvage(failure, times) })).kinds).toEqual(kinds);
+  });
+
+  test("--fix doesn't go on to the restore if an agent is late during the salvage", async () => {
+    const run: Repairer['run'] = ({ kind }) =>
+      kind === 'salvage' ? Promise.reject(late) : Promise.resolve(exitCode.done);
+    expect(await fix({ run })).toEqual({
+      kinds: ['salvage'],
+      said: expect.stringContaining('Stopped: could not check'),
+    });
+  });
+});
+
+describe('the last check before a running member is replaced', () => {
+  const serving = inspectionOf([0, 1, 2].map((at) => node(at, 'serves', copy(at, { 2: 50 }))));
+  const compactedTo = (...revisions: number[]): Cluster =>
+    clusterOf({
+      ...serving,
+      nodes: serving.nodes.map((each, at) => ({
+        ...each,
+        hash: { hash: 7, revision: 50, compactRevision: revisions[at] ?? -1 },
+      })),
+    });
+  const faulty = { inspection: compactedTo(), findings: [findingWith({ kind: 'rejoin', node: 'cp3', because })] };
+  const healed = { inspection: compactedTo(), findings: [] };
+  const compacting = { inspection: compactedTo(40, 40), findings: [] };
+  const unhashed = { inspection: serving, findings: [] };
+
+  test.each([
+    ['asks again after a compaction', [compacting, faulty], /no acknowledged write\n$/],
+    ['asks again after a missing hash', [unhashed, faulty], /no acknowledged write\n$/],
+    ['says what it cannot confirm', [unhashed, unhashed, unhashed], /failed: cp3: cannot confirm .* not be compared/],
+    ['says what has changed', [healed], /was not run: the cluster has changed .*: the problem is gone/],
+  ])('%s', async (_, laterDiagnoses, expected) => {
+    const diagnoses = [faulty, ...laterDiagnoses];
+    const given = fixing({
+      run: async (_repair, _cluster, { recheck }) => {
+        await recheck?.([]);
+        return exitCode.done;
+      },
+    });
+    await applyRemedies({ ...given, inspectAndDiagnose: () => Promise.resolve(diagnoses.shift() ?? healed) });
+    expect(given.said()).toMatch(expected);
+  });
+});
+
+test.each([
+  [90, 90, 'revision 90'],
+  [80, 90, 'about revision 90'],
+  [undefined, 9, 'an unknown revision'],
+])('a database at revision %s, with a log that suggests %s, is at %s', (revision, newestRevision, text) => {
+  expect(describeRevision({ revision, newestRevision })).toBe(text);
+});
