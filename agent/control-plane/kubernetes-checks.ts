@@ -423,13 +423,6 @@ async function* checkKubeadmObjects(context: Context): Problems {
   }
 }
 
-/** The `kubernetesVersion` in kubeadm-config. Undefined if it can't be read, or isn't of the form v1.X.Y. */
-export async function readConfiguredVersion(api: KubernetesClient): Promise<string | undefined> {
-  const configMap = await api.get('/api/v1/namespaces/kube-system/configmaps/kubeadm-config').catch(() => undefined);
-  const version = readYamlField(getStringAtPath(configMap, 'data', 'ClusterConfiguration'), 'kubernetesVersion');
-  return typeof version === 'string' && /^v1\.\d+\.\d+$/.test(version) ? version : undefined;
-}
-
 function readYamlField(yaml: string | undefined, field: string): unknown {
   try {
     return getValueAtPath(parseBoundedYaml(yaml ?? ''), [field]);

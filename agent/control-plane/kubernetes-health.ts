@@ -19,7 +19,8 @@ import type { HostFilesystem } from '../host/fs/root.ts';
 import { readManifests } from '../runtime/manifest-directory.ts';
 import type { ApiServerHost } from './api-server-faults.ts';
 import { findComponents, type ConfiguredComponent } from './components.ts';
-import { readConfiguredVersion, runKubernetesChecks } from './kubernetes-checks.ts';
+import { readKubeadmConfig } from './kubeadm-config.ts';
+import { runKubernetesChecks } from './kubernetes-checks.ts';
 
 /** The checks have their own timeout, so that a slow API server doesn't make the whole report fail. */
 const checksTimeoutMs = 15_000;
@@ -40,11 +41,11 @@ export async function inspectKubernetes(host: ApiServerHost, signal: AbortSignal
     return undefined;
   };
   const components = (await resultOrUndefined(findComponents(host))) ?? [];
-  const [webhooks = [], leaders = [], kubelets, configuredVersion] = await Promise.all([
+  const [webhooks = [], leaders = [], kubelets, kubeadmConfig] = await Promise.all([
     resultOrUndefined(listWebhooks(api)),
     resultOrUndefined(findLeaders(api, components, root)),
     resultOrUndefined(findSilentKubelets(api)),
-    readConfiguredVersion(api),
+    readKubeadmConfig(api, root),
   ]);
   const withLeases = leaders.some(({ state }) => state === 'expired') || (kubelets?.silentKubelets ?? []).length > 0;
   const { endpoint, version } = server;
@@ -73,7 +74,8 @@ export async function inspectKubernetes(host: ApiServerHost, signal: AbortSignal
     checks,
     lostBindings,
     ...kubelets,
-    ...omitUndefined({ configuredVersion, unchecked }),
+    ...kubeadmConfig,
+    ...omitUndefined({ unchecked }),
   };
 }
 

@@ -130,6 +130,15 @@ export type NodeCheckName =
 const nodeCheck = v.object({ name: v.string(), problems: v.array(problemSchema), unchecked: v.optional(quotedText) });
 export type NodeCheck = v.InferOutput<typeof nodeCheck>;
 
+/** What kubeadm would write into etcd's manifest on one node. Has `data-dir` and the settings of `config set`. */
+const kubeadmEtcd = v.object({
+  /** According to the ConfigMap kubeadm-config, by flag name. */
+  values: v.record(v.string(), v.string()),
+  /** The flags that a kubeadm patch on this node may change. */
+  patched: v.array(v.string()),
+});
+export type KubeadmEtcd = v.InferOutput<typeof kubeadmEtcd>;
+
 export const kubernetesHealth = v.object({
   /** When the checks began, by the node's clock. */
   checkedAt: v.optional(v.string()),
@@ -144,6 +153,8 @@ export const kubernetesHealth = v.object({
   checks: v.optional(v.array(nodeCheck)),
   /** The Kubernetes version in the ConfigMap kubeadm-config, such as `v1.34.3`. Absent from older agents. */
   configuredVersion: v.optional(v.string()),
+  /** Absent unless kubeadm runs etcd, and from older agents. */
+  kubeadmEtcd: v.optional(kubeadmEtcd),
   /** The components whose ClusterRoleBinding is missing. Kept for older builds that don't support `checks`. */
   lostBindings: v.optional(v.array(v.picklist(leaderRoles))),
   /** Why the webhooks or leases could not be read. */

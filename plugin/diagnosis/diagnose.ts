@@ -72,6 +72,7 @@ import {
   memberDataRegressedRule,
   dataElsewhereRule,
 } from './rules/missing-data.ts';
+import { kubeadmDataDirRule, kubeadmSettingsRule } from './rules/kubeadm-settings.ts';
 import { clusterNewerThanNodesRule } from './rules/newer-than-nodes.ts';
 import { dataDetachedRule, disabledAtBootRule } from './rules/next-start.ts';
 import { objectsUnreadableRule } from './rules/objects.ts';
@@ -214,6 +215,8 @@ const rules: readonly Rule[] = [
   strayManifestCopyRule,
   unreadableManifestRule,
   disabledAtBootRule,
+  kubeadmDataDirRule,
+  kubeadmSettingsRule,
   upgradeUnfinishedRule,
   restoreWouldBeRefusedRule,
   clocksDifferRule,

@@ -141,6 +141,8 @@ export const rulesByPart = {
     'peer-urls-differ',
     'restore-refused',
     'disabled-at-boot',
+    'kubeadm-data-dir-differs',
+    'kubeadm-settings-differ',
     'upgrade-unfinished',
     'upgrade-trap',
     'upgrade-to-3-7',

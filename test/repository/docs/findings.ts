@@ -164,6 +164,10 @@ export const findingsByTopic: Record<string, Record<string, string>> = {
     'rebuild-unfinished': 'A rebuild has set up the machines, but has not restored the data.',
     'node-reset': 'A node has no manifests, certificates or etcd data, as after `kubeadm reset` or a reinstall.',
     'disabled-at-boot': "The kubelet or etcd is running, but its systemd unit isn't enabled.",
+    'kubeadm-data-dir-differs':
+      "etcd's data directory isn't the one in kubeadm-config, so `kubeadm upgrade` would start etcd on outdated data, or on none.",
+    'kubeadm-settings-differ':
+      "etcd's manifest has a [setting](../guides/config.md) that `kubeadm upgrade` would undo.",
     'upgrade-unfinished': "The control plane's components are from different releases of Kubernetes.",
     'kubeadm-running': 'kubeadm is changing a node, and repairs are refused until it has finished.',
   },

@@ -20,8 +20,14 @@ export interface Finding {
 
 export const screen = { columns: 100, rows: 24 } as const;
 
-/** Warnings that a lab may get without any runbook. They don't keep a report from counting as green. */
-const ambient = new Set(['slow-disk', 'initial-cluster-alone', 'no-backup-schedule', 'no-recent-snapshot']);
+/** Warnings that a lab may get without any runbook, or after one that worked. They don't keep a report from counting as green. */
+const ambient = new Set([
+  'kubeadm-data-dir-differs',
+  'slow-disk',
+  'initial-cluster-alone',
+  'no-backup-schedule',
+  'no-recent-snapshot',
+]);
 
 /** The root causes, in the order of the report. */
 export function problemsIn(findings: readonly Finding[]): Finding[] {
