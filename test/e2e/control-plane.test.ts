@@ -77,12 +77,12 @@ function isPlayed(mishap: Mishap, arrival: Arrival): boolean {
 }
 
 function mishapStory(mishap: Mishap, arrival: Arrival): void {
-  const { symptom, injure, named, change, needsWideOutput, byHand, isUnsafeToUndo } = mishap;
+  const { symptom, injure, named, change, byHand, isUnsafeToUndo } = mishap;
   const knowsChange = arrival === 'before' && change !== undefined;
   story(`${symptom} (agent installed ${arrival})`, arrival, async (user) => {
     await user.shell('cp1', injure);
     const said = await untilNamed(user, named);
-    if (knowsChange) expect(needsWideOutput ? await type(user, 'doctor', '-o', 'wide') : said).toMatch(change);
+    if (knowsChange) expect(said).toMatch(change);
     if (byHand !== undefined && (!knowsChange || isUnsafeToUndo)) {
       const [advice, script] = byHand;
       expect(said).toMatch(advice);

@@ -17,7 +17,7 @@ const maxEffectsShown = 3;
 
 /**
  * Shortens a problem until `fits` accepts it. First drops repeated steps, read-only steps and the final rerun of
- * doctor, and then evidence. Always keeps cautions, critical effects, the first step and every step that changes
+ * doctor, and then evidence. Always keeps cautions, the first diff, critical effects, the first step and every step that changes
  * something, even if the result is too long.
  */
 export function summarize(problem: Problem, fits: (finding: ReportedFinding) => boolean): Brief {
@@ -48,6 +48,9 @@ export function summarize(problem: Problem, fits: (finding: ReportedFinding) => 
   const rankedPassages = [
     ...new Set([...passages.slice(0, 1), ...passages.filter(({ length }) => length > 1).slice(0, 1), ...passages]),
   ];
+  const firstDiff = passages.find((lines) => lines.some((line) => /^[-+] /.test(line)));
+  const isEssential = (lines: readonly string[]) =>
+    lines === firstDiff || lines.some((line) => cautions.includes(line));
   const effects = problem.effects.filter((effect) => effect.severity !== 'info');
   const buildShortenedFinding = (
     advice: readonly RepairStep[],
@@ -59,9 +62,7 @@ export function summarize(problem: Problem, fits: (finding: ReportedFinding) => 
     remedies,
     advice,
     evidence: [
-      ...passages
-        .filter((lines) => rankedPassages.indexOf(lines) < maxPassages || lines.some((line) => cautions.includes(line)))
-        .flat(),
+      ...passages.filter((lines) => rankedPassages.indexOf(lines) < maxPassages || isEssential(lines)).flat(),
       ...effectLines(effects, maxEffects),
     ],
   });

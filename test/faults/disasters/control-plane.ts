@@ -11,8 +11,6 @@ export interface Mishap extends Described {
   readonly named: RegExp;
   /** The change that an agent which was there before must show. */
   readonly change?: RegExp;
-  /** Set if the steps fill the screen, so that `doctor` needs `-o wide` to show the change. */
-  readonly needsWideOutput?: true;
   /** What `doctor` tells a person, and a script that does so. With `change`, only agents that arrive afterwards need it. */
   readonly byHand?: readonly [advice: RegExp, script: string];
   /** Set if `--fix` must not undo the change, although it knows the earlier version. */
@@ -99,7 +97,6 @@ export const mishaps = {
     injure: `${edit(etcd, 's|--data-dir=.*|--data-dir=/var/lib/etcd-restored|')}; sleep 1; ${killAll}; sleep 15`,
     named: /--data-dir is \/var\/lib\/etcd-restored, but the pod does not mount/,
     change: /\+ --data-dir=\/var\/lib\/etcd-restored/,
-    needsWideOutput: true,
     isUnsafeToUndo: true,
     byHand: [/set --data-dir back/, `${edit(etcd, 's|etcd-restored|etcd|')}; ${killApiServer}`],
   },

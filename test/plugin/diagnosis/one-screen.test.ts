@@ -1,5 +1,6 @@
 /** Long reports, and the findings that other tests don't take through `checked.ts`. */
 import { expect, test } from '@jest/globals';
+import type { Message } from '../../../core/advice.ts';
 import type { BackupState } from '../../../core/backup/node-state.ts';
 import { Failure } from '../../../core/failure.ts';
 import type { KubernetesProblem } from '../../../core/protocol/kubernetes-health.ts';
@@ -198,9 +199,11 @@ test('keeps the diff and its warning when the steps are long', () => {
       earlier: { changes, barriers: ['data-directory'], workedAt: inDays(-1) },
     },
   });
-  expect(screenOf(inspected([exits('x')], { ofNodes: [{ controlPlane }] }))).toMatch(
-    /does not mount[^]*\+ --data-dir[^]*does not go back/,
-  );
+  const cluster = inspected([exits('x')], { ofNodes: [{ controlPlane }] });
+  const expected = /does not mount[^]*\+ --data-dir[^]*does not go back/;
+  expect(screenOf(cluster)).toMatch(expected);
+  const withoutRoom = { format: 'table', layOut: (text: Message) => String(text).repeat(9) } as const;
+  expect(String(renderDiagnosis(diagnose(cluster).diagnosis, withoutRoom))).toMatch(expected);
 });
 
 test('keeps the evidence for each choice and the comparison step, even if they do not fit', () => {
