@@ -29,10 +29,13 @@ export async function listKubelets(host: HostNode, signal: AbortSignal): Promise
     silentSeconds: Math.max(0, Math.round((Date.now() - atMs) / 1000)),
   }));
   const silentNodes = kubelets.flatMap(({ node, silentSeconds }) => (silentSeconds * 1000 < silentAfterMs ? [] : node));
-  // The addresses only improve the advice.
+  // The Nodes only improve the advice.
   const nodes = await catchFailure(readNodes(api, silentNodes, kubelets.length));
   if (nodes instanceof Failure) return kubelets;
-  return kubelets.map((kubelet) => ({ ...kubelet, ...omitUndefined({ address: nodes.get(kubelet.node)?.address }) }));
+  return kubelets.map((kubelet) => {
+    const { address, isControlPlane } = nodes.get(kubelet.node) ?? {};
+    return { ...kubelet, ...omitUndefined({ address, isControlPlane }) };
+  });
 }
 
 const servingRequestsPath =

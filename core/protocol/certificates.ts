@@ -67,6 +67,8 @@ const kubeletLease = v.object({
   silentSeconds: nonNegativeInt,
   /** The Node's internal address, if its kubelet is silent. Older agents omit it. */
   address: v.optional(v.pipe(v.string(), v.ip())),
+  /** Whether the Node belongs to the control plane, if its kubelet is silent. Older agents omit it. */
+  isControlPlane: v.optional(v.boolean()),
 });
 export type KubeletLease = v.InferOutput<typeof kubeletLease>;
 

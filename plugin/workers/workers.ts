@@ -34,7 +34,9 @@ export async function listWorkers(connection: ClusterConnection, signal: AbortSi
   const isUnique = (address: string) =>
     kubeletsByAddress.get(address)?.length === 1 && !connection.nodes.some((node) => node.addresses.includes(address));
   return kubelets
-    .filter(({ node }) => !connection.nodes.some(({ name }) => name === node))
+    .filter(
+      ({ node, isControlPlane }) => isControlPlane !== true && !connection.nodes.some(({ name }) => name === node),
+    )
     .map(({ node, silentSeconds, address }) => ({
       node,
       silentSeconds,

@@ -55,9 +55,10 @@ test('the same --ssh still works afterwards, except to repair workers', async ()
   expect(expectCode(doctor, 0).stderr).toContain('warning: cannot reach deploy@ssh-cp3');
   expect(doctor.stdout).toMatch(/not checked[^]*deploy@ssh-cp3/i);
   expect(expectCode(workers, 1).stderr).toContain('leave it out of --ssh');
-  // The lost machines still have Nodes, which are listed as silent.
-  const { stdout } = expectCode(await user.onLaptop(['certs', 'workers', '--ssh', 'deploy@ssh-cp1']), 3);
-  expect(stdout).toContain('cp3 has not reported');
+  // The lost machines still have Nodes, but they aren't workers.
+  const { stdout } = await user.onLaptop(['certs', 'workers', '--ssh', 'deploy@ssh-cp1']);
+  expect(stdout).toContain('Workers that report');
+  expect(stdout).not.toContain('cp3 has not reported');
 });
 
 testAll('the survivor outlives a reboot, and a lost node rejoins when it is switched on', async () => {

@@ -27,9 +27,9 @@ beforeAll(async () => {
     response.end(
       JSON.stringify({
         metadata: {},
-        items: ['cp1', 'w1'].map((name, at) => ({
-          metadata: { name },
-          spec: { renewTime },
+        items: ['cp1', 'w1', 'lost-cp'].map((name, at) => ({
+          metadata: { name, labels: name === 'w1' ? {} : { 'node-role.kubernetes.io/control-plane': '' } },
+          spec: { renewTime: name === 'lost-cp' ? new Date(Date.now() - 3_600_000).toISOString() : renewTime },
           status: { addresses: [{ type: 'InternalIP', address: `127.0.1.${at + 1}` }] },
         })),
       }),
