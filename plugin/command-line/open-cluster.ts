@@ -2,7 +2,7 @@ import { existsSync } from 'node:fs';
 import { networkInterfaces } from 'node:os';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { inLines, type Message } from '../../core/advice.ts';
-import { advise, exitCode, Failure, catchFailure, type ExitCode } from '../../core/failure.ts';
+import { advise, exitCode, Failure, catchFailure, type ExitCode, wrongUsage } from '../../core/failure.ts';
 import { defaultSocketPath } from '../../core/protocol/paths.ts';
 import type { ClusterConnection } from '../connect/agent/connection.ts';
 import type { CommandContext, ClusterAccessFlags, UnconnectedInput } from '../connect/context.ts';
@@ -109,6 +109,7 @@ async function openAgents({
     return withSelectedEtcd(await connectToMachines(machines, { flags, context, connectNormally }), flags);
   }
   const hasAccessFlag = flags.access !== undefined && flags.access !== '';
+  if (!hasAccessFlag) assertNotInSnapshotShell(flags, context);
   const isDiagnosis = connect === 'inspecting' && pods === 'all';
   const findThisNode = async (failure?: Failure) => {
     const { findLocalFallbackDestination } = await import('../deliver/machines/without-agents.ts');
@@ -143,6 +144,19 @@ async function openAgents({
   const connection = await connectBeforeInstall(result, { podTargets: pods, flags, context });
   if (hasAgents(connection)) knownRoute.podConnection = connection;
   return withSelectedEtcd(connection, flags);
+}
+
+/** `snapshot open --shell` sets this variable to the path of the snapshot's kubeconfig. */
+export const snapshotShellVariable = 'KUBECTL_ETCD_OPEN_SNAPSHOT';
+
+/** A snapshot lists nodes and agent pods that can't be reached through it, so they would all seem to be down. */
+function assertNotInSnapshotShell({ kubeconfig }: ClusterAccessFlags, { environment }: CommandContext): void {
+  const snapshotKubeconfig = environment[snapshotShellVariable];
+  if (snapshotKubeconfig === undefined || (kubeconfig ?? environment['KUBECONFIG']) !== snapshotKubeconfig) return;
+  throw wrongUsage(
+    'this shell uses a snapshot, but the command needs the running cluster',
+    'leave the shell with exit, or name the cluster with --kubeconfig FILE',
+  );
 }
 
 /**

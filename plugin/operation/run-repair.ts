@@ -22,6 +22,7 @@ import {
   type RunContext,
   type RepairSources,
 } from './propose.ts';
+import { adviceForDeadKubeconfig } from './dead-kubeconfig.ts';
 import { runOperation } from './run-operation.ts';
 
 export interface RepairFlags extends ConfirmationFlags, ClusterAccessFlags, DoubtFlags {
@@ -87,7 +88,7 @@ export async function runRepair<Request>(
     if (proposal.is === 'action') return await proposal.run(runContext);
     if (proposal.is === 'preparation') continue;
     try {
-      terminal.note(proposalText(proposal, isWide));
+      terminal.note(proposalText(proposal, isWide), { isPlan: true });
       const exit = await confirmAndRun(proposal, runContext, recheck);
       return reportDoubts(unsettledDoubts(proposal.objections, consent), exit, terminal);
     } catch (error) {
@@ -157,10 +158,8 @@ function printDryRun(proposal: Proposal, { context: { terminal }, format }: RunC
   if (isStructuredOutput && proposal.is === 'operation' && proposal.warnings.length > 0) {
     terminal.note(warningLines(proposal));
   }
-  terminal.printAdvice(
-    isStructuredOutput ? formatValue(buildDryRunDocument(proposal), format) : proposalText(proposal, isWide),
-    format,
-  );
+  if (isStructuredOutput) terminal.print(formatValue(buildDryRunDocument(proposal), format));
+  else terminal.printPlan(proposalText(proposal, isWide));
   return exitCode.done;
 }
 
@@ -176,7 +175,18 @@ async function confirmAndRun(
   await connection.toInstall?.install();
   await proposal.reinspect?.();
   const exit = await runOperation({ ...proposal, ...runContext, plan: proposal.reviewedPlan });
+  const kubeconfigAdvice = await adviceForDeadKubeconfig(...deadAndRemaining(proposal), runContext);
+  if (kubeconfigAdvice !== undefined) terminal.note(kubeconfigAdvice);
   return (await proposal.afterSuccess?.(runContext, exit)) ?? exit;
+}
+
+/** The nodes that the operation declares dead, and the URLs of the other nodes' API servers. */
+function deadAndRemaining({ effects, connection, cluster }: Proposal & { readonly is: 'operation' }) {
+  const isDead = (name: string) => effects.some((effect) => effect.does === 'declare-dead' && effect.node === name);
+  return [
+    connection.nodes.filter(({ name }) => isDead(name)),
+    cluster.nodeStates.flatMap(({ node, apiServer }) => (isDead(node) ? [] : (apiServer?.url ?? []))),
+  ] as const;
 }
 
 function buildDryRunDocument(proposal: Proposal): object {
@@ -224,5 +234,5 @@ function showNewPlan(terminal: Terminal, oldProposal: Proposal, newProposal: Pro
     newProposal.is === 'refusal'
       ? `There is no longer a plan: ${formatFailureSummary(newProposal.failure)}`
       : advise`The plan would now be:\n\n${newProposal.lines}${warningLines(newProposal)}`;
-  terminal.note(advise`The cluster has changed; no step was run. ${planText}`);
+  terminal.note(advise`The cluster has changed; no step was run. ${planText}`, { isPlan: true });
 }

@@ -4,12 +4,20 @@
  */
 import { once } from 'node:events';
 import type { Readable, Writable } from 'node:stream';
-import { type Message, splitLines } from '../../core/advice.ts';
+import { type Message, partsOf, splitLines } from '../../core/advice.ts';
 import { Failure, messageOf, systemErrorCode } from '../../core/failure.ts';
 import { adaptGlyphsToLocale } from './glyphs.ts';
 import { fitAdvice, type RunningCommand } from './running-command.ts';
 import { FullScreenDisplay } from './screen.ts';
-import { cutToWidth, stripControlCharacters, ansiColors, noColors, widthOf, type Colorizer } from './text.ts';
+import {
+  cutToWidth,
+  stripControlCharacters,
+  ansiColors,
+  noColors,
+  widthOf,
+  wrapAtSpaces,
+  type Colorizer,
+} from './text.ts';
 
 /** A standard stream. The two optional properties are set if it is a terminal. */
 export type OutputStream = Writable & { readonly isTTY?: boolean; readonly columns?: number };
@@ -155,6 +163,11 @@ export class Terminal {
     this.print(this.layOutAdvice(message));
   }
 
+  /** Like `printAdvice`, but breaks long lines at spaces. */
+  printPlan(message: Message): void {
+    this.print(wrapToWidth(this.layOutAdvice(message), fitAdvice(message, this.runningCommand), this.#stdout));
+  }
+
   /** The text that `printAdvice` prints. */
   layOutAdvice(message: Message): string {
     const advice = fitAdvice(message, this.runningCommand);
@@ -178,13 +191,15 @@ export class Terminal {
   /**
    * Writes a message to standard error, adding a final newline if it is missing. On a terminal, each command in it gets
    * a line of its own. In a log, the message stays on one line, where grep finds all of it.
+   * @param options.isPlan if true, long lines are broken at spaces.
    */
-  note(content: Message): void {
+  note(content: Message, { isPlan = false } = {}): void {
     const advice = fitAdvice(content, this.runningCommand);
     const message = String(advice);
     if (this.#hasStderrFailed) return;
     this.#hasShownCommand ||= message.includes('kubectl etcd');
-    const text = this.#stderr.isTTY === true ? putCommandsOnOwnLines(advice) : message;
+    const lines = this.#stderr.isTTY === true ? putCommandsOnOwnLines(advice) : message;
+    const text = isPlan ? wrapToWidth(lines, advice, this.#stderr) : lines;
     this.#withLiveRegionHidden(true, () =>
       this.#stderr.write(stripControlCharacters(adaptGlyphsToLocale(text.endsWith('\n') ? text : `${text}\n`))),
     );
@@ -302,6 +317,16 @@ function isColorAllowed(stream: OutputStream, env: TerminalOptions['env']): bool
   if (forceColor !== undefined) return forceColor !== '0' && forceColor !== 'false';
   if ((env['NO_COLOR'] ?? '') !== '' || env['TERM'] === 'dumb') return false;
   return stream.isTTY === true;
+}
+
+/** Wraps the text of a message for a terminal that knows its width. Commands stay whole, so that they can be pasted. */
+function wrapToWidth(text: string, message: Message, { isTTY, columns = 0 }: OutputStream): string {
+  if (isTTY !== true || columns === 0) return text;
+  const commands = ['kubectl ', ...partsOf(message).flatMap((part) => (part.kind === 'command' ? part.text : []))];
+  return text
+    .split('\n')
+    .map((line) => (commands.some((command) => line.includes(command)) ? line : wrapAtSpaces(line, columns)))
+    .join('\n');
 }
 
 /** A line's indentation, with its label or list marker. */

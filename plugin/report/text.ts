@@ -134,6 +134,19 @@ export function wrapLines(words: readonly string[], columns: number, end = ''): 
   return lines.map((line, index) => (index < lines.length - 1 ? line + end : line));
 }
 
+/** Breaks a long line at spaces. The rest is indented under the line's last column, or else by two more spaces. */
+export function wrapAtSpaces(line: string, columns: number): string {
+  if (widthOf(line) <= columns) return line;
+  const [indentation = '', lastColumnStart = ''] = [/^ */.exec(line)?.[0], /^.*\S {2,}/.exec(line)?.[0]];
+  const isTableRow = lastColumnStart !== '';
+  const head = isTableRow ? lastColumnStart : indentation;
+  const margin = isTableRow ? widthOf(head) : indentation.length + 2;
+  if (margin > columns - minWrapColumns) return line;
+  return head + wrapLines(line.slice(head.length).split(' '), columns - margin).join(`\n${' '.repeat(margin)}`);
+}
+
+const minWrapColumns = 20;
+
 /** How many rows the text takes on a terminal of this width. */
 export function countRows(text: string, columns: number): number {
   return text

@@ -1,3 +1,4 @@
+import { homedir } from 'node:os';
 import { Failure } from '../../core/failure.ts';
 import { decryptAgeFileKey } from '../../core/seal/age-header.ts';
 import type { DecryptionKeys } from '../../core/seal/unseal.ts';
@@ -61,17 +62,17 @@ async function canDecrypt(keys: readonly string[], header: Buffer): Promise<bool
  * Prompts for a key. Returns no keys if there is no terminal or no answer; decryption then fails and suggests
  * `--identity`.
  */
-async function askForIdentity(context: PromptContext): Promise<readonly string[]> {
+export async function askForIdentity(context: PromptContext): Promise<readonly string[]> {
   for (let tries = 1; ; tries += 1) {
     const answer = await askSecret(
       'It is encrypted. Enter the age identity file, or the identity itself (AGE-SECRET-KEY-1...; not shown): ',
       context,
     );
     if (answer === undefined) return [];
+    // No shell has seen the answer, so expand `~` here.
+    const file = answer.replace(/^~(?=[/\\])/, () => homedir());
     try {
-      return /^AGE-/i.test(answer)
-        ? await parseIdentities(answer, 'what was typed')
-        : await readKeyFile(answer, context);
+      return /^AGE-/i.test(answer) ? await parseIdentities(answer, 'what was typed') : await readKeyFile(file, context);
     } catch (error) {
       if (!(error instanceof Failure) || tries === maxTries) throw error;
       context.terminal.prompts?.note(error.message);

@@ -37,7 +37,7 @@ const proposeRebuild = defineRepair(async (request: RebuildRequest & { readonly 
   const run = async ({ context, format }: RunContext) => {
     const { terminal, signal } = context;
     const { flags } = request;
-    terminal.note(proposal.lines);
+    terminal.note(proposal.lines, { isPlan: true });
     await confirmDestructiveAction(flags, { terminal, cluster: rebuild.name, signal });
     await pullMissingImages(rebuild, context);
     return await executeRebuild(rebuild, { context, format, flags }).catch((error: unknown) => {

@@ -60,7 +60,10 @@ export function resolveSettingName(rawName: string): SettingName {
   throw wrongUsageFailure({
     reason: 'unknown-setting',
     what: `${JSON.stringify(rawName)} is not a setting that kubectl etcd config knows`,
-    next: `use one of: ${settingNames.join(', ')}`,
+    next:
+      normalizedName === 'force-new-cluster'
+        ? advise`to rebuild the cluster from its surviving member: $ kubectl etcd recover`
+        : `use one of: ${settingNames.join(', ')}`,
   });
 }
 

@@ -1,7 +1,9 @@
 import { expect, test } from '@jest/globals';
+import { homedir } from 'node:os';
 import { PassThrough } from 'node:stream';
 import { askSecret } from '../../../plugin/report/ask-secret.ts';
 import { Terminal } from '../../../plugin/report/terminal.ts';
+import { askForIdentity } from '../../../plugin/snapshot-source/identities.ts';
 
 /** An input stream that readline accepts as a terminal. */
 const typing = (isTTY = true) => Object.assign(new PassThrough(), { isTTY, setRawMode: () => undefined });
@@ -51,4 +53,17 @@ test("fails on Ctrl-C, and doesn't prompt without a terminal", async () => {
   const { screen, asking: piped } = context(typing(false));
   expect(await askSecret('Passphrase: ', piped)).toBeUndefined();
   expect(screen.text).toBe('');
+});
+
+test('looks in the home directory for a key file that is typed with ~', async () => {
+  const { stdin, screen, asking } = context();
+  const answers = ['~/no-such-key.txt\r', '\r'];
+  const { terminal } = asking;
+  const ask = terminal.ask.bind(terminal);
+  terminal.ask = (question) => {
+    ask(question);
+    setImmediate(() => stdin.write(answers.shift() ?? '\r'));
+  };
+  await askForIdentity(asking);
+  expect(screen.text).toContain(`${homedir()}/no-such-key.txt`);
 });

@@ -5,6 +5,7 @@ import { setImmediate } from 'node:timers/promises';
 import { PassThrough, Readable, Writable } from 'node:stream';
 import { expect, test } from '@jest/globals';
 import fc from 'fast-check';
+import { advise } from '../../../core/failure.ts';
 import { Terminal } from '../../../plugin/report/terminal.ts';
 import { openScreen, visibleLines } from './screen.ts';
 
@@ -230,4 +231,30 @@ test('flushes all output before the process exits', async () => {
     maxBuffer: 2 ** 24,
   });
   expect(stdout.length).toBe(3_000_003);
+});
+
+test.each([
+  [
+    'a sentence',
+    '  warning: the data on cp3 is set aside, and then replaced',
+    '  warning: the data on cp3 is set\n    aside, and then replaced\n',
+  ],
+  [
+    "a table's row",
+    '  1 stop  cp1  API server, controller-manager, scheduler',
+    '  1 stop  cp1  API server,\n               controller-manager,\n               scheduler\n',
+  ],
+  [
+    'no command',
+    advise`$ systemctl daemon-reload && systemctl restart kubelet`,
+    'systemctl daemon-reload && systemctl restart kubelet\n',
+  ],
+])('breaks %s of a plan at spaces, but only on a terminal', (_, line, wrapped) => {
+  for (const terminals of [['stdout', 'stderr'], []] as const) {
+    const { terminal, written } = openScreen({ terminals, columns: 40 });
+    terminal.note(line, { isPlan: true });
+    terminal.printPlan(advise`${line}\n`);
+    const expected = terminals.length === 0 ? `${String(line)}\n` : wrapped;
+    expect(written).toEqual({ stdout: expected, stderr: expected });
+  }
 });

@@ -12,6 +12,7 @@ import { truncatedResponseFailure, parseJsonLines } from '../../../../core/proto
 import { setVariableCommand } from '../../../../core/shell.ts';
 import { parseDurationFlag } from '../../../../core/time-flag.ts';
 import { resolveSnapshotSourceNode } from '../../../cluster/choose-member.ts';
+import { snapshotShellVariable } from '../../../command-line/open-cluster.ts';
 import type { AgentSession } from '../../../connect/agent/agent-session.ts';
 import {
   nodesWithAgent,
@@ -156,7 +157,13 @@ async function runShell(kubeconfigPath: string, { environment, signal, terminal 
   if (flags === undefined) {
     terminal.note(`warning: if the startup files of ${shell} set KUBECONFIG, set it back to ${kubeconfigPath}`);
   }
-  const env = { ...environment, KUBECONFIG: kubeconfigPath, ENV: undefined, PS1: '(snapshot) $ ' };
+  const env = {
+    ...environment,
+    KUBECONFIG: kubeconfigPath,
+    [snapshotShellVariable]: kubeconfigPath,
+    ENV: undefined,
+    PS1: '(snapshot) $ ',
+  };
   // On abort, send SIGHUP, because an interactive shell ignores SIGTERM.
   const child = spawn(shell, flags ?? [], { env, stdio: 'inherit', signal, killSignal: 'SIGHUP' });
   await once(child, 'exit').catch((cause: unknown) => {

@@ -12,3 +12,9 @@ test.each([
 test.each(['5', '100.5', '5m', 'soon'])('rejects the time %s', (text) => {
   expect(() => parseChanges(['election-timeout', text])).toThrow('is not a value for election-timeout');
 });
+
+test('points to recover instead of force-new-cluster', () => {
+  expect(() => parseChanges(['force-new-cluster=true'])).toThrow(
+    expect.objectContaining({ next: expect.stringContaining('kubectl etcd recover') }),
+  );
+});
