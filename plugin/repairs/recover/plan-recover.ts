@@ -222,7 +222,9 @@ function startEtcdStep(input: RecoverPlanInput): Step {
 function checkStep(input: RecoverPlanInput): Step {
   const { etcd, raft } = input.survivor;
   const endpoints = [{ name: etcd.name, url: etcd.advertisedClientUrls[0] ?? etcd.clientUrl }];
-  const revisionAtLeast = raft.revision + (input.revisionBump.amount ?? 0);
+  const { amount: bump } = input.revisionBump;
+  // An etcd that has never had a key reports revision 1, but a bump starts from its newest key, and so from 0.
+  const revisionAtLeast = bump === undefined ? raft.revision : bump + (raft.revision > 1 ? raft.revision : 0);
   return { kind: 'check', identity: newIdentity(input), endpoints, revisionAtLeast };
 }
 

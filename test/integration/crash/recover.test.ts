@@ -436,3 +436,15 @@ async function untilHealthy(name: string): Promise<void> {
     await sleep(100);
   }
 }
+
+testAll(
+  'recovers an etcd that has never had a key',
+  async () => {
+    await start();
+    expect(revisionOn('n1')).toBe(1);
+    await powerOff('n2', 'n3');
+    expectCode(await recover('--dead', 'n2,n3'), 0);
+    expect(revisionOn('n1')).toBeGreaterThan(1);
+  },
+  120_000,
+);
