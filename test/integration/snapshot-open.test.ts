@@ -170,7 +170,9 @@ testAll(
     // Only an interactive shell reads its startup files, so `script` provides a terminal.
     const command = `${pluginProgram} snapshot open ${file('before.db')} --shell`;
     const running = promisify(execFile)('script', ['-qec', command, '/dev/null'], { env: environment });
-    running.child.stdin?.write(`grep current-context "$KUBECONFIG"; KUBECTL_ETCD_ACCESS= ${pluginProgram} status; exit 0\n`);
+    running.child.stdin?.write(
+      `grep current-context "$KUBECONFIG"; KUBECTL_ETCD_ACCESS= ${pluginProgram} status; exit 0\n`,
+    );
     expect((await running).stdout).toMatch(/current-context: snapshot[^]*this shell uses a snapshot/);
     await eventually(() => expect(scratchProcesses()).toEqual([]));
   },
