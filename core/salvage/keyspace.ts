@@ -1,3 +1,4 @@
+import { advise, Failure } from '../failure.ts';
 import type { DiskBackedNumberList } from './numbers.ts';
 import type { UnreadableKeyRange, DatabaseAtCommit } from './read-database.ts';
 import { changeFlag, type MvccChangeRecord, type ChangeTable } from './records.ts';
@@ -169,6 +170,30 @@ export class SalvagedKeyspace {
   #isRevisionComplete(lastChange: MvccChangeRecord | undefined): boolean {
     return lastChange?.main !== this.revision || (lastChange.flags & changeFlag.endsRevision) !== 0;
   }
+}
+
+/** Undoes the changes after a revision. @throws {Failure} `revision-future`, `revision-compacted`. */
+export function rewind(state: SalvagedKeyspace, revision: number, name: string): void {
+  if (revision > state.revision) {
+    throw new Failure({
+      reason: 'revision-future',
+      what: `${name} does not have revision ${revision}`,
+      why: `it ends at revision ${state.revision}`,
+      next: 'omit --revision for the newest state',
+    });
+  }
+  const oldestRevision = Math.max(state.compacted, state.completeFrom);
+  if (revision < oldestRevision) {
+    throw new Failure({
+      reason: 'revision-compacted',
+      what: `${name} no longer holds revision ${revision}`,
+      why: `its history before revision ${oldestRevision} is compacted or damaged`,
+      next: advise`use an earlier snapshot, or restore a backup: $ kubectl etcd restore --help`,
+    });
+  }
+  let { length } = state.history;
+  while (length > 0 && state.records.get(state.history.get(length - 1) ?? 0).main > revision) length--;
+  state.truncate(length, revision);
 }
 
 /**

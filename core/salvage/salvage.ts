@@ -16,7 +16,7 @@ import { correctAlteredValues } from './correct-values.ts';
 import { scanSalvageSources, type SalvageScanResult } from './evidence.ts';
 import { fillGaps, type ReplayInput } from './fill-gaps.ts';
 import { inspectWal, createValueLocator, decodeLogEntryRequest, type WalInspection } from './inspect-log.ts';
-import type { SalvagedKeyspace } from './keyspace.ts';
+import { rewind, type SalvagedKeyspace } from './keyspace.ts';
 import { hasLostNewestChanges, type DatabaseAtCommit } from './read-database.ts';
 import { ChangeTable, changeFlag, hashKeyValue } from './records.ts';
 import { WalReplayer } from './replay.ts';
@@ -40,6 +40,8 @@ export interface SalvageFiles {
   readonly doubt?: string | undefined;
   /** Backups and other members' databases. */
   readonly donors?: readonly RandomAccessSource[] | undefined;
+  /** Leaves out all changes after this revision. */
+  readonly revision?: number | undefined;
 }
 
 export interface SalvageOptions {
@@ -58,7 +60,10 @@ export interface SalvageResult extends SalvageAssessment, Disposable {
   readonly write: () => Promise<DatabaseStream>;
 }
 
-/** @throws {Failure} `nothing-to-salvage`; `snapshot-unreadable` if a file can't be read at all. */
+/**
+ * @throws {Failure} `nothing-to-salvage`; `snapshot-unreadable` if a file can't be read at all; `revision-compacted` or
+ * `revision-future` if the files don't have the requested revision.
+ */
 export async function salvage(files: SalvageFiles, options: SalvageOptions = {}): Promise<SalvageResult> {
   return await attemptSalvage(files, options, false);
 }
@@ -141,13 +146,10 @@ async function attemptSalvage(
     assessment = assessSalvage(outcome);
   }
   const { state } = replay;
-  if (state.history.length === 0 && (replay.hasLostEntries || !state.isWhole)) {
-    throw new Failure({
-      reason: 'nothing-to-salvage',
-      what: `there is nothing to salvage in ${files.name}`,
-      why: 'no key can be read from its database or its write-ahead log',
-      next: advise`restore a backup: $ kubectl etcd restore --help`,
-    });
+  requireAnyKey(replay, files.name);
+  if (files.revision !== undefined) {
+    rewind(state, files.revision, files.name);
+    assessment = assessSalvage(outcome);
   }
 
   const { report, inexactKeys } = assessment;
@@ -158,9 +160,22 @@ async function attemptSalvage(
   const pageBytes = evidence.ownDatabase?.pageBytes ?? 4096;
   const write = () => writeSnapshot({ state, trees, pageBytes, index: report.raftIndex });
   const logSummary =
-    log.last === 0 ? undefined : { clusterId: log.clusterId, last: { term: log.term, index: log.last } };
+    log.last === 0 || files.revision !== undefined
+      ? undefined
+      : { clusterId: log.clusterId, last: { term: log.term, index: log.last } };
   const resources = cleanup.move();
   return { name: files.name, log: logSummary, report, inexactKeys, write, [Symbol.dispose]: () => resources.dispose() };
+}
+
+function requireAnyKey({ state, hasLostEntries }: WalReplayer, name: string): void {
+  if (state.history.length === 0 && (hasLostEntries || !state.isWhole)) {
+    throw new Failure({
+      reason: 'nothing-to-salvage',
+      what: `there is nothing to salvage in ${name}`,
+      why: 'no key can be read from its database or its write-ahead log',
+      next: advise`restore a backup: $ kubectl etcd restore --help`,
+    });
+  }
 }
 
 async function failsChecksum(source: RandomAccessSource, onBytes: (count: number) => void): Promise<boolean> {

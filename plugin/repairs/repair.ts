@@ -25,6 +25,7 @@ export type Repair = Readonly<
       kind: 'salvage';
       source?: string;
       node?: string;
+      revision?: string;
       exact?: true;
       fillFrom?: string;
       differentCluster?: OptionalString;
@@ -73,7 +74,12 @@ export function repairArguments(repair: Repair): string[] {
       return ['restore', repair.snapshot, ...toFlags(repair, 'store', 'differentCluster', 'dead')];
     case 'salvage': {
       const source = repair.source === undefined ? toFlags(repair, 'node') : [repair.source];
-      return ['salvage', ...source, '--restore', ...toFlags(repair, 'exact', 'fillFrom', 'differentCluster', 'dead')];
+      return [
+        'salvage',
+        ...source,
+        '--restore',
+        ...toFlags(repair, 'revision', 'exact', 'fillFrom', 'differentCluster', 'dead'),
+      ];
     }
     case 'save':
       return ['snapshot', 'save', '--node', repair.node, repair.file];

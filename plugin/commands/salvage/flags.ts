@@ -14,6 +14,7 @@ export const salvageFlags = {
   '--to <file>': 'Write the snapshot to this file; default: salvaged-TIME.db',
   ...overwriteFlag,
   '--node <name>': 'Salvage the member on this node; default: the one with the newest data',
+  '--revision <number>': 'Go back to this older revision: of SOURCE, or without SOURCE of the running etcd',
   '--fill-from <snapshots>': multiValueFlag('Fill gaps from these older snapshots or data directories, or latest'),
   ...ageIdentityFlag,
   '--exact': 'Refuse unless every object is exact',

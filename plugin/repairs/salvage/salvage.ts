@@ -3,7 +3,11 @@ import { sep } from 'node:path';
 import { exitCode, type ExitCode, Failure, catchFailure, advise } from '../../../core/failure.ts';
 import type { RandomAccessSource } from '../../../core/files/source.ts';
 import { quotedCommand } from '../../../core/shell.ts';
-import { requireUnusedPath } from '../../backups/save/save.ts';
+import { requireUnusedPath, saveSnapshot } from '../../backups/save/save.ts';
+import { snapshotSourceNodes } from '../../cluster/cluster.ts';
+import { healthFacts, inspect } from '../../cluster/inspect.ts';
+import { getNodeByName } from '../../connect/agent/connection.ts';
+import { parseRevisionFlag } from '../../keys/revision-flag.ts';
 import {
   type Draft,
   type PlanningContext,
@@ -34,6 +38,8 @@ export interface SalvageRequest extends DecryptionKeyFlags {
   readonly source?: string | undefined;
   /** Default: the node with the newest data. */
   readonly node?: string;
+  /** The older revision to go back to. Without `source`, it is taken from a snapshot of the running etcd. */
+  readonly revision?: string | undefined;
   readonly fillFrom?: string | readonly string[];
   readonly exact?: boolean;
   /** False to only write the snapshot. Default: true. */
@@ -58,9 +64,13 @@ export async function draftSalvage(request: SalvageRequest, planningContext: Pla
   if (to !== undefined) await requireUnusedPath(to, replace && !(await isInputFile(to, source, fillFrom)));
 
   const flags = { ...planningContext.access, ...request, restore, fillFrom };
-  const salvageResult = await salvageSource(source, { ...planningContext, flags });
+  const revision = parseRevisionFlag(request.revision);
+  const saved =
+    source === undefined && revision !== undefined ? await saveHistory(request.node, planningContext) : undefined;
+  const salvageResult = await salvageSource(saved?.file ?? source, revision, { ...planningContext, flags });
   const inputArgs = [
-    source ?? `--node=${salvageResult.name}`,
+    source ?? `--node=${saved?.node ?? salvageResult.name}`,
+    ...(revision === undefined ? [] : [`--revision=${revision}`]),
     ...fillFrom.map((snapshotRef) => `--fill-from=${snapshotRef}`),
   ];
   const command = advise`$ kubectl etcd salvage ${inputArgs}`;
@@ -96,10 +106,11 @@ export async function draftSalvage(request: SalvageRequest, planningContext: Pla
   };
   if (!restore) return { is: 'action', ...output, run };
 
-  const salvagedNode = source === undefined ? salvageResult.name : undefined;
+  const isJustSaved = saved !== undefined;
+  const salvagedNode = source === undefined && !isJustSaved ? salvageResult.name : undefined;
   const draftRestoreOfSalvage = async (currentContext: PlanningContext): Promise<Draft> => {
     const snapshot = await writeSnapshot(currentContext.progress);
-    const draft = await catchFailure(draftRestore({ ...request, snapshot, salvagedNode }, currentContext));
+    const draft = await catchFailure(draftRestore({ ...request, snapshot, salvagedNode, isJustSaved }, currentContext));
     if (draft instanceof Failure) return { is: 'refusal', failure: draft, report };
     if (draft.is === 'refusal') return { ...draft, report };
     const afterSuccess = async (runContext: RunContext, planExit: ExitCode): Promise<ExitCode> => {
@@ -112,8 +123,23 @@ export async function draftSalvage(request: SalvageRequest, planningContext: Pla
   return { is: 'preparation', ...output, prepare: (_, currentContext) => draftRestoreOfSalvage(currentContext) };
 }
 
+/** Saves a running member's database, with its history, to a temporary file. */
+async function saveHistory(
+  requestedNode: string | undefined,
+  { open, resources, progress, signal }: PlanningContext,
+): Promise<{ readonly node: string; readonly file: string }> {
+  const connection = await open();
+  const [healthyNode] =
+    requestedNode === undefined ? snapshotSourceNodes(await inspect(connection, healthFacts, { signal })) : [];
+  const node = getNodeByName(connection, requestedNode ?? healthyNode ?? connection.nodes[0]?.name ?? '');
+  const file = resources.use(await PrivateTempDirectory.create(0)).file(`${node.name}.db`);
+  await saveSnapshot({ connection, node, file, replace: false, progress, signal });
+  return { node: node.name, file };
+}
+
 async function salvageSource(
   source: string | undefined,
+  revision: number | undefined,
   salvageContext: SalvageContext & {
     readonly flags: Pick<SalvageRequest, 'node' | 'restore'> & { readonly fillFrom: readonly string[] };
   },
@@ -130,7 +156,7 @@ async function salvageSource(
   }
   if (source !== undefined) {
     return await salvageWithProgress(
-      { ...(await openLocalSalvageFiles(source, salvageContext)), donors },
+      { ...(await openLocalSalvageFiles(source, salvageContext)), donors, revision },
       salvageContext,
     );
   }
