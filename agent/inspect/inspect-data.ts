@@ -34,7 +34,9 @@ import { backupLocations, type SearchLocation } from './found-backups/locations.
 import { searchLocationsForBackups } from './found-backups/search.ts';
 import { findEtcdIncludingStopped } from './inspect-for-operation.ts';
 import type { InspectionDependencies } from './inspect-node.ts';
+import { findMassDeletion } from './mass-deletion.ts';
 import { mountPoints } from './mounts.ts';
+import { isLeftInPlace, otherDataDirLocations, readCreationTime } from './other-data-dirs.ts';
 
 const requestTimeoutMs = 1_500;
 /** Must match the timeout in `inspectNodeState`, because both share one cached member list reply. */
@@ -75,8 +77,10 @@ export async function inspectMemberData(
   ]);
   const credentials = await peerCredentials(tls, root).catch(() => ({}));
   const files = await resolveMemberPaths(etcd, root);
+  const memberDirCreatedAt = await readCreationTime(files.member);
+  const search = { etcd, root, since: lastDataReplacement?.journal.at(-1)?.at };
   const searchForCopies = (locations: readonly SearchLocation[]): Promise<MemberDataCopy[]> =>
-    findSetAsideCopies(locations, { etcd, root, since: lastDataReplacement?.journal.at(-1)?.at }).catch(() => []);
+    findUnusedCopies(locations, search).catch(() => []);
   const inspectOwnFiles = async () => {
     // Read the files after etcd's answer, so that they have every write that the answer confirms.
     const hasQuorum = liveState && (await pendingRead);
@@ -86,12 +90,14 @@ export async function inspectMemberData(
     ]);
     return { hasQuorum, configuredCopy, offlineAlteredCount };
   };
-  const [ownFiles, setUpAt, setAsideCopies, missingMount, peerProbes] = await Promise.all([
+  const [ownFiles, setUpAt, setAsideCopies, missingMount, peerProbes, laterFolders, deletion] = await Promise.all([
     inspectOwnFiles(),
     readSetupTime(etcd, tls?.certFile, root),
     searchForCopies(backupLocations(etcd, 'set-aside')),
     findMissingMount(etcd, dependencies),
     Promise.all([...peerUrlsToProbe].filter((url) => /^https?:/.test(url)).map((url) => probePeer(url, credentials))),
+    shouldTestWrite ? findLaterFolders(memberDirCreatedAt, search).catch(() => []) : [],
+    shouldTestWrite && liveState ? searchHistory(dependencies.etcd).catch(() => undefined) : undefined,
   ]);
   const { hasQuorum, configuredCopy, offlineAlteredCount } = ownFiles;
   const activeCopy = openData === undefined ? configuredCopy : await inspectOpenData(openData, etcd, root);
@@ -125,12 +131,11 @@ export async function inspectMemberData(
   };
   const writeStatus = hasQuorum === true ? await checkWrites(dependencies.etcd, ownCopy, shouldTestWrite) : undefined;
   const listenPeerUrls = activeOptions?.get('listen-peer-urls')?.split(',') ?? [];
-  const { birthtimeMs = 0 } = (await stat(files.member).catch(() => undefined)) ?? {};
   const folderChangedAt = await readWriteTime(etcd.dataDir, root);
-  const memberDirCreatedAt = birthtimeMs > 0 ? new Date(birthtimeMs).toISOString() : undefined;
   return {
     dataDir: etcd.dataDir,
     setAside: setAsideCopies.filter((otherCopy) => otherCopy.folder !== activeCopy?.folder),
+    ...(laterFolders.length > 0 && { laterFolders }),
     listenPeerUrls,
     peers: peerProbes,
     ...omitUndefined({
@@ -138,6 +143,7 @@ export async function inspectMemberData(
       ownSince: memberDirCreatedAt,
       folderChangedAt,
       detached,
+      deletion,
       setUpAt,
       missingMount,
       writes: writeStatus,
@@ -181,6 +187,11 @@ async function confirmsRead(etcd: LocalEtcdAccessor): Promise<boolean | undefine
   } catch {
     return undefined;
   }
+}
+
+async function searchHistory(etcd: LocalEtcdAccessor): Promise<NodeData['deletion']> {
+  using client = new MemberClient(await etcd.endpoint());
+  return await findMassDeletion(client);
 }
 
 async function fetchLiveState(etcd: LocalEtcdAccessor) {
@@ -234,27 +245,43 @@ async function checkWrites(
   }
 }
 
-async function findSetAsideCopies(
+interface CopySearch {
+  readonly etcd: EtcdSetup;
+  readonly root: HostFilesystem;
+  /** Folders that haven't been written since this time are skipped. */
+  readonly since: string | undefined;
+  /** Selects `member` folders by their local path, before their data is read. */
+  readonly isWanted?: (memberDir: string) => Promise<boolean>;
+}
+
+async function findLaterFolders(ownSince: string | undefined, search: CopySearch): Promise<MemberDataCopy[]> {
+  if (ownSince === undefined) return [];
+  const isWanted = async (memberDir: string) =>
+    ((await readCreationTime(memberDir)) ?? '') > ownSince && (await isLeftInPlace(memberDir));
+  return await findUnusedCopies(await otherDataDirLocations(search.etcd, search.root), { ...search, isWanted });
+}
+
+async function findUnusedCopies(
   locations: readonly SearchLocation[],
-  {
-    etcd,
-    root,
-    since,
-  }: { readonly etcd: EtcdSetup; readonly root: HostFilesystem; readonly since: string | undefined },
+  { etcd, root, since, isWanted }: CopySearch,
 ): Promise<MemberDataCopy[]> {
   const ownMemberDir = await root.canonical(posix.join(etcd.dataDir, 'member'));
   const { candidates } = await searchLocationsForBackups(locations, {
     root,
     ownMember: ownMemberDir,
     timeoutMs: searchTimeoutMs,
+    isCandidate: () => false,
   });
   const folders = candidates.filter(({ kind, modifiedAt }) => kind === 'data-directory' && modifiedAt > (since ?? ''));
   const copies: MemberDataCopy[] = [];
-  for (const { path } of folders.slice(0, maxSetAsideCopies)) {
+  for (const { path } of folders) {
+    if (copies.length === maxSetAsideCopies) break;
     const memberDir = await root.localPath(path);
+    if ((await isWanted?.(memberDir)) === false) continue;
     // A locked database belongs to another etcd on this node.
     if ((await findLockHolderPid(join(memberDir, 'snap/db'), root)) === undefined) {
-      copies.push(await inspectDataCopy(path, { member: memberDir, wal: join(memberDir, 'wal') }, false));
+      const copy = await inspectDataCopy(path, { member: memberDir, wal: join(memberDir, 'wal') }, false);
+      copies.push({ ...copy, ...((await isLeftInPlace(memberDir)) && { isLeftInPlace: true }) });
     }
   }
   return copies;

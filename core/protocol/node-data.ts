@@ -75,6 +75,8 @@ const dataCopy = v.object({
    * created this cluster with new IDs and a new log.
    */
   recoveredFrom: v.optional(memberFolder),
+  /** Set for an unused folder that nobody has moved or copied since etcd last wrote to it. */
+  isLeftInPlace: v.optional(v.boolean()),
 });
 export type MemberDataCopy = v.InferOutput<typeof dataCopy>;
 
@@ -118,6 +120,19 @@ export function describeDetachedData({ folder }: DetachedData, dataDir = 'its da
     : `runs on ${folder.replace(/\/member$/, '')}, but its next start uses ${dataDir}${folder.endsWith('/member') ? '' : '/member'}`;
 }
 
+/** A request that deleted all objects of a vital kind. etcd's history still has the state before it. */
+const massDeletion = v.object({
+  revision: nonNegativeInt,
+  /** The emptied folders below the API server's prefix, such as `secrets`. Later requests may have emptied some. */
+  folders: v.array(v.string()),
+  /** How many keys Kubernetes had just before the deletion, and how many it has now. */
+  keysBefore: nonNegativeInt,
+  keysNow: nonNegativeInt,
+  /** The UID of the kube-system namespace before the deletion. */
+  uid: v.optional(v.string()),
+});
+export type MassDeletion = v.InferOutput<typeof massDeletion>;
+
 export const nodeData = v.object({
   /** The data directory that was inspected. Absent from older agents. */
   dataDir: v.optional(v.string()),
@@ -132,6 +147,12 @@ export const nodeData = v.object({
   detached: v.optional(v.object({ ...detachedData.entries, next: v.optional(dataCopy) })),
   /** Copies that somebody moved aside since our last restore or recovery, newest first. */
   setAside: v.array(dataCopy),
+  /**
+   * Data directories that were created after the one in `own`, and are still where an etcd left them. They may also be
+   * in `setAside`. Like `deletion`, this is reported only to `doctor`, and not by older agents.
+   */
+  laterFolders: v.optional(v.array(dataCopy)),
+  deletion: v.optional(massDeletion),
   /** When etcd's certificate or manifest was written, whichever is older. */
   setUpAt: v.optional(v.string()),
   /** When an entry was last added to or removed from the data directory. */

@@ -39,6 +39,11 @@ export function isCertain({ cause }: CausePair): boolean {
   return cause.severity === 'critical';
 }
 
+/** Whether a mass deletion has removed the permissions that every client of the API server needs. */
+export function hasLostRoles({ node }: CausePair): boolean {
+  return node.data?.deletion?.folders.some((folder) => folder.startsWith('clusterrole')) === true;
+}
+
 export function componentOf({ effect, node }: Pick<CausePair, 'effect' | 'node'>): Component | undefined {
   return node.controlPlane?.components.find(({ name }) => name === effect.component);
 }

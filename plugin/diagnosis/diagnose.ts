@@ -3,6 +3,7 @@ import type { Cluster } from '../cluster/cluster.ts';
 import { adaptAdviceToCluster } from './adapt-advice.ts';
 import { traceCauses } from './causes.ts';
 import { doesControlPlaneWork, findFailedInspections, listChecks, type Check } from './checks.ts';
+import { copiesFrom } from './copies.ts';
 import { withDifferences } from './differences.ts';
 import { withEvidence } from './evidence.ts';
 import { sortBySeverity, exitCodeOf, type Finding, type Rule, type ReportedFinding } from './finding.ts';
@@ -11,6 +12,7 @@ import { findDataOfNewCluster, unrelatedBackupRule } from './older-cluster.ts';
 import { addressesUnrecordedRule, addressLostRule, memberListOutdatedRule } from './rules/addresses.ts';
 import { agentVersionMismatchRule, backupsUnsearchedRule, notInstalledRule } from './rules/agent-builds.ts';
 import { backupProblemsRule, noRecentSnapshotRule, pkiNotSavedRule } from './rules/backups.ts';
+import { keysDeletedRule, staleFolderRule } from './rules/better-copy.ts';
 import {
   apiServerEtcdCaRule,
   memberCaMismatchRule,
@@ -142,6 +144,8 @@ const rules: readonly Rule[] = [
   dataDetachedRule,
   podDiskFullRule,
   dataElsewhereRule,
+  keysDeletedRule,
+  staleFolderRule,
   clusterStartedEmptyRule,
   forceNewClusterLeftSetRule,
   componentBrokenRule,
@@ -288,7 +292,15 @@ function countBySeverity(findings: readonly Finding[]): Pick<Diagnosis, 'critica
   return { critical: count('critical'), warnings: count('warning'), infos: count('info') };
 }
 
-/** Whether the nodes are worth searching for backups: no member has usable data, or the cluster may have started empty. */
+/**
+ * Whether the nodes are worth searching for backups: no member has usable data, or the cluster may have started empty.
+ * The search also tells who can write to an abandoned data directory.
+ */
 export function needsBackupSearch(cluster: Cluster): boolean {
-  return hasNoUsableData(cluster) || areAllNodesReset(cluster) || findDataOfNewCluster(cluster) !== undefined;
+  return (
+    hasNoUsableData(cluster) ||
+    areAllNodesReset(cluster) ||
+    findDataOfNewCluster(cluster) !== undefined ||
+    copiesFrom('folder', cluster).length > 0
+  );
 }

@@ -1,4 +1,6 @@
 /** Shell commands that make one small edit to a manifest, for advice that can be pasted. Pure. */
+import type { AdviceStep } from '../../core/advice.ts';
+import type { EtcdSetup } from '../../core/protocol/messages.ts';
 import { quotedCommand } from '../../core/shell.ts';
 
 /**
@@ -16,6 +18,28 @@ export function replacePathCommand(
   // The \B before the path's leading slash keeps the pattern from matching the tail of a longer path.
   return quotedCommand`sed -Ei ${`${lineFilter}s#\\B${pattern}/?([^-./_[:alnum:]]|$)#${replacement}\\1#`} ${file}`;
 }
+
+/** The step that points etcd at another data directory. */
+export function useDataDirAdvice(
+  node: string,
+  { host, source, dataDir }: EtcdSetup,
+  { folder, when }: { readonly folder: string; readonly when: string },
+): AdviceStep {
+  const instruction =
+    host === 'static-pod'
+      ? `correct --data-dir or the data volume's hostPath, so that etcd uses ${folder} again`
+      : `set --data-dir to ${folder}, and restart etcd`;
+  return {
+    intent: 'edit-etcd-flags',
+    when,
+    on: node,
+    note: `in ${source}, ${instruction}`,
+    ...(host === 'static-pod' && { run: replacePathCommand(source, dataDir, folder) }),
+  };
+}
+
+/** Needed after etcd's data directory has changed, because the API server caches the former data. */
+export const restartApiServerCommand = 'kill -KILL $(pidof kube-apiserver)';
 
 /** Builds a command that deletes a flag. It works only if the flag is on its own line, as in kubeadm's manifests. */
 export function removeFlagCommand(file: string, flag: string): string {

@@ -11,6 +11,7 @@ import {
   failsOnTlsWithEtcd,
   filesOf,
   hasFault,
+  hasLostRoles,
   hasOwnCause,
   isAboutCertificate,
   isAboutRuntime,
@@ -76,6 +77,13 @@ const badCertificateRules = (['authority', 'certificate'] as const).flatMap((kin
   ),
 );
 
+const missingObjectRules: RuleName[] = [
+  'kubeconfig-unusable',
+  'role-binding-missing',
+  'kubeadm-object',
+  'node-unregistered',
+  'api-server-outdated',
+];
 const emptyClusterRules: RuleName[] = ['data-elsewhere', 'cluster-started-empty'];
 const wrongDataRules: RuleName[] = [...emptyClusterRules, 'cluster-unclear', 'cluster-of-its-own'];
 
@@ -146,23 +154,43 @@ export const explanations: readonly Explanation[] = [
       hasFault(pair.effect, pair, 'manifest-missing'),
   },
   { causes: ['data-elsewhere'], effects: apparentDataLossRules, applies: () => true, misleading: 'finding' },
+  // The API server replaces a deleted kube-system namespace, which makes the cluster look new.
+  { causes: ['keys-deleted'], effects: ['cluster-newer-than-nodes'], applies: () => true, misleading: 'finding' },
+  { causes: ['data-stale'], effects: ['member-set-back'], applies: () => true, misleading: 'finding' },
+  // Without its roles, the API server forbids even the kubelet's probes.
+  {
+    causes: ['keys-deleted'],
+    effects: componentDownRules,
+    applies: (pair) =>
+      hasLostRoles(pair) && componentOf(pair)?.failingProbes?.some(({ status }) => status === 403) === true,
+    misleading: 'repair',
+  },
+  {
+    causes: ['keys-deleted'],
+    effects: [...missingObjectRules, 'kubernetes-service', 'kubernetes-writes-fail'],
+    applies: hasLostRoles,
+    isClusterWide: true,
+    misleading: 'repair',
+  },
+  { causes: ['keys-deleted'], applies: (pair) => hasLostRoles(pair) && !hasOwnCause(pair) },
   // A cluster that started empty has none of the objects that kubeadm created.
   {
     causes: [...emptyClusterRules, 'component-down'],
-    effects: [
-      'kubeconfig-unusable',
-      'role-binding-missing',
-      'kubeadm-object',
-      'node-unregistered',
-      'api-server-outdated',
-    ],
+    effects: missingObjectRules,
     applies: (pair) => emptyClusterRules.includes(pair.cause.rule) || startedWithoutDataMount(pair),
     isClusterWide: true,
     misleading: 'advice',
   },
   // The API server's cache may be the last trace of the correct data, so don't offer to restart the API server yet.
   {
-    causes: [...wrongDataRules, 'cluster-newer-than-nodes', 'member-ahead', 'data-detached', 'restore-unfinished'],
+    causes: [
+      ...wrongDataRules,
+      'cluster-newer-than-nodes',
+      'member-ahead',
+      'data-stale',
+      'data-detached',
+      'restore-unfinished',
+    ],
     effects: ['api-server-not-ready'],
     applies: ({ cause, effect, cluster }) =>
       (cause.severity === 'critical' || cause.rule === 'cluster-newer-than-nodes') &&

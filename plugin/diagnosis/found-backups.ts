@@ -1,4 +1,5 @@
 /** The backups that the agents found on their nodes, as one list. Pure. */
+import type { NodeDataCopy } from '../../core/cluster-view/member-groups.ts';
 import { formatNodeFileUrl, type SurveyedBackup } from '../../core/protocol/found-backups.ts';
 import { likelyTimeMs } from '../../core/survey/choose.ts';
 import { backupName } from '../../core/survey/describe.ts';
@@ -17,6 +18,13 @@ export function backupsOnNodes({ foundBackups }: Cluster): NodeBackup[] {
       backups.map((backup) => ({ ...withIdentity(backup), node, url: formatNodeFileUrl(node, backupName(backup)) })),
     )
     .sort((a, b) => likelyTimeMs(b) - likelyTimeMs(a));
+}
+
+/** Whether the search for backups has shown that no other user could have planted this folder. */
+export function isPrivateFolder(copy: NodeDataCopy, cluster: Cluster): boolean {
+  return backupsOnNodes(cluster).some(
+    ({ node, path, isOpenToOthers }) => node === copy.node && path === copy.folder && !isOpenToOthers,
+  );
 }
 
 /** Derives a backup's `identity` from its verdict, because older agents send only the verdict. */

@@ -3,17 +3,24 @@
  * Pure.
  */
 import { posix } from 'node:path';
+import { isDeepStrictEqual } from 'node:util';
 import type { Advice } from '../../core/advice.ts';
 import {
   isFromNewerCluster,
   logStartsFromEmptyCluster,
+  mayShareRaftHistory,
   wasFoundedAfter,
 } from '../../core/cluster-view/compare-data.ts';
-import { listMemberDataCopies, findNodeObservation } from '../../core/cluster-view/hazards.ts';
+import {
+  dataOfServingMembers,
+  findUnreplicatedWrites,
+  listMemberDataCopies,
+  findNodeObservation,
+} from '../../core/cluster-view/hazards.ts';
 import { hasMajority, type NodeDataCopy } from '../../core/cluster-view/member-groups.ts';
 import { memberGroupOfNode } from '../../core/cluster-view/view.ts';
 import { formatNodeFileUrl } from '../../core/protocol/found-backups.ts';
-import { type MemberDataCopy, defaultDataDir } from '../../core/protocol/node-data.ts';
+import { type MassDeletion, type MemberDataCopy, defaultDataDir } from '../../core/protocol/node-data.ts';
 import { quotedCommand } from '../../core/shell.ts';
 import { type Cluster, type ReachableNode } from '../cluster/cluster.ts';
 import { chooseSurvivor } from '../cluster/survivors/choose-survivor.ts';
@@ -28,6 +35,50 @@ export function findMovedMemberDirectories({ nodes }: Cluster): NodeDataCopy[] {
   return nodes
     .flatMap(({ name, data }) => data?.setAside.map((copy) => ({ ...copy, node: name })) ?? [])
     .sort((a, b) => b.newestRevision - a.newestRevision);
+}
+
+/** The mass deletion in the served data's history, and a node whose etcd still has the state before it. */
+export function findMassDeletion({ nodes, view }: Cluster): { node: string; deletion: MassDeletion } | undefined {
+  return dataOfServingMembers(view).flatMap(({ node }) => {
+    const deletion = nodes.find(({ name }) => name === node)?.data?.deletion;
+    return deletion === undefined ? [] : { node, deletion };
+  })[0];
+}
+
+/**
+ * An etcd that somebody starts on a copy, just to look at the data, writes too: it revokes each expired lease, and
+ * Kubernetes keeps about 60 leases. A control plane makes this many writes in a minute.
+ */
+const minWritesInService = 100;
+
+/**
+ * The data directories that took over from the served one, until etcd went back to its earlier directory. The target of
+ * a restore is newer than the folder that it replaces, so that folder is never among them.
+ */
+export function findAbandonedFolders({ nodes, view }: Cluster): NodeDataCopy[] {
+  const servedCopies = dataOfServingMembers(view);
+  return servedCopies.flatMap((served) => {
+    const { laterFolders = [], detached } = nodes.find(({ name }) => name === served.node)?.data ?? {};
+    const wasInService = (copy: MemberDataCopy) =>
+      (mayShareRaftHistory(copy, served) && copy.newestRevision > served.newestRevision) ||
+      countOwnWrites(copy, served) >= minWritesInService;
+    const isSameCluster = (copy: MemberDataCopy) =>
+      (copy.uid ?? served.uid) === undefined ? copy.memberId === served.memberId : copy.uid === served.uid;
+    return (detached === undefined ? laterFolders : [])
+      .map((copy) => ({ ...copy, node: served.node }))
+      .filter((copy) => isSameCluster(copy) && wasInService(copy))
+      .filter((copy) => findUnreplicatedWrites(copy, servedCopies) !== undefined);
+  });
+}
+
+/** Estimates how many writes `copy` has had since it parted from `other`. 0 if the logs don't show when that was. */
+function countOwnWrites(copy: MemberDataCopy, other: MemberDataCopy): number {
+  if (!mayShareRaftHistory(copy, other)) return copy.log?.writeCount ?? 0;
+  const { from = Infinity, termStarts: otherStarts = [] } = other.log ?? {};
+  const firstOwnTerm = copy.log?.termStarts?.find(
+    (start) => start.index >= from && !otherStarts.some((otherStart) => isDeepStrictEqual(start, otherStart)),
+  );
+  return firstOwnTerm === undefined ? 0 : (copy.lastEntry?.index ?? 0) - firstOwnTerm.index;
 }
 
 /**

@@ -15,8 +15,10 @@ import { kubernetesAuthorities, reachableNodes, type Cluster } from '../cluster/
 import { type DataFault, justifiedBy, type Justification } from '../repairs/justification.ts';
 import type { JustifiedRepair } from '../repairs/repair.ts';
 import type { Rule } from './finding.ts';
-import { backupsOnNodes } from './found-backups.ts';
+import { backupsOnNodes, isPrivateFolder } from './found-backups.ts';
 import {
+  findAbandonedFolders,
+  findMassDeletion,
   findMovedMemberDirectories,
   differentClusterUid,
   repairsFromDataCopy,
@@ -48,11 +50,12 @@ export interface PreviousClusterEvidence {
 
 /**
  * Returns the running cluster's data if the cluster is new, meaning that its log still goes back to when it started
- * empty.
+ * empty. A cluster whose keys were deleted looks the same, but its history shows that it had them.
  */
 export function findDataOfNewCluster(cluster: Cluster): NodeDataCopy | undefined {
   const { view, quorum } = cluster;
-  return quorum === 'kept' ? dataOfServingMembers(view).find(logStartsFromEmptyCluster) : undefined;
+  if (quorum !== 'kept' || findMassDeletion(cluster) !== undefined) return undefined;
+  return dataOfServingMembers(view).find(logStartsFromEmptyCluster);
 }
 
 /**
@@ -81,9 +84,11 @@ export function faultToleranceText(cluster: Cluster): string {
     activeVoterCount === quorumSize
       ? 'losing another member loses quorum'
       : `${activeVoterCount - quorumSize} more may be lost`;
-  // Don't warn against a restore if this cluster seems to have replaced an older one. It has a quorum, but still needs
-  // a restore.
-  const warning = findPreviousClusterEvidence(cluster).length === 0 ? ": don't recover or restore" : '';
+  // Don't warn against a restore if the cluster has lost data. It has a quorum, but still needs a restore.
+  const hasLostData =
+    findPreviousClusterEvidence(cluster).length + findAbandonedFolders(cluster).length > 0 ||
+    findMassDeletion(cluster) !== undefined;
+  const warning = hasLostData ? '' : ": don't recover or restore";
   return `quorum is intact (${activeVoterCount} of ${voters})${warning}; ${marginText}`;
 }
 
@@ -138,11 +143,7 @@ function evidenceFromCopies(newCopy: NodeDataCopy, cluster: Cluster): PreviousCl
     ...findMovedMemberDirectories(cluster).filter((copy) => wasReplacedBy(newCopy, copy)),
   ];
   return copies.map((copy) => {
-    const isPrivate =
-      memberCopies.includes(copy) ||
-      backupsOnNodes(cluster).some(
-        ({ node, path, isOpenToOthers }) => node === copy.node && path === copy.folder && !isOpenToOthers,
-      );
+    const isPrivate = memberCopies.includes(copy) || isPrivateFolder(copy, cluster);
     const isTrusted = isPrivate && differentClusterUid(copy.uid, cluster) === undefined;
     return {
       text: `${copy.folder} on ${copy.node} has ${isUnusedRestore(copy) ? 'a restored snapshot that etcd does not use' : 'the data of an older cluster'}, at ${describeRevision(copy)}`,

@@ -51,6 +51,8 @@ export const rulesByPart = {
     'data-detached',
     'restore-unfinished',
     'data-elsewhere',
+    'data-stale',
+    'keys-deleted',
     'cluster-started-empty',
     'cluster-newer-than-nodes',
     'cluster-unclear',

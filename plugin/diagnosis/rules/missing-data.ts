@@ -4,19 +4,19 @@ import type { Advice } from '../../../core/advice.ts';
 import { describeRevision, wasFoundedAfter } from '../../../core/cluster-view/compare-data.ts';
 import {
   findUnreplicatedWrites,
-  listMemberDataCopies,
-  writesMissingFromCluster,
   dataOfServingMembers,
   mayHaveUnmountedData,
 } from '../../../core/cluster-view/hazards.ts';
 import { memberGroupOfNode } from '../../../core/cluster-view/view.ts';
 import { formatNodeFileUrl } from '../../../core/protocol/found-backups.ts';
 import type { MemberDataRegression } from '../../../core/protocol/messages.ts';
+import type { MemberDataCopy } from '../../../core/protocol/node-data.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import { type ReachableNode, snapshotSourceNodes, reachableNodes, factFailure } from '../../cluster/cluster.ts';
 import { justifiedBy } from '../../repairs/justification.ts';
 import { repairStep } from '../../repairs/repair.ts';
-import { replacePathCommand } from '../edit-commands.ts';
+import { copiesFrom, remedyFrom } from '../copies.ts';
+import { restartApiServerCommand, useDataDirAdvice } from '../edit-commands.ts';
 import type { Rule, Findings, Severity } from '../finding.ts';
 import { safetySnapshotAdvice } from '../first-steps.ts';
 import {
@@ -27,7 +27,6 @@ import {
   isUnusedRestore,
   markUnusedAdvice,
 } from '../keep-copy.ts';
-import { backupAheadOf } from '../new-cluster.ts';
 import { findPreviousClusterEvidence, findDataOfNewCluster, justifyReplacingEmptyCluster } from '../older-cluster.ts';
 import { checkUnknownPeersAdvice } from '../unknown-peers.ts';
 
@@ -112,10 +111,6 @@ export const dataElsewhereRule: Rule = (cluster) =>
     const copy = findDataLeftBehind(node, cluster);
     if (copy === undefined || etcd === undefined) return [];
     const folder = posix.dirname(copy.folder);
-    const editInstruction =
-      etcd.host === 'static-pod'
-        ? `correct --data-dir or the data volume's hostPath, so that etcd uses ${folder} again`
-        : `set --data-dir to ${folder}, and restart etcd`;
     return {
       severity: 'critical',
       rule: 'data-elsewhere',
@@ -126,18 +121,12 @@ export const dataElsewhereRule: Rule = (cluster) =>
         `${etcd.dataDir} has ${data?.own === undefined ? 'no data' : `a new cluster, at ${describeRevision(data.own)}`}`,
       ],
       commands: [
-        {
-          intent: 'edit-etcd-flags',
-          when: `if ${folder} has the current data`,
-          on: nodeName,
-          note: `in ${etcd.source}, ${editInstruction}`,
-          ...(etcd.host === 'static-pod' && { run: replacePathCommand(etcd.source, etcd.dataDir, folder) }),
-        },
+        useDataDirAdvice(nodeName, etcd, { folder, when: `if ${folder} has the current data` }),
         {
           when: 'once etcd runs',
           on: nodeName,
           note: 'restart the API server, which may have cached an empty cluster',
-          run: 'kill -KILL $(pidof kube-apiserver)',
+          run: restartApiServerCommand,
         },
         { when: `or, if the data in ${folder} is outdated`, note: 'move that folder off the node, and check again' },
       ],
@@ -145,13 +134,12 @@ export const dataElsewhereRule: Rule = (cluster) =>
   });
 
 export const clusterStartedEmptyRule: Rule = (cluster) => {
-  const [newCopy, oldClusterEvidence] = [findDataOfNewCluster(cluster), findPreviousClusterEvidence(cluster)];
+  const [newCopy, oldClusterEvidence] = [findDataOfNewCluster(cluster), copiesFrom('older-cluster', cluster)];
   if (newCopy === undefined || oldClusterEvidence.length === 0) return [];
   const { respondingNodes, members } = cluster;
   const nodeNames = respondingNodes.map(({ name }) => name);
   const recoveries = oldClusterEvidence.flatMap(({ recovery }) => recovery ?? []);
   const [bestRecovery] = recoveries;
-  const [repair, secondRepair] = bestRecovery?.repairs ?? [];
   const dataLossDescription = `what was written to the new cluster on ${nodeNames.join(', ')}, and any writes of the old one after ${bestRecovery?.isEstimate === true ? 'about ' : ''}revision ${bestRecovery?.revision ?? 0}`;
   const isMounted = cluster.nodes.every(({ data }) => data?.missingMount === undefined);
   const nonMembers = reachableNodes(cluster).filter(
@@ -202,10 +190,7 @@ export const clusterStartedEmptyRule: Rule = (cluster) => {
             note: `move the old data off the nodes${nonMembers.length === 0 ? '' : ', join the other nodes again'}, reinstall the agents and take a new backup`,
           },
         ],
-    remedies:
-      repair === undefined || secondRepair !== undefined || bestRecovery?.isTrusted !== true
-        ? []
-        : [{ ...repair, loses: dataLossDescription, keepsRevision: bestRecovery.revision }],
+    remedies: remedyFrom('older-cluster', dataLossDescription, cluster),
   };
 };
 
@@ -214,15 +199,12 @@ export const clusterStartedEmptyRule: Rule = (cluster) => {
  * may have been on purpose, so there is no automatic remedy.
  */
 export const memberAheadOfClusterRule: Rule = (cluster) => {
-  const { view, quorum } = cluster;
-  if (quorum !== 'kept' || findPreviousClusterEvidence(cluster).length > 0) return [];
-  const newerCopies = listMemberDataCopies(view)
-    .flatMap(({ node }) => writesMissingFromCluster(node, view) ?? [])
-    .filter(({ isAhead }) => isAhead);
+  const { view } = cluster;
+  const newerCopies = copiesFrom('member', cluster);
   const [newerCopy] = newerCopies;
   if (newerCopy === undefined) return [];
   const nodeNames = newerCopies.map(({ copy }) => copy.node);
-  const justification = justifiedBy('data-differs', ...newerCopies.map(({ text }) => `it lacks ${text}`));
+  const justification = justifiedBy('data-differs', ...newerCopies.map(({ text }) => text));
   const isRestored =
     newerCopy.copy.log?.origin !== 'restored' && dataOfServingMembers(view)[0]?.log?.origin === 'restored';
   return {
@@ -249,8 +231,10 @@ export const movedMemberDirectoryRule: Rule = (cluster) => {
   const { view, quorum } = cluster;
   if (quorum !== 'kept' || findPreviousClusterEvidence(cluster).length > 0) return [];
   const servedCopies = dataOfServingMembers(view);
+  const abandonedCopies = copiesFrom('folder', cluster).map(({ copy }) => copy);
   const copies = findMovedMemberDirectories(cluster).filter(
     (copy) =>
+      !abandonedCopies.some(({ node, folder }) => node === copy.node && folder === copy.folder) &&
       !isMarkedUnused(copy) &&
       !isUnusedRestore(copy) &&
       copy.newestRevision > 1 &&
@@ -264,10 +248,12 @@ export const movedMemberDirectoryRule: Rule = (cluster) => {
   const summary = isOtherCluster
     ? `${movedCopy.folder} on ${movedCopy.node} has the data of another cluster${wasCreatedLater ? ', which was created after the running one' : ''}`
     : `${movedCopy.folder} on ${movedCopy.node} may have writes that the running cluster lacks`;
+  // Whoever restores a snapshot into a new folder means to leave the old folder behind.
+  const wasLeftForRestore = ({ isLeftInPlace, uid }: MemberDataCopy) =>
+    isLeftInPlace === true && servedCopy.log?.origin === 'restored' && uid === servedCopy.uid;
+  const isRecent = ({ writtenAt = '' }: MemberDataCopy) => cluster.nowMs - Date.parse(writtenAt) < warningPeriodMs;
   return {
-    severity: copies.some(({ writtenAt = '' }) => cluster.nowMs - Date.parse(writtenAt) < warningPeriodMs)
-      ? 'warning'
-      : 'info',
+    severity: copies.some((copy) => isRecent(copy) && !wasLeftForRestore(copy)) ? 'warning' : 'info',
     rule: 'data-set-aside',
     what: summary,
     where: [...new Set(copies.map(({ node }) => node))],
@@ -300,25 +286,18 @@ export const movedMemberDirectoryRule: Rule = (cluster) => {
  * reverted.
  */
 export const clusterOlderThanBackupRule: Rule = (cluster) => {
-  const [servedCopy] = dataOfServingMembers(cluster.view);
-  const backup = backupAheadOf(servedCopy, cluster);
-  if (servedCopy === undefined || backup === undefined || findPreviousClusterEvidence(cluster).length > 0) return [];
-  const justification = justifiedBy(
-    'data-missing',
-    `the cluster is at revision ${servedCopy.revision}, and the backup of ${backup.time} at ${backup.revision}`,
-  );
+  const [backup] = copiesFrom('backup', cluster);
+  if (backup === undefined) return [];
   return {
     severity: 'warning',
     rule: 'behind-backup',
     what: 'the running cluster has older data than its newest backup',
     where: [],
-    evidence: justification.seen,
-    commands: [
-      {
-        when: 'unless you restored older data on purpose',
-        ...repairStep({ kind: 'restore', snapshot: backup.name, store: backup.store, because: justification }),
-      },
-    ],
+    evidence: [backup.text],
+    commands: (backup.recovery?.repairs ?? []).map((repair) => ({
+      when: 'unless you restored older data on purpose',
+      ...repairStep(repair),
+    })),
   };
 };
 

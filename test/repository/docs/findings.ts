@@ -101,6 +101,8 @@ export const findingsByTopic: Record<string, Record<string, string>> = {
     'restore-unfinished':
       "A snapshot was restored by hand, but only on some nodes, or to a folder that etcd doesn't use.",
     'data-elsewhere': 'etcd is configured to use a folder other than the one that holds its data.',
+    'data-stale': 'etcd is back on an earlier data directory, and lacks the writes in the one that it used since.',
+    'keys-deleted': "All objects of a vital kind were deleted directly in etcd, and etcd's history still has them.",
     'cluster-started-empty': 'etcd was started without its data, and now serves a new cluster.',
     'backup-of-another-cluster':
       'This cluster is new, and one of its nodes holds a backup of a cluster with a different CA.',

@@ -1,0 +1,125 @@
+/** Whether the cluster serves the best copy of its data. */
+import { describe, expect, test } from '@jest/globals';
+import type { NodeData } from '../../../core/protocol/node-data.ts';
+import { rankCopies } from '../../../plugin/diagnosis/copies.ts';
+import { controlPlaneOf } from '../repairs/config-repair/control-planes.ts';
+import { copy, inspectionOf, node, type Copy } from '../repairs/nodes-with-data.ts';
+import { found, inDays, rulesIn } from './inspections.ts';
+
+const uid = '91fe22b0';
+
+/** Data that shares term 2 with every other copy, and has its own term 3 from entry 101 on. */
+function branch(firstRequest: number, lastIndex: number, more: Partial<Copy> = {}, at = 0): Copy {
+  const base = copy(at, { 2: 100, 3: lastIndex });
+  const termStarts = [
+    { term: 2, index: 4, firstRequest: 1 },
+    { term: 3, index: 101, firstRequest },
+  ];
+  return { ...base, uid, log: base.log && { ...base.log, termStarts }, ...more };
+}
+
+function restored(revision: number, writeCount: number): Partial<Copy> {
+  const lastEntry = { term: 2, index: writeCount + 4 };
+  const log = {
+    from: 4,
+    origin: 'restored' as const,
+    lastWrites: [lastEntry],
+    lastCommittedWrite: lastEntry,
+    writeCount,
+  };
+  return { clusterId: 'beef', revision, newestRevision: revision, lastEntry, log };
+}
+
+/** Three members that serve the same data. The first also reports `data`. */
+function clusterWith(data: Partial<NodeData>, lastIndex = 150, own: Partial<Copy> = {}) {
+  const nodes = [0, 1, 2].map((at) => node(at, 'serves', branch(7, lastIndex, own, at)));
+  return inspectionOf(nodes.map((each, at) => (at === 0 ? { ...each, data: { ...each.data, ...data } } : each)));
+}
+
+const other = { folder: '/data/etcd/member', isLeftInPlace: true };
+
+describe('a data directory that is newer than the served one', () => {
+  test.each<[string, Copy, number, boolean]>([
+    ['is ahead', branch(8, 160, other), 150, true],
+    ['has been overtaken by the stale data', branch(8, 400, other), 900, true],
+    ['was restored, and then in service', branch(8, 0, { ...other, ...restored(500, 450) }), 900, true],
+    ['has only writes that the cluster has too', branch(7, 400, other), 900, false],
+    ['was only started to look at a copy', branch(8, 140, other), 900, false],
+    ['was only started to test a restore with a bump', branch(8, 0, { ...other, ...restored(1e9, 40) }), 900, false],
+    ['belongs to another cluster', branch(8, 400, { ...other, uid: 'other', clusterId: 'beef' }), 150, false],
+    ['belongs to an etcd for events', branch(8, 400, { ...other, uid: undefined, clusterId: 'beef' }), 150, false],
+  ])('%s', (_, folder, servedIndex, isReported) => {
+    const rules = rulesIn(clusterWith({ laterFolders: [folder] }, servedIndex));
+    expect(rules.filter((line) => !line.startsWith('info'))).toEqual(isReported ? ['critical data-stale cp1'] : []);
+  });
+
+  test('is reported once, says what going back loses, and can be dismissed without deleting anything', () => {
+    const folder = branch(8, 400, other);
+    const cluster = clusterWith({ laterFolders: [folder], setAside: [folder] });
+    expect(rulesIn(cluster).join()).not.toContain('data-set-aside');
+    const { cautions, commands, remedies } = found(cluster, 'data-stale');
+    expect(cautions?.join()).toContain('which going back loses');
+    expect(commands).toEqual([
+      expect.stringContaining('snapshot save'),
+      expect.stringContaining('salvage node://cp1/data/etcd/member --restore'),
+      expect.stringContaining('mv -T /data/etcd/member /data/etcd/member.unused'),
+    ]);
+    // Nothing has shown yet that only root can write to the folder.
+    expect(remedies).toEqual([]);
+  });
+});
+
+test.each([
+  ['left in place by a restore into a new folder is only a note', true, 'info'],
+  ['moved aside is a warning', false, 'warning'],
+])('newer data that was %s', (_, isLeftInPlace, severity) => {
+  const setAside = [branch(8, 400, { ...other, isLeftInPlace, writtenAt: inDays(0) })];
+  const cluster = clusterWith({ setAside }, 150, restored(90, 20));
+  expect(found(cluster, 'data-set-aside').severity).toBe(severity);
+  expect(rankCopies(cluster)).toEqual([]);
+});
+
+describe('a mass deletion', () => {
+  const deletion = {
+    revision: 130,
+    folders: ['namespaces', 'minions', 'clusterroles'],
+    keysBefore: 342,
+    keysNow: 3,
+    uid,
+  };
+
+  test('is not mistaken for a new cluster, and the history is saved first', () => {
+    const cluster = clusterWith({ deletion }, 150, { uid: 'recreated', createdAt: inDays(0) });
+    expect(rulesIn(cluster).filter((line) => !line.startsWith('info'))).toEqual(['critical keys-deleted cp1,cp2,cp3']);
+    expect(found(cluster, 'keys-deleted')).toMatchObject({
+      what: 'all namespaces, nodes, clusterroles were deleted directly in etcd, at revision 130',
+      commands: [
+        expect.stringContaining('snapshot save --node cp1 deleted-20261121T100000Z.db'),
+        expect.stringContaining('salvage deleted-20261121T100000Z.db --restore --revision 129'),
+        expect.stringContaining('on purpose'),
+      ],
+      remedies: [{ kind: 'salvage', node: 'cp1', revision: '129', loses: 'everything written since revision 129' }],
+    });
+  });
+
+  test.each([
+    [deletion.folders, 'keys-deleted'],
+    [['secrets'], undefined],
+  ])('of %j explains a forbidden probe only if the roles are gone', (folders, cause) => {
+    const failingProbes = [
+      { kind: 'liveness' as const, target: 'https://10.0.0.11:6443/livez', allowsMs: 80_000, status: 403, why: 'x' },
+    ];
+    const controlPlane = controlPlaneOf({ 'kube-apiserver': { failingProbes } });
+    const cluster = clusterWith({ deletion: { ...deletion, folders } });
+    const nodes = cluster.nodes.map((each, at) => (at === 0 ? { ...each, controlPlane } : each));
+    const { causedBy, commands } = found({ ...cluster, nodes }, 'component-unstable');
+    expect(causedBy?.rule).toBe(cause);
+    expect(commands.join().includes('correct the probe')).toBe(cause === undefined);
+  });
+
+  test('has no remedy if another copy loses less', () => {
+    const cluster = clusterWith({ deletion, laterFolders: [branch(8, 400, other)] });
+    expect(rankCopies(cluster).map(({ source }) => source)).toEqual(['folder', 'history']);
+    expect(found(cluster, 'keys-deleted').remedies).toEqual([]);
+  });
+});
