@@ -167,6 +167,11 @@ function readApiServer(
     etcdTls:
       etcdCertificate === undefined || etcdKey === undefined
         ? undefined
-        : { certFile: etcdCertificate, keyFile: etcdKey, caFile: fileOrFlagValue('etcd-cafile') },
+        : {
+            certFile: etcdCertificate,
+            keyFile: etcdKey,
+            caFile: fileOrFlagValue('etcd-cafile'),
+            servers: (flags.get('etcd-servers') ?? '').split(','),
+          },
   };
 }

@@ -1,4 +1,5 @@
 import { createHash, createPrivateKey, type X509Certificate } from 'node:crypto';
+import { networkInterfaces } from 'node:os';
 import { posix } from 'node:path';
 import type { CertificateAndKey } from '../../core/access/certificates.ts';
 import { findCertificateForKey } from '../../core/certificates/authority.ts';
@@ -17,6 +18,8 @@ import type { TlsFiles } from './options.ts';
 /** The TLS files that a node's API server uses to connect to etcd. */
 export interface ApiServerTls extends KeyPairFiles {
   readonly caFile: string | undefined;
+  /** The URLs in `--etcd-servers`. */
+  readonly servers: readonly string[];
 }
 
 /** A certificate's location, and the requirements it must meet. */
@@ -62,7 +65,7 @@ export async function certificateLocations(options: {
           file: tls.certFile,
           keyFile: tls.keyFile,
           caFile,
-          hosts: hostsOf(etcd.advertisedClientUrls),
+          hosts: hostsOf([...etcd.advertisedClientUrls, ...urlsOfLocalMember(apiServer?.servers ?? [], etcd)]),
         },
     tls?.peer && {
       role: 'etcd-peer',
@@ -92,6 +95,13 @@ export async function certificateLocations(options: {
       : { role: 'apiserver-etcd-ca', file: apiServer.caFile },
   ];
   return locations.filter((location) => location !== undefined);
+}
+
+/** Selects the URLs that lead to this node's member, although it may not advertise them. kubeadm uses 127.0.0.1. */
+function urlsOfLocalMember(urls: readonly string[], { clientUrl }: EtcdSetup): string[] {
+  const ownAddresses = Object.values(networkInterfaces()).flatMap((list = []) => list.map(({ address }) => address));
+  const ownHosts = ['localhost', hostOf(clientUrl), ...ownAddresses];
+  return urls.filter((url) => URL.parse(url)?.port === new URL(clientUrl).port && ownHosts.includes(hostOf(url)));
 }
 
 /** etcd's certificates on a node that runs only an API server. */

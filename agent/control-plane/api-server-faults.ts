@@ -10,12 +10,12 @@ import { createKubernetesClient } from '../api-server/kubernetes-client.ts';
 import { connectionFault } from '../etcd/ask-peer.ts';
 import { MemberClient } from '../../core/etcd/member-client.ts';
 import type { HostNode } from '../host/fs/root.ts';
-import { readProcStrings } from '../host/proc.ts';
 import { findListeningProcesses } from '../inspect/needs/port-holders.ts';
 import { readManifests } from '../runtime/manifest-directory.ts';
 import type { LocalEtcdAccessor } from '../setups/local-etcd.ts';
 import type { ProcessState } from './component-state.ts';
 import type { ConfiguredComponent } from './components.ts';
+import { portTakenFault } from './taken-ports.ts';
 
 export interface ApiServerHost extends HostNode {
   readonly etcd: Pick<LocalEtcdAccessor, 'find' | 'endpoint'>;
@@ -66,8 +66,8 @@ async function findPortFaults({ flags }: ConfiguredComponent, { root }: HostNode
   const address = flags.get('bind-address') ?? '0.0.0.0';
   const listenerPids = await findListeningProcesses(address, port);
   for (const pid of listenerPids) {
-    const program = posix.basename((await readProcStrings(pid, 'cmdline', root))[0] ?? '');
-    if (!['', 'kube-apiserver', 'hyperkube'].includes(program)) return [{ kind: 'port-taken', port, pid, program }];
+    const fault = await portTakenFault(port, pid, root);
+    if (!['', 'kube-apiserver', 'hyperkube'].includes(fault.program)) return [fault];
   }
   // If a process listens on the port but connections are refused, a packet filter must be the cause. The kernel accepts
   // connections even for a hung process.

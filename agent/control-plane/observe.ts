@@ -37,6 +37,7 @@ import { readHistory, type ComponentHistory } from './history/read-history.ts';
 import { findManifestCopies } from './manifest-copies.ts';
 import { isLoopCausedByDependency } from './dependency-outage.ts';
 import { KnownGoodConfigStore } from './known-good-store.ts';
+import { findPortHolder } from './taken-ports.ts';
 
 export interface ControlPlaneContext extends HostWithCommandRunner {
   readonly etcd: Pick<LocalEtcdAccessor, 'find' | 'endpoint' | 'listInventory' | 'cached'>;
@@ -268,6 +269,7 @@ async function findComponentFaults(
   return [
     ...configFaults,
     ...(await findDuplicateManifests(component, root)),
+    ...(state === 'exiting' && role === 'etcd' ? await findPortHolder(error, root) : []),
     ...(missingImage === undefined ? [] : [{ kind: 'image-missing', image: missingImage } as const]),
     ...(state === 'stopped' ? await findMissingSandboxImage(error, root).catch(() => []) : []),
     ...(role === 'kubelet' ? await findKubeletFaults(component, error, root) : []),

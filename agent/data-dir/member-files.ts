@@ -72,16 +72,17 @@ export async function readMemberWalFolder({ wal }: Pick<MemberDataPaths, 'wal'>)
 }
 
 /**
- * Checks every segment of the log, as etcd does when it starts (wal.ValidSnapshotEntries).
+ * Checks every segment of the log, and that none is missing, as etcd does when it starts (wal.ValidSnapshotEntries).
  * @throws {Failure} `wal-damaged`, `wal-missing`.
  * @throws the abort reason if `signal` aborts.
  */
-export async function verifyAllWalSegments({ wal }: MemberDataPaths, signal: AbortSignal): Promise<void> {
+export async function verifyAllWalSegments({ member, wal }: MemberDataPaths, signal: AbortSignal): Promise<void> {
   const openSegment = async (file: string) => {
     signal.throwIfAborted();
     return await openFile(join(wal, file));
   };
-  await readWal({ name: wal, files: await namesIn(wal), open: openSegment });
+  const reachesBackTo = newestSnapshotIndex(await namesIn(join(member, 'snap')));
+  await readWal({ name: wal, files: await namesIn(wal), open: openSegment }, { reachesBackTo });
 }
 
 /** The index of the newest raft snapshot: `TERM-INDEX.snap`, in hexadecimal. */

@@ -80,3 +80,26 @@ export async function findContainerPid(root: HostFilesystem, containerId: string
   }
   return undefined;
 }
+
+/**
+ * The system service whose purpose is to run this process. Undefined if the process was only started from within a
+ * service, such as sshd, cron or Docker, because stopping that service would be the wrong advice.
+ */
+export async function findServiceOfProcess(pid: number, root: HostFilesystem): Promise<string | undefined> {
+  const readProcFile = (id: number, name: string) =>
+    root.readTextIfExists(`/proc/${id}/${name}`).catch(() => undefined);
+  const [, unit] =
+    /\/system\.slice\/(?:[^/\n]+\.slice\/)*([^/\n]+\.service)$/m.exec((await readProcFile(pid, 'cgroup')) ?? '') ?? [];
+  // A transient unit can't be disabled, and doesn't come back at boot.
+  const transientUnits = (await root.namesIn('/run/systemd/transient').catch(() => undefined)) ?? [];
+  if (unit === undefined || transientUnits.includes(unit)) return undefined;
+  const processes = await Promise.all(
+    (await pidsOfUnit(unit, root)).map(async (id) => ({
+      id,
+      startTime: (await readProcessStartTime(root, id))?.startTime ?? Infinity,
+    })),
+  );
+  const [oldest] = processes.toSorted((a, b) => a.startTime - b.startTime || a.id - b.id);
+  if (oldest === undefined) return undefined;
+  return (await readProcFile(oldest.id, 'comm')) === (await readProcFile(pid, 'comm')) ? unit : undefined;
+}

@@ -38,12 +38,16 @@ import { findStaleAdvertisedAddresses } from './addresses.ts';
 import { inspectApiServer } from './api-server.ts';
 import { findBareMachine } from '../setups/bare-machine.ts';
 import { findSecurityExposure } from './exposure.ts';
+import { findForeignFiles } from './foreign-files.ts';
 import type { FormerMemberWatcher } from './former-members.ts';
 import { findRunningKubeadm } from './running-kubeadm.ts';
 import { inspectSharedKeys } from './shared-keys.ts';
 
 /** Timeout for each check. The checks run in parallel, so the reply takes under two seconds even if some hang. */
 const checkTimeoutMs = 1_500;
+/** With less free space than either of these, we look for what fills etcd's disk. etcd needs 64 MB for each log file. */
+const fullDiskShare = 0.03;
+const fullDiskBytes = 128 * 1024 ** 2;
 
 /** What an inspection reads about the operations on this node. */
 interface OperationsOnNode extends HostNode {
@@ -252,7 +256,8 @@ async function describeMember(
   }
 }
 
-async function inspectDataDisk({ dataDir }: EtcdSetup, root: HostFilesystem): Promise<NodeDetails['disk']> {
+async function inspectDataDisk(etcd: EtcdSetup, root: HostFilesystem): Promise<NodeDetails['disk']> {
+  const { dataDir } = etcd;
   try {
     const localDataDir = await root.localPath(dataDir);
     const [{ totalBytes, freeBytes }, hasMemberData, leftovers] = await Promise.all([
@@ -260,12 +265,15 @@ async function inspectDataDisk({ dataDir }: EtcdSetup, root: HostFilesystem): Pr
       hasMemberFolder(localDataDir),
       findDefragLeftovers(dataDir, root),
     ]);
+    const isFull = freeBytes < Math.max(fullDiskShare * totalBytes, fullDiskBytes);
+    const foreignFiles = isFull ? await findForeignFiles(etcd, root).catch(() => undefined) : undefined;
     return {
       dataDir,
       totalBytes,
       freeBytes,
       hasMember: hasMemberData,
       ...(leftovers.length === 0 ? {} : { leftovers }),
+      ...omitUndefined({ foreignFiles }),
     };
   } catch {
     // The directory is missing; etcd's own error is reported elsewhere.

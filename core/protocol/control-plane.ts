@@ -60,7 +60,14 @@ const faultSchema = v.variant('kind', [
     /** The folder that the volume pointed to before it was changed to `folder`, if it still has data. */
     formerData: v.optional(v.string()),
   }),
-  v.object({ kind: v.literal('port-taken'), port: nonNegativeInt, pid: nonNegativeInt, program: v.string() }),
+  v.object({
+    kind: v.literal('port-taken'),
+    port: nonNegativeInt,
+    pid: nonNegativeInt,
+    program: v.string(),
+    /** The systemd service that runs the program. Absent if there is none, and from older agents. */
+    unit: v.optional(v.string()),
+  }),
   v.object({ kind: v.literal('etcd-elsewhere'), servers: quotedText, listensAt: v.string() }),
   v.object({ kind: v.literal('port-blocked'), port: nonNegativeInt, why: v.string() }),
   v.object({

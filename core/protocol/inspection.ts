@@ -2,6 +2,7 @@
 import * as v from 'valibot';
 import { diskCauses } from '../system-errors.ts';
 import { defragLeftover } from './defrag-leftovers.ts';
+import { foreignFiles } from './foreign-files.ts';
 import { failureRecord, listedMember, memberStatus, memberDataRegression, nodeFields } from './messages.ts';
 import { memberSettings } from './settings.ts';
 import { nonNegativeInt, hexId, isoTimeString } from './values.ts';
@@ -68,7 +69,10 @@ export const certificateReport = v.object({
       key: v.optional(v.picklist(['matches', 'other', 'missing', 'unreadable'])),
       /** Whether the certificate is signed by the trusted CA. Absent if no CA is configured. */
       signed: v.optional(v.boolean()),
-      /** The hosts in the member's own URLs that the certificate doesn't cover. */
+      /**
+       * The hosts that the certificate doesn't cover, among those in the member's own URLs and those at which the
+       * node's API server dials the member. Older agents check only the member's own URLs.
+       */
       notCovered: v.optional(v.array(v.string())),
       /** The fingerprints of all certificates in the file; a CA file may hold several. */
       fingerprints: v.array(v.string()),
@@ -172,6 +176,8 @@ export const nodeDetails = v.object({
       freeBytes: nonNegativeInt,
       hasMember: v.boolean(),
       leftovers: v.optional(v.array(defragLeftover)),
+      /** What fills the disk, largest first. Absent if the disk has room, and from older agents. */
+      foreignFiles: v.optional(v.array(foreignFiles)),
     }),
   ),
   /**

@@ -53,11 +53,16 @@ export interface WalReadResult {
 
 /**
  * Reads the write-ahead log. @param since the newest raft snapshot's index: older segments are skipped. @param newest reads only this many segments.
+ * @param reachesBackTo the index of the newest raft snapshot file, or 0. If set, the log must reach back to a raft snapshot.
  * @throws {Failure} `wal-damaged`, with file and offset; `wal-missing`.
  */
 export async function readWal(
   folder: WalFolder,
-  { since = 0, newest = Infinity }: { readonly since?: number; readonly newest?: number } = {},
+  {
+    since = 0,
+    newest = Infinity,
+    reachesBackTo = Infinity,
+  }: { readonly since?: number; readonly newest?: number; readonly reachesBackTo?: number } = {},
 ): Promise<WalReadResult> {
   const segments = segmentsFromRaftIndex(sortedSegments(folder.files), since).slice(-newest);
   if (segments.length === 0) {
@@ -84,6 +89,18 @@ export async function readWal(
   }
   const result = parser.facts();
   if (result === undefined) throw walDamagedFailure(folder, segments[0]?.file ?? '', 0, 'it does not name its member');
+  // etcd replays the log from a raft snapshot, and exits if no segment starts at or before it (wal.searchIndex). Its
+  // versions differ in whether they take the snapshot from a file or from the log, so accept either.
+  const snapshotIndex = Math.max(reachesBackTo, parser.snapshotIndex);
+  const firstIndex = segments[0]?.firstIndex ?? 0;
+  if (firstIndex > snapshotIndex) {
+    throw new Failure({
+      reason: 'wal-damaged',
+      what: 'a file at the start of the write-ahead log is missing',
+      why: `${folder.name} starts at entry ${firstIndex}, but etcd needs it from entry ${snapshotIndex}`,
+      next: 'etcd cannot start with this log: use another member, or salvage the data',
+    });
+  }
   return result;
 }
 
@@ -125,6 +142,11 @@ class WalParser {
   #crc = 0;
   #end = { file: '', offset: 0 };
   #isTorn = false;
+
+  /** The index in the last record of a raft snapshot, or 0. */
+  get snapshotIndex(): number {
+    return this.#snapshot.index;
+  }
 
   /** Reads a segment to its end. @throws {InvalidRecordError} */
   async segment(

@@ -1,5 +1,6 @@
 /** Finds problems with a certificate from its contents and its role. Pure. */
 import type { CertificateReport, NodeDetails } from '../../core/protocol/inspection.ts';
+import { hostOf } from '../../core/url.ts';
 
 /** `soon`: expires soon, but is still valid. */
 export type CertificateProblemKind =
@@ -55,7 +56,7 @@ export function certificateProblems(report: CertificateReport, nowMs: number): C
       },
     (facts.notCovered ?? []).length > 0 && {
       trouble: 'names',
-      text: `does not cover ${(facts.notCovered ?? []).join(', ')}, this member's address; it covers ${facts.names.join(', ') || 'nothing'}`,
+      text: `does not cover ${(facts.notCovered ?? []).join(', ')}, at which this member is dialed; it covers ${facts.names.join(', ') || 'nothing'}`,
     },
     checkUsage(role, facts.usages),
   ];
@@ -134,4 +135,17 @@ function checkUsage(
   )[role as string] ?? ['client'];
   const missingUsages = requiredUsages.filter((usage) => !usages.includes(usage));
   return missingUsages.length > 0 && { trouble: 'usage', text: `cannot be used as ${missingUsages.join(' and ')}` };
+}
+
+/** The host at which the agent dials etcd, if the handshake has just failed because etcd's certificate lacks it. */
+export function findRejectedHost({ etcd, silent }: NodeDetails): string | undefined {
+  return etcd !== undefined && silent?.why?.includes("does not match certificate's altnames") === true
+    ? hostOf(etcd.clientUrl)
+    : undefined;
+}
+
+/** Whether the node's API server is down, and dials etcd at a host that this certificate lacks. */
+export function locksOutApiServer({ role, facts }: CertificateReport, { apiServer }: NodeDetails): boolean {
+  if (role !== 'etcd-server' || apiServer === undefined || apiServer.state === 'ready') return false;
+  return apiServer.etcdServers.some((url) => URL.canParse(url) && facts?.notCovered?.includes(hostOf(url)) === true);
 }

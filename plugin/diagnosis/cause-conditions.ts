@@ -2,7 +2,7 @@
 import { type Component, isMisconfigured, type ComponentFault } from '../../core/protocol/control-plane.ts';
 import { leaderRoles, parseWebhookFailure } from '../../core/protocol/kubernetes-health.ts';
 import { reachableNode, reachableNodes, type Cluster, type ReachableNode } from '../cluster/cluster.ts';
-import { allCertificates, certificateProblems, isCaRole } from '../cluster/certificate-problems.ts';
+import { allCertificates, certificateProblems, isCaRole, locksOutApiServer } from '../cluster/certificate-problems.ts';
 import { hasKnownCause } from './clues.ts';
 import { diskTroubleInMessage, findDiskTrouble, isFull } from './disk-trouble.ts';
 import type { Finding } from './finding.ts';
@@ -111,6 +111,28 @@ export function failsOnEtcdDisk(pair: CausePair): boolean {
   return (
     component.role === 'etcd' ||
     diskTroubleInMessage(component.error ?? '')?.cause === findDiskTrouble(pair.node.details)?.cause
+  );
+}
+
+/** Whether etcd exits for lack of space, and the effect is about etcd, or about a leader that lost its lease as a result. */
+export function failsOnFullDataDisk(pair: CausePair): boolean {
+  const etcd = pair.node.controlPlane?.components.find(({ role }) => role === 'etcd');
+  const lacksSpace = [etcd?.error ?? '', etcd?.restartLoop?.error ?? '', ...(etcd?.lastLines ?? [])].some(
+    (line) => diskTroubleInMessage(line)?.cause === 'full',
+  );
+  const component = componentOf(pair);
+  if (!lacksSpace || component === undefined) return false;
+  if (component === etcd) return component.faults.length === 0;
+  return /leader\s?election lost/i.test(component.error ?? component.restartLoop?.error ?? '') && !hasOwnCause(pair);
+}
+
+/** Whether the effect is about an API server whose only known problem is a name that etcd's certificate lacks. */
+export function isLockedOutOfEtcd(pair: CausePair): boolean {
+  const { details } = pair.node;
+  return (
+    componentOf(pair)?.role === 'kube-apiserver' &&
+    !hasOwnCause(pair) &&
+    details.certificates.some((report) => locksOutApiServer(report, details))
   );
 }
 

@@ -1,12 +1,14 @@
 /** Works out whether a disk keeps a node's etcd from running. Pure. */
+import { posix } from 'node:path';
 import { type Advice, type AdviceStep, stepRunsAnyCommand } from '../../core/advice.ts';
 import { leftoverRemovalCommand } from '../../core/protocol/defrag-leftovers.ts';
 import type { NodeDetails } from '../../core/protocol/inspection.ts';
+import { quotedCommand } from '../../core/shell.ts';
 import { diskAdvice } from '../../core/system-advice.ts';
 import { type DiskCause, diskCauseInMessage, isOutOfSpace } from '../../core/system-errors.ts';
 import { reachableNodes, type Cluster, type ReachableNode } from '../cluster/cluster.ts';
 import { formatCount } from '../report/format-count.ts';
-import { formatDuration } from '../report/units.ts';
+import { formatDuration, formatSize } from '../report/units.ts';
 
 export interface DiskTrouble {
   readonly cause: DiskCause;
@@ -66,6 +68,29 @@ export function diskTroubleInMessage(
   return { cause, path: /.* (\/[\w./-]+)\/[\w.-]+:/.exec(message)?.[1] };
 }
 
+/** Names the files that fill etcd's disk, and warns against making room in etcd's own folders. */
+export function describeFullDisk({ disk, etcd }: NodeDetails): { evidence: string[]; cautions: string[] } {
+  if (disk === undefined) return { evidence: [], cautions: [] };
+  const culprits = (disk.foreignFiles ?? []).map(({ folder, count, sizeBytes, largest }) =>
+    count === 1
+      ? `${posix.join(folder, largest)} takes ${formatSize(sizeBytes)}, and is not etcd's`
+      : `${count} files in ${folder} take ${formatSize(sizeBytes)}, and are not etcd's; the largest is ${largest}`,
+  );
+  const ownFolders = [posix.join(disk.dataDir, 'member'), ...(etcd?.walDir === undefined ? [] : [etcd.walDir])];
+  const warning = `do not delete the database or the .wal and .snap files in ${ownFolders.join(' or ')}: etcd needs them to start`;
+  return { evidence: [...culprits, warning], cautions: [...culprits.slice(0, 1), warning] };
+}
+
+export function foreignFilesAdvice(node: string, { disk }: NodeDetails): Advice[] {
+  return (disk?.foreignFiles ?? [])
+    .slice(0, 1)
+    .map(({ folder }) => ({
+      on: node,
+      note: 'move these files to another disk, or delete those that you do not need',
+      run: quotedCommand`ls -lhSp ${folder} | grep -v / | head -n 20`,
+    }));
+}
+
 export function diskTroubleAdvice(node: string, details: NodeDetails): Advice[] {
   const trouble = findDiskTrouble(details);
   if (trouble === undefined) return [];
@@ -78,6 +103,7 @@ export function diskTroubleAdvice(node: string, details: NodeDetails): Advice[] 
   };
   return [
     ...leftovers.map((leftover) => leftoverRemovalCommand(leftover, node)),
+    ...(cause === 'full' ? foreignFilesAdvice(node, details) : []),
     ...diskAdvice(cause, path, node),
     ...(cause === 'read-only' && !isConfirmed ? [allowWritesStep] : []),
   ];

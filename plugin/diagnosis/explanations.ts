@@ -8,6 +8,7 @@ import {
   componentsPreventQuorum,
   failsOnCertificates,
   failsOnEtcdDisk,
+  failsOnFullDataDisk,
   failsOnTlsWithEtcd,
   filesOf,
   hasFault,
@@ -18,6 +19,7 @@ import {
   isCertain,
   isDataDiskFull,
   isDownFor,
+  isLockedOutOfEtcd,
   lacksOnlyPki,
   lostLeaseToWebhook,
   onlyLostLease,
@@ -274,6 +276,8 @@ export const explanations: readonly Explanation[] = [
     effects: ['restore-refused'],
     applies: (pair) => sharesFullDataDisk(pair) && pair.effect.refusedFor === 'no-room',
   },
+  // On a full disk, etcd can start and then exit at its next write, so it isn't always found down.
+  { causes: ['disk-nearly-full'], effects: componentDownRules, applies: failsOnFullDataDisk },
   {
     causes: ['pod-disk-full'],
     effects: componentDownRules,
@@ -347,6 +351,7 @@ export const explanations: readonly Explanation[] = [
       isDownFor(pair, 'stopped') && failsOnCertificates({ ...pair, effect: { ...pair.effect, component: 'etcd' } }),
   },
   { causes: ['api-server-distrusts'], effects: componentDownRules, applies: failsOnTlsWithEtcd },
+  { causes: ['certificate-names'], effects: componentDownRules, applies: isLockedOutOfEtcd },
   // A file that holds the wrong certificate fails several checks at once, so treat the key mismatch as the cause of the
   // rest.
   {

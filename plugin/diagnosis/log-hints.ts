@@ -28,12 +28,42 @@ export function isConfigRejectedByEtcd({ details: { process } }: ReachableNode):
   return rejectedSettingError(process) !== undefined;
 }
 
+const differentDataPattern =
+  /permanently removed|not part of the cluster|member .* has already been bootstrapped|member count is unequal|error validating peerURLs|cluster ID mismatch|mismatch(?:ed)? (?:member|cluster)/i;
+const damagedDataPattern =
+  /crc mismatch|walpb|wal: |(?:open|read) wal error|cannot (?:be repaired|open database)|file not found \(wal\)|snap(?:shot)? (?:file )?(?:doesn't exist|not found)|invalid (?:database|freelist|checksum)|checksum (?:mismatch|error)|failed to (?:open|recover|read|find) (?:database|WAL|v3 backend|snapshot)|database (?:snapshot )?file|(?:freepages|page \d+)\b.*(?:invalid|already freed|type|references|unreachable|reachable)|unexpected page|(?<!-)corrupt|data inconsistency|unexpected fault address|index out of range|assertion failed|slice bounds out of range|failed to unmarshal|unexpected smaller revision|failed to find revision pair/i;
+
 /**
  * Whether etcd exits because it lacks log entries that it once acknowledged. We rely on the error message, because only
  * the leader knows what was acknowledged, so the member's files can't show it.
  */
 export function lacksAcknowledgedEntries({ details: { process } }: ReachableNode): boolean {
   return process?.state === 'exited' && /tocommit\S* is out of range/.test(process.lastError ?? '');
+}
+
+/** The error with which etcd has exited, if the error is about etcd's data. */
+function findDataError({ details: { process } }: ReachableNode): string | undefined {
+  const { state, lastError = '' } = process ?? {};
+  if (state !== 'exited' || diskCauseInMessage(lastError) !== undefined) return undefined;
+  const [pattern] = hints.find(([candidate]) => candidate.test(lastError)) ?? [];
+  return pattern === damagedDataPattern || pattern === differentDataPattern ? lastError : undefined;
+}
+
+export function exitsOverItsData(node: ReachableNode): boolean {
+  return findDataError(node) !== undefined;
+}
+
+/**
+ * Whether etcd would exit again, because its error is about its data, which a start doesn't change. We believe a single
+ * exit only if the leader has rejected the member's log, because someone may have repaired the files since. An error
+ * that comes from a comparison with the other members counts only while those have a quorum.
+ */
+export function wouldExitAgain(node: ReachableNode, hasQuorum: boolean): boolean {
+  const error = findDataError(node);
+  if (error === undefined) return false;
+  if (lacksAcknowledgedEntries(node)) return hasQuorum;
+  const dependsOnPeers = differentDataPattern.test(error) || error.includes('data inconsistency');
+  return (node.details.process?.restarts ?? 0) >= 2 && (hasQuorum || !dependsOnPeers);
 }
 
 /** Error messages of etcd 3.4 to 3.7 and Go. The first match wins. */
@@ -71,14 +101,8 @@ const hints: readonly (readonly [said: RegExp, hint: Hint])[] = [
     ({ name }) => ({ on: name, note: 'find what uses the memory', run: 'free -m; journalctl -k | grep -i oom' }),
   ],
   [rejectedSettingPattern, ({ name, details }) => correctSettingAdvice(name, details.etcd)],
-  [
-    /permanently removed|not part of the cluster|member .* has already been bootstrapped|member count is unequal|error validating peerURLs|cluster ID mismatch|mismatch(?:ed)? (?:member|cluster)/i,
-    replaceDataHint('data-differs'),
-  ],
-  [
-    /crc mismatch|walpb|wal: |(?:open|read) wal error|cannot (?:be repaired|open database)|file not found \(wal\)|snap(?:shot)? (?:file )?(?:doesn't exist|not found)|invalid (?:database|freelist|checksum)|checksum (?:mismatch|error)|failed to (?:open|recover|read|find) (?:database|WAL|v3 backend|snapshot)|database (?:snapshot )?file|(?:freepages|page \d+)\b.*(?:invalid|already freed|type|references|unreachable|reachable)|unexpected page|(?<!-)corrupt|data inconsistency|unexpected fault address|index out of range|assertion failed|slice bounds out of range|failed to unmarshal|unexpected smaller revision|failed to find revision pair/i,
-    replaceDataHint('data-damaged'),
-  ],
+  [differentDataPattern, replaceDataHint('data-differs')],
+  [damagedDataPattern, replaceDataHint('data-damaged')],
 ];
 
 /** Returns undefined unless etcd has exited with an error that we know. */
@@ -121,7 +145,7 @@ function replaceDataHint(fault: DataFault): Hint {
     if (isSoleMember && fault !== 'data-damaged') return undefined;
     const justification = justifiedBy(fault, details.process?.lastError ?? '');
     return {
-      when: 'doctor found no fault in the data, but if etcd keeps exiting with this error',
+      when: 'if etcd keeps exiting with this error',
       ...repairStep(
         isSoleMember
           ? { kind: 'salvage', because: justification }

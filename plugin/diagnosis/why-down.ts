@@ -3,13 +3,13 @@ import type { Advice } from '../../core/advice.ts';
 import { isEmptyCopy } from '../../core/cluster-view/compare-data.ts';
 import { unreachablePeerUrls, findNodeObservation, whyUnsafeToStart } from '../../core/cluster-view/hazards.ts';
 import type { ClusterView } from '../../core/cluster-view/view.ts';
-import type { NodeState } from '../../core/operation/messages.ts';
 import { type ReachableNode, type Cluster } from '../cluster/cluster.ts';
 import { componentDisplayName } from '../cluster/control-plane.ts';
+import { repairStep } from '../repairs/repair.ts';
 import { hasDamagedData } from '../repairs/unusable-data.ts';
 import { describeSlowDisk } from './disk-trouble.ts';
 import { findDataLeftBehind } from './keep-copy.ts';
-import { hintFromLog, isConfigRejectedByEtcd, lacksAcknowledgedEntries } from './log-hints.ts';
+import { hintFromLog, isConfigRejectedByEtcd, wouldExitAgain } from './log-hints.ts';
 import {
   findBrokenEtcdDependency,
   describeComponentState,
@@ -94,14 +94,19 @@ export function diagnoseDownMember(node: ReachableNode, cluster: Cluster): DownM
     };
   }
   const hint = cause === 'stopped' ? hintFromLog(node) : undefined;
-  // If a member has lost log entries that it acknowledged to the leader, it exits at every start while that leader is
-  // in office. Without a quorum there is no such leader, so the member can start again.
-  const wouldExitAgain = cluster.quorum === 'kept' && lacksAcknowledgedEntries(node);
+  const isStartFutile = wouldExitAgain(node, cluster.quorum === 'kept');
+  const startAfterRepair = {
+    when: 'if you have repaired its files since it last exited',
+    ...repairStep({ kind: 'start', node: name }),
+  };
   return {
     cause,
-    text: [text, ...describeWrongOwner(state)].join('; '),
-    repairs: hint === undefined ? stoppedMemberRepairAdvice(name, { cause, text }, details) : [hint],
-    mayStart: isInconclusive && !wouldExitAgain && state?.raft !== undefined && details.diskFault === undefined,
+    text: [text, ...describeWrongOwner(node)].join('; '),
+    repairs:
+      hint === undefined
+        ? stoppedMemberRepairAdvice(name, { cause, text }, details)
+        : [hint, ...(isStartFutile ? [startAfterRepair] : [])],
+    mayStart: isInconclusive && !isStartFutile && state?.raft !== undefined && details.diskFault === undefined,
   };
 }
 
@@ -154,7 +159,9 @@ function findClusterMismatch(node: ReachableNode, cluster: Cluster): StoppedMemb
   };
 }
 
-function describeWrongOwner(state: NodeState | undefined): string[] {
+/** Empty if etcd has exited with an unrelated error, because it may run as root, whoever owns its files. */
+function describeWrongOwner({ state, details: { process } }: ReachableNode): string[] {
+  if (process?.lastError !== undefined && !/permission denied|not permitted/i.test(process.lastError)) return [];
   const { uid, files = [] } = state?.denied ?? {};
   return files
     .slice(0, 1)

@@ -10,6 +10,7 @@ import { etcdAuthHint } from '../../core/protocol/auth-required.ts';
 import { quotedCommand } from '../../core/shell.ts';
 import { diskCauseTexts } from '../../core/system-advice.ts';
 import { isOutOfSpace } from '../../core/system-errors.ts';
+import { findRejectedHost } from '../cluster/certificate-problems.ts';
 import { type DataFault, justifiedBy, type Justification } from '../repairs/justification.ts';
 import { repairStep } from '../repairs/repair.ts';
 import { formatCount } from '../report/format-count.ts';
@@ -102,6 +103,10 @@ export function diagnoseStoppedMember(details: NodeDetails): StoppedMember | und
       cause: 'certificates',
       text: `${peerCertificate.file} does not cover ${uncoveredAddress}, so the other members reject it`,
     };
+  }
+  const rejectedHost = findRejectedHost(details);
+  if (isRunning && rejectedHost !== undefined) {
+    return { cause: 'certificates', text: `etcd is running, but its certificate does not cover ${rejectedHost}` };
   }
   const diskProblem = findDiskTrouble(details);
   if (diskProblem !== undefined) {

@@ -3,7 +3,6 @@ import { createPrivateKey, X509Certificate } from 'node:crypto';
 import { stat } from 'node:fs/promises';
 import { isIP } from 'node:net';
 import { networkInterfaces } from 'node:os';
-import { posix } from 'node:path';
 import { filePathsInFlagValue } from '../../../core/bundle/other-files.ts';
 import { readKubeconfig } from '../../../core/certificates/kubeconfig.ts';
 import { catchFailure, Failure, messageOf } from '../../../core/failure.ts';
@@ -13,12 +12,12 @@ import { proxyForUrl } from '../../../core/proxy.ts';
 import { hostOf } from '../../../core/url.ts';
 import type { HostNode } from '../../host/fs/root.ts';
 import { abortSlowRequestIf, isOwnApiServerWithoutEtcd } from '../../api-server/without-etcd.ts';
-import { readProcStrings } from '../../host/proc.ts';
 import { findListeningProcesses } from '../../inspect/needs/port-holders.ts';
 import { findSystemdUnitFile, readSystemdService, type SystemdService } from '../../runtime/service.ts';
 import { isSocketListening } from '../../runtime/socket.ts';
 import type { ConfiguredComponent } from '../components.ts';
 import { fileTypeOf } from '../configuration-files.ts';
+import { portTakenFault } from '../taken-ports.ts';
 import { type ServerAccess, testServer } from './test-server.ts';
 
 /** A flag, or a field of a configuration file. */
@@ -339,9 +338,11 @@ async function testListeners(subject: ComponentUnderTest, settings: readonly Set
     if (!isLocal) return [{ ...test, result: 'not-local' }];
     const [pid] = await findListeningProcesses(host, Number(number));
     if (pid === undefined) return [];
-    const program = posix.basename((await readProcStrings(pid, 'cmdline', root))[0] ?? '');
+    const { program, unit } = await portTakenFault(Number(number), pid, root);
     // The component may have restarted and bound the port itself.
-    return program === role ? [] : [{ ...test, result: 'taken', why: `${program} (process ${pid})` }];
+    return program === role
+      ? []
+      : [{ ...test, result: 'taken', why: `${program} (process ${pid}${unit === undefined ? '' : ` of ${unit}`})` }];
   });
   return (await Promise.all(tests)).flat();
 }

@@ -5,7 +5,7 @@ import { advise, refusalFailure, systemErrorCode, type Failure } from '../../../
 import { hostOf } from '../../../core/url.ts';
 import type { EtcdOptions } from '../../config-files/flags.ts';
 import { findLockHolderPid } from '../../host/fs/lock-holder.ts';
-import { readProcStrings } from '../../host/proc.ts';
+import { findServiceOfProcess, readProcStrings } from '../../host/proc.ts';
 import type { PlannedEtcdStartConfig } from './next-start.ts';
 import type { NodePreflightContext } from './node.ts';
 import { findListeningProcesses, isDescendantOf } from './port-holders.ts';
@@ -105,6 +105,7 @@ async function checkPort(
     // Check again: a crash-looping etcd may have exited before we identified its process.
     if (!(await findListeningProcesses(address, port)).includes(pid)) continue;
     const [program = 'unknown'] = await readProcStrings(pid, 'cmdline', root);
+    const unit = await findServiceOfProcess(pid, root);
     return [
       refusalFailure({
         reason: 'port-taken',
@@ -112,7 +113,10 @@ async function checkPort(
         node,
         // Show only the program name, since its arguments may contain secrets.
         why: `process ${pid} (${program.split(' ')[0] ?? ''}) conflicts with --${option} ${url}`,
-        next: advise`on ${node}: $ ps -fp ${pid}; stop that process, or move it to another port`,
+        next:
+          unit === undefined
+            ? advise`on ${node}: $ ps -fp ${pid}; stop that process, or move it to another port`
+            : advise`on ${node}, unless you need that service: $ systemctl disable --now ${unit}`,
       }),
     ];
   }

@@ -1,6 +1,7 @@
 import { advise, Failure } from '../../../core/failure.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
 import { keepPolling, pollUntil } from '../../../core/poll.ts';
+import { connectionCauseOf } from '../../../core/system-errors.ts';
 import { scaledDelayMs } from '../../../core/time-scale.ts';
 import { isReadConfirmedByQuorum, MemberClient, type MemberEndpoint } from '../../../core/etcd/member-client.ts';
 import { createPeerMemberClient, whyNotServing } from '../../../core/etcd/other-member.ts';
@@ -140,9 +141,14 @@ async function findUnhealthyMembers(endpoints: StepOfKind<'settle'>['endpoints']
 export async function isOwnMemberOut({ etcd, signal }: Pick<StepContext, 'etcd' | 'signal'>): Promise<boolean> {
   return await pollUntil({ timeoutMs: ownMemberTimeoutMs, intervalMs: pollIntervalMs, signal }, async (hasTimedOut) => {
     using client = new MemberClient(await etcd());
-    if (await client.confirmRead(requestTimeoutMs).then(isReadConfirmedByQuorum, () => false)) return false;
+    if (await client.confirmRead(requestTimeoutMs).then(isReadConfirmedByQuorum, hasWrongName)) return false;
     return hasTimedOut() ? true : keepPolling;
   });
+}
+
+/** A member whose certificate lacks our address is up. Counting it as out would skip the check of its API server. */
+function hasWrongName(error: unknown): boolean {
+  return error instanceof Error && connectionCauseOf(error.cause) === 'tls-wrong-name';
 }
 
 /** @returns undefined as soon as all members serve; on timeout, which member doesn't and why. */

@@ -31,6 +31,7 @@ import {
   mayLoseMoreThan,
 } from './check-remedies.ts';
 import { earlyRenewals, assertRenewalStillAllowed, postponedRenewalNote } from './early-renewal.ts';
+import { withoutFailedSteps } from './failed-steps.ts';
 import type { Repairer } from './repairer.ts';
 
 export interface FixContext {
@@ -187,7 +188,7 @@ async function withoutAttemptedRemedies(
       (remedy) => findSharedFailure(remedy, attempts, inspection) !== undefined,
     );
     return {
-      ...finding,
+      ...withoutFailedSteps({ ...finding, evidence }, attempts),
       evidence: [
         ...evidence,
         ...futileRemedies.map(

@@ -11,6 +11,7 @@ import {
   isCaRole,
   isEtcdCertificate,
   certificateProblems,
+  locksOutApiServer,
   type CertificateProblem,
   type CertificateProblemKind,
 } from '../../cluster/certificate-problems.ts';
@@ -40,7 +41,7 @@ const problemDescriptions: readonly (readonly [CertificateProblemKind, Severity,
   ['unreadable', 'critical', (count) => `${count} unreadable`],
   ['key', 'critical', (count) => `${count} without a matching key`],
   ['authority', 'critical', (count) => `${count} signed by a CA that is not trusted here`],
-  ['names', 'warning', (count) => `${count} missing the member's address: the others refuse it`],
+  ['names', 'warning', (count) => `${count} missing an address of the member, so connections to that address fail`],
   ['usage', 'warning', (count) => `${count} not valid for its use`],
   ['soon', 'warning', (count) => `${count} about to expire`],
 ];
@@ -59,10 +60,10 @@ export const certificateTroublesRule: Rule = (cluster) => {
       if (problems.length === 0) return [];
       const nodeNames = [...new Set(problems.map(({ node }) => node))];
       const isRenewable = problems.some(({ report }) => isFixedByRenewal(report.role, trouble));
-      // A missing name is harmless if the members still have a leader. They may never check the names, for example
-      // behind a proxy, so a renewal is then only preventive.
+      // A missing name is harmless if the members still have a leader, and the API server isn't locked out. They may
+      // never check the names, for example behind a proxy, so a renewal is then only preventive.
       const isHarmless =
-        trouble === 'soon' || (trouble === 'names' && problems.every(({ node }) => hasLeader(node, cluster)));
+        trouble === 'soon' || (trouble === 'names' && problems.every((problem) => worksWithoutName(problem, cluster)));
       const severityIfUsed = trouble === 'names' && !isHarmless ? 'critical' : severity;
       const formatProblem = ({ node, report, text }: (typeof problems)[number]) => `${node}: ${report.file} ${text}`;
       const maxFilesPerNode = Math.max(3, Math.floor(maxFilesShown / nodeNames.length));
@@ -172,9 +173,10 @@ function commonFolder(files: readonly string[]): string {
   return folder;
 }
 
-function hasLeader(node: string, cluster: Cluster): boolean {
+function worksWithoutName({ node, report }: NodeCertificateProblem, cluster: Cluster): boolean {
   return reachableNodes(cluster).some(
-    ({ name, details }) => name === node && (details.member?.status.leader ?? '0') !== '0',
+    ({ name, details }) =>
+      name === node && (details.member?.status.leader ?? '0') !== '0' && !locksOutApiServer(report, details),
   );
 }
 

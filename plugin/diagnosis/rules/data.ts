@@ -16,7 +16,7 @@ import { maxRecommendedQuotaBytes } from '../../repairs/config/plan-config.ts';
 import { drasticStep, justifiedBy } from '../../repairs/justification.ts';
 import { repairStep } from '../../repairs/repair.ts';
 import { formatPercent, formatSize } from '../../report/units.ts';
-import { diskTroubleAdvice, findDiskTrouble } from '../disk-trouble.ts';
+import { describeFullDisk, diskTroubleAdvice, findDiskTrouble, foreignFilesAdvice } from '../disk-trouble.ts';
 import type { Rule, Findings } from '../finding.ts';
 import { votersDownAdvice, safetySnapshotAdvice } from '../first-steps.ts';
 import type { Remedy } from '../remedy.ts';
@@ -180,18 +180,26 @@ export const quotaNearlyFullRule: Rule = (cluster) => {
 };
 
 export const diskNearlyFullRule: Rule = (cluster) =>
-  reachableNodes(cluster).flatMap(({ name, details: { disk } }: ReachableNode): Findings => {
+  reachableNodes(cluster).flatMap(({ name, details }: ReachableNode): Findings => {
+    const { disk } = details;
     if (disk === undefined || disk.totalBytes === 0) return [];
     const freeShare = disk.freeBytes / disk.totalBytes;
     if (freeShare >= diskWarningShare) return [];
+    const { evidence, cautions } = describeFullDisk(details);
     return {
       severity: freeShare < diskCriticalShare ? 'critical' : 'warning',
       rule: 'disk-nearly-full',
       what: `the disk of etcd on ${name} is nearly full: ${formatSize(disk.freeBytes)} of ${formatSize(disk.totalBytes)} free`,
       where: [name],
-      evidence: [`the file system of ${disk.dataDir}; etcd exits when it cannot write`],
+      evidence: [`the file system of ${disk.dataDir}; etcd exits when it cannot write`, ...evidence],
+      cautions,
       commands: [
-        { on: name, run: quotedCommand`df -h ${disk.dataDir}; du -xsh /var/lib/* /var/log | sort -h` },
+        ...foreignFilesAdvice(name, details),
+        {
+          on: name,
+          note: 'see what takes the space',
+          run: quotedCommand`du -xah "$(findmnt -fno TARGET -T ${disk.dataDir})" | sort -h | tail -n 20`,
+        },
         { note: 'to see the old data that earlier operations left on that disk', args: ['kept', 'list'] },
       ],
     };
@@ -267,6 +275,7 @@ export const diskUnwritableRule: Rule = (cluster) =>
     const { cause, path, isConfirmed } = diskProblem;
     const { activeVoters, quorumSize } = cluster;
     const { state, lastError } = details.process ?? {};
+    const { evidence = [], cautions = [] } = cause === 'full' ? describeFullDisk(details) : {};
     return {
       severity: activeVoters > quorumSize ? 'warning' : 'critical',
       rule: 'disk-unwritable',
@@ -275,7 +284,9 @@ export const diskUnwritableRule: Rule = (cluster) =>
       evidence: [
         ...(state === 'exited' && lastError !== undefined ? [`etcd exits: "${lastError}"`] : []),
         ...(isConfirmed ? [] : ["only etcd's log shows this; if you have fixed it since, go to the last step"]),
+        ...evidence,
       ],
+      cautions,
       commands: [
         ...diskTroubleAdvice(name, details),
         ...(cause === 'full'

@@ -6,6 +6,7 @@ import { repairStep, type JustifiedRepair } from '../../repairs/repair.ts';
 import type { Finding, Rule } from '../finding.ts';
 import { safetySnapshotAdvice, powerOnAdvice } from '../first-steps.ts';
 import { keepCopyAdvice } from '../keep-copy.ts';
+import { exitsOverItsData } from '../log-hints.ts';
 import { backupAheadOfSurvivor, unfencedNodeStates, type NewClusterOptions } from '../new-cluster.ts';
 import {
   apiServerEvidenceLines,
@@ -37,7 +38,7 @@ export const quorumLostRule: Rule = (cluster) => {
     severity: 'critical',
     rule: 'quorum-lost',
     cautions: outage.hasReadableFiles ? [] : [strategy.explanation],
-    what: describeQuorumLoss(cluster),
+    what: describeQuorumLoss(cluster) + (outage.nodesBlamingData.length === 0 ? '' : `; ${describeDataErrors(outage)}`),
     where: outage.downVoters.map(({ node }) => node),
     evidence: [...listEvidence(outage, cluster), strategy.explanation],
     commands: listSteps(outage, strategy, cluster),
@@ -53,6 +54,8 @@ interface Outage {
   readonly offlineNodes: readonly string[];
   /** The nodes whose agent can't tell how etcd runs, or what data it has. */
   readonly unreadNodes: readonly string[];
+  /** The nodes whose etcd exits with an error about its data, although our own check of the files has passed. */
+  readonly nodesBlamingData: readonly string[];
   readonly canQuorumReturn: boolean;
   /** Whether any member runs, or could start on its data. */
   readonly hasUsableMember: boolean;
@@ -72,6 +75,10 @@ function assessOutage(cluster: Cluster): Outage {
     repairableVoters,
     offlineNodes: downVoters.filter(({ stopped: diagnosis }) => diagnosis === undefined).map(({ node }) => node),
     unreadNodes: repairableVoters.filter(hasUnknownEtcdState).map(({ node }) => node),
+    nodesBlamingData: reachableNodes(cluster)
+      .filter(({ name }) => repairableVoters.some(({ node, stopped }) => node === name && stopped?.cause === 'stopped'))
+      .filter((node) => exitsOverItsData(node) && findBrokenEtcdDependency(node, cluster) === undefined)
+      .map(({ name }) => name),
     canQuorumReturn: canRegainQuorum(cluster),
     hasUsableMember:
       snapshotSourceNodes(cluster).length > 0 || repairableVoters.some(({ stopped }) => stopped?.cause !== 'unmounted'),
@@ -92,10 +99,13 @@ interface Strategy {
 function chooseStrategy(outage: Outage, cluster: Cluster): Strategy {
   const { unreadNodes, offlineNodes, canQuorumReturn, hasUsableMember } = outage;
   if (unreadNodes.length > 0) return repairMembersStrategy(`the data on ${unreadNodes.join(', ')} is unknown`);
+  const justification = justifyNewCluster(cluster);
+  if (justification === undefined && outage.nodesBlamingData.length > 0) {
+    return { explanation: "--fix does not replace the data, because etcd's log is the only evidence of the fault" };
+  }
   if (canQuorumReturn) {
     return repairMembersStrategy('enough members have their data and return once the cause is fixed');
   }
-  const justification = justifyNewCluster(cluster);
   if (justification === undefined) return repairMembersStrategy("no fault was found in the members' data");
   const options = { dead: offlineNodes, because: justification };
   return hasUsableMember ? recoverFromMember(cluster, options) : salvageOrRestore(outage, cluster, options);
@@ -140,6 +150,10 @@ function describeQuorumLoss({ main, aliveVoters, voters, quorumSize }: Cluster):
   return main === undefined
     ? 'quorum is lost: no member answers, and the member list cannot be read'
     : `quorum is lost: ${aliveVoters} of ${voters} voting members answer, ${quorumSize} needed`;
+}
+
+function describeDataErrors({ nodesBlamingData }: Outage): string {
+  return `etcd on ${nodesBlamingData.join(', ')} exits with an error about its data`;
 }
 
 function listEvidence({ downVoters, repairableVoters }: Outage, cluster: Cluster): string[] {

@@ -16,6 +16,7 @@ import {
   allCertificates,
   isFatalCertificateProblem,
   certificateProblems,
+  findRejectedHost,
   isCaRole,
 } from '../../cluster/certificate-problems.ts';
 import type { RenewScope } from '../../cluster/renew-command.ts';
@@ -275,15 +276,7 @@ function toKeyPairToIssue(
     });
   }
   const profile = defaultCertificateProfile(role, name, details.etcd ?? { advertisedClientUrls: [], peerUrls: [] });
-  // Collect the missing names from every role that uses this file. One certificate may serve both clients and peers, at
-  // different addresses.
-  const missingNames = [
-    ...new Set(
-      details.certificates.flatMap((certificate) =>
-        certificate.file === file ? (certificate.facts?.notCovered ?? []) : [],
-      ),
-    ),
-  ];
+  const missingNames = namesToAdd(file, details, profile);
   return {
     certFile: file,
     keyFile,
@@ -291,6 +284,24 @@ function toKeyPairToIssue(
     profile,
     ...(missingNames.length === 0 ? {} : { names: { add: missingNames, remove: [] } }),
   };
+}
+
+/**
+ * The names that the renewed file needs in addition to its old ones. Covers every role that uses the file, because one
+ * certificate may serve both clients and peers, at different addresses.
+ */
+function namesToAdd(file: string, details: ReachableNode['details'], profile: KeyPairToIssue['profile']): string[] {
+  const names = details.certificates
+    .filter((certificate) => certificate.file === file)
+    .flatMap(({ role, facts }) => [
+      ...(facts?.notCovered ?? []),
+      ...(role === 'etcd-server' ? [findRejectedHost(details) ?? []].flat() : []),
+      // A certificate without any name has none to copy, so it gets kubeadm's. Scripts and probes dial those too.
+      ...(facts?.names.length === 0 && (facts.notCovered ?? []).length > 0
+        ? [...profile.dnsNames, ...profile.ipAddresses]
+        : []),
+    ]);
+  return [...new Set(names)];
 }
 
 function describeCaProblem(authority: CertificateReport | undefined): string {

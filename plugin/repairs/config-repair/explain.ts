@@ -30,7 +30,7 @@ export function faultText(fault: ComponentFault): string {
     case 'image-missing':
       return `${fault.sandboxOf === undefined ? 'the' : `${fault.sandboxOf}'s sandbox`} image ${fault.image} is not on the node`;
     case 'port-taken':
-      return `${fault.program} (process ${fault.pid}) listens on port ${fault.port}`;
+      return `${fault.program} (process ${fault.pid}${fault.unit === undefined ? '' : ` of ${fault.unit}`}) listens on port ${fault.port}`;
     case 'etcd-elsewhere':
       return `--etcd-servers is ${fault.servers}, but etcd listens at ${fault.listensAt}`;
     case 'port-blocked':

@@ -21,7 +21,7 @@ beforeAll(() => {
 afterAll(() => rmSync(work, { recursive: true, force: true }));
 
 /** Reports on a node's certificates after applying `change` to them. */
-async function look(change: (folder: string) => void, peerUrl = 'https://127.0.0.1:2380') {
+async function look(change: (folder: string) => void, peerUrl = 'https://127.0.0.1:2380', servers?: string[]) {
   const at = mkdtempSync(join(work, 'node-'));
   const folder = join(at, pki);
   cpSync(join(work, 'well'), folder, { recursive: true });
@@ -40,7 +40,8 @@ async function look(change: (folder: string) => void, peerUrl = 'https://127.0.0
   const { etcd, tls } = readMemberConfiguration(parseFlagsToMap(flags), (path) => path);
   const root = new HostFilesystem(at);
   const found = { host: 'static-pod' as const, source: '/m', ...etcd };
-  const places = await certificateLocations({ root, etcd: found, tls, apiServer: undefined });
+  const apiServer = servers && { certFile: '/c', keyFile: '/k', caFile: undefined, servers };
+  const places = await certificateLocations({ root, etcd: found, tls, apiServer });
   const reports = await Promise.all(places.map((location) => inspectCertificateFile(location, { root, node: 'cp1' })));
   return new Map(reports.map((report) => [report.role, report]));
 }
@@ -123,3 +124,11 @@ test.each(['--cert-file=/server.crt', '--key-file=/server.key'])(
     ).toEqual([]);
   },
 );
+
+test('requires the hosts at which the API server dials this member, but not those of other members', async () => {
+  const servers = ['https://localhost:2379', 'https://localhost:12379', 'https://192.0.2.1:2379', ''];
+  // A client certificate has no names.
+  const withoutNames = (folder: string) => cpSync(join(folder, 'healthcheck-client.crt'), join(folder, 'server.crt'));
+  const report = (await look(withoutNames, undefined, servers)).get('etcd-server');
+  expect(report?.facts?.notCovered).toEqual(['127.0.0.1', 'localhost']);
+});

@@ -1,5 +1,5 @@
 import { expect, test } from '@jest/globals';
-import { pidsOfUnit } from '../../../agent/host/proc.ts';
+import { findServiceOfProcess, pidsOfUnit } from '../../../agent/host/proc.ts';
 import { scratchRoot } from './fs/scratch-root.ts';
 
 test.each([
@@ -17,4 +17,22 @@ test.each([
     [`/sys/fs/cgroup/${slice}/${unit}/cgroup.procs`]: '41\n0\n42\n',
   });
   expect(await pidsOfUnit(unit, scratch.root)).toEqual(verdict === 'finds' ? [41, 42] : []);
+});
+
+test.each<[string, string, string, string | undefined]>([
+  ['a service', '0::/system.slice/etcd.service', 'etcd', 'etcd.service'],
+  ['a service under cgroup v1', '2:cpu:/\n1:name=systemd:/system.slice/etcd.service', 'etcd', 'etcd.service'],
+  ['a program that another program of a service has started', '0::/system.slice/etcd.service', 'sshd', undefined],
+  ['a transient service', '0::/system.slice/once.service', 'etcd', undefined],
+  ["a user's own service", '0::/user.slice/user@0.service/app.slice/etcd.service', 'etcd', undefined],
+])('decides which unit to disable for %s', async (_, cgroup, mainProgram, unit) => {
+  await using scratch = await scratchRoot({
+    '/proc/41/comm': mainProgram,
+    '/proc/42/comm': 'etcd',
+    '/proc/42/cgroup': `${cgroup}\n`,
+    '/run/systemd/transient/once.service': '',
+    '/sys/fs/cgroup/system.slice/etcd.service/cgroup.procs': '41\n42\n',
+    '/sys/fs/cgroup/system.slice/once.service/cgroup.procs': '41\n42\n',
+  });
+  expect(await findServiceOfProcess(42, scratch.root)).toBe(unit);
 });

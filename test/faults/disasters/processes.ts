@@ -114,6 +114,24 @@ export const stoppedMembers: readonly Disaster[] = [
     },
   },
   {
+    symptom: "Snapshots that were saved into etcd's data directory have filled its disk",
+    error: 'no space left on device',
+    needsRoot: true,
+    members: 1,
+    cure: 'Names the files. Once you have moved them, starts etcd.',
+    person: /\d+ files in \S+data take[^]*snapshot-\d+\.db[^]*do not delete the database/,
+    injure: async (scene) => {
+      await scene.powerCut();
+      const script = `mv data former; mkdir data; mount -t tmpfs -o size=300m,mode=700 tmpfs data; cp -a former/. data
+        rm -rf former data/member/wal/*.tmp; count=0
+        while head -c 20M /dev/zero > data/snapshot-$count.db; do count=$((count + 1)); done`;
+      execFileSync('sh', ['-ec', script], { cwd: scene.path('n1', '.'), stdio: 'ignore' });
+      scene.cleanUp.defer(() => void execFileSync('umount', ['--lazy', scene.path('n1', 'data')]));
+    },
+    byHand: (scene) =>
+      Promise.resolve(void execFileSync('sh', ['-c', 'rm snapshot-*.db'], { cwd: scene.path('n1', 'data') })),
+  },
+  {
     symptom: 'A setting is misspelled',
     agentsMatter: true,
     error: 'flag provided but not defined',

@@ -52,11 +52,40 @@ export const salvaged: readonly Disaster[] = [
     },
   },
   {
+    symptom: 'An older file in the log of the only member was deleted, and there is no backup',
+    error: 'wal: file not found',
+    members: 1,
+    cure,
+    runs: /^Ran: kubectl etcd salvage --restore --exact\n$/,
+    injure: async (scene) => {
+      // Without another raft snapshot, etcd keeps needing the first file.
+      await scene.powerCut();
+      await scene.configure('n1', (command) => [...command, '--snapshot-count=10000']);
+      await scene.start();
+      await scene.cluster.untilEtcdHealthy('n1');
+      await scene.outgrowFirstLogFile();
+      await scene.powerCut();
+      await rm(scene.path('n1', firstLogFile));
+      await scene.crash();
+    },
+  },
+  {
+    symptom: 'The only member is stopped, and a log file that it no longer needs was deleted',
+    members: 1,
+    cure: 'Checks the files, and starts etcd (`member start`).',
+    runs: /^Ran: kubectl etcd member start n1\n$/,
+    injure: async (scene) => {
+      await scene.outgrowFirstLogFile();
+      await scene.powerCut();
+      await rm(scene.path('n1', firstLogFile));
+    },
+  },
+  {
     symptom: 'The raft snapshots of the only member were deleted',
     error: 'wal: file not found',
     members: 1,
-    cure: 'Tries to start etcd, then tells you to run `salvage --restore`.',
-    person: /doctor found no fault in the data/,
+    cure: 'Tells you to run `salvage --restore`.',
+    person: /exits with an error about its data/,
     advised: ['salvage', '--restore'],
     injure: async (scene) => {
       await scene.outgrowFirstLogFile();

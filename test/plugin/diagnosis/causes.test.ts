@@ -303,3 +303,55 @@ test('says only once that the quorum is intact after a node was reset', () => {
   const cluster = onFirst(exits('x'), { ...controlPlaneOf(), wasReset: true });
   expect(report(cluster, 'table').match(/quorum is intact/g)).toHaveLength(1);
 });
+
+test("blames etcd's certificate if it lacks the address that a failing API server dials", () => {
+  const lacksLoopback = certificates(certificate('etcd-server', { notCovered: ['127.0.0.1'] }));
+  const apiServer = {
+    url: 'https://10.0.0.11:6443',
+    etcdServers: ['https://127.0.0.1:2379'],
+    state: 'silent' as const,
+  };
+  const controlPlane = controlPlaneOf({ 'kube-apiserver': { state: 'unready' } });
+  const { findings } = diagnose(onFirst({ certificates: lacksLoopback, apiServer }, controlPlane)).diagnosis;
+  expect(findings.filter(({ causedBy }) => causedBy === undefined)).toMatchObject([
+    { rule: 'certificate-names', severity: 'critical', remedies: [{ kind: 'renew' }] },
+  ]);
+});
+
+test('offers no restart for an etcd whose certificate lacks the address that the agent dials', () => {
+  const why = "Hostname/IP does not match certificate's altnames: IP: 127.0.0.1 is not in the cert's list: 10.0.0.11";
+  const silent = { reason: 'etcd-silent', what: 'etcd does not answer', why } as const;
+  const text = report(onFirst({ member: undefined, silent }), 'wide');
+  expect(text).toContain('certs renew cp1');
+  expect(text).not.toContain('member start');
+});
+
+test("names the service that has taken etcd's port", () => {
+  const fault = { kind: 'port-taken', port: 2379, pid: 7, program: 'etcd', unit: 'etcd.service' } as const;
+  const controlPlane = controlPlaneOf({ etcd: { state: 'exiting', faults: [fault] } });
+  expect(report(onFirst(exits('bind: address already in use'), controlPlane), 'table')).toMatch(
+    /etcd.service has taken port 2379[^]*systemctl disable --now etcd.service/,
+  );
+});
+
+test("names the files that fill etcd's disk, and warns against deleting etcd's own", () => {
+  const foreignFiles = [{ folder: dataDir, count: 200, sizeBytes: 8e9, largest: 'monday.db' }];
+  expect(report(onFirst(exits('x', { disk: { ...full.disk, foreignFiles } })), 'table')).toMatch(
+    /200 files in \/var\/lib\/etcd take[^]*do not delete the database/,
+  );
+});
+
+test('blames the full disk for an etcd that runs again between two exits', () => {
+  const controlPlane = controlPlaneOf({
+    etcd: {
+      restartLoop: {
+        endedBy: 'itself',
+        restarts: 5,
+        error: 'write /var/lib/etcd/member/snap/db: no space left on device',
+      },
+    },
+    'kube-controller-manager': { state: 'exiting', error: 'leaderelection lost' },
+  });
+  const { findings } = diagnose(onFirst(full, controlPlane)).diagnosis;
+  expect(findings.filter(({ causedBy }) => causedBy === undefined)).toMatchObject([{ rule: 'disk-nearly-full' }]);
+});

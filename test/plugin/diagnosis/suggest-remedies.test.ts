@@ -163,7 +163,20 @@ test('does not start a member that lacks acknowledged entries, unless there is n
   expect(remediesOf(sound(0), sound(1), behind)).toContainEqual({ args: ['member', 'start', 'cp3'] });
 });
 
-test("proposes the same remedies whatever else etcd's log says", () => {
+test('does not start a member that keeps exiting with an error about its data, and discards nothing', () => {
+  const failing = (at: number) => sound(at, 'wal: file not found');
+  for (const nodes of [
+    [well, well, failing(2)],
+    [failing(0), failing(1), failing(2)],
+  ]) {
+    expect(findingsOf(nodes).flatMap(({ remedies = [] }) => remedies)).toEqual([]);
+  }
+  const [finding] = findingsOf([failing(0), failing(1), failing(2)]);
+  expect(finding?.what).toContain('exits with an error about its data');
+  expect(JSON.stringify(finding)).not.toMatch(/no fault|have their data/);
+});
+
+test('proposes the same remedies whatever else a single exit of etcd has logged', () => {
   const kinds: ((at: number) => Node)[] = [() => well, () => off, sound, damaged, wiped, setBack, replaced];
   const anyNode = fc.tuple(
     fc.constantFrom(...kinds),
@@ -174,7 +187,9 @@ test("proposes the same remedies whatever else etcd's log says", () => {
     ),
   );
   const saying = ([change, state]: Node, lastError: string): Node =>
-    change === undefined || change instanceof Failure ? [change] : [{ ...change, ...exits(lastError) }, state];
+    change === undefined || change instanceof Failure
+      ? [change]
+      : [{ ...change, process: { state: 'exited', restarts: 0, lastError } }, state];
   const remediesOf = (nodes: readonly Node[]) => findingsOf(nodes).flatMap(({ remedies = [] }) => remedies);
   fc.assert(
     fc.property(fc.tuple(anyNode, anyNode, anyNode), (nodes) => {
@@ -268,4 +283,11 @@ test('proposes no recovery until a silent member without an agent is declared de
     findingsOf(nodes, dead).flatMap(({ remedies = [] }) => remedies.map(({ args }) => args.join(' ')));
   expect(commandsWith([])).toEqual([]);
   expect(commandsWith(['cp4'])).toContain('recover --dead cp4');
+});
+
+test("never proposes more remedies because of etcd's log, however often etcd has exited", () => {
+  for (const [said] of lastWords) {
+    const remedies = findingsOf([well, well, sound(2, said)]).flatMap(({ remedies = [] }) => remedies);
+    expect(remedies.filter(({ args }) => args.join(' ') !== 'member start cp3')).toEqual([]);
+  }
 });

@@ -147,6 +147,7 @@ export function describeComponentState(component: Component): string {
   if (fault?.kind === 'manifests-not-read') return 'runs no static pods';
   if (fault?.kind === 'cache-ahead') return 'serves outdated data';
   if (fault?.kind === 'empty-prefix') return 'serves an empty cluster';
+  if (fault?.kind === 'port-taken') return `cannot start: ${fault.unit ?? fault.program} has taken port ${fault.port}`;
   if (fault?.kind === 'port-blocked') return 'cannot be reached';
   if (cgroupMismatch !== undefined) return 'cannot stay up: the cgroup drivers differ';
   if (failingProbes !== undefined) return 'fails its probes, so the kubelet kills it';
@@ -210,7 +211,12 @@ function findingFor(component: Component, inspectedNode: ReachableNode, cluster:
     lacksDataMount(component) ||
     (isUnstable(component) && lacksRedundancy(component, cluster));
   const isApiServer = role === 'kube-apiserver';
-  const hint = role === 'etcd' && component.restartLoop?.endedBy === 'itself' ? hintFromLog(inspectedNode) : undefined;
+  const hint =
+    role === 'etcd' &&
+    component.restartLoop?.endedBy === 'itself' &&
+    !component.faults.some(({ kind }) => kind === 'port-taken')
+      ? hintFromLog(inspectedNode)
+      : undefined;
   const isBlocked = failedDependencies({ component, node: inspectedNode, cluster }).some(
     ({ isCause }) => isCause === true,
   );

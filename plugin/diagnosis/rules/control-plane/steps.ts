@@ -172,11 +172,17 @@ function stepsForFault(fault: ComponentFault, node: string, component: Component
       return stepsForMissingImage(fault, node, source);
     case 'port-taken':
       return [
-        {
-          on: node,
-          note: `find ${fault.program}'s service, then stop it or change its port`,
-          run: quotedCommand`systemctl status ${String(fault.pid)}`,
-        },
+        fault.unit !== undefined
+          ? {
+              on: node,
+              note: 'stop that service and keep it from starting at boot; if you need it, change its port instead',
+              run: quotedCommand`systemctl disable --now ${fault.unit}`,
+            }
+          : {
+              on: node,
+              note: `find ${fault.program}'s service, then stop it or change its port`,
+              run: quotedCommand`systemctl status ${String(fault.pid)}`,
+            },
       ];
     case 'etcd-elsewhere':
       return [

@@ -5,8 +5,9 @@ import { exitCode, Failure, catchFailure } from '../../../../core/failure.ts';
 import type { Reason } from '../../../../core/reasons.ts';
 import { applyRemedies } from '../../../../plugin/commands/doctor/fix.ts';
 import type { Repairer } from '../../../../plugin/commands/doctor/repairer.ts';
+import { withAdvice } from '../../../../plugin/diagnosis/finding.ts';
 import type { Remedy } from '../../../../plugin/diagnosis/remedy.ts';
-import type { Repair } from '../../../../plugin/repairs/repair.ts';
+import { type Repair, repairStep } from '../../../../plugin/repairs/repair.ts';
 import { inspected, exits } from '../../diagnosis/inspections.ts';
 import { because } from '../../diagnosis/weighed.ts';
 import { copy, inspectionOf, node as nodeWithData } from '../../repairs/nodes-with-data.ts';
@@ -240,4 +241,15 @@ test.each<[string, Reason, Remedy[], string[]]>([
   expect(attemptedRemedies.map(({ kind }) => kind)).toEqual(kinds);
   expect(diagnosis.findings[0]?.remedies).toEqual([]);
   expect(diagnosis.findings[0]?.evidence).toHaveLength(remedies.length - kinds.length);
+});
+
+test('doctor --fix does not advise the step that has just failed', async () => {
+  const start = { kind: 'start', node: 'cp1' } as const;
+  const findings = [withAdvice({ ...finding, remedies: [start] }, [{ args: ['logs', 'cp1'] }, repairStep(start)])];
+  const run = () => Promise.reject(new Failure({ reason: 'etcd-silent', what: 'no' }));
+  const { diagnosis } = await applyRemedies({
+    ...fixing({ ask: () => Promise.resolve({}), run }),
+    inspectAndDiagnose: () => Promise.resolve({ inspection: inspected(), findings }),
+  });
+  expect(diagnosis.findings[0]?.advice.map(({ args }) => args?.join(' '))).toEqual(['logs cp1', 'doctor --fix']);
 });

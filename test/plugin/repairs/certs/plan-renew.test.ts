@@ -325,3 +325,12 @@ test("adds the member's address to a certificate that lacks it", () => {
   const pairs = allSteps(made).flatMap(({ does }) => (does.kind === 'issue-certificates' ? does.pairs : []));
   expect(pairs.flatMap(({ names }) => names?.add ?? [])).toEqual(['10.0.0.1']);
 });
+
+test("gives kubeadm's names to a server certificate that has none", () => {
+  const wrong = certificate('etcd-server', { names: [], notCovered: ['10.0.0.1'] });
+  const made = plan([{ certificates: withKey().map((each) => (each.role === wrong.role ? wrong : each)) }], 'cp1');
+  const pairs = allSteps(made).flatMap(({ does }) => (does.kind === 'issue-certificates' ? does.pairs : []));
+  expect(pairs.flatMap(({ names }) => names?.add ?? [])).toEqual(
+    expect.arrayContaining(['cp1', 'localhost', '127.0.0.1', '::1']),
+  );
+});
