@@ -52,6 +52,7 @@ import { checkDatabaseCopyRequirements, assertStepRequirements } from './needs.t
 import type { NodeOperationContext, OperationDependencies } from './node-operations.ts';
 import { StepRunner } from './runner.ts';
 import { UploadForwarder } from './sharing.ts';
+import { restartFailedEtcdUnit } from './restart-failed-unit.ts';
 import type { StepContext } from './steps/step.ts';
 import { OperationStore } from './store.ts';
 import { assertPlanAssumptionsHold } from './verify.ts';
@@ -104,6 +105,9 @@ export class NodeOperationService implements NodeOperationContext {
         // had their chance to read it.
         if (step.does.kind === 'build') await this.uploadForwarder.release();
         await checkDatabaseCopyRequirements(this, operation, step);
+        if (operation.journal.some((record) => record.event === 'failed' && record.step === step.id)) {
+          await restartFailedEtcdUnit(operation.plan, step, createHostCommandRunner(hostRoot));
+        }
         if (step.does.kind === 'stop' && step.does.workloads.some(({ component }) => component === 'etcd')) {
           await dependencies.etcd.admission?.evictReaders();
         }
