@@ -59,11 +59,22 @@ export async function raiseBridge(): Promise<void> {
   // unplugged.
   await run(['ip', 'link', 'set', bridge.name, 'type', 'bridge', 'forward_delay', '0']);
   await run(['ip', 'link', 'set', bridge.name, 'up']);
+  await keepInLab(natAddress.ipv4, '10.99.0.254');
 }
 
 export async function lowerBridge(): Promise<void> {
   await attempt(['ip', 'link', 'delete', unmarked]);
   if ((await bridgeOwner()) === 'us') await run(['ip', 'link', 'delete', bridge.name]);
+}
+
+const natAddress = { ipv4: '10.0.2.15', ipv6: 'fd00:2::15' };
+
+/**
+ * The plugin on the host may try every address of a node. Sends this one to a gateway on the bridge that doesn't exist,
+ * so that nothing leaves the machine. The route goes with the bridge.
+ */
+async function keepInLab(address: string, gateway: string): Promise<void> {
+  await run(['ip', 'route', 'replace', address, 'via', gateway, 'dev', bridge.name]);
 }
 
 /**
@@ -74,7 +85,7 @@ const natInterface = (isIpv6: boolean) => [
   'link add nat0 type veth peer name nowhere',
   'link set nowhere up',
   'link set nat0 up',
-  `address add ${isIpv6 ? 'fd00:2::15/64 nodad' : '10.0.2.15/24'} dev nat0`,
+  `address add ${isIpv6 ? `${natAddress.ipv6}/64 nodad` : `${natAddress.ipv4}/24`} dev nat0`,
   `route add default via ${isIpv6 ? 'fd00:2::2' : '10.0.2.2'}`,
 ];
 
@@ -87,7 +98,10 @@ export async function connectNode(node: Node): Promise<void> {
   for (const words of natInterface(isIpv6)) await run([...inside, ...words.split(' ')]);
   await run(['ip', 'link', 'add', node.link, 'type', 'veth', 'peer', 'name', 'eth0', 'netns', node.networkNamespace]);
   await run(['ip', 'link', 'set', node.link, 'alias', ours, 'master', bridge.name, 'up']);
-  if (isIpv6) await run(['ip', 'addr', 'replace', `${bridge.ipv6Address}/64`, 'nodad', 'dev', bridge.name]);
+  if (isIpv6) {
+    await run(['ip', 'addr', 'replace', `${bridge.ipv6Address}/64`, 'nodad', 'dev', bridge.name]);
+    await keepInLab(natAddress.ipv6, 'fd99::fe');
+  }
   const address = isIpv6 ? [`${node.address}/64`, 'nodad'] : [`${node.address}/${bridge.prefixLength}`];
   await run([...inside, 'addr', 'add', ...address, 'dev', 'eth0']);
   await run([...inside, 'link', 'set', 'eth0', 'up']);
