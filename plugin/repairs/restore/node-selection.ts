@@ -193,7 +193,7 @@ export function leftOutFollowUp(
   }
   return {
     what: `${node} was left out, and is fenced. When it returns and reaches another agent, its agent stops etcd and the API server, and leaves the old data untouched`,
-    next: advise`once it is back: $ kubectl etcd member rejoin ${node}`,
+    next: advise`switch it on only while it can reach ${clusterNode.name}, or it starts with the old data; once it is back: $ kubectl etcd member rejoin ${node}`,
   };
 }
 
