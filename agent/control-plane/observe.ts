@@ -265,11 +265,12 @@ async function findComponentFaults(
     ...(role === 'kube-apiserver' ? await findApiServerFaults(component, state, host) : []),
   ];
   if (state === 'working' || state === 'unknown') return configFaults;
+  const ownUnit = runsAs.by === 'systemd' ? runsAs.unit : undefined;
   const missingImage = runsAs.by === 'static-pod' ? await findMissingImage(runsAs, root) : undefined;
   return [
     ...configFaults,
     ...(await findDuplicateManifests(component, root)),
-    ...(state === 'exiting' && role === 'etcd' ? await findPortHolder(error, root) : []),
+    ...(state === 'exiting' && role === 'etcd' ? await findPortHolder(error, root, ownUnit) : []),
     ...(missingImage === undefined ? [] : [{ kind: 'image-missing', image: missingImage } as const]),
     ...(state === 'stopped' ? await findMissingSandboxImage(error, root).catch(() => []) : []),
     ...(role === 'kubelet' ? await findKubeletFaults(component, error, root) : []),

@@ -18,12 +18,20 @@ export async function portTakenFault(port: number, pid: number, root: HostFilesy
   return { kind: 'port-taken', port, pid, program, ...omitUndefined({ unit }) };
 }
 
-/** Follows up the error with which a component has exited. Empty unless the error names a port that is still taken. */
-export async function findPortHolder(error: string, root: HostFilesystem): Promise<PortTakenFault[]> {
+/**
+ * Follows up the error with which a component has exited. Empty unless the error names a port that is still taken.
+ * @param ownUnit the component's unit, which may have got the port since.
+ */
+export async function findPortHolder(
+  error: string,
+  root: HostFilesystem,
+  ownUnit: string | undefined,
+): Promise<PortTakenFault[]> {
   const [, address, port] = /listen tcp[46]? \[?([\da-f.:]*?)\]?:(\d+): bind: address already in use/.exec(error) ?? [];
   if (address === undefined) return [];
   const [pid] = await findListeningProcesses(address || '0.0.0.0', Number(port));
   const process = pid === undefined ? undefined : await readProcessStartTime(root, pid);
   if (pid === undefined || process === undefined || ageMs(process.startedAt) < minHolderAgeMs) return [];
-  return [await portTakenFault(Number(port), pid, root)];
+  const fault = await portTakenFault(Number(port), pid, root);
+  return ownUnit !== undefined && fault.unit === ownUnit ? [] : [fault];
 }

@@ -81,6 +81,10 @@ export async function findContainerPid(root: HostFilesystem, containerId: string
   return undefined;
 }
 
+/** Never advise disabling these, even if they hold a port themselves. */
+const vitalUnit =
+  /^(?:sshd?|docker|containerd|crio|kubelet|haproxy|keepalived|k3s|k0s\w*|rke2-\w+|systemd-.*)\.service$/;
+
 /**
  * The system service whose purpose is to run this process. Undefined if the process was only started from within a
  * service, such as sshd, cron or Docker, because stopping that service would be the wrong advice.
@@ -92,7 +96,7 @@ export async function findServiceOfProcess(pid: number, root: HostFilesystem): P
     /\/system\.slice\/(?:[^/\n]+\.slice\/)*([^/\n]+\.service)$/m.exec((await readProcFile(pid, 'cgroup')) ?? '') ?? [];
   // A transient unit can't be disabled, and doesn't come back at boot.
   const transientUnits = (await root.namesIn('/run/systemd/transient').catch(() => undefined)) ?? [];
-  if (unit === undefined || transientUnits.includes(unit)) return undefined;
+  if (unit === undefined || vitalUnit.test(unit) || transientUnits.includes(unit)) return undefined;
   const processes = await Promise.all(
     (await pidsOfUnit(unit, root)).map(async (id) => ({
       id,

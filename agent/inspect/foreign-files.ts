@@ -11,8 +11,9 @@ const maxFolders = 3;
 const minSizeBytes = 1024 ** 2;
 /** The usual places of backups and logs. They are searched before the rest of the file system. */
 const likelyFolders = ['/var/log', '/var/backups', '/backup', '/root', '/tmp', '/var/tmp'];
-/** Files that must not be deleted by hand: any member's data, the system, and the state of the runtime and the pods. */
-const protectedPath = /\/member$|^\/(?:usr|boot|etc|swap[^/]*|var\/lib\/(?:containerd|containers|docker|kubelet))$/;
+/** Files that must not be deleted by hand: any member's data, ours, the system, and the state of the runtime and the pods. */
+const protectedPath =
+  /\/member(?:[._-][^/]*)?$|kubectl-etcd$|^\/(?:usr|boot|etc|swap[^/]*|var\/lib\/(?:containerd|containers|docker|kubelet|rancher))$/;
 
 /** Lists the folders on etcd's file system whose files take the most space, apart from etcd's own. */
 export async function findForeignFiles(

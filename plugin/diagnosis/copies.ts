@@ -72,14 +72,20 @@ function inHistory(cluster: Cluster): BetterCopy[] {
     dead: cluster.deadNodes,
     because: justifiedBy('data-missing', text),
   } as const;
-  return [{ source: 'history', deletion, text, recovery: { revision, repairs: [repair], isTrusted: true } }];
+  // It may really be another cluster, if somebody emptied etcd for `kubeadm init`. Only a person can tell.
+  const isTrusted = repair.differentCluster === undefined;
+  return [{ source: 'history', deletion, text, recovery: { revision, repairs: [repair], isTrusted } }];
 }
+
+/** After this long, the served data has much of its own, and the folder may be a forgotten experiment. */
+const maxAutomaticAgeMs = 12 * 3_600_000;
 
 function inFolders(cluster: Cluster): BetterCopy[] {
   return findAbandonedFolders(cluster).map((copy) => {
     const text = `${copy.folder} on ${copy.node} is at ${describeRevision(copy)}, last written ${copy.writtenAt?.slice(0, 19) ?? ''}Z`;
     const repairs = repairsFromDataCopy(copy, cluster, justifiedBy('data-differs', text));
-    const recovery = { revision: copy.newestRevision, repairs, isTrusted: isPrivateFolder(copy, cluster) };
+    const isRecent = cluster.nowMs - Date.parse(copy.writtenAt ?? '') < maxAutomaticAgeMs;
+    const recovery = { revision: copy.newestRevision, repairs, isTrusted: isRecent && isPrivateFolder(copy, cluster) };
     return { source: 'folder', copy, text, recovery };
   });
 }

@@ -86,7 +86,7 @@ export function foreignFilesAdvice(node: string, { disk }: NodeDetails): Advice[
     .slice(0, 1)
     .map(({ folder }) => ({
       on: node,
-      note: 'move these files to another disk, or delete those that you do not need',
+      note: 'move these files to another disk, or delete those that you do not need, but keep the newest backup',
       run: quotedCommand`ls -lhSp ${folder} | grep -v / | head -n 20`,
     }));
 }

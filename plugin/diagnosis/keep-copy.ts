@@ -50,6 +50,8 @@ export function findMassDeletion({ nodes, view }: Cluster): { node: string; dele
  * Kubernetes keeps about 60 leases. A control plane makes this many writes in a minute.
  */
 const minWritesInService = 100;
+/** A process's start time is calculated from the time of the boot, which is known only to the second. */
+const startTimeErrorMs = 5_000;
 
 /**
  * The data directories that took over from the served one, until etcd went back to its earlier directory. The target of
@@ -58,7 +60,11 @@ const minWritesInService = 100;
 export function findAbandonedFolders({ nodes, view }: Cluster): NodeDataCopy[] {
   const servedCopies = dataOfServingMembers(view);
   return servedCopies.flatMap((served) => {
-    const { laterFolders = [], detached } = nodes.find(({ name }) => name === served.node)?.data ?? {};
+    const node = nodes.find(({ name }) => name === served.node);
+    const { laterFolders = [], detached } = node?.data ?? {};
+    const startedAtMs = Date.parse(node?.details?.process?.startedAt ?? '');
+    // A folder that was written while the served etcd ran belongs to a second etcd, such as a test of a backup.
+    const ranBeside = (copy: MemberDataCopy) => Date.parse(copy.writtenAt ?? '') > startedAtMs + startTimeErrorMs;
     const wasInService = (copy: MemberDataCopy) =>
       (mayShareRaftHistory(copy, served) && copy.newestRevision > served.newestRevision) ||
       countOwnWrites(copy, served) >= minWritesInService;
@@ -66,7 +72,7 @@ export function findAbandonedFolders({ nodes, view }: Cluster): NodeDataCopy[] {
       (copy.uid ?? served.uid) === undefined ? copy.memberId === served.memberId : copy.uid === served.uid;
     return (detached === undefined ? laterFolders : [])
       .map((copy) => ({ ...copy, node: served.node }))
-      .filter((copy) => isSameCluster(copy) && wasInService(copy))
+      .filter((copy) => isSameCluster(copy) && wasInService(copy) && !ranBeside(copy))
       .filter((copy) => findUnreplicatedWrites(copy, servedCopies) !== undefined);
   });
 }

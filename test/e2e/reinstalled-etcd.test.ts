@@ -169,9 +169,9 @@ story("a plan checks that etcd can read its key, and a step shows etcd's error",
   const refusal = await run(5, 'member', 'rejoin', 'etcd2', ...consent);
   await stage.shell('etcd2', /chown .*/.exec(refusal)?.[0] ?? 'false');
 
-  // No check can foresee this one.
+  // No check can foresee this one. As with Debian's unit, systemd doesn't restart etcd after the error.
   const dropIn = '/etc/systemd/system/etcd.service.d/hide.conf';
-  const hide = `printf '[Service]\\nInaccessiblePaths=${ssl}/peer.key\\n' > ${dropIn}`;
+  const hide = `printf '[Service]\\nRestart=on-abnormal\\nInaccessiblePaths=${ssl}/peer.key\\n' > ${dropIn}`;
   await stage.shell('etcd2', `mkdir -p $(dirname ${dropIn}) && ${hide} && systemctl daemon-reload`);
   const output = await run(6, 'member', 'rejoin', 'etcd2', ...consent);
   expect(output).toMatch(/etcd2: etcd is down: .*permission denied/);

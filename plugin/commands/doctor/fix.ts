@@ -369,10 +369,12 @@ async function assertStillBest(
 ): Promise<void> {
   for (let inspectionCount = 1; ; inspectionCount += 1) {
     const diagnosis = await diagnoseWhenPermitted(fixContext);
-    const change = describeChange(remedy, effects, earlierCluster, diagnosis);
+    const newData = describeNewData(earlierCluster, diagnosis.inspection);
+    const change = newData ?? describeChange(remedy, effects, diagnosis);
     if (change === undefined) return;
     const missingAnswer = findMissingAnswer(remedy, earlierCluster, diagnosis.inspection);
-    if (missingAnswer === undefined) {
+    // A late answer can explain a missing finding, but not new data.
+    if (newData !== undefined || missingAnswer === undefined) {
       throw refusalFailure({
         reason: 'cluster-changed',
         what: 'the cluster has changed since it was diagnosed',
@@ -383,17 +385,19 @@ async function assertStillBest(
   }
 }
 
+function describeNewData(earlierCluster: Cluster, inspection: Cluster): string | undefined {
+  const nodesWithData = (cluster: Cluster) =>
+    listMemberDataCopies(cluster.view).flatMap((copy) => (isEmptyCopy(copy) ? [] : copy.node));
+  const nodesWithNewData = nodesWithData(inspection).filter((node) => !nodesWithData(earlierCluster).includes(node));
+  return nodesWithNewData.length > 0 ? `there is data on ${nodesWithNewData.join(', ')} now` : undefined;
+}
+
 /** Why the remedy is no longer the right one. Undefined if it still is. */
 function describeChange(
   remedy: Remedy,
   effects: readonly Effect[],
-  earlierCluster: Cluster,
   { findings, inspection }: DiagnosisResult,
 ): string | undefined {
-  const nodesWithData = (cluster: Cluster) =>
-    listMemberDataCopies(cluster.view).flatMap((copy) => (isEmptyCopy(copy) ? [] : copy.node));
-  const nodesWithNewData = nodesWithData(inspection).filter((node) => !nodesWithData(earlierCluster).includes(node));
-  if (nodesWithNewData.length > 0) return `there is data on ${nodesWithNewData.join(', ')} now`;
   const proposals = runnableRemedies(findings).flatMap((candidate) =>
     isSameRepair(candidate, remedy) ? (weighRemedy(candidate, effects, inspection) ?? []) : [],
   );

@@ -23,6 +23,7 @@ test.each<[string, string, string, string | undefined]>([
   ['a service', '0::/system.slice/etcd.service', 'etcd', 'etcd.service'],
   ['a service under cgroup v1', '2:cpu:/\n1:name=systemd:/system.slice/etcd.service', 'etcd', 'etcd.service'],
   ['a program that another program of a service has started', '0::/system.slice/etcd.service', 'sshd', undefined],
+  ['a service that the node needs', '0::/system.slice/docker.service', 'etcd', undefined],
   ['a transient service', '0::/system.slice/once.service', 'etcd', undefined],
   ["a user's own service", '0::/user.slice/user@0.service/app.slice/etcd.service', 'etcd', undefined],
 ])('decides which unit to disable for %s', async (_, cgroup, mainProgram, unit) => {
@@ -32,6 +33,7 @@ test.each<[string, string, string, string | undefined]>([
     '/proc/42/cgroup': `${cgroup}\n`,
     '/run/systemd/transient/once.service': '',
     '/sys/fs/cgroup/system.slice/etcd.service/cgroup.procs': '41\n42\n',
+    '/sys/fs/cgroup/system.slice/docker.service/cgroup.procs': '41\n42\n',
     '/sys/fs/cgroup/system.slice/once.service/cgroup.procs': '41\n42\n',
   });
   expect(await findServiceOfProcess(42, scratch.root)).toBe(unit);

@@ -1,4 +1,4 @@
-import { mkdir, mkdtemp, rm } from 'node:fs/promises';
+import { cp, mkdir, mkdtemp, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect, test } from '@jest/globals';
 import { HostFilesystem } from '../../../agent/host/fs/root.ts';
@@ -21,6 +21,9 @@ test("names the snapshots that were saved into the data directory, but never etc
   for (const name of ['monday.db', 'tuesday.db']) {
     for (let key = 0; key < 5; key += 1) etcd.ctl('put', `/${name}/${key}`, 'x'.repeat(120_000));
     etcd.ctl('snapshot', 'save', join(dataDirectory, name));
+  }
+  for (const copy of [`${dataDir}/member.unused`, `${dataDir}-kubectl-etcd/r-1/old-wal`]) {
+    await cp(join(dataDirectory, 'tuesday.db'), join(work, copy, 'file'));
   }
   expect(await findForeignFiles({ dataDir }, root)).toMatchObject([
     { folder: dataDir, count: 2, largest: 'tuesday.db' },

@@ -53,6 +53,16 @@ describe('a data directory that is newer than the served one', () => {
     expect(rules.filter((line) => !line.startsWith('info'))).toEqual(isReported ? ['critical data-stale cp1'] : []);
   });
 
+  test.each([
+    ['before', inDays(-2), ['critical data-stale cp1']],
+    ['after', inDays(0), []],
+  ])('was last written %s the served etcd started', (_, writtenAt, rules) => {
+    const cluster = clusterWith({ laterFolders: [branch(8, 400, { ...other, writtenAt })] });
+    const process = { state: 'running', startedAt: inDays(-1) } as const;
+    const nodes = cluster.nodes.map((each) => ({ ...each, details: each.details && { ...each.details, process } }));
+    expect(rulesIn({ ...cluster, nodes }).filter((line) => !line.startsWith('info'))).toEqual(rules);
+  });
+
   test('is reported once, says what going back loses, and can be dismissed without deleting anything', () => {
     const folder = branch(8, 400, other);
     const cluster = clusterWith({ laterFolders: [folder], setAside: [folder] });
@@ -98,8 +108,16 @@ describe('a mass deletion', () => {
         expect.stringContaining('salvage deleted-20261121T100000Z.db --restore --revision 129'),
         expect.stringContaining('on purpose'),
       ],
-      remedies: [{ kind: 'salvage', node: 'cp1', revision: '129', loses: 'everything written since revision 129' }],
     });
+  });
+
+  test.each([
+    [uid, [{ kind: 'salvage', node: 'cp1', revision: '129', loses: 'everything written since revision 129' }]],
+    ['another', []],
+  ])("is undone automatically only if the cluster's UID is the same: %s", (uidNow, remedies) => {
+    const cluster = clusterWith({ deletion });
+    const identity = { ...cluster.identity, uid: uidNow };
+    expect(found({ ...cluster, identity }, 'keys-deleted').remedies).toMatchObject(remedies);
   });
 
   test.each([
