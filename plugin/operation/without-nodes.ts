@@ -86,13 +86,13 @@ async function runStep({ node, does }: NodeStep, context: StepContext): Promise<
   const member = context.members.get(node);
   if (member === undefined) throw needsNodeFailure(`a step on ${node}`);
   if (does.kind === 'compact') {
-    await compactAllHistory(member, context.progress).then(() => undefined);
-    return;
+    await compactAllHistory(member, context.progress);
+    return undefined;
   }
   if (does.kind === 'disarm') return await clearAlarms(member, does);
   if (does.kind === 'settle') {
-    await waitUntilVotersServe(context).then(() => undefined);
-    return;
+    await waitUntilVotersServe(context);
+    return undefined;
   }
   if (does.kind !== 'defragment') throw needsNodeFailure(`the step ${does.kind}`);
   const sizes = await defragmentMember(

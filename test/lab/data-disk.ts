@@ -12,7 +12,9 @@ export async function moveDataToDisks(lab: Lab): Promise<AsyncDisposable> {
   await lab.happens('power-cut', ...names);
   for (const node of lab.nodes) {
     // A device that is still mounted is detached when its node stops.
-    devices.adopt(await attachDisk(node), async (device) => void (await run(['losetup', '--detach', device])));
+    devices.adopt(await attachDisk(node), async (device) => {
+      await run(['losetup', '--detach', device]);
+    });
   }
   await lab.happens('boot', ...names);
   await lab.untilHealthy({ timeoutMs: 150_000 });
