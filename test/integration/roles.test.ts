@@ -63,6 +63,7 @@ const onlyForAdmins = [
   ...['verify', 'status', 'objects', 'keys', 'usage'].map((name) => `snapshot ${name} latest`),
   'snapshot get latest cm/a',
   'snapshot open a.db',
+  'snapshot restore latest --data-dir restored',
   'snapshot put-back cm/a --snapshot latest',
   `snapshot delete nas a.db ${yes}`,
   `snapshot prune --keep-last 1 ${yes}`,

@@ -121,7 +121,7 @@ test.each([
   ['snapshot.db --data-dir used', 5, 'used is not empty'],
   ['snapshot.db --data-dir new/data --wal-dir used', 5, 'give --wal-dir a new or empty directory'],
   ['snapshot.db --data-dir used/file', 1, 'cannot write the data directory'],
-  ['snapshot.db --data-dir new/data --wal-dir new/data/member/log', 1, 'cannot write the data directory'],
+  ['snapshot.db --data-dir new/data --wal-dir new/data/member/log', 2, '--wal-dir cannot be inside'],
   ['snapshot.db', 2, 'kubectl etcd restore '],
 ])('`snapshot restore %s` fails, and changes nothing', async (words, code, text) => {
   const ran = await ours(`mkdir used; echo mine > used/file; etcdutl snapshot restore ${work}/${words}`);

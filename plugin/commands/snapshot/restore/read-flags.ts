@@ -1,6 +1,6 @@
 /** Checks the flags of `snapshot restore` by etcdutl's rules. */
 import { lookup } from 'node:dns/promises';
-import { resolve } from 'node:path';
+import { resolve, sep } from 'node:path';
 import { advise, wrongUsage } from '../../../../core/failure.ts';
 import { readInitialCluster } from '../../../../core/operation/identity.ts';
 import type { MemberOptions } from '../../../../core/restore/built-in-restore.ts';
@@ -28,6 +28,12 @@ export async function readDataDirFlags(
     );
   }
   const hasOwnWalDir = walDir !== '' && resolve(walDir) !== resolve(dataDir, 'member/wal');
+  if (hasOwnWalDir && (resolve(walDir) + sep).startsWith(resolve(dataDir, 'member') + sep)) {
+    throw wrongUsage(
+      "--wal-dir cannot be inside the data directory's member folder",
+      'choose another directory, or leave the flag out',
+    );
+  }
   return {
     name,
     initialCluster,
