@@ -99,8 +99,14 @@ function defaultOf(value: unknown): string {
 /** Finds the endpoints that have a handler, such as `route(storeApi.test`, and resolves them through the file's imports. */
 async function routes(): Promise<string[]> {
   const found: string[] = [];
-  for (const file of filesIn(join(checkout, 'agent'))) {
+  // The loop also visits the files that it adds: the handlers that the agent shares with the plugin.
+  const files = new Set(filesIn(join(checkout, 'agent')));
+  for (const file of files) {
     const text = readFileSync(file, 'utf8');
+    for (const [, from = ''] of text.matchAll(/^import \{[^}]*\} from '(\.[^']+)'/gm)) {
+      const imported = resolve(dirname(file), from);
+      if (imported.startsWith(join(checkout, 'core/member/'))) files.add(imported);
+    }
     for (const [, name = ''] of text.matchAll(/(?:\broute\(|\bendpoint:)\s*(\w+Api\.\w+)/g)) {
       const endpoint = await importedEndpoint(file, text, name);
       if (endpoint === undefined) continue;
