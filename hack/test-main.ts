@@ -21,7 +21,7 @@ const oldKubernetesStories = ['before-install', 'member-add', 'recover', 'restor
 const slowFiles = [
   /^test\/integration\/crash\/(?!restore\.|rejoin\.)/,
   /^test\/integration\/stores\/(?!life\.)/,
-  /^test\/integration\/(access|backups?|certs|enrol|fallback|from-node|sealed|snapshot-diff|tls-attacks)\.test/,
+  /^test\/integration\/(access|backups?|certs|enroll|fallback|from-node|sealed|snapshot-diff|tls-attacks)\.test/,
   /^test\/integration\/(alerts|damaged-member|defrag-readers|every-kind|held-database|kubernetes-checks|other-cluster|put-back-kinds|second-cluster|set-up-backups|store-keys|two-networks|wrong-member)\.test/,
   /^test\/integration\/long-run\//,
   /^test\/repository\/packaging\/windows\./,

@@ -1,5 +1,5 @@
 import { parseArgs } from 'node:util';
-import { messageOf } from '../core/failure.ts';
+import { messageOf } from '../core/errors/failure.ts';
 
 export const usage = `usage: hack/test.sh [ROOM | --integration | --lab | --release | --all [--part N/M | FILE...] | --timed] [--again] [--coverage]
   (nothing)      types, lint, format, the tests that start no process, and one story on real etcds; needs no root

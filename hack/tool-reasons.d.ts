@@ -21,7 +21,7 @@ export type ToolReason =
   | 'other-lab-up'
   | 'timed-out';
 
-declare module '../core/reasons.ts' {
+declare module '../core/errors/reasons.ts' {
   interface ReasonsByProgram {
     readonly tools: ToolReason;
   }

@@ -21,11 +21,11 @@ import {
   clearRevocationsIfFull,
   type AgentRegistry,
 } from '../../core/access/register.ts';
-import { omitUndefined } from '../../core/defined.ts';
-import { advise, Failure, refusalFailure } from '../../core/failure.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
+import { advise, Failure, refusalFailure } from '../../core/errors/failure.ts';
 import { decode } from '../../core/protocol/decode.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
-import { SerialQueue } from '../../core/serial-queue.ts';
+import { SerialQueue } from '../../core/async/serial-queue.ts';
 import type { AccessStateStore, StoredAccessState } from './store.ts';
 
 /** The agent renews its own certificate after this fraction of its lifetime. */

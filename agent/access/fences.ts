@@ -6,7 +6,7 @@ import {
   upsertClusterRecord,
   type FenceRecord,
 } from '../../core/access/register.ts';
-import { omitUndefined } from '../../core/defined.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
 import type { ClusterMarks } from '../../core/protocol/former-members.ts';
 import { syncRegisterWithPeers, type PeerAccess } from './shared-register.ts';
 

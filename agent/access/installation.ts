@@ -12,7 +12,7 @@ import {
   type AgentRegistry,
 } from '../../core/access/register.ts';
 import type { AgentRequest } from '../../core/endpoints/endpoint.ts';
-import { advise, refusalFailure, type Failure } from '../../core/failure.ts';
+import { advise, refusalFailure, type Failure } from '../../core/errors/failure.ts';
 import { failureFromRecord } from '../../core/protocol/failure-record.ts';
 import { syncRegisterWithPeers, type PeerAccess } from './shared-register.ts';
 

@@ -4,7 +4,7 @@ import { connect } from 'node:net';
 import { addAbortSignal, duplexPair, PassThrough, type Duplex } from 'node:stream';
 import { pipeline } from 'node:stream/promises';
 import { relayApi, type RelayConnectRequest } from '../../core/endpoints/access.ts';
-import { Failure } from '../../core/failure.ts';
+import { Failure } from '../../core/errors/failure.ts';
 import { route, type Routes, type EndpointRequest, type StreamReply } from '../../core/server/route.ts';
 import { jsonLinesReply } from '../http/server.ts';
 

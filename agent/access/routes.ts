@@ -22,10 +22,10 @@ import {
 import { certificateRoleNames } from '../../core/access/roles.ts';
 import { accessApi } from '../../core/endpoints/access.ts';
 import { forwardingApi } from '../../core/endpoints/forwarding.ts';
-import { advise, exitCode, Failure, refusalFailure } from '../../core/failure.ts';
+import { advise, exitCode, Failure, refusalFailure } from '../../core/errors/failure.ts';
 import { applyAddressMappings } from '../../core/operation/address-moves.ts';
 import { snapshotSourceHeader } from '../../core/protocol/paths.ts';
-import { programBuild } from '../../core/version.ts';
+import { programBuild } from '../../core/versions/version.ts';
 import {
   requireAgentCaller,
   requireLocalSocket,

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import * as v from 'valibot';
 import type { CertificateAndKey } from '../../core/access/certificates.ts';
 import { emptyRegistry, agentRegistry, type AgentRegistry } from '../../core/access/register.ts';
-import { advise, Failure, messageOf, systemErrorCode } from '../../core/failure.ts';
+import { advise, Failure, messageOf, systemErrorCode } from '../../core/errors/failure.ts';
 import { decodeJson } from '../../core/protocol/decode.ts';
 import { writeDurably } from '../host/fs/durable.ts';
 

@@ -2,11 +2,11 @@
 import { hash, randomUUID } from 'node:crypto';
 import * as v from 'valibot';
 import { declarationAnnotation } from '../../core/access/declaration.ts';
-import { advise, Failure, messageOf } from '../../core/failure.ts';
-import { requestText } from '../../core/http.ts';
+import { advise, Failure, messageOf } from '../../core/errors/failure.ts';
+import { requestText } from '../../core/network/http.ts';
 import { pendingHelmStatuses } from '../../core/kubernetes/helm-releases.ts';
 import { decodeJson } from '../../core/protocol/decode.ts';
-import { clientTlsContext } from '../../core/tls-context.ts';
+import { clientTlsContext } from '../../core/network/tls-context.ts';
 import type { AgentConfiguration } from '../configuration.ts';
 import { HostFilesystem } from '../host/fs/root.ts';
 import { readManifests } from '../runtime/manifest-directory.ts';

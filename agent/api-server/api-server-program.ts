@@ -1,7 +1,7 @@
 import { copyFile, mkdir, readFile, rename, rm, stat, writeFile } from 'node:fs/promises';
 import { join, posix } from 'node:path';
-import { advise, Failure } from '../../core/failure.ts';
-import { SerialQueue } from '../../core/serial-queue.ts';
+import { advise, Failure } from '../../core/errors/failure.ts';
+import { SerialQueue } from '../../core/async/serial-queue.ts';
 import type { EtcdOptions } from '../config-files/flags.ts';
 import { findContainerByProgram } from '../config-files/static-manifest.ts';
 import { pathExists, fsyncPath } from '../host/fs/durable.ts';

@@ -1,6 +1,6 @@
 import { posix } from 'node:path';
-import { omitUndefined } from '../../core/defined.ts';
-import { Failure } from '../../core/failure.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
+import { Failure } from '../../core/errors/failure.ts';
 import { kubernetesVersionOfImage } from '../../core/kubernetes/release.ts';
 import type { ApiServerEndpoint } from '../../core/operation/plan.ts';
 import { findFlags, type EtcdOptions } from '../config-files/flags.ts';

@@ -1,4 +1,4 @@
-import { Failure, messageOf } from '../../core/failure.ts';
+import { Failure, messageOf } from '../../core/errors/failure.ts';
 import type { EncryptionConfiguration } from '../../core/keyspace/decryptable.ts';
 import { parseEncryptionConfiguration } from '../../core/keyspace/encryption-configuration.ts';
 import type { HostNode } from '../host/fs/root.ts';

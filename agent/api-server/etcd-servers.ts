@@ -1,5 +1,5 @@
 /** Finds and edits `--etcd-servers` as text, in the file that starts the API server. */
-import { refusalFailure, type Failure } from '../../core/failure.ts';
+import { refusalFailure, type Failure } from '../../core/errors/failure.ts';
 import { parseBoundedYaml } from '../../core/files/bounded-yaml.ts';
 import type { EtcdServers } from '../../core/operation/plan.ts';
 import type { Workload } from '../../core/operation/workload.ts';

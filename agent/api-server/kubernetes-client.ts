@@ -1,5 +1,5 @@
 import * as v from 'valibot';
-import { messageOf, type Failure } from '../../core/failure.ts';
+import { messageOf, type Failure } from '../../core/errors/failure.ts';
 import { ApiStatusError, ignoreNotFound } from '../../core/kubernetes/api-status.ts';
 import type { ApiServerEndpoint } from '../../core/operation/plan.ts';
 import type { HostNode } from '../host/fs/root.ts';

@@ -1,7 +1,7 @@
 /** Sends writes through the API server's admission with `dryRun=All`, so nothing is stored. */
 import * as v from 'valibot';
-import { omitUndefined } from '../../core/defined.ts';
-import { catchFailure, messageOf } from '../../core/failure.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
+import { catchFailure, messageOf } from '../../core/errors/failure.ts';
 import type { ApiServerEndpoint } from '../../core/operation/plan.ts';
 import { parseWebhookFailure, type TestWrite, type Webhook } from '../../core/protocol/kubernetes-health.ts';
 import { webhooksFor } from '../../core/protocol/webhooks.ts';

@@ -1,6 +1,6 @@
 /** Reads the cluster's admission webhooks, and tells which of them a write may pass through. */
 import * as v from 'valibot';
-import { catchFailure } from '../../core/failure.ts';
+import { catchFailure } from '../../core/errors/failure.ts';
 import type { Webhook } from '../../core/protocol/kubernetes-health.ts';
 import {
   webhookConfiguration,

@@ -7,9 +7,9 @@ import { readSchedules, type ScheduleRecord, type BackupEncodingSettings } from 
 import type { StoreReference } from '../../core/backup/store-messages.ts';
 import { otherClusterAdvice } from '../../core/backup/verdict.ts';
 import { whyOutsideCluster } from '../../core/cluster-view/outside.ts';
-import { omitUndefined } from '../../core/defined.ts';
-import { advise, messageOf, refusalFailure, wrongUsageFailure, type Failure } from '../../core/failure.ts';
-import { once } from '../../core/once.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
+import { advise, messageOf, refusalFailure, wrongUsageFailure, type Failure } from '../../core/errors/failure.ts';
+import { once } from '../../core/async/once.ts';
 import { replacesClusterData } from '../../core/operation/kinds.ts';
 import { allSteps } from '../../core/operation/plan.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';

@@ -5,7 +5,7 @@
 import type { ScheduleRecord } from '../../core/backup/schedule.ts';
 import { whyKeysAreMissing } from '../../core/bundle/missing-items.ts';
 import type { BackupHistory } from '../../core/snapshot/lineage.ts';
-import { scaledDelayMs } from '../../core/time-scale.ts';
+import { scaledDelayMs } from '../../core/time/time-scale.ts';
 import type { HostNode } from '../host/fs/root.ts';
 import { collectRecoveryBundleFiles } from './collect-bundle.ts';
 import type { PeerBackupState } from './peer-states.ts';

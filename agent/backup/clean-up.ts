@@ -2,7 +2,7 @@ import type { RunRecord } from '../../core/backup/node-state.ts';
 import { failedPruneIn } from '../../core/backup/assess.ts';
 import { scheduledTimeOf } from '../../core/backup/restorable.ts';
 import { defaultTimeLimitSeconds, type ScheduleRecord } from '../../core/backup/schedule.ts';
-import { messageOf } from '../../core/failure.ts';
+import { messageOf } from '../../core/errors/failure.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import { whyForeignSnapshot, writtenByCopy } from '../../core/retention/ownership.ts';
 import { readSnapshots, type CatalogEntry } from '../../core/snapshot/catalog.ts';

@@ -9,7 +9,7 @@ import type { BundleFile } from '../../core/bundle/bundle.ts';
 import { bundleIndexPath, type BundleEntry, type BundledSystemdUnit } from '../../core/bundle/contents.ts';
 import { accessStateFolder } from '../../core/bundle/missing-items.ts';
 import { listAdmissionConfigPaths, filePathsInFlagValue } from '../../core/bundle/other-files.ts';
-import { advise, Failure, messageOf } from '../../core/failure.ts';
+import { advise, Failure, messageOf } from '../../core/errors/failure.ts';
 import { systemdNoStartDropIn } from '../../core/operation/workload.ts';
 import type { Digest } from '../../core/protocol/values.ts';
 import { findFlags } from '../config-files/flags.ts';

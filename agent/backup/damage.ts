@@ -1,5 +1,5 @@
 import { Readable } from 'node:stream';
-import { Failure } from '../../core/failure.ts';
+import { Failure } from '../../core/errors/failure.ts';
 import { SizeAndSha256Hasher } from '../../core/seal/seal.ts';
 import type { NamedBackup } from '../../core/snapshot/manifest.ts';
 import { damageMarkerSuffix } from '../../core/snapshot/store-names.ts';

@@ -1,5 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { scaledDelayMs } from '../../core/time-scale.ts';
+import { scaledDelayMs } from '../../core/time/time-scale.ts';
 import { checkMemberDatabase } from '../../core/etcd/check-member.ts';
 import type { BackupService } from './backup-service.ts';
 

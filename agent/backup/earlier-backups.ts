@@ -1,6 +1,6 @@
 /** Compares a new backup with the earlier ones in its store, to notice a loss of data. */
 import type { RunRecord } from '../../core/backup/node-state.ts';
-import { omitUndefined } from '../../core/defined.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
 import { writtenByCopy, type SnapshotOwner, whyForeignSnapshot } from '../../core/retention/ownership.ts';
 import { isAnswered, shrinkId } from '../../core/snapshot/answers.ts';
 import { readCatalogEntry } from '../../core/snapshot/catalog.ts';

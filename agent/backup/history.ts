@@ -3,10 +3,10 @@ import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import * as v from 'valibot';
 import type { RunRecord } from '../../core/backup/node-state.ts';
-import { omitUndefined } from '../../core/defined.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
 import { backupApi } from '../../core/endpoints/backups.ts';
-import { messageOf } from '../../core/failure.ts';
-import { SerialQueue } from '../../core/serial-queue.ts';
+import { messageOf } from '../../core/errors/failure.ts';
+import { SerialQueue } from '../../core/async/serial-queue.ts';
 import {
   recordedInManifest,
   backupHistory,

@@ -6,7 +6,7 @@ import * as v from 'valibot';
 import { hasSameRecipients } from '../../core/backup/encoding.ts';
 import { newerKeyStep } from '../../core/backup/questions.ts';
 import type { ScheduleRecord } from '../../core/backup/schedule.ts';
-import { refusalFailure, type Failure } from '../../core/failure.ts';
+import { refusalFailure, type Failure } from '../../core/errors/failure.ts';
 import type { NamedBackup, SnapshotManifest } from '../../core/snapshot/manifest.ts';
 
 /** The versions of a schedule and of its store. Each has a counter of its own. */

@@ -1,7 +1,7 @@
 import { stat, statfs } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { activeStoresOrSchedules } from '../../core/access/register.ts';
-import { advise, refusalFailure, systemErrorCode, type Failure } from '../../core/failure.ts';
+import { advise, refusalFailure, systemErrorCode, type Failure } from '../../core/errors/failure.ts';
 import { reservedBytes } from '../../core/files/free-space.ts';
 import type { InstallationClient } from '../access/installation.ts';
 import { PersistentCache } from '../host/fs/persistent-cache.ts';

@@ -3,7 +3,7 @@ import { activeStoresOrSchedules } from '../../core/access/register.ts';
 import { describeDestination, type Destination } from '../../core/backup/encoding.ts';
 import { readSchedules } from '../../core/backup/schedule.ts';
 import type { StoreReference } from '../../core/backup/store-messages.ts';
-import { advise, refusalFailure, wrongUsageFailure, type Failure } from '../../core/failure.ts';
+import { advise, refusalFailure, wrongUsageFailure, type Failure } from '../../core/errors/failure.ts';
 import { decode } from '../../core/protocol/decode.ts';
 import { storeDefinition, type StoreConnectionConfig, type StoreDefinition } from '../../core/store/definition.ts';
 import { openStore } from '../../core/store/open-store.ts';

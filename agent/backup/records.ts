@@ -11,8 +11,8 @@ import {
   lastNotification,
   type LastNotification,
 } from '../../core/backup/node-state.ts';
-import { formatFailureSummary, fallbackOn } from '../../core/failure.ts';
-import { SerialQueue } from '../../core/serial-queue.ts';
+import { formatFailureSummary, fallbackOn } from '../../core/errors/failure.ts';
+import { SerialQueue } from '../../core/async/serial-queue.ts';
 import { parseBackupFileName } from '../../core/snapshot/store-names.ts';
 import { isInFuture } from '../../core/snapshot/taken-at.ts';
 import { PersistentCache } from '../host/fs/persistent-cache.ts';

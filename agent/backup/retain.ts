@@ -1,5 +1,5 @@
-import { advise, Failure } from '../../core/failure.ts';
-import type { Reason } from '../../core/reasons.ts';
+import { advise, Failure } from '../../core/errors/failure.ts';
+import type { Reason } from '../../core/errors/reasons.ts';
 import {
   planRetention,
   type CatalogCandidate,

@@ -3,7 +3,7 @@ import type { BackupState, RestorePoint, RunRecord } from '../../core/backup/nod
 import { redactedSchedule } from '../../core/backup/notify-url.ts';
 import { newestRestorePoint, restorePointOf } from '../../core/backup/restorable.ts';
 import { readSchedules } from '../../core/backup/schedule.ts';
-import { omitUndefined } from '../../core/defined.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
 import type { BackupService } from './backup-service.ts';
 import { accessFileNotificationKey } from './notify/access-files.ts';
 import { recentRuns } from './records.ts';

@@ -9,8 +9,8 @@ import { missingFromBundle, whyKeysAreMissing } from '../../core/bundle/missing-
 import { damageFromError } from '../../core/database/check-pages.ts';
 import { SnapshotHasher, type FileHashes } from '../../core/database/checksum.ts';
 import { memberDamagedFailure } from '../../core/database/member-damaged.ts';
-import { omitUndefined } from '../../core/defined.ts';
-import { advise, Failure } from '../../core/failure.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
+import { advise, Failure } from '../../core/errors/failure.ts';
 import type { SnapshotOwner } from '../../core/retention/ownership.ts';
 import { encodedFileExtension, type BackupEncodingOptions } from '../../core/seal/seal.ts';
 import { isBeforeDecision } from '../../core/snapshot/lineage.ts';

@@ -1,6 +1,6 @@
 import { isDeepStrictEqual } from 'node:util';
 import { isMap, isScalar } from 'yaml';
-import { advise, refusalFailure, nothingTouched } from '../../core/failure.ts';
+import { advise, refusalFailure, nothingTouched } from '../../core/errors/failure.ts';
 import { parseBoundedYamlDocument } from '../../core/files/bounded-yaml.ts';
 import { replaceYamlScalar } from './edit-yaml.ts';
 import { etcdOptionsFromConfigFile } from './flags.ts';

@@ -1,4 +1,4 @@
-import { advise, Failure, messageOf } from '../../core/failure.ts';
+import { advise, Failure, messageOf } from '../../core/errors/failure.ts';
 import { parseBoundedYaml } from '../../core/files/bounded-yaml.ts';
 
 /**

@@ -1,5 +1,5 @@
 import { isAlias, isMap, isNode, isScalar, isSeq, type Node, type YAMLMap } from 'yaml';
-import { advise, messageOf, refusalFailure, type Failure, nothingTouched } from '../../core/failure.ts';
+import { advise, messageOf, refusalFailure, type Failure, nothingTouched } from '../../core/errors/failure.ts';
 import { parseBoundedYamlDocument } from '../../core/files/bounded-yaml.ts';
 import { findEtcdContainer, parseManifest, type EtcdContainer, type Pod } from './static-manifest.ts';
 

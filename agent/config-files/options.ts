@@ -1,10 +1,10 @@
 import type { KeyPairFiles } from '../../core/certificates/kubeconfig.ts';
-import { omitUndefined } from '../../core/defined.ts';
-import { Failure } from '../../core/failure.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
+import { Failure } from '../../core/errors/failure.ts';
 import type { EtcdSetup } from '../../core/protocol/messages.ts';
-import { sortLoopbackLast, isLoopback } from '../../core/url.ts';
+import { sortLoopbackLast, isLoopback } from '../../core/network/url.ts';
 import type { EtcdOptions } from './flags.ts';
-import { defaultQuotaBytes } from '../../core/etcd-versions.ts';
+import { defaultQuotaBytes } from '../../core/versions/etcd-versions.ts';
 
 /** etcd's TLS files, as host paths. */
 export interface TlsFiles extends KeyPairFiles {

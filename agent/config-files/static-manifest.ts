@@ -1,6 +1,6 @@
 import { posix } from 'node:path';
 import * as v from 'valibot';
-import { Failure, messageOf } from '../../core/failure.ts';
+import { Failure, messageOf } from '../../core/errors/failure.ts';
 import { parseCachedYaml } from '../../core/files/bounded-yaml.ts';
 import { decodeYaml } from '../../core/files/yaml-encoding.ts';
 import { describeIssue } from '../../core/protocol/decode.ts';

@@ -1,9 +1,9 @@
 /** Checks the API server's own port, its connection to etcd, and whether its cache still matches etcd. */
 import { posix } from 'node:path';
-import { Failure, catchFailure } from '../../core/failure.ts';
+import { Failure, catchFailure } from '../../core/errors/failure.ts';
 import { defaultPrefix } from '../../core/kubernetes/key-name.ts';
 import type { ComponentFault } from '../../core/protocol/control-plane.ts';
-import { hostAndPort, isLoopback } from '../../core/url.ts';
+import { hostAndPort, isLoopback } from '../../core/network/url.ts';
 import { findApiServer } from '../api-server/api-server.ts';
 import { compareCacheWithEtcd, type OutdatedCache } from '../api-server/compare-cache.ts';
 import { createKubernetesClient } from '../api-server/kubernetes-client.ts';

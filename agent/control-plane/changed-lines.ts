@@ -1,5 +1,5 @@
 /** Compares two versions of a configuration file as text, because one of them often can't be parsed. Pure. */
-import { redactSetting } from '../../core/redact.ts';
+import { redactSetting } from '../../core/text/redact.ts';
 
 export interface ChangedLines {
   readonly removed: readonly string[];

@@ -1,6 +1,6 @@
 /** Asks systemd or the container runtime whether a component runs, and reads its last error if it doesn't. */
 import { stat } from 'node:fs/promises';
-import { omitUndefined } from '../../core/defined.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
 import type { Component, ComponentSupervisor } from '../../core/protocol/control-plane.ts';
 import type { HostNode } from '../host/fs/root.ts';
 import type { HostCommandRunner } from '../host/host-commands.ts';

@@ -1,7 +1,7 @@
 /** Finds the programs of a node's control plane, and the files that configure each of them. */
 import { posix } from 'node:path';
 import { filePathsInFlagValue } from '../../core/bundle/other-files.ts';
-import { Failure, catchFailure } from '../../core/failure.ts';
+import { Failure, catchFailure } from '../../core/errors/failure.ts';
 import { stagedManifestsFolder } from '../../core/operation/paths.ts';
 import {
   componentRoles,

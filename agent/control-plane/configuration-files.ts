@@ -2,7 +2,7 @@
 import { stat } from 'node:fs/promises';
 import { posix } from 'node:path';
 import { listAdmissionConfigPaths, filePathsInFlagValue, isConfigurationMount } from '../../core/bundle/other-files.ts';
-import { Failure, messageOf, systemErrorCode } from '../../core/failure.ts';
+import { Failure, messageOf, systemErrorCode } from '../../core/errors/failure.ts';
 import { parseFlagsToMap } from '../config-files/flags.ts';
 import type { PodContainer } from '../config-files/static-manifest.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';

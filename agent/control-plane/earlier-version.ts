@@ -1,6 +1,6 @@
 /** Compares a broken component's files with the version that last worked or, failing that, with a copy on the node. */
 import { posix } from 'node:path';
-import { omitUndefined } from '../../core/defined.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
 import {
   type RevertBlocker,
   type LastWorkingConfig,

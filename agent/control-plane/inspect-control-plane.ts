@@ -1,10 +1,10 @@
 import { stat } from 'node:fs/promises';
 import { readKubeconfig } from '../../core/certificates/kubeconfig.ts';
-import { Deadline } from '../../core/deadline.ts';
-import { omitUndefined } from '../../core/defined.ts';
-import { Failure, messageOf, catchFailure } from '../../core/failure.ts';
+import { Deadline } from '../../core/time/deadline.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
+import { Failure, messageOf, catchFailure } from '../../core/errors/failure.ts';
 import { stagedManifestsFolder } from '../../core/operation/paths.ts';
-import { requestText } from '../../core/http.ts';
+import { requestText } from '../../core/network/http.ts';
 import {
   isComponentHealthy,
   isMisconfigured,

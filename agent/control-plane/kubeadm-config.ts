@@ -1,7 +1,7 @@
 /** Reads what kubeadm would use to write this node's manifests again, as `kubeadm upgrade` does. */
 import { posix } from 'node:path';
 import * as v from 'valibot';
-import { omitUndefined } from '../../core/defined.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
 import { parseBoundedYaml } from '../../core/files/bounded-yaml.ts';
 import { getStringAtPath, getValueAtPath } from '../../core/kubernetes/fields.ts';
 import type { KubeadmEtcd, KubernetesHealth } from '../../core/protocol/kubernetes-health.ts';

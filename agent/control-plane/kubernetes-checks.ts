@@ -1,9 +1,9 @@
 /** Read-only checks of a working control plane, as seen from one node. */
 import { createPublicKey, X509Certificate } from 'node:crypto';
 import * as v from 'valibot';
-import { omitUndefined } from '../../core/defined.ts';
-import { parseVersion } from '../../core/etcd-versions.ts';
-import { messageOf } from '../../core/failure.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
+import { parseVersion } from '../../core/versions/etcd-versions.ts';
+import { messageOf } from '../../core/errors/failure.ts';
 import { parseBoundedYaml } from '../../core/files/bounded-yaml.ts';
 import { getStringAtPath, getValueAtPath } from '../../core/kubernetes/fields.ts';
 import { adminGrant, grants, kubeletClientGrant, type Grant } from '../../core/kubernetes/grants.ts';
@@ -16,7 +16,7 @@ import {
   type NodeCheck,
   type NodeCheckName,
 } from '../../core/protocol/kubernetes-health.ts';
-import { redactMessage } from '../../core/redact.ts';
+import { redactMessage } from '../../core/text/redact.ts';
 import { type ApiResponse, sendApiServerRequest } from '../api-server/send-request.ts';
 import { statusMessageOf, type KubernetesClient } from '../api-server/kubernetes-client.ts';
 import { tryLogin, type LoginResult } from '../api-server/logins.ts';

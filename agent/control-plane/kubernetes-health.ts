@@ -4,9 +4,9 @@
  */
 import { hostname } from 'node:os';
 import * as v from 'valibot';
-import { Deadline } from '../../core/deadline.ts';
-import { omitUndefined } from '../../core/defined.ts';
-import { Failure, catchFailure } from '../../core/failure.ts';
+import { Deadline } from '../../core/time/deadline.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
+import { Failure, catchFailure } from '../../core/errors/failure.ts';
 import { parseBoundedYaml } from '../../core/files/bounded-yaml.ts';
 import { leaderRoles, type KubernetesHealth, type Leader } from '../../core/protocol/kubernetes-health.ts';
 import { findApiServer } from '../api-server/api-server.ts';

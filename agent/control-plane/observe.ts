@@ -1,8 +1,8 @@
 /** The state of each component that this node is meant to run. */
 import { isDeepStrictEqual } from 'node:util';
 import { filePathsInFlagValue } from '../../core/bundle/other-files.ts';
-import { omitUndefined } from '../../core/defined.ts';
-import { Failure, catchFailure, messageOf } from '../../core/failure.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
+import { Failure, catchFailure, messageOf } from '../../core/errors/failure.ts';
 import { parseCachedYaml } from '../../core/files/bounded-yaml.ts';
 import {
   componentRoles,

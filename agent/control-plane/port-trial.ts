@@ -5,8 +5,8 @@
 import { once } from 'node:events';
 import { createServer, type Server } from 'node:net';
 import { newMachineApi } from '../../core/endpoints/new-machine.ts';
-import { Failure, messageOf, systemErrorCode } from '../../core/failure.ts';
-import { hostOf } from '../../core/url.ts';
+import { Failure, messageOf, systemErrorCode } from '../../core/errors/failure.ts';
+import { hostOf } from '../../core/network/url.ts';
 import { connectionFault } from '../etcd/ask-peer.ts';
 import { route, type Routes } from '../../core/server/route.ts';
 

@@ -3,7 +3,7 @@
  * now, because it may have run with them briefly without being observed. Pure.
  */
 import type { RevertBlocker, ComponentRole } from '../../core/protocol/control-plane.ts';
-import { isLoopback } from '../../core/url.ts';
+import { isLoopback } from '../../core/network/url.ts';
 import { changedLines } from './changed-lines.ts';
 
 /** Whether a file holds keys, certificates or credentials, and which kind. */

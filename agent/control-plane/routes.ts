@@ -1,11 +1,11 @@
 import type * as v from 'valibot';
-import { omitUndefined } from '../../core/defined.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
 import { agentApi } from '../../core/endpoints/agent.ts';
 import { controlPlaneApi } from '../../core/endpoints/control-plane.ts';
 import { inspectionApi } from '../../core/endpoints/inspection.ts';
 import { newMachineApi } from '../../core/endpoints/new-machine.ts';
 import { nodeStateApi } from '../../core/endpoints/node-state.ts';
-import { catchFailure, Failure } from '../../core/failure.ts';
+import { catchFailure, Failure } from '../../core/errors/failure.ts';
 import type { NodeStateReply } from '../../core/operation/messages.ts';
 import { requireComponentByName } from '../../core/protocol/control-plane.ts';
 import { pullTimeoutMs, type runtimeRequest, type RuntimeReport } from '../../core/protocol/new-machine.ts';

@@ -1,6 +1,6 @@
 /** Finds the process and the service that hold a port which a component needs. */
 import { posix } from 'node:path';
-import { omitUndefined } from '../../core/defined.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
 import type { ComponentFault } from '../../core/protocol/control-plane.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 import { findServiceOfProcess, readProcessStartTime, readProcStrings } from '../host/proc.ts';

@@ -8,7 +8,7 @@ import { copyForMachine, isMachineSpecific, type HostMove } from '../../core/ope
 import { formatInitialClusterFlag } from '../../core/operation/identity.ts';
 import type { MemberTemplateRequest } from '../../core/operation/member-host.ts';
 import { decodeJson } from '../../core/protocol/decode.ts';
-import { hostOf } from '../../core/url.ts';
+import { hostOf } from '../../core/network/url.ts';
 import { setEtcdFlags } from '../config-files/edit-manifest.ts';
 import { parseFlagsToMap, type EtcdOptions } from '../config-files/flags.ts';
 import { readManifestCommand } from '../config-files/manifest-command.ts';

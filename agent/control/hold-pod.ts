@@ -1,4 +1,4 @@
-import { advise, Failure } from '../../core/failure.ts';
+import { advise, Failure } from '../../core/errors/failure.ts';
 import type { Workload } from '../../core/operation/workload.ts';
 import { pathExists, renameDurably } from '../host/fs/durable.ts';
 import { listAllPids } from '../host/proc.ts';

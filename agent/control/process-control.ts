@@ -4,7 +4,7 @@ import { open, readdir, readFile, rename, rm } from 'node:fs/promises';
 import { join, posix } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
-import { Failure, systemErrorCode } from '../../core/failure.ts';
+import { Failure, systemErrorCode } from '../../core/errors/failure.ts';
 import { pathExists, writeDurably } from '../host/fs/durable.ts';
 import { HostFilesystem } from '../host/fs/root.ts';
 import { readProcessStartTime } from '../host/proc.ts';

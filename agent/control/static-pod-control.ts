@@ -1,7 +1,7 @@
 import { rename, rm } from 'node:fs/promises';
 import { posix } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { advise, Failure } from '../../core/failure.ts';
+import { advise, Failure } from '../../core/errors/failure.ts';
 import { yamlLimitBytes } from '../../core/files/bounded-yaml.ts';
 import type { Workload } from '../../core/operation/workload.ts';
 import { parseManifest } from '../config-files/static-manifest.ts';

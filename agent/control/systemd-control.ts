@@ -1,6 +1,6 @@
 import { mkdir, rmdir } from 'node:fs/promises';
 import { dirname } from 'node:path';
-import { advise, asFailure, Failure } from '../../core/failure.ts';
+import { advise, asFailure, Failure } from '../../core/errors/failure.ts';
 import { systemdNoStartDropIn, type Workload } from '../../core/operation/workload.ts';
 import { removeDurably, writeDurably } from '../host/fs/durable.ts';
 import { restoreOriginal, editFileWithBackup } from './edit-file.ts';

@@ -1,6 +1,6 @@
 import { chmod, lchown, mkdir, readdir, stat } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
-import { asFailure } from '../../core/failure.ts';
+import { asFailure } from '../../core/errors/failure.ts';
 import { isFolder, fsyncPath } from '../host/fs/durable.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 import type { HostCommandRunner } from '../host/host-commands.ts';

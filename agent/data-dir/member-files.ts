@@ -1,7 +1,7 @@
 import { readdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { readSummary, type SnapshotSummary } from '../../core/database/summary.ts';
-import { advise, Failure, fallbackOn } from '../../core/failure.ts';
+import { advise, Failure, fallbackOn } from '../../core/errors/failure.ts';
 import { openFile } from '../../core/files/source.ts';
 import { readWal, type WalReadResult, type WalFolder } from '../../core/wal/read-wal.ts';
 

@@ -1,8 +1,8 @@
 import { readdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import * as v from 'valibot';
-import { crc32c } from '../../core/crc32c.ts';
-import { readFields, wireType, WireReader } from '../../core/protobuf.ts';
+import { crc32c } from '../../core/encoding/crc32c.ts';
+import { readFields, wireType, WireReader } from '../../core/encoding/protobuf.ts';
 import type { WalMember } from '../../core/wal/membership.ts';
 import { HostFilesystem } from '../host/fs/root.ts';
 

@@ -1,6 +1,6 @@
 import { lstat, mkdir, open, readdir, readFile, rename, rm } from 'node:fs/promises';
 import { join } from 'node:path';
-import { systemErrorCode } from '../../core/failure.ts';
+import { systemErrorCode } from '../../core/errors/failure.ts';
 import { pathExists, removeDurably, fsyncPath } from '../host/fs/durable.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 import {

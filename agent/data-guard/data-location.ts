@@ -1,6 +1,6 @@
 import { readdir, stat } from 'node:fs/promises';
 import { join, posix } from 'node:path';
-import { systemErrorCode, fallbackOn } from '../../core/failure.ts';
+import { systemErrorCode, fallbackOn } from '../../core/errors/failure.ts';
 import { openFile } from '../../core/files/source.ts';
 import type { EtcdSetup } from '../../core/protocol/messages.ts';
 import type { WalFolder } from '../../core/wal/read-wal.ts';

@@ -1,7 +1,7 @@
 import { lstat, readdir, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { readSummary } from '../../core/database/summary.ts';
-import { advise, refusalFailure, type Failure, systemErrorCode, fallbackOn } from '../../core/failure.ts';
+import { advise, refusalFailure, type Failure, systemErrorCode, fallbackOn } from '../../core/errors/failure.ts';
 import { openFile } from '../../core/files/source.ts';
 import type { EtcdSetup } from '../../core/protocol/messages.ts';
 import type { WalEndState } from '../../core/wal/log-end.ts';

@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import * as v from 'valibot';
 import { decodeJson } from '../../core/protocol/decode.ts';
 import { memberDataRegression } from '../../core/protocol/messages.ts';
-import { SerialQueue } from '../../core/serial-queue.ts';
+import { SerialQueue } from '../../core/async/serial-queue.ts';
 import { pathExists, removeDurably } from '../host/fs/durable.ts';
 
 const countSchema = v.pipe(v.number(), v.safeInteger(), v.minValue(0));

@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
-import { omitUndefined } from '../../core/defined.ts';
-import { Failure, messageOf, isOneOf } from '../../core/failure.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
+import { Failure, messageOf, isOneOf } from '../../core/errors/failure.ts';
 import type { EtcdSetup, MemberDataRegression } from '../../core/protocol/messages.ts';
 import {
   checkWalBookmark,

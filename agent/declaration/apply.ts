@@ -8,7 +8,7 @@ import {
   type AgentRegistry,
   type StoreOrScheduleRecord,
 } from '../../core/access/register.ts';
-import { advise } from '../../core/failure.ts';
+import { advise } from '../../core/errors/failure.ts';
 import { nextScheduleRecord } from '../backup/definitions.ts';
 import { digestOf } from '../api-server/follow-object.ts';
 import type { DeclaredSettings } from './resolve.ts';

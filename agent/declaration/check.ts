@@ -3,16 +3,16 @@
  * restorable backup.
  */
 import { readFile } from 'node:fs/promises';
-import { adviceText } from '../../core/advice.ts';
+import { adviceText } from '../../core/errors/advice.ts';
 import { judgeBackups } from '../../core/backup/verdict.ts';
 import { accessApi } from '../../core/endpoints/access.ts';
 import { backupApi } from '../../core/endpoints/backups.ts';
 import { forwardedToAll } from '../../core/endpoints/forwarding.ts';
-import { formatFailureSummary, messageOf, type FailureDetails } from '../../core/failure.ts';
-import { keepPolling, pollUntil } from '../../core/poll.ts';
+import { formatFailureSummary, messageOf, type FailureDetails } from '../../core/errors/failure.ts';
+import { keepPolling, pollUntil } from '../../core/time/poll.ts';
 import { decode } from '../../core/protocol/decode.ts';
-import type { Reason } from '../../core/reasons.ts';
-import { scaledDelayMs } from '../../core/time-scale.ts';
+import type { Reason } from '../../core/errors/reasons.ts';
+import { scaledDelayMs } from '../../core/time/time-scale.ts';
 import { askAgentOnSocket } from '../http/ask-agent.ts';
 import { keeperWarningsPath } from '../http/log.ts';
 

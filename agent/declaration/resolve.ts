@@ -5,8 +5,8 @@ import { scheduleSpecFromFlags } from '../../core/backup/flags/schedule-flags.ts
 import { parseBackupEncodingFlags } from '../../core/backup/flags/encoding-flags.ts';
 import { isNotifyUrl } from '../../core/backup/notify-url.ts';
 import type { ScheduleSpec } from '../../core/backup/schedule.ts';
-import { omitUndefined } from '../../core/defined.ts';
-import { Failure, formatFailureSummary, messageOf } from '../../core/failure.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
+import { Failure, formatFailureSummary, messageOf } from '../../core/errors/failure.ts';
 import { decode } from '../../core/protocol/decode.ts';
 import { extractPemCertificates } from '../../core/store/credentials/ca-bundle.ts';
 import { readCredentials } from '../../core/store/credentials/read-credentials.ts';

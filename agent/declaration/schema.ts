@@ -5,10 +5,10 @@
  */
 import * as v from 'valibot';
 import { maxStoresOrSchedules } from '../../core/access/register.ts';
-import type { Message } from '../../core/advice.ts';
+import type { Message } from '../../core/errors/advice.ts';
 import { isNotifyUrl } from '../../core/backup/notify-url.ts';
 import { storeOrScheduleName } from '../../core/backup/schedule.ts';
-import { Failure, messageOf } from '../../core/failure.ts';
+import { Failure, messageOf } from '../../core/errors/failure.ts';
 import { parseBoundedYaml } from '../../core/files/bounded-yaml.ts';
 import { describeIssue } from '../../core/protocol/decode.ts';
 import { clusterName } from '../../core/protocol/names.ts';

@@ -1,8 +1,8 @@
 import { createHash } from 'node:crypto';
 import { readFile, rm, rmdir, stat } from 'node:fs/promises';
 import { basename, dirname, join, posix } from 'node:path';
-import { omitUndefined } from '../../core/defined.ts';
-import { advise, refusalFailure, type Failure } from '../../core/failure.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
+import { advise, refusalFailure, type Failure } from '../../core/errors/failure.ts';
 import { readFileWithReusedBuffer } from '../../core/protocol/block-buffers.ts';
 import { readBlocks } from '../../core/protocol/block-reader.ts';
 import { installerSnapshotPath } from '../../core/protocol/installer-snapshot-path.ts';

@@ -4,7 +4,7 @@ import { chmod, mkdir, readdir, rename, rm, stat, open, type FileHandle } from '
 import { basename, dirname, join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { readSummary } from '../../core/database/summary.ts';
-import { advise, asFailure, Failure, messageOf } from '../../core/failure.ts';
+import { advise, asFailure, Failure, messageOf } from '../../core/errors/failure.ts';
 import { openFile } from '../../core/files/source.ts';
 import { runBuiltInRestore, type MemberOptions } from '../../core/restore/built-in-restore.ts';
 import type { RaftMember } from '../data-dir/raft-snapshot.ts';

@@ -1,7 +1,7 @@
 import { copyFile, mkdir, readdir, readlink, rename, rm, stat } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
-import { parseVersion } from '../../core/etcd-versions.ts';
-import { asFailure, Failure } from '../../core/failure.ts';
+import { parseVersion } from '../../core/versions/etcd-versions.ts';
+import { asFailure, Failure } from '../../core/errors/failure.ts';
 import { getFreeDiskSpace, whyNoSpace } from '../../core/files/free-space.ts';
 import { isSameFile, pathExists, fsyncPath, fsyncTree } from '../host/fs/durable.ts';
 import { HostFilesystem } from '../host/fs/root.ts';

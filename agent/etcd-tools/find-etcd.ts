@@ -1,7 +1,7 @@
 import { stat } from 'node:fs/promises';
 import { join } from 'node:path';
-import { parseVersion } from '../../core/etcd-versions.ts';
-import { advise, Failure } from '../../core/failure.ts';
+import { parseVersion } from '../../core/versions/etcd-versions.ts';
+import { advise, Failure } from '../../core/errors/failure.ts';
 import { probeToolVersion, toolDirectories, type FindToolOptions } from './find-tool.ts';
 import { librariesFolder } from './cache-tools.ts';
 import { dynamicLoaderArguments } from './shared-libraries.ts';

@@ -1,7 +1,12 @@
 import { readdir, stat } from 'node:fs/promises';
 import { join } from 'node:path';
-import { compareVersions, etcdVersionHasBehavior, parseVersion, type EtcdVersion } from '../../core/etcd-versions.ts';
-import { advise, Failure } from '../../core/failure.ts';
+import {
+  compareVersions,
+  etcdVersionHasBehavior,
+  parseVersion,
+  type EtcdVersion,
+} from '../../core/versions/etcd-versions.ts';
+import { advise, Failure } from '../../core/errors/failure.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 import { readToolVersion } from './tool-version.ts';
 import { librariesFolder, toolsFolder } from './cache-tools.ts';

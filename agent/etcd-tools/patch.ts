@@ -8,7 +8,7 @@ import * as v from 'valibot';
 import { scanLeaves } from '../../core/bbolt/scan.ts';
 import { writeDatabase } from '../../core/bbolt/write-database.ts';
 import { openDatabase } from '../../core/database/open-database.ts';
-import { systemErrorCode } from '../../core/failure.ts';
+import { systemErrorCode } from '../../core/errors/failure.ts';
 import { SequentialFileWriter } from '../../core/files/sequential-file-writer.ts';
 import { openFile } from '../../core/files/source.ts';
 import { readFileWithReusedBuffer } from '../../core/protocol/block-buffers.ts';

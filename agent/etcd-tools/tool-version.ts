@@ -1,8 +1,8 @@
 import { execFile } from 'node:child_process';
 import { open } from 'node:fs/promises';
 import { promisify } from 'node:util';
-import { parseVersion } from '../../core/etcd-versions.ts';
-import { messageOf, systemErrorCode } from '../../core/failure.ts';
+import { parseVersion } from '../../core/versions/etcd-versions.ts';
+import { messageOf, systemErrorCode } from '../../core/errors/failure.ts';
 import { failureReasonFromOutput } from './failure-reason.ts';
 
 const execFileAsync = promisify(execFile);

@@ -2,13 +2,13 @@
 import { once as nextEvent } from 'node:events';
 import { connect, isIP } from 'node:net';
 import * as v from 'valibot';
-import { omitUndefined } from '../../core/defined.ts';
-import { messageOf } from '../../core/failure.ts';
-import { once } from '../../core/once.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
+import { messageOf } from '../../core/errors/failure.ts';
+import { once } from '../../core/async/once.ts';
 import { decodeJson } from '../../core/protocol/decode.ts';
 import type { PeerProbe } from '../../core/protocol/node-data.ts';
-import { connectionCauseOf } from '../../core/system-errors.ts';
-import { hostOf } from '../../core/url.ts';
+import { connectionCauseOf } from '../../core/errors/system-errors.ts';
+import { hostOf } from '../../core/network/url.ts';
 import type { TlsFiles } from '../config-files/options.ts';
 import { fetchEtcdHttpPage } from '../../core/etcd/fetch-http-page.ts';
 import type { TlsCredentials } from '../../core/grpc/session.ts';

@@ -2,9 +2,9 @@
  * The final checks of a restore, a recovery and a drill. All three use the same checks, so a drill fails whenever a
  * real restore would.
  */
-import { messageOf, type Failure } from '../../core/failure.ts';
+import { messageOf, type Failure } from '../../core/errors/failure.ts';
 import type { StepOfKind } from '../../core/operation/plan.ts';
-import { keepPolling, pollUntil } from '../../core/poll.ts';
+import { keepPolling, pollUntil } from '../../core/time/poll.ts';
 import type { KeySpaceHash } from '../../core/protocol/inspection.ts';
 import { GrpcError, grpcStatus } from '../../core/grpc/session.ts';
 import type { MemberClient } from '../../core/etcd/member-client.ts';

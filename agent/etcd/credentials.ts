@@ -1,8 +1,8 @@
 import { createPrivateKey, type X509Certificate } from 'node:crypto';
 import { posix } from 'node:path';
 import type { KeyPairFiles } from '../../core/certificates/kubeconfig.ts';
-import { omitUndefined } from '../../core/defined.ts';
-import { advise, Failure, messageOf } from '../../core/failure.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
+import { advise, Failure, messageOf } from '../../core/errors/failure.ts';
 import type { TlsFiles } from '../config-files/options.ts';
 import { parsePemCertificates, certificateUnreadableFailure } from '../config-files/read-certificates.ts';
 import type { TlsCredentials } from '../../core/grpc/session.ts';

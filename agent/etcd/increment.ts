@@ -1,7 +1,7 @@
 import type { Database } from '../../core/bbolt/database.ts';
 import { openDatabase } from '../../core/database/open-database.ts';
 import { summarizeDatabase, type SnapshotSummary } from '../../core/database/summary.ts';
-import { advise, Failure } from '../../core/failure.ts';
+import { advise, Failure } from '../../core/errors/failure.ts';
 import {
   effectiveCompactRevision,
   compareFingerprints,

@@ -10,7 +10,7 @@ import {
   isFactName,
   timeoutMsOf,
 } from '../../core/facts/facts.ts';
-import { Failure } from '../../core/failure.ts';
+import { Failure } from '../../core/errors/failure.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import { collectEvidence } from '../control-plane/evidence/collect.ts';
 import type { ControlPlaneContext } from '../control-plane/observe.ts';

@@ -1,6 +1,6 @@
 import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
-import { Failure, messageOf } from '../../core/failure.ts';
+import { Failure, messageOf } from '../../core/errors/failure.ts';
 import { hostSearchPath } from '../../core/files/host-path.ts';
 import { isSameFile } from './fs/durable.ts';
 

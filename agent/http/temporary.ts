@@ -1,4 +1,4 @@
-import { advise, refusalFailure, type Failure } from '../../core/failure.ts';
+import { advise, refusalFailure, type Failure } from '../../core/errors/failure.ts';
 import type { Routes } from '../../core/server/route.ts';
 
 /**

@@ -5,7 +5,7 @@ import { createServer, type Server, type Socket } from 'node:net';
 import { createServer as createTlsServer, type Server as TlsServer, type TLSSocket } from 'node:tls';
 import type { DialCredentials } from '../../core/access/dial.ts';
 import { isSameAuthority, readCertificate } from '../../core/access/read-certificate.ts';
-import { advise, Failure, messageOf, systemErrorCode, type FailureDetails } from '../../core/failure.ts';
+import { advise, Failure, messageOf, systemErrorCode, type FailureDetails } from '../../core/errors/failure.ts';
 
 export interface TlsListenerOptions {
   readonly node: string;

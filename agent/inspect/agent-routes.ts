@@ -1,10 +1,10 @@
 import { agentApi } from '../../core/endpoints/agent.ts';
 import type { CommonQuery } from '../../core/endpoints/query.ts';
-import { Failure } from '../../core/failure.ts';
+import { Failure } from '../../core/errors/failure.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import type { AgentReport, UnfinishedOperation } from '../../core/protocol/messages.ts';
 import { protocolVersion } from '../../core/protocol/paths.ts';
-import { programBuild, programVersion } from '../../core/version.ts';
+import { programBuild, programVersion } from '../../core/versions/version.ts';
 import { inspectMembers } from '../../core/etcd/inspect-member.ts';
 import { route, type Routes } from '../../core/server/route.ts';
 import { logReply, keysReply } from '../../core/server/stream-replies.ts';

@@ -1,4 +1,4 @@
-import { messageOf } from '../../core/failure.ts';
+import { messageOf } from '../../core/errors/failure.ts';
 import type { NodeDetails } from '../../core/protocol/inspection.ts';
 import type { DetectedApiServerConfig } from '../api-server/api-server.ts';
 import { checkReadiness, extractFailedHealthChecks } from '../api-server/send-request.ts';

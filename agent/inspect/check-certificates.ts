@@ -1,5 +1,5 @@
 import { X509Certificate } from 'node:crypto';
-import { advise, Failure } from '../../core/failure.ts';
+import { advise, Failure } from '../../core/errors/failure.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import type { FailureRecord } from '../../core/protocol/messages.ts';
 import type { HostNode, HostFilesystem } from '../host/fs/root.ts';

@@ -2,8 +2,8 @@
 import { readdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { caIdentitiesInPemBundle } from '../../core/certificates/cluster-authorities.ts';
-import { omitUndefined } from '../../core/defined.ts';
-import { Failure, catchFailure } from '../../core/failure.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
+import { Failure, catchFailure } from '../../core/errors/failure.ts';
 import { openFile } from '../../core/files/source.ts';
 import { type ClusterOrigin, searchClusterOrigin } from '../../core/keyspace/cluster-uid.ts';
 import type { ClusterIdentifiers } from '../../core/protocol/cluster-identifiers.ts';

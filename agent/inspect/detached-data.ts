@@ -1,9 +1,9 @@
 /** Finds out where the files of a running etcd have gone, and how to put them back. */
 import { stat } from 'node:fs/promises';
 import { posix } from 'node:path';
-import { omitUndefined } from '../../core/defined.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
 import { findMountOf, parseMounts, translatePath, type Mount } from '../../core/files/mount-table.ts';
-import { findAsync } from '../../core/find-async.ts';
+import { findAsync } from '../../core/async/find-async.ts';
 import type { DetachedData } from '../../core/protocol/node-data.ts';
 import { isSameFile, pathExists } from '../host/fs/durable.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';

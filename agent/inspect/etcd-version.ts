@@ -1,5 +1,5 @@
 /** Finds the version of an etcd that may never have answered this agent. */
-import { minorOf, parseVersion } from '../../core/etcd-versions.ts';
+import { minorOf, parseVersion } from '../../core/versions/etcd-versions.ts';
 import type { EtcdSetup } from '../../core/protocol/messages.ts';
 import { imageBaseName } from '../config-files/command-line.ts';
 import { readToolVersion } from '../etcd-tools/tool-version.ts';

@@ -10,8 +10,8 @@ import {
   recognizeFormerMember,
   type WatchedMember,
 } from '../../core/protocol/former-members.ts';
-import { scaledDelayMs } from '../../core/time-scale.ts';
-import { isLoopback } from '../../core/url.ts';
+import { scaledDelayMs } from '../../core/time/time-scale.ts';
+import { isLoopback } from '../../core/network/url.ts';
 import { readMembersFromDisk } from '../data-dir/stored-members.ts';
 import { connectionFault, fetchPeerMembership, peerCredentials } from '../etcd/ask-peer.ts';
 import { MemberClient, type MemberEndpoint } from '../../core/etcd/member-client.ts';

@@ -4,7 +4,7 @@ import { join, posix } from 'node:path';
 import { logStartsFromEmptyCluster } from '../../core/cluster-view/compare-data.ts';
 import { openDatabase } from '../../core/database/open-database.ts';
 import { type SnapshotSummary, readSummary } from '../../core/database/summary.ts';
-import { omitUndefined } from '../../core/defined.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
 import { findUnmountedFstabEntry } from '../../core/files/mount-table.ts';
 import { openFile, type RandomAccessSource } from '../../core/files/source.ts';
 import { findClusterOrigin, kubeSystemKey } from '../../core/keyspace/cluster-uid.ts';

@@ -1,8 +1,8 @@
 import { posix, join } from 'node:path';
 import { Database } from '../../core/bbolt/database.ts';
-import { omitUndefined } from '../../core/defined.ts';
-import { dataVersionOf } from '../../core/etcd-versions.ts';
-import { Failure, catchFailure, messageOf } from '../../core/failure.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
+import { dataVersionOf } from '../../core/versions/etcd-versions.ts';
+import { Failure, catchFailure, messageOf } from '../../core/errors/failure.ts';
 import { yamlLimitBytes } from '../../core/files/bounded-yaml.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
 import type { EtcdFlags } from '../../core/operation/plan.ts';

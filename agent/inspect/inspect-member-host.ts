@@ -1,5 +1,5 @@
 import { posix } from 'node:path';
-import { advise, Failure, catchFailure, refusalFailure } from '../../core/failure.ts';
+import { advise, Failure, catchFailure, refusalFailure } from '../../core/errors/failure.ts';
 import type { ConfigurationDraft, MemberHostState } from '../../core/operation/member-host.ts';
 import type { Workload } from '../../core/operation/workload.ts';
 import { findApiServer } from '../api-server/api-server.ts';

@@ -1,7 +1,7 @@
 import { access, constants, open } from 'node:fs/promises';
 import { posix } from 'node:path';
-import { omitUndefined } from '../../core/defined.ts';
-import { Failure } from '../../core/failure.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
+import { Failure } from '../../core/errors/failure.ts';
 import { getFreeDiskSpace } from '../../core/files/free-space.ts';
 import type { StoredOperation } from '../../core/operation/messages.ts';
 import { allSteps, hadNoData, type Plan, unrecordedMoves } from '../../core/operation/plan.ts';
@@ -11,7 +11,7 @@ import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import type { NodeDetails, LocalMemberInfo } from '../../core/protocol/inspection.ts';
 import { type EtcdSetup, type EtcdProcess, type FailureRecord } from '../../core/protocol/messages.ts';
 import { settingNames, type MemberSettings } from '../../core/protocol/settings.ts';
-import { type DiskCause, diskCauseOf } from '../../core/system-errors.ts';
+import { type DiskCause, diskCauseOf } from '../../core/errors/system-errors.ts';
 import { findApiServer, type DetectedApiServerConfig } from '../api-server/api-server.ts';
 import { controlPlaneCertificates } from '../api-server/control-plane-certificates.ts';
 import {

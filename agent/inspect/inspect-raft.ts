@@ -1,7 +1,7 @@
 import { stat } from 'node:fs/promises';
 import { posix } from 'node:path';
-import { omitUndefined } from '../../core/defined.ts';
-import { Failure } from '../../core/failure.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
+import { Failure } from '../../core/errors/failure.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import type { EtcdSetup } from '../../core/protocol/messages.ts';

@@ -1,6 +1,6 @@
 /** Searches etcd's history for a request that deleted all objects of a kind that a cluster can't do without. */
 import { KeyValueParser } from '../../core/database/key-value.ts';
-import { omitUndefined } from '../../core/defined.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
 import type { MemberClient } from '../../core/etcd/member-client.ts';
 import { rangeForKeyOrPrefix } from '../../core/etcd/next-range.ts';
 import { findClusterOrigin, kubeSystemKey } from '../../core/keyspace/cluster-uid.ts';

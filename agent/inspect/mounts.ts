@@ -1,5 +1,5 @@
 import { posix } from 'node:path';
-import { advise, Failure } from '../../core/failure.ts';
+import { advise, Failure } from '../../core/errors/failure.ts';
 import { parseMountPoints } from '../../core/files/mount-table.ts';
 import type { EtcdSetup } from '../../core/protocol/messages.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';

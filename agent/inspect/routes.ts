@@ -1,12 +1,12 @@
 import { readdir, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { memberDamagedFailure } from '../../core/database/member-damaged.ts';
-import { omitUndefined } from '../../core/defined.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
 import { agentApi } from '../../core/endpoints/agent.ts';
 import { inspectionApi } from '../../core/endpoints/inspection.ts';
 import { salvageApi } from '../../core/endpoints/node-files.ts';
 import { readQuery } from '../../core/endpoints/query.ts';
-import { Failure } from '../../core/failure.ts';
+import { Failure } from '../../core/errors/failure.ts';
 import { isSalvageFileName, type SalvageFilesReply } from '../../core/protocol/salvage-files.ts';
 import { resolveMemberPaths } from '../data-dir/copy-member.ts';
 import { checkMemberDatabase } from '../../core/etcd/check-member.ts';

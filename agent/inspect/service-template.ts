@@ -5,7 +5,7 @@ import type { CertificateAndKey } from '../../core/access/certificates.ts';
 import { findCertificateForKey } from '../../core/certificates/authority.ts';
 import { parseCertificates } from '../../core/certificates/identity.ts';
 import { issueKeyPair } from '../../core/certificates/issue-pair.ts';
-import { advise, refusalFailure } from '../../core/failure.ts';
+import { advise, refusalFailure } from '../../core/errors/failure.ts';
 import type { FileToArchive } from '../../core/files/archive/write-tar.ts';
 import type { MemberTemplate, MemberTemplateRequest } from '../../core/operation/member-host.ts';
 import { systemdNoStartDropIn } from '../../core/operation/workload.ts';

@@ -1,9 +1,9 @@
 import { rm, rmdir } from 'node:fs/promises';
 import { join, posix } from 'node:path';
-import { advise, Failure } from '../../core/failure.ts';
+import { advise, Failure } from '../../core/errors/failure.ts';
 import { requireFreeSpace } from '../../core/files/free-space.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
-import { keepPolling, pollUntil } from '../../core/poll.ts';
+import { keepPolling, pollUntil } from '../../core/time/poll.ts';
 import { failureFromRecord } from '../../core/protocol/failure-record.ts';
 import {
   copyMemberData,

@@ -1,5 +1,5 @@
 import { posix } from 'node:path';
-import { advise, catchFailure, Failure, refusalFailure } from '../../core/failure.ts';
+import { advise, catchFailure, Failure, refusalFailure } from '../../core/errors/failure.ts';
 import { yamlLimitBytes } from '../../core/files/bounded-yaml.ts';
 import type { ConfigurationDraft, MemberTemplate, MemberTemplateRequest } from '../../core/operation/member-host.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';

@@ -2,7 +2,7 @@
 import { hash, X509Certificate } from 'node:crypto';
 import { mkdir, readFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
-import { messageOf } from '../../core/failure.ts';
+import { messageOf } from '../../core/errors/failure.ts';
 import type { AgentConfiguration } from '../configuration.ts';
 import { pathExists, writeDurably } from '../host/fs/durable.ts';
 import { HostFilesystem } from '../host/fs/root.ts';

@@ -13,9 +13,9 @@ import {
   symlink,
 } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
-import { messageOf } from '../../core/failure.ts';
+import { messageOf } from '../../core/errors/failure.ts';
 import { listProgramFiles } from '../../core/files/program-files.ts';
-import { programVersion } from '../../core/version.ts';
+import { programVersion } from '../../core/versions/version.ts';
 import type { AgentConfiguration } from '../configuration.ts';
 import { pathExists, fsyncPath, fsyncTree } from '../host/fs/durable.ts';
 import {

@@ -1,5 +1,5 @@
 import { agentApi } from '../../core/endpoints/agent.ts';
-import { advise, refusalFailure, type Failure } from '../../core/failure.ts';
+import { advise, refusalFailure, type Failure } from '../../core/errors/failure.ts';
 import type { AgentConfiguration } from '../configuration.ts';
 import { requireLocalSocket } from '../../core/server/request.ts';
 import { route, type Routes } from '../../core/server/route.ts';

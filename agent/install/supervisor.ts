@@ -1,7 +1,7 @@
 import { readFile, rm } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { stringify } from 'yaml';
-import { Failure } from '../../core/failure.ts';
+import { Failure } from '../../core/errors/failure.ts';
 import { isFolder, pathExists, fsyncIfExists, writeDurably } from '../host/fs/durable.ts';
 import { HostFilesystem } from '../host/fs/root.ts';
 import { createHostCommandRunner, type HostCommandRunner } from '../host/host-commands.ts';

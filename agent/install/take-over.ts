@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import * as v from 'valibot';
 import { followedObject } from '../../core/access/declaration.ts';
 import { declaredClusterName } from '../../core/access/declared-name.ts';
-import { messageOf } from '../../core/failure.ts';
+import { messageOf } from '../../core/errors/failure.ts';
 import { AccessStateStore } from '../access/store.ts';
 import { AgentsNamespace, type PodTemplateVersion } from '../api-server/agents-namespace.ts';
 import { followObject, isRestored } from '../api-server/follow-object.ts';

@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { openDatabase } from '../../core/database/open-database.ts';
 import { summarizeDatabase } from '../../core/database/summary.ts';
 import { keyApi } from '../../core/endpoints/keys.ts';
-import { Failure } from '../../core/failure.ts';
+import { Failure } from '../../core/errors/failure.ts';
 import { nonClosingSource, openFile, type RandomAccessSource } from '../../core/files/source.ts';
 import { AtRestEncryptionKeys } from '../../core/keyspace/decrypt.ts';
 import { readChangesFromWal, type AppliedState } from '../../core/salvage/log-changes.ts';

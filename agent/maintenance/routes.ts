@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { Deadline } from '../../core/deadline.ts';
-import { omitUndefined } from '../../core/defined.ts';
+import { Deadline } from '../../core/time/deadline.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
 import { maintenanceApi } from '../../core/endpoints/maintenance.ts';
 import type { MemberLoad, WriteBenchmarkResult } from '../../core/protocol/maintenance.ts';
 import { toMemberStatus } from '../../core/etcd/inspect-member.ts';

@@ -2,8 +2,8 @@ import { randomBytes } from 'node:crypto';
 import type { ScheduleRecord } from '../../core/backup/schedule.ts';
 import { whyOutsideCluster } from '../../core/cluster-view/outside.ts';
 import { operationApi } from '../../core/endpoints/operations.ts';
-import { etcdVersionHasBehavior } from '../../core/etcd-versions.ts';
-import { Failure, formatFailureSummary, messageOf } from '../../core/failure.ts';
+import { etcdVersionHasBehavior } from '../../core/versions/etcd-versions.ts';
+import { Failure, formatFailureSummary, messageOf } from '../../core/errors/failure.ts';
 import {
   defragPhases,
   isScheduledDefrag,

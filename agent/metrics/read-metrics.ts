@@ -4,7 +4,7 @@ import type { BackupState } from '../../core/backup/node-state.ts';
 import { judgeBackups, type BackupVerdict } from '../../core/backup/verdict.ts';
 import type { CertificateRole } from '../../core/protocol/inspection.ts';
 import type { MembersReply, MemberStatus, MemberDataRegression } from '../../core/protocol/messages.ts';
-import { quorumSize } from '../../core/quorum.ts';
+import { quorumSize } from '../../core/cluster-view/majority.ts';
 import { findApiServer } from '../api-server/api-server.ts';
 import { controlPlaneCertificates } from '../api-server/control-plane-certificates.ts';
 import { certificateLocations, inspectCertificateFile } from '../config-files/read-certificates.ts';

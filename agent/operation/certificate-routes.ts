@@ -4,7 +4,7 @@ import { parseCertificates } from '../../core/certificates/identity.ts';
 import { issueKeyPair } from '../../core/certificates/issue-pair.ts';
 import { readKubeconfig } from '../../core/certificates/kubeconfig.ts';
 import { certificateApi } from '../../core/endpoints/certificates.ts';
-import { advise, Failure, catchFailure, refusalFailure } from '../../core/failure.ts';
+import { advise, Failure, catchFailure, refusalFailure } from '../../core/errors/failure.ts';
 import { kubeletProfile } from '../../core/operation/certificate-profile.ts';
 import type { caCertificateRequest, ClientCertificateReply } from '../../core/protocol/certificates.ts';
 import { findApiServer } from '../api-server/api-server.ts';

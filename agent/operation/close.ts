@@ -1,4 +1,4 @@
-import { advise, messageOf, refusalFailure } from '../../core/failure.ts';
+import { advise, messageOf, refusalFailure } from '../../core/errors/failure.ts';
 import type { JournalRecord, OperationOutcome } from '../../core/operation/journal.ts';
 import type { StoredOperation } from '../../core/operation/messages.ts';
 import { allSteps, type Plan } from '../../core/operation/plan.ts';

@@ -3,7 +3,7 @@ import { connect } from 'node:net';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { connect as connectTls } from 'node:tls';
 import { parseCertificates } from '../../core/certificates/identity.ts';
-import { hostOf } from '../../core/url.ts';
+import { hostOf } from '../../core/network/url.ts';
 import { explicitPortOf } from '../config-files/options.ts';
 import { peerCredentials } from '../etcd/ask-peer.ts';
 import type { TlsCredentials } from '../../core/grpc/session.ts';

@@ -1,5 +1,5 @@
 import { memberApi } from '../../core/endpoints/members.ts';
-import { advise, refusalFailure, type Failure } from '../../core/failure.ts';
+import { advise, refusalFailure, type Failure } from '../../core/errors/failure.ts';
 import { writeTar } from '../../core/files/archive/write-tar.ts';
 import type { ConfigurationDraft, MemberHostState } from '../../core/operation/member-host.ts';
 import type { MemberRequest } from '../../core/operation/member-requests.ts';

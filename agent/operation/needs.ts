@@ -4,7 +4,7 @@
  */
 import { operationApi } from '../../core/endpoints/operations.ts';
 import { readReply } from '../../core/endpoints/read-reply.ts';
-import { exitCode } from '../../core/failure.ts';
+import { exitCode } from '../../core/errors/failure.ts';
 import type { StoredOperation } from '../../core/operation/messages.ts';
 import { preflightRequestFor } from '../../core/operation/needs-of.ts';
 import type { PreflightReply } from '../../core/operation/needs.ts';

@@ -1,8 +1,8 @@
 import { readdir, rm, rmdir, stat } from 'node:fs/promises';
 import { join, posix } from 'node:path';
 import { readSummary, type SnapshotSummary } from '../../core/database/summary.ts';
-import { omitUndefined } from '../../core/defined.ts';
-import { advise, refusalFailure, type Failure } from '../../core/failure.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
+import { advise, refusalFailure, type Failure } from '../../core/errors/failure.ts';
 import { isOperationIdOfKind } from '../../core/operation/kinds.ts';
 import { openFile } from '../../core/files/source.ts';
 import type { OperationOutcome } from '../../core/operation/journal.ts';

@@ -5,7 +5,7 @@ import type { EndpointAddress } from '../../core/endpoints/endpoint.ts';
 import { memberApi } from '../../core/endpoints/members.ts';
 import { nodeStateApi } from '../../core/endpoints/node-state.ts';
 import { coordinatorApi, operationApi, retainedDataApi, claimParam } from '../../core/endpoints/operations.ts';
-import { Failure, advise, refusalFailure, catchFailure } from '../../core/failure.ts';
+import { Failure, advise, refusalFailure, catchFailure } from '../../core/errors/failure.ts';
 import type { RunDirection } from '../../core/operation/coordinator-messages.ts';
 import type { CaKeyPairsReply, KeyPairReply } from '../../core/operation/member-host.ts';
 import type {

@@ -9,7 +9,7 @@ import {
   systemErrorCode,
   wrongUsageFailure,
   fallbackOn,
-} from '../../core/failure.ts';
+} from '../../core/errors/failure.ts';
 import { parseJournal, type JournalRecord } from '../../core/operation/journal.ts';
 import { isOperationIdOfKind } from '../../core/operation/kinds.ts';
 import type { StoredOperation } from '../../core/operation/messages.ts';

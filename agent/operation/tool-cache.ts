@@ -1,10 +1,10 @@
 import { mkdir, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { messageOf } from '../../core/failure.ts';
+import { messageOf } from '../../core/errors/failure.ts';
 import type { EtcdSetup } from '../../core/protocol/messages.ts';
-import { SerialQueue } from '../../core/serial-queue.ts';
-import { scaledDelayMs } from '../../core/time-scale.ts';
+import { SerialQueue } from '../../core/async/serial-queue.ts';
+import { scaledDelayMs } from '../../core/time/time-scale.ts';
 import { findImage } from '../etcd-tools/image/find-image.ts';
 import type { ContainerFilesystem } from '../etcd-tools/image/layers.ts';
 import {

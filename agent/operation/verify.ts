@@ -1,8 +1,8 @@
 /** Checks from this node that a plan's assumptions still hold. Runs right before a stop or an irreversible step. */
 import { isUnreachable } from '../../core/coordination/agents.ts';
-import { refusalFailure, Failure, isOneOf } from '../../core/failure.ts';
+import { refusalFailure, Failure, isOneOf } from '../../core/errors/failure.ts';
 import { anyMemberId, type PlanAssumption, type AssumptionOfKind } from '../../core/operation/plan.ts';
-import { keepPolling, pollUntil } from '../../core/poll.ts';
+import { keepPolling, pollUntil } from '../../core/time/poll.ts';
 import { isReadConfirmedByQuorum, MemberClient } from '../../core/etcd/member-client.ts';
 import type { StatusReply } from '../../core/etcd/messages.ts';
 import { fileHash } from '../host/fs/root.ts';

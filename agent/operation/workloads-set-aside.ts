@@ -1,5 +1,5 @@
 import { posix } from 'node:path';
-import { advise } from '../../core/failure.ts';
+import { advise } from '../../core/errors/failure.ts';
 import { isOperationIdOfKind } from '../../core/operation/kinds.ts';
 import type { NodeState, StoredOperation } from '../../core/operation/messages.ts';
 import { allSteps } from '../../core/operation/plan.ts';

@@ -1,5 +1,5 @@
 import * as v from 'valibot';
-import { advise, Failure, messageOf } from '../../core/failure.ts';
+import { advise, Failure, messageOf } from '../../core/errors/failure.ts';
 import { decode } from '../../core/protocol/decode.ts';
 import { GrpcError, grpcStatus } from '../../core/grpc/session.ts';
 import { UnaryGrpcClient } from '../../core/grpc/unary.ts';

@@ -1,6 +1,6 @@
 import { stat } from 'node:fs/promises';
 import { posix } from 'node:path';
-import { Failure, catchFailure, messageOf } from '../../core/failure.ts';
+import { Failure, catchFailure, messageOf } from '../../core/errors/failure.ts';
 import { parseCachedYaml } from '../../core/files/bounded-yaml.ts';
 import { getStringAtPath } from '../../core/kubernetes/fields.ts';
 import type { HostFilesystem, HostNode } from '../host/fs/root.ts';

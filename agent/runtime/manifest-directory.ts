@@ -1,5 +1,5 @@
 import { posix } from 'node:path';
-import { Failure } from '../../core/failure.ts';
+import { Failure } from '../../core/errors/failure.ts';
 import { yamlLimitBytes } from '../../core/files/bounded-yaml.ts';
 import type { Workload } from '../../core/operation/workload.ts';
 import { parseManifest, type Pod } from '../config-files/static-manifest.ts';

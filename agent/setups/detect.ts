@@ -1,9 +1,9 @@
 import { posix } from 'node:path';
-import { advise, Failure, catchFailure, wrongUsageFailure } from '../../core/failure.ts';
+import { advise, Failure, catchFailure, wrongUsageFailure } from '../../core/errors/failure.ts';
 import type { Installer } from '../../core/protocol/messages.ts';
 import { warningPhrases } from '../../core/protocol/node-warnings.ts';
-import { quotedCommand } from '../../core/shell.ts';
-import { isLoopback, hostAndPort } from '../../core/url.ts';
+import { quotedCommand } from '../../core/text/shell.ts';
+import { isLoopback, hostAndPort } from '../../core/network/url.ts';
 import { findApiServer } from '../api-server/api-server.ts';
 import { connectionFault } from '../etcd/ask-peer.ts';
 import type { HostNode } from '../host/fs/root.ts';

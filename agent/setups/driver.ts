@@ -1,5 +1,5 @@
 import type { Readable } from 'node:stream';
-import type { Failure } from '../../core/failure.ts';
+import type { Failure } from '../../core/errors/failure.ts';
 import type { EtcdProcess, EtcdSetup } from '../../core/protocol/messages.ts';
 import type { LogsQuery } from '../../core/protocol/paths.ts';
 import type { EtcdOptions } from '../config-files/flags.ts';

@@ -3,7 +3,7 @@
  * isn't running.
  */
 import { posix } from 'node:path';
-import { advise, Failure, refusalFailure } from '../../core/failure.ts';
+import { advise, Failure, refusalFailure } from '../../core/errors/failure.ts';
 import type { EtcdSetup } from '../../core/protocol/messages.ts';
 import { findEtcdInScript, parseEtcdInvocation, type EtcdInvocation } from '../config-files/command-line.ts';
 import { containerPathToHost, type ContainerRunCommand } from '../config-files/container-run.ts';

@@ -1,12 +1,12 @@
 import { posix } from 'node:path';
 import { memberDamagedFailure } from '../../core/database/member-damaged.ts';
-import { omitUndefined } from '../../core/defined.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
 import type { CommonQuery } from '../../core/endpoints/query.ts';
-import { advise, Failure, messageOf } from '../../core/failure.ts';
-import { once } from '../../core/once.ts';
+import { advise, Failure, messageOf } from '../../core/errors/failure.ts';
+import { once } from '../../core/async/once.ts';
 import type { EtcdProcess, MembersReply } from '../../core/protocol/messages.ts';
 import type { LogsQuery } from '../../core/protocol/paths.ts';
-import { sortLoopbackLast, isLoopback } from '../../core/url.ts';
+import { sortLoopbackLast, isLoopback } from '../../core/network/url.ts';
 import { findApiServer } from '../api-server/api-server.ts';
 import type { TlsFiles } from '../config-files/options.ts';
 import type { AgentConfiguration } from '../configuration.ts';

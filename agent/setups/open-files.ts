@@ -8,7 +8,7 @@ import { join, posix } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { readSummary } from '../../core/database/summary.ts';
 import { openFile } from '../../core/files/source.ts';
-import { findAsync } from '../../core/find-async.ts';
+import { findAsync } from '../../core/async/find-async.ts';
 import type { EtcdProcess, EtcdSetup } from '../../core/protocol/messages.ts';
 import type { UnlinkedDatabase } from '../../core/etcd/member-client.ts';
 import { isSameFile } from '../host/fs/durable.ts';

@@ -1,7 +1,7 @@
-import { omitUndefined } from '../../core/defined.ts';
-import { Failure, catchFailure } from '../../core/failure.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
+import { Failure, catchFailure } from '../../core/errors/failure.ts';
 import type { EtcdSetup, Peer, PeersReply } from '../../core/protocol/messages.ts';
-import { isLoopback } from '../../core/url.ts';
+import { isLoopback } from '../../core/network/url.ts';
 import { findApiServer } from '../api-server/api-server.ts';
 import { resolveMemberPaths } from '../data-dir/copy-member.ts';
 import { readWalTail } from '../data-dir/member-files.ts';

@@ -1,7 +1,7 @@
 import { join, posix } from 'node:path';
 import * as v from 'valibot';
-import { omitUndefined } from '../../core/defined.ts';
-import { Failure, messageOf } from '../../core/failure.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
+import { Failure, messageOf } from '../../core/errors/failure.ts';
 import { describeIssue } from '../../core/protocol/decode.ts';
 import { parseEtcdInvocation } from '../config-files/command-line.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';

@@ -1,6 +1,6 @@
 import type { Readable } from 'node:stream';
-import { omitUndefined } from '../../core/defined.ts';
-import { Failure } from '../../core/failure.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
+import { Failure } from '../../core/errors/failure.ts';
 import type { Installer } from '../../core/protocol/messages.ts';
 import {
   containersOf,

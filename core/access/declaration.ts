@@ -3,7 +3,7 @@
  * declaration. See agent/declaration/DESIGN.md.
  */
 import * as v from 'valibot';
-import { refusalFailure, type Failure } from '../failure.ts';
+import { refusalFailure, type Failure } from '../errors/failure.ts';
 import { nonNegativeInt, shortText } from '../protocol/values.ts';
 
 /** The annotation of the DaemonSet's pod template that holds the declaration, as YAML. */

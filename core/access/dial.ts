@@ -6,11 +6,11 @@ import { once } from 'node:events';
 import type { Duplex } from 'node:stream';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { connect, type TLSSocket } from 'node:tls';
-import { Deadline } from '../deadline.ts';
-import { advise, Failure, messageOf } from '../failure.ts';
-import { connectionAdvice } from '../system-advice.ts';
-import { connectionCauseOf } from '../system-errors.ts';
-import { clientTlsContext } from '../tls-context.ts';
+import { Deadline } from '../time/deadline.ts';
+import { advise, Failure, messageOf } from '../errors/failure.ts';
+import { connectionAdvice } from '../errors/system-advice.ts';
+import { connectionCauseOf } from '../errors/system-errors.ts';
+import { clientTlsContext } from '../network/tls-context.ts';
 import type { CertificateAndKey } from './certificates.ts';
 import { agentServerName } from './names.ts';
 

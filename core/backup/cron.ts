@@ -1,5 +1,5 @@
 import { Cron } from 'croner';
-import { advise, messageOf, wrongUsageFailure } from '../failure.ts';
+import { advise, messageOf, wrongUsageFailure } from '../errors/failure.ts';
 
 /** A five-field crontab(5) expression and its time zone. */
 export interface CronSpec {

@@ -1,5 +1,5 @@
 /** Decides how a backup is compressed and who can decrypt it. Used for every write to a store. Pure. */
-import { refusalFailure } from '../failure.ts';
+import { refusalFailure } from '../errors/failure.ts';
 import type { BackupEncodingOptions, Compression } from '../seal/seal.ts';
 import { storesAt, type StoreTarget } from '../store/same-location.ts';
 

@@ -4,7 +4,7 @@ import { damageFromError } from '../database/check-pages.ts';
 import { type FileGmac, newGmacKey } from '../database/gmac.ts';
 import { openDatabase } from '../database/open-database.ts';
 import { type SnapshotSummary, readSummary } from '../database/summary.ts';
-import { advise, refusalFailure, nothingTouched } from '../failure.ts';
+import { advise, refusalFailure, nothingTouched } from '../errors/failure.ts';
 import { kubeSystemKey, uidOf } from '../keyspace/cluster-uid.ts';
 import { measureLiveDataSize } from '../keyspace/usage.ts';
 import { createLeafRevisionScanner, type ScannedRevision } from '../keyspace/newest-first.ts';

@@ -2,8 +2,8 @@
  * Tracks recurring work that the agents skip, so that the backup verdict can report work that has been skipped for a
  * long time. Pure.
  */
-import type { Advice } from '../advice.ts';
-import { scaledDelayMs } from '../time-scale.ts';
+import type { Advice } from '../errors/advice.ts';
+import { scaledDelayMs } from '../time/time-scale.ts';
 import { newestScheduleRecords, type ScheduleAssessment } from './assess.ts';
 import type { BackupState, WorkAttempt } from './node-state.ts';
 

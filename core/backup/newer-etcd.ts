@@ -1,8 +1,8 @@
 /** Decides whether an etcd version can read a snapshot. Shared by `restore` and `drill`, so that they always agree. */
-import { type Advice, distinctSteps, inLines } from '../advice.ts';
+import { type Advice, distinctSteps, inLines } from '../errors/advice.ts';
 import type { SnapshotSummary } from '../database/summary.ts';
-import { canUseData, dataVersionOf, minorOf, sortedMinors } from '../etcd-versions.ts';
-import { refusalFailure, type Failure } from '../failure.ts';
+import { canUseData, dataVersionOf, minorOf, sortedMinors } from '../versions/etcd-versions.ts';
+import { refusalFailure, type Failure } from '../errors/failure.ts';
 import type { SnapshotManifest } from '../snapshot/manifest.ts';
 
 /** The etcd version whose format the snapshot has. Undefined if not recorded. */

@@ -1,8 +1,8 @@
 /** The only code that writes a snapshot to a store, for both the agents and the plugin. */
 import { Readable } from 'node:stream';
 import type { FileHashes, SnapshotHasher } from '../database/checksum.ts';
-import { omitUndefined } from '../defined.ts';
-import { Failure, isOneOf } from '../failure.ts';
+import { omitUndefined } from '../encoding/defined.ts';
+import { Failure, isOneOf } from '../errors/failure.ts';
 import { compressAndEncrypt, type BackupEncodingOptions } from '../seal/seal.ts';
 import { maybeEncryptField } from '../seal/sealed-field.ts';
 import { signManifest } from '../seal/sign.ts';

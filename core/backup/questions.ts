@@ -2,7 +2,7 @@
  * Describes the backup problems that need a decision from the cluster's owner, each with the commands for the possible
  * answers. Pure.
  */
-import type { Advice } from '../advice.ts';
+import type { Advice } from '../errors/advice.ts';
 import { isAnswered, shrinkId } from '../snapshot/answers.ts';
 import { historyOf } from '../snapshot/lineage.ts';
 import type { ScheduleAssessment } from './assess.ts';

@@ -1,4 +1,4 @@
-import { advise, Failure } from '../failure.ts';
+import { advise, Failure } from '../errors/failure.ts';
 import { freeBuffer } from '../protocol/block-buffers.ts';
 import type { Digest } from '../protocol/values.ts';
 import { SizeAndSha256Hasher } from '../seal/seal.ts';

@@ -1,7 +1,7 @@
 /** The README in each store, for anyone who finds the snapshots and doesn't have this program. */
 import { Readable } from 'node:stream';
-import { Deadline } from '../deadline.ts';
-import { Failure } from '../failure.ts';
+import { Deadline } from '../time/deadline.ts';
+import { Failure } from '../errors/failure.ts';
 import { readmeName } from '../snapshot/store-names.ts';
 import type { Store } from '../store/store.ts';
 

@@ -1,5 +1,5 @@
 /** The newest moment that a schedule's backups can restore. Pure. */
-import { omitUndefined } from '../defined.ts';
+import { omitUndefined } from '../encoding/defined.ts';
 import type { BackupState, BackupChainStatus, RestorePoint, RunRecord } from './node-state.ts';
 import type { ScheduleRecord } from './schedule.ts';
 

@@ -2,8 +2,8 @@
  * Answers "can I restore?" from the agents' states. Pure. `schedule status`, `status`, `doctor`, the metrics and the
  * notifications only render this verdict.
  */
-import type { Advice } from '../advice.ts';
-import { formatFailureSummary } from '../failure.ts';
+import type { Advice } from '../errors/advice.ts';
+import { formatFailureSummary } from '../errors/failure.ts';
 import { clockSkewToleranceMs, isInFuture } from '../snapshot/taken-at.ts';
 import {
   newestScheduleRecords,

@@ -1,4 +1,4 @@
-import { advise, Failure } from '../failure.ts';
+import { advise, Failure } from '../errors/failure.ts';
 import type { RandomAccessSource } from '../files/source.ts';
 import { Bucket } from './bucket.ts';
 import { damageLocationText } from './damage.ts';

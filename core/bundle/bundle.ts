@@ -1,5 +1,5 @@
 /** The recovery bundle: everything that a restore to new machines needs and etcd does not hold. It has private keys, so it is always encrypted. */
-import { advise, refusalFailure, type Failure } from '../failure.ts';
+import { advise, refusalFailure, type Failure } from '../errors/failure.ts';
 import { readTar } from '../files/archive/read-tar.ts';
 import { writeTar, type FileToArchive } from '../files/archive/write-tar.ts';
 import { ByteReader } from '../seal/byte-reader.ts';

@@ -11,7 +11,7 @@ import {
 } from '@peculiar/asn1-x509';
 import type { CertificateAndKey } from '../access/certificates.ts';
 import { distinguishedNameOf, renewSelfSigned, signCertificate, x509Extension } from '../access/sign-certificate.ts';
-import { Failure } from '../failure.ts';
+import { Failure } from '../errors/failure.ts';
 import { caIdentityOf, parseCertificates, pemBlock } from './identity.ts';
 
 /** Backdating lets a node accept the certificate even if its clock is hours behind, which happens during outages. */

@@ -1,6 +1,6 @@
 /** Reads and identifies certificates without the ASN.1 library, which is slow to load. */
 import { createHash, X509Certificate } from 'node:crypto';
-import { memoize } from '../once.ts';
+import { memoize } from '../async/once.ts';
 
 export const pemBlock = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g;
 

@@ -23,8 +23,8 @@ import {
 } from '@peculiar/asn1-x509';
 import type { CertificateAndKey } from '../access/certificates.ts';
 import { x509Extension, distinguishedNameOf, signCertificate } from '../access/sign-certificate.ts';
-import type { Message } from '../advice.ts';
-import { advise, Failure, messageOf } from '../failure.ts';
+import type { Message } from '../errors/advice.ts';
+import { advise, Failure, messageOf } from '../errors/failure.ts';
 import type { CertificateProfile } from '../operation/certificate-profile.ts';
 import { backdatedMs, findCertificateForKey } from './authority.ts';
 import { parseCertificates } from './identity.ts';

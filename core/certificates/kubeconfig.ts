@@ -4,7 +4,7 @@
  */
 import * as v from 'valibot';
 import type { CertificateAndKey } from '../access/certificates.ts';
-import { Failure } from '../failure.ts';
+import { Failure } from '../errors/failure.ts';
 import { parseBoundedYamlDocument, parseBoundedYaml } from '../files/bounded-yaml.ts';
 
 const optionalString = v.nullish(v.string());

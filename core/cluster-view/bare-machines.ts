@@ -2,7 +2,7 @@
 import { isIP } from 'node:net';
 import type { AgentRegistry, FormerMemberRecord } from '../access/register.ts';
 import type { BareMachine } from '../protocol/messages.ts';
-import { hostOf } from '../url.ts';
+import { hostOf } from '../network/url.ts';
 import { nodeByAddress } from './node-of-member.ts';
 
 /**

@@ -1,7 +1,7 @@
 /** Groups members by the cluster that they claim to belong to. Pure. */
 import type { MemberStatus } from '../protocol/messages.ts';
 import type { MemberDataCopy } from '../protocol/node-data.ts';
-import { quorumSize } from '../quorum.ts';
+import { quorumSize } from './majority.ts';
 import { mayShareRaftHistory } from './compare-data.ts';
 import { nodeOfMember } from './node-of-member.ts';
 import type { KnownMember, Membership, NodeObservation } from './observation.ts';

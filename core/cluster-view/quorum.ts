@@ -1,5 +1,5 @@
 /** Decides whether the cluster has quorum, and whether that can be known. Pure. */
-import { quorumSize } from '../quorum.ts';
+import { quorumSize } from './majority.ts';
 import { hasReplacedMember } from './bare-machines.ts';
 import { votersOf, type MemberGroup } from './member-groups.ts';
 import { nodeOfMember, findCloneSourceNode } from './node-of-member.ts';

@@ -1,6 +1,6 @@
 /** Turns an agent's response into an observation of its node's etcd. Pure. */
-import { omitUndefined } from '../defined.ts';
-import { Failure, formatFailureSummary } from '../failure.ts';
+import { omitUndefined } from '../encoding/defined.ts';
+import { Failure, formatFailureSummary } from '../errors/failure.ts';
 import type { PartialNodeState } from '../operation/messages.ts';
 import type { NodeDetails } from '../protocol/inspection.ts';
 import type { AgentReport, EtcdProcess, FailureRecord, EtcdSetup, MembersReply } from '../protocol/messages.ts';

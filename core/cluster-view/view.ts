@@ -2,9 +2,9 @@
  * Decides which members form the cluster. Everything that inspects, saves or changes etcd uses this decision. See
  * DESIGN.md. Pure.
  */
-import type { Failure } from '../failure.ts';
+import type { Failure } from '../errors/failure.ts';
 import type { NodeState } from '../operation/messages.ts';
-import { quorumSize } from '../quorum.ts';
+import { quorumSize } from './majority.ts';
 import { isDataSubset, isFromNewerCluster } from './compare-data.ts';
 import { memberGroupsOf, type MemberGroup, hasMajority } from './member-groups.ts';
 import { findCloneSourceNode } from './node-of-member.ts';

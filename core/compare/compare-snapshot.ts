@@ -1,7 +1,7 @@
 /** Works out what a restore would change. Runs wherever the snapshot is: in the plugin or on a node. */
 import type { SnapshotSummary } from '../database/summary.ts';
-import { omitUndefined } from '../defined.ts';
-import { Failure } from '../failure.ts';
+import { omitUndefined } from '../encoding/defined.ts';
+import { Failure } from '../errors/failure.ts';
 import { failureToRecord } from '../protocol/failure-record.ts';
 import type { LiveKey } from '../protocol/key-records.ts';
 import type { FailureRecord, KeyListingSource } from '../protocol/messages.ts';

@@ -1,8 +1,8 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type * as v from 'valibot';
 import type { AgentRequest, TimedRequest } from '../endpoints/endpoint.ts';
-import { Failure } from '../failure.ts';
-import type { Reason } from '../reasons.ts';
+import { Failure } from '../errors/failure.ts';
+import type { Reason } from '../errors/reasons.ts';
 
 /**
  * A coordinator's connections to the agents. On error, both methods throw a Failure that was either returned by the

@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { omitUndefined } from '../defined.ts';
+import { omitUndefined } from '../encoding/defined.ts';
 import { operationApi } from '../endpoints/operations.ts';
-import { Failure, messageOf } from '../failure.ts';
+import { Failure, messageOf } from '../errors/failure.ts';
 import type {
   CoordinatorClaim,
   CoordinatorPrompt,

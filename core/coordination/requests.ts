@@ -1,6 +1,6 @@
 /** Requests that a coordinator sends to all nodes at once. */
 import { coordinatorApi, operationApi } from '../endpoints/operations.ts';
-import { Failure, catchFailure, isOneOf } from '../failure.ts';
+import { Failure, catchFailure, isOneOf } from '../errors/failure.ts';
 import type { CoordinatorClaim, OperationGoal } from '../operation/coordinator-messages.ts';
 import type { JournalRecord, OperationOutcome } from '../operation/journal.ts';
 import type { StoredOperation } from '../operation/messages.ts';

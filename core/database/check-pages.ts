@@ -1,7 +1,7 @@
 /** The page check, which a database must pass before its backup counts as good. */
 import { checkDatabase } from '../bbolt/check.ts';
 import type { Page } from '../bbolt/page.ts';
-import { Failure, isOneOf } from '../failure.ts';
+import { Failure, isOneOf } from '../errors/failure.ts';
 import type { RandomAccessSource } from '../files/source.ts';
 import type { NonExpiringKeyTotals } from '../protocol/messages.ts';
 import type { KeyValueParser } from './key-value.ts';

@@ -4,7 +4,7 @@
  */
 import { on } from 'node:events';
 import { Worker } from 'node:worker_threads';
-import { omitUndefined } from '../defined.ts';
+import { omitUndefined } from '../encoding/defined.ts';
 import type { RandomAccessSource, ProgressOptions } from '../files/source.ts';
 import { fileHashes, SnapshotHasher, checksumTrailerBytes, type FileHashes } from './checksum.ts';
 import { gmacCipher, GmacHasher, gmacNonceBytes } from './gmac.ts';

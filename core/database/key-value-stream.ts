@@ -1,4 +1,4 @@
-import { flatten } from '../flatten.ts';
+import { flatten } from '../async/flatten.ts';
 import type { DecodeErrorContext } from '../protocol/decode.ts';
 import { readRecords, RecordReader, type LiveKey } from '../protocol/key-records.ts';
 import { KeyValueParser } from './key-value.ts';

@@ -1,4 +1,4 @@
-import { advise, Failure, refusalFailure } from '../failure.ts';
+import { advise, Failure, refusalFailure } from '../errors/failure.ts';
 
 const memberDamagedReason = 'member-damaged';
 

@@ -1,5 +1,5 @@
 import { Database } from '../bbolt/database.ts';
-import { Failure } from '../failure.ts';
+import { Failure } from '../errors/failure.ts';
 import type { RandomAccessSource } from '../files/source.ts';
 import { guessFileFormat, formatProbeBytes } from './guess-format.ts';
 

@@ -1,7 +1,7 @@
 import type { Bucket } from '../bbolt/bucket.ts';
 import type { CorruptionError } from '../bbolt/damage.ts';
 import type { Page } from '../bbolt/page.ts';
-import { tryDecodeProtobuf, readFields } from '../protobuf.ts';
+import { tryDecodeProtobuf, readFields } from '../encoding/protobuf.ts';
 import { KeyValueParser } from './key-value.ts';
 import { mainRevision, parseRevision, revisionKeyBytes } from './revision.ts';
 

@@ -1,7 +1,7 @@
 /** Computes the same figures as `etcdutl snapshot status`, plus a few more, in one scan of all used pages. */
 import { checkDatabase, type DatabaseCheckResult } from '../bbolt/check.ts';
 import type { Page } from '../bbolt/page.ts';
-import { Crc32cHasher } from '../crc32c.ts';
+import { Crc32cHasher } from '../encoding/crc32c.ts';
 import type { RandomAccessSource, ProgressOptions } from '../files/source.ts';
 import { parseEncryptedValueHeader, isEncrypted } from '../kubernetes/encryption.ts';
 import { KeySet } from './key-set.ts';

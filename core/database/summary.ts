@@ -4,7 +4,7 @@ import type { Bucket } from '../bbolt/bucket.ts';
 import { Database } from '../bbolt/database.ts';
 import type { Page } from '../bbolt/page.ts';
 import type { RandomAccessSource } from '../files/source.ts';
-import { tryDecodeProtobuf, readFields } from '../protobuf.ts';
+import { tryDecodeProtobuf, readFields } from '../encoding/protobuf.ts';
 import type { RaisedAlarm } from '../protocol/alarm-text.ts';
 import { parseRevision } from './revision.ts';
 

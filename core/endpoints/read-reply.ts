@@ -1,6 +1,6 @@
 /** Decodes an agent's replies for all clients: the plugin, another agent, and a pod on the agent's node. */
 import type * as v from 'valibot';
-import { Failure } from '../failure.ts';
+import { Failure } from '../errors/failure.ts';
 import { type DecodeErrorContext, decodeJson } from '../protocol/decode.ts';
 import { failureRecord, type FailureRecord } from '../protocol/messages.ts';
 import type { AgentRequest } from './endpoint.ts';

@@ -1,9 +1,9 @@
 /** Decides which work may run on this node's member, and how long a reader may keep a transaction open. See DESIGN.md. */
 import { EventEmitter, once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { advise, Failure } from '../failure.ts';
-import { keepPolling, pollUntil } from '../poll.ts';
-import { scaledDelayMs } from '../time-scale.ts';
+import { advise, Failure } from '../errors/failure.ts';
+import { keepPolling, pollUntil } from '../time/poll.ts';
+import { scaledDelayMs } from '../time/time-scale.ts';
 
 /** A condition that temporarily blocks background work, such as backups and drills. */
 export interface Hold {

@@ -1,4 +1,4 @@
-import { advise, Failure } from '../failure.ts';
+import { advise, Failure } from '../errors/failure.ts';
 import type { BlockStreamTrailer } from '../protocol/messages.ts';
 
 const checksumBytes = 32;

@@ -1,6 +1,6 @@
 import { EventEmitter, once } from 'node:events';
 import { checkPages, type PageCheckResult, type PageCheckListener } from '../database/check-pages.ts';
-import { asFailure, Failure, messageOf } from '../failure.ts';
+import { asFailure, Failure, messageOf } from '../errors/failure.ts';
 import { openFile, type RandomAccessSource } from '../files/source.ts';
 import { BufferRing } from '../protocol/block-buffers.ts';
 import { DatabaseCopy } from './database-copy.ts';

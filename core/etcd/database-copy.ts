@@ -1,5 +1,5 @@
 import type { FileHandle } from 'node:fs/promises';
-import type { Failure } from '../failure.ts';
+import type { Failure } from '../errors/failure.ts';
 import { getFreeDiskSpace, hasFreeSpace } from '../files/free-space.ts';
 import { readEndedFailure } from './admission.ts';
 import type { MemberEndpoint } from './member-client.ts';

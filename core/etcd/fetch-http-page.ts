@@ -1,4 +1,4 @@
-import { requestText, type HttpResponse } from '../http.ts';
+import { requestText, type HttpResponse } from '../network/http.ts';
 import { type TlsCredentials, tlsOptionsOf } from '../grpc/session.ts';
 
 /** Reads a page that etcd serves beside its API, such as /metrics. @throws if the request fails or the status isn't 200. */

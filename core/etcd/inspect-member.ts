@@ -1,4 +1,4 @@
-import { messageOf } from '../failure.ts';
+import { messageOf } from '../errors/failure.ts';
 import { parseAlarms } from '../protocol/alarm-text.ts';
 import type { MemberWithStatus, MembersReply, MemberStatus } from '../protocol/messages.ts';
 import {

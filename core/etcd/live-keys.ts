@@ -1,7 +1,7 @@
 import { decodeLiveKeyValue, type LiveKeyValue } from '../database/key-value-stream.ts';
 import { openDatabase } from '../database/open-database.ts';
-import { omitUndefined } from '../defined.ts';
-import { advise, Failure } from '../failure.ts';
+import { omitUndefined } from '../encoding/defined.ts';
+import { advise, Failure } from '../errors/failure.ts';
 import { readKeyBatches, readKeyValue } from '../keyspace/keyspace.ts';
 import { encodeCreationTimeStub } from '../kubernetes/created-seconds.ts';
 import { KeyRecordWriter } from '../protocol/key-records.ts';

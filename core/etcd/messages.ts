@@ -1,6 +1,6 @@
 /** The few RPCs of etcd that the agent calls, with the field numbers of rpc.proto (3.4 to 3.7). */
 import * as v from 'valibot';
-import { sortLoopbackLast } from '../url.ts';
+import { sortLoopbackLast } from '../network/url.ts';
 import {
   boolField,
   bytesField,

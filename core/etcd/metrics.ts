@@ -1,4 +1,4 @@
-import { Failure, messageOf } from '../failure.ts';
+import { Failure, messageOf } from '../errors/failure.ts';
 import type { Histogram } from '../protocol/inspection.ts';
 import { fetchEtcdHttpPage } from './fetch-http-page.ts';
 import type { TlsCredentials } from '../grpc/session.ts';

@@ -1,6 +1,6 @@
 /** Clients for other nodes' members, at their client URLs. */
-import { omitUndefined } from '../defined.ts';
-import { messageOf } from '../failure.ts';
+import { omitUndefined } from '../encoding/defined.ts';
+import { messageOf } from '../errors/failure.ts';
 import { isReadConfirmedByQuorum, MemberClient, type MemberEndpoint } from './member-client.ts';
 
 const requestTimeoutMs = 2_000;

@@ -1,6 +1,6 @@
-import { advise, Failure } from '../failure.ts';
+import { advise, Failure } from '../errors/failure.ts';
 import { isAuthErrorText, authRequiredDetails } from '../protocol/auth-required.ts';
-import { connectionCauseOf } from '../system-errors.ts';
+import { connectionCauseOf } from '../errors/system-errors.ts';
 import { GrpcError, grpcStatus } from '../grpc/session.ts';
 
 /**

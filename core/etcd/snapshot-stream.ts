@@ -1,5 +1,5 @@
 import { constants, type ClientHttp2Stream } from 'node:http2';
-import { advise, Failure, messageOf } from '../failure.ts';
+import { advise, Failure, messageOf } from '../errors/failure.ts';
 import { BufferRing, freeChunksAfterUse } from '../protocol/block-buffers.ts';
 import { ChunkQueue } from '../protocol/chunk-queue.ts';
 import { beginCall, connectForStream, waitForCallStatus } from '../grpc/session.ts';

@@ -3,7 +3,7 @@ import type { SnapshotHasher } from '../database/checksum.ts';
 import { memberDamagedFailure } from '../database/member-damaged.ts';
 import { openDatabase } from '../database/open-database.ts';
 import { summarizeDatabase } from '../database/summary.ts';
-import { omitUndefined } from '../defined.ts';
+import { omitUndefined } from '../encoding/defined.ts';
 import type { RandomAccessSource } from '../files/source.ts';
 import type { SnapshotSource, BlockStreamTrailer } from '../protocol/messages.ts';
 import {

@@ -6,7 +6,7 @@ import { once } from 'node:events';
 import { readdir } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { defaultQuotaBytes, etcdVersionHasBehavior } from '../etcd-versions.ts';
+import { defaultQuotaBytes, etcdVersionHasBehavior } from '../versions/etcd-versions.ts';
 import { getFreeDiskSpace } from '../files/free-space.ts';
 import { beginCall, connectForStream, waitForCallStatus } from '../grpc/session.ts';
 import { isDefragTempFile } from '../protocol/defrag-leftovers.ts';

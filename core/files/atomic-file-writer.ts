@@ -1,7 +1,7 @@
 import { constants } from 'node:fs';
 import { open, rename, stat, unlink } from 'node:fs/promises';
 import { dirname } from 'node:path';
-import type { Failure } from '../failure.ts';
+import type { Failure } from '../errors/failure.ts';
 import { SequentialFileWriter } from './sequential-file-writer.ts';
 import { renameWithoutOverwrite } from './rename-without-overwrite.ts';
 import { syncDirectory } from './sync-directory.ts';

@@ -1,4 +1,4 @@
-import { memoize } from '../once.ts';
+import { memoize } from '../async/once.ts';
 import { Composer, Parser, type Document } from 'yaml';
 
 /** A real manifest or configuration file is a few KiB. Parsing megabytes of YAML would block the agent. */

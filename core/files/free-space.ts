@@ -1,6 +1,6 @@
 /** The free-space check shared by the plugin, the agent and the stores. */
 import { statfs } from 'node:fs/promises';
-import type { Failure } from '../failure.ts';
+import type { Failure } from '../errors/failure.ts';
 import { formatSize } from './format-size.ts';
 
 /** Free space on a file system, as `df` shows it. A missing figure is unknown and never fails the check. */

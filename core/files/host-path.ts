@@ -1,6 +1,6 @@
 import { readlink, realpath } from 'node:fs/promises';
 import { join, posix } from 'node:path';
-import { Failure, messageOf, systemErrorCode } from '../failure.ts';
+import { Failure, messageOf, systemErrorCode } from '../errors/failure.ts';
 
 /** The PATH for host programs. */
 export const hostSearchPath = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin';

@@ -1,5 +1,5 @@
 import { link, lstat, rename, unlink } from 'node:fs/promises';
-import { systemErrorCode, fallbackOn } from '../failure.ts';
+import { systemErrorCode, fallbackOn } from '../errors/failure.ts';
 
 /**
  * The errors that `link` fails with on file systems without hard links (CIFS, FAT), or when the link limit is reached.

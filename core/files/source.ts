@@ -3,7 +3,7 @@ import { readSync, type BigIntStats } from 'node:fs';
 import { open, stat, type FileHandle } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { setImmediate as nextTurn } from 'node:timers/promises';
-import { advise, asFailure, Failure, systemErrorCode } from '../failure.ts';
+import { advise, asFailure, Failure, systemErrorCode } from '../errors/failure.ts';
 
 /** How to follow and cancel a pass over a whole file. */
 export interface ProgressOptions {

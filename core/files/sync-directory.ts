@@ -1,6 +1,6 @@
 import { constants } from 'node:fs';
 import { open } from 'node:fs/promises';
-import { systemErrorCode } from '../failure.ts';
+import { systemErrorCode } from '../errors/failure.ts';
 
 /**
  * Makes created and deleted names in a directory survive a power failure. Does nothing on file systems without support,

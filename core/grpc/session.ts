@@ -3,11 +3,11 @@
  * @grpc/grpc-js for two reasons (see core/etcd/DESIGN.md). Its close() doesn't end a connection to a peer that accepts
  * and then stays silent, as a stopped etcd does. It also needs three times the CPU for a long stream of small messages.
  */
-import { clientTlsContext } from '../tls-context.ts';
+import { clientTlsContext } from '../network/tls-context.ts';
 import { connect as connectSocket } from 'node:net';
 import { connect, constants, type ClientHttp2Session, type ClientHttp2Stream } from 'node:http2';
-import { omitUndefined } from '../defined.ts';
-import { messageOf } from '../failure.ts';
+import { omitUndefined } from '../encoding/defined.ts';
+import { messageOf } from '../errors/failure.ts';
 
 /** The client's certificate and key, and the CA for the server, in PEM. All absent for plain HTTP and unix sockets. */
 export interface TlsCredentials {

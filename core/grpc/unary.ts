@@ -1,6 +1,6 @@
 import type { ClientHttp2Session, ClientHttp2Stream } from 'node:http2';
 import type { PackageDefinition } from '@grpc/proto-loader';
-import { messageOf } from '../failure.ts';
+import { messageOf } from '../errors/failure.ts';
 import { noAnswerError } from '../protocol/no-answer.ts';
 import { beginCall, GrpcError, grpcStatus, waitForCallStatus, type GrpcTarget, openSession } from './session.ts';
 

@@ -2,7 +2,7 @@
 import * as v from 'valibot';
 import type { RandomAccessSource } from '../files/source.ts';
 import { metadataOf } from '../kubernetes/object.ts';
-import { tryDecodeProtobuf, readFields, wireType } from '../protobuf.ts';
+import { tryDecodeProtobuf, readFields, wireType } from '../encoding/protobuf.ts';
 import { clusterUid } from '../protocol/names.ts';
 
 /** Assumes the API server's default key prefix. */

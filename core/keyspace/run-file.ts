@@ -1,7 +1,7 @@
 /** Sorted runs of keys in a file: append, read from any key, merge. Every block is checksummed. */
 import type { FileHandle } from 'node:fs/promises';
 import { crc32 } from 'node:zlib';
-import { Failure } from '../failure.ts';
+import { Failure } from '../errors/failure.ts';
 import { decodeKeyRecords, type KeySortBuffer } from './key-run.ts';
 import type { KeyRecord } from './revision-match.ts';
 

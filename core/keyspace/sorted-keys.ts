@@ -1,4 +1,4 @@
-import { flatten } from '../flatten.ts';
+import { flatten } from '../async/flatten.ts';
 import type { LiveKey } from '../protocol/key-records.ts';
 import { KeySortBuffer } from './key-run.ts';
 import { defaultSortRunBytes } from './keyspace.ts';

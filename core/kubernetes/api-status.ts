@@ -1,5 +1,5 @@
 /** The error that all our Kubernetes clients use for a request that the API server has refused. */
-import { Failure } from '../failure.ts';
+import { Failure } from '../errors/failure.ts';
 
 /** An error response from the API server. A client that throws a Failure passes this as its `cause`. */
 export class ApiStatusError extends Error {

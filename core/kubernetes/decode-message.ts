@@ -1,4 +1,4 @@
-import { InvalidProtobufError, readFields, wireType, type Field } from '../protobuf.ts';
+import { InvalidProtobufError, readFields, wireType, type Field } from '../encoding/protobuf.ts';
 import { toNumberIfSafe, type Json, parseLosslessJson } from './exact-json.ts';
 import { findMessageDescriptor, type ProtoFieldDescriptor, type ProtoMessageDescriptor } from './schema.ts';
 

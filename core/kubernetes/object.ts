@@ -1,5 +1,5 @@
 /** Decodes a value that the API server stored: a protobuf or JSON object, an encrypted value, or something else. */
-import { tryDecodeProtobuf, InvalidProtobufError, readFields, wireType } from '../protobuf.ts';
+import { tryDecodeProtobuf, InvalidProtobufError, readFields, wireType } from '../encoding/protobuf.ts';
 import { decodeMessage, isObject, type DecodedMessage } from './decode-message.ts';
 import { parseEncryptedValueHeader, type EncryptedValueHeader } from './encryption.ts';
 import { parseLosslessJson, type Json } from './exact-json.ts';

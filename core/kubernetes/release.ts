@@ -1,5 +1,5 @@
 /** Finds out which Kubernetes version a control plane runs. Versions have the form `1.34.3`. */
-import { compareVersions, parseVersion } from '../etcd-versions.ts';
+import { compareVersions, parseVersion } from '../versions/etcd-versions.ts';
 import { getStringAtPath, getValueAtPath } from './fields.ts';
 import { decodeObject } from './object.ts';
 

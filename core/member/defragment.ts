@@ -1,8 +1,8 @@
 import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { Failure } from '../failure.ts';
-import { keepPolling, pollUntil } from '../poll.ts';
-import { scaledDelayMs } from '../time-scale.ts';
+import { Failure } from '../errors/failure.ts';
+import { keepPolling, pollUntil } from '../time/poll.ts';
+import { scaledDelayMs } from '../time/time-scale.ts';
 import { readDeadlineMs } from '../etcd/admission.ts';
 import { MemberClient, type MemberEndpoint } from '../etcd/member-client.ts';
 import { findLongRead, forceCommit } from '../etcd/watch-member.ts';

@@ -1,4 +1,4 @@
-import { Failure, messageOf } from '../failure.ts';
+import { Failure, messageOf } from '../errors/failure.ts';
 import type { RangeDeletion } from '../protocol/key-changes.ts';
 import type { KeyRange, MemberEndpoint } from '../etcd/member-client.ts';
 import { KeyRangeClient } from '../etcd/range-client.ts';

@@ -4,7 +4,7 @@ import { Channel, ChannelCredentials, InterceptingCall, type ClientOptions, type
 import { Etcd3, type IOptions } from 'etcd3';
 import type { MemberEndpoint } from '../etcd/member-client.ts';
 import { tlsOptionsOf, type TlsCredentials } from '../grpc/session.ts';
-import { hostOf } from '../url.ts';
+import { hostOf } from '../network/url.ts';
 
 export type { Etcd3 };
 

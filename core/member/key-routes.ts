@@ -1,9 +1,9 @@
 import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { omitUndefined } from '../defined.ts';
+import { omitUndefined } from '../encoding/defined.ts';
 import { agentApi } from '../endpoints/agent.ts';
 import { keyApi } from '../endpoints/keys.ts';
-import { advise, Failure, messageOf, refusalFailure, nothingTouched, asFailure } from '../failure.ts';
+import { advise, Failure, messageOf, refusalFailure, nothingTouched, asFailure } from '../errors/failure.ts';
 import { inMemorySource, sourceOfHandle, type RandomAccessSource } from '../files/source.ts';
 import { createKeyValueDecrypter, AtRestEncryptionKeys } from '../keyspace/decrypt.ts';
 import { parseEncryptionConfiguration } from '../keyspace/encryption-configuration.ts';

@@ -1,8 +1,8 @@
 import { KeyValueParser } from '../database/key-value.ts';
-import { omitUndefined } from '../defined.ts';
+import { omitUndefined } from '../encoding/defined.ts';
 import { maintenanceApi } from '../endpoints/maintenance.ts';
 import type { CommonQuery } from '../endpoints/query.ts';
-import { Failure, refusalFailure } from '../failure.ts';
+import { Failure, refusalFailure } from '../errors/failure.ts';
 import type { RevisionHistory } from '../protocol/maintenance.ts';
 import { MemberClient } from '../etcd/member-client.ts';
 import { memberNotRespondingFailure } from '../etcd/silent-member.ts';

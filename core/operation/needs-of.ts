@@ -1,6 +1,6 @@
 /** What each kind of step needs on a node. Pure. See agent/operation/steps/DESIGN.md. */
 import { posix } from 'node:path';
-import { omitUndefined } from '../defined.ts';
+import { omitUndefined } from '../encoding/defined.ts';
 import { operationKinds } from './kinds.ts';
 import type { NodeRequirement, PreflightRequest, PlannedEtcdConfig } from './needs.ts';
 import type { DataDirectories } from './locations.ts';

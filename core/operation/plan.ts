@@ -3,7 +3,7 @@
  * resume it.
  */
 import * as v from 'valibot';
-import { Instructions, type Message } from '../advice.ts';
+import { Instructions, type Message } from '../errors/advice.ts';
 import { operationId } from '../protocol/names.ts';
 import type { MemberDataCopy } from '../protocol/node-data.ts';
 import { shortText, isoTimeString } from '../protocol/values.ts';

@@ -3,9 +3,9 @@
  * drops unknown fields.
  */
 import type * as v from 'valibot';
-import { refusalFailure, type Failure } from '../failure.ts';
+import { refusalFailure, type Failure } from '../errors/failure.ts';
 import { decode } from '../protocol/decode.ts';
-import { upgradeAgentsAdvice } from '../upgrade-advice.ts';
+import { upgradeAgentsAdvice } from '../versions/upgrade-advice.ts';
 
 /**
  * Decodes a plan or a job.

@@ -1,8 +1,8 @@
 /** Adds up what is needed on each file system, and compares it with what is free. Pure. */
-import { inLines, type Message } from '../advice.ts';
-import { advise, refusalFailure, type Failure } from '../failure.ts';
+import { inLines, type Message } from '../errors/advice.ts';
+import { advise, refusalFailure, type Failure } from '../errors/failure.ts';
 import { whyNoSpace, type FreeSpace } from '../files/free-space.ts';
-import { quotedCommand } from '../shell.ts';
+import { quotedCommand } from '../text/shell.ts';
 
 /** One space requirement, measured on the node that it applies to. */
 export interface DiskSpaceRequirement {

@@ -1,4 +1,4 @@
-import { advise, type FailureDetails } from '../failure.ts';
+import { advise, type FailureDetails } from '../errors/failure.ts';
 
 /**
  * The hint to show when etcd's authentication is enabled. API servers and agents present a certificate but no user

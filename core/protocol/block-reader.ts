@@ -1,6 +1,6 @@
 import { promisify } from 'node:util';
 import { zstdDecompress } from 'node:zlib';
-import { advise, Failure } from '../failure.ts';
+import { advise, Failure } from '../errors/failure.ts';
 import { BufferRing, freeBuffer } from './block-buffers.ts';
 import { blockBytes, blockKind, blockHeaderBytes } from './block-format.ts';
 import { decodeJson, type DecodeErrorContext } from './decode.ts';

@@ -2,8 +2,8 @@
  * An agent's report on the programs that must run on its node for `kubectl` to work. Contains no keys or credentials.
  */
 import * as v from 'valibot';
-import { wrongUsageFailure } from '../failure.ts';
-import { redactDiffLine } from '../redact.ts';
+import { wrongUsageFailure } from '../errors/failure.ts';
+import { redactDiffLine } from '../text/redact.ts';
 import { cgroupMismatch, failingProbe, restartLoop } from './component-history.ts';
 import { rejectedSettingPattern } from './rejected-settings.ts';
 import { nonNegativeInt, absolutePath, sha256, isoTimeString, quotedText } from './values.ts';

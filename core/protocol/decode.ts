@@ -1,5 +1,5 @@
 import * as v from 'valibot';
-import { advise, Failure } from '../failure.ts';
+import { advise, Failure } from '../errors/failure.ts';
 
 /** Describes the data and the node that it came from, for error messages. */
 export interface DecodeErrorContext {

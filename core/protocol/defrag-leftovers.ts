@@ -1,6 +1,6 @@
 import * as v from 'valibot';
-import type { Message } from '../advice.ts';
-import { advise } from '../failure.ts';
+import type { Message } from '../errors/advice.ts';
+import { advise } from '../errors/failure.ts';
 import { formatSize } from '../files/format-size.ts';
 import { nonNegativeInt } from './values.ts';
 

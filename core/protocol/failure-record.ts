@@ -1,6 +1,6 @@
-import { Instructions, type Message } from '../advice.ts';
-import { omitUndefined } from '../defined.ts';
-import { exitCode, Failure, messageOf, type ExitCode } from '../failure.ts';
+import { Instructions, type Message } from '../errors/advice.ts';
+import { omitUndefined } from '../encoding/defined.ts';
+import { exitCode, Failure, messageOf, type ExitCode } from '../errors/failure.ts';
 import type { FailureRecord } from './messages.ts';
 
 /** Serializes an error for the other side. Only the message is sent; a bug's stack trace stays in the agent's log. */

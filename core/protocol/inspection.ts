@@ -1,6 +1,6 @@
 /** An agent's read-only report on its node, for diagnosing problems. */
 import * as v from 'valibot';
-import { diskCauses } from '../system-errors.ts';
+import { diskCauses } from '../errors/system-errors.ts';
 import { defragLeftover } from './defrag-leftovers.ts';
 import { foreignFiles } from './foreign-files.ts';
 import { failureRecord, listedMember, memberStatus, memberDataRegression, nodeFields } from './messages.ts';

@@ -1,5 +1,5 @@
 import type * as v from 'valibot';
-import { advise, Failure } from '../failure.ts';
+import { advise, Failure } from '../errors/failure.ts';
 import { decodeJson } from './decode.ts';
 
 /** Longer lines are rejected, since a line holds only one event or one list entry. */

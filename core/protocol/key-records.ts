@@ -3,8 +3,8 @@
  * revision, mod revision. With a value: message length, then etcd's KeyValue message. Numbers use LEB128.
  */
 import { createHash } from 'node:crypto';
-import { Failure } from '../failure.ts';
-import { flatten } from '../flatten.ts';
+import { Failure } from '../errors/failure.ts';
+import { flatten } from '../async/flatten.ts';
 import { readBlocks } from './block-reader.ts';
 import type { DecodeErrorContext } from './decode.ts';
 

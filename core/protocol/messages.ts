@@ -3,9 +3,9 @@
  * strings because they exceed 2^53; revisions, indexes and sizes are numbers.
  */
 import * as v from 'valibot';
-import { partKinds } from '../advice.ts';
-import type { Reason } from '../reasons.ts';
-import { redactMessage } from '../redact.ts';
+import { partKinds } from '../errors/advice.ts';
+import type { Reason } from '../errors/reasons.ts';
+import { redactMessage } from '../text/redact.ts';
 import { watchedMember } from './former-members.ts';
 import { nodeName, operationId } from './names.ts';
 import { withDecodedTimeout } from './no-answer.ts';

@@ -1,5 +1,5 @@
 /** How an agent reports that a call to etcd has timed out. */
-import type { FailureDetails } from '../failure.ts';
+import type { FailureDetails } from '../errors/failure.ts';
 
 /** Never change this text. It is the only way that older agents and plugins identify a timeout. */
 const timeoutMessagePrefix = 'no answer within';

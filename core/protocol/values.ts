@@ -1,6 +1,6 @@
 /** Field schemas shared by many messages and records. */
 import * as v from 'valibot';
-import { redactMessage } from '../redact.ts';
+import { redactMessage } from '../text/redact.ts';
 
 export const nonNegativeInt = v.pipe(v.number(), v.safeInteger(), v.minValue(0));
 

@@ -1,6 +1,6 @@
 /** Admission webhooks: reads their configurations, tells which writes they cover, and builds the commands that bypass them. */
 import * as v from 'valibot';
-import { quotedCommand } from '../shell.ts';
+import { quotedCommand } from '../text/shell.ts';
 import type { TestWrite, Webhook } from './kubernetes-health.ts';
 
 const stringListSchema = v.nullish(v.array(v.string()), []);

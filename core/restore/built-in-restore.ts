@@ -5,17 +5,17 @@ import type { Database } from '../bbolt/database.ts';
 import type { Page } from '../bbolt/page.ts';
 import { scanLeaves } from '../bbolt/scan.ts';
 import { writeDatabase, type BucketToWrite, type BucketPut } from '../bbolt/write-database.ts';
-import { crc32c } from '../crc32c.ts';
+import { crc32c } from '../encoding/crc32c.ts';
 import { checksumMismatchText, missingChecksumText } from '../database/checksum.ts';
 import { hashSource } from '../database/hash-source.ts';
 import { openDatabase } from '../database/open-database.ts';
 import { revisionKey } from '../database/revision.ts';
 import { lastRevisionOf } from '../database/summary.ts';
-import { etcdVersionHasBehavior } from '../etcd-versions.ts';
+import { etcdVersionHasBehavior } from '../versions/etcd-versions.ts';
 import { SequentialFileWriter } from '../files/sequential-file-writer.ts';
 import { openFile, type RandomAccessSource, type ProgressOptions } from '../files/source.ts';
 import { readInitialCluster, restoredClusterIdentity } from '../operation/identity.ts';
-import { writeFields } from '../protobuf.ts';
+import { writeFields } from '../encoding/protobuf.ts';
 import { hardStateRecord, recordType, encodeWalRecords, type WalRecordInput } from '../wal/record.ts';
 
 export interface BuiltInRestoreOptions extends NewClusterOptions, DatabaseOptions {

@@ -1,4 +1,4 @@
-import { Failure } from '../failure.ts';
+import { Failure } from '../errors/failure.ts';
 import { checkSignature } from '../seal/sign.ts';
 import { isInHistory, type BackupHistory } from '../snapshot/lineage.ts';
 import { isSameCluster, type SnapshotManifest, type NamedBackup } from '../snapshot/manifest.ts';

@@ -4,7 +4,7 @@
  */
 import { closeSync, readSync, writeSync } from 'node:fs';
 import { tmpdir } from 'node:os';
-import { asFailure } from '../failure.ts';
+import { asFailure } from '../errors/failure.ts';
 import { openUnlinkedFileSync } from '../files/unlinked-file.ts';
 
 export const blockBytes = 8192;

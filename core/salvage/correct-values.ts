@@ -3,7 +3,7 @@
  * instead.
  */
 import { Database } from '../bbolt/database.ts';
-import { Failure, catchFailure } from '../failure.ts';
+import { Failure, catchFailure } from '../errors/failure.ts';
 import type { RandomAccessSource } from '../files/source.ts';
 import type { WalFolder } from '../wal/read-wal.ts';
 import { findAlteredValues, type AlteredValue } from './altered-values.ts';

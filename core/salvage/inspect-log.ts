@@ -1,5 +1,5 @@
 /** The first pass over the log: finds its extent, its damage, and the values it contains. */
-import { tryDecodeProtobuf } from '../protobuf.ts';
+import { tryDecodeProtobuf } from '../encoding/protobuf.ts';
 import { readEntries, type LogEntry, type WalReadEvent } from '../wal/entries.ts';
 import type { WalFolder } from '../wal/read-wal.ts';
 import { decodeRequest, listPossibleWrites, type RaftRequest } from '../wal/request.ts';

@@ -1,4 +1,4 @@
-import { advise, Failure } from '../failure.ts';
+import { advise, Failure } from '../errors/failure.ts';
 import type { DiskBackedNumberList } from './numbers.ts';
 import type { UnreadableKeyRange, DatabaseAtCommit } from './read-database.ts';
 import { changeFlag, type MvccChangeRecord, type ChangeTable } from './records.ts';

@@ -1,7 +1,7 @@
 /** Reads the past changes from a member's write-ahead log, for `history` and `undelete`. */
 import type { SnapshotSummary } from '../database/summary.ts';
 import type { RandomAccessSource } from '../files/source.ts';
-import { tryDecodeProtobuf } from '../protobuf.ts';
+import { tryDecodeProtobuf } from '../encoding/protobuf.ts';
 import type { KeyChangeSource } from '../snapshot/history/changes.ts';
 import { readEntries } from '../wal/entries.ts';
 import type { WalFolder } from '../wal/read-wal.ts';

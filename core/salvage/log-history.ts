@@ -1,5 +1,5 @@
 /** Replays a log without a database, to list the changes that etcd made. See DESIGN.md. */
-import { omitUndefined } from '../defined.ts';
+import { omitUndefined } from '../encoding/defined.ts';
 import type { KeyChangeSource } from '../snapshot/history/changes.ts';
 import { listPossibleWrites, type DeleteRangeRequest, type RaftRequest } from '../wal/request.ts';
 import { RequestApplier, type ValueLocator } from './apply.ts';

@@ -1,6 +1,6 @@
 import { readdir } from 'node:fs/promises';
 import { join } from 'node:path';
-import { asFailure, systemErrorCode } from '../failure.ts';
+import { asFailure, systemErrorCode } from '../errors/failure.ts';
 import { nonClosingSource, openFile, type RandomAccessSource } from '../files/source.ts';
 import { sortedSegments } from '../wal/segments.ts';
 import type { SalvageFiles } from './salvage.ts';

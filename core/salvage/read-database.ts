@@ -7,7 +7,7 @@ import { KeyValueParser } from '../database/key-value.ts';
 import { parseRevision, type Revision } from '../database/revision.ts';
 import type { RandomAccessSource } from '../files/source.ts';
 import { decodeObject, protobufMagic } from '../kubernetes/object.ts';
-import { tryDecodeProtobuf, readFields } from '../protobuf.ts';
+import { tryDecodeProtobuf, readFields } from '../encoding/protobuf.ts';
 import { parseLeafElements, RawPageReader, type LeafElement } from './page-file.ts';
 import { type MvccChangeRecord, type ChangeTable, changeFlag, hashKeyValue } from './records.ts';
 

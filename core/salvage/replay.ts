@@ -1,5 +1,5 @@
 /** Replays the log and checks it against the changes found in the databases. See DESIGN.md. */
-import { readFields, tryDecodeProtobuf } from '../protobuf.ts';
+import { readFields, tryDecodeProtobuf } from '../encoding/protobuf.ts';
 import type { LogEntry } from '../wal/entries.ts';
 import { listPossibleWrites, type DeleteRangeRequest, type PutRequest, type RaftRequest } from '../wal/request.ts';
 import { RequestApplier, type ValueLocator } from './apply.ts';

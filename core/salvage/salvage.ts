@@ -1,6 +1,6 @@
 /** Builds the best possible snapshot from a damaged database, its log and older copies. Never modifies those files. */
 import { hasChecksumTrailer, SnapshotHasher } from '../database/checksum.ts';
-import { advise, Failure } from '../failure.ts';
+import { advise, Failure } from '../errors/failure.ts';
 import type { RandomAccessSource } from '../files/source.ts';
 import { isObject } from '../kubernetes/decode-message.ts';
 import { parseObjectKey } from '../kubernetes/key-name.ts';

@@ -1,6 +1,6 @@
 /** The header of an age file (age-encryption.org/v1). DESIGN.md explains why we handle the payload ourselves. */
 import type { Decrypter } from 'age-encryption';
-import { advise, Failure, messageOf, wrongUsageFailure } from '../failure.ts';
+import { advise, Failure, messageOf, wrongUsageFailure } from '../errors/failure.ts';
 import type { ByteReader } from './byte-reader.ts';
 import { corruptEncodingFailure } from './damage.ts';
 

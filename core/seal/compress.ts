@@ -14,7 +14,7 @@ import {
   type ZlibOptions,
   type ZstdDecompress,
 } from 'node:zlib';
-import { advise, Failure, messageOf, systemErrorCode } from '../failure.ts';
+import { advise, Failure, messageOf, systemErrorCode } from '../errors/failure.ts';
 import { BufferRing, freeBuffer } from '../protocol/block-buffers.ts';
 import type { ByteReader } from './byte-reader.ts';
 import { corruptEncodingFailure } from './damage.ts';

@@ -1,4 +1,4 @@
-import { advise, Failure } from '../failure.ts';
+import { advise, Failure } from '../errors/failure.ts';
 
 export function corruptEncodingFailure(why: string, cause?: unknown): Failure {
   return new Failure({

@@ -4,7 +4,7 @@
  */
 import { createHash, hash } from 'node:crypto';
 import { SnapshotHasher, type FileHashes } from '../database/checksum.ts';
-import { omitUndefined } from '../defined.ts';
+import { omitUndefined } from '../encoding/defined.ts';
 import type { Digest } from '../protocol/values.ts';
 import { newAgeKey, type AgeKey } from './age-header.ts';
 import { encryptPayload } from './age-payload.ts';

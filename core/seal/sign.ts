@@ -5,8 +5,8 @@
 import { createPrivateKey, sign, verify, X509Certificate } from 'node:crypto';
 import type { CertificateAndKey } from '../access/certificates.ts';
 import { readCertificate, type AccessCertificateInfo } from '../access/read-certificate.ts';
-import { advise, messageOf, refusalFailure, type Failure } from '../failure.ts';
-import type { Reason } from '../reasons.ts';
+import { advise, messageOf, refusalFailure, type Failure } from '../errors/failure.ts';
+import type { Reason } from '../errors/reasons.ts';
 import type { SnapshotManifest } from '../snapshot/manifest.ts';
 
 /**

@@ -1,5 +1,5 @@
 /** Decrypts and decompresses stored bytes. Formats are detected from the content, never from the name. */
-import { advise, Failure } from '../failure.ts';
+import { advise, Failure } from '../errors/failure.ts';
 import type { Digest } from '../protocol/values.ts';
 import { decryptAgeFileKey, readAgeHeader } from './age-header.ts';
 import { decryptPayload } from './age-payload.ts';

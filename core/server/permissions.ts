@@ -2,7 +2,7 @@ import { allEndpoints } from '../endpoints/all.ts';
 import type { RequiredRole } from '../endpoints/endpoint.ts';
 import { forwardingApi } from '../endpoints/forwarding.ts';
 import { type FactName, facts } from '../facts/facts.ts';
-import { advise, refusalFailure } from '../failure.ts';
+import { advise, refusalFailure } from '../errors/failure.ts';
 import type { Caller } from './request.ts';
 
 /**

@@ -3,7 +3,7 @@ import { finished } from 'node:stream';
 import { TLSSocket } from 'node:tls';
 import type * as v from 'valibot';
 import { readCertificate, type Role } from '../access/read-certificate.ts';
-import { advise, Failure } from '../failure.ts';
+import { advise, Failure } from '../errors/failure.ts';
 import { freeChunksAfterUse } from '../protocol/block-buffers.ts';
 import { ChunkQueue } from '../protocol/chunk-queue.ts';
 import { decodeJson } from '../protocol/decode.ts';

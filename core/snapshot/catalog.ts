@@ -2,7 +2,7 @@
  * The snapshots in a store. The manifest is written last, so a file without a manifest is either incomplete or wasn't
  * written by us.
  */
-import { Failure, isOneOf, messageOf } from '../failure.ts';
+import { Failure, isOneOf, messageOf } from '../errors/failure.ts';
 import type { StoredFile } from '../store/store.ts';
 import { manifestPath, parseManifest, type SnapshotManifest } from './manifest.ts';
 import { bundleSuffix, damageMarkerSuffix, parseBackupFileName, readmeName } from './store-names.ts';

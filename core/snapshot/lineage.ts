@@ -3,7 +3,7 @@
  * IDs, which a clone shares with its original, or on clocks, which can be wrong. DESIGN.md explains the scheme.
  */
 import * as v from 'valibot';
-import { omitUndefined } from '../defined.ts';
+import { omitUndefined } from '../encoding/defined.ts';
 import { isoTimeString, nonNegativeInt } from '../protocol/values.ts';
 import { answer, answerId, mergeAnswers } from './answers.ts';
 import { lastNumbers, type BackupLineage, type SnapshotManifest, type NamedBackup } from './manifest.ts';

@@ -2,7 +2,7 @@
 import { open, readFile, rename } from 'node:fs/promises';
 import * as path from 'node:path';
 import * as v from 'valibot';
-import { advise, asFailure, Failure, systemErrorCode } from '../failure.ts';
+import { advise, asFailure, Failure, systemErrorCode } from '../errors/failure.ts';
 import { syncDirectory } from '../files/sync-directory.ts';
 import { snapshotSource, nonExpiringKeyTotals } from '../protocol/messages.ts';
 import { fileName } from '../protocol/names.ts';

@@ -1,10 +1,10 @@
 /** Checks that a snapshot fresh from etcd is complete and recent enough, and builds its manifest. */
 import type { FileHashes } from '../database/checksum.ts';
 import type { SnapshotSummary } from '../database/summary.ts';
-import { omitUndefined } from '../defined.ts';
-import { advise, exitCode, Failure } from '../failure.ts';
+import { omitUndefined } from '../encoding/defined.ts';
+import { advise, exitCode, Failure } from '../errors/failure.ts';
 import type { SnapshotSource, BlockStreamTrailer, NonExpiringKeyTotals } from '../protocol/messages.ts';
-import { programVersion } from '../version.ts';
+import { programVersion } from '../versions/version.ts';
 import { manifestFormat, type SnapshotManifest } from './manifest.ts';
 
 /** Checks that the data matches what etcd sent. @throws {Failure} `snapshot-damaged`. */

@@ -1,5 +1,5 @@
 /** Verifies a snapshot file. Each problem says what is wrong, where, and what was expected. */
-import { type Message, inLines } from '../advice.ts';
+import { type Message, inLines } from '../errors/advice.ts';
 import { checkDatabase, type DatabaseCheckResult } from '../bbolt/check.ts';
 import { CorruptionError } from '../bbolt/damage.ts';
 import type { Database } from '../bbolt/database.ts';
@@ -10,8 +10,8 @@ import { hashInThread, hashSource, hashInThreadMinBytes } from '../database/hash
 import { openDatabase } from '../database/open-database.ts';
 import { BucketRecordValidator } from '../database/record-check.ts';
 import { summarizeDatabase, type SnapshotSummary } from '../database/summary.ts';
-import { omitUndefined } from '../defined.ts';
-import { advise, Failure } from '../failure.ts';
+import { omitUndefined } from '../encoding/defined.ts';
+import { advise, Failure } from '../errors/failure.ts';
 import type { RandomAccessSource } from '../files/source.ts';
 import type { Digest } from '../protocol/values.ts';
 import type { SnapshotManifest } from './manifest.ts';

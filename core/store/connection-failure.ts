@@ -1,7 +1,7 @@
 /** Failures without an HTTP response: connection errors and untrusted certificates. */
 import type { TLSSocket } from 'node:tls';
-import { advise, Failure, messageOf, systemErrorCode } from '../failure.ts';
-import { connectionCauseOf } from '../system-errors.ts';
+import { advise, Failure, messageOf, systemErrorCode } from '../errors/failure.ts';
+import { connectionCauseOf } from '../errors/system-errors.ts';
 import { unclassifiedStoreFailure, storeInterruptedFailure, storeUnreachableFailure } from './store-failure.ts';
 
 /** A store's location, for messages. */

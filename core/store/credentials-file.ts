@@ -1,4 +1,4 @@
-import { Failure, messageOf } from '../failure.ts';
+import { Failure, messageOf } from '../errors/failure.ts';
 import { readTextFile } from '../files/text-file.ts';
 import { maxCredentialsFileBytes } from './definition.ts';
 import { resolveUnderHostRoot } from './host-root.ts';

@@ -1,5 +1,5 @@
 import { randomBytes } from 'node:crypto';
-import { wrongUsageFailure } from '../failure.ts';
+import { wrongUsageFailure } from '../errors/failure.ts';
 
 /**
  * The length limit for file names. File systems allow 255 bytes, but a file's temporary name is longer than its final

@@ -1,4 +1,4 @@
-import { refusalFailure, type Failure } from '../failure.ts';
+import { refusalFailure, type Failure } from '../errors/failure.ts';
 import type { StoreConnectionConfig } from './definition.ts';
 import type { OpenStoreOptions } from './open-options.ts';
 import { parseStoreUrl } from './parse-store-url.ts';

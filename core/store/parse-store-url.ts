@@ -1,5 +1,5 @@
 import { isAbsolute, posix, resolve, sep } from 'node:path';
-import { wrongUsageFailure, type Failure } from '../failure.ts';
+import { wrongUsageFailure, type Failure } from '../errors/failure.ts';
 
 /** A parsed store URL. */
 export type StoreUrl =

@@ -1,5 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { Failure } from '../failure.ts';
+import type { Failure } from '../errors/failure.ts';
 import { storeInterruptedFailure } from './store-failure.ts';
 import type { ReadRange } from './store.ts';
 

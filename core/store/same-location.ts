@@ -1,5 +1,5 @@
 /** Recognizes a store under another name, or under another spelling of its URL. Pure. */
-import { Failure } from '../failure.ts';
+import { Failure } from '../errors/failure.ts';
 import { parseStoreUrl } from './parse-store-url.ts';
 
 export interface StoreTarget {

@@ -1,6 +1,6 @@
 /** Failures shared by all drivers. */
-import type { Message } from '../advice.ts';
-import { advise, Failure, messageOf, refusalFailure } from '../failure.ts';
+import type { Message } from '../errors/advice.ts';
+import { advise, Failure, messageOf, refusalFailure } from '../errors/failure.ts';
 
 export function fileMissingFailure(url: string, name: string): Failure {
   return new Failure({

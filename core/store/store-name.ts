@@ -1,4 +1,4 @@
-import { advise, wrongUsageFailure } from '../failure.ts';
+import { advise, wrongUsageFailure } from '../errors/failure.ts';
 
 /**
  * Store names follow the rules for node and namespace names, because they appear in file names, metrics and messages.

@@ -1,8 +1,8 @@
 import { createHash, randomBytes } from 'node:crypto';
 import { Readable } from 'node:stream';
-import { Deadline } from '../deadline.ts';
-import { omitUndefined } from '../defined.ts';
-import { advise, Failure, formatFailureSummary, messageOf } from '../failure.ts';
+import { Deadline } from '../time/deadline.ts';
+import { omitUndefined } from '../encoding/defined.ts';
+import { advise, Failure, formatFailureSummary, messageOf } from '../errors/failure.ts';
 import { isVerifiedByStore, type Store } from './store.ts';
 
 export interface StoreTestResult {

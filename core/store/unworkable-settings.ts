@@ -1,4 +1,4 @@
-import { advise, wrongUsageFailure } from '../failure.ts';
+import { advise, wrongUsageFailure } from '../errors/failure.ts';
 import type { StoreConnectionConfig } from './definition.ts';
 
 /** The S3 storage classes whose objects must be restored, which takes hours, before they can be read. */

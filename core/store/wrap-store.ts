@@ -1,5 +1,5 @@
 /** Adds behavior to every call of a store, whatever its driver. */
-import { Failure } from '../failure.ts';
+import { Failure } from '../errors/failure.ts';
 import type { Store } from './store.ts';
 
 /** The same store, but each error goes through `map` before it is thrown. */

@@ -1,6 +1,6 @@
 import { stat } from 'node:fs/promises';
 import { readSummary } from '../database/summary.ts';
-import { Failure, catchFailure } from '../failure.ts';
+import { Failure, catchFailure } from '../errors/failure.ts';
 import { openFile } from '../files/source.ts';
 
 /**

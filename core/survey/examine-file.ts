@@ -2,12 +2,12 @@
 import type { FileHandle } from 'node:fs/promises';
 import { guessFileFormat, formatProbeBytes } from '../database/guess-format.ts';
 import { openDatabase } from '../database/open-database.ts';
-import { omitUndefined } from '../defined.ts';
-import { Failure, messageOf, systemErrorCode, isOneOf } from '../failure.ts';
+import { omitUndefined } from '../encoding/defined.ts';
+import { Failure, messageOf, systemErrorCode, isOneOf } from '../errors/failure.ts';
 import { sourceOfHandle, type RandomAccessSource } from '../files/source.ts';
 import { searchClusterOrigin } from '../keyspace/cluster-uid.ts';
 import type { BackupVerdict, SurveyedBackup } from '../protocol/found-backups.ts';
-import type { Reason } from '../reasons.ts';
+import type { Reason } from '../errors/reasons.ts';
 import type { DecryptionKeys } from '../seal/unseal.ts';
 import { sizeProblems } from '../snapshot/verify.ts';
 import { databasesIn, isArchive, looksLikeBbolt } from '../unpack/read-foreign.ts';

@@ -8,7 +8,7 @@ import type { Database } from '../bbolt/database.ts';
 import { scanLeaves } from '../bbolt/scan.ts';
 import { revisionKey } from '../database/revision.ts';
 import { lastRevisionOf, summarizeDatabase } from '../database/summary.ts';
-import { omitUndefined } from '../defined.ts';
+import { omitUndefined } from '../encoding/defined.ts';
 import { uidOf } from '../keyspace/cluster-uid.ts';
 import { getStringAtPath } from '../kubernetes/fields.ts';
 import { metadataOf } from '../kubernetes/object.ts';

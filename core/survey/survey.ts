@@ -3,7 +3,7 @@ import { Database } from '../bbolt/database.ts';
 import { caIdentitiesInEtcdValue } from '../certificates/cluster-authorities.ts';
 import { mainRevision, revisionKeyBytes } from '../database/revision.ts';
 import { summarizeDatabase } from '../database/summary.ts';
-import { omitUndefined } from '../defined.ts';
+import { omitUndefined } from '../encoding/defined.ts';
 import { createLeafRevisionScanner } from '../keyspace/newest-first.ts';
 import type { SurveyedBackup, BackupIdentity, BackupVerdict } from '../protocol/found-backups.ts';
 import { verifySnapshot, type SnapshotVerificationResult, type VerifyOptions } from '../snapshot/verify.ts';

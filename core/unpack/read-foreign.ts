@@ -1,7 +1,7 @@
 /** Snapshots made by other tools: plain, compressed, encrypted, or in an archive. Detected by content, not by name. */
 import { magic, pageHeaderBytes } from '../bbolt/format.ts';
 import { hasChecksumTrailer } from '../database/checksum.ts';
-import { advise, Failure, refusalFailure } from '../failure.ts';
+import { advise, Failure, refusalFailure } from '../errors/failure.ts';
 import { readTar, type TarEntry } from '../files/archive/read-tar.ts';
 import { isZip, readZip } from '../files/archive/read-zip.ts';
 import type { Digest } from '../protocol/values.ts';

@@ -1,5 +1,5 @@
-import { Failure } from '../failure.ts';
-import type { Reason } from '../reasons.ts';
+import { Failure } from '../errors/failure.ts';
+import type { Reason } from '../errors/reasons.ts';
 
 /** Failures that concern one stored file rather than the store or this machine. */
 const fileSpecificReasons = new Set<Reason>([

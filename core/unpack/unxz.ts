@@ -1,6 +1,6 @@
 /** Decompresses xz with xz-embedded, the Linux kernel's decoder, compiled to WebAssembly. It needs the file's dictionary in memory: 64 MiB for xz -9. */
 import xz from 'xz-decompress';
-import { advise, Failure, messageOf } from '../failure.ts';
+import { advise, Failure, messageOf } from '../errors/failure.ts';
 import type { ByteReader } from '../seal/byte-reader.ts';
 import { corruptEncodingFailure } from '../seal/damage.ts';
 

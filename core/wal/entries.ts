@@ -1,5 +1,5 @@
 /** Reads the entries of a write-ahead log in the order in which etcd applies them, continuing past damaged parts. */
-import { tryDecodeProtobuf, readFields } from '../protobuf.ts';
+import { tryDecodeProtobuf, readFields } from '../encoding/protobuf.ts';
 import type { WalFolder } from './read-wal.ts';
 import {
   parseEntryHeader,

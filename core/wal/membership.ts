@@ -1,6 +1,6 @@
 /** Replays the membership changes in a write-ahead log, to list the members without the database. */
 import * as v from 'valibot';
-import { tryDecodeProtobuf, readFields } from '../protobuf.ts';
+import { tryDecodeProtobuf, readFields } from '../encoding/protobuf.ts';
 import { readEntries, type LogEntry } from './entries.ts';
 import type { WalFolder } from './read-wal.ts';
 import { sortedSegments, segmentsFromRaftIndex } from './segments.ts';

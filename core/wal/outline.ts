@@ -1,7 +1,7 @@
 /** Summarizes the writes in a write-ahead log, so that two members can be compared without transferring their data. */
 import { crc32 } from 'node:zlib';
-import { omitUndefined } from '../defined.ts';
-import { tryDecodeProtobuf } from '../protobuf.ts';
+import { omitUndefined } from '../encoding/defined.ts';
+import { tryDecodeProtobuf } from '../encoding/protobuf.ts';
 import type { WalSummary, TermStart } from '../protocol/node-data.ts';
 import { scanRecordHeaders } from './scan-record-headers.ts';
 import type { WalFolder } from './read-wal.ts';

@@ -1,8 +1,8 @@
 /** Reads etcd's write-ahead log like wal.ReadAll, in bounded memory. Changes nothing, and may run while etcd writes. */
-import { crc32c } from '../crc32c.ts';
-import { Failure } from '../failure.ts';
+import { crc32c } from '../encoding/crc32c.ts';
+import { Failure } from '../errors/failure.ts';
 import type { RandomAccessSource } from '../files/source.ts';
-import { InvalidProtobufError } from '../protobuf.ts';
+import { InvalidProtobufError } from '../encoding/protobuf.ts';
 import { BufferedReader } from './buffered-reader.ts';
 import {
   parseEntryHeader,

@@ -2,8 +2,8 @@
  * A record of etcd's write-ahead log: eight bytes with its length and padding, a walpb.Record, and padding to a multiple of eight
  * (server/storage/wal; the same in 3.4 to 3.7).
  */
-import { crc32c } from '../crc32c.ts';
-import { InvalidProtobufError, readFields, wireType, WireReader, writeFields } from '../protobuf.ts';
+import { crc32c } from '../encoding/crc32c.ts';
+import { InvalidProtobufError, readFields, wireType, WireReader, writeFields } from '../encoding/protobuf.ts';
 
 export const walFrameHeaderSizeBytes = 8;
 

@@ -4,7 +4,7 @@
  *
  * Keys are latin1 strings, one character per byte. Values are views into the entry.
  */
-import { InvalidProtobufError, wireType, WireReader, type Field } from '../protobuf.ts';
+import { InvalidProtobufError, wireType, WireReader, type Field } from '../encoding/protobuf.ts';
 
 /**
  * A range of keys. If `end` is empty, it is just `key`. If `end` is "\0", it is every key from `key` on. Otherwise it

@@ -1,7 +1,7 @@
 /** Reads the records of a segment that may be damaged anywhere, and finds the next record after each damaged part. */
-import { crc32c } from '../crc32c.ts';
+import { crc32c } from '../encoding/crc32c.ts';
 import type { RandomAccessSource } from '../files/source.ts';
-import { tryDecodeProtobuf } from '../protobuf.ts';
+import { tryDecodeProtobuf } from '../encoding/protobuf.ts';
 import { BufferedReader } from './buffered-reader.ts';
 import {
   walFrameHeaderSizeBytes,

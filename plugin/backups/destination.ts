@@ -11,10 +11,10 @@ import {
   type EncodingDefinitions,
   type EncodingSettings,
 } from '../../core/backup/encoding.ts';
-import { Deadline } from '../../core/deadline.ts';
+import { Deadline } from '../../core/time/deadline.ts';
 import { scheduleApi } from '../../core/endpoints/backups.ts';
 import { storeApi } from '../../core/endpoints/stores.ts';
-import { catchFailure, exitCode, Failure, refusalFailure } from '../../core/failure.ts';
+import { catchFailure, exitCode, Failure, refusalFailure } from '../../core/errors/failure.ts';
 import type { BackupEncodingOptions } from '../../core/seal/seal.ts';
 import type { SnapshotManifest, NamedBackup } from '../../core/snapshot/manifest.ts';
 import { parseBackupFileName } from '../../core/snapshot/store-names.ts';

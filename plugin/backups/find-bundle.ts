@@ -2,7 +2,7 @@ import { access } from 'node:fs/promises';
 import { basename } from 'node:path';
 import { Readable } from 'node:stream';
 import { snapshotModifiedFailure } from '../../core/database/member-damaged.ts';
-import { refusalFailure } from '../../core/failure.ts';
+import { refusalFailure } from '../../core/errors/failure.ts';
 import { streamFileChunks } from '../../core/files/file-bytes.ts';
 import { SizeAndSha256Hasher } from '../../core/seal/seal.ts';
 import { readManifest, type SnapshotManifest } from '../../core/snapshot/manifest.ts';

@@ -1,9 +1,9 @@
 /** The individual requests of an inspection, each with its timeout. */
 import type { AccessState } from '../../core/access/messages.ts';
-import { Deadline } from '../../core/deadline.ts';
+import { Deadline } from '../../core/time/deadline.ts';
 import { accessApi } from '../../core/endpoints/access.ts';
 import { agentApi } from '../../core/endpoints/agent.ts';
-import { asFailure, Failure } from '../../core/failure.ts';
+import { asFailure, Failure } from '../../core/errors/failure.ts';
 import type { AgentReport, MembersReply } from '../../core/protocol/messages.ts';
 import { isAuthErrorText, authRequiredDetails } from '../../core/protocol/auth-required.ts';
 import type { AgentSession } from '../connect/agent/agent-session.ts';

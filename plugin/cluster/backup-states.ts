@@ -1,6 +1,6 @@
 import type { BackupState } from '../../core/backup/node-state.ts';
 import { backupApi } from '../../core/endpoints/backups.ts';
-import { catchFailure, Failure } from '../../core/failure.ts';
+import { catchFailure, Failure } from '../../core/errors/failure.ts';
 import { historyOf } from '../../core/snapshot/lineage.ts';
 import { askEachAgent } from '../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../connect/agent/connection.ts';

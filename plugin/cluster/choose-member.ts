@@ -1,9 +1,9 @@
-import { joinAdvice } from '../../core/advice.ts';
+import { joinAdvice } from '../../core/errors/advice.ts';
 import { whyOutsideCluster } from '../../core/cluster-view/outside.ts';
 import type { ClusterView } from '../../core/cluster-view/view.ts';
-import { Deadline } from '../../core/deadline.ts';
+import { Deadline } from '../../core/time/deadline.ts';
 import { backupApi } from '../../core/endpoints/backups.ts';
-import { advise, exitCode, Failure, refusalFailure } from '../../core/failure.ts';
+import { advise, exitCode, Failure, refusalFailure } from '../../core/errors/failure.ts';
 import type { MemberWithStatus, MembersReply } from '../../core/protocol/messages.ts';
 import type { AgentSession } from '../connect/agent/agent-session.ts';
 import { openFirstRespondingSession } from '../connect/agent/first-answer.ts';

@@ -1,5 +1,5 @@
 import { agentApi } from '../../core/endpoints/agent.ts';
-import { Failure } from '../../core/failure.ts';
+import { Failure } from '../../core/errors/failure.ts';
 import type { ClusterIdentifiers } from '../../core/protocol/cluster-identifiers.ts';
 import { askEachAgent } from '../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../connect/agent/connection.ts';

@@ -12,10 +12,10 @@ import {
   observationFromReport,
 } from '../../core/cluster-view/read-observation.ts';
 import { clusterViewFromStates, buildClusterView, type ClusterView, quorumOf } from '../../core/cluster-view/view.ts';
-import { compareNames } from '../../core/compare-names.ts';
-import { omitUndefined } from '../../core/defined.ts';
+import { compareNames } from '../../core/text/compare-names.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
 import type { FactName, Facts } from '../../core/facts/facts.ts';
-import { Failure } from '../../core/failure.ts';
+import { Failure } from '../../core/errors/failure.ts';
 import type { AddressMappings } from '../../core/operation/address-moves.ts';
 import type { NodeState, PartialNodeState } from '../../core/operation/messages.ts';
 import type { PublicationReport } from '../../core/protocol/certificates.ts';
@@ -23,7 +23,7 @@ import type { WatchedMember } from '../../core/protocol/former-members.ts';
 import type { FoundBackupsReply } from '../../core/protocol/found-backups.ts';
 import type { KeySpaceHash, NodeDetails } from '../../core/protocol/inspection.ts';
 import { type MembersReply, type ListedMember, type MemberStatus } from '../../core/protocol/messages.ts';
-import { programBuild } from '../../core/version.ts';
+import { programBuild } from '../../core/versions/version.ts';
 import { type ClusterConnection, type ClusterNodeInfo, shouldAgentsBeEnrolled } from '../connect/agent/connection.ts';
 import type { BrokenLink } from './agent-links.ts';
 import type { InspectedWorker } from './inspect-workers.ts';

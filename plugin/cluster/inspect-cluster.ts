@@ -3,7 +3,7 @@ import { type Cluster, type FactAnswers, emptyClusterOf, withAnswers } from './c
 import { hasMajority } from '../../core/cluster-view/member-groups.ts';
 import { observationFromMembers } from '../../core/cluster-view/read-observation.ts';
 import { buildClusterView } from '../../core/cluster-view/view.ts';
-import { advise, Failure, refusalFailure } from '../../core/failure.ts';
+import { advise, Failure, refusalFailure } from '../../core/errors/failure.ts';
 import type { AgentReport, MemberWithStatus, MembersReply } from '../../core/protocol/messages.ts';
 import { queryFirstRespondingAgent } from '../connect/agent/first-answer.ts';
 import { getNodeByName, type ClusterNodeInfo, type ClusterConnection } from '../connect/agent/connection.ts';

@@ -1,17 +1,17 @@
 /** Reads the facts that a command needs from all nodes, in parallel. */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { isMemberDamaged } from '../../core/database/member-damaged.ts';
-import { Deadline } from '../../core/deadline.ts';
+import { Deadline } from '../../core/time/deadline.ts';
 import { inspectionApi } from '../../core/endpoints/inspection.ts';
 import { type FactName, facts, isFactName, timeoutMsOf, singleFactRequest } from '../../core/facts/facts.ts';
-import { advise, Failure } from '../../core/failure.ts';
+import { advise, Failure } from '../../core/errors/failure.ts';
 import { decode } from '../../core/protocol/decode.ts';
 import { failureFromRecord } from '../../core/protocol/failure-record.ts';
 import type { KeySpaceHash, NodeDetails } from '../../core/protocol/inspection.ts';
 import { parseJsonLines, truncatedResponseFailure } from '../../core/protocol/json-lines.ts';
 import type { MembersReply, EtcdProcess } from '../../core/protocol/messages.ts';
-import { upgradeAgentsAdvice } from '../../core/upgrade-advice.ts';
-import { programVersion } from '../../core/version.ts';
+import { upgradeAgentsAdvice } from '../../core/versions/upgrade-advice.ts';
+import { programVersion } from '../../core/versions/version.ts';
 import type { AgentSession } from '../connect/agent/agent-session.ts';
 import { isForbidden } from '../connect/agent/ask-agents.ts';
 import { openShortRequestSession, type ClusterConnection, getNodeByName } from '../connect/agent/connection.ts';

@@ -1,5 +1,5 @@
 import { Command, type ErrorOptions, type Help } from 'commander';
-import { wrongUsageFailure } from '../../core/failure.ts';
+import { wrongUsageFailure } from '../../core/errors/failure.ts';
 import { hintForCommand, hintForFlag } from './etcdctl-spellings.ts';
 import type { ExitCodeDescriptions } from './exits.ts';
 import { KubectlHelp, fullCommandName, type Examples } from './help.ts';

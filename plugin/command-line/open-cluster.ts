@@ -1,8 +1,8 @@
 import { existsSync } from 'node:fs';
 import { networkInterfaces } from 'node:os';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { inLines, type Message } from '../../core/advice.ts';
-import { advise, exitCode, Failure, catchFailure, type ExitCode, wrongUsage } from '../../core/failure.ts';
+import { inLines, type Message } from '../../core/errors/advice.ts';
+import { advise, exitCode, Failure, catchFailure, type ExitCode, wrongUsage } from '../../core/errors/failure.ts';
 import { defaultSocketPath } from '../../core/protocol/paths.ts';
 import type { ClusterConnection } from '../connect/agent/connection.ts';
 import type { CommandContext, ClusterAccessFlags, UnconnectedInput } from '../connect/context.ts';

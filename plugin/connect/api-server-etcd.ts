@@ -1,6 +1,6 @@
-import { joinAdvice } from '../../core/advice.ts';
-import { Deadline } from '../../core/deadline.ts';
-import { advise, Failure } from '../../core/failure.ts';
+import { joinAdvice } from '../../core/errors/advice.ts';
+import { Deadline } from '../../core/time/deadline.ts';
+import { advise, Failure } from '../../core/errors/failure.ts';
 import { ApiStatusError } from '../../core/kubernetes/api-status.ts';
 import type { KubeConfig } from './kubeconfig/client-node.ts';
 import { requestJson } from './kubeconfig/request-json.ts';

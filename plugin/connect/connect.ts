@@ -42,7 +42,7 @@ async function connectWithoutSsh(
 ): Promise<ClusterConnection> {
   // Treat an empty KUBECTL_ETCD_ACCESS as unset, as kubectl does with KUBECONFIG.
   if (flags.access !== undefined && flags.access !== '') {
-    return (await import('./agent/access-file.ts')).reachByAccessFile(flags.access, context.signal);
+    return (await import('./agent/access-file.ts')).connectByAccessFile(flags.access, context.signal);
   }
   if (shortcut === 'quickly') return (await import('./quick-read.ts')).connectForQuickRead(flags, context);
   const connection = await (

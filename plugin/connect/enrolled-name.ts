@@ -1,7 +1,7 @@
 /** The cluster's name as its agents know it. A restore replaces the name in Kubernetes, but not the name on the nodes. */
 import { emptyRegistry, mergeRegistries, defaultClusterName } from '../../core/access/register.ts';
 import { accessApi } from '../../core/endpoints/access.ts';
-import { Failure } from '../../core/failure.ts';
+import { Failure } from '../../core/errors/failure.ts';
 import { askEachAgent } from './agent/ask-agents.ts';
 import type { ClusterConnection } from './agent/connection.ts';
 

@@ -3,8 +3,8 @@ import { activeNodeRecords } from '../../core/access/register.ts';
 import { mayHaveEtcdMachines } from '../../core/cluster-view/etcd-machines.ts';
 import { accessApi } from '../../core/endpoints/access.ts';
 import { agentApi } from '../../core/endpoints/agent.ts';
-import { advise, Failure, catchFailure, refusalFailure } from '../../core/failure.ts';
-import { reachByAccessFile } from './agent/access-file.ts';
+import { advise, Failure, catchFailure, refusalFailure } from '../../core/errors/failure.ts';
+import { connectByAccessFile } from './agent/access-file.ts';
 import { askAnyAgent } from './agent/ask-agents.ts';
 import { nodesWithAgent, openSession, type ClusterConnection, type ClusterNodeInfo } from './agent/connection.ts';
 import { clusterNodeFromAddress } from './agent/dial-address.ts';
@@ -65,7 +65,7 @@ export function lacksAccessFile({ reason }: Failure, { access = '' }: ClusterAcc
 /** Uses --access, else this node's own agent, else the access file that matches the kubeconfig. */
 async function connectToAgentPorts(flags: ClusterAccessFlags, context: CommandContext): Promise<ClusterConnection> {
   const { environment, signal } = context;
-  if (flags.access !== undefined && flags.access !== '') return reachByAccessFile(flags.access, signal);
+  if (flags.access !== undefined && flags.access !== '') return connectByAccessFile(flags.access, signal);
   const { localNode } = await inspectLocalNode(environment, signal);
   if (localNode !== undefined && (await isLocalCluster(flags, context, localNode.state.register))) {
     return connectFromNode(localNode, signal);

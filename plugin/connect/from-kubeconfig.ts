@@ -1,9 +1,9 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { activeNodeRecords, type ApiServerRecord } from '../../core/access/register.ts';
-import { inLines } from '../../core/advice.ts';
-import { advise, Failure, catchFailure } from '../../core/failure.ts';
-import { once } from '../../core/once.ts';
-import { quotedCommand } from '../../core/shell.ts';
+import { inLines } from '../../core/errors/advice.ts';
+import { advise, Failure, catchFailure } from '../../core/errors/failure.ts';
+import { once } from '../../core/async/once.ts';
+import { quotedCommand } from '../../core/text/shell.ts';
 import { formatCount } from '../report/format-count.ts';
 import type { Terminal } from '../report/terminal.ts';
 import { accessDirectory, loadAccessFiles, findAccessFile, type LoadedAccessFile } from './agent/access-directory.ts';

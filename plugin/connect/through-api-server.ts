@@ -1,4 +1,4 @@
-import { Failure } from '../../core/failure.ts';
+import { Failure } from '../../core/errors/failure.ts';
 import type { ConnectionBy } from './agent/connection.ts';
 import type { KubernetesClusterClient, DiscoveredCluster } from './kubeconfig/cluster.ts';
 

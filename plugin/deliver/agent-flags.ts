@@ -1,4 +1,4 @@
-import { advise, wrongUsageFailure } from '../../core/failure.ts';
+import { advise, wrongUsageFailure } from '../../core/errors/failure.ts';
 import { parseMetricsAddress } from '../../core/protocol/metrics-address.ts';
 import type { ConnectionFlags } from '../connect/context.ts';
 

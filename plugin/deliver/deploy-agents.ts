@@ -1,9 +1,9 @@
 import type { ApiServerRecord } from '../../core/access/register.ts';
 import { agentApi } from '../../core/endpoints/agent.ts';
 import { inspectionApi } from '../../core/endpoints/inspection.ts';
-import { wrongUsage, advise, Failure, catchFailure, refusalFailure } from '../../core/failure.ts';
-import { omitUndefined } from '../../core/defined.ts';
-import { hostAndPort, isLoopback } from '../../core/url.ts';
+import { wrongUsage, advise, Failure, catchFailure, refusalFailure } from '../../core/errors/failure.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
+import { hostAndPort, isLoopback } from '../../core/network/url.ts';
 import { fetchAgentReports } from '../cluster/ask-agent.ts';
 import { isAgentReport } from '../cluster/inspect-cluster.ts';
 import { accessDirectory, loadAccessFiles } from '../connect/agent/access-directory.ts';

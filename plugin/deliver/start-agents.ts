@@ -2,7 +2,7 @@
 import type { Duplex } from 'node:stream';
 import type { ApiServerRecord, AgentRegistry } from '../../core/access/register.ts';
 import { accessApi } from '../../core/endpoints/access.ts';
-import { advise, asFailure, Failure } from '../../core/failure.ts';
+import { advise, asFailure, Failure } from '../../core/errors/failure.ts';
 import { RemoteSession, type AgentSession } from '../connect/agent/agent-session.ts';
 import type { ClusterNodeInfo } from '../connect/agent/connection.ts';
 import type { CommandContext } from '../connect/context.ts';

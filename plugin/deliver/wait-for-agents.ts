@@ -1,8 +1,8 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { inLines } from '../../core/advice.ts';
-import { Failure } from '../../core/failure.ts';
+import { inLines } from '../../core/errors/advice.ts';
+import { Failure } from '../../core/errors/failure.ts';
 import type { AgentReport } from '../../core/protocol/messages.ts';
-import { programVersion } from '../../core/version.ts';
+import { programVersion } from '../../core/versions/version.ts';
 import { fetchAgentReports } from '../cluster/ask-agent.ts';
 import { isAgentReport } from '../cluster/inspect-cluster.ts';
 import type { ClusterNodeInfo, ClusterConnection } from '../connect/agent/connection.ts';

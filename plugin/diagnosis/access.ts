@@ -10,8 +10,8 @@ import {
 import type { AccessState } from '../../core/access/messages.ts';
 import { isSameAuthority } from '../../core/access/read-certificate.ts';
 import { type AgentRegistry, mergeRegistries, emptyRegistry, activeNodeRecords } from '../../core/access/register.ts';
-import type { Message } from '../../core/advice.ts';
-import { advise, Failure, formatFailureSummary } from '../../core/failure.ts';
+import type { Message } from '../../core/errors/advice.ts';
+import { advise, Failure, formatFailureSummary } from '../../core/errors/failure.ts';
 import { recordedAdvice } from '../../core/protocol/failure-record.ts';
 import { isPodWaitingForAgentBinary } from '../connect/agent/link-failure.ts';
 import type { ClusterConnection } from '../connect/agent/connection.ts';

@@ -9,9 +9,9 @@ import {
   withCondition,
   joinAdvice,
   kubeadmPhaseStep,
-} from '../../core/advice.ts';
-import { omitUndefined } from '../../core/defined.ts';
-import { quotedCommand } from '../../core/shell.ts';
+} from '../../core/errors/advice.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
+import { quotedCommand } from '../../core/text/shell.ts';
 import { reachableNode, reachableNodes, type Cluster } from '../cluster/cluster.ts';
 import { withEtcdFlag } from '../cluster/other-etcd.ts';
 import { adaptAdviceToInstaller } from '../distributions/advice.ts';

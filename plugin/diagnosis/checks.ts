@@ -2,7 +2,7 @@
  * The checks that a healthy cluster must pass, and their results. The lack of a finding doesn't count as a pass. Pure.
  */
 import { factNames, facts, type FactName } from '../../core/facts/facts.ts';
-import { isOneOf } from '../../core/failure.ts';
+import { isOneOf } from '../../core/errors/failure.ts';
 import type { KubernetesHealth, NodeCheckName } from '../../core/protocol/kubernetes-health.ts';
 import { reachableNodes, type Cluster } from '../cluster/cluster.ts';
 import { sortBySeverity, type Finding } from './finding.ts';

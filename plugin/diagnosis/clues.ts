@@ -1,10 +1,10 @@
 /** Turns a component's recent errors and failed dependency tests into evidence and repair steps. Pure. */
-import type { Advice, AdviceStep } from '../../core/advice.ts';
+import type { Advice, AdviceStep } from '../../core/errors/advice.ts';
 import { type Component, isMisconfigured } from '../../core/protocol/control-plane.ts';
 import type { ComponentEvidence, DependencyTest, RepeatedError } from '../../core/protocol/evidence.ts';
-import { quotedCommand, withStartLimitReset } from '../../core/shell.ts';
-import { diskCauseInMessage } from '../../core/system-errors.ts';
-import { hostAndPort } from '../../core/url.ts';
+import { quotedCommand, withStartLimitReset } from '../../core/text/shell.ts';
+import { diskCauseInMessage } from '../../core/errors/system-errors.ts';
+import { hostAndPort } from '../../core/network/url.ts';
 import type { Cluster, ReachableNode } from '../cluster/cluster.ts';
 import { componentDisplayName } from '../cluster/control-plane.ts';
 import { formatCount } from '../report/format-count.ts';

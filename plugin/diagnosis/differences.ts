@@ -4,12 +4,12 @@
  * that are most likely to be the cause. Pure.
  */
 import { posix } from 'node:path';
-import { type AdviceStep, asAlternative, stepRunsAnyCommand, toAdviceStep } from '../../core/advice.ts';
-import { compareVersions, parseVersion } from '../../core/etcd-versions.ts';
-import { hiddenPlaceholder } from '../../core/harmless-values.ts';
+import { type AdviceStep, asAlternative, stepRunsAnyCommand, toAdviceStep } from '../../core/errors/advice.ts';
+import { compareVersions, parseVersion } from '../../core/versions/etcd-versions.ts';
+import { hiddenPlaceholder } from '../../core/text/harmless-values.ts';
 import type { ComparedFile } from '../../core/protocol/configuration.ts';
 import { type Component, type ComponentFault, isComponentHealthy } from '../../core/protocol/control-plane.ts';
-import { quotedCommand, withStartLimitReset } from '../../core/shell.ts';
+import { quotedCommand, withStartLimitReset } from '../../core/text/shell.ts';
 import { type Cluster, type ReachableNode, reachableNodes } from '../cluster/cluster.ts';
 import type { RepairStep } from '../repairs/repair.ts';
 import { formatTime } from '../report/units.ts';

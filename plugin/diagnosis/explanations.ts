@@ -1,5 +1,5 @@
 /** A table of which findings can cause which other findings. `causes.ts` applies it. Pure. */
-import { stepRunsAnyCommand, toAdviceStep } from '../../core/advice.ts';
+import { stepRunsAnyCommand, toAdviceStep } from '../../core/errors/advice.ts';
 import { reachableNodes } from '../cluster/cluster.ts';
 import {
   blockersOfEtcd,

@@ -1,5 +1,5 @@
-import { distinctSteps, adviceText, type Advice, toAdviceStep } from '../../core/advice.ts';
-import { exitCode, type ExitCode, type Failure } from '../../core/failure.ts';
+import { distinctSteps, adviceText, type Advice, toAdviceStep } from '../../core/errors/advice.ts';
+import { exitCode, type ExitCode, type Failure } from '../../core/errors/failure.ts';
 import type { Cluster } from '../cluster/cluster.ts';
 import { withoutUnjustified } from '../repairs/justification.ts';
 import type { RepairStep } from '../repairs/repair.ts';

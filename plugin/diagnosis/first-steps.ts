@@ -1,7 +1,7 @@
 /** Steps that several rules put before their repairs. Pure. */
-import type { Advice } from '../../core/advice.ts';
+import type { Advice } from '../../core/errors/advice.ts';
 import type { MemberGroup } from '../../core/cluster-view/member-groups.ts';
-import { omitUndefined } from '../../core/defined.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
 import { memberDisplayName, snapshotSourceNodes, type MemberObservation, type Cluster } from '../cluster/cluster.ts';
 import { guessSshDestination } from '../connect/ssh/guess-destinations.ts';
 import { repairStep } from '../repairs/repair.ts';

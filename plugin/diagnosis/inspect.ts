@@ -3,7 +3,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { inspectionApi } from '../../core/endpoints/inspection.ts';
 import { backupDiscoveryApi } from '../../core/endpoints/node-files.ts';
 import { type FactName, factNames, facts, timeoutMsOf } from '../../core/facts/facts.ts';
-import { Failure, catchFailure } from '../../core/failure.ts';
+import { Failure, catchFailure } from '../../core/errors/failure.ts';
 import { parseObjectKey } from '../../core/kubernetes/key-name.ts';
 import { addUnreadableExample, type UnreadableObjects } from '../../core/protocol/inspection.ts';
 import { findBrokenLinks } from '../cluster/agent-links.ts';

@@ -4,7 +4,7 @@
  */
 import { posix } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
-import type { Advice } from '../../core/advice.ts';
+import type { Advice } from '../../core/errors/advice.ts';
 import {
   isFromNewerCluster,
   logStartsFromEmptyCluster,
@@ -21,7 +21,7 @@ import { hasMajority, type NodeDataCopy } from '../../core/cluster-view/member-g
 import { memberGroupOfNode } from '../../core/cluster-view/view.ts';
 import { formatNodeFileUrl } from '../../core/protocol/found-backups.ts';
 import { type MassDeletion, type MemberDataCopy, defaultDataDir } from '../../core/protocol/node-data.ts';
-import { quotedCommand } from '../../core/shell.ts';
+import { quotedCommand } from '../../core/text/shell.ts';
 import { type Cluster, type ReachableNode } from '../cluster/cluster.ts';
 import { chooseSurvivor } from '../cluster/survivors/choose-survivor.ts';
 import type { Justification, MemberLoss } from '../repairs/justification.ts';

@@ -1,5 +1,5 @@
 /** Describes the members for the findings about quorum. Pure. */
-import { type Advice, splitLines } from '../../core/advice.ts';
+import { type Advice, splitLines } from '../../core/errors/advice.ts';
 import {
   mayShareRaftHistory,
   wouldOverwrite,
@@ -9,7 +9,7 @@ import {
 } from '../../core/cluster-view/compare-data.ts';
 import { findUnreplicatedWrites, listMemberDataCopies } from '../../core/cluster-view/hazards.ts';
 import { hasMajority, type NodeDataCopy } from '../../core/cluster-view/member-groups.ts';
-import { Failure, formatFailureSummary } from '../../core/failure.ts';
+import { Failure, formatFailureSummary } from '../../core/errors/failure.ts';
 import { memberDisplayName, reachableNodes, type Cluster, reachableNode } from '../cluster/cluster.ts';
 import { isPodWaitingForAgentBinary } from '../connect/agent/link-failure.ts';
 import { type DataFault, justifiedBy, type Justification, type MemberLoss } from '../repairs/justification.ts';

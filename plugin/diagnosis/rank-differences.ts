@@ -2,7 +2,7 @@
  * Ranks the differences between a node's configuration and its reference configurations, by how likely each is to have
  * caused the problem. Pure.
  */
-import { hiddenPlaceholder } from '../../core/harmless-values.ts';
+import { hiddenPlaceholder } from '../../core/text/harmless-values.ts';
 import {
   type ComparedFile,
   compareSettings,

@@ -1,5 +1,5 @@
 /** Formats backup problems for reports and for JSON output. */
-import { adviceText } from '../../core/advice.ts';
+import { adviceText } from '../../core/errors/advice.ts';
 import type { ScheduleAssessment } from '../../core/backup/assess.ts';
 import type { BackupProblem, BackupVerdict } from '../../core/backup/verdict.ts';
 import { formatAge } from '../report/units.ts';

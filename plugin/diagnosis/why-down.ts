@@ -1,5 +1,5 @@
 /** Explains why a member is down, from its node's report and its files. Its log only adds a hint. Pure. */
-import type { Advice } from '../../core/advice.ts';
+import type { Advice } from '../../core/errors/advice.ts';
 import { isEmptyCopy } from '../../core/cluster-view/compare-data.ts';
 import { unreachablePeerUrls, findNodeObservation, whyUnsafeToStart } from '../../core/cluster-view/hazards.ts';
 import type { ClusterView } from '../../core/cluster-view/view.ts';

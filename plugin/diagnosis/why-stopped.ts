@@ -2,14 +2,14 @@
  * Works out from a node's report why its etcd stopped, and what to do. We quote etcd's last error here, but don't
  * interpret it. Pure.
  */
-import type { Advice } from '../../core/advice.ts';
-import { formatFailureSummary } from '../../core/failure.ts';
+import type { Advice } from '../../core/errors/advice.ts';
+import { formatFailureSummary } from '../../core/errors/failure.ts';
 import { recordedAdvice } from '../../core/protocol/failure-record.ts';
 import type { NodeDetails } from '../../core/protocol/inspection.ts';
 import { etcdAuthHint } from '../../core/protocol/auth-required.ts';
-import { quotedCommand } from '../../core/shell.ts';
-import { diskCauseTexts } from '../../core/system-advice.ts';
-import { isOutOfSpace } from '../../core/system-errors.ts';
+import { quotedCommand } from '../../core/text/shell.ts';
+import { diskCauseTexts } from '../../core/errors/system-advice.ts';
+import { isOutOfSpace } from '../../core/errors/system-errors.ts';
 import { findRejectedHost } from '../cluster/certificate-problems.ts';
 import { type DataFault, justifiedBy, type Justification } from '../repairs/justification.ts';
 import { repairStep } from '../repairs/repair.ts';

@@ -2,12 +2,12 @@
  * Hands a repair over to the installer that manages etcd, if there is one. Commands that would edit etcd's files check
  * for an installer after inspecting the nodes, and print its procedure instead of running.
  */
-import type { Message } from '../../core/advice.ts';
+import type { Message } from '../../core/errors/advice.ts';
 import type { SnapshotFacts } from '../../core/backup/examine.ts';
-import { omitUndefined } from '../../core/defined.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
 import { installerApi } from '../../core/endpoints/installer.ts';
-import { minorOf } from '../../core/etcd-versions.ts';
-import { advise, Failure, refusalFailure, nothingTouched } from '../../core/failure.ts';
+import { minorOf } from '../../core/versions/etcd-versions.ts';
+import { advise, Failure, refusalFailure, nothingTouched } from '../../core/errors/failure.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
 import { installerSnapshotPath } from '../../core/protocol/installer-snapshot-path.ts';
 import type { InstallerNodeSetup } from '../../core/protocol/distributions.ts';

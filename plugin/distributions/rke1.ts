@@ -1,5 +1,5 @@
-import { advise } from '../../core/failure.ts';
-import { quotedCommand } from '../../core/shell.ts';
+import { advise } from '../../core/errors/failure.ts';
+import { quotedCommand } from '../../core/text/shell.ts';
 import {
   allServers,
   snapshotRecoveryInstructions,

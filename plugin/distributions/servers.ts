@@ -1,6 +1,6 @@
 /** Converts node states into the input for an installer's guide. Pure. */
 import { nodeOfMember, type NodeAddresses } from '../../core/cluster-view/node-of-member.ts';
-import { omitUndefined } from '../../core/defined.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
 import type { InstallerNodeSetup } from '../../core/protocol/distributions.ts';
 import type { EtcdSetup, Installer } from '../../core/protocol/messages.ts';

@@ -1,7 +1,7 @@
 import * as v from 'valibot';
 import type { ValueToDecode } from '../../core/backup/open-messages.ts';
 import { scratchClusterApi } from '../../core/endpoints/scratch-cluster.ts';
-import { Failure, messageOf } from '../../core/failure.ts';
+import { Failure, messageOf } from '../../core/errors/failure.ts';
 import { groupResourceOf } from '../../core/kubernetes/api-group.ts';
 import { ignoreNotFound } from '../../core/kubernetes/api-status.ts';
 import { stringifyLosslessJson } from '../../core/kubernetes/exact-json.ts';

@@ -1,10 +1,10 @@
-import { Failure, messageOf } from '../../core/failure.ts';
+import { Failure, messageOf } from '../../core/errors/failure.ts';
 import { isConflict } from '../../core/kubernetes/api-status.ts';
 import { isObject } from '../../core/kubernetes/decode-message.ts';
 import type { Json } from '../../core/kubernetes/exact-json.ts';
 import type { ParsedObjectKey } from '../../core/kubernetes/key-name.ts';
 import { type StoredObject, protobufMagic } from '../../core/kubernetes/object.ts';
-import { readFields } from '../../core/protobuf.ts';
+import { readFields } from '../../core/encoding/protobuf.ts';
 import type { ConnectionFlags } from '../connect/context.ts';
 import { apiFailure } from '../connect/kubeconfig/api-failure.ts';
 import { loadKubeConfig } from '../connect/kubeconfig/connection.ts';

@@ -7,9 +7,9 @@ import { mkdir, open, readdir, rename, rm, stat } from 'node:fs/promises';
 import * as path from 'node:path';
 import { crc32 } from 'node:zlib';
 import * as v from 'valibot';
-import { Failure, systemErrorCode } from '../../core/failure.ts';
+import { Failure, systemErrorCode } from '../../core/errors/failure.ts';
 import { openFile, type RandomAccessSource } from '../../core/files/source.ts';
-import { flatten } from '../../core/flatten.ts';
+import { flatten } from '../../core/async/flatten.ts';
 import type { KeySortBuffer } from '../../core/keyspace/key-run.ts';
 import {
   readKey,

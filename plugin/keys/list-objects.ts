@@ -1,5 +1,5 @@
-import { omitUndefined } from '../../core/defined.ts';
-import { wrongUsage, advise, exitCode, Failure, type ExitCode } from '../../core/failure.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
+import { wrongUsage, advise, exitCode, Failure, type ExitCode } from '../../core/errors/failure.ts';
 import {
   resourceKeyPrefixes,
   parseObjectKey,

@@ -1,13 +1,13 @@
 import { KeyValueReader } from '../../core/database/key-value-stream.ts';
 import { agentApi } from '../../core/endpoints/agent.ts';
 import type { AgentRequest } from '../../core/endpoints/endpoint.ts';
-import { advise, Failure } from '../../core/failure.ts';
-import { flatten } from '../../core/flatten.ts';
+import { advise, Failure } from '../../core/errors/failure.ts';
+import { flatten } from '../../core/async/flatten.ts';
 import { decodeJson, type DecodeErrorContext } from '../../core/protocol/decode.ts';
 import { KeyRecordReader, readRecords, type RecordReader } from '../../core/protocol/key-records.ts';
 import { keyListingSource, type KeyListingSource } from '../../core/protocol/messages.ts';
 import { keysSourceHeader, type KeysQuery } from '../../core/protocol/paths.ts';
-import { quotedCommand } from '../../core/shell.ts';
+import { quotedCommand } from '../../core/text/shell.ts';
 import type { AgentSession, StreamingResponse } from '../connect/agent/agent-session.ts';
 import { openFirstRespondingSession } from '../connect/agent/first-answer.ts';
 import { connectDirectlyIfAuthorized, type ClusterConnection } from '../connect/agent/connection.ts';

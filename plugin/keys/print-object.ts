@@ -1,5 +1,5 @@
-import type { Message } from '../../core/advice.ts';
-import { advise, Failure } from '../../core/failure.ts';
+import type { Message } from '../../core/errors/advice.ts';
+import { advise, Failure } from '../../core/errors/failure.ts';
 import { isObject } from '../../core/kubernetes/decode-message.ts';
 import type { Json } from '../../core/kubernetes/exact-json.ts';
 import { parseObjectKey } from '../../core/kubernetes/key-name.ts';

@@ -1,5 +1,5 @@
 import { open } from 'node:fs/promises';
-import { asFailure } from '../../core/failure.ts';
+import { asFailure } from '../../core/errors/failure.ts';
 import type { KeyspaceUsage, UsageEntry, ObjectStorageUsage } from '../../core/keyspace/usage.ts';
 import { glyphs } from '../report/glyphs.ts';
 import { formatValue, parseOutputFormat } from '../report/output.ts';

@@ -2,7 +2,7 @@ import type { Database } from '../../core/bbolt/database.ts';
 import { openDatabase } from '../../core/database/open-database.ts';
 import type { RandomAccessSource } from '../../core/files/source.ts';
 import { readValue, type KeyRecord } from '../../core/keyspace/keyspace.ts';
-import { quotedCommand } from '../../core/shell.ts';
+import { quotedCommand } from '../../core/text/shell.ts';
 import { Progress } from '../report/progress.ts';
 import { openSalvagedSnapshot } from '../salvage/open-salvaged.ts';
 import { openSnapshot, type SnapshotReadInput } from '../snapshot-source/open-snapshot.ts';

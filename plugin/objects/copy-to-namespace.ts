@@ -1,6 +1,6 @@
 /** `--to-namespace`: turns old objects into copies that don't interfere with the originals. Pure. */
-import { omitUndefined } from '../../core/defined.ts';
-import { wrongUsageFailure } from '../../core/failure.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
+import { wrongUsageFailure } from '../../core/errors/failure.ts';
 import { isObject } from '../../core/kubernetes/decode-message.ts';
 import { getStringAtPath, getValueAtPath, type FieldPath } from '../../core/kubernetes/fields.ts';
 import type { ObjectsToRestore } from './find-old-objects.ts';

@@ -1,5 +1,12 @@
-import { omitUndefined } from '../../core/defined.ts';
-import { wrongUsage, advise, Failure, catchFailure, refusalFailure, nothingTouched } from '../../core/failure.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
+import {
+  wrongUsage,
+  advise,
+  Failure,
+  catchFailure,
+  refusalFailure,
+  nothingTouched,
+} from '../../core/errors/failure.ts';
 import { parseEncryptedValueHeader } from '../../core/kubernetes/encryption.ts';
 import { getStringAtPath, getValueAtPath } from '../../core/kubernetes/fields.ts';
 import {

@@ -4,8 +4,8 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises';
 import * as v from 'valibot';
-import { omitUndefined } from '../../core/defined.ts';
-import { advise, exitCode, Failure } from '../../core/failure.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
+import { advise, exitCode, Failure } from '../../core/errors/failure.ts';
 import { httpStatusOf, ignoreNotFound } from '../../core/kubernetes/api-status.ts';
 import { getStringAtPath, getValueAtPath } from '../../core/kubernetes/fields.ts';
 import { isNoResponseFailure, verboseAdvice } from '../connect/kubeconfig/api-failure.ts';

@@ -1,5 +1,5 @@
-import { omitUndefined } from '../../core/defined.ts';
-import { Failure } from '../../core/failure.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
+import { Failure } from '../../core/errors/failure.ts';
 import { parseObjectKey } from '../../core/kubernetes/key-name.ts';
 import { decodeObject } from '../../core/kubernetes/object.ts';
 import type { CommandInput, ClusterAccessFlags } from '../connect/context.ts';

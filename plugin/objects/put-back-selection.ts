@@ -1,5 +1,5 @@
 /** Decides which objects of a namespace are put back, and in which order. Pure. */
-import { omitUndefined } from '../../core/defined.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
 import { isObject } from '../../core/kubernetes/decode-message.ts';
 import { getStringAtPath, getValueAtPath } from '../../core/kubernetes/fields.ts';
 import type { ObjectToRestore } from './old-object.ts';

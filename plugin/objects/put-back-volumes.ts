@@ -3,8 +3,8 @@
  * releases the volume and applies its reclaim policy. A `claimRef` without a UID only reserves the volume, which is
  * always safe.
  */
-import { omitUndefined } from '../../core/defined.ts';
-import { advise, refusalFailure } from '../../core/failure.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
+import { advise, refusalFailure } from '../../core/errors/failure.ts';
 import { getStringAtPath, getValueAtPath } from '../../core/kubernetes/fields.ts';
 import type { ObjectToRestore } from './old-object.ts';
 import { userSettableFields, listFieldDifferences, withFieldValue, type ObjectToApply } from './put-back-form.ts';

@@ -1,5 +1,5 @@
 /** Builds a plan's assumptions from the inspection. Pure. */
-import { omitUndefined } from '../../core/defined.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
 import { anyMemberId } from '../../core/operation/assumptions.ts';
 import { type NodeState, type PartialNodeState } from '../../core/operation/messages.ts';
 import type { PlanAssumption, Phase, NodeAssumption, Plan } from '../../core/operation/plan.ts';

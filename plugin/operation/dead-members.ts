@@ -1,4 +1,4 @@
-import { advise, Failure, refusalFailure } from '../../core/failure.ts';
+import { advise, Failure, refusalFailure } from '../../core/errors/failure.ts';
 import { allSteps, type Plan } from '../../core/operation/plan.ts';
 import type { MemberWithStatus } from '../../core/protocol/messages.ts';
 import { inspectCluster } from '../cluster/inspect-cluster.ts';

@@ -1,8 +1,8 @@
 import { isUnreachable } from '../../core/coordination/agents.ts';
-import { Deadline } from '../../core/deadline.ts';
+import { Deadline } from '../../core/time/deadline.ts';
 import { agentApi } from '../../core/endpoints/agent.ts';
 import { ignoringReply } from '../../core/endpoints/endpoint.ts';
-import { Failure, refusalFailure } from '../../core/failure.ts';
+import { Failure, refusalFailure } from '../../core/errors/failure.ts';
 import type { Phase } from '../../core/operation/plan.ts';
 import { askAgent } from '../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../connect/agent/connection.ts';

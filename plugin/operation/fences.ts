@@ -4,11 +4,11 @@
  */
 import type { AccessState } from '../../core/access/messages.ts';
 import { activeFences, activeNodeRecords, type FenceRecord, hasEnrolledAgent } from '../../core/access/register.ts';
-import type { Message } from '../../core/advice.ts';
+import type { Message } from '../../core/errors/advice.ts';
 import { formerMemberOn } from '../../core/cluster-view/bare-machines.ts';
 import type { NodeAddresses } from '../../core/cluster-view/node-of-member.ts';
-import { omitUndefined } from '../../core/defined.ts';
-import { advise } from '../../core/failure.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
+import { advise } from '../../core/errors/failure.ts';
 import { agentCan, type NodeState } from '../../core/operation/messages.ts';
 import type { Plan } from '../../core/operation/plan.ts';
 import type { Stranger } from '../cluster/strangers.ts';

@@ -1,7 +1,7 @@
 /** User-facing wording for each kind of operation. */
 import { randomInt } from 'node:crypto';
-import type { Message } from '../../core/advice.ts';
-import { advise } from '../../core/failure.ts';
+import type { Message } from '../../core/errors/advice.ts';
+import { advise } from '../../core/errors/failure.ts';
 import { operationKinds, type OperationKind } from '../../core/operation/kinds.ts';
 import type { Plan } from '../../core/operation/plan.ts';
 

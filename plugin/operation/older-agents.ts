@@ -5,7 +5,7 @@
 import * as v from 'valibot';
 import { ignoringReply } from '../../core/endpoints/endpoint.ts';
 import { operationApi } from '../../core/endpoints/operations.ts';
-import { catchFailure, Failure } from '../../core/failure.ts';
+import { catchFailure, Failure } from '../../core/errors/failure.ts';
 import { anyMemberId, plan as planSchema, type Plan } from '../../core/operation/plan.ts';
 import {
   assertNoUnknownFields,

@@ -1,9 +1,9 @@
 /** Asks every node whether it has what the whole operation needs, before anything is changed. */
-import type { Message } from '../../core/advice.ts';
+import type { Message } from '../../core/errors/advice.ts';
 import { controlPlaneApi } from '../../core/endpoints/control-plane.ts';
 import { nodeStateApi } from '../../core/endpoints/node-state.ts';
 import { operationApi } from '../../core/endpoints/operations.ts';
-import { advise, exitCode, Failure } from '../../core/failure.ts';
+import { advise, exitCode, Failure } from '../../core/errors/failure.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
 import { preflightRequestFor } from '../../core/operation/needs-of.ts';
 import type { NodeRequirement, PreflightRequest } from '../../core/operation/needs.ts';
@@ -15,7 +15,7 @@ import {
 } from '../../core/operation/unmet-space.ts';
 import { isMisconfigured } from '../../core/protocol/control-plane.ts';
 import { failureFromRecord } from '../../core/protocol/failure-record.ts';
-import { upgradeAgentsAdvice } from '../../core/upgrade-advice.ts';
+import { upgradeAgentsAdvice } from '../../core/versions/upgrade-advice.ts';
 import { askAgent, askEachNode } from '../connect/agent/ask-agents.ts';
 import type { ClusterNodeInfo, ClusterConnection } from '../connect/agent/connection.ts';
 import type { CommandContext } from '../connect/context.ts';

@@ -1,4 +1,4 @@
-import { advise, Failure } from '../../core/failure.ts';
+import { advise, Failure } from '../../core/errors/failure.ts';
 import type { OperationProgressEvent, RunDirection } from '../../core/operation/coordinator-messages.ts';
 import type { Phase, Plan } from '../../core/operation/plan.ts';
 import type { Terminal } from '../report/terminal.ts';

@@ -1,6 +1,6 @@
 import * as v from 'valibot';
-import { joinAdvice, type Message } from '../../core/advice.ts';
-import { advise } from '../../core/failure.ts';
+import { joinAdvice, type Message } from '../../core/errors/advice.ts';
+import { advise } from '../../core/errors/failure.ts';
 import { defragResult, type DefragResult, type JournalRecord } from '../../core/operation/journal.ts';
 import { allSteps, type Plan } from '../../core/operation/plan.ts';
 import { formatValue, type OutputFormat } from '../report/output.ts';

@@ -1,11 +1,11 @@
-import { inLines, Instructions, type Message } from '../../core/advice.ts';
+import { inLines, Instructions, type Message } from '../../core/errors/advice.ts';
 import { isUnreachable } from '../../core/coordination/agents.ts';
-import { exitCode, type ExitCode, advise, Failure, formatFailureSummary } from '../../core/failure.ts';
+import { exitCode, type ExitCode, advise, Failure, formatFailureSummary } from '../../core/errors/failure.ts';
 import type { OperationGoal, OperationResult } from '../../core/operation/coordinator-messages.ts';
 import { hadNoData, type Plan } from '../../core/operation/plan.ts';
 import { failureFromRecord } from '../../core/protocol/failure-record.ts';
 import type { FailureRecord } from '../../core/protocol/messages.ts';
-import type { Reason } from '../../core/reasons.ts';
+import type { Reason } from '../../core/errors/reasons.ts';
 import type { OutputFormat } from '../report/output.ts';
 import type { ReviewedPlan } from '../safety/review.ts';
 import { executeOperation, type ExecuteOperationOptions } from './coordination/execute-operation.ts';

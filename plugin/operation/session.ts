@@ -1,9 +1,9 @@
 import type * as v from 'valibot';
-import { inLines } from '../../core/advice.ts';
+import { inLines } from '../../core/errors/advice.ts';
 import { ignoreUnsupportedRequest, type AgentConnections } from '../../core/coordination/agents.ts';
 import { closeOperationOnNodes } from '../../core/coordination/requests.ts';
 import { operationApi } from '../../core/endpoints/operations.ts';
-import { advise, catchFailure, Failure } from '../../core/failure.ts';
+import { advise, catchFailure, Failure } from '../../core/errors/failure.ts';
 import type { OperationOutcome } from '../../core/operation/journal.ts';
 import type { operationsReply, StoredOperation } from '../../core/operation/messages.ts';
 import { plan as planSchema, type Plan } from '../../core/operation/plan.ts';

@@ -2,18 +2,18 @@
  * Runs a plan from this process, for members without a node. There is nowhere to keep a journal, so it supports only
  * steps that need no undo, and that are safe to repeat by running the command again.
  */
-import { omitUndefined } from '../../core/defined.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
 import { askMember } from '../../core/etcd/inspect-member.ts';
 import type { MemberEndpoint } from '../../core/etcd/member-client.ts';
 import { whyNotServing } from '../../core/etcd/other-member.ts';
 import { memberNotRespondingFailure } from '../../core/etcd/silent-member.ts';
-import { advise, Failure, messageOf, nothingTouched, refusalFailure } from '../../core/failure.ts';
+import { advise, Failure, messageOf, nothingTouched, refusalFailure } from '../../core/errors/failure.ts';
 import { defragmentMember } from '../../core/member/defragment.ts';
 import { clearAlarms, compactAllHistory } from '../../core/member/free-space.ts';
 import type { DefragResult, JournalRecord } from '../../core/operation/journal.ts';
 import { allSteps, type NodeStep, type Plan } from '../../core/operation/plan.ts';
-import { keepPolling, pollUntil } from '../../core/poll.ts';
-import { scaledDelayMs } from '../../core/time-scale.ts';
+import { keepPolling, pollUntil } from '../../core/time/poll.ts';
+import { scaledDelayMs } from '../../core/time/time-scale.ts';
 import type { GivenEndpoint } from '../connect/agent/connection.ts';
 import { abortable } from '../connect/agent/dial-address.ts';
 import type { CommandContext } from '../connect/context.ts';

@@ -1,6 +1,6 @@
-import { distinctMessages, joinAdvice, type Message } from '../../core/advice.ts';
+import { distinctMessages, joinAdvice, type Message } from '../../core/errors/advice.ts';
 import { maintenanceApi } from '../../core/endpoints/maintenance.ts';
-import { advise, exitCode, refusalFailure, type ExitCode } from '../../core/failure.ts';
+import { advise, exitCode, refusalFailure, type ExitCode } from '../../core/errors/failure.ts';
 import { parseAlarms, type RaisedAlarm } from '../../core/protocol/alarm-text.ts';
 import {
   isDatabaseNearQuota,

@@ -1,9 +1,9 @@
 /** Finds out whether Cluster API manages the machines, and tells the user to pause it during a repair. */
-import { inLines, type Message } from '../../core/advice.ts';
+import { inLines, type Message } from '../../core/errors/advice.ts';
 import { KeyValueReader } from '../../core/database/key-value-stream.ts';
-import { Deadline } from '../../core/deadline.ts';
+import { Deadline } from '../../core/time/deadline.ts';
 import { agentApi } from '../../core/endpoints/agent.ts';
-import { advise } from '../../core/failure.ts';
+import { advise } from '../../core/errors/failure.ts';
 import { type ClusterApiOwner, clusterApiOwnerOf, nodeKeyPrefix } from '../../core/kubernetes/cluster-api.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
 import type { Plan } from '../../core/operation/plan.ts';

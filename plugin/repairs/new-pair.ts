@@ -8,7 +8,7 @@ import {
 import type { StepOfKind } from '../../core/operation/plan.ts';
 import type { CertificateReport, CertificateRole } from '../../core/protocol/inspection.ts';
 import type { EtcdSetup } from '../../core/protocol/messages.ts';
-import { hostOf } from '../../core/url.ts';
+import { hostOf } from '../../core/network/url.ts';
 
 export type KeyPairToIssue = StepOfKind<'issue-certificates'>['pairs'][number];
 export type KeyPairReplacement = StepOfKind<'exchange-certificates'>['pairs'][number];

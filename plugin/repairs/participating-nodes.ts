@@ -1,5 +1,5 @@
 /** Chooses the nodes on which to open an operation that was planned from the doctor's inspection. Pure. */
-import { refusalFailure, type Failure } from '../../core/failure.ts';
+import { refusalFailure, type Failure } from '../../core/errors/failure.ts';
 import { reachableNodes, type ReachableNode, type Cluster } from '../cluster/cluster.ts';
 
 /**

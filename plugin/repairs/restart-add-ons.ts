@@ -1,5 +1,5 @@
 /** Extends a plan to restart static pods, such as kube-vip, when it replaces a file that they read. Pure. */
-import { advise } from '../../core/failure.ts';
+import { advise } from '../../core/errors/failure.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
 import { allSteps, type NodeStep, type Phase, type Plan } from '../../core/operation/plan.ts';
 

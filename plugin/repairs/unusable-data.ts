@@ -1,6 +1,6 @@
 /** Recognizes a member whose data is unusable, so that no new setting, certificate or address can start it. Pure. */
 import type { NodeState } from '../../core/operation/messages.ts';
-import type { Reason } from '../../core/reasons.ts';
+import type { Reason } from '../../core/errors/reasons.ts';
 
 const damageReasons = new Set<Reason | undefined>([
   'member-damaged',

@@ -1,6 +1,6 @@
 import { createInterface } from 'node:readline/promises';
-import { wrongUsage, advise, exitCode, Failure, refusalFailure, nothingTouched } from '../../core/failure.ts';
-import { quotedCommand, userCommand } from '../../core/shell.ts';
+import { wrongUsage, advise, exitCode, Failure, refusalFailure, nothingTouched } from '../../core/errors/failure.ts';
+import { quotedCommand, userCommand } from '../../core/text/shell.ts';
 import type { Terminal, Prompts } from './terminal.ts';
 
 /** Flags that confirm a destructive command instead of the prompt. */

@@ -1,5 +1,5 @@
 /** etcdctl's output formats (`-w`). Scripts parse them, so every space and rounding rule is etcdctl's. */
-import { wrongUsage, wrongUsageFailure } from '../../core/failure.ts';
+import { wrongUsage, wrongUsageFailure } from '../../core/errors/failure.ts';
 import { jsonText } from './output.ts';
 import { toSingleLine } from './text.ts';
 

@@ -2,8 +2,8 @@
  * Renders errors for the user. As in kubectl, they are text even with `-o json`, and standard output holds only
  * results.
  */
-import { splitLines, type Message } from '../../core/advice.ts';
-import { advise, Failure, messageOf, systemErrorCode } from '../../core/failure.ts';
+import { splitLines, type Message } from '../../core/errors/advice.ts';
+import { advise, Failure, messageOf, systemErrorCode } from '../../core/errors/failure.ts';
 import { toSingleLine, noColors, type Colorizer, joinMessageLines, toSingleLineMessage } from './text.ts';
 
 export interface FailureRenderOptions {

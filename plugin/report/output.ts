@@ -1,6 +1,6 @@
 /** The output formats of `-o`. */
 import { Document, visit } from 'yaml';
-import { wrongUsageFailure } from '../../core/failure.ts';
+import { wrongUsageFailure } from '../../core/errors/failure.ts';
 import { escapeForYaml, stringifyLosslessJson } from '../../core/kubernetes/exact-json.ts';
 import { escapeInvisible, hasInvisibleCharacters } from './text.ts';
 

@@ -4,7 +4,7 @@
 import { votersOf } from '../../core/cluster-view/member-groups.ts';
 import { nodeOfMember } from '../../core/cluster-view/node-of-member.ts';
 import { memberGroupOfNode } from '../../core/cluster-view/view.ts';
-import { advise, nothingTouched } from '../../core/failure.ts';
+import { advise, nothingTouched } from '../../core/errors/failure.ts';
 import type { PartialNodeState } from '../../core/operation/messages.ts';
 import { type Guard, type GuardContext, refuse } from './guard.ts';
 

@@ -8,7 +8,7 @@ import {
   writesMissingFromCluster,
 } from '../../core/cluster-view/hazards.ts';
 import { memberGroupOfNode } from '../../core/cluster-view/view.ts';
-import { quotedCommand } from '../../core/shell.ts';
+import { quotedCommand } from '../../core/text/shell.ts';
 import { type Guard, type GuardContext, isRestore } from './guard.ts';
 
 function lossWarning(lossDescription: string) {

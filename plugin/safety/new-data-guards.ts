@@ -3,9 +3,9 @@
  * aside.
  */
 import { mayHaveUnmountedData } from '../../core/cluster-view/hazards.ts';
-import { advise, nothingTouched, refusalFailure, type Failure, offeredFlags } from '../../core/failure.ts';
+import { advise, nothingTouched, refusalFailure, type Failure, offeredFlags } from '../../core/errors/failure.ts';
 import { correctSettingAdvice, rejectedSettingError } from '../../core/protocol/rejected-settings.ts';
-import { quotedCommand } from '../../core/shell.ts';
+import { quotedCommand } from '../../core/text/shell.ts';
 import { type Guard, refuse, isRestore } from './guard.ts';
 import { deadPeerUrlRefusal } from './peer-urls.ts';
 import { combineRefusals } from './refusals.ts';

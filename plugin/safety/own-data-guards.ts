@@ -1,5 +1,5 @@
 /** Guards for a member that keeps its data. */
-import { advise, nothingTouched } from '../../core/failure.ts';
+import { advise, nothingTouched } from '../../core/errors/failure.ts';
 import { whyTooDamagedToDefrag } from '../../core/operation/defrag.ts';
 import { describeDetachedData } from '../../core/protocol/node-data.ts';
 import type { EffectKind } from './effects.ts';

@@ -1,8 +1,8 @@
 /** Prevents adding a peer URL to the member list if no etcd listens there. Pure. */
-import { type AdviceStep, adviceText } from '../../core/advice.ts';
+import { type AdviceStep, adviceText } from '../../core/errors/advice.ts';
 import { staleAdvertisedUrls, findNodeObservation, listensAsAdvertised } from '../../core/cluster-view/hazards.ts';
 import type { ClusterView } from '../../core/cluster-view/view.ts';
-import { advise, type Failure, refusalFailure } from '../../core/failure.ts';
+import { advise, type Failure, refusalFailure } from '../../core/errors/failure.ts';
 import type { PartialNodeState } from '../../core/operation/messages.ts';
 import type { EtcdSetup } from '../../core/protocol/messages.ts';
 

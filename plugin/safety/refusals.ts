@@ -1,6 +1,6 @@
 /** Refusals shared by several kinds of operations. */
-import { inLines, distinctMessages } from '../../core/advice.ts';
-import { advise, exitCode, refusalFailure, type Failure, nothingTouched } from '../../core/failure.ts';
+import { inLines, distinctMessages } from '../../core/errors/advice.ts';
+import { advise, exitCode, refusalFailure, type Failure, nothingTouched } from '../../core/errors/failure.ts';
 import { type NodeState, type PartialNodeState } from '../../core/operation/messages.ts';
 import { failureFromRecord } from '../../core/protocol/failure-record.ts';
 import { isAuthErrorText, authRequiredDetails } from '../../core/protocol/auth-required.ts';

@@ -1,5 +1,5 @@
 /** The one review that every plan passes before it runs. Pure. */
-import { advise, refusalFailure, nothingTouched, offeredFlags } from '../../core/failure.ts';
+import { advise, refusalFailure, nothingTouched, offeredFlags } from '../../core/errors/failure.ts';
 import type { Plan } from '../../core/operation/plan.ts';
 import { type Cluster, nodesAwaitingFence, partialStates } from '../cluster/cluster.ts';
 import { clockNotAhead } from './clock-guard.ts';

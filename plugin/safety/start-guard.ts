@@ -6,8 +6,8 @@ import { observationFromState, ownPeerUrlProbes } from '../../core/cluster-view/
 import { memberGroupOfNode, type ClusterView } from '../../core/cluster-view/view.ts';
 import type { PartialNodeState } from '../../core/operation/messages.ts';
 import { isHeldPod, isEtcd } from '../../core/operation/workload.ts';
-import { quorumSize } from '../../core/quorum.ts';
-import type { Reason } from '../../core/reasons.ts';
+import { quorumSize } from '../../core/cluster-view/majority.ts';
+import type { Reason } from '../../core/errors/reasons.ts';
 import { forceNewClusterRefusals } from './refusals.ts';
 
 /**

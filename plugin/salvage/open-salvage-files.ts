@@ -1,7 +1,7 @@
 /** Opens the files that the user names for a salvage. */
 import { realpath, stat } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
-import { advise, refusalFailure } from '../../core/failure.ts';
+import { advise, refusalFailure } from '../../core/errors/failure.ts';
 import { streamFileChunks } from '../../core/files/file-bytes.ts';
 import { openFile, type RandomAccessSource } from '../../core/files/source.ts';
 import { openSalvageFiles } from '../../core/salvage/open-salvage-files.ts';

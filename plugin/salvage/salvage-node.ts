@@ -4,7 +4,7 @@ import { haveDiverged } from '../../core/cluster-view/compare-data.ts';
 import { writesMissingFromCluster } from '../../core/cluster-view/hazards.ts';
 import { memberGroupOfNode } from '../../core/cluster-view/view.ts';
 import { salvageApi } from '../../core/endpoints/node-files.ts';
-import { advise, Failure, catchFailure, refusalFailure } from '../../core/failure.ts';
+import { advise, Failure, catchFailure, refusalFailure } from '../../core/errors/failure.ts';
 import type { RandomAccessSource } from '../../core/files/source.ts';
 import type { NodeAssumption } from '../../core/operation/plan.ts';
 import { openSalvageFiles } from '../../core/salvage/open-salvage-files.ts';

@@ -1,8 +1,8 @@
 import { rm } from 'node:fs/promises';
-import type { Message } from '../../core/advice.ts';
+import type { Message } from '../../core/errors/advice.ts';
 import { openDatabase } from '../../core/database/open-database.ts';
-import { omitUndefined } from '../../core/defined.ts';
-import { Failure, refusalFailure } from '../../core/failure.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
+import { Failure, refusalFailure } from '../../core/errors/failure.ts';
 import { openFile } from '../../core/files/source.ts';
 import type { SalvageResult } from '../../core/salvage/salvage.ts';
 import { manifestPath, writeManifest, type SnapshotManifest } from '../../core/snapshot/manifest.ts';

@@ -1,13 +1,13 @@
 import { lstat, unlink } from 'node:fs/promises';
 import { dirname } from 'node:path';
-import type { Message } from '../../core/advice.ts';
-import { advise, exitCode, Failure, messageOf, refusalFailure, systemErrorCode } from '../../core/failure.ts';
+import type { Message } from '../../core/errors/advice.ts';
+import { advise, exitCode, Failure, messageOf, refusalFailure, systemErrorCode } from '../../core/errors/failure.ts';
 import { isNameTaken } from '../../core/files/rename-without-overwrite.ts';
 import { AtomicFileWriter } from '../../core/files/atomic-file-writer.ts';
 import { requireFreeSpace, getFreeDiskSpace, type FreeSpace } from '../../core/files/free-space.ts';
-import type { Reason } from '../../core/reasons.ts';
-import { quotedCommand } from '../../core/shell.ts';
-import { diskCauseOf, isOutOfSpace } from '../../core/system-errors.ts';
+import type { Reason } from '../../core/errors/reasons.ts';
+import { quotedCommand } from '../../core/text/shell.ts';
+import { diskCauseOf, isOutOfSpace } from '../../core/errors/system-errors.ts';
 
 const overwriteAdvice = 'name another file, or overwrite it with --overwrite';
 /** A running save writes far more often. Without a limit, one killed cron job would block all later ones. */

@@ -2,9 +2,9 @@
 import { fstatSync } from 'node:fs';
 import { stat } from 'node:fs/promises';
 import { addAbortSignal } from 'node:stream';
-import { wrongUsage, Failure, messageOf } from '../../core/failure.ts';
+import { wrongUsage, Failure, messageOf } from '../../core/errors/failure.ts';
 import { streamFileChunks } from '../../core/files/file-bytes.ts';
-import { diskCauseOf } from '../../core/system-errors.ts';
+import { diskCauseOf } from '../../core/errors/system-errors.ts';
 import { splitEntry } from '../../core/unpack/entry-name.ts';
 import type { ReadContext } from '../connect/context.ts';
 

@@ -4,9 +4,9 @@
  */
 import { readdir } from 'node:fs/promises';
 import { join, posix } from 'node:path';
-import type { Message } from '../../core/advice.ts';
+import type { Message } from '../../core/errors/advice.ts';
 import { readSummary } from '../../core/database/summary.ts';
-import { advise, Failure, catchFailure } from '../../core/failure.ts';
+import { advise, Failure, catchFailure } from '../../core/errors/failure.ts';
 import type { TarEntry } from '../../core/files/archive/read-tar.ts';
 import { openFile } from '../../core/files/source.ts';
 import { readWal } from '../../core/wal/read-wal.ts';

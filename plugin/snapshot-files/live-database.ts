@@ -5,7 +5,7 @@
 import { constants } from 'node:fs';
 import { copyFile, readFile, stat } from 'node:fs/promises';
 import { readMetaPages } from '../../core/bbolt/meta.ts';
-import { advise, Failure } from '../../core/failure.ts';
+import { advise, Failure } from '../../core/errors/failure.ts';
 import { openFile } from '../../core/files/source.ts';
 
 /**

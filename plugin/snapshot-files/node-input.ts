@@ -2,7 +2,7 @@
 import { createHash } from 'node:crypto';
 import type { AgentRequest } from '../../core/endpoints/endpoint.ts';
 import { backupDiscoveryApi } from '../../core/endpoints/node-files.ts';
-import { Failure } from '../../core/failure.ts';
+import { Failure } from '../../core/errors/failure.ts';
 import { readBlocks } from '../../core/protocol/block-reader.ts';
 import { formatNodeFileUrl } from '../../core/protocol/found-backups.ts';
 import { manifestPath, parseManifest, type SnapshotManifest } from '../../core/snapshot/manifest.ts';

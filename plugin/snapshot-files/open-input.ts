@@ -1,7 +1,7 @@
 /** Turns any input on this machine into a plain database file. Every command that reads a snapshot comes through here. */
 import { open, realpath, stat } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
-import { Failure } from '../../core/failure.ts';
+import { Failure } from '../../core/errors/failure.ts';
 import { streamFileChunks } from '../../core/files/file-bytes.ts';
 import { readManifest } from '../../core/snapshot/manifest.ts';
 import { isArchive, formatProbeLengthBytes } from '../../core/unpack/read-foreign.ts';

@@ -1,7 +1,7 @@
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { Failure, messageOf, refusalFailure, systemErrorCode } from '../../core/failure.ts';
+import { Failure, messageOf, refusalFailure, systemErrorCode } from '../../core/errors/failure.ts';
 import { requireFreeSpace, getFreeDiskSpace } from '../../core/files/free-space.ts';
 import { tempFolderPrefix } from './leftover-folders.ts';
 

@@ -2,7 +2,7 @@
  * Reads a stopped member's database together with its write-ahead log, and reads what is left of a damaged database.
  */
 import { checkPages } from '../../core/database/check-pages.ts';
-import { Failure, catchFailure } from '../../core/failure.ts';
+import { Failure, catchFailure } from '../../core/errors/failure.ts';
 import { openSalvageFiles } from '../../core/salvage/open-salvage-files.ts';
 import { salvage, type SalvageResult, type SalvageOptions } from '../../core/salvage/salvage.ts';
 import type { Progress } from '../report/progress.ts';

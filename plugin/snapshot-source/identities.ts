@@ -1,5 +1,5 @@
 import { homedir } from 'node:os';
-import { Failure } from '../../core/failure.ts';
+import { Failure } from '../../core/errors/failure.ts';
 import { decryptAgeFileKey } from '../../core/seal/age-header.ts';
 import type { DecryptionKeys } from '../../core/seal/unseal.ts';
 import { listSavedAgeKeyFiles } from '../connect/agent/access-directory.ts';

@@ -8,7 +8,7 @@ import {
   refusalFailure,
   wrongUsageFailure,
   type Failure,
-} from '../../core/failure.ts';
+} from '../../core/errors/failure.ts';
 import { decodeText } from '../../core/files/text-file.ts';
 import { isReadableByOthers } from '../connect/agent/file-owner.ts';
 

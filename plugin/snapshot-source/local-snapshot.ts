@@ -1,7 +1,7 @@
 import { resolve } from 'node:path';
 import type { StoreReference } from '../../core/backup/store-messages.ts';
 import { SnapshotHasher } from '../../core/database/checksum.ts';
-import { Failure, catchFailure, refusalFailure } from '../../core/failure.ts';
+import { Failure, catchFailure, refusalFailure } from '../../core/errors/failure.ts';
 import type { DecryptionKeys } from '../../core/seal/unseal.ts';
 import { buildMergedManifest } from '../../core/snapshot/increment/chain.ts';
 import { writeManifest, type SnapshotManifest } from '../../core/snapshot/manifest.ts';

@@ -1,5 +1,5 @@
 import { openFile, type RandomAccessSource } from '../../core/files/source.ts';
-import { once } from '../../core/once.ts';
+import { once } from '../../core/async/once.ts';
 import type { CommandInput } from '../connect/context.ts';
 import { Progress } from '../report/progress.ts';
 import { parseSnapshotLocation } from '../stores/location.ts';

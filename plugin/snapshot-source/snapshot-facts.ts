@@ -2,7 +2,7 @@ import { stat } from 'node:fs/promises';
 import { type ExamineOptions, type SnapshotExamination, examineSnapshot } from '../../core/backup/examine.ts';
 import type { Database } from '../../core/bbolt/database.ts';
 import type { FileHashes } from '../../core/database/checksum.ts';
-import { advise, wrongUsageFailure } from '../../core/failure.ts';
+import { advise, wrongUsageFailure } from '../../core/errors/failure.ts';
 import { openFile } from '../../core/files/source.ts';
 import { kubeSystemKey, uidOf } from '../../core/keyspace/cluster-uid.ts';
 import { readKey, readValue } from '../../core/keyspace/keyspace.ts';

@@ -1,7 +1,7 @@
 /** Finds the newest backup in each store, so that `recover` can rank it along with the members. */
-import { Deadline } from '../../core/deadline.ts';
-import { Failure } from '../../core/failure.ts';
-import { quotedCommand } from '../../core/shell.ts';
+import { Deadline } from '../../core/time/deadline.ts';
+import { Failure } from '../../core/errors/failure.ts';
+import { quotedCommand } from '../../core/text/shell.ts';
 import { findHeads } from '../../core/snapshot/lines.ts';
 import type { NamedBackup } from '../../core/snapshot/manifest.ts';
 import type { StoreDefinition } from '../../core/store/definition.ts';

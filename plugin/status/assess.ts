@@ -7,11 +7,11 @@ import type { KnownMember } from '../../core/cluster-view/observation.ts';
 import { whyOutsideCluster } from '../../core/cluster-view/outside.ts';
 import type { RevisionMismatch } from '../../core/cluster-view/same-data.ts';
 import { type ClusterView, quorumOf, type AmbiguousCluster } from '../../core/cluster-view/view.ts';
-import { Failure, type ExitCode, advise } from '../../core/failure.ts';
+import { Failure, type ExitCode, advise } from '../../core/errors/failure.ts';
 import { recordedAdvice } from '../../core/protocol/failure-record.ts';
 import { describeRunningFormerMembers, type WatchedMember } from '../../core/protocol/former-members.ts';
 import type { AgentReport, MembersReply } from '../../core/protocol/messages.ts';
-import { compareBuilds } from '../../core/version.ts';
+import { compareBuilds } from '../../core/versions/version.ts';
 import type { Cluster, InspectedNode } from '../cluster/cluster.ts';
 import { mapMembersToNodes } from '../cluster/member-nodes.ts';
 import {

@@ -1,15 +1,15 @@
-import { Deadline } from '../../core/deadline.ts';
+import { Deadline } from '../../core/time/deadline.ts';
 import { accessApi } from '../../core/endpoints/access.ts';
 import { backupApi } from '../../core/endpoints/backups.ts';
 import { forwardedToAll, forwardedTo } from '../../core/endpoints/forwarding.ts';
-import { versionWithoutBuild } from '../../core/version.ts';
+import { versionWithoutBuild } from '../../core/versions/version.ts';
 import { type Cluster, withAnswers } from '../cluster/cluster.ts';
 import type { RelayedReports } from './assess.ts';
 import * as v from 'valibot';
 import type { AccessState } from '../../core/access/messages.ts';
 import type { BackupState } from '../../core/backup/node-state.ts';
 import { findRevisionMismatch, mayDataDiffer, type RevisionMismatch } from '../../core/cluster-view/same-data.ts';
-import { Failure, asFailure } from '../../core/failure.ts';
+import { Failure, asFailure } from '../../core/errors/failure.ts';
 import type { AgentReport, MembersReply } from '../../core/protocol/messages.ts';
 import { fetchAccessState, fetchMembers, fetchAgentReports, memberListTimeoutMs } from '../cluster/ask-agent.ts';
 import { queryOtherAgentsIfNeeded, memberListOf } from '../cluster/inspect-cluster.ts';

@@ -1,5 +1,5 @@
-import { compareNames } from '../../core/compare-names.ts';
-import type { Failure } from '../../core/failure.ts';
+import { compareNames } from '../../core/text/compare-names.ts';
+import type { Failure } from '../../core/errors/failure.ts';
 import { parseAlarm } from '../../core/protocol/alarm-text.ts';
 import type { AgentReport, MemberWithStatus, MembersReply, MemberStatus } from '../../core/protocol/messages.ts';
 import type { MemberRow, NodeAgent } from './document.ts';

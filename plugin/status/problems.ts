@@ -1,5 +1,5 @@
 import type { RevisionMismatch } from '../../core/cluster-view/same-data.ts';
-import { advise, Failure } from '../../core/failure.ts';
+import { advise, Failure } from '../../core/errors/failure.ts';
 import type {
   AgentReport,
   MemberWithStatus,
@@ -8,9 +8,9 @@ import type {
   MemberDataRegression,
 } from '../../core/protocol/messages.ts';
 import { etcdAuthHint, authRequiredText } from '../../core/protocol/auth-required.ts';
-import { buildOrderText, upgradeAgentsAdvice, upgradePluginAdvice } from '../../core/upgrade-advice.ts';
-import { hostOf } from '../../core/url.ts';
-import { type BuildOrder } from '../../core/version.ts';
+import { buildOrderText, upgradeAgentsAdvice, upgradePluginAdvice } from '../../core/versions/upgrade-advice.ts';
+import { hostOf } from '../../core/network/url.ts';
+import { type BuildOrder } from '../../core/versions/version.ts';
 import { guessSshDestination } from '../connect/ssh/guess-destinations.ts';
 import type { Problem } from '../diagnosis/access.ts';
 import { formatPercent, formatSize } from '../report/units.ts';

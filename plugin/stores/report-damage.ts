@@ -1,7 +1,7 @@
 import type { StoreReference } from '../../core/backup/store-messages.ts';
 import { storeApi } from '../../core/endpoints/stores.ts';
-import { Failure } from '../../core/failure.ts';
-import type { Reason } from '../../core/reasons.ts';
+import { Failure } from '../../core/errors/failure.ts';
+import type { Reason } from '../../core/errors/reasons.ts';
 import { storesAt } from '../../core/store/same-location.ts';
 import { UnreadableChainFileFailure } from '../../core/unpack/unreadable-link.ts';
 import { askEachAgent } from '../connect/agent/ask-agents.ts';

@@ -1,6 +1,6 @@
 import type { StoreReference } from '../../core/backup/store-messages.ts';
-import { Deadline } from '../../core/deadline.ts';
-import { advise, exitCode, Failure, wrongUsageFailure } from '../../core/failure.ts';
+import { Deadline } from '../../core/time/deadline.ts';
+import { advise, exitCode, Failure, wrongUsageFailure } from '../../core/errors/failure.ts';
 import { iterateSnapshots } from '../../core/snapshot/catalog.ts';
 import { filesOfSnapshot } from '../../core/snapshot/store-names.ts';
 import { readCaBundle } from '../../core/store/credentials/ca-bundle.ts';

@@ -1,7 +1,7 @@
 import type { ExamineOptions, SnapshotExamination } from '../../core/backup/examine.ts';
-import { Failure, formatFailureSummary } from '../../core/failure.ts';
+import { Failure, formatFailureSummary } from '../../core/errors/failure.ts';
 import type { SortedKeys } from '../../core/keyspace/sorted-keys.ts';
-import { once } from '../../core/once.ts';
+import { once } from '../../core/async/once.ts';
 import type { ClusterNodeInfo, ClusterConnection } from '../connect/agent/connection.ts';
 import { parseSnapshotLocation } from '../stores/location.ts';
 import {

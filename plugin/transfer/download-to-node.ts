@@ -8,7 +8,7 @@ import type { BackupFileWithKey, FetchRequest } from '../../core/backup/fetch-me
 import type { StoreReference } from '../../core/backup/store-messages.ts';
 import type { BodyOf } from '../../core/endpoints/endpoint.ts';
 import { fetchApi } from '../../core/endpoints/fetch.ts';
-import { Failure, isOneOf } from '../../core/failure.ts';
+import { Failure, isOneOf } from '../../core/errors/failure.ts';
 import { failureFromRecord } from '../../core/protocol/failure-record.ts';
 import { truncatedResponseFailure, parseJsonLines } from '../../core/protocol/json-lines.ts';
 import { resolveAgeFileKey } from '../../core/seal/unseal.ts';

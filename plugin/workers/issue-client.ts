@@ -1,8 +1,8 @@
 import type * as v from 'valibot';
-import { omitUndefined } from '../../core/defined.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
 import { certificateApi } from '../../core/endpoints/certificates.ts';
 import type { TimedRequest } from '../../core/endpoints/endpoint.ts';
-import { advise, Failure, catchFailure } from '../../core/failure.ts';
+import { advise, Failure, catchFailure } from '../../core/errors/failure.ts';
 import type { ClientCertificateReply } from '../../core/protocol/certificates.ts';
 import { askAgent } from '../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../connect/agent/connection.ts';

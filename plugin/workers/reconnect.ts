@@ -1,8 +1,8 @@
 /** Reconnects workers to a control plane that has replaced their old one. */
-import { inLines } from '../../core/advice.ts';
+import { inLines } from '../../core/errors/advice.ts';
 import { certificateApi } from '../../core/endpoints/certificates.ts';
-import { advise, Failure, catchFailure, formatFailureSummary } from '../../core/failure.ts';
-import { keepPolling, pollUntil } from '../../core/poll.ts';
+import { advise, Failure, catchFailure, formatFailureSummary } from '../../core/errors/failure.ts';
+import { keepPolling, pollUntil } from '../../core/time/poll.ts';
 import type { PublicationReport } from '../../core/protocol/certificates.ts';
 import type { ClusterConnection } from '../connect/agent/connection.ts';
 import type { CommandContext } from '../connect/context.ts';

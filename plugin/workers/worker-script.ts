@@ -3,7 +3,7 @@ import type { X509Certificate } from 'node:crypto';
 import { caGrepPattern, publicKeyHex } from '../../core/certificates/authority.ts';
 import { parseCertificates } from '../../core/certificates/identity.ts';
 import type { ClientCertificateReply, FormerControlPlane } from '../../core/protocol/certificates.ts';
-import { quotedCommand } from '../../core/shell.ts';
+import { quotedCommand } from '../../core/text/shell.ts';
 import {
   oldServerAnswersScript,
   printClientCertificatesScript,

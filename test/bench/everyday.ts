@@ -1,5 +1,5 @@
 /** Compares the short commands with etcdctl in etcd's pod. */
-import { omitUndefined } from '../../core/defined.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
 import { inTurns, rounds, roundsText } from './bench.ts';
 import { comparisonTable, each, median, seconds } from './figures.ts';
 import type { LabBench } from './lab-bench.ts';

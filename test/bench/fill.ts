@@ -6,7 +6,7 @@ import type { ClientHttp2Session } from 'node:http2';
 import { buffer } from 'node:stream/consumers';
 import { beginCall, openSession, waitForCallStatus } from '../../core/grpc/session.ts';
 import type { GrpcTarget } from '../../core/grpc/session.ts';
-import { readFields } from '../../core/protobuf.ts';
+import { readFields } from '../../core/encoding/protobuf.ts';
 import { kubernetesHistory } from './kubernetes-history.ts';
 import type { Write } from './kubernetes-writes.ts';
 import { ProtobufWriter } from './protobuf-writer.ts';

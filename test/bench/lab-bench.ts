@@ -2,7 +2,7 @@
 import { mkdtemp } from 'node:fs/promises';
 import { join } from 'node:path';
 import { keptProgramName } from '../../agent/install/paths.ts';
-import { once } from '../../core/once.ts';
+import { once } from '../../core/async/once.ts';
 import { sshToNodes, type SshToNodes } from '../e2e/ssh-to-nodes.ts';
 import { useLab, type Lab } from '../lab/cluster.ts';
 import { down } from '../lab/down.ts';

@@ -5,7 +5,7 @@ import { mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
 import { cpus, tmpdir, totalmem } from 'node:os';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
-import { Failure, messageOf } from '../../core/failure.ts';
+import { Failure, messageOf } from '../../core/errors/failure.ts';
 import type { Bench } from './bench.ts';
 import { measureParts, parts } from './parts.ts';
 import { readSections, renderResults, renderTable, type Table } from './results.ts';

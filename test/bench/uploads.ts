@@ -3,7 +3,7 @@ import { generateIdentity, identityToRecipient } from 'age-encryption';
 import { writeFile } from 'node:fs/promises';
 import { machine } from 'node:os';
 import { dirname, join } from 'node:path';
-import { exitCode } from '../../core/failure.ts';
+import { exitCode } from '../../core/errors/failure.ts';
 import { ProgramCache } from '../../plugin/deliver/program/program-cache.ts';
 import { pluginProgram } from '../support/local/local-cluster.ts';
 import { pluginOf, type Bench } from './bench.ts';

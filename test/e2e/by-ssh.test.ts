@@ -3,7 +3,7 @@
  * (@sequence).
  */
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
-import { programVersion } from '../../core/version.ts';
+import { programVersion } from '../../core/versions/version.ts';
 import { discardLab } from '../lab/down.ts';
 import { currentState } from '../lab/state.ts';
 import { testAll } from '../support/local/tier.ts';

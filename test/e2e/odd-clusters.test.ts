@@ -1,5 +1,5 @@
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
-import { programVersion } from '../../core/version.ts';
+import { programVersion } from '../../core/versions/version.ts';
 import { eventually } from '../support/local/local-kubernetes.ts';
 import { testAll } from '../support/local/tier.ts';
 import { untilEtcd, discardLabOf } from './injuries.ts';

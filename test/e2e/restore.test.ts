@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { keepPolling, pollUntil } from '../../core/poll.ts';
+import { keepPolling, pollUntil } from '../../core/time/poll.ts';
 import { testAll } from '../support/local/tier.ts';
 import { discardLabOf, untilEtcd } from './injuries.ts';
 import { before, consent, kills, restoreCaseMs as caseMs, Restoring } from './restoring.ts';

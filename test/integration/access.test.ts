@@ -18,13 +18,13 @@ import { issueCertificate, createCertificateAuthority, generatePemKeyPair } from
 import { accessApi } from '../../core/endpoints/access.ts';
 import { agentApi } from '../../core/endpoints/agent.ts';
 import { forwardedTo, forwardedToAll } from '../../core/endpoints/forwarding.ts';
-import { Failure } from '../../core/failure.ts';
+import { Failure } from '../../core/errors/failure.ts';
 import { readBlocks } from '../../core/protocol/block-reader.ts';
 import { saveSnapshot } from '../../plugin/backups/save/save.ts';
-import { reachByAccessFile, type NetworkAccessFile } from '../../plugin/connect/agent/access-file.ts';
+import { connectByAccessFile, type NetworkAccessFile } from '../../plugin/connect/agent/access-file.ts';
 import { askAgent } from '../../plugin/connect/agent/ask-agents.ts';
 import { getNodeByName, openSession } from '../../plugin/connect/agent/connection.ts';
-import { enrol } from '../../plugin/deliver/enroll/enroll.ts';
+import { enrollNodes } from '../../plugin/deliver/enroll/enroll.ts';
 import { writeAccessFile } from '../../plugin/deliver/enroll/issue-access.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { expectCode } from '../support/local/expect-code.ts';
@@ -99,7 +99,7 @@ describe('direct access to the nodes', () => {
 });
 
 test('discards a direct save if the API server ends up refusing the exec', async () => {
-  const straight = await reachByAccessFile(cluster.accessFile, signal());
+  const straight = await connectByAccessFile(cluster.accessFile, signal());
   const forbidden = new Failure({ reason: 'forbidden', what: 'you may not exec into the agent' });
   const considered = Promise.withResolvers<never>();
   // On a busy machine the direct connection may not open in time, and then `bytes` is never called.
@@ -290,7 +290,7 @@ describe('access files', () => {
 
 describe('requests between agents', () => {
   test('forwards a request and a complete snapshot to another node', async () => {
-    const connection = await reachByAccessFile(cluster.accessFile, signal());
+    const connection = await connectByAccessFile(cluster.accessFile, signal());
     const n1 = getNodeByName(connection, 'n1');
     const report = await askAgent(connection, n1, forwardedTo('n3', agentApi.report.request()), signal());
     expect(report.node).toBe('n3');
@@ -309,7 +309,7 @@ describe('requests between agents', () => {
       const { agent } = cluster.member('n2');
       agent.kill(how);
       try {
-        const connection = await reachByAccessFile(cluster.accessFile, signal());
+        const connection = await connectByAccessFile(cluster.accessFile, signal());
         const begunMs = performance.now();
         const all = await askAgent(
           connection,
@@ -348,9 +348,9 @@ describe('requests between agents', () => {
 
 describe('enrolling', () => {
   test('changes nothing when repeated', async () => {
-    const connection = await reachByAccessFile(cluster.socketAccessFile, signal());
+    const connection = await connectByAccessFile(cluster.socketAccessFile, signal());
     const before = await register('n1');
-    const { addedNodes, failures } = await enrol({ ...asLocal(), reach: connection });
+    const { addedNodes, failures } = await enrollNodes({ ...asLocal(), connection });
     expect(addedNodes).toEqual([]);
     expect([...failures]).toEqual([]);
     expect(await register('n1')).toEqual(before);
@@ -365,11 +365,11 @@ describe('enrolling', () => {
     await cluster.restartAgent('n2');
     const show = await plugin(['access', 'show', cluster.accessFile, '-o', 'json']);
     expectCode(show, 3);
-    const connection = await reachByAccessFile(cluster.socketAccessFile, signal());
+    const connection = await connectByAccessFile(cluster.socketAccessFile, signal());
     const n2 = getNodeByName(connection, 'n2');
     const seen = await askAgent(connection, n2, accessApi.state.request(), signal());
     expect(seen).toMatchObject({ listening: false, problem: { reason: 'access-state-unreadable', node: 'n2' } });
-    const { failures } = await enrol({ ...asLocal(), reach: connection });
+    const { failures } = await enrollNodes({ ...asLocal(), connection });
     expect([...failures]).toEqual([]);
     expectCode(await plugin(['access', 'show', cluster.accessFile]), 0);
     expect((await register('n2')).revocations).toEqual((await register('n1')).revocations);
@@ -388,7 +388,7 @@ function lone(options: { lifeMs?: number }) {
 }
 
 async function register(node: string) {
-  const connection = await reachByAccessFile(cluster.socketAccessFile, signal());
+  const connection = await connectByAccessFile(cluster.socketAccessFile, signal());
   const state = await askAgent(connection, getNodeByName(connection, node), accessApi.state.request(), signal());
   return state.register;
 }

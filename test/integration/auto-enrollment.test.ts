@@ -9,7 +9,7 @@ import { emptyRegistry, activeNodeRecords, type AgentRegistry } from '../../core
 import { accessApi } from '../../core/endpoints/access.ts';
 import { backupApi } from '../../core/endpoints/backups.ts';
 import { emptyHistory } from '../../core/snapshot/lineage.ts';
-import { reachByAccessFile } from '../../plugin/connect/agent/access-file.ts';
+import { connectByAccessFile } from '../../plugin/connect/agent/access-file.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { asking } from '../support/local/ask-agents.ts';
 import { startLocalCluster, type LocalCluster, type LocalOptions } from '../support/local/local-cluster.ts';
@@ -27,7 +27,7 @@ async function start(options: Partial<LocalOptions>) {
   stack.defer(() => rmSync(directory, { recursive: true, force: true }));
   const etcdDirectory = await directoryOfEtcd();
   const cluster = stack.use(await startLocalCluster({ directory, etcdDirectory, members: 2, tls: true, ...options }));
-  const connection = await reachByAccessFile(cluster.socketAccessFile, AbortSignal.timeout(10_000));
+  const connection = await connectByAccessFile(cluster.socketAccessFile, AbortSignal.timeout(10_000));
   const { ask } = asking(() => connection);
   const restart = async (node: string, environment: NodeJS.ProcessEnv) => {
     await cluster.killAgent(node);

@@ -12,7 +12,7 @@ import { operationApi } from '../../core/endpoints/operations.ts';
 import { storeApi } from '../../core/endpoints/stores.ts';
 import { checkSignature } from '../../core/seal/sign.ts';
 import { parseManifest } from '../../core/snapshot/manifest.ts';
-import { reachByAccessFile } from '../../plugin/connect/agent/access-file.ts';
+import { connectByAccessFile } from '../../plugin/connect/agent/access-file.ts';
 import { getNodeByName, openSession, type ClusterConnection } from '../../plugin/connect/agent/connection.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { asking, lastOf } from '../support/local/ask-agents.ts';
@@ -57,7 +57,7 @@ beforeAll(async () => {
   cluster = await startLocalCluster({ directory: join(work, 'c'), etcdDirectory, tls: true });
   for (let key = 0; key < 20; key += 1) etcdctl('put', `/registry/things/${key}`, 'v'.repeat(key));
   // Do this last: etcdctl blocks this process, which would make pending connections time out.
-  connection = await reachByAccessFile(cluster.accessFile, within());
+  connection = await connectByAccessFile(cluster.accessFile, within());
 }, 60_000);
 afterAll(async () => {
   await cluster.stop();

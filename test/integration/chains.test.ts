@@ -29,7 +29,7 @@ import { storeApi } from '../../core/endpoints/stores.ts';
 import { FieldDecrypter } from '../../core/seal/sealed-field.ts';
 import { KeyIndex } from '../../core/snapshot/increment/key-index.ts';
 import { parseManifest } from '../../core/snapshot/manifest.ts';
-import { reachByAccessFile } from '../../plugin/connect/agent/access-file.ts';
+import { connectByAccessFile } from '../../plugin/connect/agent/access-file.ts';
 import type { ClusterConnection } from '../../plugin/connect/agent/connection.ts';
 import { readIdentityFile } from '../../plugin/snapshot-source/identity-file.ts';
 import type { ListedSnapshot } from '../../plugin/stores/catalog/snapshot-list.ts';
@@ -156,7 +156,7 @@ beforeAll(async () => {
       ...drillRoutes(drills, new FetchedBackupCache(backups), 'n1'),
     ];
   });
-  connection = await reachByAccessFile(cluster.accessFile, ended.signal);
+  connection = await connectByAccessFile(cluster.accessFile, ended.signal);
   await new ScheduleRunner(backups, {}).run(ended.signal);
 });
 afterAll(async () => {

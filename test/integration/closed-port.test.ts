@@ -12,8 +12,8 @@ import { runPlugin } from '../support/local/run-plugin.ts';
 import { startSftp } from './stores/sftp-server.ts';
 
 test('reports a closed port, then reaches the agent through the recorded SSH login and checks its identity', async () => {
-  await using agent = await (await LoneAgent.start()).enrol();
-  await using stranger = await (await LoneAgent.start()).enrol();
+  await using agent = await (await LoneAgent.start()).enroll();
+  await using stranger = await (await LoneAgent.start()).enroll();
   const signal = AbortSignal.timeout(100_000);
   const { connection, directory } = agent;
   const issued = await issueAccessFile({

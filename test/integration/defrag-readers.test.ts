@@ -9,7 +9,7 @@ import { readDeadlineMs } from '../../core/etcd/admission.ts';
 import { runStep } from '../../core/coordination/coordinate.ts';
 import { scheduleRequesterPrefix } from '../../core/operation/defrag.ts';
 import { allSteps, type Plan } from '../../core/operation/plan.ts';
-import { reachByAccessFile } from '../../plugin/connect/agent/access-file.ts';
+import { connectByAccessFile } from '../../plugin/connect/agent/access-file.ts';
 import { createPhase } from '../../plugin/operation/plan-parts.ts';
 import { agentConnectionsOf, openOperationOnAgents } from '../../plugin/operation/session.ts';
 import { until } from '../lab/command.ts';
@@ -97,7 +97,7 @@ testAll("a schedule's defragmentation waits for the read", async () => {
   const resume = await stallSave();
 
   const signal = AbortSignal.timeout(60_000);
-  const connection = await reachByAccessFile(cluster.accessFile, signal);
+  const connection = await connectByAccessFile(cluster.accessFile, signal);
   await openOperationOnAgents(connection, plan, { nodes: plan.nodes, by: plan.by, signal });
   const defragment = async () => {
     const common = { agents: agentConnectionsOf(connection), plan, interruptSignal: signal };

@@ -18,9 +18,9 @@ import {
 } from '../../core/access/certificates.ts';
 import { emptyRegistry } from '../../core/access/register.ts';
 import { accessApi } from '../../core/endpoints/access.ts';
-import { reachByAccessFile, type NetworkAccessFile } from '../../plugin/connect/agent/access-file.ts';
+import { connectByAccessFile, type NetworkAccessFile } from '../../plugin/connect/agent/access-file.ts';
 import { askEachAgent } from '../../plugin/connect/agent/ask-agents.ts';
-import { enrol } from '../../plugin/deliver/enroll/enroll.ts';
+import { enrollNodes } from '../../plugin/deliver/enroll/enroll.ts';
 import { writeAccessFile } from '../../plugin/deliver/enroll/issue-access.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { until } from '../lab/command.ts';
@@ -78,12 +78,12 @@ beforeAll(async () => {
   work = mkdtempSync('/tmp/kex-');
   cluster = await startLocalCluster({ directory: join(work, 'c'), etcdDirectory: await directoryOfEtcd(), members: 2 });
   const signal = AbortSignal.timeout(timeoutMs);
-  const reach = await reachByAccessFile(cluster.socketAccessFile, signal);
+  const connection = await connectByAccessFile(cluster.socketAccessFile, signal);
   const expiring = issuedDaysAgo(360);
   const register = { ...emptyRegistry, certificates: [expiring.record] };
   const request = accessApi.setAuthority.request({ body: { ...authority, register } });
-  await askEachAgent(reach, request, signal);
-  await enrol({ reach: reach, clusterName: 'local', apiServer: undefined, signal });
+  await askEachAgent(connection, request, signal);
+  await enrollNodes({ connection, clusterName: 'local', apiServer: undefined, signal });
   metricsPort = await freePort();
   await cluster.killAgent('n2');
   await cluster.restartAgent('n2', { KUBECTL_ETCD_METRICS: `127.0.0.1:${metricsPort}` });
@@ -125,7 +125,7 @@ test(
   "never renews a file through another cluster's agent",
   async () => {
     await using other = await LoneAgent.start({}, 'cp1');
-    await other.enrol();
+    await other.enroll();
     const before = read('old.json');
     expect(
       await plugin('access save old.json --overwrite --access old.json', 2, join(other.directory, 'agent.sock')),

@@ -15,7 +15,7 @@ import { accessApi } from '../../core/endpoints/access.ts';
 import { scheduleApi } from '../../core/endpoints/backups.ts';
 import { forwardingApi, forwardedTo } from '../../core/endpoints/forwarding.ts';
 import { keyApi } from '../../core/endpoints/keys.ts';
-import { reachByAccessFile } from '../../plugin/connect/agent/access-file.ts';
+import { connectByAccessFile } from '../../plugin/connect/agent/access-file.ts';
 import { askAnyAgent } from '../../plugin/connect/agent/ask-agents.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { expectCode } from '../support/local/expect-code.ts';
@@ -120,7 +120,7 @@ function revealedIn(text: string): string[] {
 }
 
 test('an older agent, which forwards under its own certificate, gets no secrets', async () => {
-  const socket = await reachByAccessFile(cluster.socketAccessFile, AbortSignal.timeout(30_000));
+  const socket = await connectByAccessFile(cluster.socketAccessFile, AbortSignal.timeout(30_000));
   const asked = accessApi.getAuthority.request();
   const authority = await askAnyAgent(socket, asked, AbortSignal.timeout(30_000));
   const { key, publicKey } = generatePemKeyPair();

@@ -12,9 +12,9 @@ import {
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { createCertificateAuthority } from '../../core/access/certificates.ts';
-import { reachByAccessFile, type NetworkAccessFile } from '../../plugin/connect/agent/access-file.ts';
+import { connectByAccessFile, type NetworkAccessFile } from '../../plugin/connect/agent/access-file.ts';
 import { caBundleFingerprint } from '../../plugin/connect/kubeconfig/api-server.ts';
-import { enrol } from '../../plugin/deliver/enroll/enroll.ts';
+import { enrollNodes } from '../../plugin/deliver/enroll/enroll.ts';
 import { writeAccessFile } from '../../plugin/deliver/enroll/issue-access.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { expectCode } from '../support/local/expect-code.ts';
@@ -41,8 +41,8 @@ beforeAll(async () => {
   cluster = await startLocalCluster({ directory: join(work, 'c'), etcdDirectory, tls: true });
   // Record the cluster's API server, as install does.
   const signal = AbortSignal.timeout(10_000);
-  const connection = await reachByAccessFile(cluster.socketAccessFile, signal);
-  await enrol({ reach: connection, clusterName: 'prod', apiServer, signal });
+  const connection = await connectByAccessFile(cluster.socketAccessFile, signal);
+  await enrollNodes({ connection, clusterName: 'prod', apiServer, signal });
 }, 60_000);
 afterAll(async () => {
   await cluster.stop();

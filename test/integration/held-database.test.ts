@@ -18,10 +18,10 @@ import { MemberClient, type MemberEndpoint } from '../../core/etcd/member-client
 import { openSnapshot } from '../../core/etcd/snapshot.ts';
 import { findLongRead } from '../../core/etcd/watch-member.ts';
 import { openScratchFile } from '../../core/files/unlinked-file.ts';
-import { Failure } from '../../core/failure.ts';
+import { Failure } from '../../core/errors/failure.ts';
 import { openFile } from '../../core/files/source.ts';
 import { verifySnapshot } from '../../core/snapshot/verify.ts';
-import { scaledDelayMs } from '../../core/time-scale.ts';
+import { scaledDelayMs } from '../../core/time/time-scale.ts';
 import { fillEtcd } from '../bench/fill.ts';
 import { until } from '../lab/command.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';

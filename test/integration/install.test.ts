@@ -5,7 +5,7 @@ import { afterAll, beforeAll, expect } from '@jest/globals';
 import { parseAllDocuments } from 'yaml';
 import { inspect } from '../../plugin/cluster/inspect.ts';
 import { clusterApiPauseAdvice, findClusterApiOwner } from '../../plugin/repairs/cluster-api.ts';
-import { reachByAccessFile } from '../../plugin/connect/agent/access-file.ts';
+import { connectByAccessFile } from '../../plugin/connect/agent/access-file.ts';
 import { run } from '../lab/command.ts';
 import { helmProgram } from '../lab/fetch-helm.ts';
 import { checkout } from '../lab/where.ts';
@@ -98,7 +98,7 @@ testAll(
   'the advice to pause Cluster API names the cluster that the Nodes in etcd belong to',
   async () => {
     const signal = AbortSignal.timeout(60_000);
-    const connection = await reachByAccessFile(kubernetes.cluster.accessFile, signal);
+    const connection = await connectByAccessFile(kubernetes.cluster.accessFile, signal);
     const { nodeStates } = await inspect(connection, ['state'], { signal });
     const advice = async () => String(clusterApiPauseAdvice(await findClusterApiOwner(connection, nodeStates, signal)));
     await withOnlyNode({ labels: controlPlane });

@@ -12,7 +12,7 @@ import { inspectKubernetes } from '../../agent/control-plane/kubernetes-health.t
 import { MemberClient } from '../../core/etcd/member-client.ts';
 import { HostFilesystem } from '../../agent/host/fs/root.ts';
 import { kubeconfigText } from '../../core/certificates/kubeconfig.ts';
-import { Failure } from '../../core/failure.ts';
+import { Failure } from '../../core/errors/failure.ts';
 import { eventually, LocalKubernetes } from '../support/local/local-kubernetes.ts';
 import { diagnose } from '../plugin/diagnosis/checked.ts';
 import { inspected } from '../plugin/diagnosis/inspections.ts';

@@ -9,7 +9,7 @@ import { withFlags, type EtcdProcessSpec } from '../../agent/setups/process.ts';
 import { runStep } from '../../core/coordination/coordinate.ts';
 import { formatSize } from '../../core/files/format-size.ts';
 import type { Plan } from '../../core/operation/plan.ts';
-import { reachByAccessFile } from '../../plugin/connect/agent/access-file.ts';
+import { connectByAccessFile } from '../../plugin/connect/agent/access-file.ts';
 import { createPhase } from '../../plugin/operation/plan-parts.ts';
 import { agentConnectionsOf, closeOperationOnAgents, openOperationOnAgents } from '../../plugin/operation/session.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
@@ -95,7 +95,7 @@ describe('defrag', () => {
     async (node) => {
       using _ = filledUp(4 * mib);
       const signal = AbortSignal.timeout(30_000);
-      const connection = await reachByAccessFile(cluster.accessFile, signal);
+      const connection = await connectByAccessFile(cluster.accessFile, signal);
       const endpoints = [{ name: 'n2', url: cluster.member('n2').clientUrl }];
       const phase = createPhase('defragment', 'n2', [{ node, does: { kind: 'defragment', endpoints } }]);
       const plan: Plan = {

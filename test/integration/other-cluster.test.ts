@@ -5,9 +5,9 @@ import { dirname, join } from 'node:path';
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import type { EtcdProcessSpec } from '../../agent/setups/process.ts';
 import { whyNotServing } from '../../core/etcd/other-member.ts';
-import { omitUndefined } from '../../core/defined.ts';
-import { reachByAccessFile } from '../../plugin/connect/agent/access-file.ts';
-import { enrol } from '../../plugin/deliver/enroll/enroll.ts';
+import { omitUndefined } from '../../core/encoding/defined.ts';
+import { connectByAccessFile } from '../../plugin/connect/agent/access-file.ts';
+import { enrollNodes } from '../../plugin/deliver/enroll/enroll.ts';
 import { run, until } from '../lab/command.ts';
 import { etcdBinaries } from '../lab/etcd-packages.ts';
 import { makeEtcdPki } from '../support/local/etcd-pki.ts';
@@ -58,10 +58,10 @@ beforeAll(async () => {
   await createKubeSystem('n1', uid);
   const signal = AbortSignal.timeout(timeoutMs);
   const connection = {
-    ...(await reachByAccessFile(cluster.socketAccessFile, signal)),
+    ...(await connectByAccessFile(cluster.socketAccessFile, signal)),
     cluster: { name: 'local', uid },
   };
-  await enrol({ reach: connection, clusterName: 'local', apiServer: undefined, signal });
+  await enrollNodes({ connection, clusterName: 'local', apiServer: undefined, signal });
 }, timeoutMs);
 
 afterAll(() => stack.disposeAsync());

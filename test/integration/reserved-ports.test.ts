@@ -85,7 +85,7 @@ test("leaves port 2382 to k3s's stopped etcd, and serves metrics on 2388", async
 test("gives up both of its ports when etcd's configuration starts to name them", async () => {
   await using node = new Node();
   const metrics = await freePort(host);
-  const agent = await (await node.startAgent(metrics)).enrol();
+  const agent = await (await node.startAgent(metrics)).enroll();
   await expectMetricsAt(metrics);
   expect(await isFree(agent.port)).toBe(false);
   node.configure({ http: agent.port, metrics });

@@ -8,7 +8,7 @@ import { backupApi, scheduleApi } from '../../core/endpoints/backups.ts';
 import type { BodyOf } from '../../core/endpoints/endpoint.ts';
 import { storeApi } from '../../core/endpoints/stores.ts';
 import { shrinkId } from '../../core/snapshot/answers.ts';
-import { reachByAccessFile } from '../../plugin/connect/agent/access-file.ts';
+import { connectByAccessFile } from '../../plugin/connect/agent/access-file.ts';
 import type { ClusterConnection } from '../../plugin/connect/agent/connection.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { asking, lastOf } from '../support/local/ask-agents.ts';
@@ -32,7 +32,7 @@ beforeAll(async () => {
   work = mkdtempSync('/tmp/krt-');
   etcdDirectory = await directoryOfEtcd();
   cluster = await startLocalCluster({ directory: join(work, 'c'), etcdDirectory, tls: true });
-  connection = await reachByAccessFile(cluster.accessFile, AbortSignal.timeout(30_000));
+  connection = await connectByAccessFile(cluster.accessFile, AbortSignal.timeout(30_000));
 }, 60_000);
 afterAll(async () => {
   await cluster.stop();

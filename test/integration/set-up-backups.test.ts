@@ -24,7 +24,7 @@ import { backupApi, scheduleApi } from '../../core/endpoints/backups.ts';
 import { generateAgeIdentity } from '../../core/seal/new-identity.ts';
 import { parseManifest } from '../../core/snapshot/manifest.ts';
 import { setUpBackups, type BackupFlags } from '../../plugin/commands/install/set-up-backups.ts';
-import { reachByAccessFile } from '../../plugin/connect/agent/access-file.ts';
+import { connectByAccessFile } from '../../plugin/connect/agent/access-file.ts';
 import { askAnyAgent } from '../../plugin/connect/agent/ask-agents.ts';
 import { Terminal } from '../../plugin/report/terminal.ts';
 import { run, until } from '../lab/command.ts';
@@ -58,7 +58,7 @@ async function setUp(flags: BackupFlags): Promise<{ readonly exit: number; reado
     flags,
     clusterName: 'prod',
     directory: join(work, keys),
-    connection: await reachByAccessFile(cluster.accessFile, signal),
+    connection: await connectByAccessFile(cluster.accessFile, signal),
     context: { terminal, signal, environment: {}, run: () => Promise.resolve() },
   });
   await terminal.flush();
@@ -148,7 +148,7 @@ test('notifies a webhook once about failing backups, and reports a webhook that 
     code: 0,
   });
   const { signal } = new AbortController();
-  const connection = await reachByAccessFile(join(work, 'looks.json'), signal);
+  const connection = await connectByAccessFile(join(work, 'looks.json'), signal);
   for (const target of [scheduleApi.list.path, backupApi.state.path, accessApi.state.path]) {
     const told = JSON.stringify(await askAnyAgent(connection, rawGet(target), signal));
     expect(told).not.toContain('a-secret');

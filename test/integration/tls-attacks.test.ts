@@ -29,7 +29,7 @@ const servedTimeoutMs = 3_000;
 let agent: LoneAgent;
 let anna: Person;
 beforeAll(async () => {
-  agent = await (await LoneAgent.start()).enrol();
+  agent = await (await LoneAgent.start()).enroll();
   anna = await agent.person('anna@laptop');
 }, 30_000);
 afterAll(() => agent[Symbol.asyncDispose]());
@@ -149,7 +149,7 @@ test.each([
   'listens on %s',
   async (_, host, addresses) => {
     await using other = await LoneAgent.start({ KUBECTL_ETCD_LISTEN: host });
-    await other.enrol();
+    await other.enroll();
     const person = await other.person('anna');
     for (const address of addresses) {
       const target = { node: other.node, addresses: [address], port: other.port };
@@ -161,7 +161,7 @@ test.each([
 
 test('reaches an agent although its first address never answers', async () => {
   await using other = await LoneAgent.start({ KUBECTL_ETCD_LISTEN: '127.0.0.1' });
-  await other.enrol();
+  await other.enroll();
   const person = await other.person('anna');
   const silent = createServer((socket) => socket.on('error', () => undefined)).listen(other.port, '127.0.0.2');
   await once(silent, 'listening');
@@ -175,7 +175,7 @@ test('reports a port that is in use, and binds it once it is free', async () => 
   await using other = await LoneAgent.start();
   const server = createServer().listen(other.port, '127.0.0.1');
   await once(server, 'listening');
-  await other.enrol();
+  await other.enroll();
   const state = () => askAnyAgent(other.connection, accessApi.state.request(), AbortSignal.timeout(5_000));
   expect(await state()).toMatchObject({ listening: false, problem: { reason: 'port-unavailable', node: 'cp1' } });
   server.close();
@@ -325,7 +325,7 @@ describe('keeps serving with bounded memory despite', () => {
 
 test('renews its own certificate without a restart', async () => {
   await using young = await LoneAgent.start({ KUBECTL_ETCD_CERTIFICATE_LIFE_SECONDS: '6' });
-  await young.enrol();
+  await young.enroll();
   const person = await young.person('anna@laptop');
   const target = { node: young.node, addresses: ['127.0.0.1'], port: young.port };
   const serials = new Set<string>();

@@ -7,7 +7,7 @@ import { backupApi } from '../../core/endpoints/backups.ts';
 import { operationApi } from '../../core/endpoints/operations.ts';
 import { defragPhases } from '../../core/operation/defrag.ts';
 import type { Plan } from '../../core/operation/plan.ts';
-import { reachByAccessFile } from '../../plugin/connect/agent/access-file.ts';
+import { connectByAccessFile } from '../../plugin/connect/agent/access-file.ts';
 import type { ClusterConnection } from '../../plugin/connect/agent/connection.ts';
 import { fillEtcd } from '../bench/fill.ts';
 import { until } from '../lab/command.ts';
@@ -32,7 +32,7 @@ beforeAll(async () => {
     members: 2,
     tls: true,
   });
-  connection = await reachByAccessFile(cluster.socketAccessFile, AbortSignal.timeout(30_000));
+  connection = await connectByAccessFile(cluster.socketAccessFile, AbortSignal.timeout(30_000));
 });
 afterAll(async () => {
   await cluster.stop();

@@ -24,7 +24,7 @@ import { storeApi } from '../../core/endpoints/stores.ts';
 import { generateAgeIdentity } from '../../core/seal/new-identity.ts';
 import { isInHistory } from '../../core/snapshot/lineage.ts';
 import { parseManifest } from '../../core/snapshot/manifest.ts';
-import { reachByAccessFile } from '../../plugin/connect/agent/access-file.ts';
+import { connectByAccessFile } from '../../plugin/connect/agent/access-file.ts';
 import type { ClusterConnection } from '../../plugin/connect/agent/connection.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { asking } from '../support/local/ask-agents.ts';
@@ -102,7 +102,7 @@ beforeAll(async () => {
     await cluster.killAgent(name);
     await startAgentHere(name);
   }
-  connection = await reachByAccessFile(cluster.accessFile, AbortSignal.timeout(30_000));
+  connection = await connectByAccessFile(cluster.accessFile, AbortSignal.timeout(30_000));
 }, 60_000);
 afterAll(async () => {
   ended.abort(new Error('the test is over'));

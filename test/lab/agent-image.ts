@@ -6,7 +6,7 @@ import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { object, string } from 'valibot';
 import { decodeJson } from '../../core/protocol/decode.ts';
-import { Failure } from '../../core/failure.ts';
+import { Failure } from '../../core/errors/failure.ts';
 import { listProgramFiles } from '../../core/files/program-files.ts';
 import { writeImageArchive, type ImageEntry } from './image-archive.ts';
 import { sharedLibraries } from './shared-libraries.ts';

@@ -7,7 +7,7 @@ import { isIPv6 } from 'node:net';
 import { join } from 'node:path';
 import { array, looseObject, optional, string } from 'valibot';
 import { decodeJson } from '../../core/protocol/decode.ts';
-import { Failure, exitCode } from '../../core/failure.ts';
+import { Failure, exitCode } from '../../core/errors/failure.ts';
 import { attempt, run, until } from './command.ts';
 import { installPackages } from './packages.ts';
 import { bridge, labDirectory, mark } from './where.ts';

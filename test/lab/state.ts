@@ -3,7 +3,7 @@ import { mkdir, readFile, rename, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { boolean, number, object, optional, picklist, string } from 'valibot';
 import type { InferOutput } from 'valibot';
-import { Failure, systemErrorCode } from '../../core/failure.ts';
+import { Failure, systemErrorCode } from '../../core/errors/failure.ts';
 import { decodeJson } from '../../core/protocol/decode.ts';
 import { probeStyles } from './etcd-probes.ts';
 import { kubernetesReleases } from './kubernetes-build.ts';

@@ -2,8 +2,8 @@
 import { execFileSync } from 'node:child_process';
 import { cpSync, mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { reachByAccessFile } from '../../plugin/connect/agent/access-file.ts';
-import { enrol } from '../../plugin/deliver/enroll/enroll.ts';
+import { connectByAccessFile } from '../../plugin/connect/agent/access-file.ts';
+import { enrollNodes } from '../../plugin/deliver/enroll/enroll.ts';
 import { nodes, addressOf, folderOf, Cluster } from './cluster.ts';
 import { root, type Ran } from './processes.ts';
 
@@ -75,9 +75,9 @@ export async function enrolAgents(): Promise<void> {
   };
   writeFileSync(join(root, 'sockets.json'), `${JSON.stringify(sockets, null, 2)}\n`, { mode: 0o600 });
   const signal = AbortSignal.timeout(20_000);
-  const connection = await reachByAccessFile(join(root, 'sockets.json'), signal);
+  const connection = await connectByAccessFile(join(root, 'sockets.json'), signal);
   const apiServer = { url: 'https://127.83.0.9:6443' };
-  const { failures } = await enrol({ reach: connection, clusterName: 'demo', apiServer, signal });
+  const { failures } = await enrollNodes({ connection, clusterName: 'demo', apiServer, signal });
   for (const failure of failures.values()) throw failure;
   const save = ['access', 'save', '--access', 'sockets.json', '--life', '10y'];
   await plugin([...save, 'access.json', '--name', 'anna@laptop']);

@@ -9,11 +9,11 @@ import {
   formatFailureSummary,
   Failure,
   catchFailure,
-} from '../../../core/failure.ts';
+} from '../../../core/errors/failure.ts';
 import { failureFromRecord, failureToRecord } from '../../../core/protocol/failure-record.ts';
 import { generateAgeIdentity } from '../../../core/seal/new-identity.ts';
 import { emptyHistory, type BackupHistory } from '../../../core/snapshot/lineage.ts';
-import { scaledDelayMs } from '../../../core/time-scale.ts';
+import { scaledDelayMs } from '../../../core/time/time-scale.ts';
 import { isReadConfirmedByQuorum, type MemberClient } from '../../../core/etcd/member-client.ts';
 import { localOrRemoteMemberEndpoint, type LocalEtcdAccessor } from '../../setups/local-etcd.ts';
 import type { AgentIdentity } from '../agent-identity.ts';

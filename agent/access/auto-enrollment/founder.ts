@@ -5,7 +5,7 @@
 import { createCertificateAuthority } from '../../../core/access/certificates.ts';
 import { emptyRegistry, defaultClusterName, upsertClusterRecord } from '../../../core/access/register.ts';
 import { declaredClusterName } from '../../../core/access/declared-name.ts';
-import { advise, Failure } from '../../../core/failure.ts';
+import { advise, Failure } from '../../../core/errors/failure.ts';
 import { AgentsNamespace } from '../../api-server/agents-namespace.ts';
 import type { AgentConfiguration } from '../../configuration.ts';
 import type { AgentIdentity } from '../agent-identity.ts';

@@ -10,10 +10,10 @@ import {
   type RunRecord,
 } from '../../../core/backup/node-state.ts';
 import { defaultTimeLimitSeconds, type ScheduleRecord } from '../../../core/backup/schedule.ts';
-import { Deadline } from '../../../core/deadline.ts';
-import { omitUndefined } from '../../../core/defined.ts';
+import { Deadline } from '../../../core/time/deadline.ts';
+import { omitUndefined } from '../../../core/encoding/defined.ts';
 import { failureToRecord } from '../../../core/protocol/failure-record.ts';
-import { SerialQueue } from '../../../core/serial-queue.ts';
+import { SerialQueue } from '../../../core/async/serial-queue.ts';
 import { isAnswered } from '../../../core/snapshot/answers.ts';
 import { damagedBackupText, type CatalogEntry } from '../../../core/snapshot/catalog.ts';
 import { isQuorumConfirmed } from '../../../core/snapshot/confirmed.ts';

@@ -1,6 +1,6 @@
 import type { RunRecord } from '../../../core/backup/node-state.ts';
 import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
-import { messageOf } from '../../../core/failure.ts';
+import { messageOf } from '../../../core/errors/failure.ts';
 import { clockSkewToleranceMs } from '../../../core/snapshot/taken-at.ts';
 import type { BackupService } from '../backup-service.ts';
 import { sleepFor } from '../schedule/pause-until.ts';

@@ -1,5 +1,5 @@
 /** Decides whether a schedule's newest backup still matches the cluster. Pure. */
-import { isNewerMinor, minorOf } from '../../../core/etcd-versions.ts';
+import { isNewerMinor, minorOf } from '../../../core/versions/etcd-versions.ts';
 import type { SnapshotOwner } from '../../../core/retention/ownership.ts';
 import { isOfEarlierTimeline } from '../../../core/snapshot/lineage.ts';
 import type { NamedBackup } from '../../../core/snapshot/manifest.ts';

@@ -4,7 +4,7 @@
  */
 import { hash } from 'node:crypto';
 import type { StoreQuestion } from '../../../core/backup/node-state.ts';
-import { omitUndefined } from '../../../core/defined.ts';
+import { omitUndefined } from '../../../core/encoding/defined.ts';
 import {
   answeredBackups,
   backupDigest,

@@ -2,7 +2,7 @@
  * Reads manifests from the whole store, not just one schedule's recent backups. A large store is read periodically
  * rather than at every check.
  */
-import { Failure } from '../../../core/failure.ts';
+import { Failure } from '../../../core/errors/failure.ts';
 import { maxAnsweredBackups } from '../../../core/snapshot/answers.ts';
 import { type ListableStore, readSnapshots, type CatalogEntry } from '../../../core/snapshot/catalog.ts';
 import type { ListedFiles } from '../../../core/snapshot/list-files.ts';

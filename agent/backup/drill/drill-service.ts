@@ -4,10 +4,10 @@ import type { DrillEvent, DrillReport } from '../../../core/backup/drill-message
 import type { RunRecord } from '../../../core/backup/node-state.ts';
 import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
 import type { StoreReference } from '../../../core/backup/store-messages.ts';
-import { omitUndefined } from '../../../core/defined.ts';
-import { advise, Failure } from '../../../core/failure.ts';
+import { omitUndefined } from '../../../core/encoding/defined.ts';
+import { advise, Failure } from '../../../core/errors/failure.ts';
 import { failureToRecord, failureFromRecord } from '../../../core/protocol/failure-record.ts';
-import type { Reason } from '../../../core/reasons.ts';
+import type { Reason } from '../../../core/errors/reasons.ts';
 import { decryptAndDecompress } from '../../../core/seal/unseal.ts';
 import { listSnapshots, readStoredManifest } from '../../../core/snapshot/catalog.ts';
 import { BackupChains } from '../../../core/snapshot/increment/chain.ts';

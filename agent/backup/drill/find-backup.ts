@@ -1,5 +1,5 @@
 import type { DrillReport } from '../../../core/backup/drill-messages.ts';
-import { advise, Failure } from '../../../core/failure.ts';
+import { advise, Failure } from '../../../core/errors/failure.ts';
 import { whyForeignSnapshot, type SnapshotOwner } from '../../../core/retention/ownership.ts';
 import { iterateSnapshots, type CatalogEntry } from '../../../core/snapshot/catalog.ts';
 import { isQuorumConfirmed, isSnapshotSuperseded } from '../../../core/snapshot/confirmed.ts';

@@ -1,5 +1,5 @@
 import { open } from 'node:fs/promises';
-import { advise, Failure } from '../../../core/failure.ts';
+import { advise, Failure } from '../../../core/errors/failure.ts';
 import { SequentialFileWriter } from '../../../core/files/sequential-file-writer.ts';
 
 /** A compressed file can expand to any size, so limit how far the database may exceed its expected size. */

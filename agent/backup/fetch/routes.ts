@@ -4,7 +4,7 @@ import type { FetchProgress, HistorySearchRequest } from '../../../core/backup/f
 import { compareSnapshot } from '../../../core/compare/compare-snapshot.ts';
 import { openDatabase } from '../../../core/database/open-database.ts';
 import { fetchApi } from '../../../core/endpoints/fetch.ts';
-import { Failure } from '../../../core/failure.ts';
+import { Failure } from '../../../core/errors/failure.ts';
 import { openFile } from '../../../core/files/source.ts';
 import type { SortedKeys } from '../../../core/keyspace/sorted-keys.ts';
 import { allSteps } from '../../../core/operation/plan.ts';

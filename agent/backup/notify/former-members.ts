@@ -1,9 +1,9 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { readSchedules } from '../../../core/backup/schedule.ts';
 import { agentApi } from '../../../core/endpoints/agent.ts';
-import { messageOf } from '../../../core/failure.ts';
+import { messageOf } from '../../../core/errors/failure.ts';
 import { describeRunningFormerMembers, type WatchedMember } from '../../../core/protocol/former-members.ts';
-import { scaledDelayMs } from '../../../core/time-scale.ts';
+import { scaledDelayMs } from '../../../core/time/time-scale.ts';
 import type { FormerMemberWatcher } from '../../inspect/former-members.ts';
 import type { BackupService } from '../backup-service.ts';
 import { sendNotification } from './send-notification.ts';

@@ -6,7 +6,7 @@ import { createInterface } from 'node:readline';
 import { Readable, pipeline } from 'node:stream';
 import { type SnapshotOpenEvent, type ValueDecodeResult, valueToDecode } from '../../../core/backup/open-messages.ts';
 import { scratchClusterApi } from '../../../core/endpoints/scratch-cluster.ts';
-import { Failure, refusalFailure } from '../../../core/failure.ts';
+import { Failure, refusalFailure } from '../../../core/errors/failure.ts';
 import { requireFreeSpace, getFreeDiskSpace, reservedBytes } from '../../../core/files/free-space.ts';
 import { groupResourceOf } from '../../../core/kubernetes/api-group.ts';
 import { defaultPrefix, parseObjectKey } from '../../../core/kubernetes/key-name.ts';

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import { Agent } from 'node:https';
 import * as v from 'valibot';
-import { requestText } from '../../../core/http.ts';
+import { requestText } from '../../../core/network/http.ts';
 import { ApiStatusError } from '../../../core/kubernetes/api-status.ts';
 import { getStringAtPath } from '../../../core/kubernetes/fields.ts';
 

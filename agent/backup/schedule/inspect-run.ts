@@ -2,7 +2,7 @@
 import type { RunRecord, BackupState } from '../../../core/backup/node-state.ts';
 import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
 import { whyOutsideCluster } from '../../../core/cluster-view/outside.ts';
-import { Deadline } from '../../../core/deadline.ts';
+import { Deadline } from '../../../core/time/deadline.ts';
 import { whyForeignSnapshot } from '../../../core/retention/ownership.ts';
 import { isQuorumConfirmed } from '../../../core/snapshot/confirmed.ts';
 import { headOf, isBeforeDecision } from '../../../core/snapshot/lineage.ts';

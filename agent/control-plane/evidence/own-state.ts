@@ -7,7 +7,7 @@ import { Bucket } from '../../../core/bbolt/bucket.ts';
 import { CorruptionError } from '../../../core/bbolt/damage.ts';
 import { Database } from '../../../core/bbolt/database.ts';
 import { pageFlag, pageHeaderBytes } from '../../../core/bbolt/format.ts';
-import { catchFailure, Failure } from '../../../core/failure.ts';
+import { catchFailure, Failure } from '../../../core/errors/failure.ts';
 import { openFile, type RandomAccessSource } from '../../../core/files/source.ts';
 import type { DependencyTest } from '../../../core/protocol/evidence.ts';
 import type { HostFilesystem } from '../../host/fs/root.ts';

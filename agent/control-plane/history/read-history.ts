@@ -1,7 +1,7 @@
 /** Collects signs that a component will not stay up: its earlier runs and its probe results. */
 import * as v from 'valibot';
-import { omitUndefined } from '../../../core/defined.ts';
-import { Failure, catchFailure } from '../../../core/failure.ts';
+import { omitUndefined } from '../../../core/encoding/defined.ts';
+import { Failure, catchFailure } from '../../../core/errors/failure.ts';
 import type { RestartLoop } from '../../../core/protocol/component-history.ts';
 import type { Component } from '../../../core/protocol/control-plane.ts';
 import { MemberClient } from '../../../core/etcd/member-client.ts';

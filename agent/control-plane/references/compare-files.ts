@@ -5,9 +5,9 @@
 import { stat } from 'node:fs/promises';
 import { posix } from 'node:path';
 import { filePathsInFlagValue } from '../../../core/bundle/other-files.ts';
-import { Failure } from '../../../core/failure.ts';
+import { Failure } from '../../../core/errors/failure.ts';
 import { yamlLimitBytes } from '../../../core/files/bounded-yaml.ts';
-import { isPath } from '../../../core/harmless-values.ts';
+import { isPath } from '../../../core/text/harmless-values.ts';
 import {
   type ComparedFile,
   compareSettings,

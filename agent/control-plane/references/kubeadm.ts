@@ -3,7 +3,7 @@ import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { basename, join } from 'node:path';
 import { stringify } from 'yaml';
 import { hostSearchPath } from '../../../core/files/host-path.ts';
-import { hiddenPlaceholder } from '../../../core/harmless-values.ts';
+import { hiddenPlaceholder } from '../../../core/text/harmless-values.ts';
 import type { NamedSettings } from '../../../core/protocol/configuration.ts';
 import { defaultManifestFolder } from '../../runtime/manifest-directory.ts';
 import type { HostWithCommandRunner } from '../component-state.ts';

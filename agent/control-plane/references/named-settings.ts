@@ -1,6 +1,6 @@
 /** Flattens any configuration file to named settings, so that one comparison serves them all. Pure. */
 import { parseBoundedYaml } from '../../../core/files/bounded-yaml.ts';
-import { hiddenPlaceholder, looksRandom, redactValue, suggestsSecret } from '../../../core/harmless-values.ts';
+import { hiddenPlaceholder, looksRandom, redactValue, suggestsSecret } from '../../../core/text/harmless-values.ts';
 import { getStringAtPath, getValueAtPath } from '../../../core/kubernetes/fields.ts';
 import type { NamedSettings } from '../../../core/protocol/configuration.ts';
 import { readEnvironmentFile } from '../../config-files/environment-file.ts';

@@ -2,7 +2,7 @@ import { posix } from 'node:path';
 import * as v from 'valibot';
 import { Bucket } from '../../../core/bbolt/bucket.ts';
 import { Database } from '../../../core/bbolt/database.ts';
-import { Failure, catchFailure } from '../../../core/failure.ts';
+import { Failure, catchFailure } from '../../../core/errors/failure.ts';
 import { openFile } from '../../../core/files/source.ts';
 import { decode } from '../../../core/protocol/decode.ts';
 import { pathExists } from '../../host/fs/durable.ts';

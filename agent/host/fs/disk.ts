@@ -1,6 +1,6 @@
 import { stat } from 'node:fs/promises';
 import { posix } from 'node:path';
-import { systemErrorCode } from '../../../core/failure.ts';
+import { systemErrorCode } from '../../../core/errors/failure.ts';
 import { getFreeDiskSpace, type FreeSpace } from '../../../core/files/free-space.ts';
 
 export interface FilesystemStats extends FreeSpace {

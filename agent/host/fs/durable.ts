@@ -1,6 +1,6 @@
 import { lstat, mkdir, open, readdir, rename, rm, stat } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
-import { fallbackOn } from '../../../core/failure.ts';
+import { fallbackOn } from '../../../core/errors/failure.ts';
 
 /** Files are synced in batches of this size, because concurrent syncs share one commit of the file system's journal. */
 const maxConcurrentSyncs = 8;

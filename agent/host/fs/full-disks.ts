@@ -1,4 +1,4 @@
-import { advise, Failure } from '../../../core/failure.ts';
+import { advise, Failure } from '../../../core/errors/failure.ts';
 import { whyNoSpace } from '../../../core/files/free-space.ts';
 import type { DataDirectories } from '../../../core/operation/plan.ts';
 import { readFilesystemStats } from './disk.ts';

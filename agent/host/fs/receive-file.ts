@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto';
 import { open, rename } from 'node:fs/promises';
 import { join } from 'node:path';
 import { type FileGmac, GmacHasher } from '../../../core/database/gmac.ts';
-import { Failure } from '../../../core/failure.ts';
+import { Failure } from '../../../core/errors/failure.ts';
 import { SequentialFileWriter } from '../../../core/files/sequential-file-writer.ts';
 import type { Digest } from '../../../core/protocol/values.ts';
 import { fsyncPath } from './durable.ts';

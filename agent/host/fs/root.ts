@@ -1,7 +1,7 @@
 import { constants } from 'node:fs';
 import { open, readdir, type FileHandle } from 'node:fs/promises';
 import { join } from 'node:path';
-import { Failure, messageOf, systemErrorCode } from '../../../core/failure.ts';
+import { Failure, messageOf, systemErrorCode } from '../../../core/errors/failure.ts';
 import { resolveHostSymlinks } from '../../../core/files/host-path.ts';
 import { decodeYaml } from '../../../core/files/yaml-encoding.ts';
 import { createHash } from 'node:crypto';

@@ -1,15 +1,15 @@
 /** Routes that find backups on this node, and send one to the plugin. */
 import { stat } from 'node:fs/promises';
 import { posix } from 'node:path';
-import { Deadline } from '../../../core/deadline.ts';
-import { omitUndefined } from '../../../core/defined.ts';
+import { Deadline } from '../../../core/time/deadline.ts';
+import { omitUndefined } from '../../../core/encoding/defined.ts';
 import { backupDiscoveryApi } from '../../../core/endpoints/node-files.ts';
-import { advise, Failure, refusalFailure, catchFailure } from '../../../core/failure.ts';
+import { advise, Failure, refusalFailure, catchFailure } from '../../../core/errors/failure.ts';
 import { tarBlockPadding, tarHeaderOf } from '../../../core/files/archive/write-tar.ts';
 import { openFile, type RandomAccessSource } from '../../../core/files/source.ts';
 import type { FoundBackupsReply, SearchScope, SurveyedBackup } from '../../../core/protocol/found-backups.ts';
 import type { EtcdSetup } from '../../../core/protocol/messages.ts';
-import { SerialQueue } from '../../../core/serial-queue.ts';
+import { SerialQueue } from '../../../core/async/serial-queue.ts';
 import { manifestPath } from '../../../core/snapshot/manifest.ts';
 import { choosePerCluster, likelyTimeMs } from '../../../core/survey/choose.ts';
 import { findMemberDatabase } from '../../../core/survey/data-directory.ts';

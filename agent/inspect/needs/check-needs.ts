@@ -1,8 +1,8 @@
 import { stat } from 'node:fs/promises';
 import { posix } from 'node:path';
-import { inLines } from '../../../core/advice.ts';
+import { inLines } from '../../../core/errors/advice.ts';
 import { readSummary } from '../../../core/database/summary.ts';
-import { Failure, messageOf, advise, refusalFailure, catchFailure } from '../../../core/failure.ts';
+import { Failure, messageOf, advise, refusalFailure, catchFailure } from '../../../core/errors/failure.ts';
 import { formatSize } from '../../../core/files/format-size.ts';
 import { openFile } from '../../../core/files/source.ts';
 import { measureLiveDataSize } from '../../../core/keyspace/usage.ts';

@@ -1,4 +1,4 @@
-import { advise, refusalFailure, type Failure } from '../../../core/failure.ts';
+import { advise, refusalFailure, type Failure } from '../../../core/errors/failure.ts';
 import { formatSize } from '../../../core/files/format-size.ts';
 import type { HostNode, HostFilesystem } from '../../host/fs/root.ts';
 

@@ -1,10 +1,10 @@
 import { readFile, rename, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import type * as v from 'valibot';
-import { advise, exitCode, Failure } from '../../../core/failure.ts';
+import { advise, exitCode, Failure } from '../../../core/errors/failure.ts';
 import { type CoordinatorClaim, isNewerClaim, coordinatorClaim } from '../../../core/operation/coordinator-messages.ts';
 import { decodeJson } from '../../../core/protocol/decode.ts';
-import { SerialQueue } from '../../../core/serial-queue.ts';
+import { SerialQueue } from '../../../core/async/serial-queue.ts';
 import type { OperationStore } from '../store.ts';
 
 export const coordinatorClaimFileName = 'claim.json';

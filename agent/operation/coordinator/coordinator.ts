@@ -2,11 +2,11 @@ import { join } from 'node:path';
 import { Readable } from 'node:stream';
 import * as v from 'valibot';
 import type { AgentConnections } from '../../../core/coordination/agents.ts';
-import { Deadline } from '../../../core/deadline.ts';
+import { Deadline } from '../../../core/time/deadline.ts';
 import { ignoringReply } from '../../../core/endpoints/endpoint.ts';
 import { coordinatorApi, operationApi } from '../../../core/endpoints/operations.ts';
 import { readReply } from '../../../core/endpoints/read-reply.ts';
-import { Failure, catchFailure } from '../../../core/failure.ts';
+import { Failure, catchFailure } from '../../../core/errors/failure.ts';
 import {
   type CoordinatorCandidate,
   type CoordinatorClaim,
@@ -20,7 +20,7 @@ import { operationStateOf } from '../../../core/operation/state.ts';
 import { decodeInstructions } from '../../../core/operation/unknown-fields.ts';
 import { decodeJson } from '../../../core/protocol/decode.ts';
 import { failureFromRecord, failureToRecord } from '../../../core/protocol/failure-record.ts';
-import { SerialQueue } from '../../../core/serial-queue.ts';
+import { SerialQueue } from '../../../core/async/serial-queue.ts';
 import type { StreamingPeerRequestFn } from '../../access/open-access.ts';
 import { type EndpointRequest, route, type Route, type Routes } from '../../../core/server/route.ts';
 import { jsonLinesReply } from '../../http/server.ts';

@@ -4,7 +4,7 @@ import * as v from 'valibot';
 import { retryWhileUnreachable, type AgentConnections } from '../../../core/coordination/agents.ts';
 import { coordinateOperation, failureRecordOf } from '../../../core/coordination/coordinate.ts';
 import { claimOperationOnNodes } from '../../../core/coordination/requests.ts';
-import { exitCode, Failure, messageOf, refusalFailure } from '../../../core/failure.ts';
+import { exitCode, Failure, messageOf, refusalFailure } from '../../../core/errors/failure.ts';
 import {
   type CoordinatorEvent,
   type CoordinatorJob,
@@ -16,7 +16,7 @@ import {
 import { allSteps, type Plan } from '../../../core/operation/plan.ts';
 import { operationStateOf } from '../../../core/operation/state.ts';
 import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
-import { SerialQueue } from '../../../core/serial-queue.ts';
+import { SerialQueue } from '../../../core/async/serial-queue.ts';
 import { assertStepRequirements } from '../needs.ts';
 import type { NodeOperationContext } from '../node-operations.ts';
 import { coordinatorReplacedFailure, writeStateFile } from './claims.ts';

@@ -1,7 +1,7 @@
-import { Failure } from '../../../core/failure.ts';
+import { Failure } from '../../../core/errors/failure.ts';
 import type { EtcdFlags } from '../../../core/operation/plan.ts';
-import { keepPolling, pollUntil } from '../../../core/poll.ts';
-import { scaledDelayMs } from '../../../core/time-scale.ts';
+import { keepPolling, pollUntil } from '../../../core/time/poll.ts';
+import { scaledDelayMs } from '../../../core/time/time-scale.ts';
 import { whyNotServing } from '../../../core/etcd/other-member.ts';
 import type { StepDriverWithoutUndo, StepContext, StepDriver } from './step.ts';
 import { abortOnCrashLoop, watchedEtcd } from './watch-exits.ts';

@@ -1,7 +1,7 @@
 import { rmdir } from 'node:fs/promises';
 import { join, posix } from 'node:path';
-import { omitUndefined } from '../../../core/defined.ts';
-import { Failure, catchFailure } from '../../../core/failure.ts';
+import { omitUndefined } from '../../../core/encoding/defined.ts';
+import { Failure, catchFailure } from '../../../core/errors/failure.ts';
 import { formatInitialClusterFlag, type ClusterIdentity } from '../../../core/operation/identity.ts';
 import type { DataDirectories, StepOfKind } from '../../../core/operation/plan.ts';
 import { copyOwnership, makeFolderWithParentOwner } from '../../data-dir/copy-ownership.ts';

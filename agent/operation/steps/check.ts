@@ -1,4 +1,4 @@
-import { advise, Failure, messageOf } from '../../../core/failure.ts';
+import { advise, Failure, messageOf } from '../../../core/errors/failure.ts';
 import { sendApiServerRequest } from '../../api-server/send-request.ts';
 import { checkRestoredCluster, describeHash } from '../../etcd/check-restored.ts';
 import { MemberClient } from '../../../core/etcd/member-client.ts';

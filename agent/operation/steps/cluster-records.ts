@@ -1,4 +1,4 @@
-import { advise, Failure } from '../../../core/failure.ts';
+import { advise, Failure } from '../../../core/errors/failure.ts';
 import { ignoreNotFound } from '../../../core/kubernetes/api-status.ts';
 import type { ApiServerEndpoint } from '../../../core/operation/plan.ts';
 import { createKubernetesClient, type KubernetesClient } from '../../api-server/kubernetes-client.ts';

@@ -1,6 +1,6 @@
-import { inLines } from '../../../core/advice.ts';
-import { omitUndefined } from '../../../core/defined.ts';
-import { advise, Failure, messageOf } from '../../../core/failure.ts';
+import { inLines } from '../../../core/errors/advice.ts';
+import { omitUndefined } from '../../../core/encoding/defined.ts';
+import { advise, Failure, messageOf } from '../../../core/errors/failure.ts';
 import type { DefragResult } from '../../../core/operation/journal.ts';
 import { describeLeftover, leftoverRemovalCommand } from '../../../core/protocol/defrag-leftovers.ts';
 import { peerMemberEndpoint } from '../../../core/etcd/other-member.ts';

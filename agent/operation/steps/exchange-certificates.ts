@@ -1,6 +1,6 @@
 import { chmod, link, rename, rm, stat } from 'node:fs/promises';
 import { posix } from 'node:path';
-import { advise, Failure } from '../../../core/failure.ts';
+import { advise, Failure } from '../../../core/errors/failure.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
 import { isSameFile, pathExists, makeFolders, renameDurably, fsyncPath } from '../../host/fs/durable.ts';
 import type { StepContext, StepDriver } from './step.ts';

@@ -1,6 +1,13 @@
 import { rm, open, rename, rmdir } from 'node:fs/promises';
 import { join, posix } from 'node:path';
-import { advise, Failure, catchFailure, messageOf, refusalFailure, systemErrorCode } from '../../../core/failure.ts';
+import {
+  advise,
+  Failure,
+  catchFailure,
+  messageOf,
+  refusalFailure,
+  systemErrorCode,
+} from '../../../core/errors/failure.ts';
 import { yamlLimitBytes } from '../../../core/files/bounded-yaml.ts';
 import type { DataDirectories, StepOfKind } from '../../../core/operation/plan.ts';
 import type { Workload } from '../../../core/operation/workload.ts';

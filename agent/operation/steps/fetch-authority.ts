@@ -3,7 +3,7 @@ import { open, readFile, rename, rm, rmdir } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import * as v from 'valibot';
 import type { CertificateAndKey } from '../../../core/access/sign-certificate.ts';
-import { advise, Failure, catchFailure, refusalFailure } from '../../../core/failure.ts';
+import { advise, Failure, catchFailure, refusalFailure } from '../../../core/errors/failure.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
 import { decodeJson } from '../../../core/protocol/decode.ts';
 import { pathExists, makeFolders, fsyncPath, writeDurably } from '../../host/fs/durable.ts';

@@ -1,7 +1,7 @@
 import { stat, rename, rm } from 'node:fs/promises';
 import { dirname, join, posix } from 'node:path';
-import { omitUndefined } from '../../../core/defined.ts';
-import { advise, Failure } from '../../../core/failure.ts';
+import { omitUndefined } from '../../../core/encoding/defined.ts';
+import { advise, Failure } from '../../../core/errors/failure.ts';
 import { formatInitialClusterFlag } from '../../../core/operation/identity.ts';
 import type { StepOfKind, DataDirectories } from '../../../core/operation/plan.ts';
 import {

@@ -6,7 +6,7 @@ import { withRenewedCa } from '../../../core/certificates/authority.ts';
 import { parseCertificates } from '../../../core/certificates/identity.ts';
 import { issueKeyPair } from '../../../core/certificates/issue-pair.ts';
 import { editKubeconfig, readKubeconfig, type KeyPairFiles } from '../../../core/certificates/kubeconfig.ts';
-import { Failure } from '../../../core/failure.ts';
+import { Failure } from '../../../core/errors/failure.ts';
 import type { KeyPairReply } from '../../../core/operation/member-host.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
 import { pathExists, writeDurably } from '../../host/fs/durable.ts';

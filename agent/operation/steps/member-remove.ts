@@ -1,6 +1,6 @@
-import { advise, Failure, refusalFailure, isOneOf } from '../../../core/failure.ts';
-import { keepPolling, pollUntil } from '../../../core/poll.ts';
-import { keepsQuorum } from '../../../core/quorum.ts';
+import { advise, Failure, refusalFailure, isOneOf } from '../../../core/errors/failure.ts';
+import { keepPolling, pollUntil } from '../../../core/time/poll.ts';
+import { keepsQuorum } from '../../../core/cluster-view/majority.ts';
 import { MemberClient } from '../../../core/etcd/member-client.ts';
 import type { ListedMember } from '../../../core/etcd/messages.ts';
 import { createPeerMemberClient } from '../../../core/etcd/other-member.ts';

@@ -3,8 +3,8 @@
  * to that member.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
-import { advise, Failure } from '../../../core/failure.ts';
-import { keepPolling, pollUntil } from '../../../core/poll.ts';
+import { advise, Failure } from '../../../core/errors/failure.ts';
+import { keepPolling, pollUntil } from '../../../core/time/poll.ts';
 import { isReadConfirmedByQuorum, MemberClient } from '../../../core/etcd/member-client.ts';
 import type { ListedMember } from '../../../core/etcd/messages.ts';
 import { GrpcError } from '../../../core/grpc/session.ts';

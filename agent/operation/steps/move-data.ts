@@ -1,7 +1,7 @@
 /** The renames that move a member's data aside and back. Each is atomic and safe to retry. */
 import { mkdir, readdir, rename, rmdir } from 'node:fs/promises';
 import { join, posix } from 'node:path';
-import { advise, Failure, refusalFailure, systemErrorCode, fallbackOn } from '../../../core/failure.ts';
+import { advise, Failure, refusalFailure, systemErrorCode, fallbackOn } from '../../../core/errors/failure.ts';
 import type { DataDirectories } from '../../../core/operation/plan.ts';
 import { pathExists, renameDurably, fsyncPath, hasMemberFolder } from '../../host/fs/durable.ts';
 import { findLockHolderPid } from '../../host/fs/lock-holder.ts';

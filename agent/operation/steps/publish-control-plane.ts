@@ -1,14 +1,14 @@
 import { createPublicKey, verify, type KeyObject } from 'node:crypto';
 import { setTimeout as sleep } from 'node:timers/promises';
 import * as v from 'valibot';
-import { Failure, catchFailure } from '../../../core/failure.ts';
+import { Failure, catchFailure } from '../../../core/errors/failure.ts';
 import { ignoreNotFound } from '../../../core/kubernetes/api-status.ts';
 import { commonMarks, nodeRecord } from '../../../core/kubernetes/node.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
-import { keepPolling, pollUntil } from '../../../core/poll.ts';
+import { keepPolling, pollUntil } from '../../../core/time/poll.ts';
 import type { FormerControlPlane } from '../../../core/protocol/certificates.ts';
-import { quotedCommand } from '../../../core/shell.ts';
-import { hostOf } from '../../../core/url.ts';
+import { quotedCommand } from '../../../core/text/shell.ts';
+import { hostOf } from '../../../core/network/url.ts';
 import { endpointOf, readClusterInfo, writeClusterInfo, type ClusterInfo } from '../../api-server/cluster-info.ts';
 import type { KubernetesClient } from '../../api-server/kubernetes-client.ts';
 import { createStepKubernetesClient, listNames, restartKubeProxy, restartWorkload } from './cluster-records.ts';

@@ -1,10 +1,10 @@
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { hashSource } from '../../../core/database/hash-source.ts';
-import { advise, Failure, catchFailure, isOneOf } from '../../../core/failure.ts';
+import { advise, Failure, catchFailure, isOneOf } from '../../../core/errors/failure.ts';
 import { openFile } from '../../../core/files/source.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
-import { keepPolling, pollUntil } from '../../../core/poll.ts';
+import { keepPolling, pollUntil } from '../../../core/time/poll.ts';
 import { pathExists } from '../../host/fs/durable.ts';
 import type { StepContext, StepDriver } from './step.ts';
 

@@ -2,7 +2,7 @@ import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import * as v from 'valibot';
 import { isMap, isSeq, parseDocument, type Document, type YAMLSeq } from 'yaml';
-import { messageOf } from '../../../core/failure.ts';
+import { messageOf } from '../../../core/errors/failure.ts';
 import type { ApiServerEndpoint, EtcdFlags } from '../../../core/operation/plan.ts';
 import { sendApiServerRequest, waitForApiServerReady } from '../../api-server/send-request.ts';
 import { etcdOptionsFromEnvironment } from '../../config-files/flags.ts';

@@ -1,5 +1,5 @@
 import { posix } from 'node:path';
-import { advise, Failure } from '../../../core/failure.ts';
+import { advise, Failure } from '../../../core/errors/failure.ts';
 import type { DataDirectories } from '../../../core/operation/plan.ts';
 import { resetDataGuard } from '../../data-guard/block-start.ts';
 import { pathExists, renameDurably } from '../../host/fs/durable.ts';

@@ -1,8 +1,8 @@
-import { advise, Failure } from '../../../core/failure.ts';
+import { advise, Failure } from '../../../core/errors/failure.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
-import { keepPolling, pollUntil } from '../../../core/poll.ts';
-import { connectionCauseOf } from '../../../core/system-errors.ts';
-import { scaledDelayMs } from '../../../core/time-scale.ts';
+import { keepPolling, pollUntil } from '../../../core/time/poll.ts';
+import { connectionCauseOf } from '../../../core/errors/system-errors.ts';
+import { scaledDelayMs } from '../../../core/time/time-scale.ts';
 import { isReadConfirmedByQuorum, MemberClient, type MemberEndpoint } from '../../../core/etcd/member-client.ts';
 import { createPeerMemberClient, whyNotServing } from '../../../core/etcd/other-member.ts';
 import type { StepContext, StepDriver } from './step.ts';

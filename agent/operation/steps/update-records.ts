@@ -1,13 +1,13 @@
 import * as v from 'valibot';
 import { withRenewedCa } from '../../../core/certificates/authority.ts';
 import { editKubeconfig, readKubeconfig } from '../../../core/certificates/kubeconfig.ts';
-import { advise, Failure } from '../../../core/failure.ts';
+import { advise, Failure } from '../../../core/errors/failure.ts';
 import { ignoreNotFound, isConflict } from '../../../core/kubernetes/api-status.ts';
 import { getStringAtPath } from '../../../core/kubernetes/fields.ts';
 import type { NodeMarks } from '../../../core/kubernetes/node.ts';
 import { applyAddressMappings } from '../../../core/operation/address-moves.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
-import { keepPolling, pollUntil } from '../../../core/poll.ts';
+import { keepPolling, pollUntil } from '../../../core/time/poll.ts';
 import type { EndpointChange } from '../../../core/protocol/certificates.ts';
 import { clusterInfoPath } from '../../api-server/cluster-info.ts';
 import type { KubernetesClient } from '../../api-server/kubernetes-client.ts';

@@ -4,10 +4,10 @@
  */
 import { posix } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { Failure } from '../../../core/failure.ts';
+import { Failure } from '../../../core/errors/failure.ts';
 import type { StepKind, StepOfKind } from '../../../core/operation/plan.ts';
 import type { Workload } from '../../../core/operation/workload.ts';
-import { keepPolling, pollUntil } from '../../../core/poll.ts';
+import { keepPolling, pollUntil } from '../../../core/time/poll.ts';
 import type { EtcdProcess } from '../../../core/protocol/messages.ts';
 import { rejectsSettings } from '../../../core/protocol/control-plane.ts';
 import { correctSettingAdvice, rejectedSettingError } from '../../../core/protocol/rejected-settings.ts';

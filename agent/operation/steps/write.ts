@@ -1,4 +1,4 @@
-import { advise, Failure } from '../../../core/failure.ts';
+import { advise, Failure } from '../../../core/errors/failure.ts';
 import { MemberClient } from '../../../core/etcd/member-client.ts';
 import { GrpcError } from '../../../core/grpc/session.ts';
 import type { StepDriverWithoutUndo } from './step.ts';

@@ -2,7 +2,7 @@
  * Detects whether a distribution manages the node's control plane. This is the last check before anything is stopped or
  * edited, and it applies regardless of the plan.
  */
-import { advise, refusalFailure, type Failure } from '../../../core/failure.ts';
+import { advise, refusalFailure, type Failure } from '../../../core/errors/failure.ts';
 import type { Workload } from '../../../core/operation/workload.ts';
 import type { Installer } from '../../../core/protocol/messages.ts';
 import { containersOf, type Pod } from '../../config-files/static-manifest.ts';

@@ -1,5 +1,5 @@
 /** Distributions that rewrite their etcd's files at every start. We read those files and never edit them. */
-import { refusalFailure, type Failure } from '../../../core/failure.ts';
+import { refusalFailure, type Failure } from '../../../core/errors/failure.ts';
 import type { Installer } from '../../../core/protocol/messages.ts';
 
 const productNames: Readonly<Record<Installer, string>> = {

@@ -1,4 +1,4 @@
-import { wrongUsageFailure } from '../../failure.ts';
+import { wrongUsageFailure } from '../../errors/failure.ts';
 import { checkRecipients } from '../../seal/age-header.ts';
 import type { Compression } from '../../seal/seal.ts';
 import type { EncodingSettings } from '../encoding.ts';

@@ -1,6 +1,6 @@
 import * as v from 'valibot';
 import { retentionRules, type RetentionRules } from '../../retention/rules.ts';
-import { parseCountFlag, parseSizeFlag, parseDurationFlag } from '../../time-flag.ts';
+import { parseCountFlag, parseSizeFlag, parseDurationFlag } from '../../time/time-flag.ts';
 
 export interface RetentionFlags {
   readonly keepLast?: string;

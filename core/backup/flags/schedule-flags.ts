@@ -1,11 +1,11 @@
 /** Turns the flags of `schedule set`, or the same settings in a declaration, into a schedule. */
 import * as v from 'valibot';
-import { advise, wrongUsageFailure, type Failure, messageOf, systemErrorCode } from '../../failure.ts';
+import { advise, wrongUsageFailure, type Failure, messageOf, systemErrorCode } from '../../errors/failure.ts';
 import { readTextFile } from '../../files/text-file.ts';
 import { parseVariables } from '../../store/settings/parse-settings.ts';
 import { findPlaceholder } from '../../store/settings/setting.ts';
 import { storeNamePattern, validateStoreName } from '../../store/store-name.ts';
-import { formatDurationFlag, parseDurationFlag, parseDuration } from '../../time-flag.ts';
+import { formatDurationFlag, parseDurationFlag, parseDuration } from '../../time/time-flag.ts';
 import { CronSchedule } from '../cron.ts';
 import { isNotifyUrl } from '../notify-url.ts';
 import { incrementalIntervalsSeconds, maxWaitSeconds, scheduleSpec, type ScheduleSpec } from '../schedule.ts';

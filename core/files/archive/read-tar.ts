@@ -1,7 +1,7 @@
 /** Streams the entries of a tar archive. The tar package parses it; this file adds limits and cleanup. */
 import { once } from 'node:events';
 import { Parser, type ReadEntry } from 'tar';
-import { Failure, messageOf, systemErrorCode } from '../../failure.ts';
+import { Failure, messageOf, systemErrorCode } from '../../errors/failure.ts';
 
 export interface TarEntry {
   /** Exactly as in the archive, and untrusted. */

@@ -3,8 +3,8 @@ import type { FileHandle } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { crc32 } from 'node:zlib';
 import { fromFdPromise } from 'yauzl';
-import { advise, Failure, messageOf } from '../../failure.ts';
-import { diskCauseOf, isOutOfSpace } from '../../system-errors.ts';
+import { advise, Failure, messageOf } from '../../errors/failure.ts';
+import { diskCauseOf, isOutOfSpace } from '../../errors/system-errors.ts';
 import { openUnlinkedFile } from '../unlinked-file.ts';
 import { archiveDamagedFailure, maxArchiveEntries, type TarEntry } from './read-tar.ts';
 

@@ -8,7 +8,7 @@ import { KeyValueParser } from '../../database/key-value.ts';
 import { openDatabase } from '../../database/open-database.ts';
 import { mainRevision, revisionKeyBytes, revisionKey } from '../../database/revision.ts';
 import { summarizeDatabase } from '../../database/summary.ts';
-import { advise, Failure } from '../../failure.ts';
+import { advise, Failure } from '../../errors/failure.ts';
 import { openFile, type RandomAccessSource } from '../../files/source.ts';
 import { effectiveCompactRevision, compareFingerprints, computeHistoryFingerprint } from './fingerprint.ts';
 import { incrementalHeaderSizeBytes, writeDatabaseInTwoPasses, type DatabaseStream } from './increment.ts';

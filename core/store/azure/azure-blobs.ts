@@ -1,6 +1,6 @@
 import { RestError, type ContainerClient, type ContainerListBlobHierarchySegmentResponse } from '@azure/storage-blob';
-import { advise, messageOf, type Failure } from '../../failure.ts';
-import { isConnectionError } from '../../system-errors.ts';
+import { advise, messageOf, type Failure } from '../../errors/failure.ts';
+import { isConnectionError } from '../../errors/system-errors.ts';
 import { md5Of } from '../md5.ts';
 import { noResponseFailure } from '../connection-failure.ts';
 import type { BeginUploadOptions, ObjectMetadata, ObjectService, ObjectUpload } from '../objects/object-store.ts';

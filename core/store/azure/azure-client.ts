@@ -1,6 +1,6 @@
 import { AnonymousCredential, ContainerClient, newPipeline, StorageSharedKeyCredential } from '@azure/storage-blob';
 import type { Agent } from 'node:http';
-import { advise } from '../../failure.ts';
+import { advise } from '../../errors/failure.ts';
 import type { StoreConnectionConfig } from '../definition.ts';
 import { createCredentialsFileLoader, withCredentialsFileErrors, readCredentialsFile } from '../credentials-file.ts';
 import type { StoreAddress } from '../connection-failure.ts';

@@ -1,4 +1,4 @@
-import { omitUndefined } from '../../defined.ts';
+import { omitUndefined } from '../../encoding/defined.ts';
 import { findBlobEndpointSetting, azureEndpoint } from '../azure/azure-endpoint.ts';
 import {
   azureCredentialsFromEnv,

@@ -1,5 +1,5 @@
 import { X509Certificate } from 'node:crypto';
-import { messageOf, wrongUsageFailure, type Failure } from '../../failure.ts';
+import { messageOf, wrongUsageFailure, type Failure } from '../../errors/failure.ts';
 import { readTextFile } from '../../files/text-file.ts';
 
 /** The size limit for a CA file. For comparison, a system's whole CA bundle is about 250 KiB. */

@@ -1,5 +1,5 @@
 import { createPrivateKey } from 'node:crypto';
-import { advise, messageOf } from '../../failure.ts';
+import { advise, messageOf } from '../../errors/failure.ts';
 import { readTextFile } from '../../files/text-file.ts';
 import { maxCredentialsFileBytes } from '../definition.ts';
 import { parseGoogleKey } from '../google/google-key.ts';

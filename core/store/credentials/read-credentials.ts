@@ -1,5 +1,5 @@
 /** Reads a store's credentials from another tool's file, a Secret, or the environment. */
-import { advise, Failure, messageOf, wrongUsageFailure } from '../../failure.ts';
+import { advise, Failure, messageOf, wrongUsageFailure } from '../../errors/failure.ts';
 import { readTextFile } from '../../files/text-file.ts';
 import { maxCredentialsFileBytes } from '../definition.ts';
 import type { StoreUrl } from '../parse-store-url.ts';

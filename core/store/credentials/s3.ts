@@ -1,8 +1,8 @@
 import { homedir } from 'node:os';
 import { basename, dirname, join, resolve } from 'node:path';
 import * as v from 'valibot';
-import { omitUndefined } from '../../defined.ts';
-import { systemErrorCode } from '../../failure.ts';
+import { omitUndefined } from '../../encoding/defined.ts';
+import { systemErrorCode } from '../../errors/failure.ts';
 import { readTextFile } from '../../files/text-file.ts';
 import { maxCredentialsFileBytes, storeOptions } from '../definition.ts';
 import {

@@ -1,4 +1,4 @@
-import { omitUndefined } from '../../defined.ts';
+import { omitUndefined } from '../../encoding/defined.ts';
 import { badCredentialsFailure, findPlaceholder, type SettingValues } from '../settings/setting.ts';
 import { describeUnsupportedKey } from '../sftp/private-key.ts';
 import type { CredentialInputs, ParsedCredentials } from './source.ts';

@@ -1,13 +1,13 @@
 import { constants } from 'node:fs';
 import { lstat, mkdir, open, opendir, rm, type FileHandle } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
-import { Failure, systemErrorCode, advise, messageOf } from '../../failure.ts';
+import { Failure, systemErrorCode, advise, messageOf } from '../../errors/failure.ts';
 import { isNameTaken } from '../../files/rename-without-overwrite.ts';
 import { AtomicFileWriter } from '../../files/atomic-file-writer.ts';
 import { requireFreeSpace, getFreeDiskSpace } from '../../files/free-space.ts';
 import { syncDirectory } from '../../files/sync-directory.ts';
-import { diskAdvice } from '../../system-advice.ts';
-import { diskCauseOf, isOutOfSpace } from '../../system-errors.ts';
+import { diskAdvice } from '../../errors/system-advice.ts';
+import { diskCauseOf, isOutOfSpace } from '../../errors/system-errors.ts';
 import { isValidStoredFileName, finalNameOfPartFile, uniquePartFileName, assertValidStoredFileName } from '../names.ts';
 import { resolveUnderHostRoot } from '../host-root.ts';
 import {

@@ -1,7 +1,7 @@
 import { homedir } from 'node:os';
-import { Failure } from '../../failure.ts';
+import { Failure } from '../../errors/failure.ts';
 import { hostSearchPath } from '../../files/host-path.ts';
-import { quotedCommand } from '../../shell.ts';
+import { quotedCommand } from '../../text/shell.ts';
 import { isValidStoredFileName, assertValidStoredFileName } from '../names.ts';
 import type { OpenStoreOptions } from '../open-options.ts';
 import type { StoreUrl } from '../parse-store-url.ts';

@@ -1,9 +1,9 @@
 import { constants } from 'node:fs';
 import { access, stat } from 'node:fs/promises';
 import { join, posix } from 'node:path';
-import { advise, Failure, messageOf, refusalFailure, systemErrorCode } from '../../failure.ts';
+import { advise, Failure, messageOf, refusalFailure, systemErrorCode } from '../../errors/failure.ts';
 import { resolveHostSymlinks } from '../../files/host-path.ts';
-import { quotedCommand } from '../../shell.ts';
+import { quotedCommand } from '../../text/shell.ts';
 
 /**
  * Holds the programs for `exec://NAME`. Only root can write here, so defining a store doesn't let you choose what runs

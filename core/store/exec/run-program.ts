@@ -2,7 +2,7 @@ import { spawn } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { constants, setPriority } from 'node:os';
 import type { Readable, Writable } from 'node:stream';
-import { messageOf } from '../../failure.ts';
+import { messageOf } from '../../errors/failure.ts';
 
 /** Grace period between SIGTERM and SIGKILL. */
 const killGraceMs = 5_000;

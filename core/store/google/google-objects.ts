@@ -1,8 +1,8 @@
 import type { IncomingMessage } from 'node:http';
 import { text } from 'node:stream/consumers';
 import * as v from 'valibot';
-import { Failure } from '../../failure.ts';
-import { isConnectionError } from '../../system-errors.ts';
+import { Failure } from '../../errors/failure.ts';
+import { isConnectionError } from '../../errors/system-errors.ts';
 import { tryCreateMd5Hash } from '../md5.ts';
 import { noResponseFailure } from '../connection-failure.ts';
 import type { BeginUploadOptions, ObjectMetadata, ObjectService, ObjectUpload } from '../objects/object-store.ts';

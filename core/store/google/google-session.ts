@@ -1,8 +1,8 @@
 import type { Agent, IncomingMessage } from 'node:http';
 import { GoogleAuth, IdentityPoolClient, UserRefreshClient, type AuthClient, JWT } from 'google-auth-library';
 import * as v from 'valibot';
-import { advise, messageOf, type Failure } from '../../failure.ts';
-import { sendRequest } from '../../http.ts';
+import { advise, messageOf, type Failure } from '../../errors/failure.ts';
+import { sendRequest } from '../../network/http.ts';
 import { createCredentialsFileLoader } from '../credentials-file.ts';
 import type { StoreConnectionConfig } from '../definition.ts';
 import type { StoreAddress } from '../connection-failure.ts';

@@ -1,5 +1,5 @@
 import { randomUUID } from 'node:crypto';
-import type { Failure } from '../../failure.ts';
+import type { Failure } from '../../errors/failure.ts';
 import { isValidStoredFileName, assertValidStoredFileName } from '../names.ts';
 import { readWithResume, type RangeReadResponse, type RangeReadRequest } from '../read-with-resume.ts';
 import { uploadInParts, type UploadPart, type MultipartResult } from '../send-in-parts.ts';

@@ -1,6 +1,6 @@
-import type { Message } from '../../advice.ts';
-import { advise, Failure } from '../../failure.ts';
-import type { Reason } from '../../reasons.ts';
+import type { Message } from '../../errors/advice.ts';
+import { advise, Failure } from '../../errors/failure.ts';
+import type { Reason } from '../../errors/reasons.ts';
 import type { StoreAddress } from '../connection-failure.ts';
 import { storeBusyFailure, unclassifiedStoreFailure, storeFullFailure } from '../store-failure.ts';
 

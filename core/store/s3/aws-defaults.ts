@@ -1,5 +1,5 @@
 import { S3Client } from '@aws-sdk/client-s3';
-import { wrongUsageFailure, type Failure } from '../../failure.ts';
+import { wrongUsageFailure, type Failure } from '../../errors/failure.ts';
 import { endpointProblem, redactedEndpoint } from '../endpoint.ts';
 import type { S3AccessKeys } from './s3-keys.ts';
 

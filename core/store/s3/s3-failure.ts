@@ -1,8 +1,8 @@
 /** Converts S3 and network errors to Failures that name the store, but never a key or token. */
 import { S3ServiceException } from '@aws-sdk/client-s3';
-import type { Message } from '../../advice.ts';
-import { advise, Failure, messageOf } from '../../failure.ts';
-import type { Reason } from '../../reasons.ts';
+import type { Message } from '../../errors/advice.ts';
+import { advise, Failure, messageOf } from '../../errors/failure.ts';
+import type { Reason } from '../../errors/reasons.ts';
 import { noResponseFailure, tlsRequiredFailure } from '../connection-failure.ts';
 import {
   storeBusyFailure,

@@ -9,7 +9,7 @@ import {
   InvalidObjectState,
   ListObjectsV2Command,
 } from '@aws-sdk/client-s3';
-import { advise, type Failure } from '../../failure.ts';
+import { advise, type Failure } from '../../errors/failure.ts';
 import { isValidStoredFileName, assertValidStoredFileName } from '../names.ts';
 import { readWithResume, type RangeReadResponse, type RangeReadRequest } from '../read-with-resume.ts';
 import {

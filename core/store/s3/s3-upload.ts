@@ -7,7 +7,7 @@ import {
   UploadPartCommand,
   type CompletedPart,
 } from '@aws-sdk/client-s3';
-import { messageOf } from '../../failure.ts';
+import { messageOf } from '../../errors/failure.ts';
 import { uploadInParts, type UploadPart } from '../send-in-parts.ts';
 import { storeFullFailure } from '../store-failure.ts';
 import type { WriteOptions } from '../store.ts';

@@ -2,8 +2,8 @@
  * Named values from a credentials file, a Secret or the environment. Names may be shown to the user, but values must
  * never be.
  */
-import type { Message } from '../../advice.ts';
-import { advise, wrongUsageFailure, type Failure } from '../../failure.ts';
+import type { Message } from '../../errors/advice.ts';
+import { advise, wrongUsageFailure, type Failure } from '../../errors/failure.ts';
 
 export interface Setting {
   /**

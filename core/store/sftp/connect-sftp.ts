@@ -2,8 +2,8 @@ import { createConnection } from 'node:net';
 import { setTimeout as sleep } from 'node:timers/promises';
 import ssh2 from 'ssh2';
 import type { AnyAuthMethod, ServerHostKeyAlgorithm } from 'ssh2';
-import { advise, Failure, messageOf } from '../../failure.ts';
-import { isConnectionError } from '../../system-errors.ts';
+import { advise, Failure, messageOf } from '../../errors/failure.ts';
+import { isConnectionError } from '../../errors/system-errors.ts';
 import type { StoreUrl } from '../parse-store-url.ts';
 import { storeUnreachableFailure } from '../store-failure.ts';
 import {

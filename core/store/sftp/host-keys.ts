@@ -1,8 +1,8 @@
 /** Host key verification. There is no trust on first use. */
 import { createHash, createHmac } from 'node:crypto';
 import type { ServerHostKeyAlgorithm } from 'ssh2';
-import { joinAdvice, type Message } from '../../advice.ts';
-import { advise, refusalFailure, wrongUsageFailure, type Failure } from '../../failure.ts';
+import { joinAdvice, type Message } from '../../errors/advice.ts';
+import { advise, refusalFailure, wrongUsageFailure, type Failure } from '../../errors/failure.ts';
 
 /** A trusted host key or fingerprint, or a revoked key. */
 export interface KnownHostKey {

@@ -1,7 +1,7 @@
 import type { Socket } from 'node:net';
 import ssh2 from 'ssh2';
 import type { FileEntryWithStats, OpenMode, SFTPWrapper, Stats } from 'ssh2';
-import { advise, Failure, messageOf } from '../../failure.ts';
+import { advise, Failure, messageOf } from '../../errors/failure.ts';
 import { unclassifiedStoreFailure, storeInterruptedFailure } from '../store-failure.ts';
 
 export interface SftpFileInfo {

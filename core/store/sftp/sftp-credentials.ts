@@ -2,7 +2,7 @@ import { readFile } from 'node:fs/promises';
 import { homedir, userInfo } from 'node:os';
 import { join } from 'node:path';
 import type { AnyAuthMethod } from 'ssh2';
-import { advise, messageOf, type Failure } from '../../failure.ts';
+import { advise, messageOf, type Failure } from '../../errors/failure.ts';
 import { readTextFile } from '../../files/text-file.ts';
 import type { StoreConnectionConfig } from '../definition.ts';
 import type { StoreUrl } from '../parse-store-url.ts';

@@ -1,6 +1,6 @@
 import { posix } from 'node:path';
-import { Deadline } from '../../deadline.ts';
-import { Failure } from '../../failure.ts';
+import { Deadline } from '../../time/deadline.ts';
+import { Failure } from '../../errors/failure.ts';
 import { requireFreeSpace, type FreeSpace } from '../../files/free-space.ts';
 import { isValidStoredFileName, finalNameOfPartFile, assertValidStoredFileName, uniquePartFileName } from '../names.ts';
 import { fileMissingFailure, storeInterruptedFailure, fileExistsRefusal, storeFullFailure } from '../store-failure.ts';

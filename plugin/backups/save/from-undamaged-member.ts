@@ -1,6 +1,6 @@
-import { inLines } from '../../../core/advice.ts';
+import { inLines } from '../../../core/errors/advice.ts';
 import { isMemberDamaged } from '../../../core/database/member-damaged.ts';
-import { advise, Failure, isOneOf } from '../../../core/failure.ts';
+import { advise, Failure, isOneOf } from '../../../core/errors/failure.ts';
 import { resolveSnapshotSourceNode } from '../../cluster/choose-member.ts';
 import type { ClusterNodeInfo, ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandContext } from '../../connect/context.ts';

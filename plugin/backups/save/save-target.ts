@@ -3,7 +3,7 @@ import { stat } from 'node:fs/promises';
 import { basename, dirname, resolve, sep } from 'node:path';
 import { chooseEncoding, type EncodingSettings } from '../../../core/backup/encoding.ts';
 import { storeApi } from '../../../core/endpoints/stores.ts';
-import { wrongUsageFailure, wrongUsage, advise } from '../../../core/failure.ts';
+import { wrongUsageFailure, wrongUsage, advise } from '../../../core/errors/failure.ts';
 import type { BackupEncodingOptions } from '../../../core/seal/seal.ts';
 import { isUrl, storeNamePattern } from '../../../core/store/store-name.ts';
 import { askAnyAgent } from '../../connect/agent/ask-agents.ts';

@@ -1,8 +1,8 @@
 import { ensureReadme } from '../../../core/backup/readme.ts';
 import { readStatus } from '../../../core/database/status.ts';
-import { wrongUsageFailure, advise, exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
+import { wrongUsageFailure, advise, exitCode, Failure, type ExitCode } from '../../../core/errors/failure.ts';
 import { openFile } from '../../../core/files/source.ts';
-import type { Reason } from '../../../core/reasons.ts';
+import type { Reason } from '../../../core/errors/reasons.ts';
 import type { SnapshotManifest, NamedBackup } from '../../../core/snapshot/manifest.ts';
 import { parseStoreUrl, type StoreUrl } from '../../../core/store/parse-store-url.ts';
 import { whyMemberOutsideCluster } from '../../cluster/choose-member.ts';

@@ -4,7 +4,7 @@ import { SnapshotHasher, type FileHashes } from '../../../core/database/checksum
 import { memberDamagedFailure } from '../../../core/database/member-damaged.ts';
 import { readSummary, type SnapshotSummary } from '../../../core/database/summary.ts';
 import { agentApi } from '../../../core/endpoints/agent.ts';
-import { advise, exitCode, Failure, refusalFailure } from '../../../core/failure.ts';
+import { advise, exitCode, Failure, refusalFailure } from '../../../core/errors/failure.ts';
 import { isNameTaken } from '../../../core/files/rename-without-overwrite.ts';
 import type { AtomicFileWriter } from '../../../core/files/atomic-file-writer.ts';
 import { openFile } from '../../../core/files/source.ts';

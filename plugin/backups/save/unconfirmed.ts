@@ -1,5 +1,5 @@
-import { inLines } from '../../../core/advice.ts';
-import { advise } from '../../../core/failure.ts';
+import { inLines } from '../../../core/errors/advice.ts';
+import { advise } from '../../../core/errors/failure.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import type { Terminal } from '../../report/terminal.ts';
 

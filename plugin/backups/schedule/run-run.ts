@@ -1,6 +1,13 @@
 import * as v from 'valibot';
 import { backupApi, scheduleApi } from '../../../core/endpoints/backups.ts';
-import { refusalFailure, advise, exitCode, Failure, wrongUsageFailure, type ExitCode } from '../../../core/failure.ts';
+import {
+  refusalFailure,
+  advise,
+  exitCode,
+  Failure,
+  wrongUsageFailure,
+  type ExitCode,
+} from '../../../core/errors/failure.ts';
 import { answerIds } from '../../../core/snapshot/answers.ts';
 import { shareBackupHistory } from '../../cluster/backup-states.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';

@@ -1,4 +1,4 @@
-import type { Message } from '../../../core/advice.ts';
+import type { Message } from '../../../core/errors/advice.ts';
 import { CronSchedule, type CronSpec } from '../../../core/backup/cron.ts';
 import {
   chooseEncoding,
@@ -20,10 +20,10 @@ import {
   Failure,
   type ExitCode,
   formatFailureSummary,
-} from '../../../core/failure.ts';
-import { once } from '../../../core/once.ts';
+} from '../../../core/errors/failure.ts';
+import { once } from '../../../core/async/once.ts';
 import { validateStoreName } from '../../../core/store/store-name.ts';
-import { formatDurationFlag } from '../../../core/time-flag.ts';
+import { formatDurationFlag } from '../../../core/time/time-flag.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import { askAnyAgent, askEachAgent } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';

@@ -1,6 +1,6 @@
 import { isDeepStrictEqual } from 'node:util';
 import * as v from 'valibot';
-import type { Message } from '../../../core/advice.ts';
+import type { Message } from '../../../core/errors/advice.ts';
 import {
   chooseEncoding,
   hasSameRecipients,
@@ -20,8 +20,8 @@ import {
   refusalFailure,
   type ExitCode,
   wrongUsage,
-} from '../../../core/failure.ts';
-import { once } from '../../../core/once.ts';
+} from '../../../core/errors/failure.ts';
+import { once } from '../../../core/async/once.ts';
 import {
   readCredentialFileSource,
   readCaBundle,

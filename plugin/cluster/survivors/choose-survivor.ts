@@ -1,7 +1,7 @@
 /** Chooses the member to recover the cluster from, or explains why there is none. Pure. */
-import { inLines, type Message } from '../../../core/advice.ts';
+import { inLines, type Message } from '../../../core/errors/advice.ts';
 import { clusterViewFromStates, memberGroupOfNode } from '../../../core/cluster-view/view.ts';
-import { advise, refusalFailure, type Failure } from '../../../core/failure.ts';
+import { advise, refusalFailure, type Failure } from '../../../core/errors/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
 import { compareLogFreshness, lastCommittedEntry, lastRaftLogEntry, rankSurvivors, type Survivor } from './rank.ts';

@@ -1,5 +1,5 @@
 /** Ranks the remaining members by how much committed data they hold. Pure. */
-import { canUseData, dataVersionWith, minorOf, sortedMinors } from '../../../core/etcd-versions.ts';
+import { canUseData, dataVersionWith, minorOf, sortedMinors } from '../../../core/versions/etcd-versions.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 
 export type RaftState = NonNullable<NodeState['raft']>;

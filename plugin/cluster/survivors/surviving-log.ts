@@ -3,7 +3,7 @@ import { haveDiverged, isDataSubset, mayShareRaftHistory } from '../../../core/c
 import { clusterViewFromStates } from '../../../core/cluster-view/view.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { MemberDataCopy } from '../../../core/protocol/node-data.ts';
-import { quorumSize } from '../../../core/quorum.ts';
+import { quorumSize } from '../../../core/cluster-view/majority.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import { chooseSurvivor } from './choose-survivor.ts';
 import { collectUnverifiedMemberLists } from './member-hints.ts';

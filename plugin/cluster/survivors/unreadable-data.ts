@@ -4,9 +4,9 @@
  */
 import { isDataSubset } from '../../../core/cluster-view/compare-data.ts';
 import { memberGroupOfNode, type ClusterView } from '../../../core/cluster-view/view.ts';
-import { advise, refusalFailure, formatFailureSummary, type Failure } from '../../../core/failure.ts';
+import { advise, refusalFailure, formatFailureSummary, type Failure } from '../../../core/errors/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
-import { keepPolling, pollUntil } from '../../../core/poll.ts';
+import { keepPolling, pollUntil } from '../../../core/time/poll.ts';
 
 /**
  * Refuses while a newly started etcd is writing to the node's data. The writing ends within seconds, and that data may

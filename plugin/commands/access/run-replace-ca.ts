@@ -4,7 +4,14 @@ import { readCertificate } from '../../../core/access/read-certificate.ts';
 import { emptyRegistry, mergeRegistries, type AgentRegistry } from '../../../core/access/register.ts';
 import { accessApi } from '../../../core/endpoints/access.ts';
 import type { BodyOf } from '../../../core/endpoints/endpoint.ts';
-import { advise, exitCode, Failure, refusalFailure, type ExitCode, nothingTouched } from '../../../core/failure.ts';
+import {
+  advise,
+  exitCode,
+  Failure,
+  refusalFailure,
+  type ExitCode,
+  nothingTouched,
+} from '../../../core/errors/failure.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import { askAgent, askEachAgent } from '../../connect/agent/ask-agents.ts';
 import { getNodeByName, type ClusterNodeInfo } from '../../connect/agent/connection.ts';

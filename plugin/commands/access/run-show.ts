@@ -1,9 +1,9 @@
-import { exitCode, Failure, formatFailureSummary, type ExitCode } from '../../../core/failure.ts';
+import { exitCode, Failure, formatFailureSummary, type ExitCode } from '../../../core/errors/failure.ts';
 import type { AgentReport } from '../../../core/protocol/messages.ts';
 import { fetchAgentReports } from '../../cluster/ask-agent.ts';
 import { isAgentReport } from '../../cluster/inspect-cluster.ts';
 import type { LoadedAccessFile } from '../../connect/agent/access-directory.ts';
-import { reachByAccessFile } from '../../connect/agent/access-file.ts';
+import { connectByAccessFile } from '../../connect/agent/access-file.ts';
 import type { ClusterNodeInfo } from '../../connect/agent/connection.ts';
 import type { CommandContext } from '../../connect/context.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
@@ -23,7 +23,7 @@ export async function runAccessShow(options: {
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
   const { path, access } = await findAccessFile();
   using progress = new Progress(terminal, 'connecting to the agents');
-  const connection = await reachByAccessFile(path, signal);
+  const connection = await connectByAccessFile(path, signal);
   const reports = await fetchAgentReports(connection, connection.nodes, signal);
   progress.end();
   const rows = connection.nodes.map((node) => ({ node, report: reports.get(node.name) }));

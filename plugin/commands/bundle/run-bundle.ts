@@ -9,9 +9,9 @@ import {
   type ExitCode,
   refusalFailure,
   systemErrorCode,
-} from '../../../core/failure.ts';
-import { once } from '../../../core/once.ts';
-import { quotedCommand } from '../../../core/shell.ts';
+} from '../../../core/errors/failure.ts';
+import { once } from '../../../core/async/once.ts';
+import { quotedCommand } from '../../../core/text/shell.ts';
 import { streamRecoveryBundle } from '../../backups/find-bundle.ts';
 import type { CommandFlags, outputFlag } from '../../command-line/flags.ts';
 import type { CommandInput } from '../../connect/context.ts';

@@ -1,5 +1,5 @@
 import { accessApi } from '../../../core/endpoints/access.ts';
-import { advise, exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
+import { advise, exitCode, Failure, type ExitCode } from '../../../core/errors/failure.ts';
 import { askAnyAgent, askEachAgent } from '../../connect/agent/ask-agents.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { renewalDueDays } from '../../repairs/certs/automatic.ts';

@@ -1,5 +1,12 @@
 import { maintenanceApi } from '../../../core/endpoints/maintenance.ts';
-import { advise, Failure, catchFailure, type ExitCode, exitCode, formatFailureSummary } from '../../../core/failure.ts';
+import {
+  advise,
+  Failure,
+  catchFailure,
+  type ExitCode,
+  exitCode,
+  formatFailureSummary,
+} from '../../../core/errors/failure.ts';
 import type { MemberLoad, WriteBenchmarkResult } from '../../../core/protocol/maintenance.ts';
 import { isDatabaseNearQuota, type Cluster } from '../../cluster/cluster.ts';
 import { isUnknownEtcdFailure, findWritableMemberNode } from '../../cluster/inspect-cluster.ts';

@@ -1,5 +1,5 @@
 import { inspectionApi } from '../../../core/endpoints/inspection.ts';
-import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
+import { exitCode, Failure, type ExitCode } from '../../../core/errors/failure.ts';
 import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
 import type { NodeDetails } from '../../../core/protocol/inspection.ts';
 import { settingNames, type SettingName } from '../../../core/protocol/settings.ts';

@@ -10,9 +10,9 @@ import {
   stepsOf,
   joinAdvice,
   adviceText,
-} from '../../../core/advice.ts';
+} from '../../../core/errors/advice.ts';
 import { isUnreachable } from '../../../core/coordination/agents.ts';
-import { type Failure, isOneOf } from '../../../core/failure.ts';
+import { type Failure, isOneOf } from '../../../core/errors/failure.ts';
 import { type Cluster, reachableNode, unreachableNodesNotMarkedDead } from '../../cluster/cluster.ts';
 import { withAdvice, type ReportedFinding, type Finding } from '../../diagnosis/finding.ts';
 import { sortByDataLoss, formatRemedyCommand, type Remedy } from '../../diagnosis/remedy.ts';

@@ -1,5 +1,5 @@
 /** Keeps the report that follows `doctor --fix` from advising what has just failed. Pure. */
-import { stepRunsAnyCommand } from '../../../core/advice.ts';
+import { stepRunsAnyCommand } from '../../../core/errors/advice.ts';
 import { type ReportedFinding, withAdvice } from '../../diagnosis/finding.ts';
 import type { Remedy } from '../../diagnosis/remedy.ts';
 import { continuesOperation, repairArguments } from '../../repairs/repair.ts';

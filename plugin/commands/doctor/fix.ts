@@ -5,9 +5,9 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { isEmptyCopy } from '../../../core/cluster-view/compare-data.ts';
 import { listMemberDataCopies } from '../../../core/cluster-view/hazards.ts';
-import { exitCode, Failure, catchFailure, refusalFailure, isOneOf } from '../../../core/failure.ts';
-import { keepPolling, pollUntil } from '../../../core/poll.ts';
-import { scaledDelayMs } from '../../../core/time-scale.ts';
+import { exitCode, Failure, catchFailure, refusalFailure, isOneOf } from '../../../core/errors/failure.ts';
+import { keepPolling, pollUntil } from '../../../core/time/poll.ts';
+import { scaledDelayMs } from '../../../core/time/time-scale.ts';
 import { snapshotSourceNodes, type Cluster, reachableNode, reachableNodes } from '../../cluster/cluster.ts';
 import { canCompareHash } from '../../cluster/data-differences.ts';
 import type { CommandContext } from '../../connect/context.ts';

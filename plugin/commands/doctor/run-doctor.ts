@@ -1,10 +1,10 @@
 import type { X509Certificate } from 'node:crypto';
-import type { Message } from '../../../core/advice.ts';
+import type { Message } from '../../../core/errors/advice.ts';
 import { caIdentityOf, parseCertificates } from '../../../core/certificates/identity.ts';
 import { inspectionApi } from '../../../core/endpoints/inspection.ts';
-import { advise, Failure, wrongUsageFailure, type ExitCode, catchFailure } from '../../../core/failure.ts';
+import { advise, Failure, wrongUsageFailure, type ExitCode, catchFailure } from '../../../core/errors/failure.ts';
 import type { NodeDetails } from '../../../core/protocol/inspection.ts';
-import { isLoopback } from '../../../core/url.ts';
+import { isLoopback } from '../../../core/network/url.ts';
 import {
   type Cluster,
   clusterOf,

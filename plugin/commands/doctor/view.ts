@@ -1,6 +1,6 @@
-import { adviceLines, adviceText, stepCommand, mapText, type Message } from '../../../core/advice.ts';
-import { omitUndefined } from '../../../core/defined.ts';
-import { advise } from '../../../core/failure.ts';
+import { adviceLines, adviceText, stepCommand, mapText, type Message } from '../../../core/errors/advice.ts';
+import { omitUndefined } from '../../../core/encoding/defined.ts';
+import { advise } from '../../../core/errors/failure.ts';
 import { describeUnchecked } from '../../diagnosis/checks.ts';
 import type { Diagnosis } from '../../diagnosis/diagnose.ts';
 import type { Severity, ReportedFinding } from '../../diagnosis/finding.ts';

@@ -1,7 +1,7 @@
 import { readBundleIndex } from '../../../core/bundle/contents.ts';
 import { usesKms } from '../../../core/bundle/missing-items.ts';
-import { exitCode, type ExitCode } from '../../../core/failure.ts';
-import { once } from '../../../core/once.ts';
+import { exitCode, type ExitCode } from '../../../core/errors/failure.ts';
+import { once } from '../../../core/async/once.ts';
 import type { CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
 import { describeNeededFile } from '../../repairs/rebuild/machine-blockers.ts';
 import { readBackup } from '../../repairs/rebuild/read-backup.ts';

@@ -1,12 +1,12 @@
 import type { DrillEvent, DrillReport } from '../../../core/backup/drill-messages.ts';
 import type { AgentRequest } from '../../../core/endpoints/endpoint.ts';
 import { drillManifestHeader, drillApi } from '../../../core/endpoints/scratch-cluster.ts';
-import { exitCode, Failure, wrongUsageFailure, type ExitCode } from '../../../core/failure.ts';
-import { once } from '../../../core/once.ts';
+import { exitCode, Failure, wrongUsageFailure, type ExitCode } from '../../../core/errors/failure.ts';
+import { once } from '../../../core/async/once.ts';
 import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
 import { truncatedResponseFailure, parseJsonLines } from '../../../core/protocol/json-lines.ts';
 import { parseStoreUrl } from '../../../core/store/parse-store-url.ts';
-import { upgradeAgentsAdvice } from '../../../core/upgrade-advice.ts';
+import { upgradeAgentsAdvice } from '../../../core/versions/upgrade-advice.ts';
 import { resolveSnapshotSourceNode } from '../../cluster/choose-member.ts';
 import { listSavedAgeKeyFiles, defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import { getNodeByName, openSession, type ClusterConnection } from '../../connect/agent/connection.ts';

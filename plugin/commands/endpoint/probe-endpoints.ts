@@ -1,6 +1,6 @@
 import { agentApi } from '../../../core/endpoints/agent.ts';
 import { inspectionApi } from '../../../core/endpoints/inspection.ts';
-import { advise, catchFailure, Failure, formatFailureSummary } from '../../../core/failure.ts';
+import { advise, catchFailure, Failure, formatFailureSummary } from '../../../core/errors/failure.ts';
 import type { MembersReply, MemberStatus } from '../../../core/protocol/messages.ts';
 import { askAnyAgent, askEachAgent } from '../../connect/agent/ask-agents.ts';
 import {

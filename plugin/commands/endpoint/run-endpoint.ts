@@ -1,6 +1,6 @@
 /** `endpoint health` and `endpoint status`, with etcdctl's texts, streams and exit codes. */
-import { etcdVersionHasBehavior } from '../../../core/etcd-versions.ts';
-import { exitCode, type ExitCode } from '../../../core/failure.ts';
+import { etcdVersionHasBehavior } from '../../../core/versions/etcd-versions.ts';
+import { exitCode, type ExitCode } from '../../../core/errors/failure.ts';
 import { parseAlarms } from '../../../core/protocol/alarm-text.ts';
 import type { MemberStatus } from '../../../core/protocol/messages.ts';
 import type { CommandInput } from '../../connect/context.ts';

@@ -2,7 +2,7 @@ import type { HistorySearchRequest } from '../../../core/backup/fetch-messages.t
 import type { StoreReference } from '../../../core/backup/store-messages.ts';
 import type { BodyOf } from '../../../core/endpoints/endpoint.ts';
 import { fetchApi } from '../../../core/endpoints/fetch.ts';
-import { Failure } from '../../../core/failure.ts';
+import { Failure } from '../../../core/errors/failure.ts';
 import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
 import { parseJsonLines } from '../../../core/protocol/json-lines.ts';
 import type { DecryptionKeys } from '../../../core/seal/unseal.ts';

@@ -1,6 +1,6 @@
-import { wrongUsage, advise, exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
-import { once } from '../../../core/once.ts';
-import { parseDurationFlag } from '../../../core/time-flag.ts';
+import { wrongUsage, advise, exitCode, Failure, type ExitCode } from '../../../core/errors/failure.ts';
+import { once } from '../../../core/async/once.ts';
+import { parseDurationFlag } from '../../../core/time/time-flag.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { encodeKeyAsByteString } from '../../keys/reader.ts';
 import { mayHoldUserData } from '../../objects/put-back-selection.ts';

@@ -1,10 +1,10 @@
-import type { Message } from '../../../core/advice.ts';
-import { advise, Failure, type ExitCode } from '../../../core/failure.ts';
+import type { Message } from '../../../core/errors/advice.ts';
+import { advise, Failure, type ExitCode } from '../../../core/errors/failure.ts';
 import { defaultPrefix, parseObjectKey, expandResourceAlias } from '../../../core/kubernetes/key-name.ts';
-import { once } from '../../../core/once.ts';
-import { quotedCommand } from '../../../core/shell.ts';
+import { once } from '../../../core/async/once.ts';
+import { quotedCommand } from '../../../core/text/shell.ts';
 import type { KeyPattern } from '../../../core/snapshot/history/changes.ts';
-import { parseDurationFlag } from '../../../core/time-flag.ts';
+import { parseDurationFlag } from '../../../core/time/time-flag.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { encodeKeyAsByteString, decodeKeyAsUtf8 } from '../../keys/reader.ts';
 import { parseRevisionFlag } from '../../keys/revision-flag.ts';

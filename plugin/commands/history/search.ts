@@ -2,8 +2,8 @@
 import { appendFileSync, closeSync, openSync, readSync } from 'node:fs';
 import { readChangesFromIndex } from '../../../core/backup/backup-index.ts';
 import { keyApi } from '../../../core/endpoints/keys.ts';
-import { advise, Failure, catchFailure } from '../../../core/failure.ts';
-import { once } from '../../../core/once.ts';
+import { advise, Failure, catchFailure } from '../../../core/errors/failure.ts';
+import { once } from '../../../core/async/once.ts';
 import { truncatedResponseFailure, parseJsonLines } from '../../../core/protocol/json-lines.ts';
 import type { EncodedBackupFile } from '../../../core/seal/open-appendix.ts';
 import { FieldDecrypter } from '../../../core/seal/sealed-field.ts';

@@ -3,7 +3,7 @@
  * only what a flag asks for.
  */
 import { autoEnrollVariable } from '../../../core/access/names.ts';
-import { advise, Failure } from '../../../core/failure.ts';
+import { advise, Failure } from '../../../core/errors/failure.ts';
 import { isAgentReport } from '../../cluster/inspect-cluster.ts';
 import type { InstalledSettings } from '../../connect/kubeconfig/cluster.ts';
 import type { AgentRolloutStatus } from '../../deliver/wait-for-agents.ts';

@@ -2,8 +2,8 @@
 import { declaredFailure } from '../../../core/access/declaration.ts';
 import type { ApiServerRecord } from '../../../core/access/register.ts';
 import { accessApi } from '../../../core/endpoints/access.ts';
-import { refusalFailure, exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
-import { keepPolling, pollUntil } from '../../../core/poll.ts';
+import { refusalFailure, exitCode, Failure, type ExitCode } from '../../../core/errors/failure.ts';
+import { keepPolling, pollUntil } from '../../../core/time/poll.ts';
 import { fetchAgentReports } from '../../cluster/ask-agent.ts';
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
 import type { CommandContext } from '../../connect/context.ts';

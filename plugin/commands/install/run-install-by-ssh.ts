@@ -1,6 +1,13 @@
 import { agentApi } from '../../../core/endpoints/agent.ts';
-import { wrongUsage, advise, exitCode, wrongUsageFailure, type ExitCode, type Failure } from '../../../core/failure.ts';
-import { userCommand } from '../../../core/shell.ts';
+import {
+  wrongUsage,
+  advise,
+  exitCode,
+  wrongUsageFailure,
+  type ExitCode,
+  type Failure,
+} from '../../../core/errors/failure.ts';
+import { userCommand } from '../../../core/text/shell.ts';
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
 import type { UnconnectedInput } from '../../connect/context.ts';
 import { SshLoginPool } from '../../connect/ssh/agent-over-ssh.ts';

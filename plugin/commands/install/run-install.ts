@@ -1,8 +1,8 @@
 import type { ApiServerRecord } from '../../../core/access/register.ts';
 import { newestVerifiedRestorePoint } from '../../../core/backup/assess.ts';
 import { agentApi } from '../../../core/endpoints/agent.ts';
-import { exitCode, Failure, type ExitCode, catchFailure, advise } from '../../../core/failure.ts';
-import { programVersion } from '../../../core/version.ts';
+import { exitCode, Failure, type ExitCode, catchFailure, advise } from '../../../core/errors/failure.ts';
+import { programVersion } from '../../../core/versions/version.ts';
 import { fetchBackupStates } from '../../cluster/backup-states.ts';
 import { isAgentReport } from '../../cluster/inspect-cluster.ts';
 import { loadAccessFiles, findAccessFile, hasSameCa } from '../../connect/agent/access-directory.ts';

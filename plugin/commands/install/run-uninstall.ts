@@ -1,9 +1,16 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { joinAdvice } from '../../../core/advice.ts';
+import { joinAdvice } from '../../../core/errors/advice.ts';
 import { backupRecordFiles } from '../../../core/backup/record-files.ts';
 import { agentApi } from '../../../core/endpoints/agent.ts';
 import { scheduleApi } from '../../../core/endpoints/backups.ts';
-import { advise, exitCode, Failure, refusalFailure, type ExitCode, catchFailure } from '../../../core/failure.ts';
+import {
+  advise,
+  exitCode,
+  Failure,
+  refusalFailure,
+  type ExitCode,
+  catchFailure,
+} from '../../../core/errors/failure.ts';
 import { askAnyAgent, askEachAgent } from '../../connect/agent/ask-agents.ts';
 import { nodesWithAgent, type ClusterConnection } from '../../connect/agent/connection.ts';
 import { withSshFallback } from '../../connect/connect.ts';

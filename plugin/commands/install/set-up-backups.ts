@@ -4,7 +4,7 @@ import { isDeepStrictEqual } from 'node:util';
 import { newestVerifiedRestorePoint } from '../../../core/backup/assess.ts';
 import { chooseEncoding, hasSameRecipients } from '../../../core/backup/encoding.ts';
 import { intervalToCron } from '../../../core/backup/flags/schedule-flags.ts';
-import { omitUndefined } from '../../../core/defined.ts';
+import { omitUndefined } from '../../../core/encoding/defined.ts';
 import { scheduleApi } from '../../../core/endpoints/backups.ts';
 import {
   wrongUsage,
@@ -15,7 +15,7 @@ import {
   wrongUsageFailure,
   type ExitCode,
   catchFailure,
-} from '../../../core/failure.ts';
+} from '../../../core/errors/failure.ts';
 import { generateAgeIdentity, recipientsOf } from '../../../core/seal/new-identity.ts';
 import { decryptAndDecompress } from '../../../core/seal/unseal.ts';
 import type { StoreDefinition } from '../../../core/store/definition.ts';

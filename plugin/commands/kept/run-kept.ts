@@ -1,4 +1,4 @@
-import { inLines } from '../../../core/advice.ts';
+import { inLines } from '../../../core/errors/advice.ts';
 import { agentApi } from '../../../core/endpoints/agent.ts';
 import { retainedDataApi } from '../../../core/endpoints/operations.ts';
 import {
@@ -9,7 +9,7 @@ import {
   formatFailureSummary,
   wrongUsageFailure,
   type ExitCode,
-} from '../../../core/failure.ts';
+} from '../../../core/errors/failure.ts';
 import type { RetainedDataReply, LiveClusterSummary } from '../../../core/operation/messages.ts';
 import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
 import { inspect } from '../../cluster/inspect.ts';

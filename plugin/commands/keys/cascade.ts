@@ -2,7 +2,7 @@
  * Predicts which objects Kubernetes will delete after `del` or `put`. The garbage collector deletes dependents even if
  * their owner was removed directly from etcd.
  */
-import { Failure } from '../../../core/failure.ts';
+import { Failure } from '../../../core/errors/failure.ts';
 import { parseEncryptedValueHeader } from '../../../core/kubernetes/encryption.ts';
 import { getStringAtPath, getValueAtPath } from '../../../core/kubernetes/fields.ts';
 import { parseObjectKey, type ParsedObjectKey } from '../../../core/kubernetes/key-name.ts';

@@ -1,7 +1,7 @@
 /** The file in which `put` and `del` save a key's old value: its bytes and nothing else. */
 import { readFile } from 'node:fs/promises';
 import { basename } from 'node:path';
-import { advise, asFailure, systemErrorCode, nothingTouched } from '../../../core/failure.ts';
+import { advise, asFailure, systemErrorCode, nothingTouched } from '../../../core/errors/failure.ts';
 import { createSecretFile } from '../../connect/agent/replace-access-file.ts';
 
 /** Leaves room for the rest of the name within the 255 bytes that file systems allow. */

@@ -10,8 +10,8 @@ import {
   refusalFailure,
   type ExitCode,
   nothingTouched,
-} from '../../../core/failure.ts';
-import type { Message } from '../../../core/advice.ts';
+} from '../../../core/errors/failure.ts';
+import type { Message } from '../../../core/errors/advice.ts';
 import { activeEncryptionProvider } from '../../../core/keyspace/decryptable.ts';
 import type { KeyInspection, KeyInspectionRequest } from '../../../core/keyspace/key-facts.ts';
 import { parseEncryptedValueHeader } from '../../../core/kubernetes/encryption.ts';
@@ -22,7 +22,7 @@ import {
   type ParsedObjectKey,
 } from '../../../core/kubernetes/key-name.ts';
 import { decodeObject } from '../../../core/kubernetes/object.ts';
-import { upgradeAgentsAdvice } from '../../../core/upgrade-advice.ts';
+import { upgradeAgentsAdvice } from '../../../core/versions/upgrade-advice.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { resolveResourceName } from '../../keys/custom-resources.ts';
 import { LiveKeyReader } from '../../keys/live-keys.ts';

@@ -8,12 +8,12 @@ import {
   refusalFailure,
   type ExitCode,
   nothingTouched,
-} from '../../../core/failure.ts';
+} from '../../../core/errors/failure.ts';
 import { formatSize } from '../../../core/files/format-size.ts';
 import { readCreationTimeSeconds } from '../../../core/kubernetes/created-seconds.ts';
 import { resourceKeyPrefixes, parseObjectKey } from '../../../core/kubernetes/key-name.ts';
 import type { RangeDeletion } from '../../../core/protocol/key-changes.ts';
-import { parseDurationFlag } from '../../../core/time-flag.ts';
+import { parseDurationFlag } from '../../../core/time/time-flag.ts';
 import { saveFromUndamagedMember } from '../../backups/save/from-undamaged-member.ts';
 import { saveSnapshot } from '../../backups/save/save.ts';
 import { openCluster } from '../../command-line/open-cluster.ts';

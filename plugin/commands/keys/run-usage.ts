@@ -1,5 +1,5 @@
 import { keyApi } from '../../../core/endpoints/keys.ts';
-import { exitCode, type ExitCode } from '../../../core/failure.ts';
+import { exitCode, type ExitCode } from '../../../core/errors/failure.ts';
 import type { KeyspaceUsage, UsageEntry, ObjectStorageUsage } from '../../../core/keyspace/usage.ts';
 import { truncatedResponseFailure, parseJsonLines } from '../../../core/protocol/json-lines.ts';
 import { openMemberSession } from '../../cluster/choose-member.ts';

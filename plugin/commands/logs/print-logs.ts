@@ -1,5 +1,5 @@
 import { agentApi } from '../../../core/endpoints/agent.ts';
-import { exitCode, wrongUsageFailure, type ExitCode } from '../../../core/failure.ts';
+import { exitCode, wrongUsageFailure, type ExitCode } from '../../../core/errors/failure.ts';
 import { readBlocks } from '../../../core/protocol/block-reader.ts';
 import type { LogsQuery } from '../../../core/protocol/paths.ts';
 import { getNodeByName, openSession } from '../../connect/agent/connection.ts';

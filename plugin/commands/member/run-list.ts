@@ -1,5 +1,5 @@
 import { agentApi } from '../../../core/endpoints/agent.ts';
-import { exitCode, Failure, type ExitCode, isOneOf } from '../../../core/failure.ts';
+import { exitCode, Failure, type ExitCode, isOneOf } from '../../../core/errors/failure.ts';
 import type { ListedMember, MembersReply } from '../../../core/protocol/messages.ts';
 import { authRequiredText } from '../../../core/protocol/auth-required.ts';
 import { emptyClusterOf, type Cluster } from '../../cluster/cluster.ts';

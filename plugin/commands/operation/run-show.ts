@@ -1,5 +1,5 @@
-import type { Message } from '../../../core/advice.ts';
-import { advise, exitCode, type ExitCode } from '../../../core/failure.ts';
+import type { Message } from '../../../core/errors/advice.ts';
+import { advise, exitCode, type ExitCode } from '../../../core/errors/failure.ts';
 import type { StepState } from '../../../core/operation/state.ts';
 import {
   operationToJsonOutput,

@@ -1,6 +1,6 @@
 import { existsSync, readdirSync, statSync } from 'node:fs';
 import { resolve } from 'node:path';
-import { wrongUsageFailure } from '../../../core/failure.ts';
+import { wrongUsageFailure } from '../../../core/errors/failure.ts';
 import { bundleSuffix, parseBackupFileName } from '../../../core/snapshot/store-names.ts';
 import { isUrl, storeNamePattern } from '../../../core/store/store-name.ts';
 import { splitEntry } from '../../../core/unpack/entry-name.ts';

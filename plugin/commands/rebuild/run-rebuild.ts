@@ -1,5 +1,12 @@
 /** `rebuild`: recreates a cluster's control plane on new machines from its backup. Running it again resumes it. */
-import { advise, exitCode, refusalFailure, wrongUsageFailure, type ExitCode, Failure } from '../../../core/failure.ts';
+import {
+  advise,
+  exitCode,
+  refusalFailure,
+  wrongUsageFailure,
+  type ExitCode,
+  Failure,
+} from '../../../core/errors/failure.ts';
 import { checkRecipients } from '../../../core/seal/age-header.ts';
 import type { UnconnectedInput } from '../../connect/context.ts';
 import { resumeOpenOperation } from '../../operation/resume/resume-open.ts';
@@ -8,7 +15,7 @@ import { finishRebuild, finishRehearsal, finishWorkers } from '../../repairs/reb
 import type { RebuildInputs } from '../../repairs/rebuild/rebuild-inputs.ts';
 import { restoreData } from '../../repairs/rebuild/restore-data.ts';
 import { validateConfirmationFlags, confirmDestructiveAction } from '../../report/ask.ts';
-import { omitUndefined } from '../../../core/defined.ts';
+import { omitUndefined } from '../../../core/encoding/defined.ts';
 import { connectToMachines } from '../../deliver/machines/connect.ts';
 import { defineRepair, type RunContext } from '../../operation/propose.ts';
 import { runRepair } from '../../operation/run-repair.ts';

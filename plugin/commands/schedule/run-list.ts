@@ -1,8 +1,8 @@
 import { redactedSchedule } from '../../../core/backup/notify-url.ts';
 import { incrementalIntervalSeconds, type ScheduleRecord } from '../../../core/backup/schedule.ts';
 import { scheduleApi } from '../../../core/endpoints/backups.ts';
-import { advise, exitCode, type ExitCode } from '../../../core/failure.ts';
-import { formatDurationFlag } from '../../../core/time-flag.ts';
+import { advise, exitCode, type ExitCode } from '../../../core/errors/failure.ts';
+import { formatDurationFlag } from '../../../core/time/time-flag.ts';
 import { formatRetentionRules } from '../../backups/rule-flags.ts';
 import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
 import type { CommandInput } from '../../connect/context.ts';

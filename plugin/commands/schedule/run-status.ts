@@ -1,4 +1,4 @@
-import { inLines, type Message } from '../../../core/advice.ts';
+import { inLines, type Message } from '../../../core/errors/advice.ts';
 import { newestScheduleRecords, type ScheduleAssessment } from '../../../core/backup/assess.ts';
 import type { RunRecord } from '../../../core/backup/node-state.ts';
 import {
@@ -7,7 +7,7 @@ import {
   type BackupProblemKind,
   type BackupVerdict,
 } from '../../../core/backup/verdict.ts';
-import { exitCode, type ExitCode, advise } from '../../../core/failure.ts';
+import { exitCode, type ExitCode, advise } from '../../../core/errors/failure.ts';
 import { unknownScheduleFailure } from '../../backups/schedule/run-run.ts';
 import { fetchBackupStates } from '../../cluster/backup-states.ts';
 import type { CommandInput } from '../../connect/context.ts';

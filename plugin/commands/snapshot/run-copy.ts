@@ -14,10 +14,17 @@ import { ensureReadme } from '../../../core/backup/readme.ts';
 import type { StoreReference } from '../../../core/backup/store-messages.ts';
 import { snapshotModifiedFailure } from '../../../core/database/member-damaged.ts';
 import { checkPages } from '../../../core/database/check-pages.ts';
-import { advise, exitCode, Failure, refusalFailure, wrongUsageFailure, type ExitCode } from '../../../core/failure.ts';
+import {
+  advise,
+  exitCode,
+  Failure,
+  refusalFailure,
+  wrongUsageFailure,
+  type ExitCode,
+} from '../../../core/errors/failure.ts';
 import { streamFileChunks } from '../../../core/files/file-bytes.ts';
 import { openFile } from '../../../core/files/source.ts';
-import { once } from '../../../core/once.ts';
+import { once } from '../../../core/async/once.ts';
 import {
   SizeAndSha256Hasher,
   observeChunks,

@@ -5,8 +5,8 @@ import {
   refusalFailure,
   wrongUsageFailure,
   type ExitCode,
-} from '../../../core/failure.ts';
-import { once } from '../../../core/once.ts';
+} from '../../../core/errors/failure.ts';
+import { once } from '../../../core/async/once.ts';
 import { isSnapshotSuperseded } from '../../../core/snapshot/confirmed.ts';
 import { sortByHistory } from '../../../core/snapshot/lineage.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';

@@ -1,9 +1,9 @@
 import type { LiveComparison } from '../../../core/compare/compare-snapshot.ts';
 import type { KeyDiffSummary, KeyDiffGroup } from '../../../core/compare/difference.ts';
-import { exitCode, type ExitCode } from '../../../core/failure.ts';
+import { exitCode, type ExitCode } from '../../../core/errors/failure.ts';
 import { openFile } from '../../../core/files/source.ts';
 import { importanceRankOf, isUnimportantResource } from '../../../core/kubernetes/importance.ts';
-import { once } from '../../../core/once.ts';
+import { once } from '../../../core/async/once.ts';
 import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
 import { resolveSnapshotSourceNode } from '../../cluster/choose-member.ts';
 import { dataLossLines } from '../../compare/data-loss-lines.ts';

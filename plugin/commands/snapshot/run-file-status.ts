@@ -1,6 +1,6 @@
 import { openDatabase } from '../../../core/database/open-database.ts';
 import { readStatus, type SnapshotStatus } from '../../../core/database/status.ts';
-import { exitCode, type ExitCode } from '../../../core/failure.ts';
+import { exitCode, type ExitCode } from '../../../core/errors/failure.ts';
 import { readManifest, type SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import { readTakenTime } from '../../../core/survey/taken-time.ts';
 import {

@@ -1,7 +1,7 @@
 import { stat } from 'node:fs/promises';
 import { resolve } from 'node:path';
-import { exitCode, type ExitCode } from '../../../core/failure.ts';
-import { once } from '../../../core/once.ts';
+import { exitCode, type ExitCode } from '../../../core/errors/failure.ts';
+import { once } from '../../../core/async/once.ts';
 import { formatNodeFileUrl } from '../../../core/protocol/found-backups.ts';
 import { parseStoreUrl } from '../../../core/store/parse-store-url.ts';
 import { storeNamePattern } from '../../../core/store/store-name.ts';

@@ -1,7 +1,7 @@
 import { parseRetentionFlags, type RetentionFlags } from '../../../core/backup/flags/retention-flags.ts';
 import { verifyByReadingBack } from '../../../core/backup/read-back.ts';
-import { advise, exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
-import { once } from '../../../core/once.ts';
+import { advise, exitCode, Failure, type ExitCode } from '../../../core/errors/failure.ts';
+import { once } from '../../../core/async/once.ts';
 import { planCheckedRetention, type RetentionOptions } from '../../../core/retention/plan-retention.ts';
 import { damagedBackupText } from '../../../core/snapshot/catalog.ts';
 import { emptyHistory, historyOf } from '../../../core/snapshot/lineage.ts';

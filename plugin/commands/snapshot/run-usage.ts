@@ -1,4 +1,4 @@
-import { exitCode, type ExitCode } from '../../../core/failure.ts';
+import { exitCode, type ExitCode } from '../../../core/errors/failure.ts';
 import { readUsage, type KeyspaceUsage } from '../../../core/keyspace/usage.ts';
 import { readManifest } from '../../../core/snapshot/manifest.ts';
 import { printStorageUsage } from '../../keys/show-usage.ts';

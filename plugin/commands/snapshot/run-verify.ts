@@ -1,6 +1,6 @@
-import { advise, exitCode, type ExitCode } from '../../../core/failure.ts';
+import { advise, exitCode, type ExitCode } from '../../../core/errors/failure.ts';
 import { openFile } from '../../../core/files/source.ts';
-import { once } from '../../../core/once.ts';
+import { once } from '../../../core/async/once.ts';
 import { readManifest } from '../../../core/snapshot/manifest.ts';
 import { adviceForSoundPages, verifySnapshot, type SnapshotVerificationResult } from '../../../core/snapshot/verify.ts';
 import type { CommandInput, ClusterAccessFlags } from '../../connect/context.ts';

@@ -1,4 +1,4 @@
-import { advise, exitCode, type ExitCode } from '../../../core/failure.ts';
+import { advise, exitCode, type ExitCode } from '../../../core/errors/failure.ts';
 import { redactStoreDefinition, type RedactedStoreDefinition } from '../../../core/store/definition.ts';
 import type { StoreFlags } from '../../backups/store/run-add.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';

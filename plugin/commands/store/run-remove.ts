@@ -1,7 +1,7 @@
 import { scheduleApi } from '../../../core/endpoints/backups.ts';
 import { storeApi } from '../../../core/endpoints/stores.ts';
-import { advise, exitCode, refusalFailure, type Failure, type ExitCode } from '../../../core/failure.ts';
-import { once } from '../../../core/once.ts';
+import { advise, exitCode, refusalFailure, type Failure, type ExitCode } from '../../../core/errors/failure.ts';
+import { once } from '../../../core/async/once.ts';
 import { validateStoreName } from '../../../core/store/store-name.ts';
 import type { StoreFlags } from '../../backups/store/run-add.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';

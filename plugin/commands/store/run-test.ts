@@ -1,7 +1,14 @@
-import { Deadline } from '../../../core/deadline.ts';
+import { Deadline } from '../../../core/time/deadline.ts';
 import { storeApi } from '../../../core/endpoints/stores.ts';
-import { advise, asFailure, exitCode, Failure, formatFailureSummary, type ExitCode } from '../../../core/failure.ts';
-import { once } from '../../../core/once.ts';
+import {
+  advise,
+  asFailure,
+  exitCode,
+  Failure,
+  formatFailureSummary,
+  type ExitCode,
+} from '../../../core/errors/failure.ts';
+import { once } from '../../../core/async/once.ts';
 import { openStore } from '../../../core/store/open-store.ts';
 import { parseStoreUrl } from '../../../core/store/parse-store-url.ts';
 import { testStore, type StoreTestResult } from '../../../core/store/test-store.ts';

@@ -1,9 +1,9 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { omitUndefined } from '../../../core/defined.ts';
+import { omitUndefined } from '../../../core/encoding/defined.ts';
 import { agentApi } from '../../../core/endpoints/agent.ts';
 import { keyApi } from '../../../core/endpoints/keys.ts';
 import { maintenanceApi } from '../../../core/endpoints/maintenance.ts';
-import { exitCode, type ExitCode, asFailure, Failure } from '../../../core/failure.ts';
+import { exitCode, type ExitCode, asFailure, Failure } from '../../../core/errors/failure.ts';
 import { readBlocks } from '../../../core/protocol/block-reader.ts';
 import { parseJsonLines } from '../../../core/protocol/json-lines.ts';
 import type { MemberLoad } from '../../../core/protocol/maintenance.ts';

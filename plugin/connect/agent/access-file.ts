@@ -2,10 +2,10 @@ import { stat } from 'node:fs/promises';
 import { dirname, resolve } from 'node:path';
 import * as v from 'valibot';
 import { readCertificate } from '../../../core/access/read-certificate.ts';
-import type { Message } from '../../../core/advice.ts';
-import { advise, Failure, messageOf, systemErrorCode, wrongUsageFailure } from '../../../core/failure.ts';
+import type { Message } from '../../../core/errors/advice.ts';
+import { advise, Failure, messageOf, systemErrorCode, wrongUsageFailure } from '../../../core/errors/failure.ts';
 import { readTextFile } from '../../../core/files/text-file.ts';
-import type { Reason } from '../../../core/reasons.ts';
+import type { Reason } from '../../../core/errors/reasons.ts';
 import {
   accessFileVersion,
   accessFileHeader,
@@ -30,7 +30,7 @@ const otherFileAdvice = 'choose another with --access FILE; without it and KUBEC
  * Connects to the cluster through an access file, without the API server. `path` may also be the local agent's socket.
  * @throws {Failure} any error from `readAccessFile` or `connectDirectly`.
  */
-export async function reachByAccessFile(path: string, signal: AbortSignal): Promise<ClusterConnection> {
+export async function connectByAccessFile(path: string, signal: AbortSignal): Promise<ClusterConnection> {
   if ((await stat(path).catch(() => undefined))?.isSocket() === true) {
     const { findLocalNode, connectFromNode } = await import('./from-node.ts');
     const localNode = await findLocalNode(path, signal);

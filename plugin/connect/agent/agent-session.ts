@@ -2,15 +2,15 @@ import { constants, type ClientHttp2Stream, type IncomingHttpHeaders } from 'nod
 import { once } from 'node:events';
 import type { Duplex } from 'node:stream';
 import type * as v from 'valibot';
-import { Deadline } from '../../../core/deadline.ts';
+import { Deadline } from '../../../core/time/deadline.ts';
 import type { AgentRequest } from '../../../core/endpoints/endpoint.ts';
 import { commonQuery, withQuery } from '../../../core/endpoints/query.ts';
 import { readErrorReply, readReply } from '../../../core/endpoints/read-reply.ts';
-import { advise, Failure } from '../../../core/failure.ts';
+import { advise, Failure } from '../../../core/errors/failure.ts';
 import { ChunkQueue } from '../../../core/protocol/chunk-queue.ts';
 import { adviceToRecord, failureFromRecord } from '../../../core/protocol/failure-record.ts';
 import { sendChunk } from '../../../core/protocol/send-chunk.ts';
-import { upgradeAgentsAdvice } from '../../../core/upgrade-advice.ts';
+import { upgradeAgentsAdvice } from '../../../core/versions/upgrade-advice.ts';
 import { AgentConnection } from './agent-connection.ts';
 
 const olderAgentAdvice = { why: 'the agent is older than this plugin', ...adviceToRecord(upgradeAgentsAdvice) };

@@ -1,7 +1,7 @@
 import type * as v from 'valibot';
 import type { TimedRequest } from '../../../core/endpoints/endpoint.ts';
-import { advise, Failure } from '../../../core/failure.ts';
-import type { Reason } from '../../../core/reasons.ts';
+import { advise, Failure } from '../../../core/errors/failure.ts';
+import type { Reason } from '../../../core/errors/reasons.ts';
 import { nodesWithAgent, openShortRequestSession, type ClusterNodeInfo, type ClusterConnection } from './connection.ts';
 
 /** Long enough for an agent that forwards the request, which may wait 2.5 s for its peers up to twice. */

@@ -1,10 +1,10 @@
 import type { Duplex } from 'node:stream';
 import type { ApiServerRecord } from '../../../core/access/register.ts';
 import type { NodeAddresses } from '../../../core/cluster-view/node-of-member.ts';
-import { Deadline } from '../../../core/deadline.ts';
+import { Deadline } from '../../../core/time/deadline.ts';
 import type { MemberEndpoint } from '../../../core/etcd/member-client.ts';
-import { advise, Failure, wrongUsageFailure, isOneOf, type FailureDetails } from '../../../core/failure.ts';
-import { once } from '../../../core/once.ts';
+import { advise, Failure, wrongUsageFailure, isOneOf, type FailureDetails } from '../../../core/errors/failure.ts';
+import { once } from '../../../core/async/once.ts';
 import type { ContainerEngine } from '../container-nodes.ts';
 import type { SshLogin } from '../ssh/logins.ts';
 import type { AgentSession } from './agent-session.ts';

@@ -8,8 +8,8 @@ import {
 } from '../../../core/access/register.ts';
 import { accessApi } from '../../../core/endpoints/access.ts';
 import { storeApi } from '../../../core/endpoints/stores.ts';
-import { Failure } from '../../../core/failure.ts';
-import { hostOf } from '../../../core/url.ts';
+import { Failure } from '../../../core/errors/failure.ts';
+import { hostOf } from '../../../core/network/url.ts';
 import type { NetworkAccessFile } from './access-file-format.ts';
 import { AgentConnection } from './agent-connection.ts';
 import { RemoteSession, type AgentSession } from './agent-session.ts';

@@ -9,7 +9,7 @@
 import type { ClientRequest, IncomingMessage, RequestOptions } from 'node:http';
 import { Duplex } from 'node:stream';
 import { WebSocket } from 'ws';
-import { advise, Failure, messageOf } from '../../../core/failure.ts';
+import { advise, Failure, messageOf } from '../../../core/errors/failure.ts';
 import { freeBuffer } from '../../../core/protocol/block-buffers.ts';
 import { execRefusedFailure, remoteExitFailure, connectionLostFailure } from './link-failure.ts';
 

@@ -3,7 +3,7 @@ import type { DialCredentials } from '../../../core/access/dial.ts';
 import type { AccessState } from '../../../core/access/messages.ts';
 import { activeNodeRecords } from '../../../core/access/register.ts';
 import { accessApi } from '../../../core/endpoints/access.ts';
-import { advise, Failure, systemErrorCode } from '../../../core/failure.ts';
+import { advise, Failure, systemErrorCode } from '../../../core/errors/failure.ts';
 import { RemoteSession } from './agent-session.ts';
 import type { ClusterConnection, ConnectionBy } from './connection.ts';
 import { abortable, dialAddress, clusterNodeFromAddress } from './dial-address.ts';

@@ -5,9 +5,9 @@
 import { renewalArguments } from '../../../core/access/expiry.ts';
 import { isSameAuthority, readCertificate } from '../../../core/access/read-certificate.ts';
 import { accessRoleOf, type AccessRole } from '../../../core/access/roles.ts';
-import type { Message } from '../../../core/advice.ts';
-import { omitUndefined } from '../../../core/defined.ts';
-import { advise, wrongUsageFailure, type Failure } from '../../../core/failure.ts';
+import type { Message } from '../../../core/errors/advice.ts';
+import { omitUndefined } from '../../../core/encoding/defined.ts';
+import { advise, wrongUsageFailure, type Failure } from '../../../core/errors/failure.ts';
 import type { NetworkAccessFile } from './access-file-format.ts';
 
 /** An access file without its secrets. */

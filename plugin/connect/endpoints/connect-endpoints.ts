@@ -3,11 +3,17 @@ import { X509Certificate } from 'node:crypto';
 import { readFile } from 'node:fs/promises';
 import { setTimeout as sleep } from 'node:timers/promises';
 import * as v from 'valibot';
-import { omitUndefined } from '../../../core/defined.ts';
+import { omitUndefined } from '../../../core/encoding/defined.ts';
 import { MemberAdmission } from '../../../core/etcd/admission.ts';
 import { MemberClient, type GivenMember, type MemberEndpoint } from '../../../core/etcd/member-client.ts';
 import type { ListedMember } from '../../../core/etcd/messages.ts';
-import { Failure, formatFailureSummary, messageOf, wrongUsage, wrongUsageFailure } from '../../../core/failure.ts';
+import {
+  Failure,
+  formatFailureSummary,
+  messageOf,
+  wrongUsage,
+  wrongUsageFailure,
+} from '../../../core/errors/failure.ts';
 import { tlsOptionsOf, type TlsCredentials } from '../../../core/grpc/session.ts';
 import { nodeName } from '../../../core/protocol/names.ts';
 import { askSecret } from '../../report/ask-secret.ts';

@@ -1,5 +1,5 @@
 import type { AgentRequest } from '../../../core/endpoints/endpoint.ts';
-import { Failure, messageOf } from '../../../core/failure.ts';
+import { Failure, messageOf } from '../../../core/errors/failure.ts';
 import { isAuthErrorText } from '../../../core/protocol/auth-required.ts';
 import { decodeJson } from '../../../core/protocol/decode.ts';
 import { failureFromRecord, failureToRecord } from '../../../core/protocol/failure-record.ts';

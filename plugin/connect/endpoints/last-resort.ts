@@ -1,5 +1,5 @@
 import { existsSync } from 'node:fs';
-import { catchFailure, Failure, isOneOf } from '../../../core/failure.ts';
+import { catchFailure, Failure, isOneOf } from '../../../core/errors/failure.ts';
 import { defaultSocketPath } from '../../../core/protocol/paths.ts';
 import { loadAccessFiles } from '../agent/access-directory.ts';
 import type { ClusterAccessFlags } from '../context.ts';

@@ -7,7 +7,7 @@ import {
   type StatusReply,
 } from '../../../core/etcd/messages.ts';
 import { isAuthError } from '../../../core/etcd/silent-member.ts';
-import { messageOf } from '../../../core/failure.ts';
+import { messageOf } from '../../../core/errors/failure.ts';
 import { GrpcError, grpcStatus, openSession, type Dialer, type GrpcTarget } from '../../../core/grpc/session.ts';
 import { UnaryGrpcClient } from '../../../core/grpc/unary.ts';
 import { decode } from '../../../core/protocol/decode.ts';

@@ -1,6 +1,6 @@
 /** Those of an agent's routes that work without a node, so that commands need not know that there is no agent. */
 import { tmpdir } from 'node:os';
-import { Deadline } from '../../../core/deadline.ts';
+import { Deadline } from '../../../core/time/deadline.ts';
 import { agentApi } from '../../../core/endpoints/agent.ts';
 import { scheduleApi } from '../../../core/endpoints/backups.ts';
 import { inspectionApi } from '../../../core/endpoints/inspection.ts';
@@ -10,7 +10,7 @@ import { openLiveKeyStream } from '../../../core/etcd/live-keys.ts';
 import type { MemberEndpoint } from '../../../core/etcd/member-client.ts';
 import { readMemberMetrics, sumMetric } from '../../../core/etcd/metrics.ts';
 import { memberNotRespondingFailure } from '../../../core/etcd/silent-member.ts';
-import { Failure } from '../../../core/failure.ts';
+import { Failure } from '../../../core/errors/failure.ts';
 import { openScratchFile } from '../../../core/files/unlinked-file.ts';
 import { memberKeyRoutes } from '../../../core/member/key-routes.ts';
 import { memberMaintenanceRoutes } from '../../../core/member/maintenance-routes.ts';
@@ -21,7 +21,7 @@ import type { LocalMemberInfo } from '../../../core/protocol/inspection.ts';
 import { protocolVersion } from '../../../core/protocol/paths.ts';
 import { route, type Route, type Routes } from '../../../core/server/route.ts';
 import { keysReply } from '../../../core/server/stream-replies.ts';
-import { programBuild, programVersion } from '../../../core/version.ts';
+import { programBuild, programVersion } from '../../../core/versions/version.ts';
 import { needsNodeFailure } from './selection.ts';
 
 const metricsTimeoutMs = 2_000;

@@ -1,6 +1,6 @@
 /** Turns etcdctl's flags and variables into the settings for reaching etcd. Pure. */
-import { wrongUsage } from '../../../core/failure.ts';
-import { parseDuration } from '../../../core/time-flag.ts';
+import { wrongUsage } from '../../../core/errors/failure.ts';
+import { parseDuration } from '../../../core/time/time-flag.ts';
 import type { ClusterAccessFlags } from '../context.ts';
 
 export interface EndpointSettings {

@@ -1,5 +1,5 @@
 import * as v from 'valibot';
-import { Failure } from '../../../core/failure.ts';
+import { Failure } from '../../../core/errors/failure.ts';
 import { ApiStatusError, ignoreNotFound } from '../../../core/kubernetes/api-status.ts';
 import { escapeForYaml, stringifyLosslessJson } from '../../../core/kubernetes/exact-json.ts';
 import { apiFailure } from './api-failure.ts';

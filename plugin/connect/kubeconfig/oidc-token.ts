@@ -2,16 +2,16 @@ import { readFileSync, realpathSync, renameSync, statSync, writeFileSync } from 
 import { Agent } from 'node:https';
 import * as v from 'valibot';
 import { parseDocument } from 'yaml';
-import { Deadline } from '../../../core/deadline.ts';
-import { omitUndefined } from '../../../core/defined.ts';
-import { messageOf } from '../../../core/failure.ts';
+import { Deadline } from '../../../core/time/deadline.ts';
+import { omitUndefined } from '../../../core/encoding/defined.ts';
+import { messageOf } from '../../../core/errors/failure.ts';
 import { decodeText } from '../../../core/files/text-file.ts';
-import { requestText } from '../../../core/http.ts';
+import { requestText } from '../../../core/network/http.ts';
 import type { LoginContext } from './exec-plugin.ts';
 import { trustedCaBundle } from './known-authorities.ts';
 import { goYamlOptions, readKubeconfig, type UserEntry } from './kubeconfig-file.ts';
 import { cachedLogin, type Credentials } from './logins.ts';
-import { proxyForUrl } from '../../../core/proxy.ts';
+import { proxyForUrl } from '../../../core/network/proxy.ts';
 import { requestTimeoutMs } from './request-json.ts';
 
 export function isOidc({ authProvider }: UserEntry): boolean {

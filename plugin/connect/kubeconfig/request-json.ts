@@ -1,8 +1,8 @@
 import type { OutgoingHttpHeaders } from 'node:http';
 import type { RequestOptions } from 'node:https';
 import { text } from 'node:stream/consumers';
-import { Deadline } from '../../../core/deadline.ts';
-import { sendRequest } from '../../../core/http.ts';
+import { Deadline } from '../../../core/time/deadline.ts';
+import { sendRequest } from '../../../core/network/http.ts';
 import { ApiStatusError } from '../../../core/kubernetes/api-status.ts';
 import { parseLosslessJson } from '../../../core/kubernetes/exact-json.ts';
 import type { KubeConfig } from './client-node.ts';

@@ -1,6 +1,6 @@
 import type { NodeAddresses } from '../../../core/cluster-view/node-of-member.ts';
-import { nodeCommand } from '../../../core/shell.ts';
-import { hostOf, isLoopback } from '../../../core/url.ts';
+import { nodeCommand } from '../../../core/text/shell.ts';
+import { hostOf, isLoopback } from '../../../core/network/url.ts';
 import { sudoCallerName } from './local-user.ts';
 
 let workingUserPrefix: string | undefined;

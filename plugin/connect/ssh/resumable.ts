@@ -1,4 +1,4 @@
-import { exitCode, Failure } from '../../../core/failure.ts';
+import { exitCode, Failure } from '../../../core/errors/failure.ts';
 import { raceAbort } from '../../../core/store/until-aborted.ts';
 
 /** Wraps remote work that is safe to repeat: Ctrl-C returns immediately and tells the user how to resume. */

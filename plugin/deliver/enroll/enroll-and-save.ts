@@ -5,8 +5,8 @@ import { isDeepStrictEqual } from 'node:util';
 import { isSameAuthority, readCertificate } from '../../../core/access/read-certificate.ts';
 import { activeNodeRecords, type AgentRegistry } from '../../../core/access/register.ts';
 import { accessRoleOf } from '../../../core/access/roles.ts';
-import { omitUndefined } from '../../../core/defined.ts';
-import type { Failure } from '../../../core/failure.ts';
+import { omitUndefined } from '../../../core/encoding/defined.ts';
+import type { Failure } from '../../../core/errors/failure.ts';
 import {
   accessDirectory,
   loadAccessFiles,
@@ -17,7 +17,7 @@ import type { NetworkAccessFile } from '../../connect/agent/access-file-format.t
 import { mergeReportedNodes } from '../../connect/agent/sync-access-file.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import { asSuccessorOf } from '../../connect/agent/local-access.ts';
-import { enrol, type EnrollOptions } from './enroll.ts';
+import { enrollNodes, type EnrollOptions } from './enroll.ts';
 import { issueAccessFile, agentAddressesOf, writeAccessFile } from './issue-access.ts';
 
 export interface EnrollmentResult {
@@ -30,20 +30,16 @@ export interface EnrollmentResult {
 }
 
 /**
- * The last step of `install`: enrols the nodes and makes sure the user has a valid access file. A file past two thirds
+ * The last step of `install`: enrolls the nodes and makes sure the user has a valid access file. A file past two thirds
  * of its lifetime is replaced; a newer file is updated with the agents' current addresses. Another cluster's file with
  * the same name is left alone.
  * @throws {Failure} `two-authorities`; failures of issueAccessFile and writeAccessFile.
  */
 export async function enrollNodesAndSaveAccessFile(
-  options: EnrollOptions & {
-    readonly connection: ClusterConnection;
-    readonly lifeSeconds: number;
-    readonly directory?: string;
-  },
+  options: EnrollOptions & { readonly lifeSeconds: number; readonly directory?: string },
 ): Promise<EnrollmentResult> {
   const { connection, apiServer, lifeSeconds, signal, directory = accessDirectory() } = options;
-  const { authority, register: registry, failures } = await enrol({ ...options, reach: options.connection });
+  const { authority, register: registry, failures } = await enrollNodes(options);
   const enrolledNodes = activeNodeRecords(registry).map(({ name }) => name);
   const { files } = await loadAccessFiles(directory);
   const revokedSerials = new Set(registry.revocations.map(({ serial }) => serial));

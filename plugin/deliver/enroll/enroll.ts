@@ -15,7 +15,7 @@ import { nodeByAddress, type NodeAddresses } from '../../../core/cluster-view/no
 import { accessApi } from '../../../core/endpoints/access.ts';
 import { agentApi } from '../../../core/endpoints/agent.ts';
 import type { BodyOf } from '../../../core/endpoints/endpoint.ts';
-import { advise, Failure, refusalFailure } from '../../../core/failure.ts';
+import { advise, Failure, refusalFailure } from '../../../core/errors/failure.ts';
 import type { AgentReport, MembersReply } from '../../../core/protocol/messages.ts';
 import { shareBackupHistory } from '../../cluster/backup-states.ts';
 import { askAgent, askEachAgent } from '../../connect/agent/ask-agents.ts';
@@ -33,6 +33,8 @@ export interface Enrollment {
 }
 
 export interface EnrollOptions {
+  /** Must use the nodes' sockets, through the API server or locally. */
+  readonly connection: ClusterConnection;
   readonly clusterName: string;
   readonly apiServer: ApiServerRecord | undefined;
   /** False if the connection covers only some control-plane nodes. The others then stay enrolled. */
@@ -45,11 +47,10 @@ export interface EnrollOptions {
 /**
  * Gives the installation's CA to every responding agent, creating one if no agent has it. Running it again only enrolls
  * new nodes. The CA key passes through this process's memory, but is stored only on the nodes.
- * @param options.reach must use the nodes' sockets, through the API server or locally.
  * @throws {Failure} `two-authorities`.
  */
-export async function enrol(options: EnrollOptions & { readonly reach: ClusterConnection }): Promise<Enrollment> {
-  const { reach: connection, coversAllNodes = true, confirmNew, signal } = options;
+export async function enrollNodes(options: EnrollOptions): Promise<Enrollment> {
+  const { connection, coversAllNodes = true, confirmNew, signal } = options;
   const states = await askEachAgent(connection, accessApi.state.request(), signal);
   const failures = new Map<string, Failure>();
   for (const [node, state] of states) if (state instanceof Failure) failures.set(node, state);

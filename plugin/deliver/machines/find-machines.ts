@@ -1,6 +1,6 @@
 import { activeNodeRecords } from '../../../core/access/register.ts';
 import type { NodeAddresses } from '../../../core/cluster-view/node-of-member.ts';
-import { Failure, refusalFailure, formatFailureSummary } from '../../../core/failure.ts';
+import { Failure, refusalFailure, formatFailureSummary } from '../../../core/errors/failure.ts';
 import type { WorkerSshLogin } from '../../connect/agent/connection.ts';
 import type { CommandContext } from '../../connect/context.ts';
 import { haveDifferentCaCertificates } from '../node-api-server.ts';

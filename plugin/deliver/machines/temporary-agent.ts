@@ -1,7 +1,7 @@
 import { join } from 'node:path';
 import type { Duplex } from 'node:stream';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { Failure, messageOf } from '../../../core/failure.ts';
+import { Failure, messageOf } from '../../../core/errors/failure.ts';
 import { raceAbort } from '../../../core/store/until-aborted.ts';
 import { openSocketStream } from '../../connect/agent/socket-stream.ts';
 import type { SshLogin } from '../../connect/ssh/agent-over-ssh.ts';

@@ -2,8 +2,8 @@
 import { existsSync, statSync } from 'node:fs';
 import { hostname } from 'node:os';
 import type { ApiServerRecord } from '../../../core/access/register.ts';
-import { inLines } from '../../../core/advice.ts';
-import { advise, Failure, isOneOf } from '../../../core/failure.ts';
+import { inLines } from '../../../core/errors/advice.ts';
+import { advise, Failure, isOneOf } from '../../../core/errors/failure.ts';
 import { defaultSocketPath } from '../../../core/protocol/paths.ts';
 import { hasSameCa } from '../../connect/agent/access-directory.ts';
 import type { CommandContext, ConnectionFlags, UnconnectedInput } from '../../connect/context.ts';

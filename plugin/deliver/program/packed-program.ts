@@ -7,7 +7,7 @@ import { promisify } from 'node:util';
 import { gzip } from 'node:zlib';
 import { tarBlockPadding, tarHeaderOf, writeTar } from '../../../core/files/archive/write-tar.ts';
 import { isExecutable } from '../../../core/files/program-files.ts';
-import { once } from '../../../core/once.ts';
+import { once } from '../../../core/async/once.ts';
 import type { NodeJsBinary, AgentProgram } from './node-program.ts';
 import { PeerSource } from './peer-source.ts';
 

@@ -1,5 +1,5 @@
 /** Rules for machines whose addresses have changed. */
-import { withCondition } from '../../../core/advice.ts';
+import { withCondition } from '../../../core/errors/advice.ts';
 import { staleAdvertisedUrls, whyUnsafeToStart } from '../../../core/cluster-view/hazards.ts';
 import { isClusterAmbiguous } from '../../../core/cluster-view/view.ts';
 import { reachableNodes, type ReachableNode } from '../../cluster/cluster.ts';

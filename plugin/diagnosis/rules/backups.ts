@@ -1,5 +1,5 @@
 /** Rules for snapshots, schedules and drills. */
-import { type Advice, toAdviceStep } from '../../../core/advice.ts';
+import { type Advice, toAdviceStep } from '../../../core/errors/advice.ts';
 import { newestScheduleRecords, newestVerifiedRestorePoint, listBackupRuns } from '../../../core/backup/assess.ts';
 import { isEncrypted } from '../../../core/backup/encoding.ts';
 import type { BackupState } from '../../../core/backup/node-state.ts';

@@ -1,9 +1,9 @@
 /** Rules for alarms, quota and disk space. */
-import type { Advice } from '../../../core/advice.ts';
+import type { Advice } from '../../../core/errors/advice.ts';
 import { parseAlarms } from '../../../core/protocol/alarm-text.ts';
 import { describeLeftover, leftoverRemovalCommand } from '../../../core/protocol/defrag-leftovers.ts';
-import { quotedCommand } from '../../../core/shell.ts';
-import { diskCauseTexts } from '../../../core/system-advice.ts';
+import { quotedCommand } from '../../../core/text/shell.ts';
+import { diskCauseTexts } from '../../../core/errors/system-advice.ts';
 import { defragDoubleApplyWarnings } from '../../cluster/defrag-warnings.ts';
 import {
   memberDisplayName,

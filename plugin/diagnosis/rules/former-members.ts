@@ -1,8 +1,8 @@
 /** The rule for members that an operation left out of the cluster, and whose machines are running again. */
 import { activeFences } from '../../../core/access/register.ts';
-import type { Advice } from '../../../core/advice.ts';
+import type { Advice } from '../../../core/errors/advice.ts';
 import { describeRunningFormerMembers } from '../../../core/protocol/former-members.ts';
-import { hostOf } from '../../../core/url.ts';
+import { hostOf } from '../../../core/network/url.ts';
 import { type Cluster, type ReturnedMember, returnedMembers } from '../../cluster/cluster.ts';
 import { strangers } from '../../cluster/strangers.ts';
 import { guessSshDestinations } from '../../connect/ssh/guess-destinations.ts';

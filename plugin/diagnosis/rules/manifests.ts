@@ -1,7 +1,7 @@
 /** Rules for static pod manifests. */
 import { posix } from 'node:path';
-import type { Advice } from '../../../core/advice.ts';
-import { quotedCommand } from '../../../core/shell.ts';
+import type { Advice } from '../../../core/errors/advice.ts';
+import { quotedCommand } from '../../../core/text/shell.ts';
 import { type Cluster, reachableNodes } from '../../cluster/cluster.ts';
 import { justifiedBy } from '../../repairs/justification.ts';
 import { removeFlagCommand } from '../edit-commands.ts';

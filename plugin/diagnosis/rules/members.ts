@@ -1,9 +1,9 @@
 /** Rules for single members while the cluster has quorum. Without quorum, quorum-lost.ts reports them in one finding. */
-import type { Advice } from '../../../core/advice.ts';
+import type { Advice } from '../../../core/errors/advice.ts';
 import { nodeByAddress } from '../../../core/cluster-view/node-of-member.ts';
 import { etcdAuthHint, authRequiredText } from '../../../core/protocol/auth-required.ts';
-import { canAddMemberWithVotersDown, quorumSize } from '../../../core/quorum.ts';
-import { hostOf } from '../../../core/url.ts';
+import { canAddMemberWithVotersDown, quorumSize } from '../../../core/cluster-view/majority.ts';
+import { hostOf } from '../../../core/network/url.ts';
 import {
   memberDisplayName,
   reachableNodes,

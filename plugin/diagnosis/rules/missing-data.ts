@@ -1,6 +1,6 @@
 /** Rules for a cluster that may look healthy, but lacks data that exists elsewhere. */
 import { posix } from 'node:path';
-import type { Advice } from '../../../core/advice.ts';
+import type { Advice } from '../../../core/errors/advice.ts';
 import { describeRevision, wasFoundedAfter } from '../../../core/cluster-view/compare-data.ts';
 import {
   findUnreplicatedWrites,
@@ -11,7 +11,7 @@ import { memberGroupOfNode } from '../../../core/cluster-view/view.ts';
 import { formatNodeFileUrl } from '../../../core/protocol/found-backups.ts';
 import type { MemberDataRegression } from '../../../core/protocol/messages.ts';
 import type { MemberDataCopy } from '../../../core/protocol/node-data.ts';
-import { quotedCommand } from '../../../core/shell.ts';
+import { quotedCommand } from '../../../core/text/shell.ts';
 import { type ReachableNode, snapshotSourceNodes, reachableNodes, factFailure } from '../../cluster/cluster.ts';
 import { justifiedBy } from '../../repairs/justification.ts';
 import { repairStep } from '../../repairs/repair.ts';

@@ -1,4 +1,4 @@
-import type { Advice } from '../../../core/advice.ts';
+import type { Advice } from '../../../core/errors/advice.ts';
 import type { UnreadableObjects } from '../../../core/protocol/inspection.ts';
 import { drasticStep, justifiedBy, type JustifiedStep } from '../../repairs/justification.ts';
 import { formatCount } from '../../report/format-count.ts';

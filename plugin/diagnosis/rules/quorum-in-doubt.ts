@@ -1,5 +1,5 @@
 /** Rules for a cluster that may still have a quorum, although none is seen. Their advice risks no data. */
-import { type Advice, withCondition } from '../../../core/advice.ts';
+import { type Advice, withCondition } from '../../../core/errors/advice.ts';
 import { unreachablePeerUrls } from '../../../core/cluster-view/hazards.ts';
 import { isClusterAmbiguous } from '../../../core/cluster-view/view.ts';
 import { isUnresolved } from '../../../core/protocol/node-data.ts';

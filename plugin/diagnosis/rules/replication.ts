@@ -2,8 +2,8 @@
 import { unreachablePeerUrls, findNodeObservation, staleAdvertisedUrls } from '../../../core/cluster-view/hazards.ts';
 import { parseAlarm } from '../../../core/protocol/alarm-text.ts';
 import { isUnresolved } from '../../../core/protocol/node-data.ts';
-import { quotedCommand } from '../../../core/shell.ts';
-import { hostOf } from '../../../core/url.ts';
+import { quotedCommand } from '../../../core/text/shell.ts';
+import { hostOf } from '../../../core/network/url.ts';
 import { memberDisplayName, reachableNodes } from '../../cluster/cluster.ts';
 import { stuckMembers } from '../../cluster/lag.ts';
 import { justifiedBy } from '../../repairs/justification.ts';

@@ -1,5 +1,5 @@
 /** Rules for nodes that have split into several etcd clusters. */
-import type { Advice } from '../../../core/advice.ts';
+import type { Advice } from '../../../core/errors/advice.ts';
 import { hasRemovedMember } from '../../../core/cluster-view/compare-data.ts';
 import { listMemberDataCopies } from '../../../core/cluster-view/hazards.ts';
 import type { MemberGroup } from '../../../core/cluster-view/member-groups.ts';

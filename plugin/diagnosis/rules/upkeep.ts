@@ -1,11 +1,11 @@
 /** Rules for what recovery depends on: agents, enrolment, fences and operations. */
 import { activeNodeRecords } from '../../../core/access/register.ts';
-import { splitLines } from '../../../core/advice.ts';
-import { Failure, formatFailureSummary, isOneOf } from '../../../core/failure.ts';
+import { splitLines } from '../../../core/errors/advice.ts';
+import { Failure, formatFailureSummary, isOneOf } from '../../../core/errors/failure.ts';
 import { recordedAdvice } from '../../../core/protocol/failure-record.ts';
 import { isWarningOf } from '../../../core/protocol/node-warnings.ts';
-import type { Reason } from '../../../core/reasons.ts';
-import { quotedCommand } from '../../../core/shell.ts';
+import type { Reason } from '../../../core/errors/reasons.ts';
+import { quotedCommand } from '../../../core/text/shell.ts';
 import { describeBrokenLinks } from '../../cluster/agent-links.ts';
 import { reachableNode, reachableNodes, type Cluster } from '../../cluster/cluster.ts';
 import { hasReadyApiServer } from '../../cluster/control-plane.ts';

@@ -1,5 +1,5 @@
 import { coordinatorApi } from '../../../core/endpoints/operations.ts';
-import { wrongUsage, advise, Failure, refusalFailure, formatFailureSummary } from '../../../core/failure.ts';
+import { wrongUsage, advise, Failure, refusalFailure, formatFailureSummary } from '../../../core/errors/failure.ts';
 import type { CoordinatorCandidate } from '../../../core/operation/coordinator-messages.ts';
 import { allSteps, type Plan } from '../../../core/operation/plan.ts';
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';

@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type * as v from 'valibot';
-import { inLines } from '../../../core/advice.ts';
+import { inLines } from '../../../core/errors/advice.ts';
 import { isUnreachable } from '../../../core/coordination/agents.ts';
 import {
   coordinateOperation,
@@ -11,7 +11,14 @@ import {
 import { claimOperationOnNodes } from '../../../core/coordination/requests.ts';
 import type { AgentRequest } from '../../../core/endpoints/endpoint.ts';
 import { coordinatorApi } from '../../../core/endpoints/operations.ts';
-import { advise, exitCode, Failure, catchFailure, formatFailureSummary, isOneOf } from '../../../core/failure.ts';
+import {
+  advise,
+  exitCode,
+  Failure,
+  catchFailure,
+  formatFailureSummary,
+  isOneOf,
+} from '../../../core/errors/failure.ts';
 import {
   type CoordinatorCandidate,
   type CoordinatorJob,
@@ -23,7 +30,7 @@ import {
 import { allSteps, type NodeStep, type Plan } from '../../../core/operation/plan.ts';
 import { operationStateOf, type StepState } from '../../../core/operation/state.ts';
 import { truncatedResponseFailure, parseJsonLines } from '../../../core/protocol/json-lines.ts';
-import { scaledDelayMs } from '../../../core/time-scale.ts';
+import { scaledDelayMs } from '../../../core/time/time-scale.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import { type ClusterConnection, getNodeByName, openSession } from '../../connect/agent/connection.ts';
 import { runOnNodeAdvice } from '../../connect/container-nodes.ts';

@@ -3,8 +3,8 @@
  * connection exits with code 6 while a node finishes the work, so the next command may find nothing left to do. That
  * command must still report the operation's outcome.
  */
-import type { Message } from '../../../core/advice.ts';
-import { advise, exitCode, refusalFailure, formatFailureSummary, type ExitCode } from '../../../core/failure.ts';
+import type { Message } from '../../../core/errors/advice.ts';
+import { advise, exitCode, refusalFailure, formatFailureSummary, type ExitCode } from '../../../core/errors/failure.ts';
 import type { OperationOutcome } from '../../../core/operation/journal.ts';
 import { allSteps, type Plan } from '../../../core/operation/plan.ts';
 import type { StepState } from '../../../core/operation/state.ts';

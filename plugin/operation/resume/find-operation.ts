@@ -2,9 +2,15 @@
 import * as v from 'valibot';
 import type { AccessState } from '../../../core/access/messages.ts';
 import { hasEnrolledAgent } from '../../../core/access/register.ts';
-import { inLines, joinAdvice, type Message } from '../../../core/advice.ts';
+import { inLines, joinAdvice, type Message } from '../../../core/errors/advice.ts';
 import { accessApi } from '../../../core/endpoints/access.ts';
-import { advise, refusalFailure, formatFailureSummary, wrongUsageFailure, Failure } from '../../../core/failure.ts';
+import {
+  advise,
+  refusalFailure,
+  formatFailureSummary,
+  wrongUsageFailure,
+  Failure,
+} from '../../../core/errors/failure.ts';
 import { inspect } from '../../cluster/inspect.ts';
 import { askEachAgent, askAnyAgent } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';

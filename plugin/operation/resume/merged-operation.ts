@@ -1,5 +1,5 @@
 import * as v from 'valibot';
-import { advise, Failure, wrongUsageFailure } from '../../../core/failure.ts';
+import { advise, Failure, wrongUsageFailure } from '../../../core/errors/failure.ts';
 import type { JournalRecord } from '../../../core/operation/journal.ts';
 import type { StoredOperation } from '../../../core/operation/messages.ts';
 import { isNewerPlan, type Plan, allSteps } from '../../../core/operation/plan.ts';

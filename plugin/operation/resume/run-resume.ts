@@ -1,4 +1,4 @@
-import { inLines, type Message } from '../../../core/advice.ts';
+import { inLines, type Message } from '../../../core/errors/advice.ts';
 import {
   advise,
   refusalFailure,
@@ -7,7 +7,7 @@ import {
   type ExitCode,
   Failure,
   formatFailureSummary,
-} from '../../../core/failure.ts';
+} from '../../../core/errors/failure.ts';
 import { allSteps, type Plan } from '../../../core/operation/plan.ts';
 import { isEtcd } from '../../../core/operation/workload.ts';
 import { confirmDestructiveAction } from '../../report/ask.ts';

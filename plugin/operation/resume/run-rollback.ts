@@ -1,9 +1,9 @@
-import { inLines, type Message } from '../../../core/advice.ts';
+import { inLines, type Message } from '../../../core/errors/advice.ts';
 import { hasQuorumNow } from '../../../core/cluster-view/view.ts';
-import { advise, exitCode, refusalFailure, type ExitCode, type Failure } from '../../../core/failure.ts';
+import { advise, exitCode, refusalFailure, type ExitCode, type Failure } from '../../../core/errors/failure.ts';
 import { allSteps, hadNoData, type Plan } from '../../../core/operation/plan.ts';
 import { isApiServer } from '../../../core/operation/workload.ts';
-import { keepPolling, pollUntil } from '../../../core/poll.ts';
+import { keepPolling, pollUntil } from '../../../core/time/poll.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import { inspect } from '../../cluster/inspect.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';

@@ -2,8 +2,8 @@
  * Rewrites a plan to resume or roll back after a node is lost for good mid-operation. Pure: uses only the plan and the
  * surviving journals.
  */
-import { inLines, type Message } from '../../../core/advice.ts';
-import { advise, refusalFailure } from '../../../core/failure.ts';
+import { inLines, type Message } from '../../../core/errors/advice.ts';
+import { advise, refusalFailure } from '../../../core/errors/failure.ts';
 import type { ClusterIdentity } from '../../../core/operation/identity.ts';
 import {
   allSteps,

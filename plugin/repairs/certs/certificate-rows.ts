@@ -1,7 +1,7 @@
 /** The certificates of all nodes as rows: what `certs check` prints. Pure. */
 import type { AccessState } from '../../../core/access/messages.ts';
 import { agentServerName } from '../../../core/access/names.ts';
-import { exitCode, formatFailureSummary, type ExitCode } from '../../../core/failure.ts';
+import { exitCode, formatFailureSummary, type ExitCode } from '../../../core/errors/failure.ts';
 import type { CertificateReport } from '../../../core/protocol/inspection.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import {

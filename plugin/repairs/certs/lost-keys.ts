@@ -3,7 +3,7 @@ import { isIP } from 'node:net';
 import type { CertificateProfile } from '../../../core/operation/certificate-profile.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
 import type { CertificateReport, NodeDetails, SharedKey } from '../../../core/protocol/inspection.ts';
-import { hostOf } from '../../../core/url.ts';
+import { hostOf } from '../../../core/network/url.ts';
 import { reachableNodes, type ReachableNode, type Cluster, reachableNode } from '../../cluster/cluster.ts';
 import { allCertificates } from '../../cluster/certificate-problems.ts';
 

@@ -1,5 +1,5 @@
 /** Plans `certs publish`. Pure. */
-import { advise, refusalFailure } from '../../../core/failure.ts';
+import { advise, refusalFailure } from '../../../core/errors/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import type { PublicationReport } from '../../../core/protocol/certificates.ts';

@@ -1,5 +1,5 @@
 /** What is left to do after a renewal. Pure. */
-import { advise } from '../../../core/failure.ts';
+import { advise } from '../../../core/errors/failure.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import {
   allCertificates,

@@ -1,9 +1,9 @@
 import { X509Certificate } from 'node:crypto';
 import { autoRenewalRequesterName } from '../../../core/access/auto-renewal.ts';
-import { type Message, inLines } from '../../../core/advice.ts';
+import { type Message, inLines } from '../../../core/errors/advice.ts';
 import { newCertificateExpiryMs, type Validity } from '../../../core/certificates/issue-pair.ts';
 import { certificateApi } from '../../../core/endpoints/certificates.ts';
-import { exitCode, advise } from '../../../core/failure.ts';
+import { exitCode, advise } from '../../../core/errors/failure.ts';
 import { allSteps, type Plan } from '../../../core/operation/plan.ts';
 import type { Step } from '../../../core/operation/steps.ts';
 import { type Cluster, type InspectedNode, reachableNodes } from '../../cluster/cluster.ts';

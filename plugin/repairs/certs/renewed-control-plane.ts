@@ -1,6 +1,6 @@
 /** Chooses which of a node's API server certificates and kubeconfigs to renew, and the CA that signs each. */
-import { kubeadmPhaseStep } from '../../../core/advice.ts';
-import { advise, refusalFailure } from '../../../core/failure.ts';
+import { kubeadmPhaseStep } from '../../../core/errors/advice.ts';
+import { advise, refusalFailure } from '../../../core/errors/failure.ts';
 import { clientProfile, kubeletProfile, type CertificateProfile } from '../../../core/operation/certificate-profile.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
 import type { CertificateReport } from '../../../core/protocol/inspection.ts';

@@ -6,7 +6,7 @@ import {
   refusalFailure,
   wrongUsageFailure,
   nothingTouched,
-} from '../../../core/failure.ts';
+} from '../../../core/errors/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
 import { failureFromRecord, adviceToRecord } from '../../../core/protocol/failure-record.ts';

@@ -1,6 +1,6 @@
 import * as v from 'valibot';
-import { inLines, distinctMessages } from '../../../core/advice.ts';
-import { wrongUsage, advise, exitCode, Failure, catchFailure, type ExitCode } from '../../../core/failure.ts';
+import { inLines, distinctMessages } from '../../../core/errors/advice.ts';
+import { wrongUsage, advise, exitCode, Failure, catchFailure, type ExitCode } from '../../../core/errors/failure.ts';
 import { nodeName } from '../../../core/protocol/names.ts';
 import { assertWorkersAnswer } from '../../cluster/inspect-workers.ts';
 import type { ClusterConnection, WorkerSshLogin } from '../../connect/agent/connection.ts';

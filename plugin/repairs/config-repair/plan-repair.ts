@@ -2,8 +2,8 @@
 import { posix } from 'node:path';
 import { mayHaveUnmountedData, whyUnsafeToStart } from '../../../core/cluster-view/hazards.ts';
 import { hasQuorumNow } from '../../../core/cluster-view/view.ts';
-import { omitUndefined } from '../../../core/defined.ts';
-import { advise, refusalFailure, formatFailureSummary, type Failure } from '../../../core/failure.ts';
+import { omitUndefined } from '../../../core/encoding/defined.ts';
+import { advise, refusalFailure, formatFailureSummary, type Failure } from '../../../core/errors/failure.ts';
 import type { NodeAssumption } from '../../../core/operation/assumptions.ts';
 import { type NodeState, agentCan } from '../../../core/operation/messages.ts';
 import type { Phase, Plan } from '../../../core/operation/plan.ts';
@@ -19,8 +19,8 @@ import {
   isComponentHealthy,
 } from '../../../core/protocol/control-plane.ts';
 import { leaderRoles } from '../../../core/protocol/kubernetes-health.ts';
-import type { Reason } from '../../../core/reasons.ts';
-import { withStartLimitReset } from '../../../core/shell.ts';
+import type { Reason } from '../../../core/errors/reasons.ts';
+import { withStartLimitReset } from '../../../core/text/shell.ts';
 import { isStarting, componentDisplayName } from '../../cluster/control-plane.ts';
 import { withPreconditions, sameMemberAssumptions } from '../../operation/assumptions.ts';
 import {

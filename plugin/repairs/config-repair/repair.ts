@@ -1,9 +1,9 @@
 import { inspectionApi } from '../../../core/endpoints/inspection.ts';
 import { nodeStateApi } from '../../../core/endpoints/node-state.ts';
-import { exitCode, Failure, refusalFailure, advise, catchFailure } from '../../../core/failure.ts';
+import { exitCode, Failure, refusalFailure, advise, catchFailure } from '../../../core/errors/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { allSteps } from '../../../core/operation/plan.ts';
-import { keepPolling, pollUntil } from '../../../core/poll.ts';
+import { keepPolling, pollUntil } from '../../../core/time/poll.ts';
 import {
   requireComponentByName,
   isComponentHealthy,

@@ -1,11 +1,11 @@
 /** Checks that every member can take the new settings, or refuses. Pure. */
 import { type Cluster, memberDisplayName, type MemberObservation } from '../../cluster/cluster.ts';
-import { advise, exitCode, refusalFailure, type Failure } from '../../../core/failure.ts';
+import { advise, exitCode, refusalFailure, type Failure } from '../../../core/errors/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
 import type { Installer, MemberStatus } from '../../../core/protocol/messages.ts';
 import { settingNames, type MemberSettings, type SettingName } from '../../../core/protocol/settings.ts';
-import { upgradeAgentsAdvice } from '../../../core/upgrade-advice.ts';
+import { upgradeAgentsAdvice } from '../../../core/versions/upgrade-advice.ts';
 import { formatSize } from '../../report/units.ts';
 import { configSetArguments, valueInEffect, type SettingChanges } from './settings.ts';
 

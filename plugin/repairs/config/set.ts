@@ -1,6 +1,6 @@
-import { exitCode, Failure, advise } from '../../../core/failure.ts';
+import { exitCode, Failure, advise } from '../../../core/errors/failure.ts';
 import { operationStateOf } from '../../../core/operation/state.ts';
-import type { Reason } from '../../../core/reasons.ts';
+import type { Reason } from '../../../core/errors/reasons.ts';
 import { healthFacts, inspect } from '../../cluster/inspect.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import { renderPhaseTable } from '../../operation/plan-parts.ts';

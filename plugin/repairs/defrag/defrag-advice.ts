@@ -1,6 +1,6 @@
 /** Advice about free space, shared by `compact` and `defrag` to keep them consistent. Pure. */
-import { type Message, inLines } from '../../../core/advice.ts';
-import { advise } from '../../../core/failure.ts';
+import { type Message, inLines } from '../../../core/errors/advice.ts';
+import { advise } from '../../../core/errors/failure.ts';
 import { isWorthDefragmenting, minDefragSavingBytes } from '../../../core/operation/defrag.ts';
 import type { RevisionHistory } from '../../../core/protocol/maintenance.ts';
 import { formatSize } from '../../report/units.ts';

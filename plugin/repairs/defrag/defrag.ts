@@ -1,6 +1,6 @@
-import { type Message, inLines, joinAdvice } from '../../../core/advice.ts';
+import { type Message, inLines, joinAdvice } from '../../../core/errors/advice.ts';
 import { maintenanceApi } from '../../../core/endpoints/maintenance.ts';
-import { Failure, advise } from '../../../core/failure.ts';
+import { Failure, advise } from '../../../core/errors/failure.ts';
 import { formatSize } from '../../../core/files/format-size.ts';
 import type { RevisionHistory } from '../../../core/protocol/maintenance.ts';
 import { healthFacts, inspect } from '../../cluster/inspect.ts';

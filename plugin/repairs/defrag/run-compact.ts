@@ -1,7 +1,7 @@
-import type { Message } from '../../../core/advice.ts';
-import { omitUndefined } from '../../../core/defined.ts';
+import type { Message } from '../../../core/errors/advice.ts';
+import { omitUndefined } from '../../../core/encoding/defined.ts';
 import { maintenanceApi } from '../../../core/endpoints/maintenance.ts';
-import { advise, exitCode, type ExitCode, wrongUsageFailure } from '../../../core/failure.ts';
+import { advise, exitCode, type ExitCode, wrongUsageFailure } from '../../../core/errors/failure.ts';
 import type { PreflightRequest } from '../../../core/operation/needs.ts';
 import type { RevisionHistory } from '../../../core/protocol/maintenance.ts';
 import { findWritableMemberNode } from '../../cluster/inspect-cluster.ts';

@@ -1,13 +1,13 @@
 /** Checks whether a node can join or rejoin, finding every obstacle before anything is touched. Pure. */
-import { inLines } from '../../../core/advice.ts';
+import { inLines } from '../../../core/errors/advice.ts';
 import { isEmptyCopy } from '../../../core/cluster-view/compare-data.ts';
 import { findNodeObservation, listensAsAdvertised, unreachablePeerUrls } from '../../../core/cluster-view/hazards.ts';
 import type { ClusterView } from '../../../core/cluster-view/view.ts';
-import { advise, refusalFailure, type Failure, nothingTouched, offeredFlags } from '../../../core/failure.ts';
+import { advise, refusalFailure, type Failure, nothingTouched, offeredFlags } from '../../../core/errors/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import { isEtcd } from '../../../core/operation/workload.ts';
-import { quorumSize, keepsQuorum } from '../../../core/quorum.ts';
+import { quorumSize, keepsQuorum } from '../../../core/cluster-view/majority.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import { type DataDifference, findHashDifferences, findRevisionDifferences } from '../../cluster/data-differences.ts';
 import { evenMemberCountWarning } from '../../report/even-count.ts';

@@ -1,5 +1,5 @@
 /** Finds writes that a fenced node has on disk and the recovered cluster lacks. */
-import { advise, refusalFailure } from '../../../core/failure.ts';
+import { advise, refusalFailure } from '../../../core/errors/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { allSteps, type Plan } from '../../../core/operation/plan.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';

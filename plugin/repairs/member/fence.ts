@@ -3,14 +3,21 @@
  * an agent and a fence, and can be repeated at any point.
  */
 import { emptyRegistry } from '../../../core/access/register.ts';
-import { inLines, type Message } from '../../../core/advice.ts';
+import { inLines, type Message } from '../../../core/errors/advice.ts';
 import { KeyDiffCounter, type KeyDiffSummary } from '../../../core/compare/difference.ts';
 import { openDatabase } from '../../../core/database/open-database.ts';
 import { accessApi } from '../../../core/endpoints/access.ts';
-import { advise, catchFailure, type ExitCode, exitCode, Failure, refusalFailure } from '../../../core/failure.ts';
+import {
+  advise,
+  catchFailure,
+  type ExitCode,
+  exitCode,
+  Failure,
+  refusalFailure,
+} from '../../../core/errors/failure.ts';
 import { openFile } from '../../../core/files/source.ts';
 import { readKeys } from '../../../core/keyspace/keyspace.ts';
-import { keepPolling, pollUntil } from '../../../core/poll.ts';
+import { keepPolling, pollUntil } from '../../../core/time/poll.ts';
 import { describeRunningFormerMembers } from '../../../core/protocol/former-members.ts';
 import { saveSnapshot } from '../../backups/save/save.ts';
 import { type Cluster, reachableNode, type ReturnedMember, returnedMembers } from '../../cluster/cluster.ts';

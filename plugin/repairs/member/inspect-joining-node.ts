@@ -2,10 +2,10 @@
  * Inspects the node where a member will be added, by asking its agent and the agent of a healthy member. Changes
  * nothing.
  */
-import { omitUndefined } from '../../../core/defined.ts';
+import { omitUndefined } from '../../../core/encoding/defined.ts';
 import type { BodyOf } from '../../../core/endpoints/endpoint.ts';
 import { memberApi } from '../../../core/endpoints/members.ts';
-import { advise, exitCode, type Failure, refusalFailure, nothingTouched } from '../../../core/failure.ts';
+import { advise, exitCode, type Failure, refusalFailure, nothingTouched } from '../../../core/errors/failure.ts';
 import type {
   ConfigurationDraft,
   MemberHostState,
@@ -15,8 +15,8 @@ import type {
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { isEtcd } from '../../../core/operation/workload.ts';
 import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
-import type { Reason } from '../../../core/reasons.ts';
-import { hostOf, isLoopback } from '../../../core/url.ts';
+import type { Reason } from '../../../core/errors/reasons.ts';
+import { hostOf, isLoopback } from '../../../core/network/url.ts';
 import { withStates, type Cluster } from '../../cluster/cluster.ts';
 import { etcdProcessOf } from '../../cluster/inspect.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';

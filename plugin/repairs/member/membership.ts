@@ -2,8 +2,8 @@
  * Reads the member list from the healthy members, and maps each member to its node. Pure, except for the requests to
  * the agents.
  */
-import type { Message } from '../../../core/advice.ts';
-import { omitUndefined } from '../../../core/defined.ts';
+import type { Message } from '../../../core/errors/advice.ts';
+import { omitUndefined } from '../../../core/encoding/defined.ts';
 import { agentApi } from '../../../core/endpoints/agent.ts';
 import {
   advise,
@@ -12,9 +12,9 @@ import {
   type FailureDetails,
   nothingTouched,
   offeredFlags,
-} from '../../../core/failure.ts';
+} from '../../../core/errors/failure.ts';
 import type { MemberWithStatus, MembersReply } from '../../../core/protocol/messages.ts';
-import { quorumSize } from '../../../core/quorum.ts';
+import { quorumSize } from '../../../core/cluster-view/majority.ts';
 import { type Cluster, withAnswers } from '../../cluster/cluster.ts';
 import { localMemberOfAgent } from '../../cluster/inspect-cluster.ts';
 import { dataFacts, inspect, type InspectOptions } from '../../cluster/inspect.ts';

@@ -1,6 +1,6 @@
 /** Plans how a member joins on a node, from the checked facts. Pure. */
-import type { Message } from '../../../core/advice.ts';
-import { advise } from '../../../core/failure.ts';
+import type { Message } from '../../../core/errors/advice.ts';
+import { advise } from '../../../core/errors/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Phase, Plan } from '../../../core/operation/plan.ts';
 import { isEtcd, isControlPlane } from '../../../core/operation/workload.ts';

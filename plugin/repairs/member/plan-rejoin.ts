@@ -2,7 +2,7 @@
  * The phases that bring a node back as a new member, with data copied from the others. Pure; also used by larger plans.
  */
 import { posix } from 'node:path';
-import { omitUndefined } from '../../../core/defined.ts';
+import { omitUndefined } from '../../../core/encoding/defined.ts';
 import { formatInitialClusterFlag, type MemberIdentity } from '../../../core/operation/identity.ts';
 import type { EtcdServers, Phase, Step } from '../../../core/operation/plan.ts';
 import { type Workload, isApiServer, isControlPlane, isEtcd } from '../../../core/operation/workload.ts';

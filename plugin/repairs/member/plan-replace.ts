@@ -1,5 +1,5 @@
 /** The extra phases for replacing a member with one on another node. Pure. */
-import { advise, refusalFailure, nothingTouched } from '../../../core/failure.ts';
+import { advise, refusalFailure, nothingTouched } from '../../../core/errors/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Phase } from '../../../core/operation/plan.ts';
 import { wouldSplitCluster } from '../../safety/start-guard.ts';

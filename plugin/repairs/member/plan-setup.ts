@@ -1,6 +1,6 @@
 /** Plans what a node needs before it can run a member: certificates, their CA, and a manifest. Pure. */
-import { omitUndefined } from '../../../core/defined.ts';
-import { advise, refusalFailure, type Failure, nothingTouched } from '../../../core/failure.ts';
+import { omitUndefined } from '../../../core/encoding/defined.ts';
+import { advise, refusalFailure, type Failure, nothingTouched } from '../../../core/errors/failure.ts';
 import type { MemberHostState, MemberTemplate } from '../../../core/operation/member-host.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
 import type { CertificateReport } from '../../../core/protocol/inspection.ts';

@@ -1,7 +1,7 @@
 /** Facts about a node whose member is to be replaced by a new one. Pure. */
 import type { ClusterView } from '../../../core/cluster-view/view.ts';
-import { omitUndefined } from '../../../core/defined.ts';
-import { exitCode, type Failure } from '../../../core/failure.ts';
+import { omitUndefined } from '../../../core/encoding/defined.ts';
+import { exitCode, type Failure } from '../../../core/errors/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { type Workload, isEtcd } from '../../../core/operation/workload.ts';
 import { failureFromRecord } from '../../../core/protocol/failure-record.ts';

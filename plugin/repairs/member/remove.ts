@@ -1,5 +1,5 @@
-import { joinAdvice, type Message, inLines } from '../../../core/advice.ts';
-import { advise } from '../../../core/failure.ts';
+import { joinAdvice, type Message, inLines } from '../../../core/errors/advice.ts';
+import { advise } from '../../../core/errors/failure.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import { installerRefusal } from '../../distributions/hand-over.ts';
 import { nodeOfMemberId } from '../../distributions/servers.ts';

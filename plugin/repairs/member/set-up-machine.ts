@@ -7,11 +7,11 @@ import { activeNodeRecords } from '../../../core/access/register.ts';
 import { formerMemberOn } from '../../../core/cluster-view/bare-machines.ts';
 import { accessApi } from '../../../core/endpoints/access.ts';
 import { memberApi } from '../../../core/endpoints/members.ts';
-import { advise, Failure, catchFailure } from '../../../core/failure.ts';
+import { advise, Failure, catchFailure } from '../../../core/errors/failure.ts';
 import { readTar } from '../../../core/files/archive/read-tar.ts';
-import { once } from '../../../core/once.ts';
-import { keepPolling, pollUntil } from '../../../core/poll.ts';
-import { scaledDelayMs } from '../../../core/time-scale.ts';
+import { once } from '../../../core/async/once.ts';
+import { keepPolling, pollUntil } from '../../../core/time/poll.ts';
+import { scaledDelayMs } from '../../../core/time/time-scale.ts';
 import { openCluster } from '../../command-line/open-cluster.ts';
 import { askEachAgent, askAgent } from '../../connect/agent/ask-agents.ts';
 import {

@@ -1,5 +1,5 @@
 /** Updates the member list in the other nodes' manifests. Pure. */
-import { omitUndefined } from '../../../core/defined.ts';
+import { omitUndefined } from '../../../core/encoding/defined.ts';
 import { formatInitialClusterFlag, type MemberIdentity } from '../../../core/operation/identity.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { EtcdFlags, Phase, Plan } from '../../../core/operation/plan.ts';

@@ -1,5 +1,5 @@
 /** What must change on one node when addresses move. Pure. */
-import { advise, refusalFailure } from '../../../core/failure.ts';
+import { advise, refusalFailure } from '../../../core/errors/failure.ts';
 import {
   applyAddressMappings,
   type AddressesReply,

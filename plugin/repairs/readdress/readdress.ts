@@ -2,7 +2,7 @@ import { Readable } from 'node:stream';
 import { isSameAuthority } from '../../../core/access/read-certificate.ts';
 import { accessApi } from '../../../core/endpoints/access.ts';
 import { inspectionApi } from '../../../core/endpoints/inspection.ts';
-import { exitCode, Failure, advise, catchFailure, refusalFailure } from '../../../core/failure.ts';
+import { exitCode, Failure, advise, catchFailure, refusalFailure } from '../../../core/errors/failure.ts';
 import { applyAddressMappings } from '../../../core/operation/address-moves.ts';
 import { isOperationIdOfKind } from '../../../core/operation/kinds.ts';
 import type { Plan } from '../../../core/operation/plan.ts';

@@ -1,6 +1,6 @@
 /** Moves the nodes one at a time, while a quorum updates the member list. Every member keeps its data. Pure. */
-import { omitUndefined } from '../../../core/defined.ts';
-import { advise, refusalFailure } from '../../../core/failure.ts';
+import { omitUndefined } from '../../../core/encoding/defined.ts';
+import { advise, refusalFailure } from '../../../core/errors/failure.ts';
 import { applyAddressMappings } from '../../../core/operation/address-moves.ts';
 import { formatInitialClusterFlag, type MemberIdentity } from '../../../core/operation/identity.ts';
 import type { Phase, Step } from '../../../core/operation/plan.ts';

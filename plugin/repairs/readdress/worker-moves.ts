@@ -2,7 +2,7 @@
 import { isIP } from 'node:net';
 import type { AddressMappings } from '../../../core/operation/address-moves.ts';
 import { allSteps, type Plan } from '../../../core/operation/plan.ts';
-import { quotedCommand } from '../../../core/shell.ts';
+import { quotedCommand } from '../../../core/text/shell.ts';
 import type { InspectedWorker } from '../../cluster/inspect-workers.ts';
 import { kubeletUnitFiles, restartKubeletScript } from '../../cluster/kubelet-unit.ts';
 import { containerBridge, isInSubnet, preferAddresses } from '../../cluster/machine-networks.ts';

@@ -18,7 +18,7 @@ import { chooseEncoding } from '../../../core/backup/encoding.ts';
 import { readSchedules, type ScheduleRecord } from '../../../core/backup/schedule.ts';
 import { readBundle } from '../../../core/bundle/bundle.ts';
 import { accessStateFolder, type BundleFiles } from '../../../core/bundle/missing-items.ts';
-import { catchFailure, Failure, formatFailureSummary } from '../../../core/failure.ts';
+import { catchFailure, Failure, formatFailureSummary } from '../../../core/errors/failure.ts';
 import { checkSignature } from '../../../core/seal/sign.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import { areRelated, sortByHistory } from '../../../core/snapshot/lineage.ts';

@@ -1,7 +1,14 @@
-import { inLines } from '../../../core/advice.ts';
+import { inLines } from '../../../core/errors/advice.ts';
 import { scheduleApi } from '../../../core/endpoints/backups.ts';
-import { advise, catchFailure, exitCode, Failure, formatFailureSummary, type ExitCode } from '../../../core/failure.ts';
-import { quotedCommand, withStartLimitReset } from '../../../core/shell.ts';
+import {
+  advise,
+  catchFailure,
+  exitCode,
+  Failure,
+  formatFailureSummary,
+  type ExitCode,
+} from '../../../core/errors/failure.ts';
+import { quotedCommand, withStartLimitReset } from '../../../core/text/shell.ts';
 import { requestBackupWithProgress } from '../../backups/save/request-backup.ts';
 import { saveFromUndamagedMember } from '../../backups/save/from-undamaged-member.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';

@@ -5,10 +5,10 @@
  */
 import { isMap, isScalar, isSeq, parseDocument, type Document } from 'yaml';
 import { findStaticPodManifest } from '../../../core/bundle/missing-items.ts';
-import { isNewerMinor } from '../../../core/etcd-versions.ts';
+import { isNewerMinor } from '../../../core/versions/etcd-versions.ts';
 import { editSettings, findFlags } from '../../../core/files/settings.ts';
 import { belongsToCluster, moveHosts } from '../../../core/operation/address-moves.ts';
-import { hostOf, isLoopback } from '../../../core/url.ts';
+import { hostOf, isLoopback } from '../../../core/network/url.ts';
 import {
   etcdServersFor,
   hostsIn,

@@ -2,12 +2,12 @@
  * Finds the ports that a firewall blocks, before a rebuild writes anything. The machines probe each other's ports. If
  * that is impossible, as on a single machine, the host firewall's rules serve as a hint.
  */
-import type { Message } from '../../../core/advice.ts';
+import type { Message } from '../../../core/errors/advice.ts';
 import { newMachineApi } from '../../../core/endpoints/new-machine.ts';
-import { advise, catchFailure, Failure, formatFailureSummary, refusalFailure } from '../../../core/failure.ts';
+import { advise, catchFailure, Failure, formatFailureSummary, refusalFailure } from '../../../core/errors/failure.ts';
 import { hostSearchPath } from '../../../core/files/host-path.ts';
-import { quotedCommand } from '../../../core/shell.ts';
-import { hostOf } from '../../../core/url.ts';
+import { quotedCommand } from '../../../core/text/shell.ts';
+import { hostOf } from '../../../core/network/url.ts';
 import type { CommandContext } from '../../connect/context.ts';
 import { logInTo } from '../../deliver/machines/machines.ts';
 import script from './firewall.sh';

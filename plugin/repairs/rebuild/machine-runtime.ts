@@ -1,10 +1,10 @@
 /** Asks a new machine's container runtime, through an agent, whether it can run the control plane. */
 import { parseBundledPod } from '../../../core/bundle/bundled-pod.ts';
 import { newMachineApi } from '../../../core/endpoints/new-machine.ts';
-import { isNewerMinor } from '../../../core/etcd-versions.ts';
-import { catchFailure, Failure, refusalFailure } from '../../../core/failure.ts';
+import { isNewerMinor } from '../../../core/versions/etcd-versions.ts';
+import { catchFailure, Failure, refusalFailure } from '../../../core/errors/failure.ts';
 import { pullTimeoutMs } from '../../../core/protocol/new-machine.ts';
-import { quotedCommand } from '../../../core/shell.ts';
+import { quotedCommand } from '../../../core/text/shell.ts';
 import type { CommandContext } from '../../connect/context.ts';
 import { logInTo, MachineConnections } from '../../deliver/machines/machines.ts';
 import type { Machine } from './machine.ts';

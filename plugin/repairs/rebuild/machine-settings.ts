@@ -7,7 +7,7 @@ import { editSettings, type Setting } from '../../../core/files/settings.ts';
 import { isMachineLabel } from '../../../core/kubernetes/node.ts';
 import { belongsToCluster, moveHosts, type HostMove } from '../../../core/operation/address-moves.ts';
 import { formatInitialClusterFlag } from '../../../core/operation/identity.ts';
-import { hostOf, isLoopback } from '../../../core/url.ts';
+import { hostOf, isLoopback } from '../../../core/network/url.ts';
 import { bracketIfIpv6 } from './old-node.ts';
 import {
   counterpartOf,

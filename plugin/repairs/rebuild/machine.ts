@@ -1,7 +1,7 @@
 /** A machine in --ssh, as reported by inspect.sh. */
 import { isIP } from 'node:net';
 import * as v from 'valibot';
-import { Failure } from '../../../core/failure.ts';
+import { Failure } from '../../../core/errors/failure.ts';
 import { findUnmountedFstabEntry, parseMountPoints } from '../../../core/files/mount-table.ts';
 import type { RuntimeReport } from '../../../core/protocol/new-machine.ts';
 import {

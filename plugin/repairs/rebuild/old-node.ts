@@ -3,10 +3,10 @@ import { isIP } from 'node:net';
 import { posix } from 'node:path';
 import { readBundleIndex, findBundledSystemdUnit, type BundledSystemdUnit } from '../../../core/bundle/contents.ts';
 import { filesInComponentFlags, findStaticPodManifest, type BundleFiles } from '../../../core/bundle/missing-items.ts';
-import { advise, refusalFailure } from '../../../core/failure.ts';
+import { advise, refusalFailure } from '../../../core/errors/failure.ts';
 import { findFlags, findSettings } from '../../../core/files/settings.ts';
 import { isMachineSpecific } from '../../../core/operation/address-moves.ts';
-import { hostOf } from '../../../core/url.ts';
+import { hostOf } from '../../../core/network/url.ts';
 import type { ClusterInSnapshot } from './recorded-cluster.ts';
 
 export interface BackedUpNode {

@@ -8,7 +8,7 @@ import * as v from 'valibot';
 import { parseBundledPod } from '../../../core/bundle/bundled-pod.ts';
 import { findBundledSystemdUnit } from '../../../core/bundle/contents.ts';
 import { findStaticPodManifest } from '../../../core/bundle/missing-items.ts';
-import { refusalFailure, type Failure } from '../../../core/failure.ts';
+import { refusalFailure, type Failure } from '../../../core/errors/failure.ts';
 import { parseBoundedYaml } from '../../../core/files/bounded-yaml.ts';
 import { findFlags, findSettings } from '../../../core/files/settings.ts';
 import { getStringAtPath, getValueAtPath } from '../../../core/kubernetes/fields.ts';

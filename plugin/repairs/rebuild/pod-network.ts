@@ -4,7 +4,7 @@
  * created.
  */
 import * as v from 'valibot';
-import type { Advice } from '../../../core/advice.ts';
+import type { Advice } from '../../../core/errors/advice.ts';
 import type { Webhook } from '../../../core/protocol/kubernetes-health.ts';
 import { nodeWithCondition, type NodeReadiness } from '../../../core/protocol/new-machine.ts';
 import {
@@ -16,7 +16,7 @@ import {
   type LabelSelector,
   type WebhookDefinition,
 } from '../../../core/protocol/webhooks.ts';
-import { quotedCommand } from '../../../core/shell.ts';
+import { quotedCommand } from '../../../core/text/shell.ts';
 
 export interface PodNetwork {
   /** The Nodes as the snapshot has them. */

@@ -2,7 +2,7 @@
 import { readdir } from 'node:fs/promises';
 import { dirname, resolve } from 'node:path';
 import { defaultAgentPort } from '../../../core/access/names.ts';
-import { adviceLines, type Message } from '../../../core/advice.ts';
+import { adviceLines, type Message } from '../../../core/errors/advice.ts';
 import { missingItemBlocksRebuild } from '../../../core/bundle/missing-items.ts';
 import {
   advise,
@@ -11,7 +11,7 @@ import {
   nothingTouched,
   catchFailure,
   formatFailureSummary,
-} from '../../../core/failure.ts';
+} from '../../../core/errors/failure.ts';
 import { bundleSuffix } from '../../../core/snapshot/store-names.ts';
 import { loadAccessFiles, accessDirectory } from '../../connect/agent/access-directory.ts';
 import { dialAddress } from '../../connect/agent/dial-address.ts';

@@ -11,7 +11,7 @@ import {
   type BundleFiles,
 } from '../../../core/bundle/missing-items.ts';
 import { openDatabase } from '../../../core/database/open-database.ts';
-import { Failure, messageOf, systemErrorCode } from '../../../core/failure.ts';
+import { Failure, messageOf, systemErrorCode } from '../../../core/errors/failure.ts';
 import { openFile } from '../../../core/files/source.ts';
 import { decodeYaml } from '../../../core/files/yaml-encoding.ts';
 import { AtRestEncryptionKeys } from '../../../core/keyspace/decrypt.ts';
@@ -21,7 +21,7 @@ import { readKeys, readValue } from '../../../core/keyspace/keyspace.ts';
 import { parseEncryptedValueHeader } from '../../../core/kubernetes/encryption.ts';
 import { decodeObject } from '../../../core/kubernetes/object.ts';
 import type { DecryptionKeys } from '../../../core/seal/unseal.ts';
-import { quotedCommand } from '../../../core/shell.ts';
+import { quotedCommand } from '../../../core/text/shell.ts';
 import { readManifest } from '../../../core/snapshot/manifest.ts';
 import { recoveryBundleFileName } from '../../../core/snapshot/store-names.ts';
 import { splitEntry } from '../../../core/unpack/entry-name.ts';

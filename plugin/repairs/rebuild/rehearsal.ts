@@ -7,7 +7,7 @@ import { join, posix } from 'node:path';
 import type { BundleFile } from '../../../core/bundle/bundle.ts';
 import { parseBundledPod } from '../../../core/bundle/bundled-pod.ts';
 import { accessStateFolder, filesInComponentFlags, type BundleFiles } from '../../../core/bundle/missing-items.ts';
-import { refusalFailure, type Failure } from '../../../core/failure.ts';
+import { refusalFailure, type Failure } from '../../../core/errors/failure.ts';
 import { stagedManifestsFolder } from '../../../core/operation/paths.ts';
 import { accessDirectory } from '../../connect/agent/access-directory.ts';
 import { requiredPods } from './derive-files.ts';

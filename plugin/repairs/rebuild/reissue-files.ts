@@ -9,7 +9,7 @@ import type { BundleFile } from '../../../core/bundle/bundle.ts';
 import { accessStateFolder, filesInComponentFlags } from '../../../core/bundle/missing-items.ts';
 import { issueKeyPair } from '../../../core/certificates/issue-pair.ts';
 import { kubeconfigText } from '../../../core/certificates/kubeconfig.ts';
-import { hostOf } from '../../../core/url.ts';
+import { hostOf } from '../../../core/network/url.ts';
 import { counterpartOf } from './successors.ts';
 import type { MachineAddress, RebuildTarget } from './target.ts';
 

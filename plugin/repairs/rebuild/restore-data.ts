@@ -1,11 +1,11 @@
-import { omitUndefined } from '../../../core/defined.ts';
+import { omitUndefined } from '../../../core/encoding/defined.ts';
 import type { BodyOf } from '../../../core/endpoints/endpoint.ts';
 import { memberApi } from '../../../core/endpoints/members.ts';
-import { etcdVersionHasBehavior } from '../../../core/etcd-versions.ts';
-import { advise, Failure } from '../../../core/failure.ts';
+import { etcdVersionHasBehavior } from '../../../core/versions/etcd-versions.ts';
+import { advise, Failure } from '../../../core/errors/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
-import { keepPolling, pollUntil } from '../../../core/poll.ts';
-import type { Reason } from '../../../core/reasons.ts';
+import { keepPolling, pollUntil } from '../../../core/time/poll.ts';
+import type { Reason } from '../../../core/errors/reasons.ts';
 import { clusterOfStates } from '../../cluster/cluster.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import { askAgent, askEachNode } from '../../connect/agent/ask-agents.ts';

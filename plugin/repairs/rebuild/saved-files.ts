@@ -10,7 +10,7 @@ import {
   refusalFailure,
   systemErrorCode,
   wrongUsageFailure,
-} from '../../../core/failure.ts';
+} from '../../../core/errors/failure.ts';
 import { readTar } from '../../../core/files/archive/read-tar.ts';
 import { readZip } from '../../../core/files/archive/read-zip.ts';
 import { decodeYaml } from '../../../core/files/yaml-encoding.ts';

@@ -1,4 +1,4 @@
-import { adviceLines, type Message, stepsOf } from '../../../core/advice.ts';
+import { adviceLines, type Message, stepsOf } from '../../../core/errors/advice.ts';
 import { renderTable } from '../../report/table.ts';
 import { formatAge } from '../../report/units.ts';
 import { newTokensEffect } from '../restore/new-control-plane.ts';

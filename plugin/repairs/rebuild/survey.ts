@@ -5,7 +5,7 @@ import { parseBundledPod } from '../../../core/bundle/bundled-pod.ts';
 import { caIdentitiesInPemBundle } from '../../../core/certificates/cluster-authorities.ts';
 import { findSettings } from '../../../core/files/settings.ts';
 import { stagedManifestsFolder } from '../../../core/operation/paths.ts';
-import { hostOf } from '../../../core/url.ts';
+import { hostOf } from '../../../core/network/url.ts';
 import { inspectWorker, oldServerAnswersScript } from '../../cluster/inspect-workers.ts';
 import { readNodeNameOverride } from '../../cluster/kubelet-unit.ts';
 import type { CommandContext } from '../../connect/context.ts';

@@ -3,7 +3,7 @@ import { readFile, stat } from 'node:fs/promises';
 import { homedir } from 'node:os';
 import { posix } from 'node:path';
 import type { BundleFiles } from '../../../core/bundle/missing-items.ts';
-import { advise, messageOf, refusalFailure, wrongUsageFailure, nothingTouched } from '../../../core/failure.ts';
+import { advise, messageOf, refusalFailure, wrongUsageFailure, nothingTouched } from '../../../core/errors/failure.ts';
 import { decodeYaml } from '../../../core/files/yaml-encoding.ts';
 import { AtRestEncryptionKeys } from '../../../core/keyspace/decrypt.ts';
 import type { DecodeOptions } from '../../../core/unpack/join-links.ts';

@@ -1,8 +1,8 @@
 /** Plans a recovery from the inspection. Pure. */
 import { posix } from 'node:path';
-import { joinAdvice } from '../../../core/advice.ts';
-import { omitUndefined } from '../../../core/defined.ts';
-import { advise } from '../../../core/failure.ts';
+import { joinAdvice } from '../../../core/errors/advice.ts';
+import { omitUndefined } from '../../../core/encoding/defined.ts';
+import { advise } from '../../../core/errors/failure.ts';
 import {
   restoredClusterIdentity,
   formatInitialClusterFlag,

@@ -1,8 +1,8 @@
 /** Finds every reason to refuse a recovery before anything is touched, and reports them together. Pure. */
 import { buildQuorumView } from '../../../core/cluster-view/quorum.ts';
 import { memberGroupOfNode } from '../../../core/cluster-view/view.ts';
-import { canUseData, minorOf } from '../../../core/etcd-versions.ts';
-import { advise, exitCode, refusalFailure, type Failure } from '../../../core/failure.ts';
+import { canUseData, minorOf } from '../../../core/versions/etcd-versions.ts';
+import { advise, exitCode, refusalFailure, type Failure } from '../../../core/errors/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
 import type { FormerMember } from '../../../core/protocol/former-members.ts';

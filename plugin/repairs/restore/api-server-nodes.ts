@@ -1,14 +1,14 @@
 /** Nodes that run an API server but no member, and their part in a restore or recovery. Pure. */
-import type { Message } from '../../../core/advice.ts';
+import type { Message } from '../../../core/errors/advice.ts';
 import { nodeByAddress, type NodeAddresses } from '../../../core/cluster-view/node-of-member.ts';
-import { omitUndefined } from '../../../core/defined.ts';
-import { advise, refusalFailure, type Failure } from '../../../core/failure.ts';
+import { omitUndefined } from '../../../core/encoding/defined.ts';
+import { advise, refusalFailure, type Failure } from '../../../core/errors/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { EtcdServers, Phase, Plan, Step } from '../../../core/operation/plan.ts';
 import { type Workload, isApiServer, isControlPlane } from '../../../core/operation/workload.ts';
-import type { Reason } from '../../../core/reasons.ts';
-import { upgradeAgentsAdvice } from '../../../core/upgrade-advice.ts';
-import { hostOf } from '../../../core/url.ts';
+import type { Reason } from '../../../core/errors/reasons.ts';
+import { upgradeAgentsAdvice } from '../../../core/versions/upgrade-advice.ts';
+import { hostOf } from '../../../core/network/url.ts';
 import { createPhase } from '../../operation/plan-parts.ts';
 import { obstaclesToRefusals, openOperationRefusals } from '../../safety/refusals.ts';
 import type { NodeSelectionFlags } from './node-selection.ts';

@@ -1,9 +1,9 @@
 /** What a restore or a recovery says about machines that have no etcd, as after a reinstall. Pure. */
-import { inLines, type Message } from '../../../core/advice.ts';
+import { inLines, type Message } from '../../../core/errors/advice.ts';
 import type { SnapshotFacts } from '../../../core/backup/examine.ts';
 import type { NodeAddresses } from '../../../core/cluster-view/node-of-member.ts';
-import { minorOf } from '../../../core/etcd-versions.ts';
-import { advise, refusalFailure, type Failure, nothingTouched } from '../../../core/failure.ts';
+import { minorOf } from '../../../core/versions/etcd-versions.ts';
+import { advise, refusalFailure, type Failure, nothingTouched } from '../../../core/errors/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { guessSshDestinations } from '../../connect/ssh/guess-destinations.ts';
 

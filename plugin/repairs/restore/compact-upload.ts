@@ -1,10 +1,10 @@
 /** Leaves a snapshot's history and free pages out of the upload. See DESIGN.md. */
 import { tmpdir } from 'node:os';
 import type { SnapshotCompactor } from '../../../core/backup/compact.ts';
-import { messageOf } from '../../../core/failure.ts';
+import { messageOf } from '../../../core/errors/failure.ts';
 import { hasFreeSpace } from '../../../core/files/free-space.ts';
 import { openFile } from '../../../core/files/source.ts';
-import { once } from '../../../core/once.ts';
+import { once } from '../../../core/async/once.ts';
 import type { PlanningContext } from '../../operation/propose.ts';
 import { PrivateTempDirectory } from '../../snapshot-files/private-folder.ts';
 import type { CheckedSnapshot } from '../../transfer/checked-snapshot.ts';

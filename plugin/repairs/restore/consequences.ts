@@ -1,8 +1,8 @@
 /** Works out what a restore means for the cluster: the warnings before it, and the tasks after it. Pure. */
-import type { Message } from '../../../core/advice.ts';
+import type { Message } from '../../../core/errors/advice.ts';
 import type { SnapshotFacts } from '../../../core/backup/examine.ts';
 import type { DataLossDocument } from '../../../core/compare/compare-snapshot.ts';
-import { advise } from '../../../core/failure.ts';
+import { advise } from '../../../core/errors/failure.ts';
 import type { ClusterApiOwner } from '../../../core/kubernetes/cluster-api.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import type { Cluster } from '../../cluster/cluster.ts';

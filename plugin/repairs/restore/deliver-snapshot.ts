@@ -1,7 +1,7 @@
 /** Gets the snapshot to the nodes: a node fetches it from the store, or this machine uploads it. */
 import { agentApi } from '../../../core/endpoints/agent.ts';
 import { fetchApi } from '../../../core/endpoints/fetch.ts';
-import { Failure, messageOf, catchFailure } from '../../../core/failure.ts';
+import { Failure, messageOf, catchFailure } from '../../../core/errors/failure.ts';
 import { type NodeStep, allSteps, type Plan } from '../../../core/operation/plan.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
 import { type ClusterNodeInfo, type ClusterConnection, nodesWithAgent } from '../../connect/agent/connection.ts';

@@ -2,12 +2,12 @@
  * Follow-up tasks for the parts of the restored data that no longer match reality. They are computed before the
  * restore, and printed after it.
  */
-import type { Message } from '../../../core/advice.ts';
+import type { Message } from '../../../core/errors/advice.ts';
 import type { SnapshotFacts } from '../../../core/backup/examine.ts';
 import type { DataLossDocument, LiveComparison } from '../../../core/compare/compare-snapshot.ts';
 import type { KeyCount, KeyDiffGroup, KeyDiffSummary } from '../../../core/compare/difference.ts';
-import { minorOf, parseVersion } from '../../../core/etcd-versions.ts';
-import { advise } from '../../../core/failure.ts';
+import { minorOf, parseVersion } from '../../../core/versions/etcd-versions.ts';
+import { advise } from '../../../core/errors/failure.ts';
 import type { PendingHelmRelease } from '../../../core/kubernetes/helm-releases.ts';
 import { newestVersion } from '../../../core/kubernetes/release.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';

@@ -1,6 +1,6 @@
 /** The last steps of a restore onto a control plane that didn't write the snapshot. Pure. */
 import type { SnapshotFacts } from '../../../core/backup/examine.ts';
-import { advise } from '../../../core/failure.ts';
+import { advise } from '../../../core/errors/failure.ts';
 import { kubeletClientGrant } from '../../../core/kubernetes/grants.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Phase, Plan, StepOfKind } from '../../../core/operation/plan.ts';

@@ -1,7 +1,7 @@
 /** Plans a restore from the inspection. Pure. */
 import { posix } from 'node:path';
 import type { SnapshotFacts } from '../../../core/backup/examine.ts';
-import { omitUndefined } from '../../../core/defined.ts';
+import { omitUndefined } from '../../../core/encoding/defined.ts';
 import {
   restoredClusterIdentity,
   formatInitialClusterFlag,

@@ -1,7 +1,7 @@
 import { SnapshotCompactor } from '../../../core/backup/compact.ts';
 import { type DataLossDocument, compareSnapshot } from '../../../core/compare/compare-snapshot.ts';
 import { fetchApi } from '../../../core/endpoints/fetch.ts';
-import { exitCode } from '../../../core/failure.ts';
+import { exitCode } from '../../../core/errors/failure.ts';
 import { SortedKeys } from '../../../core/keyspace/sorted-keys.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import { type LiveKey, readKeyStream } from '../../../core/protocol/key-records.ts';

@@ -1,4 +1,4 @@
-import { joinAdvice, type Message } from '../../../core/advice.ts';
+import { joinAdvice, type Message } from '../../../core/errors/advice.ts';
 import type { SnapshotFacts } from '../../../core/backup/examine.ts';
 import {
   findUnreplicatedWrites,
@@ -7,7 +7,7 @@ import {
 } from '../../../core/cluster-view/hazards.ts';
 import { memberGroupOfNode, type ClusterView } from '../../../core/cluster-view/view.ts';
 import type { DataLossDocument } from '../../../core/compare/compare-snapshot.ts';
-import { advise } from '../../../core/failure.ts';
+import { advise } from '../../../core/errors/failure.ts';
 import type { ClusterApiOwner } from '../../../core/kubernetes/cluster-api.ts';
 import { dataOverheadBytes } from '../../../core/operation/needs-of.ts';
 import type { Plan } from '../../../core/operation/plan.ts';

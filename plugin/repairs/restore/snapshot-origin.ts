@@ -1,10 +1,10 @@
 /** Decides whether a snapshot is from this cluster. */
 import { readAuthorityOrigin } from '../../../core/access/certificates.ts';
 import { defaultClusterName } from '../../../core/access/register.ts';
-import { inLines } from '../../../core/advice.ts';
+import { inLines } from '../../../core/errors/advice.ts';
 import type { SnapshotFacts } from '../../../core/backup/examine.ts';
 import { accessApi } from '../../../core/endpoints/access.ts';
-import { advise, refusalFailure, nothingTouched, offeredFlags, Failure } from '../../../core/failure.ts';
+import { advise, refusalFailure, nothingTouched, offeredFlags, Failure } from '../../../core/errors/failure.ts';
 import type { ClusterIdentifiers } from '../../../core/protocol/cluster-identifiers.ts';
 import { unknownEtcdClusterId } from '../../../core/snapshot/confirmed.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';

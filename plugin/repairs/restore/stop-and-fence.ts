@@ -1,7 +1,7 @@
 /** Phases that stop all nodes and fence the left-out ones before the cluster is replaced. */
 import { clusterViewFromStates } from '../../../core/cluster-view/view.ts';
-import { omitUndefined } from '../../../core/defined.ts';
-import { Failure } from '../../../core/failure.ts';
+import { omitUndefined } from '../../../core/encoding/defined.ts';
+import { Failure } from '../../../core/errors/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Phase } from '../../../core/operation/plan.ts';
 import { type Workload, isControlPlane, isEtcd } from '../../../core/operation/workload.ts';

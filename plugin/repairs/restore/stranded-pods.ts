@@ -1,4 +1,4 @@
-import { advise } from '../../../core/failure.ts';
+import { advise } from '../../../core/errors/failure.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import { isApiServer } from '../../../core/operation/workload.ts';
 import type { ExcludedNode } from './node-selection.ts';

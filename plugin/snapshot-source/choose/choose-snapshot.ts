@@ -1,6 +1,6 @@
 /** Chooses a snapshot among the files of a folder or store, or inside an archive. */
 import { tmpdir } from 'node:os';
-import { Failure, isOneOf, advise, refusalFailure } from '../../../core/failure.ts';
+import { Failure, isOneOf, advise, refusalFailure } from '../../../core/errors/failure.ts';
 import { getFreeDiskSpace } from '../../../core/files/free-space.ts';
 import { openFile } from '../../../core/files/source.ts';
 import { openUnlinkedFile } from '../../../core/files/unlinked-file.ts';

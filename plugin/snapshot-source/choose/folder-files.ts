@@ -2,7 +2,7 @@
 import type { Stats } from 'node:fs';
 import { readdir, realpath, stat } from 'node:fs/promises';
 import { join } from 'node:path';
-import { messageOf } from '../../../core/failure.ts';
+import { messageOf } from '../../../core/errors/failure.ts';
 import { streamFileChunks } from '../../../core/files/file-bytes.ts';
 import { openFile } from '../../../core/files/source.ts';
 import type { BackupFile } from '../../../core/survey/examine-file.ts';

@@ -1,9 +1,9 @@
 /** Opens a file, data directory or folder of backups on a node. A folder is surveyed there, by the agent. */
 import { posix } from 'node:path';
 import { backupDiscoveryApi } from '../../../core/endpoints/node-files.ts';
-import { Failure, catchFailure } from '../../../core/failure.ts';
+import { Failure, catchFailure } from '../../../core/errors/failure.ts';
 import { formatNodeFileUrl, type FoundBackupsReply } from '../../../core/protocol/found-backups.ts';
-import { userCommand } from '../../../core/shell.ts';
+import { userCommand } from '../../../core/text/shell.ts';
 import { chooseBackup } from '../../../core/survey/choose.ts';
 import { backupName } from '../../../core/survey/describe.ts';
 import { splitEntry } from '../../../core/unpack/entry-name.ts';

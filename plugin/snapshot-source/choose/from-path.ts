@@ -1,8 +1,8 @@
 /** Opens whatever is at a path on this machine: a file, an archive, a data directory or a folder of backups. */
 import { readdir, stat } from 'node:fs/promises';
 import { basename, dirname, join, resolve } from 'node:path';
-import { advise, refusalFailure } from '../../../core/failure.ts';
-import { quotedCommand, userCommand } from '../../../core/shell.ts';
+import { advise, refusalFailure } from '../../../core/errors/failure.ts';
+import { quotedCommand, userCommand } from '../../../core/text/shell.ts';
 import { manifestPath, readManifest, type SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import { parseBackupFileName } from '../../../core/snapshot/store-names.ts';
 import { findMemberDatabase } from '../../../core/survey/data-directory.ts';

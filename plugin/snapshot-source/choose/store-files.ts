@@ -1,5 +1,5 @@
 /** Lists and reads the files that other tools have put into a store, for a `BackupSurvey`. */
-import { Failure, catchFailure } from '../../../core/failure.ts';
+import { Failure, catchFailure } from '../../../core/errors/failure.ts';
 import type { RandomAccessSource } from '../../../core/files/source.ts';
 import { formatNodeFileUrl } from '../../../core/protocol/found-backups.ts';
 import type { BackupFile } from '../../../core/survey/examine-file.ts';

@@ -1,4 +1,4 @@
-import type { Failure } from '../../../core/failure.ts';
+import type { Failure } from '../../../core/errors/failure.ts';
 import type { BackupHistory } from '../../../core/snapshot/lineage.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import type { CatalogEntry, StoreConnection } from '../store-connection.ts';

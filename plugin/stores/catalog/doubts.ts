@@ -1,5 +1,5 @@
 /** Finds the cases in which only a person can say which backup `latest` should be. Pure. */
-import { advise, refusalFailure, type Failure, nothingTouched } from '../../../core/failure.ts';
+import { advise, refusalFailure, type Failure, nothingTouched } from '../../../core/errors/failure.ts';
 import { isAnswered, setAsideId, shrinkId } from '../../../core/snapshot/answers.ts';
 import { isQuorumConfirmed } from '../../../core/snapshot/confirmed.ts';
 import {

@@ -1,5 +1,5 @@
-import { advise, Failure } from '../../../core/failure.ts';
-import { userCommand } from '../../../core/shell.ts';
+import { advise, Failure } from '../../../core/errors/failure.ts';
+import { userCommand } from '../../../core/text/shell.ts';
 import { areRelated } from '../../../core/snapshot/lineage.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import { parseBackupFileName } from '../../../core/snapshot/store-names.ts';

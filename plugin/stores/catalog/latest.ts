@@ -1,7 +1,7 @@
 /** Resolves `latest`, and explains any newer snapshots that are skipped. */
-import { advise, refusalFailure, type Failure } from '../../../core/failure.ts';
+import { advise, refusalFailure, type Failure } from '../../../core/errors/failure.ts';
 import { writtenByCopy } from '../../../core/retention/ownership.ts';
-import { quotedCommand, userCommand } from '../../../core/shell.ts';
+import { quotedCommand, userCommand } from '../../../core/text/shell.ts';
 import { isQuorumConfirmed, isSnapshotSuperseded } from '../../../core/snapshot/confirmed.ts';
 import { emptyHistory, isNewestOfListing, sortByHistory, withAncestorsOf } from '../../../core/snapshot/lineage.ts';
 import { maxRecentMs, sharesOrigin, takenMs } from '../../../core/snapshot/lines.ts';

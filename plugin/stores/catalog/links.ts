@@ -1,6 +1,6 @@
 /** Finds the chain needed to restore an increment. */
-import { advise, refusalFailure } from '../../../core/failure.ts';
-import { userCommand } from '../../../core/shell.ts';
+import { advise, refusalFailure } from '../../../core/errors/failure.ts';
+import { userCommand } from '../../../core/text/shell.ts';
 import { BackupChains, type ChainBreak } from '../../../core/snapshot/increment/chain.ts';
 import { parseBackupFileName } from '../../../core/snapshot/store-names.ts';
 import type { Catalog, StoredBackupChainFile, StoredSnapshot } from './catalog.ts';

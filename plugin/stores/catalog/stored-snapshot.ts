@@ -1,6 +1,6 @@
 import type { BackupState } from '../../../core/backup/node-state.ts';
 import { backupApi } from '../../../core/endpoints/backups.ts';
-import { advise, catchFailure, Failure, refusalFailure, wrongUsageFailure } from '../../../core/failure.ts';
+import { advise, catchFailure, Failure, refusalFailure, wrongUsageFailure } from '../../../core/errors/failure.ts';
 import { historyOf } from '../../../core/snapshot/lineage.ts';
 import { manifestPath, parseManifest, type SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';

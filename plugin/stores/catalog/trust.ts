@@ -1,6 +1,6 @@
 import { accessApi } from '../../../core/endpoints/access.ts';
-import { advise, Failure, refusalFailure, formatFailureSummary, nothingTouched } from '../../../core/failure.ts';
-import type { Reason } from '../../../core/reasons.ts';
+import { advise, Failure, refusalFailure, formatFailureSummary, nothingTouched } from '../../../core/errors/failure.ts';
+import type { Reason } from '../../../core/errors/reasons.ts';
 import { checkSignature } from '../../../core/seal/sign.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import { askAnyAgent } from '../../connect/agent/ask-agents.ts';

@@ -1,6 +1,6 @@
 import { describe, expect, test } from '@jest/globals';
 import { findScheduledSnapshot, applyRetention, deleteBackupLeftovers } from '../../../agent/backup/retain.ts';
-import { Failure } from '../../../core/failure.ts';
+import { Failure } from '../../../core/errors/failure.ts';
 import type { SnapshotOwner } from '../../../core/retention/ownership.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import type { Store } from '../../../core/store/store.ts';

@@ -8,7 +8,7 @@ import { testServer } from '../../../agent/control-plane/evidence/test-server.ts
 import { inspectApiServer } from '../../../agent/inspect/api-server.ts';
 import { createCertificateAuthority, generatePemKeyPair, issueCertificate } from '../../../core/access/certificates.ts';
 import { kubeconfigText } from '../../../core/certificates/kubeconfig.ts';
-import { Failure } from '../../../core/failure.ts';
+import { Failure } from '../../../core/errors/failure.ts';
 import { scratchRoot } from '../host/fs/scratch-root.ts';
 
 const authority = createCertificateAuthority({ clusterName: 'one' });

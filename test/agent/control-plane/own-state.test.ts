@@ -4,7 +4,7 @@ import { testOwnState } from '../../../agent/control-plane/evidence/own-state.ts
 import { exitReasonFromLog } from '../../../agent/control-plane/log-errors.ts';
 import { pageFlag } from '../../../core/bbolt/format.ts';
 import { encodeMetaPage } from '../../../core/bbolt/meta.ts';
-import { redactMessage } from '../../../core/redact.ts';
+import { redactMessage } from '../../../core/text/redact.ts';
 import { scratchRoot } from '../host/fs/scratch-root.ts';
 
 const flags = new Map<string, string>();

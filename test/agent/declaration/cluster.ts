@@ -14,7 +14,7 @@ import {
   upsertClusterRecord,
   type AgentRegistry,
 } from '../../../core/access/register.ts';
-import { formatFailureSummary } from '../../../core/failure.ts';
+import { formatFailureSummary } from '../../../core/errors/failure.ts';
 
 const newKey = async () => identityToRecipient(await generateIdentity());
 export const keys = [await newKey(), await newKey(), await newKey()] as const;

@@ -9,9 +9,9 @@ import { findRestoreTool, type EtcdRestoreTool } from '../../../agent/etcd-tools
 import { HostFilesystem } from '../../../agent/host/fs/root.ts';
 import { checkDatabase } from '../../../core/bbolt/check.ts';
 import { Database } from '../../../core/bbolt/database.ts';
-import { etcdVersionHasBehavior, isNewerMinor } from '../../../core/etcd-versions.ts';
+import { etcdVersionHasBehavior, isNewerMinor } from '../../../core/versions/etcd-versions.ts';
 import { openFile } from '../../../core/files/source.ts';
-import { tryDecodeProtobuf, readFields, wireType } from '../../../core/protobuf.ts';
+import { tryDecodeProtobuf, readFields, wireType } from '../../../core/encoding/protobuf.ts';
 import { walFrameHeaderSizeBytes, parseWalFrameHeader, readRecordHeader } from '../../../core/wal/record.ts';
 import { flipped } from '../../core/snapshot/fixtures/fixtures.ts';
 import { etcdVersions } from '../../lab/where.ts';

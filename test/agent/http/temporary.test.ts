@@ -4,7 +4,7 @@ import { temporaryAgentRoutes } from '../../../agent/http/temporary.ts';
 import { agentApi } from '../../../core/endpoints/agent.ts';
 import type { EndpointAddress } from '../../../core/endpoints/endpoint.ts';
 import { operationApi } from '../../../core/endpoints/operations.ts';
-import { Failure, catchFailure } from '../../../core/failure.ts';
+import { Failure, catchFailure } from '../../../core/errors/failure.ts';
 import { handlerOf, stubRoute } from '../../support/local/raw-endpoints.ts';
 
 test.each<EndpointAddress & { readonly expected: string }>([

@@ -9,7 +9,7 @@ import { Readable } from 'node:stream';
 import { parseManifest } from '../../../agent/config-files/static-manifest.ts';
 import { HostFilesystem } from '../../../agent/host/fs/root.ts';
 import { inspectNodeState, readManifestsIncludingStopped } from '../../../agent/inspect/inspect-for-operation.ts';
-import { Failure } from '../../../core/failure.ts';
+import { Failure } from '../../../core/errors/failure.ts';
 import * as v from 'valibot';
 import { parseMountPoints } from '../../../core/files/mount-table.ts';
 import { nodeStateReply } from '../../../core/operation/messages.ts';

@@ -10,7 +10,7 @@ import { MemberClient } from '../../../core/etcd/member-client.ts';
 import { HostFilesystem } from '../../../agent/host/fs/root.ts';
 import { inspectNodeState } from '../../../agent/inspect/inspect-for-operation.ts';
 import { readRaftState } from '../../../agent/inspect/inspect-raft.ts';
-import { Failure } from '../../../core/failure.ts';
+import { Failure } from '../../../core/errors/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { EtcdSetup } from '../../../core/protocol/messages.ts';
 import { freePort } from '../../support/local/free-ports.ts';

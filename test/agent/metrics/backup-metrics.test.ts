@@ -2,7 +2,7 @@ import { describe, expect, test } from '@jest/globals';
 import { computeScheduleMetrics } from '../../../agent/metrics/backup-metrics.ts';
 import type { RunRecord } from '../../../core/backup/node-state.ts';
 import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
-import type { Reason } from '../../../core/reasons.ts';
+import type { Reason } from '../../../core/errors/reasons.ts';
 
 const schedule: ScheduleRecord = {
   version: 1,

@@ -8,7 +8,7 @@ import { readCaKeyPairsForPeer, issueKeyPairForPeer } from '../../../agent/opera
 import type { Caller } from '../../../core/server/request.ts';
 import type { DetectedEtcdConfig } from '../../../agent/setups/driver.ts';
 import { createCertificateAuthority } from '../../../core/access/certificates.ts';
-import { Failure } from '../../../core/failure.ts';
+import { Failure } from '../../../core/errors/failure.ts';
 import { clientProfile } from '../../../core/operation/certificate-profile.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import { createPhase } from '../../../plugin/operation/plan-parts.ts';

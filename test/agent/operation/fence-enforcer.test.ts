@@ -21,7 +21,7 @@ import { discoverNodeWorkloads } from '../../../agent/inspect/workloads.ts';
 import { FenceEnforcer } from '../../../agent/operation/fence-enforcer.ts';
 import { readManifests } from '../../../agent/runtime/manifest-directory.ts';
 import type { FenceRecord } from '../../../core/access/register.ts';
-import { Failure } from '../../../core/failure.ts';
+import { Failure } from '../../../core/errors/failure.ts';
 import type { Workload } from '../../../core/operation/workload.ts';
 
 const folder = '/etc/kubernetes/manifests';

@@ -10,7 +10,7 @@ import { ReceivedFileHashes } from '../../../agent/operation/received-file-hashe
 import { StepRunner } from '../../../agent/operation/runner.ts';
 import type { StepContext } from '../../../agent/operation/steps/step.ts';
 import { OperationStore } from '../../../agent/operation/store.ts';
-import { Failure } from '../../../core/failure.ts';
+import { Failure } from '../../../core/errors/failure.ts';
 import type { StepEvent } from '../../../core/operation/messages.ts';
 import type { Plan, NodeStep } from '../../../core/operation/plan.ts';
 import { planOf } from '../../core/operation/plans.ts';

@@ -14,7 +14,7 @@ import * as v from 'valibot';
 import type { JournalRecord } from '../../../core/operation/journal.ts';
 import { plan as planSchema } from '../../../core/operation/plan.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
-import type { Reason } from '../../../core/reasons.ts';
+import type { Reason } from '../../../core/errors/reasons.ts';
 import { planOf } from '../../core/operation/plans.ts';
 import { Killed, stoppable } from './steps/stoppable-files.ts';
 

@@ -7,9 +7,9 @@ import { join } from 'node:path';
 import { HostFilesystem } from '../../../agent/host/fs/root.ts';
 import { DeadMemberMonitor } from '../../../agent/operation/dead-member-monitor.ts';
 import { assertPlanAssumptionsHold, type PlanAssumptionContext } from '../../../agent/operation/verify.ts';
-import { Failure } from '../../../core/failure.ts';
+import { Failure } from '../../../core/errors/failure.ts';
 import type { PlanAssumption } from '../../../core/operation/assumptions.ts';
-import type { Reason } from '../../../core/reasons.ts';
+import type { Reason } from '../../../core/errors/reasons.ts';
 
 let root: string;
 let listening: Server;

@@ -5,7 +5,7 @@ import { SnapshotCompactor } from '../../../core/backup/compact.ts';
 import { examineSnapshot } from '../../../core/backup/examine.ts';
 import { openDatabase } from '../../../core/database/open-database.ts';
 import { revisionKey } from '../../../core/database/revision.ts';
-import { writeFields } from '../../../core/protobuf.ts';
+import { writeFields } from '../../../core/encoding/protobuf.ts';
 import { verifySnapshot } from '../../../core/snapshot/verify.ts';
 import { writeSnapshot } from '../snapshot/fixtures/bbolt-writer.ts';
 import { flipped, inMemory, readFixture, temporaryFile } from '../snapshot/fixtures/fixtures.ts';

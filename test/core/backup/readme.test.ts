@@ -1,6 +1,6 @@
 import { expect, test } from '@jest/globals';
 import { ensureReadme, readmeText } from '../../../core/backup/readme.ts';
-import { Failure } from '../../../core/failure.ts';
+import { Failure } from '../../../core/errors/failure.ts';
 import { listSnapshots } from '../../../core/snapshot/catalog.ts';
 import { MemoryStore } from '../../support/suites/memory-store.ts';
 import { inPieces, listed, readAll } from '../../support/suites/store.ts';

@@ -5,7 +5,7 @@ import { beforeAll, describe, expect, test } from '@jest/globals';
 import { generateX25519Identity, identityToRecipient } from 'age-encryption';
 import { Header } from 'tar';
 import { readBundle, encodeBundle, type BundleFile } from '../../../core/bundle/bundle.ts';
-import { Failure } from '../../../core/failure.ts';
+import { Failure } from '../../../core/errors/failure.ts';
 import { compressAndEncrypt } from '../../../core/seal/seal.ts';
 import { recoveryBundleFileName } from '../../../core/snapshot/store-names.ts';
 import { extractBundle } from '../../../plugin/commands/bundle/run-bundle.ts';

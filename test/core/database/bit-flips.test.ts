@@ -3,7 +3,7 @@ import { describe, expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import { Database } from '../../../core/bbolt/database.ts';
 import { readStatus } from '../../../core/database/status.ts';
-import { Failure } from '../../../core/failure.ts';
+import { Failure } from '../../../core/errors/failure.ts';
 import { verifySnapshot } from '../../../core/snapshot/verify.ts';
 import { repeats } from '../../support/local/tier.ts';
 import { flipped, inMemory, readFixture, resealed, structuresOf, withFreelist } from '../snapshot/fixtures/fixtures.ts';

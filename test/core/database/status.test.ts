@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import { expect, test } from '@jest/globals';
 import fc from 'fast-check';
-import { crc32c, Crc32cHasher } from '../../../core/crc32c.ts';
+import { crc32c, Crc32cHasher } from '../../../core/encoding/crc32c.ts';
 import { readStatus } from '../../../core/database/status.ts';
 import { inMemory, readFixture } from '../snapshot/fixtures/fixtures.ts';
 

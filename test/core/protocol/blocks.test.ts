@@ -2,7 +2,7 @@ import { describe, expect, test } from '@jest/globals';
 import { createHash, randomBytes } from 'node:crypto';
 import { setTimeout as sleep } from 'node:timers/promises';
 import fc from 'fast-check';
-import { Failure } from '../../../core/failure.ts';
+import { Failure } from '../../../core/errors/failure.ts';
 import { readBlocks } from '../../../core/protocol/block-reader.ts';
 import { writeBlocks } from '../../../core/protocol/block-writer.ts';
 import { failureToRecord } from '../../../core/protocol/failure-record.ts';

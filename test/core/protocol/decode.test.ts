@@ -2,7 +2,7 @@ import { describe, expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import { agentApi } from '../../../core/endpoints/agent.ts';
 import { readQuery } from '../../../core/endpoints/query.ts';
-import { Failure } from '../../../core/failure.ts';
+import { Failure } from '../../../core/errors/failure.ts';
 import { decode, decodeJson } from '../../../core/protocol/decode.ts';
 import { failureFromRecord, failureToRecord } from '../../../core/protocol/failure-record.ts';
 import * as messages from '../../../core/protocol/messages.ts';

@@ -1,7 +1,7 @@
 import { describe, expect, test } from '@jest/globals';
 import { createHash } from 'node:crypto';
 import fc from 'fast-check';
-import { Failure } from '../../../core/failure.ts';
+import { Failure } from '../../../core/errors/failure.ts';
 import { writeBlocks } from '../../../core/protocol/block-writer.ts';
 import { KeyRecordReader, KeyRecordWriter, readKeyStream } from '../../../core/protocol/key-records.ts';
 import type { LiveKey } from '../../../core/protocol/key-records.ts';

@@ -1,5 +1,5 @@
 /** The property that more input never makes a salvage lose an object. */
-import { catchFailure, Failure } from '../../../core/failure.ts';
+import { catchFailure, Failure } from '../../../core/errors/failure.ts';
 import { inMemorySource } from '../../../core/files/source.ts';
 import { BlockCache } from '../../../core/salvage/block-cache.ts';
 import { createValueLocator, decodeLogEntryRequest } from '../../../core/salvage/inspect-log.ts';

@@ -3,7 +3,7 @@ import { createHash, randomBytes } from 'node:crypto';
 import { constants, gzipSync, zstdCompressSync } from 'node:zlib';
 import fc from 'fast-check';
 import { generateX25519Identity, identityToRecipient } from 'age-encryption';
-import { Failure } from '../../../core/failure.ts';
+import { Failure } from '../../../core/errors/failure.ts';
 import { compressAndEncrypt, encodedFileExtension, type BackupEncodingOptions } from '../../../core/seal/seal.ts';
 import { decryptAndDecompress } from '../../../core/seal/unseal.ts';
 import { runs, testEach } from '../../support/local/tier.ts';

@@ -7,7 +7,7 @@ import {
   generatePemKeyPair,
 } from '../../../core/access/certificates.ts';
 import type { Role } from '../../../core/access/read-certificate.ts';
-import { Failure } from '../../../core/failure.ts';
+import { Failure } from '../../../core/errors/failure.ts';
 import { canonicalJson, checkSignature, signManifest } from '../../../core/seal/sign.ts';
 import { serializeManifest, parseManifest, type SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 

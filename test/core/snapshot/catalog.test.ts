@@ -1,5 +1,5 @@
 import { describe, expect, test } from '@jest/globals';
-import { Failure } from '../../../core/failure.ts';
+import { Failure } from '../../../core/errors/failure.ts';
 import { listSnapshots, type ListableStore } from '../../../core/snapshot/catalog.ts';
 import { serializeManifest, type SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 

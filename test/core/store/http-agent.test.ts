@@ -7,7 +7,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, test } from '@jest/globals';
 import { createCertificateAuthority } from '../../../core/access/certificates.ts';
 import { issueKeyPair } from '../../../core/certificates/issue-pair.ts';
-import { requestText } from '../../../core/http.ts';
+import { requestText } from '../../../core/network/http.ts';
 import { memberProfile } from '../../../core/operation/certificate-profile.ts';
 import { createHttpAgent } from '../../../core/store/http-agent.ts';
 

@@ -1,6 +1,6 @@
 import { afterEach, expect, jest, test } from '@jest/globals';
 import { once } from 'node:events';
-import { Failure } from '../../../core/failure.ts';
+import { Failure } from '../../../core/errors/failure.ts';
 import type { Store } from '../../../core/store/store.ts';
 import { testStore } from '../../../core/store/test-store.ts';
 import { MemoryStore } from '../../support/suites/memory-store.ts';

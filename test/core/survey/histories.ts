@@ -1,5 +1,5 @@
 import { revisionKey } from '../../../core/database/revision.ts';
-import { writeFields } from '../../../core/protobuf.ts';
+import { writeFields } from '../../../core/encoding/protobuf.ts';
 import { writeSnapshot } from '../snapshot/fixtures/bbolt-writer.ts';
 
 export const uids = { ours: '11111111-0000-4000-8000-000000000001', theirs: '22222222-0000-4000-8000-000000000002' };

@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import { gzipSync, zstdCompressSync } from 'node:zlib';
 import { beforeAll, describe, expect, test } from '@jest/globals';
 import { generateX25519Identity, identityToRecipient } from 'age-encryption';
-import { Failure } from '../../../core/failure.ts';
+import { Failure } from '../../../core/errors/failure.ts';
 import { writeTar } from '../../../core/files/archive/write-tar.ts';
 import { compressAndEncrypt } from '../../../core/seal/seal.ts';
 import { extractThirdPartySnapshot } from '../../../core/unpack/read-foreign.ts';

@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import fc from 'fast-check';
-import { tryDecodeProtobuf } from '../../../core/protobuf.ts';
+import { tryDecodeProtobuf } from '../../../core/encoding/protobuf.ts';
 import { readEntries, type LogEntry } from '../../../core/wal/entries.ts';
 import { decodeRequest, listPossibleWrites } from '../../../core/wal/request.ts';
 import { segmentsOf, walInMemory, writtenWal, type WrittenWal } from './real-wal.ts';

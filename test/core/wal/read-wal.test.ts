@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import { advanceWalCommitIndex } from '../../../agent/data-dir/raise-commit.ts';
-import { Failure } from '../../../core/failure.ts';
+import { Failure } from '../../../core/errors/failure.ts';
 import { readWal, type WalReadResult } from '../../../core/wal/read-wal.ts';
 import { sortedSegments, segmentsFromRaftIndex } from '../../../core/wal/segments.ts';
 import { realEtcd, startEtcd } from '../../agent/etcd-tools/real-etcd.ts';

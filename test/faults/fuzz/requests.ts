@@ -1,5 +1,5 @@
 /** Sample requests as they appear in etcd's log, and the invariants that their decoder must keep. */
-import { tryDecodeProtobuf } from '../../../core/protobuf.ts';
+import { tryDecodeProtobuf } from '../../../core/encoding/protobuf.ts';
 import { decodeRequest, listPossibleWrites } from '../../../core/wal/request.ts';
 import { ProtobufWriter } from '../../bench/protobuf-writer.ts';
 

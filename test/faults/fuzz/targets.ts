@@ -5,7 +5,7 @@ import { KeyValueParser } from '../../../core/database/key-value.ts';
 import { stringifyLosslessJson } from '../../../core/kubernetes/exact-json.ts';
 import { decodeObject } from '../../../core/kubernetes/object.ts';
 import { protoMessageNameForKind, findMessageDescriptor } from '../../../core/kubernetes/schema.ts';
-import { InvalidProtobufError, readFields, type Field } from '../../../core/protobuf.ts';
+import { InvalidProtobufError, readFields, type Field } from '../../../core/encoding/protobuf.ts';
 import { BlockCache } from '../../../core/salvage/block-cache.ts';
 import { readLeaf } from '../../../core/salvage/read-database.ts';
 import { ChangeTable } from '../../../core/salvage/records.ts';

@@ -12,7 +12,7 @@ import {
   type AgentRegistry,
 } from '../../../core/access/register.ts';
 import { operationApi } from '../../../core/endpoints/operations.ts';
-import { Failure } from '../../../core/failure.ts';
+import { Failure } from '../../../core/errors/failure.ts';
 import { openOperation } from './kept-operations.ts';
 import { bytesOf } from './pieces.ts';
 import {

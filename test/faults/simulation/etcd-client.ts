@@ -2,7 +2,7 @@
 import type { MemberClient, LinearizableReadResult } from '../../../core/etcd/member-client.ts';
 import type { MemberListReply, RaisedAlarm, StatusReply } from '../../../core/etcd/messages.ts';
 import { noAnswerError } from '../../../core/protocol/no-answer.ts';
-import { quorumSize } from '../../../core/quorum.ts';
+import { quorumSize } from '../../../core/cluster-view/majority.ts';
 import { hashAt, keysIn, touchedBy, voters, type Entry, type Member } from './log.ts';
 import { GrpcError, grpcStatus } from './network.ts';
 import { current, operation, outsideWithin } from './programs.ts';

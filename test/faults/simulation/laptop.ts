@@ -2,7 +2,7 @@
 import { createHash } from 'node:crypto';
 import type { SnapshotFacts } from '../../../core/backup/examine.ts';
 import type { DataLossDocument } from '../../../core/compare/compare-snapshot.ts';
-import { Failure } from '../../../core/failure.ts';
+import { Failure } from '../../../core/errors/failure.ts';
 import type { SaveOptions } from '../../../plugin/backups/save/save.ts';
 import type { confirmDestructiveAction } from '../../../plugin/report/ask.ts';
 import type { LocalSnapshot } from '../../../plugin/snapshot-source/local-snapshot.ts';

@@ -6,7 +6,7 @@ import type * as v from 'valibot';
 import type { Reply } from '../../../core/server/route.ts';
 import type { AgentRequest } from '../../../core/endpoints/endpoint.ts';
 import { operationApi } from '../../../core/endpoints/operations.ts';
-import { Failure } from '../../../core/failure.ts';
+import { Failure } from '../../../core/errors/failure.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import { failureFromRecord, failureToRecord } from '../../../core/protocol/failure-record.ts';
 import type { StreamingResponse } from '../../../plugin/connect/agent/agent-session.ts';

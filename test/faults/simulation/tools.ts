@@ -6,7 +6,7 @@ import type { StandaloneMember } from '../../../agent/etcd-tools/standalone-memb
 import type { MemberClient, MemberEndpoint, LinearizableReadResult } from '../../../core/etcd/member-client.ts';
 import type { SnapshotStream } from '../../../core/etcd/snapshot.ts';
 import type { SnapshotSummary } from '../../../core/database/summary.ts';
-import { Failure } from '../../../core/failure.ts';
+import { Failure } from '../../../core/errors/failure.ts';
 import type { RandomAccessSource } from '../../../core/files/source.ts';
 import { restoredClusterIdentity } from '../../../core/operation/identity.ts';
 import type { ApiServerEndpoint } from '../../../core/operation/locations.ts';

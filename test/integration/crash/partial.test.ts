@@ -6,9 +6,9 @@ import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
-import { scaledDelayMs } from '../../../core/time-scale.ts';
-import { reachByAccessFile } from '../../../plugin/connect/agent/access-file.ts';
-import { enrol } from '../../../plugin/deliver/enroll/enroll.ts';
+import { scaledDelayMs } from '../../../core/time/time-scale.ts';
+import { connectByAccessFile } from '../../../plugin/connect/agent/access-file.ts';
+import { enrollNodes } from '../../../plugin/deliver/enroll/enroll.ts';
 import { expectCode } from '../../support/local/expect-code.ts';
 import { testAll, testEach } from '../../support/local/tier.ts';
 import { consent, Scene } from './scene.ts';
@@ -260,8 +260,8 @@ testAll(
     await scene.cluster.untilHealthy('n2');
 
     const signal = AbortSignal.timeout(20_000);
-    const connection = await reachByAccessFile(scene.cluster.socketAccessFile, signal);
-    const { addedNodes } = await enrol({ reach: connection, clusterName: 'local', apiServer: undefined, signal });
+    const connection = await connectByAccessFile(scene.cluster.socketAccessFile, signal);
+    const { addedNodes } = await enrollNodes({ connection, clusterName: 'local', apiServer: undefined, signal });
     expect(addedNodes).toEqual(['n2']);
     await sleep(nextPollMs);
     expect(runs('n2')).toBe(true);

@@ -196,7 +196,8 @@ export const onlyLoaded: Readonly<Record<string, string>> = {
   'agent/backup/open/relay.ts': 'needs a kube-apiserver; test/integration/snapshot-open.test.ts covers it',
   'plugin/connect/agent/exec-stream.ts': 'needs agents in pods; test/e2e/restore.test.ts covers it',
   'core/access/certificates.ts': 'is imported lazily only on a node; test/integration/from-node.test.ts covers it',
-  'plugin/connect/enrolled-name.ts': "needs pods with another cluster's name; test/integration/enrol.test.ts covers it",
+  'plugin/connect/enrolled-name.ts':
+    "needs pods with another cluster's name; test/integration/enroll.test.ts covers it",
   'plugin/connect/etcd-machines.ts': 'needs agents in pods; test/e2e/restore.test.ts covers it',
   'agent/access/auto-enrollment/auto-enrollment.ts':
     'needs a node that is not enrolled; test/integration/auto-enrollment.test.ts covers it',

@@ -9,7 +9,7 @@ import { createAgentServer } from '../../../agent/http/server.ts';
 import { agentApi } from '../../../core/endpoints/agent.ts';
 import { inspectionApi } from '../../../core/endpoints/inspection.ts';
 import { nodeStateApi } from '../../../core/endpoints/node-state.ts';
-import { Failure } from '../../../core/failure.ts';
+import { Failure } from '../../../core/errors/failure.ts';
 import { partialStates } from '../../../plugin/cluster/cluster.ts';
 import { inspect, quickConnectMs } from '../../../plugin/cluster/inspect.ts';
 import type { ClusterConnection } from '../../../plugin/connect/agent/connection.ts';

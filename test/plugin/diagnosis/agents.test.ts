@@ -3,7 +3,7 @@ import { expect, test } from '@jest/globals';
 import type { AccessState } from '../../../core/access/messages.ts';
 import { remoteExitFailure } from '../../../plugin/connect/agent/link-failure.ts';
 import { agentSilent, found, inDays, inspected, rulesIn } from './inspections.ts';
-import type { Failure } from '../../../core/failure.ts';
+import type { Failure } from '../../../core/errors/failure.ts';
 
 const awaiting: Failure = remoteExitFailure('', 'the program is not yet on this node', 'cp1');
 

@@ -2,7 +2,7 @@
 import { expect, test } from '@jest/globals';
 import type { BackupState, RunRecord } from '../../../core/backup/node-state.ts';
 import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
-import type { Reason } from '../../../core/reasons.ts';
+import type { Reason } from '../../../core/errors/reasons.ts';
 import type { InspectedNode } from '../../../plugin/cluster/cluster.ts';
 import { renderDiagnosis } from '../../../plugin/commands/doctor/view.ts';
 import { diagnose } from './checked.ts';

@@ -1,5 +1,5 @@
 import { expect, test } from '@jest/globals';
-import { Failure } from '../../../core/failure.ts';
+import { Failure } from '../../../core/errors/failure.ts';
 import { type NodeCheck, type Leader } from '../../../core/protocol/kubernetes-health.ts';
 import { describeUnchecked, isTooEarlyToTell } from '../../../plugin/diagnosis/checks.ts';
 import { controlPlaneOf, type Troubles } from '../repairs/config-repair/control-planes.ts';

@@ -1,5 +1,5 @@
 /** Builds inspections of a healthy three-node cluster, with per-test changes. */
-import { Failure } from '../../../core/failure.ts';
+import { Failure } from '../../../core/errors/failure.ts';
 import type {
   CertificateReport,
   CertificateRole,

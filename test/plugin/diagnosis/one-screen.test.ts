@@ -1,8 +1,8 @@
 /** Long reports, and the findings that other tests don't take through `checked.ts`. */
 import { expect, test } from '@jest/globals';
-import type { Message } from '../../../core/advice.ts';
+import type { Message } from '../../../core/errors/advice.ts';
 import type { BackupState } from '../../../core/backup/node-state.ts';
-import { Failure } from '../../../core/failure.ts';
+import { Failure } from '../../../core/errors/failure.ts';
 import type { KubernetesProblem } from '../../../core/protocol/kubernetes-health.ts';
 import type { NodeData } from '../../../core/protocol/node-data.ts';
 import { clusterOf, type Cluster } from '../../../plugin/cluster/cluster.ts';

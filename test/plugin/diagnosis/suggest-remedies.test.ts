@@ -1,7 +1,7 @@
 /** Tests which remedies doctor proposes, and the data loss that it predicts for each. */
 import { expect, test } from '@jest/globals';
 import fc from 'fast-check';
-import { Failure } from '../../../core/failure.ts';
+import { Failure } from '../../../core/errors/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { NodeDetails } from '../../../core/protocol/inspection.ts';
 import { reachableNodes } from '../../../plugin/cluster/cluster.ts';

@@ -1,5 +1,5 @@
 import { expect, test } from '@jest/globals';
-import { type AdviceStep, adviceText } from '../../../core/advice.ts';
+import { type AdviceStep, adviceText } from '../../../core/errors/advice.ts';
 import type { Installer } from '../../../core/protocol/messages.ts';
 import { adaptAdviceToInstaller } from '../../../plugin/distributions/advice.ts';
 import { distributionGuides } from '../../../plugin/distributions/guides.ts';

@@ -1,7 +1,7 @@
 /** What the user is told when an operation doesn't reach its end. */
 import { expect, test } from '@jest/globals';
 import { controlPlaneApi } from '../../../core/endpoints/control-plane.ts';
-import { advise, exitCode, Failure } from '../../../core/failure.ts';
+import { advise, exitCode, Failure } from '../../../core/errors/failure.ts';
 import type { NodeStep } from '../../../core/operation/plan.ts';
 import { failureToRecord } from '../../../core/protocol/failure-record.ts';
 import { checkApiServerSettings } from '../../../plugin/operation/preflight.ts';

@@ -18,10 +18,10 @@ import { createAgentServer, listenOnSocket } from '../../../agent/http/server.ts
 import type { LocalEtcdAccessor } from '../../../agent/setups/local-etcd.ts';
 import type { AgentRequest } from '../../../core/endpoints/endpoint.ts';
 import { coordinatorApi, operationApi } from '../../../core/endpoints/operations.ts';
-import { Failure } from '../../../core/failure.ts';
+import { Failure } from '../../../core/errors/failure.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import { decodeJson } from '../../../core/protocol/decode.ts';
-import { reachByAccessFile } from '../../../plugin/connect/agent/access-file.ts';
+import { connectByAccessFile } from '../../../plugin/connect/agent/access-file.ts';
 import { getNodeByName, openSession, type ClusterConnection } from '../../../plugin/connect/agent/connection.ts';
 import type { CommandContext } from '../../../plugin/connect/context.ts';
 import { pluginCoordinates } from '../../support/local/plugin-coordinates.ts';
@@ -152,7 +152,7 @@ export class Agents implements AsyncDisposable {
   }
 
   async connection(): Promise<ClusterConnection> {
-    return reachByAccessFile(join(this.folder, 'access.json'), AbortSignal.timeout(10_000));
+    return connectByAccessFile(join(this.folder, 'access.json'), AbortSignal.timeout(10_000));
   }
 
   context(signal = new AbortController().signal): CommandContext {

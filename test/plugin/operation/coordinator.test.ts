@@ -6,7 +6,7 @@ import type { Duplex } from 'node:stream';
 import { assertCallerAuthorized } from '../../../core/server/permissions.ts';
 import { claimOperationOnNodes } from '../../../core/coordination/requests.ts';
 import { coordinatorApi, operationApi } from '../../../core/endpoints/operations.ts';
-import { Failure, catchFailure, refusalFailure } from '../../../core/failure.ts';
+import { Failure, catchFailure, refusalFailure } from '../../../core/errors/failure.ts';
 import type { ClusterConnection } from '../../../plugin/connect/agent/connection.ts';
 import { fetchMergedOperation, describeOperationState } from '../../../plugin/operation/resume/merged-operation.ts';
 import { runResume } from '../../../plugin/operation/resume/run-resume.ts';

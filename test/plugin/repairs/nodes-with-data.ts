@@ -1,5 +1,5 @@
 /** Nodes with the data on their disks, as `doctor` and the planners see them. */
-import { Failure } from '../../../core/failure.ts';
+import { Failure } from '../../../core/errors/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { NodeDetails } from '../../../core/protocol/inspection.ts';
 import type { MemberDataCopy, NodeData } from '../../../core/protocol/node-data.ts';

@@ -1,5 +1,5 @@
 import { expect, test } from '@jest/globals';
-import { Failure } from '../../../core/failure.ts';
+import { Failure } from '../../../core/errors/failure.ts';
 import { stripControlCharacters, ansiColors } from '../../../plugin/report/text.ts';
 import { renderFailure } from '../../../plugin/report/failure.ts';
 

@@ -1,7 +1,7 @@
 /** Every operation against every hazard, for a typed command and for `doctor`. */
 import { describe, expect, test } from '@jest/globals';
-import { omitUndefined } from '../../../core/defined.ts';
-import { Failure, catchFailure } from '../../../core/failure.ts';
+import { omitUndefined } from '../../../core/encoding/defined.ts';
+import { Failure, catchFailure } from '../../../core/errors/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { NodeData } from '../../../core/protocol/node-data.ts';
 import { weighRemedy } from '../../../plugin/diagnosis/weigh-remedy.ts';

@@ -1,6 +1,6 @@
 /** Plans and their rollbacks agree on which etcds may start together. */
 import { expect, test } from '@jest/globals';
-import { Failure } from '../../../core/failure.ts';
+import { Failure } from '../../../core/errors/failure.ts';
 import type { Phase } from '../../../core/operation/plan.ts';
 import { isEtcd } from '../../../core/operation/workload.ts';
 import { planRenew } from '../../../plugin/repairs/certs/plan-renew.ts';

@@ -1,5 +1,5 @@
 import { expect, test } from '@jest/globals';
-import { upgradeAgentsAdvice, upgradePluginAdvice } from '../../../core/upgrade-advice.ts';
+import { upgradeAgentsAdvice, upgradePluginAdvice } from '../../../core/versions/upgrade-advice.ts';
 import { assessStatus } from '../../../plugin/status/assess.ts';
 import { asText } from '../../support/local/as-text.ts';
 import { inspected, membersOf, nodesNamed } from './cluster.ts';

@@ -1,9 +1,9 @@
 import { describe, expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import { buildClusterView } from '../../../core/cluster-view/view.ts';
-import { Failure } from '../../../core/failure.ts';
+import { Failure } from '../../../core/errors/failure.ts';
 import type { AgentReport } from '../../../core/protocol/messages.ts';
-import { upgradeAgentsAdvice } from '../../../core/upgrade-advice.ts';
+import { upgradeAgentsAdvice } from '../../../core/versions/upgrade-advice.ts';
 import { assessStatus } from '../../../plugin/status/assess.ts';
 import { renderStatus } from '../../../plugin/status/show.ts';
 import { observations } from '../../core/cluster-view/observations.ts';

@@ -1,6 +1,6 @@
 /** Builds clusters for table-driven tests from one short line per member. */
 import { type Cluster, clusterOf, type InspectedNode, withAnswers } from '../../../plugin/cluster/cluster.ts';
-import { Failure } from '../../../core/failure.ts';
+import { Failure } from '../../../core/errors/failure.ts';
 import type { AgentReport, MemberWithStatus, MembersReply } from '../../../core/protocol/messages.ts';
 import type { RelayedReports } from '../../../plugin/status/assess.ts';
 

@@ -6,7 +6,7 @@ import { accessApi } from '../../../core/endpoints/access.ts';
 import { agentApi } from '../../../core/endpoints/agent.ts';
 import { backupApi } from '../../../core/endpoints/backups.ts';
 import { forwardedToAll } from '../../../core/endpoints/forwarding.ts';
-import { Failure, wrongUsageFailure } from '../../../core/failure.ts';
+import { Failure, wrongUsageFailure } from '../../../core/errors/failure.ts';
 import type { ClusterConnection } from '../../../plugin/connect/agent/connection.ts';
 import { inspectCluster, findWritableMemberNode } from '../../../plugin/cluster/inspect-cluster.ts';
 import { inspectStatus } from '../../../plugin/status/inspect-status.ts';

@@ -1,6 +1,6 @@
 import { expect, test } from '@jest/globals';
 import { parse } from 'yaml';
-import { Failure } from '../../../core/failure.ts';
+import { Failure } from '../../../core/errors/failure.ts';
 import { assessStatus } from '../../../plugin/status/assess.ts';
 import { renderStatus } from '../../../plugin/status/show.ts';
 import { membersOf, nodesNamed, inspected, reportOf } from './cluster.ts';

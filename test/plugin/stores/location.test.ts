@@ -1,5 +1,5 @@
 import { describe, expect, test } from '@jest/globals';
-import { Failure } from '../../../core/failure.ts';
+import { Failure } from '../../../core/errors/failure.ts';
 import { validateStoreName } from '../../../core/store/store-name.ts';
 import { parseStoreLocation, parseSnapshotLocation } from '../../../plugin/stores/location.ts';
 

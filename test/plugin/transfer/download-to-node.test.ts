@@ -8,7 +8,7 @@ import { generateIdentity, identityToRecipient } from 'age-encryption';
 import * as v from 'valibot';
 import { readAgeHeaders, withDecodedFileKey } from '../../../agent/backup/fetch/download.ts';
 import { publishSnapshot } from '../../../core/backup/publish.ts';
-import type { Failure } from '../../../core/failure.ts';
+import type { Failure } from '../../../core/errors/failure.ts';
 import { type DecryptionKeys, decryptAndDecompress } from '../../../core/seal/unseal.ts';
 import type { NamedBackup } from '../../../core/snapshot/manifest.ts';
 import { openStore } from '../../../core/store/open-store.ts';

@@ -7,7 +7,7 @@ import { tmpdir } from 'node:os';
 import { join, relative } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import * as v from 'valibot';
-import { Failure, messageOf } from '../../../core/failure.ts';
+import { Failure, messageOf } from '../../../core/errors/failure.ts';
 import { decodeJson } from '../../../core/protocol/decode.ts';
 import { agentFiles, entrypoint, env, nodePath, runtimeLayer } from '../../lab/agent-image.ts';
 import { run } from '../../lab/command.ts';

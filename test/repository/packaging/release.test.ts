@@ -8,7 +8,7 @@ import { join } from 'node:path';
 import { expect, test } from '@jest/globals';
 import * as v from 'valibot';
 import { parse } from 'yaml';
-import { programVersion } from '../../../core/version.ts';
+import { programVersion } from '../../../core/versions/version.ts';
 import { attempt } from '../../lab/command.ts';
 
 const root = join(import.meta.dirname, '../../..');

@@ -31,7 +31,7 @@ const onlyIn: Readonly<Record<string, readonly string[]>> = {
   etcd3: ['core/member/etcd3-client.ts'],
   ssh2: ['core/store/sftp', 'plugin/connect/ssh'],
   'age-encryption': ['core/seal', 'plugin/snapshot-source/identity-file.ts'],
-  'crc-32': ['core/crc32c.ts'],
+  'crc-32': ['core/encoding/crc32c.ts'],
   tar: ['core/files/archive'],
 };
 
@@ -72,12 +72,9 @@ describe('rooms', () => {
       side = /^\w+/.exec(line)?.[0] ?? side;
       for (const room of line.slice(8).split(' ').filter(Boolean)) levels.set(`${side}/${room}`, level);
     }
-    const listedAs = (path: string) => roomOf(path).replace(/^core\/.*\.ts$/, 'core/*.ts');
-    expect([...levels.keys()].sort()).toEqual([...new Set(roomsAndLooseFiles.map(listedAs))].sort());
-    const levelOf = (path: string) => levels.get(listedAs(path)) ?? 0;
-    const upwards = betweenRooms.filter(
-      ({ from, to }) => listedAs(from) !== listedAs(to) && levelOf(from) >= levelOf(to),
-    );
+    expect([...levels.keys()].sort()).toEqual(roomsAndLooseFiles);
+    const levelOf = (path: string) => levels.get(roomOf(path)) ?? 0;
+    const upwards = betweenRooms.filter(({ from, to }) => levelOf(from) >= levelOf(to));
     expect(upwards.map(arrow)).toEqual([]);
   });
 

@@ -10,8 +10,8 @@ import { join, resolve } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { isSocketListening } from '../../../agent/runtime/socket.ts';
 import type { EtcdProcessSpec } from '../../../agent/setups/process.ts';
-import { reachByAccessFile, type SocketAccessFile } from '../../../plugin/connect/agent/access-file.ts';
-import { enrol } from '../../../plugin/deliver/enroll/enroll.ts';
+import { connectByAccessFile, type SocketAccessFile } from '../../../plugin/connect/agent/access-file.ts';
+import { enrollNodes } from '../../../plugin/deliver/enroll/enroll.ts';
 import { issueAccessFile, writeAccessFile } from '../../../plugin/deliver/enroll/issue-access.ts';
 import { callEtcd } from './call-etcd.ts';
 import { makeEtcdPki, healthOverTls } from './etcd-pki.ts';
@@ -169,8 +169,8 @@ export class LocalCluster implements AsyncDisposable {
     await writeFile(this.socketAccessFile, `${JSON.stringify(bySocket, null, 2)}\n`, { mode: 0o600 });
     if (this.#options.tls !== true) return;
     const signal = AbortSignal.timeout(20_000);
-    const connection = await reachByAccessFile(this.socketAccessFile, signal);
-    const { failures } = await enrol({ reach: connection, clusterName: 'local', apiServer: undefined, signal });
+    const connection = await connectByAccessFile(this.socketAccessFile, signal);
+    const { failures } = await enrollNodes({ connection, clusterName: 'local', apiServer: undefined, signal });
     for (const failure of failures.values()) throw failure;
     const { access } = await issueAccessFile({
       connection,

@@ -7,10 +7,10 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { isSocketListening } from '../../../agent/runtime/socket.ts';
 import { generatePemKeyPair, type CertificateAndKey } from '../../../core/access/certificates.ts';
 import { accessApi } from '../../../core/endpoints/access.ts';
-import { reachByAccessFile } from '../../../plugin/connect/agent/access-file.ts';
+import { connectByAccessFile } from '../../../plugin/connect/agent/access-file.ts';
 import { askAnyAgent } from '../../../plugin/connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../../plugin/connect/agent/connection.ts';
-import { enrol } from '../../../plugin/deliver/enroll/enroll.ts';
+import { enrollNodes } from '../../../plugin/deliver/enroll/enroll.ts';
 import { freePort } from './free-ports.ts';
 import { agentProgram } from './local-cluster.ts';
 
@@ -65,14 +65,19 @@ export class LoneAgent implements AsyncDisposable {
     const file = join(directory, 'sockets.json');
     const cluster = { name: 'local' };
     writeFileSync(file, JSON.stringify({ formatVersion: 1, cluster, nodes: [{ name: node, socket: 'agent.sock' }] }));
-    const connection = await reachByAccessFile(file, AbortSignal.timeout(10_000));
+    const connection = await connectByAccessFile(file, AbortSignal.timeout(10_000));
     return new LoneAgent({ node, directory, port, process: process_, connection });
   }
 
   /** Enrols the agent, as `install` does. */
-  async enrol(): Promise<this> {
+  async enroll(): Promise<this> {
     const signal = AbortSignal.timeout(10_000);
-    const { failures } = await enrol({ reach: this.connection, clusterName: 'local', apiServer: undefined, signal });
+    const { failures } = await enrollNodes({
+      connection: this.connection,
+      clusterName: 'local',
+      apiServer: undefined,
+      signal,
+    });
     for (const failure of failures.values()) throw failure;
     this.authority = await askAnyAgent(this.connection, accessApi.getAuthority.request(), signal);
     return this;

@@ -1,6 +1,6 @@
 import { mkdir, mkdtemp, open, readdir, rename, rm, rmdir } from 'node:fs/promises';
 import { dirname, join, resolve } from 'node:path';
-import { advise, fallbackOn, nothingTouched, refusalFailure } from '../../../../core/failure.ts';
+import { advise, fallbackOn, nothingTouched, refusalFailure } from '../../../../core/errors/failure.ts';
 import { isNameTaken } from '../../../../core/files/rename-without-overwrite.ts';
 import { syncDirectory } from '../../../../core/files/sync-directory.ts';
 import { removeLeftoverFolders, tempFolderPrefix } from '../../../snapshot-files/leftover-folders.ts';

@@ -1,7 +1,7 @@
 /** Checks the flags of `snapshot restore` by etcdutl's rules. */
 import { lookup } from 'node:dns/promises';
 import { resolve, sep } from 'node:path';
-import { advise, wrongUsage } from '../../../../core/failure.ts';
+import { advise, wrongUsage } from '../../../../core/errors/failure.ts';
 import { readInitialCluster } from '../../../../core/operation/identity.ts';
 import type { MemberOptions } from '../../../../core/restore/built-in-restore.ts';
 import type { DataDirFlags } from './flags.ts';

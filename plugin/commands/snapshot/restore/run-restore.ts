@@ -1,7 +1,7 @@
 import { snapshotEtcdVersion } from '../../../../core/backup/newer-etcd.ts';
 import { missingChecksumText } from '../../../../core/database/checksum.ts';
 import type { SnapshotSummary } from '../../../../core/database/summary.ts';
-import { etcdVersionHasBehavior, isNewerMinor, minorOf } from '../../../../core/etcd-versions.ts';
+import { etcdVersionHasBehavior, isNewerMinor, minorOf } from '../../../../core/versions/etcd-versions.ts';
 import {
   advise,
   asFailure,
@@ -10,10 +10,10 @@ import {
   nothingTouched,
   refusalFailure,
   type ExitCode,
-} from '../../../../core/failure.ts';
+} from '../../../../core/errors/failure.ts';
 import { getFreeDiskSpace, requireFreeSpace } from '../../../../core/files/free-space.ts';
 import { openFile } from '../../../../core/files/source.ts';
-import { once } from '../../../../core/once.ts';
+import { once } from '../../../../core/async/once.ts';
 import { runBuiltInRestore } from '../../../../core/restore/built-in-restore.ts';
 import { manifestPath, readManifest } from '../../../../core/snapshot/manifest.ts';
 import { verifySnapshot } from '../../../../core/snapshot/verify.ts';

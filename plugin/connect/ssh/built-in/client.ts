@@ -8,8 +8,8 @@ import { Duplex, Readable, Writable } from 'node:stream';
 import { text } from 'node:stream/consumers';
 import ssh2 from 'ssh2';
 import type { Client, ClientChannel, AnyAuthMethod, BaseAgent, ParsedKey } from 'ssh2';
-import { messageOf, type Failure } from '../../../../core/failure.ts';
-import { once as lazily } from '../../../../core/once.ts';
+import { messageOf, type Failure } from '../../../../core/errors/failure.ts';
+import { once as lazily } from '../../../../core/async/once.ts';
 import { ciphers } from '../../../../core/store/sftp/ciphers.ts';
 import {
   hostKeyAlgorithms,

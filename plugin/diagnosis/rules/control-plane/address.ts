@@ -1,8 +1,8 @@
 /** Rules for when `kubectl` can't reach API servers that work: the load balancer, and the user's kubeconfig. */
-import { formatFailureSummary } from '../../../../core/failure.ts';
+import { formatFailureSummary } from '../../../../core/errors/failure.ts';
 import { isUnresolved } from '../../../../core/protocol/node-data.ts';
-import { quotedCommand } from '../../../../core/shell.ts';
-import { hostAndPort, hostOf } from '../../../../core/url.ts';
+import { quotedCommand } from '../../../../core/text/shell.ts';
+import { hostAndPort, hostOf } from '../../../../core/network/url.ts';
 import { reachableNodes, type InspectedNode } from '../../../cluster/cluster.ts';
 import { hasReadyApiServer } from '../../../cluster/control-plane.ts';
 import { repairStep } from '../../../repairs/repair.ts';

@@ -9,7 +9,7 @@ import {
   type Component,
   isMisconfigured,
 } from '../../../../core/protocol/control-plane.ts';
-import { quotedCommand } from '../../../../core/shell.ts';
+import { quotedCommand } from '../../../../core/text/shell.ts';
 import { reachableNodes, type ReachableNode, type Cluster, reachableNode } from '../../../cluster/cluster.ts';
 import {
   rootCauseComponents,

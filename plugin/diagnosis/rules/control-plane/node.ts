@@ -1,11 +1,11 @@
 /** Rules for a node that was renamed, reset or reinstalled after it joined the cluster. */
 import { isIP } from 'node:net';
-import type { Advice, AdviceStep } from '../../../../core/advice.ts';
+import type { Advice, AdviceStep } from '../../../../core/errors/advice.ts';
 import { formerMemberOn, hasReplacedMember } from '../../../../core/cluster-view/bare-machines.ts';
 import { replacesClusterData } from '../../../../core/operation/kinds.ts';
 import { defaultDataDir } from '../../../../core/protocol/node-data.ts';
-import { quotedCommand } from '../../../../core/shell.ts';
-import { hostOf } from '../../../../core/url.ts';
+import { quotedCommand } from '../../../../core/text/shell.ts';
+import { hostOf } from '../../../../core/network/url.ts';
 import { type Cluster, reachableNodes, type ReachableNode } from '../../../cluster/cluster.ts';
 import { hasReadyApiServer } from '../../../cluster/control-plane.ts';
 import { drasticStep, justifiedBy } from '../../../repairs/justification.ts';

@@ -1,9 +1,9 @@
 /** Advice for a component that keeps restarting. Pure. */
 import { posix } from 'node:path';
-import type { Advice } from '../../../../core/advice.ts';
+import type { Advice } from '../../../../core/errors/advice.ts';
 import type { CgroupMismatch } from '../../../../core/protocol/component-history.ts';
 import type { Component } from '../../../../core/protocol/control-plane.ts';
-import { quotedCommand, withStartLimitReset } from '../../../../core/shell.ts';
+import { quotedCommand, withStartLimitReset } from '../../../../core/text/shell.ts';
 import { rejectsAnonymousProbes } from '../../../repairs/config-repair/explain-history.ts';
 
 export function stepsForRestartLoop(node: string, component: Component): Advice[] {

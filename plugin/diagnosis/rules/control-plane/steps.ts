@@ -1,9 +1,9 @@
 /** Advice for repairing a broken control-plane component. Pure. */
 import { posix } from 'node:path';
-import { type Advice, type AdviceStep, kubeadmPhaseStep } from '../../../../core/advice.ts';
+import { type Advice, type AdviceStep, kubeadmPhaseStep } from '../../../../core/errors/advice.ts';
 import { isUnstable, type Component, type ComponentFault } from '../../../../core/protocol/control-plane.ts';
-import { quotedCommand, withStartLimitReset } from '../../../../core/shell.ts';
-import { diskAdvice } from '../../../../core/system-advice.ts';
+import { quotedCommand, withStartLimitReset } from '../../../../core/text/shell.ts';
+import { diskAdvice } from '../../../../core/errors/system-advice.ts';
 import { isStarting } from '../../../cluster/control-plane.ts';
 import { rejectsAnonymousProbes } from '../../../repairs/config-repair/explain-history.ts';
 import { whyNotRepairable, hasOnlyOutdatedCache } from '../../../repairs/config-repair/plan-repair.ts';

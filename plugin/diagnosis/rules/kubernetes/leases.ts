@@ -2,7 +2,7 @@
  * Rules for controllers and kubelets that don't renew their leases. A lease counts as expired only if every node says
  * so, because their clocks may differ.
  */
-import type { Advice } from '../../../../core/advice.ts';
+import type { Advice } from '../../../../core/errors/advice.ts';
 import { isComponentHealthy, type ComponentRole } from '../../../../core/protocol/control-plane.ts';
 import {
   leaderRoles,
@@ -10,7 +10,7 @@ import {
   type Leader,
   type SilentKubelet,
 } from '../../../../core/protocol/kubernetes-health.ts';
-import { quotedCommand, withStartLimitReset } from '../../../../core/shell.ts';
+import { quotedCommand, withStartLimitReset } from '../../../../core/text/shell.ts';
 import { reachableNodes, type ReachableNode, type Cluster } from '../../../cluster/cluster.ts';
 import { componentDisplayName, hasReadyApiServer } from '../../../cluster/control-plane.ts';
 import { formatAge } from '../../../report/units.ts';

@@ -1,7 +1,7 @@
 import { expect, test } from '@jest/globals';
 import { StoreSurvey } from '../../../../agent/backup/chain/survey.ts';
-import { Failure } from '../../../../core/failure.ts';
-import type { Reason } from '../../../../core/reasons.ts';
+import { Failure } from '../../../../core/errors/failure.ts';
+import type { Reason } from '../../../../core/errors/reasons.ts';
 import { manifestPath, serializeManifest } from '../../../../core/snapshot/manifest.ts';
 import { formatBackupFileName } from '../../../../core/snapshot/store-names.ts';
 import type { Store } from '../../../../core/store/store.ts';

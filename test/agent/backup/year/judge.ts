@@ -2,7 +2,7 @@
 import { join } from 'node:path';
 import { buffer } from 'node:stream/consumers';
 import { judgeBackups, type BackupVerdict } from '../../../../core/backup/verdict.ts';
-import { Failure } from '../../../../core/failure.ts';
+import { Failure } from '../../../../core/errors/failure.ts';
 import { decryptAndDecompress } from '../../../../core/seal/unseal.ts';
 import type { SnapshotManifest } from '../../../../core/snapshot/manifest.ts';
 import type { ClusterSelector } from '../../../../plugin/stores/catalog/catalog.ts';

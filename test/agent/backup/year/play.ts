@@ -1,5 +1,5 @@
 /** Plays one seed: draws a schedule and its events, and returns what the judge has found. */
-import { once } from '../../../../core/once.ts';
+import { once } from '../../../../core/async/once.ts';
 import { generateAgeIdentity } from '../../../../core/seal/new-identity.ts';
 import { Chance } from '../../../faults/simulation/chance.ts';
 import { drawRules, eventKinds } from './events.ts';

@@ -17,7 +17,7 @@ import { storeApi } from '../../../../core/endpoints/stores.ts';
 import type { StoreDefinition } from '../../../../core/store/definition.ts';
 import type { Store } from '../../../../core/store/store.ts';
 import type { ClusterConnection } from '../../../../plugin/connect/agent/connection.ts';
-import { enrol } from '../../../../plugin/deliver/enroll/enroll.ts';
+import { enrollNodes } from '../../../../plugin/deliver/enroll/enroll.ts';
 import type { Content, EtcdData } from './busy-member.ts';
 import { never, SimulatedAgent, unreachableFailure, type Machine, type Notice } from './simulated-agent.ts';
 import { onMachine, type SimulatedTime } from './simulated-time.ts';
@@ -134,7 +134,7 @@ export class ScheduledAgents {
   /** Enrolls the new machines as `install` does. */
   async enroll(): Promise<void> {
     const clusterName = this.settings.cluster.name;
-    await enrol({ reach: this.connection, clusterName, apiServer: undefined, signal: never });
+    await enrollNodes({ connection: this.connection, clusterName, apiServer: undefined, signal: never });
     await this.sync();
   }
 

@@ -21,7 +21,7 @@ import { ScheduleRunner } from '../../../../agent/backup/schedule/schedule-runne
 import { HostFilesystem } from '../../../../agent/host/fs/root.ts';
 import { type Routes, findExactRoute } from '../../../../core/server/route.ts';
 import type { AgentRequest } from '../../../../core/endpoints/endpoint.ts';
-import { Failure } from '../../../../core/failure.ts';
+import { Failure } from '../../../../core/errors/failure.ts';
 import type { NamedBackup, SnapshotManifest } from '../../../../core/snapshot/manifest.ts';
 import type { StoreDefinition } from '../../../../core/store/definition.ts';
 import type { Store } from '../../../../core/store/store.ts';

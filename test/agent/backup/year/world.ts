@@ -3,7 +3,7 @@ import { rmSync } from 'node:fs';
 import { createCertificateAuthority } from '../../../../core/access/certificates.ts';
 import type { StoreDefinition } from '../../../../core/store/definition.ts';
 import type { RetentionRules } from '../../../../core/retention/rules.ts';
-import { Failure } from '../../../../core/failure.ts';
+import { Failure } from '../../../../core/errors/failure.ts';
 import { storeFullFailure, storeUnreachableFailure } from '../../../../core/store/store-failure.ts';
 import type { Store } from '../../../../core/store/store.ts';
 import type { Chance } from '../../../faults/simulation/chance.ts';

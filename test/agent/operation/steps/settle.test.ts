@@ -8,7 +8,7 @@ import { isOwnMemberOut, waitForMembersStep } from '../../../../agent/operation/
 import { startWorkloadsStep } from '../../../../agent/operation/steps/start.ts';
 import type { StepContext } from '../../../../agent/operation/steps/step.ts';
 import type { StepOfKind } from '../../../../core/operation/steps.ts';
-import { scaledDelayMs } from '../../../../core/time-scale.ts';
+import { scaledDelayMs } from '../../../../core/time/time-scale.ts';
 import { testAll } from '../../../support/local/tier.ts';
 import { names, ThreeEtcds } from './three-etcds.ts';
 

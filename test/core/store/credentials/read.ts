@@ -1,6 +1,6 @@
 import { inspect } from 'node:util';
 import { expect } from '@jest/globals';
-import { Failure, catchFailure } from '../../../../core/failure.ts';
+import { Failure, catchFailure } from '../../../../core/errors/failure.ts';
 import {
   readCredentials,
   type StoreUrlNeedingCredentials,

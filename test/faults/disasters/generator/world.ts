@@ -8,7 +8,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { readLastKnownMember } from '../../../../agent/data-guard/known-member.ts';
 import { kubeSystemKey } from '../../../../core/keyspace/cluster-uid.ts';
-import { once } from '../../../../core/once.ts';
+import { once } from '../../../../core/async/once.ts';
 import { until } from '../../../lab/command.ts';
 import { directoryOfEtcd } from '../../../lab/etcd-packages.ts';
 import { base64, callEtcd } from '../../../support/local/call-etcd.ts';

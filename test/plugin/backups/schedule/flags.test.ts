@@ -2,8 +2,8 @@ import { describe, expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import { parseRetentionFlags } from '../../../../core/backup/flags/retention-flags.ts';
 import { scheduleSpecFromFlags } from '../../../../core/backup/flags/schedule-flags.ts';
-import { Failure } from '../../../../core/failure.ts';
-import { parseSizeFlag, parseDurationFlag, formatDurationFlag } from '../../../../core/time-flag.ts';
+import { Failure } from '../../../../core/errors/failure.ts';
+import { parseSizeFlag, parseDurationFlag, formatDurationFlag } from '../../../../core/time/time-flag.ts';
 import { formatRetentionRules } from '../../../../plugin/backups/rule-flags.ts';
 import {
   withInheritedKey,

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { inspect } from 'node:util';
 import { afterAll, expect, test } from '@jest/globals';
 import { resolveWebhookUrls } from '../../../../core/backup/flags/schedule-flags.ts';
-import { catchFailure } from '../../../../core/failure.ts';
+import { catchFailure } from '../../../../core/errors/failure.ts';
 
 const folder = mkdtempSync(join(tmpdir(), 'webhooks-'));
 afterAll(() => rmSync(folder, { recursive: true }));

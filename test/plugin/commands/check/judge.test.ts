@@ -1,5 +1,5 @@
 import { expect, test } from '@jest/globals';
-import { Failure } from '../../../../core/failure.ts';
+import { Failure } from '../../../../core/errors/failure.ts';
 import type { MemberLoad } from '../../../../core/protocol/maintenance.ts';
 import {
   exitCodeOfChecks,

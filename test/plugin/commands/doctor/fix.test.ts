@@ -1,8 +1,8 @@
 /** Tests the `doctor --fix` loop with simulated remedies and inspections. */
 import { expect, test } from '@jest/globals';
 import fc from 'fast-check';
-import { exitCode, Failure, catchFailure } from '../../../../core/failure.ts';
-import type { Reason } from '../../../../core/reasons.ts';
+import { exitCode, Failure, catchFailure } from '../../../../core/errors/failure.ts';
+import type { Reason } from '../../../../core/errors/reasons.ts';
 import { applyRemedies } from '../../../../plugin/commands/doctor/fix.ts';
 import type { Repairer } from '../../../../plugin/commands/doctor/repairer.ts';
 import { withAdvice } from '../../../../plugin/diagnosis/finding.ts';

@@ -1,7 +1,7 @@
 /** A late answer means "unknown": it neither rules out a repair, nor shows that the cluster has changed. */
 import { describe, expect, test } from '@jest/globals';
 import { describeRevision } from '../../../../core/cluster-view/compare-data.ts';
-import { exitCode, Failure } from '../../../../core/failure.ts';
+import { exitCode, Failure } from '../../../../core/errors/failure.ts';
 import { type Cluster, clusterOf } from '../../../../plugin/cluster/cluster.ts';
 import { checkRemedies } from '../../../../plugin/commands/doctor/check-remedies.ts';
 import { applyRemedies } from '../../../../plugin/commands/doctor/fix.ts';

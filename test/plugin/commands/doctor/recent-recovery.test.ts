@@ -1,5 +1,5 @@
 import { afterEach, expect, jest, test } from '@jest/globals';
-import { Failure } from '../../../../core/failure.ts';
+import { Failure } from '../../../../core/errors/failure.ts';
 import { RecentRecovery } from '../../../../plugin/commands/doctor/recent-recovery.ts';
 import type { OperationDraft } from '../../../../plugin/operation/propose.ts';
 import { inspected } from '../../diagnosis/inspections.ts';

@@ -13,7 +13,7 @@ import {
   unitPath,
 } from '../../../../agent/install/paths.ts';
 import { etcdVersionFileName } from '../../../../agent/operation/tool-cache.ts';
-import { Failure } from '../../../../core/failure.ts';
+import { Failure } from '../../../../core/errors/failure.ts';
 import { manualRemovalCommands, removeInstalledAgents } from '../../../../plugin/commands/install/run-uninstall.ts';
 import type { ClusterNodeInfo } from '../../../../plugin/connect/agent/connection.ts';
 

@@ -1,5 +1,5 @@
 import { expect, test } from '@jest/globals';
-import { Failure } from '../../../../core/failure.ts';
+import { Failure } from '../../../../core/errors/failure.ts';
 import { predictKeyChangeCascade } from '../../../../plugin/commands/keys/cascade.ts';
 import { OwnerLookup, type OwnerReader } from '../../../../plugin/commands/keys/stored-owners.ts';
 

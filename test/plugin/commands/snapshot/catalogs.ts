@@ -1,5 +1,5 @@
 /** Builds catalogs of stored snapshots for tests. */
-import { Failure } from '../../../../core/failure.ts';
+import { Failure } from '../../../../core/errors/failure.ts';
 import { type SnapshotManifest } from '../../../../core/snapshot/manifest.ts';
 import type { Catalog } from '../../../../plugin/stores/catalog/catalog.ts';
 import type { SignatureChecker, SignatureVerdict } from '../../../../plugin/stores/catalog/trust.ts';

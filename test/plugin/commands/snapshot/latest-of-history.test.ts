@@ -1,6 +1,6 @@
 /** What `latest` means in a store that clones, restores and wrong clocks have written to. */
 import { expect, test } from '@jest/globals';
-import { Failure } from '../../../../core/failure.ts';
+import { Failure } from '../../../../core/errors/failure.ts';
 import { setAsideId } from '../../../../core/snapshot/answers.ts';
 import type { BackupHistory } from '../../../../core/snapshot/lineage.ts';
 import { assertKeepsNewestVerified } from '../../../../plugin/commands/snapshot/run-delete.ts';

@@ -7,7 +7,7 @@ import {
   createCertificateAuthority,
   generatePemKeyPair,
 } from '../../../../core/access/certificates.ts';
-import { Failure } from '../../../../core/failure.ts';
+import { Failure } from '../../../../core/errors/failure.ts';
 import { signManifest } from '../../../../core/seal/sign.ts';
 import { incrementalManifestFormat, type SnapshotManifest } from '../../../../core/snapshot/manifest.ts';
 import {

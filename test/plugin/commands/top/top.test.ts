@@ -1,6 +1,6 @@
 import { PassThrough } from 'node:stream';
 import { expect, test } from '@jest/globals';
-import { Failure } from '../../../../core/failure.ts';
+import { Failure } from '../../../../core/errors/failure.ts';
 import type { MemberLoad } from '../../../../core/protocol/maintenance.ts';
 import { memberRates, parseSlowRequest, formatTopScreen } from '../../../../plugin/commands/top/run-top.ts';
 import { FullScreenDisplay } from '../../../../plugin/report/screen.ts';

@@ -1,6 +1,6 @@
 import { expect, test } from '@jest/globals';
-import { Failure } from '../../../../core/failure.ts';
-import { programBuild, programVersion } from '../../../../core/version.ts';
+import { Failure } from '../../../../core/errors/failure.ts';
+import { programBuild, programVersion } from '../../../../core/versions/version.ts';
 import { showVersion } from '../../../../plugin/commands/version/show-version.ts';
 import type { ClusterConnection } from '../../../../plugin/connect/agent/connection.ts';
 import { runPlugin } from '../../../support/local/run-plugin.ts';

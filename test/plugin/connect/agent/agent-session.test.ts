@@ -6,7 +6,7 @@ import type { Duplex } from 'node:stream';
 import * as v from 'valibot';
 import type { Routes } from '../../../../core/server/route.ts';
 import { createAgentServer } from '../../../../agent/http/server.ts';
-import { Failure } from '../../../../core/failure.ts';
+import { Failure } from '../../../../core/errors/failure.ts';
 import { RemoteSession, type AgentSession } from '../../../../plugin/connect/agent/agent-session.ts';
 import { rawGet, stubRoute } from '../../../support/local/raw-endpoints.ts';
 

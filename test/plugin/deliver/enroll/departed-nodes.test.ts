@@ -1,5 +1,5 @@
 import { expect, test } from '@jest/globals';
-import { Failure } from '../../../../core/failure.ts';
+import { Failure } from '../../../../core/errors/failure.ts';
 import type { EtcdSetup } from '../../../../core/protocol/messages.ts';
 import { departedNodes } from '../../../../plugin/deliver/enroll/enroll.ts';
 import { memberOf } from '../../repairs/member/inspections.ts';

@@ -1,6 +1,6 @@
 /** Tests which silent nodes are needed to resume or roll back an operation, given the other nodes' journals. */
 import { describe, expect, test } from '@jest/globals';
-import { Failure } from '../../../../core/failure.ts';
+import { Failure } from '../../../../core/errors/failure.ts';
 import type { Plan } from '../../../../core/operation/plan.ts';
 import { operationStateOf } from '../../../../core/operation/state.ts';
 import { assertNodesReachable } from '../../../../plugin/operation/resume/find-operation.ts';

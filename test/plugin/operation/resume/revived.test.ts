@@ -1,5 +1,5 @@
 import { expect, test } from '@jest/globals';
-import { catchFailure } from '../../../../core/failure.ts';
+import { catchFailure } from '../../../../core/errors/failure.ts';
 import { operationStateOf } from '../../../../core/operation/state.ts';
 import { assertRollbackKeepsQuorum } from '../../../../plugin/operation/resume/run-rollback.ts';
 import { planRestore } from '../../../../plugin/repairs/restore/plan-restore.ts';

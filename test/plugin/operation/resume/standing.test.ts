@@ -1,5 +1,5 @@
 import { expect, test } from '@jest/globals';
-import { Failure } from '../../../../core/failure.ts';
+import { Failure } from '../../../../core/errors/failure.ts';
 import { operationStateOf } from '../../../../core/operation/state.ts';
 import { describeOperationState } from '../../../../plugin/operation/resume/merged-operation.ts';
 import { journalsOf, planOf } from '../../../core/operation/plans.ts';

@@ -1,5 +1,5 @@
 import { describe, expect, test } from '@jest/globals';
-import { Failure } from '../../../../core/failure.ts';
+import { Failure } from '../../../../core/errors/failure.ts';
 import type { NodeState } from '../../../../core/operation/messages.ts';
 import { allSteps } from '../../../../core/operation/plan.ts';
 import type { Component, ComponentRole } from '../../../../core/protocol/control-plane.ts';

@@ -1,7 +1,7 @@
 /** Tests which members are defragmented, in what order, and when defragmentation is refused. */
 import { describe, expect, test } from '@jest/globals';
 import * as v from 'valibot';
-import { Failure } from '../../../../core/failure.ts';
+import { Failure } from '../../../../core/errors/failure.ts';
 import { plan as planSchema } from '../../../../core/operation/plan.ts';
 import { planDefrag } from '../../../../plugin/repairs/defrag/plan-defrag.ts';
 import { review } from '../../../../plugin/safety/review.ts';

@@ -1,5 +1,5 @@
 import { afterEach, expect, jest, test } from '@jest/globals';
-import { Failure } from '../../../../core/failure.ts';
+import { Failure } from '../../../../core/errors/failure.ts';
 import { connectToAgentsCa } from '../../../../plugin/repairs/member/set-up-machine.ts';
 import type { ClusterConnection } from '../../../../plugin/connect/agent/connection.ts';
 
@@ -36,7 +36,7 @@ test('keeps reconnecting until the API server answers', async () => {
   expect(await connectToAgentsCa({ ...ways, connect })).toBe(throughApi);
 });
 
-test('gives up after a while, and says how to enrol the machine without the API server', async () => {
+test('gives up after a while, and says how to enroll the machine without the API server', async () => {
   jest.spyOn(performance, 'now').mockReturnValueOnce(0).mockReturnValue(91_000);
   const reached = connectToAgentsCa({ ...ways, connect: () => Promise.resolve(direct) });
   await expect(reached).rejects.toMatchObject({ reason: 'api-unreachable', next });

@@ -1,6 +1,6 @@
 /** Tests whether a node can rejoin, and with which phases. */
 import { describe, expect, test } from '@jest/globals';
-import { Failure } from '../../../../core/failure.ts';
+import { Failure } from '../../../../core/errors/failure.ts';
 import type { NodeState } from '../../../../core/operation/messages.ts';
 import type { PeerProbe } from '../../../../core/protocol/node-data.ts';
 import { clusterOf } from '../../../../plugin/cluster/cluster.ts';

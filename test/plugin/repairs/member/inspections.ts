@@ -1,5 +1,5 @@
 /** Builds the inspection that precedes a membership change. Everything is healthy unless a test says otherwise. */
-import { Failure } from '../../../../core/failure.ts';
+import { Failure } from '../../../../core/errors/failure.ts';
 import type { NodeState } from '../../../../core/operation/messages.ts';
 import type { MemberWithStatus, MembersReply } from '../../../../core/protocol/messages.ts';
 import { clusterWith } from '../../cluster/clusters.ts';

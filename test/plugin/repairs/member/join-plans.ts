@@ -1,6 +1,6 @@
 /** Builds and prints plans for the tests of `member add` and `member replace`. */
 import { expect } from '@jest/globals';
-import { Failure } from '../../../../core/failure.ts';
+import { Failure } from '../../../../core/errors/failure.ts';
 import type { MemberHostState } from '../../../../core/operation/member-host.ts';
 import type { Plan } from '../../../../core/operation/plan.ts';
 import { checkRejoin } from '../../../../plugin/repairs/member/check-rejoin.ts';

@@ -1,6 +1,6 @@
 /** Tests which certificates a joining node needs, and where their CA comes from. */
 import { describe, expect, test } from '@jest/globals';
-import { Failure } from '../../../../core/failure.ts';
+import { Failure } from '../../../../core/errors/failure.ts';
 import type { CertificateReport } from '../../../../core/protocol/inspection.ts';
 import { planJoiningNodeSetup, type NodeSetup } from '../../../../plugin/repairs/member/plan-setup.ts';
 import { certificate } from '../../diagnosis/inspections.ts';

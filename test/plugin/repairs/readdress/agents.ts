@@ -4,7 +4,7 @@ import { createAgentServer } from '../../../../agent/http/server.ts';
 import { inspectionApi } from '../../../../core/endpoints/inspection.ts';
 import { memberApi } from '../../../../core/endpoints/members.ts';
 import { nodeStateApi } from '../../../../core/endpoints/node-state.ts';
-import { Failure } from '../../../../core/failure.ts';
+import { Failure } from '../../../../core/errors/failure.ts';
 import type { AddressesReply } from '../../../../core/operation/address-moves.ts';
 import type { NodeState } from '../../../../core/operation/messages.ts';
 import type { NodeDetails } from '../../../../core/protocol/inspection.ts';

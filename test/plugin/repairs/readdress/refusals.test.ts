@@ -1,5 +1,5 @@
 /** Tests the moves that `readdress` refuses. */
-import type { Reason } from '../../../../core/reasons.ts';
+import type { Reason } from '../../../../core/errors/reasons.ts';
 import { review } from '../../../../plugin/safety/review.ts';
 import { describe, expect, test } from '@jest/globals';
 import type { NodeState } from '../../../../core/operation/messages.ts';

@@ -1,5 +1,5 @@
 import { expect, test } from '@jest/globals';
-import { Failure } from '../../../../core/failure.ts';
+import { Failure } from '../../../../core/errors/failure.ts';
 import type { RuntimeReport } from '../../../../core/protocol/new-machine.ts';
 import { machineWarnings } from '../../../../plugin/repairs/rebuild/machine-warnings.ts';
 import { parseMachineInspection, roleOfMachine, type Machine } from '../../../../plugin/repairs/rebuild/machine.ts';

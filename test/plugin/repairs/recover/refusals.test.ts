@@ -1,6 +1,6 @@
 /** Tests when a recovery is allowed, which survivor it uses, and how it is refused. */
 import { describe, expect, test } from '@jest/globals';
-import { Failure } from '../../../../core/failure.ts';
+import { Failure } from '../../../../core/errors/failure.ts';
 import type { NodeState } from '../../../../core/operation/messages.ts';
 import type { MemberWithStatus } from '../../../../core/protocol/messages.ts';
 import { newerSnapshotRefusals, safetySnapshots } from '../../../../plugin/cluster/survivors/newer-snapshot.ts';

@@ -1,5 +1,5 @@
 import { describe, expect, test } from '@jest/globals';
-import { Failure } from '../../../../core/failure.ts';
+import { Failure } from '../../../../core/errors/failure.ts';
 import type { NodeState } from '../../../../core/operation/messages.ts';
 import { allSteps, type Plan } from '../../../../core/operation/plan.ts';
 import { planEtcdServersUpdate } from '../../../../plugin/repairs/member/update-etcd-servers.ts';

@@ -2,9 +2,9 @@
 import { describe, expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import { emptyRegistry, upsertNodeRecord } from '../../../../core/access/register.ts';
-import { Failure } from '../../../../core/failure.ts';
+import { Failure } from '../../../../core/errors/failure.ts';
 import type { NodeState } from '../../../../core/operation/messages.ts';
-import type { Reason } from '../../../../core/reasons.ts';
+import type { Reason } from '../../../../core/errors/reasons.ts';
 import { unfencedWarnings } from '../../../../plugin/operation/fences.ts';
 import {
   describeLeftOut,

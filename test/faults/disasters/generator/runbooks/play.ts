@@ -4,7 +4,7 @@ import { copyFile, mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { basename, join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { exitCode, messageOf } from '../../../../../core/failure.ts';
+import { exitCode, messageOf } from '../../../../../core/errors/failure.ts';
 import { packedNodeFiles } from '../../../../../plugin/deliver/program/node-program.ts';
 import { countRows } from '../../../../../plugin/report/text.ts';
 import { untilAgentsRemember } from '../../../../e2e/arrival.ts';

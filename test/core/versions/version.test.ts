@@ -1,5 +1,5 @@
 import { expect, test } from '@jest/globals';
-import { compareBuilds } from '../../core/version.ts';
+import { compareBuilds } from '../../../core/versions/version.ts';
 
 test.each([
   ['0.1.0', 'older', '0.1.0+1.aaaa'],

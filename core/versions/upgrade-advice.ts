@@ -1,5 +1,5 @@
 /** What to do when the plugin and an agent are different builds. */
-import { joinAdvice, type AdviceStep, type Message } from './advice.ts';
+import { joinAdvice, type AdviceStep, type Message } from '../errors/advice.ts';
 import type { BuildOrder } from './version.ts';
 
 /**

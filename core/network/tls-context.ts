@@ -1,5 +1,5 @@
 import { createSecureContext, type SecureContext, type SecureVersion } from 'node:tls';
-import { memoize } from './once.ts';
+import { memoize } from '../async/once.ts';
 
 type Pem = Buffer | string | undefined;
 

@@ -1,5 +1,5 @@
 import { expect, test } from '@jest/globals';
-import { memoize } from '../../core/once.ts';
+import { memoize } from '../../../core/async/once.ts';
 
 test('computes a result again only after it has become the least recently used', () => {
   const computed: string[] = [];

@@ -1,5 +1,5 @@
 import { expect, test } from '@jest/globals';
-import { parseTimeScale, scaledDelayMs } from '../../core/time-scale.ts';
+import { parseTimeScale, scaledDelayMs } from '../../../core/time/time-scale.ts';
 
 test.each([
   [undefined, 3_000],

@@ -1,5 +1,5 @@
 import { expect, test } from '@jest/globals';
-import { compareNames } from '../../core/compare-names.ts';
+import { compareNames } from '../../../core/text/compare-names.ts';
 
 test('orders node names as the numeric collator does', () => {
   const names = [

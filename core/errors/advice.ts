@@ -2,7 +2,7 @@
  * Represents advice on what to do next as data. Advice becomes text only when it is printed, so rewording a message
  * never changes which commands are run.
  */
-import { nodeCommand, userCommand } from './shell.ts';
+import { nodeCommand, userCommand } from '../text/shell.ts';
 
 /** A step's purpose, for code that filters or replaces steps. A step without an intent is never replaced. */
 export type StepIntent =

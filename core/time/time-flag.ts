@@ -1,4 +1,4 @@
-import { wrongUsageFailure } from './failure.ts';
+import { wrongUsageFailure } from '../errors/failure.ts';
 
 const secondsPerUnit: Readonly<Record<string, number>> = {
   ms: 0.001,

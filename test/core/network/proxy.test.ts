@@ -1,5 +1,5 @@
 import { expect, test } from '@jest/globals';
-import { proxyForUrl } from '../../core/proxy.ts';
+import { proxyForUrl } from '../../../core/network/proxy.ts';
 
 test.each<[string, NodeJS.ProcessEnv, string | undefined]>([
   ['https://api.example:6443', {}, undefined],

@@ -2,7 +2,7 @@ import { once } from 'node:events';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { afterAll, expect, test } from '@jest/globals';
-import { requestText } from '../../core/http.ts';
+import { requestText } from '../../../core/network/http.ts';
 
 const server = createServer((request, response) => {
   if (request.url === '/echo') request.pipe(response.writeHead(418));

@@ -7,7 +7,7 @@ import {
   etcdVersionHasBehavior,
   isNewerMinor,
   type EtcdVersionBehavior,
-} from '../../core/etcd-versions.ts';
+} from '../../../core/versions/etcd-versions.ts';
 
 test.each<[EtcdVersionBehavior, yes: string, no: string]>([
   ['learners', '3.4.0 3.4.23 3.5.16 3.6.0 4.0.0', '3.3.27'],

@@ -5,7 +5,7 @@ import { emptyRegistry, upsertNodeRecord } from '../../core/access/register.ts';
 import { accessApi } from '../../core/endpoints/access.ts';
 import { checkSignature, signManifest } from '../../core/seal/sign.ts';
 import { loadSigningCredentials } from '../../plugin/backups/save/upload-to-store.ts';
-import { reachByAccessFile, type NetworkAccessFile } from '../../plugin/connect/agent/access-file.ts';
+import { connectByAccessFile, type NetworkAccessFile } from '../../plugin/connect/agent/access-file.ts';
 import { askAnyAgent } from '../../plugin/connect/agent/ask-agents.ts';
 import type { CommandContext } from '../../plugin/connect/context.ts';
 import { assertNoOtherInstallation } from '../../plugin/deliver/deploy-agents.ts';
@@ -50,7 +50,7 @@ test('the first run enrols the node and writes a working access file', async () 
   expect(file.path).toBe(join(directory, 'prod.json'));
   expect(statSync(file.path).mode & 0o777).toBe(0o600);
   expect(read(file.path).cluster).toEqual({ name: 'prod', uid: 'uid-1', apiServers: [apiServer] });
-  const straight = await reachByAccessFile(file.path, AbortSignal.timeout(5_000));
+  const straight = await connectByAccessFile(file.path, AbortSignal.timeout(5_000));
   expect(straight.nodes.map(({ name }) => name)).toEqual(['cp1']);
 });
 
@@ -125,7 +125,7 @@ test('renaming the cluster updates the access file of whoever ran install, and o
   copyFileSync(path, older);
   await run('uid-1', 'prod-eu1');
   expect(read(path).cluster.name).toBe('prod-eu1');
-  expect((await reachByAccessFile(older, AbortSignal.timeout(5_000))).cluster.name).toBe('prod-eu1');
+  expect((await connectByAccessFile(older, AbortSignal.timeout(5_000))).cluster.name).toBe('prod-eu1');
   await run();
   expect(read(path).cluster.name).toBe('prod');
 });

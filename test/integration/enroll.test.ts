@@ -20,7 +20,7 @@ import { connectToAgentsCa } from '../../plugin/repairs/member/set-up-machine.ts
 import { RemoteSession } from '../../plugin/connect/agent/agent-session.ts';
 import { askAgent, askAnyAgent } from '../../plugin/connect/agent/ask-agents.ts';
 import { getNodeByName, type ClusterConnection } from '../../plugin/connect/agent/connection.ts';
-import { enrol } from '../../plugin/deliver/enroll/enroll.ts';
+import { enrollNodes } from '../../plugin/deliver/enroll/enroll.ts';
 import { issueAccessFile, writeAccessFile } from '../../plugin/deliver/enroll/issue-access.ts';
 import type { ConfirmationFlags } from '../../plugin/report/ask.ts';
 import { Terminal } from '../../plugin/report/terminal.ts';
@@ -36,8 +36,8 @@ const signal = () => AbortSignal.timeout(15_000);
 const plugin = (argv: readonly string[]) => runPlugin(argv, { environment: { ...process.env, HOME: work }, cwd: work });
 
 test("fetches the CA through a login only if that leads to this installation's agent", async () => {
-  await using ours = await (await LoneAgent.start()).enrol();
-  await using namesake = await (await LoneAgent.start()).enrol();
+  await using ours = await (await LoneAgent.start()).enroll();
+  await using namesake = await (await LoneAgent.start()).enroll();
   const node = getNodeByName(ours.connection, 'cp1');
   const { cluster, nodes, open } = ours.connection;
   const through = ({ connection }: LoneAgent) => {
@@ -67,7 +67,12 @@ test("fetches the CA through a login only if that leads to this installation's a
 
 test("agents from an outage take a restored DaemonSet's name, but not that of an interrupted install", async () => {
   await using agent = await LoneAgent.start({}, 'cp1');
-  await enrol({ reach: agent.connection, clusterName: 'kubernetes', apiServer: undefined, signal: signal() });
+  await enrollNodes({
+    connection: agent.connection,
+    clusterName: 'kubernetes',
+    apiServer: undefined,
+    signal: signal(),
+  });
   const nameWithDaemonSetOf = (createdMs: number) =>
     fetchEnrolledName(agent.connection, 'kubernetes-67df4db9', signal(), new Date(createdMs).toISOString());
   expect(await nameWithDaemonSetOf(Date.now() - 3_600_000)).toBeUndefined();
@@ -76,7 +81,7 @@ test("agents from an outage take a restored DaemonSet's name, but not that of an
 
 test('gives a later node the same CA and history, and reports an unresponsive node', async () => {
   await using first = await LoneAgent.start({}, 'cp1');
-  await first.enrol();
+  await first.enroll();
   await using later = await LoneAgent.start({}, 'cp2');
   const connection = both(first, later);
   expect(await fetchEnrolledName(later.connection, undefined, signal())).toBeUndefined();
@@ -87,7 +92,7 @@ test('gives a later node the same CA and history, and reports an unresponsive no
   expect(await fetchEnrolledName(connection, 'prod', signal())).toBe('local');
   const { ask } = asking(() => connection);
   await ask('cp1', backupApi.mergeHistory.request({ body: { ...emptyHistory, writers: { abcdef012345: 7 } } }));
-  const enrolled = await enrol({ reach: connection, clusterName: 'local', apiServer: undefined, signal: signal() });
+  const enrolled = await enrollNodes({ connection, clusterName: 'local', apiServer: undefined, signal: signal() });
   expect(enrolled.addedNodes).toEqual(['cp2']);
   expect((await ask('cp2', backupApi.history.request())).history?.writers).toEqual({ abcdef012345: 7 });
   expect(enrolled.register.nodes.map(({ name }) => name)).toEqual(['cp1', 'cp2']);
@@ -102,14 +107,14 @@ test('gives a later node the same CA and history, and reports an unresponsive no
   expectCode(await plugin(['access', 'show', join(work, 'both.json')]), 0);
   first.process.kill('SIGKILL');
   await once(first.process, 'exit');
-  const again = await enrol({ reach: connection, clusterName: 'local', apiServer: undefined, signal: signal() });
+  const again = await enrollNodes({ connection, clusterName: 'local', apiServer: undefined, signal: signal() });
   expect([...again.failures.keys()]).toEqual(['cp1']);
 }, 20_000);
 
 test("refuses agents of two installations, and neither accepts the other's CA", async () => {
-  await using one = await (await LoneAgent.start({}, 'cp1')).enrol();
-  await using other = await (await LoneAgent.start({}, 'cp2')).enrol();
-  const asked = enrol({ reach: both(one, other), clusterName: 'x', apiServer: undefined, signal: signal() });
+  await using one = await (await LoneAgent.start({}, 'cp1')).enroll();
+  await using other = await (await LoneAgent.start({}, 'cp2')).enroll();
+  const asked = enrollNodes({ connection: both(one, other), clusterName: 'x', apiServer: undefined, signal: signal() });
   await expect(asked).rejects.toMatchObject({ reason: 'two-authorities', exit: 5 });
   const request = accessApi.setAuthority.request({
     body: { ...one.authority, register: { nodes: [], certificates: [], revocations: [] } },
@@ -125,7 +130,13 @@ test("doesn't give a new node a key without confirmation", async () => {
   await using first = await LoneAgent.start({}, 'cp1');
   await using later = await LoneAgent.start({}, 'worker1');
   const run = (agents: ClusterConnection, flags: ConfirmationFlags = {}) =>
-    enrol({ reach: agents, clusterName: 'local', apiServer: undefined, confirmNew: asks(flags), signal: signal() });
+    enrollNodes({
+      connection: agents,
+      clusterName: 'local',
+      apiServer: undefined,
+      confirmNew: asks(flags),
+      signal: signal(),
+    });
   // The first installation needs no confirmation.
   expect((await run(first.connection)).addedNodes).toEqual(['cp1']);
   const refused = await run(both(first, later));
@@ -142,10 +153,10 @@ test("doesn't give a new node a key without confirmation", async () => {
 }, 30_000);
 
 test('replace-ca invalidates old access files and keeps the stores, also after an interrupted attempt', async () => {
-  await using first = await (await LoneAgent.start({}, 'cp1')).enrol();
+  await using first = await (await LoneAgent.start({}, 'cp1')).enroll();
   await using second = await LoneAgent.start({}, 'cp2');
   const connection = both(first, second);
-  await enrol({ reach: connection, clusterName: 'local', apiServer: undefined, signal: signal() });
+  await enrollNodes({ connection, clusterName: 'local', apiServer: undefined, signal: signal() });
   const file = join(work, 'sockets.json');
   const nodes = [first, second].map(({ node, directory }) => ({ name: node, socket: join(directory, 'agent.sock') }));
   writeFileSync(file, JSON.stringify({ formatVersion: 1, cluster: { name: 'local' }, nodes }), { mode: 0o600 });
@@ -184,9 +195,14 @@ describe('an agent that missed a revocation', () => {
   let [first, second]: LoneAgent[] = [];
   let thief: Person;
   beforeAll(async () => {
-    first = await (await LoneAgent.start({}, 'cp1')).enrol();
+    first = await (await LoneAgent.start({}, 'cp1')).enroll();
     second = await LoneAgent.start({}, 'cp2');
-    await enrol({ reach: both(first, second), clusterName: 'local', apiServer: undefined, signal: signal() });
+    await enrollNodes({
+      connection: both(first, second),
+      clusterName: 'local',
+      apiServer: undefined,
+      signal: signal(),
+    });
     thief = await first.person('thief');
     first.process.kill('SIGKILL');
     await once(first.process, 'exit');

@@ -1,8 +1,8 @@
 import { expect, test } from '@jest/globals';
 import * as v from 'valibot';
-import { failureRecord } from '../../core/protocol/messages.ts';
-import { isNoAnswer } from '../../core/protocol/no-answer.ts';
-import { connectionCauseOf, diskCauseInMessage, diskCauseOf } from '../../core/system-errors.ts';
+import { failureRecord } from '../../../core/protocol/messages.ts';
+import { isNoAnswer } from '../../../core/protocol/no-answer.ts';
+import { connectionCauseOf, diskCauseInMessage, diskCauseOf } from '../../../core/errors/system-errors.ts';
 
 test.each([
   ['EROFS', 'open /d: read-only file system', 'read-only'],

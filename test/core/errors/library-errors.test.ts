@@ -4,7 +4,7 @@ import { createServer, type AddressInfo, type Server, type Socket } from 'node:n
 import { connect as connectTls } from 'node:tls';
 import { gunzipSync, gzipSync, zstdDecompressSync } from 'node:zlib';
 import { afterAll, expect, test } from '@jest/globals';
-import { messageOf } from '../../core/failure.ts';
+import { messageOf } from '../../../core/errors/failure.ts';
 
 const servers: Server[] = [];
 afterAll(() => servers.forEach((server) => server.close()));

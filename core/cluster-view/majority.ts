@@ -1,4 +1,4 @@
-import { etcdVersionHasBehavior } from './etcd-versions.ts';
+import { etcdVersionHasBehavior } from '../versions/etcd-versions.ts';
 
 export function quorumSize(voterCount: number): number {
   return Math.floor(voterCount / 2) + 1;

@@ -1,10 +1,10 @@
 import { createHash } from 'node:crypto';
 import { expect, test } from '@jest/globals';
 import * as v from 'valibot';
-import { controlPlaneReport } from '../../core/protocol/control-plane.ts';
-import { etcdProcess, failureRecord } from '../../core/protocol/messages.ts';
-import { redactMessage, redactSetting } from '../../core/redact.ts';
-import { lastWords } from '../plugin/diagnosis/last-words.ts';
+import { controlPlaneReport } from '../../../core/protocol/control-plane.ts';
+import { etcdProcess, failureRecord } from '../../../core/protocol/messages.ts';
+import { redactMessage, redactSetting } from '../../../core/text/redact.ts';
+import { lastWords } from '../../plugin/diagnosis/last-words.ts';
 
 test.each([
   'invalid value "swordfish" for flag -anything: parse error',

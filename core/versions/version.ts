@@ -1,5 +1,5 @@
-import packageFile from '../package.json' with { type: 'json' };
-import { compareNames } from './compare-names.ts';
+import packageFile from '../../package.json' with { type: 'json' };
+import { compareNames } from '../text/compare-names.ts';
 
 /** The version of this program. The plugin and the agent of a release have the same version. */
 export const programVersion: string = packageFile.version;

@@ -1,6 +1,6 @@
 /** What each cause in system-errors.ts means, and what a person can do about it. Pure. */
 import type { AdviceStep } from './advice.ts';
-import { quotedCommand } from './shell.ts';
+import { quotedCommand } from '../text/shell.ts';
 import type { ConnectionCause, DiskCause } from './system-errors.ts';
 
 /** Explanations that complete the message "cannot write to PATH:". */

@@ -1,5 +1,5 @@
 import { afterEach, expect, jest, test } from '@jest/globals';
-import { keepPolling, pollUntil } from '../../core/poll.ts';
+import { keepPolling, pollUntil } from '../../../core/time/poll.ts';
 
 const options = { timeoutMs: 1_000, intervalMs: 1 };
 

@@ -14,7 +14,7 @@ import {
 } from './advice.ts';
 import { explainLibraryError } from './library-errors.ts';
 import type { Reason } from './reasons.ts';
-import { quotedCommand } from './shell.ts';
+import { quotedCommand } from '../text/shell.ts';
 
 /** The documented exit codes of every command. */
 export const exitCode = {

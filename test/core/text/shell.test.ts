@@ -1,6 +1,6 @@
 import { afterEach, expect, test } from '@jest/globals';
-import { adviceText } from '../../core/advice.ts';
-import { quotedCommand, setVariableCommand } from '../../core/shell.ts';
+import { adviceText } from '../../../core/errors/advice.ts';
+import { quotedCommand, setVariableCommand } from '../../../core/text/shell.ts';
 
 const { platform, env } = process;
 const modules = String.raw`C:\Program Files\WindowsPowerShell\Modules`;
