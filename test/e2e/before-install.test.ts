@@ -1,6 +1,6 @@
 /** A new user tries the plugin on a healthy cluster, with only a kubeconfig. */
 import type { ChildProcess } from 'node:child_process';
-import { mkdir, writeFile } from 'node:fs/promises';
+import { mkdir, readdir, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect } from '@jest/globals';
 import { keepPolling, pollUntil } from '../../core/time/poll.ts';
@@ -140,6 +140,7 @@ story('snapshot save sends the named member to a store through this machine', as
     expectCode(ran, 0);
     expect(ran.stderr).toContain('saving from cp2');
     expect(JSON.parse(ran.stdout)).toHaveProperty('verified');
+    expect(await readdir(join(server.files, 'backups'))).toContainEqual(expect.stringMatching(/\.db(?:\.zst)?$/));
   } finally {
     await server.stop();
   }
@@ -184,6 +185,7 @@ story('snapshot save over SSH needs a login on only one node', async () => {
   const ran = await user.plugin(argv, { environment: { PATH: ssh.PATH } });
   expectCode(ran, 0);
   expect(ran.stderr).toContain(`saving from ${leader}`);
+  expect((await readFile(join(user.work, 'ssh.db'))).includes('/registry/configmaps/default/kept')).toBe(true);
 });
 
 story('doctor finds a broken member, and advises SSH if its node starts no pods', async () => {

@@ -161,6 +161,9 @@ describe('doctor', () => {
   testAll(
     'certs renew keeps at least one API server available throughout',
     async () => {
+      const readCertificates = () =>
+        Promise.all(stage.lab.nodes.map(({ name }) => stage.shell(name, `cat ${pki}/etcd/server.crt`)));
+      const old = await readCertificates();
       const answers: boolean[] = [];
       const over = new AbortController();
       const asking = (async () => {
@@ -177,6 +180,7 @@ describe('doctor', () => {
       over.abort();
       await asking;
       done(renewed);
+      for (const certificate of await readCertificates()) expect(old).not.toContain(certificate);
       expect(answers.length).toBeGreaterThan(3);
       expect(answers.filter((answer) => !answer)).toEqual([]);
     },

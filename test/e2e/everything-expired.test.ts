@@ -125,6 +125,7 @@ test(
         return log.includes('automatic renewal: Renewed') || log;
       };
       await until(`the renewal on ${node}`, look, { timeoutMs: 400_000, intervalMs: 3_000 });
+      await stage.shell(node, `openssl x509 -checkend ${300 * 86_400} -in ${pki}/front-proxy-client.crt`);
     }
     done(await stage.plugin(['certs', 'auto', 'off']));
     await expectCured();

@@ -118,8 +118,14 @@ describe.each(externalSetups)('external etcd (%s)', (externalEtcd) => {
   });
 
   storyOnce('replace-ca reaches the etcd machines through SSH', async () => {
+    const readAuthorities = () =>
+      Promise.all(
+        ['cp1', 'etcd1', 'etcd2', 'etcd3'].map((node) => stage.shell(node, 'cat /var/lib/kubectl-etcd/access/ca.crt')),
+      );
+    const old = await readAuthorities();
     const refused = await plugin('access', 'replace-ca', ...consent);
     expect(expectCode(refused, 5).stderr).toContain('replace-ca --ssh root@10.99.0.21');
+    expect(await readAuthorities()).toEqual(old);
     const replaced = await run(
       'access',
       'replace-ca',
@@ -128,6 +134,7 @@ describe.each(externalSetups)('external etcd (%s)', (externalEtcd) => {
       ...consent,
     );
     expect(replaced).toContain('Replaced the CA on cp1, etcd1, etcd2, etcd3');
+    for (const authority of await readAuthorities()) expect(old).not.toContain(authority);
     await expectMembers('etcd1', 'etcd2', 'etcd3');
   });
 

@@ -136,6 +136,7 @@ describe('a node left out of a restore', () => {
   testAll(
     'can be left out of the next restore with --nodes',
     async () => {
+      await restoring.writeLater();
       const ran = await restoring.restore('--nodes', living.join(','), '-o', 'json');
       done(ran);
       await restoring.expectServed();

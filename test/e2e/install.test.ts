@@ -42,6 +42,7 @@ describe('install and uninstall', () => {
       expectCode(ran, 0);
       expect(ran.stdout).toMatch(/^kubernetes-[0-9a-f]{8}: 3 of 3 agents answer\n/);
       for (const node of ['cp1', 'cp2', 'cp3']) {
+        expect(await stage.shell(node, 'systemctl is-active kubectl-etcd-agent')).toBe('active\n');
         expect(ran.stdout).toMatch(
           new RegExp(
             `^${node} +${programVersion}\\+\\d+\\.\\w+ +${node}, static-pod, /etc/kubernetes/manifests/etcd\\.yaml$`,

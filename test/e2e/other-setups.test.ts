@@ -144,6 +144,8 @@ describe('three nodes with non-standard setups', () => {
     'rejoins cp3',
     async () => {
       done(await past('member', 'rejoin', 'cp3', ...consent));
+      const kept = await stage.lab.etcdctl('cp3', ['get', '/registry/configmaps/', '--prefix', '--keys-only']);
+      expect(kept.stdout).toContain('/restore-before/kept');
       await restoring.expectServed();
     },
     caseMs,

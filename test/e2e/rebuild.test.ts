@@ -139,7 +139,9 @@ describe('rebuild', () => {
   const expectServed = async (address: string) => {
     const kubectl = (...argv: string[]) => stage.kubectl('--server', `https://${address}:6443`, ...argv);
     expect(await kubectl('get', 'secret', 'sealed', '-o', 'jsonpath={.data.word}')).toBe('c3dvcmRmaXNo');
-    expect(await kubectl(`--token=${token}`, 'get', 'namespaces', '-o', 'name')).toContain('kube-system');
+    // With the administrator's kubeconfig, its certificate would be accepted in place of a bad token.
+    const onlyToken = ['--kubeconfig=/dev/null', '--insecure-skip-tls-verify', `--token=${token}`];
+    expect(await kubectl(...onlyToken, 'get', 'namespaces', '-o', 'name')).toContain('kube-system');
     const { document } = await stage.status(['--access', stage.accessFile]);
     expect(document.members.map(({ status }) => status)).toEqual(['healthy', 'healthy', 'healthy']);
     expect((await plugin('schedule', 'status', '--access', stage.accessFile)).stdout).toMatch(

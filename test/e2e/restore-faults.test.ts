@@ -41,11 +41,13 @@ describe('a restore', () => {
   const killAgents = (...nodes: readonly string[]) =>
     Promise.all(nodes.map((node) => stage.shell(node, `pkill -9 -f '${agentProgram}'`)));
   const refused = async (snapshot: string, reason: RegExp) => {
+    const pids = await restoring.etcdPids();
     const ran = await stage.plugin(['restore', snapshot, ...consent]);
     expect({ stderr: ran.stderr, code: ran.code }).toEqual({
       stderr: expect.stringMatching(reason) as unknown,
       code: 5,
     });
+    expect(await restoring.etcdPids()).toEqual(pids);
     await restoring.expectWell();
   };
 
@@ -94,6 +96,7 @@ describe('a restore', () => {
   test(
     'refuses an expired etcd or API server certificate, naming node and file, and stops nothing',
     async () => {
+      const pids = await restoring.etcdPids();
       for (const path of ['/etc/kubernetes/pki/etcd/peer.crt', '/etc/kubernetes/pki/apiserver.crt']) {
         const content = await expiredCertificate(stage, { node: 'cp2', path });
         await using _ = await replaced(stage, { node: 'cp2', path, content });
@@ -103,6 +106,7 @@ describe('a restore', () => {
           new RegExp(`certificate ${path} has expired, so nothing can start with it\\n +node +cp2`),
         );
       }
+      expect(await restoring.etcdPids()).toEqual(pids);
       await restoring.expectWell();
     },
     caseMs,

@@ -38,6 +38,7 @@ describe('restore', () => {
       const kept = await stage.plugin(['kept', 'list']);
       for (const node of restoring.nodes) {
         expect(kept.stdout).toMatch(new RegExp(`^${node} +${report.operation} +old data`, 'm'));
+        expect(await stage.shell(node, 'grep -rl restore-later /var/lib/etcd* || true')).toContain(report.operation);
       }
     },
     caseMs,
@@ -125,6 +126,7 @@ describe('restore', () => {
   testAll(
     'refuses a corrupt or truncated snapshot, a wrong cluster name or missing consent, and stops nothing',
     async () => {
+      const pids = await restoring.etcdPids();
       const bytes = readFileSync(restoring.snapshot);
       const flipped = Buffer.from(bytes);
       flipped[20_000] = (flipped[20_000] ?? 0) ^ 1;
@@ -144,6 +146,7 @@ describe('restore', () => {
       expect((await stage.plugin(['restore', restoring.snapshot])).stderr).toMatch(
         /cannot ask for confirmation: no terminal/,
       );
+      expect(await restoring.etcdPids()).toEqual(pids);
       await restoring.expectWell();
     },
     caseMs,

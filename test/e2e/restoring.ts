@@ -92,6 +92,11 @@ export class Restoring {
     expect(await this.openOperation()).toBe('');
   }
 
+  /** Returns the process IDs of all members, which change if anything is stopped. */
+  etcdPids(): Promise<string[]> {
+    return Promise.all(this.nodes.map((node) => this.stage.shell(node, 'pidof etcd')));
+  }
+
   async manifestsOn(node: string): Promise<string> {
     return (await this.stage.shell(node, 'ls -A /etc/kubernetes/manifests')).trim().split('\n').join(' ');
   }

@@ -47,6 +47,12 @@ async function followTutorial(...steps: number[]): Promise<void> {
   }
 }
 
+async function cleanUp(): Promise<void> {
+  await followTutorial(5);
+  const ours = '/etc/systemd/system/kubectl-etcd-agent.service /var/lib/etcd-kubectl-etcd/*/member';
+  for (const { name } of stage.lab.nodes) expect(await stage.shell(name, `ls -d ${ours} 2> /dev/null; true`)).toBe('');
+}
+
 /** Runs a command in the container that our advice names. kind sets KUBECONFIG there. */
 async function runAsAdvised(screen: string, command: string): Promise<string> {
   const [, node = ''] = /docker exec -it (\S+) kubectl-etcd /.exec(screen) ?? [];
@@ -56,9 +62,14 @@ async function runAsAdvised(screen: string, command: string): Promise<string> {
 
 function maintenanceStories(): void {
   story('defragments', async () => {
+    // Defragmentation writes a new file.
+    const readFiles = () =>
+      Promise.all(stage.lab.nodes.map(({ name }) => stage.shell(name, 'stat -c %i:%w /var/lib/etcd/member/snap/db')));
+    const old = await readFiles();
     const screen = await laptop.run(`defrag ${stage.lab.nodes.map(({ name }) => name).join(' ')}`);
     for (const { name } of stage.lab.nodes) expect(screen).toMatch(new RegExp(`${name}: .*, was `));
     expect(screen).not.toContain('Ctrl-C cannot');
+    for (const file of await readFiles()) expect(old).not.toContain(file);
   });
 
   story('changes a setting', async () => {
@@ -100,9 +111,10 @@ describe('one node', () => {
     await stage.shell('cp1', 'while ss -Hltn sport = 6443 | grep -q .; do sleep 1; done');
     expect(await laptop.run('status', 1)).toContain('docker exec -it cp1 kubectl-etcd doctor');
     await runAsAdvised(await laptop.run('config repair cp1', 1), 'config repair cp1');
+    await stage.shell('cp1', 'test -e /etc/kubernetes/manifests/kube-apiserver.yaml && pidof kube-apiserver');
   });
 
-  story('cleans up as the tutorial says', () => followTutorial(5));
+  story('cleans up as the tutorial says', cleanUp);
 });
 
 describe('three nodes', () => {
@@ -114,8 +126,14 @@ describe('three nodes', () => {
   maintenanceStories();
 
   story('moves the leader, and rejoins a member', async () => {
+    // The endpoint, its member's ID, and more. The first flag says whether the member leads.
+    const readStatus = async () => (await stage.lab.etcdctl('cp2', ['endpoint', 'status'])).stdout.split(', ');
     await laptop.run('member move-leader cp2');
+    const [, oldId, ...fields] = await readStatus();
+    expect(fields.find((field) => field === 'true' || field === 'false')).toBe('true');
     expect(await laptop.run('member rejoin cp2')).toContain('Rejoined in');
+    const [, newId = oldId] = await readStatus();
+    expect(newId).not.toBe(oldId);
   });
 
   story('refuses to remove the only API server that the kubeconfig leads to', async () => {
@@ -135,5 +153,5 @@ describe('three nodes', () => {
     expect(await countMembers()).toBe(3);
   });
 
-  story('cleans up as the tutorial says', () => followTutorial(5));
+  story('cleans up as the tutorial says', cleanUp);
 });

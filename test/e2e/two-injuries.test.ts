@@ -116,7 +116,9 @@ testAll(
       `${saveBackup}; mkdir ${dropIns}; printf '[Service]\\nKillSignal=SIGURG\\nTimeoutStopSec=infinity\\n' > ${dropIns}/hang.conf`,
     );
     await user.shell('cp1', `${becomesUnit} && systemctl start etcd`);
+    const pid = await user.shell('cp1', 'pidof etcd');
     expect(await type(user, 'restore', '/var/backups/etcd.db', ...confirmed)).toContain('exit code 0');
+    expect(await user.shell('cp1', 'pidof etcd')).not.toBe(pid);
     await expectKubectlWorks(user);
   },
   storyMs,

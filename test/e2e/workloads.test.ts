@@ -1,5 +1,5 @@
 /** After a restore or a recovery, the workloads on a worker must work once the printed advice is followed. */
-import { afterAll, beforeAll } from '@jest/globals';
+import { afterAll, beforeAll, expect } from '@jest/globals';
 import { done } from '../support/local/expect-code.ts';
 import { everything, testAll } from '../support/local/tier.ts';
 import { openRebuilding, type Rebuilding } from './rebuilding.ts';
@@ -15,9 +15,11 @@ testAll(
   'workloads work after a restore',
   async () => {
     done(await story.plugin('snapshot', 'save', 'before.db'));
+    await story.kubectl('create configmap later');
     // The worker sees changes that the restore then reverts.
     await story.untilWorkloadsWork();
     done(await story.plugin('restore', 'before.db', ...consent));
+    expect(await story.kubectl('get configmaps -o name')).not.toContain('later');
     await story.untilWorkloadsWork();
   },
   2 * caseMs,
