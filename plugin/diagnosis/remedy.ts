@@ -51,3 +51,7 @@ export function sortByDataLoss<Item extends Pick<Remedy, 'loses' | 'keepsRevisio
     ...lossyRemedies.toSorted((a, b) => (b.keepsRevision ?? 0) - (a.keepsRevision ?? 0)),
   ];
 }
+
+export function isSameRepair(first: Remedy, second: Remedy): boolean {
+  return formatRemedyCommand(first) === formatRemedyCommand(second);
+}

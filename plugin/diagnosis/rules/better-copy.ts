@@ -24,14 +24,14 @@ export const keysDeletedRule: Rule = (cluster) => {
   if (best === undefined || repair?.kind !== 'salvage') return [];
   const { revision, folders } = best.deletion;
   const kinds = folders.map((folder) => kindNames[folder] ?? folder);
-  const kindsText = `${kinds.slice(0, maxNamedKinds).join(', ')}${kinds.length > maxNamedKinds ? ' and more' : ''}`;
+  const namedKinds = [...kinds.slice(0, maxNamedKinds), ...(kinds.length > maxNamedKinds ? ['more'] : [])];
   const file = `deleted-${formatFileTimestamp(new Date(cluster.nowMs))}.db`;
   const loses = `everything written since revision ${revision - 1}`;
   const deadline = 'the next compaction erases that history, usually within 5 to 10 minutes';
   return {
     severity: 'critical',
     rule: 'keys-deleted',
-    what: `all ${kindsText} were deleted directly in etcd, at revision ${revision}`,
+    what: `all ${new Intl.ListFormat('en-GB').format(namedKinds)} were deleted directly in etcd, at revision ${revision}`,
     where: cluster.respondingNodes.map(({ name }) => name),
     evidence: [best.text, deadline],
     cautions: [best.text, deadline],

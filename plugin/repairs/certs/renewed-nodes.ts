@@ -296,7 +296,7 @@ function namesToAdd(file: string, details: ReachableNode['details'], profile: Ke
     .flatMap(({ role, facts }) => [
       ...(facts?.notCovered ?? []),
       ...(role === 'etcd-server' ? [findRejectedHost(details) ?? []].flat() : []),
-      // A certificate without any name has none to copy, so it gets kubeadm's. Scripts and probes dial those too.
+      // If the old certificate has no SANs, add kubeadm's default ones, which scripts and probes connect to.
       ...(facts?.names.length === 0 && (facts.notCovered ?? []).length > 0
         ? [...profile.dnsNames, ...profile.ipAddresses]
         : []),

@@ -77,6 +77,25 @@ describe('a data directory that is newer than the served one', () => {
     // Nothing has shown yet that only root can write to the folder.
     expect(remedies).toEqual([]);
   });
+
+  test.each([
+    ['an hour ago', inDays(-1 / 24), false, ['salvage']],
+    ['13 hours ago', inDays(-13 / 24), false, []],
+    ['an hour ago, and others can write to it', inDays(-1 / 24), true, []],
+  ])('is restored by --fix only if it is recent and private: written %s', (_, writtenAt, isOpenToOthers, kinds) => {
+    const cluster = clusterWith({ laterFolders: [branch(8, 400, { ...other, writtenAt })] });
+    const backup = {
+      kind: 'data-directory' as const,
+      path: other.folder,
+      sizeBytes: 1,
+      modifiedAt: writtenAt,
+      verdict: { state: 'intact' as const, revision: 400, clusterUid: uid },
+      isOpenToOthers,
+    };
+    const foundBackups = { nodes: [{ node: 'cp1', backups: [backup] }], clusterUids: [uid] };
+    const { remedies = [] } = found({ ...cluster, foundBackups }, 'data-stale');
+    expect(remedies.map(({ kind }) => kind)).toEqual(kinds);
+  });
 });
 
 test.each([
@@ -102,7 +121,7 @@ describe('a mass deletion', () => {
     const cluster = clusterWith({ deletion }, 150, { uid: 'recreated', createdAt: inDays(0) });
     expect(rulesIn(cluster).filter((line) => !line.startsWith('info'))).toEqual(['critical keys-deleted cp1,cp2,cp3']);
     expect(found(cluster, 'keys-deleted')).toMatchObject({
-      what: 'all namespaces, nodes, clusterroles were deleted directly in etcd, at revision 130',
+      what: 'all namespaces, nodes and clusterroles were deleted directly in etcd, at revision 130',
       commands: [
         expect.stringContaining('snapshot save --node cp1 deleted-20261121T100000Z.db'),
         expect.stringContaining('salvage deleted-20261121T100000Z.db --restore --revision 129'),

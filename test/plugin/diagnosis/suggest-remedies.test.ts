@@ -176,7 +176,7 @@ test('does not start a member that keeps exiting with an error about its data, a
   expect(JSON.stringify(finding)).not.toMatch(/no fault|have their data/);
 });
 
-test('proposes the same remedies whatever else a single exit of etcd has logged', () => {
+test('the remedies do not depend on the logged error if etcd has exited only once', () => {
   const kinds: ((at: number) => Node)[] = [() => well, () => off, sound, damaged, wiped, setBack, replaced];
   const anyNode = fc.tuple(
     fc.constantFrom(...kinds),

@@ -107,6 +107,30 @@ describe('the last check before a running member is replaced', () => {
   });
 });
 
+test('a restore is called off if data has appeared on a node since the diagnosis', async () => {
+  const findings = [findingWith({ kind: 'restore', snapshot: 'latest', because })];
+  const withoutData = [0, 1, 2].map((at) => node(at, 'stopped', copy(at, { 2: 10 })));
+  const diagnoses = [withoutData, withoutData.with(1, node(1, 'stopped', copy(1, { 2: 50 })))].map((nodes) => ({
+    inspection: inspectionOf(nodes),
+    findings,
+  }));
+  let hasRestored = false;
+  const given = fixing({
+    run: async ({ kind }, _cluster, { recheck }) => {
+      await recheck?.([]);
+      hasRestored ||= kind === 'restore';
+      return exitCode.done;
+    },
+  });
+  const healthy = {
+    inspection: inspectionOf([0, 1, 2].map((at) => node(at, 'serves', copy(at, { 2: 50 })))),
+    findings: [],
+  };
+  await applyRemedies({ ...given, inspectAndDiagnose: () => Promise.resolve(diagnoses.shift() ?? healthy) });
+  expect(hasRestored).toBe(false);
+  expect(given.said()).toContain('there is data on cp2 now');
+});
+
 test.each([
   [90, 90, 'revision 90'],
   [80, 90, 'about revision 90'],
