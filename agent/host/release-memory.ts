@@ -1,4 +1,4 @@
-/** Gives memory back to the node after heavy work. Neither V8 nor the C library does that reliably in an idle process. */
+/** Gives memory back to the node after heavy work. V8 doesn't do that reliably in an idle process. */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { scaledDelayMs } from '../../core/time/time-scale.ts';
 
@@ -35,7 +35,6 @@ export async function releaseMemoryWhenIdle(signal: AbortSignal): Promise<void> 
       continue;
     }
     collectGarbage();
-    trimNativeHeap();
     baselineBytes = process.memoryUsage.rss();
     intervalsSinceRelease = 0;
   }
@@ -51,23 +50,4 @@ function collectGarbage(): void {
   // Use `last-resort`, the only flavor of garbage collection that also unmaps V8's empty pages.
   process.getBuiltinModule('node:vm').runInNewContext("gc({ type: 'major', flavor: 'last-resort' })");
   setFlagsFromString('--no-expose-gc');
-}
-
-/**
- * Calls glibc's malloc_trim. On its own, glibc shrinks its heap only from the top, so one small allocation there keeps
- * about 40 MB of freed buffers resident.
- *
- * Node 24 has no foreign function interface, and a native add-on would have to be built for every platform. But SQLite's
- * extension loader calls a named function of a library. malloc_trim takes the loader's first argument, a pointer, as the
- * number of bytes to keep at the top, and never dereferences it.
- */
-function trimNativeHeap(): void {
-  try {
-    using database = new (process.getBuiltinModule('node:sqlite').DatabaseSync)(':memory:', { allowExtension: true });
-    const loader: { loadExtension: (library: string, entryPoint: string) => void } = database;
-    loader.loadExtension('libc.so.6', 'malloc_trim');
-  } catch {
-    // Errors are expected. malloc_trim returns 1 if it has released memory, which SQLite treats as an error, and C
-    // libraries other than glibc don't have the function.
-  }
 }
