@@ -35,6 +35,11 @@ export function withStartLimitReset(units: string | readonly string[], command: 
   return `${nodeCommand`systemctl reset-failed ${units}`}; ${command}`;
 }
 
+/** Advise this wherever a kubelet must be restarted. */
+export function restartKubeletCommand(): string {
+  return withStartLimitReset('kubelet', 'systemctl restart kubelet');
+}
+
 /** The command that sets an environment variable in the user's shell. */
 export function setVariableCommand(name: string, value: string): string {
   return {

@@ -7,7 +7,7 @@ import { formatFailureSummary } from '../../core/errors/failure.ts';
 import { recordedAdvice } from '../../core/protocol/failure-record.ts';
 import type { NodeDetails } from '../../core/protocol/inspection.ts';
 import { etcdAuthHint } from '../../core/protocol/auth-required.ts';
-import { quotedCommand } from '../../core/text/shell.ts';
+import { quotedCommand, withStartLimitReset } from '../../core/text/shell.ts';
 import { diskCauseTexts } from '../../core/errors/system-advice.ts';
 import { isOutOfSpace } from '../../core/errors/system-errors.ts';
 import { findRejectedHost } from '../cluster/certificate-problems.ts';
@@ -215,7 +215,12 @@ export function stoppedMemberRepairAdvice(node: string, diagnosis: StoppedMember
       return [
         { args: ['logs', node] },
         ...(etcd?.host === 'systemd'
-          ? [{ on: node, run: quotedCommand`systemctl status ${unit}; systemctl start ${unit}` }]
+          ? [
+              {
+                on: node,
+                run: `${quotedCommand`systemctl status ${unit}`}; ${withStartLimitReset(unit, quotedCommand`systemctl start ${unit}`)}`,
+              },
+            ]
           : []),
         ...(etcd?.host === 'static-pod'
           ? [{ intent: 'read-kubelet-log', on: node, run: 'journalctl -u kubelet -n 50' } as const]

@@ -1,5 +1,5 @@
 import { advise } from '../../core/errors/failure.ts';
-import { quotedCommand } from '../../core/text/shell.ts';
+import { quotedCommand, restartKubeletCommand } from '../../core/text/shell.ts';
 import {
   allServers,
   snapshotRecoveryInstructions,
@@ -104,9 +104,9 @@ function restoreSteps(folder: string, context: GuideContext): Instruction[] {
       on: serverNamesOf(allServers(context)),
       run: [
         `crictl stop $(crictl ps -q --name '^kube-(apiserver|controller-manager|scheduler)$')`,
-        'systemctl restart kubelet',
+        restartKubeletCommand(),
       ],
-      expect: 'kubectl get nodes: all are Ready, after systemctl restart kubelet on the other nodes too',
+      expect: 'kubectl get nodes: all are Ready, once you have restarted the kubelets of the other nodes too',
     },
   ];
 }

@@ -127,7 +127,10 @@ story(clusterMishaps.renamed.symptom, 'afterwards', async (arrival) => {
   );
   const said = await untilNamed(user, /its kubelet now calls it other/);
   // The lab's nodes have no D-Bus.
-  await user.shell('cp1', commandIn(said, 'hostnamectl').replace('hostnamectl set-hostname', 'hostname'));
+  await user.shell(
+    'cp1',
+    commandIn(said, 'systemctl reset-failed kubelet; hostnamectl').replace('hostnamectl set-hostname', 'hostname'),
+  );
   await untilNamed(user, /^(?![^]*now calls it)/);
   await fix(user);
   await expectKubectlWorks(user);

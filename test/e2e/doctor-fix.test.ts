@@ -12,7 +12,7 @@ import { everything, testAll } from '../support/local/tier.ts';
 import { becomesUnit, variables } from './as-unit.ts';
 import { expiredCertificate } from './expired-certificate.ts';
 import { labOf, discardLabOf, replaced } from './injuries.ts';
-import { clusterName, openStage, wholeLab, type Stage } from './stage.ts';
+import { clusterName, openStage, type Stage } from './stage.ts';
 
 const caseMs = 480_000;
 const consent = ['--yes', '--cluster-name', clusterName];
@@ -20,7 +20,7 @@ const manifest = '/etc/kubernetes/manifests/etcd.yaml';
 const mib = 1024 ** 2;
 /**
  * A controller exits when it loses its lease. Whether `--fix` must then end its back-off would depend on how long
- * etcd was down in this case and in earlier ones.
+ * etcd was down in this case and in earlier ones. So one case covers that, and later ones turn leader election off.
  */
 const disableLeaderElection = `cd /etc/kubernetes/manifests
   for file in kube-controller-manager.yaml kube-scheduler.yaml; do
@@ -33,7 +33,6 @@ let countBefore: number;
 beforeAll(async () => {
   if (!everything) return;
   countBefore = await labOf(1);
-  done(await (await wholeLab()).on('cp1', ['sh', '-ec', disableLeaderElection]));
   stage = await openStage();
 }, caseMs);
 afterAll(async () => {
@@ -112,8 +111,29 @@ testAll(
 );
 
 testAll(
+  'doctor --fix restarts an etcd that has hung until the controllers lost their leases, and they lead again',
+  async () => {
+    const controllers = ['kube-controller-manager', 'kube-scheduler'];
+    const pids = (await onNode(`pidof ${controllers.join(' ')}`)).trim().split(' ');
+    expect(pids).toHaveLength(2);
+    await onNode('kill -STOP $(pidof etcd)');
+    await onNode(`for pid in ${pids.join(' ')}; do while [ -e /proc/$pid ]; do sleep 0.5; done; done`);
+    expect(await fix()).toContain('member start cp1');
+    for (const name of controllers) {
+      const renewedAt = () => stage.kubectl('get', 'lease', name, '-n', 'kube-system', '-o=jsonpath={.spec.renewTime}');
+      const before = await renewedAt();
+      await until(`${name} to renew its lease`, async () => (await renewedAt()) !== before || before, {
+        timeoutMs: 90_000,
+      });
+    }
+  },
+  caseMs,
+);
+
+testAll(
   'config set edits the manifest and kubeadm-config',
   async () => {
+    await onNode(`set -e; ${disableLeaderElection}`);
     done(await set('quota=16MiB', 'initial-cluster-state=existing'));
     expect(await onNode(`cat ${manifest}`)).toContain(`--quota-backend-bytes=${16 * mib}`);
     expect(await kubeadmConfig()).toMatch(/name: initial-cluster-state\s+value: "?existing/);

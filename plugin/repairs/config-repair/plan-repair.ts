@@ -20,7 +20,7 @@ import {
 } from '../../../core/protocol/control-plane.ts';
 import { leaderRoles } from '../../../core/protocol/kubernetes-health.ts';
 import type { Reason } from '../../../core/errors/reasons.ts';
-import { withStartLimitReset } from '../../../core/text/shell.ts';
+import { restartKubeletCommand } from '../../../core/text/shell.ts';
 import { isStarting, componentDisplayName } from '../../cluster/control-plane.ts';
 import { withPreconditions, sameMemberAssumptions } from '../../operation/assumptions.ts';
 import {
@@ -387,7 +387,7 @@ function pendingEditRefusals({ targetState: { node }, report, component }: Repai
       node,
       what: 'the kubelet would restart or stop the running etcd',
       why: "etcd's manifest has been edited or moved since etcd started",
-      next: advise`on ${node}, check etcd's manifest; if it is as you want it, start the kubelet yourself:\n$ ${withStartLimitReset('kubelet', 'systemctl restart kubelet')}`,
+      next: advise`on ${node}, check etcd's manifest; if it is as you want it, start the kubelet yourself:\n$ ${restartKubeletCommand()}`,
     }),
   ];
 }

@@ -13,6 +13,7 @@ import { newestVersion } from '../../../core/kubernetes/release.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import { isApiServer } from '../../../core/operation/workload.ts';
+import { restartKubeletCommand } from '../../../core/text/shell.ts';
 import { formatResourceCount, listRbacRevivedByRestore } from '../../compare/data-loss-lines.ts';
 import { agentNamespace } from '../../connect/kubeconfig/cluster.ts';
 import type { RestorableNode } from './restorable-node.ts';
@@ -150,7 +151,7 @@ function lostNodeFollowUps(
   return [
     ...[...nameBatches.values()].map((batch) => ({
       what: `${batch.join(', ')} joined after this snapshot, and will not register again without a restart`,
-      next: advise`on each of them: $ systemctl restart kubelet`,
+      next: advise`on each of them: $ ${restartKubeletCommand()}`,
     })),
     ...relabelFollowUps(
       names.filter((name) => controlPlaneNodes.includes(name)),

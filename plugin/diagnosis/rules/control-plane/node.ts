@@ -4,7 +4,7 @@ import type { Advice, AdviceStep } from '../../../../core/errors/advice.ts';
 import { formerMemberOn, hasReplacedMember } from '../../../../core/cluster-view/bare-machines.ts';
 import { replacesClusterData } from '../../../../core/operation/kinds.ts';
 import { defaultDataDir } from '../../../../core/protocol/node-data.ts';
-import { quotedCommand } from '../../../../core/text/shell.ts';
+import { quotedCommand, withStartLimitReset } from '../../../../core/text/shell.ts';
 import { hostOf } from '../../../../core/network/url.ts';
 import { type Cluster, reachableNodes, type ReachableNode } from '../../../cluster/cluster.ts';
 import { hasReadyApiServer } from '../../../cluster/control-plane.ts';
@@ -31,7 +31,10 @@ export const nodeRenamedRule: Rule = (cluster) =>
             {
               on: name,
               note: "restore the old host name, which restarts the node's control plane",
-              run: quotedCommand`hostnamectl set-hostname ${name} && systemctl restart kubelet`,
+              run: withStartLimitReset(
+                'kubelet',
+                quotedCommand`hostnamectl set-hostname ${name} && systemctl restart kubelet`,
+              ),
             },
           ],
         },

@@ -2,7 +2,7 @@
 import { posix } from 'node:path';
 import { type Advice, type AdviceStep, kubeadmPhaseStep } from '../../../../core/errors/advice.ts';
 import { isUnstable, type Component, type ComponentFault } from '../../../../core/protocol/control-plane.ts';
-import { quotedCommand, withStartLimitReset } from '../../../../core/text/shell.ts';
+import { quotedCommand, restartKubeletCommand, withStartLimitReset } from '../../../../core/text/shell.ts';
 import { diskAdvice } from '../../../../core/errors/system-advice.ts';
 import { isStarting } from '../../../cluster/control-plane.ts';
 import { rejectsAnonymousProbes } from '../../../repairs/config-repair/explain-history.ts';
@@ -137,7 +137,7 @@ function stepsForFault(fault: ComponentFault, node: string, component: Component
         {
           on: node,
           note: `correct staticPodPath in ${fault.file}, and restart the kubelet`,
-          run: 'systemctl restart kubelet',
+          run: restartKubeletCommand(),
         },
       ];
     case 'file-invalid':

@@ -10,7 +10,7 @@ import {
   type Leader,
   type SilentKubelet,
 } from '../../../../core/protocol/kubernetes-health.ts';
-import { quotedCommand, withStartLimitReset } from '../../../../core/text/shell.ts';
+import { quotedCommand, restartKubeletCommand } from '../../../../core/text/shell.ts';
 import { reachableNodes, type ReachableNode, type Cluster } from '../../../cluster/cluster.ts';
 import { componentDisplayName, hasReadyApiServer } from '../../../cluster/control-plane.ts';
 import { formatAge } from '../../../report/units.ts';
@@ -265,11 +265,7 @@ function silentKubeletsFinding(unsortedKubelets: readonly SilentKubelet[]): Find
       .map(({ node, silentSeconds }) => `${node} last reported ${formatAge(silentSeconds * 1000)} ago`),
     commands: [
       { intent: 'read-kubelet-log', on: targetNode, run: 'journalctl -u kubelet -n 30' },
-      {
-        when: 'if the log shows no cause',
-        on: targetNode,
-        run: withStartLimitReset('kubelet', 'systemctl restart kubelet'),
-      },
+      { when: 'if the log shows no cause', on: targetNode, run: restartKubeletCommand() },
       ...removalSteps,
     ],
   };

@@ -6,7 +6,7 @@ import { withCondition, type Advice, kubeadmPhaseStep } from '../../../../core/e
 import { grants, parseRequest, type Grant } from '../../../../core/kubernetes/grants.ts';
 import type { Component, ComponentRole } from '../../../../core/protocol/control-plane.ts';
 import type { KubernetesProblem, ProblemOf } from '../../../../core/protocol/kubernetes-health.ts';
-import { quotedCommand } from '../../../../core/text/shell.ts';
+import { quotedCommand, restartKubeletCommand } from '../../../../core/text/shell.ts';
 import { hostAndPort } from '../../../../core/network/url.ts';
 import { reachableNode, reachableNodes, type Cluster, type ReachableNode } from '../../../cluster/cluster.ts';
 import { componentDisplayName } from '../../../cluster/control-plane.ts';
@@ -335,11 +335,7 @@ function nodeFinding({ trouble: problemKind, why }: ProblemOf<'node'>, nodeName:
     rule: 'node-unregistered',
     what: `${nodeName} runs a control plane, but is not registered as a Node`,
     commands: [
-      {
-        on: nodeName,
-        note: 'restart the kubelet, which registers only when it starts',
-        run: 'systemctl restart kubelet',
-      },
+      { on: nodeName, note: 'restart the kubelet, which registers only when it starts', run: restartKubeletCommand() },
       {
         on: nodeName,
         run: quotedCommand`kubectl ${kubeconfigFlag('admin')} label node ${nodeName} ${`${controlPlaneLabel}=`}`,

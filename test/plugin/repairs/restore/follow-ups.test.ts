@@ -29,7 +29,9 @@ function joinedSince(...nodes: string[]) {
 
 test('advises a kubelet restart for workers that joined later', () => {
   expect(joinedSince()).toEqual([]);
-  expect(asText(joinedSince('worker-8'))).toMatchObject([{ next: 'on each of them: systemctl restart kubelet' }]);
+  expect(asText(joinedSince('worker-8'))).toMatchObject([
+    { next: 'on each of them: systemctl reset-failed kubelet; systemctl restart kubelet' },
+  ]);
 });
 
 test('advises restoring the label and taint of a control-plane node', () => {
