@@ -1,12 +1,12 @@
 import { createPrivateKey, X509Certificate } from 'node:crypto';
-import { readFile, rename } from 'node:fs/promises';
+import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import * as v from 'valibot';
 import type { CertificateAndKey } from '../../core/access/certificates.ts';
 import { emptyRegistry, agentRegistry, type AgentRegistry } from '../../core/access/register.ts';
 import { advise, Failure, messageOf, systemErrorCode } from '../../core/errors/failure.ts';
 import { decodeJson } from '../../core/protocol/decode.ts';
-import { writeDurably } from '../host/fs/durable.ts';
+import { writeDurably, renameDurably } from '../../core/files/durable.ts';
 
 /**
  * The state on the node's disk: the CA with its key (kubeadm keeps its CA the same way) and the registry. Never stored
@@ -88,7 +88,7 @@ export class AccessStateStore {
     if (nextKey === undefined || !x509.checkPrivateKey(createPrivateKey(nextKey))) {
       return await this.#readText(fileNames.key);
     }
-    await rename(join(this.#directory, fileNames.nextKey), join(this.#directory, fileNames.key));
+    await renameDurably(join(this.#directory, fileNames.nextKey), join(this.#directory, fileNames.key));
     return nextKey;
   }
 

@@ -1,10 +1,11 @@
-import { copyFile, mkdir, readFile, rename, rm, stat, writeFile } from 'node:fs/promises';
+import { copyFile, mkdir, readFile, rm, stat, writeFile } from 'node:fs/promises';
 import { join, posix } from 'node:path';
 import { advise, Failure } from '../../core/errors/failure.ts';
 import { SerialQueue } from '../../core/async/serial-queue.ts';
+import { syncAndRename } from '../../core/files/durable.ts';
 import type { EtcdOptions } from '../config-files/flags.ts';
 import { findContainerByProgram } from '../config-files/static-manifest.ts';
-import { pathExists, fsyncPath } from '../host/fs/durable.ts';
+import { pathExists } from '../host/fs/paths.ts';
 import type { HostNode } from '../host/fs/root.ts';
 import { listAllPids, pidsOfUnit, readProcStrings } from '../host/proc.ts';
 import { readContainerState } from '../runtime/etcd-container.ts';
@@ -88,8 +89,7 @@ async function copyIfChanged(executable: string, folder: string): Promise<void> 
   await mkdir(folder, { recursive: true, mode: 0o700 });
   try {
     await copyFile(executable, partialFile);
-    await fsyncPath(partialFile);
-    await rename(partialFile, join(folder, programName));
+    await syncAndRename(partialFile, join(folder, programName));
     await writeFile(stampFile, stamp);
   } finally {
     await rm(partialFile, { force: true });

@@ -23,8 +23,8 @@ import {
 import type { BackupLineage, SnapshotManifest } from '../../core/snapshot/manifest.ts';
 import { clockSkewToleranceMs } from '../../core/snapshot/taken-at.ts';
 import type { Store } from '../../core/store/store.ts';
+import { writeDurably } from '../../core/files/durable.ts';
 import type { InstallationClient } from '../access/installation.ts';
-import { writeDurably } from '../host/fs/durable.ts';
 
 const savedHistorySchema = v.object({
   ...backupHistory.entries,

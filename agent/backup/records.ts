@@ -1,4 +1,4 @@
-import { mkdir, open, readFile, rename } from 'node:fs/promises';
+import { mkdir, readFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import * as v from 'valibot';
 import { lastAttempt, nextAttempt, type RecurringWork } from '../../core/backup/held-back.ts';
@@ -15,6 +15,7 @@ import { formatFailureSummary, fallbackOn } from '../../core/errors/failure.ts';
 import { SerialQueue } from '../../core/async/serial-queue.ts';
 import { parseBackupFileName } from '../../core/snapshot/store-names.ts';
 import { isInFuture } from '../../core/snapshot/taken-at.ts';
+import { replaceFile, appendDurably, syncDirectory } from '../../core/files/durable.ts';
 import { PersistentCache } from '../host/fs/persistent-cache.ts';
 
 /** Enough records for half a year of an hourly schedule. At about 600 bytes each, they take a few megabytes. */
@@ -103,19 +104,12 @@ export class BackupRunHistory {
     if (this.#recordsInFile > maxRecords + rewriteMarginRecords) {
       this.#runs = trimRuns(this.#runs);
       this.#recordsInFile = this.#runs.length;
-      const temporaryPath = `${this.#path}.part`;
-      {
-        await using file = await open(temporaryPath, 'w', 0o600);
-        await file.writeFile(this.#runs.map(formatRecordLine).join(''));
-        await file.sync();
-      }
-      await rename(temporaryPath, this.#path);
+      await replaceFile(this.#path, this.#runs.map(formatRecordLine).join(''));
       return;
     }
-    await using file = await open(this.#path, 'a', 0o600);
     // Start with a newline, so that a truncated previous line can't corrupt this one.
-    await file.writeFile(`\n${formatRecordLine(record)}`);
-    await file.sync();
+    await appendDurably(this.#path, `\n${formatRecordLine(record)}`);
+    if (this.#recordsInFile === 1) await syncDirectory(dirname(this.#path));
   }
 }
 

@@ -11,7 +11,7 @@ import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import type { CertificateReport, CertificateRole } from '../../core/protocol/inspection.ts';
 import type { EtcdSetup } from '../../core/protocol/messages.ts';
 import { hostOf } from '../../core/network/url.ts';
-import { pathExists } from '../host/fs/durable.ts';
+import { pathExists } from '../host/fs/paths.ts';
 import type { HostNode, HostFilesystem } from '../host/fs/root.ts';
 import type { TlsFiles } from './options.ts';
 

@@ -12,7 +12,7 @@ import {
 } from '../../core/protocol/control-plane.ts';
 import { apiServerFlagsOf, apiServerUnitOn } from '../api-server/api-server.ts';
 import { containersOf, parseManifest, type Pod, type PodContainer } from '../config-files/static-manifest.ts';
-import { pathExists } from '../host/fs/durable.ts';
+import { pathExists } from '../host/fs/paths.ts';
 import type { HostNode } from '../host/fs/root.ts';
 import { containerdConfigFile, listContainerdFiles } from '../runtime/containerd.ts';
 import { kubeletConfigurationFiles } from '../runtime/kubelet.ts';

@@ -5,7 +5,7 @@
 import { stat } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
-import { isSameFile } from '../host/fs/durable.ts';
+import { isSameFile } from '../host/fs/paths.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 import { readProcStrings } from '../host/proc.ts';
 import { ContainerRuntime } from '../runtime/cri.ts';

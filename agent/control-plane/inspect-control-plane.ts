@@ -15,7 +15,7 @@ import {
 import { defaultDataDir } from '../../core/protocol/node-data.ts';
 import { withLongerStartupProbe } from '../config-files/edit-probe.ts';
 import { isFreshlyRestored } from '../data-dir/member-files.ts';
-import { hasMemberFolder, isSameFile } from '../host/fs/durable.ts';
+import { hasMemberFolder, isSameFile } from '../host/fs/paths.ts';
 import { findFullPodDisks } from '../host/fs/full-disks.ts';
 import type { HostFilesystem, HostNode } from '../host/fs/root.ts';
 import { pathsReadBy } from '../inspect/add-ons.ts';

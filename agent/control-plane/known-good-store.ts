@@ -7,8 +7,8 @@ import * as v from 'valibot';
 import { advise, Failure, systemErrorCode } from '../../core/errors/failure.ts';
 import { previousFileVersion, type PreviousFileVersion } from '../../core/protocol/control-plane.ts';
 import { SerialQueue } from '../../core/async/serial-queue.ts';
+import { writeDurably } from '../../core/files/durable.ts';
 import { withLongerStartupProbe } from '../config-files/edit-probe.ts';
-import { writeDurably } from '../host/fs/durable.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 
 /** Relative to the state directory. */

@@ -12,7 +12,7 @@ import {
 } from '../../core/protocol/control-plane.ts';
 import { apiServerUnitOn, findApiServer } from '../api-server/api-server.ts';
 import { findMissingImage } from '../control/static-pod-control.ts';
-import { hasMemberFolder, pathExists } from '../host/fs/durable.ts';
+import { hasMemberFolder, pathExists } from '../host/fs/paths.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 import { inspectApiServer } from '../inspect/api-server.ts';
 import { findCgroupMismatch } from '../runtime/cgroup-drivers.ts';

@@ -2,7 +2,8 @@
 import { link, readFile } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { decodeYaml, encodeLikeOriginal } from '../../core/files/yaml-encoding.ts';
-import { pathExists, makeFolders, renameDurably, fsyncPath, writeDurably } from '../host/fs/durable.ts';
+import { writeDurably, renameDurably, syncDirectory } from '../../core/files/durable.ts';
+import { pathExists, makeFolders } from '../host/fs/paths.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 
 /** The host paths of a file and of its backup. */
@@ -22,7 +23,7 @@ export async function editFileWithBackup(
   if (!(await pathExists(aside))) {
     await makeFolders(dirname(aside));
     await link(file, aside);
-    await fsyncPath(dirname(aside));
+    await syncDirectory(dirname(aside));
   }
   const original = await readFile(aside);
   await writeDurably(file, encodeLikeOriginal(original, edit(decodeYaml(original))), { permissionsFrom: aside });

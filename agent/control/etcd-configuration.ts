@@ -5,7 +5,7 @@ import { decodeJson } from '../../core/protocol/decode.ts';
 import { setConfigFileOptions } from '../config-files/edit-config-file.ts';
 import { setEnvironmentFileVariables } from '../config-files/edit-environment.ts';
 import { setEtcdFlags, environmentVariableOf } from '../config-files/edit-manifest.ts';
-import { pathExists } from '../host/fs/durable.ts';
+import { pathExists } from '../host/fs/paths.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 import { assertNotDistributionManaged } from '../setups/distributions/installer-of.ts';
 import { etcdProcessSpecSchema, withFlags } from '../setups/process.ts';

@@ -1,6 +1,7 @@
 import { advise, Failure } from '../../core/errors/failure.ts';
 import type { Workload } from '../../core/operation/workload.ts';
-import { pathExists, renameDurably } from '../host/fs/durable.ts';
+import { renameDurably } from '../../core/files/durable.ts';
+import { pathExists } from '../host/fs/paths.ts';
 import { listAllPids } from '../host/proc.ts';
 import { assertNotDistributionManaged } from '../setups/distributions/installer-of.ts';
 import { startUnit } from './start-unit.ts';

@@ -1,11 +1,12 @@
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { open, readdir, readFile, rename, rm } from 'node:fs/promises';
+import { open, readdir, readFile, rm } from 'node:fs/promises';
 import { join, posix } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
 import { Failure, systemErrorCode } from '../../core/errors/failure.ts';
-import { pathExists, writeDurably } from '../host/fs/durable.ts';
+import { writeDurably, replaceFile } from '../../core/files/durable.ts';
+import { pathExists } from '../host/fs/paths.ts';
 import { HostFilesystem } from '../host/fs/root.ts';
 import { readProcessStartTime } from '../host/proc.ts';
 import type { EtcdProcessSpec } from '../setups/process.ts';
@@ -130,13 +131,7 @@ export class ProcessControl implements WorkloadControl {
   }
 
   async #writeSpec(spec: EtcdProcessSpec): Promise<void> {
-    const partialFile = `${this.#specFile}.part`;
-    {
-      await using file = await open(partialFile, 'w');
-      await file.writeFile(JSON.stringify(spec, null, 2));
-      await file.sync();
-    }
-    await rename(partialFile, this.#specFile);
+    await replaceFile(this.#specFile, JSON.stringify(spec, null, 2));
   }
 }
 

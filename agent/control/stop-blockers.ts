@@ -3,7 +3,7 @@ import { posix } from 'node:path';
 import { advise, Failure, messageOf, catchFailure } from '../../core/errors/failure.ts';
 import type { Workload } from '../../core/operation/workload.ts';
 import { withStartLimitReset } from '../../core/text/shell.ts';
-import { pathExists } from '../host/fs/durable.ts';
+import { pathExists } from '../host/fs/paths.ts';
 import type { HostNode } from '../host/fs/root.ts';
 import type { HostCommandRunner } from '../host/host-commands.ts';
 import { ContainerRuntime } from '../runtime/cri.ts';

@@ -2,7 +2,7 @@ import { mkdir, rmdir } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { advise, asFailure, Failure } from '../../core/errors/failure.ts';
 import { systemdNoStartDropIn, type Workload } from '../../core/operation/workload.ts';
-import { removeDurably, writeDurably } from '../host/fs/durable.ts';
+import { writeDurably, removeDurably } from '../../core/files/durable.ts';
 import { restoreOriginal, editFileWithBackup } from './edit-file.ts';
 import type { ControlOptions, ControlDependencies, WorkloadControl } from './workload-control.ts';
 import { startUnit } from './start-unit.ts';

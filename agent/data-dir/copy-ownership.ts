@@ -1,7 +1,8 @@
 import { chmod, lchown, mkdir, readdir, stat } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { asFailure } from '../../core/errors/failure.ts';
-import { isFolder, fsyncPath } from '../host/fs/durable.ts';
+import { syncDirectory } from '../../core/files/durable.ts';
+import { isFolder } from '../host/fs/paths.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 import type { HostCommandRunner } from '../host/host-commands.ts';
 
@@ -18,7 +19,7 @@ export async function makeFolderWithParentOwner(directory: string, root: HostFil
   await mkdir(localPath, { recursive: true, mode: 0o700 });
   for (let folder = localPath; folder !== ancestor; folder = dirname(folder)) {
     await lchown(folder, uid, gid);
-    await fsyncPath(dirname(folder));
+    await syncDirectory(dirname(folder));
   }
 }
 

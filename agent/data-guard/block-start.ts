@@ -1,7 +1,8 @@
 import { lstat, mkdir, open, readdir, readFile, rename, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { systemErrorCode } from '../../core/errors/failure.ts';
-import { pathExists, removeDurably, fsyncPath } from '../host/fs/durable.ts';
+import { createDurably, removeDurably } from '../../core/files/durable.ts';
+import { pathExists } from '../host/fs/paths.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 import {
   deleteLastKnownMember,
@@ -37,14 +38,11 @@ export async function blockEtcdStart(dataDir: string, knownMember: LastKnownMemb
   }
   const path = join(dataDir, 'member');
   try {
-    await using file = await open(path, 'wx', 0o644);
-    await file.writeFile(blockingFileText(knownMember, node));
-    await file.sync();
+    await createDurably(path, blockingFileText(knownMember, node), 0o644);
   } catch (error) {
     if (systemErrorCode(error) === 'EEXIST') return await isStartBlocked(dataDir);
     throw error;
   }
-  await fsyncPath(dataDir);
   return true;
 }
 

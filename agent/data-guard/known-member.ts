@@ -1,10 +1,11 @@
-import { open, readFile, rename } from 'node:fs/promises';
+import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import * as v from 'valibot';
 import { decodeJson } from '../../core/protocol/decode.ts';
 import { memberDataRegression } from '../../core/protocol/messages.ts';
 import { SerialQueue } from '../../core/async/serial-queue.ts';
-import { pathExists, removeDurably } from '../host/fs/durable.ts';
+import { replaceFile, removeDurably } from '../../core/files/durable.ts';
+import { pathExists } from '../host/fs/paths.ts';
 
 const countSchema = v.pipe(v.number(), v.safeInteger(), v.minValue(0));
 const bookmarkSchema = v.object({ file: v.string(), offset: countSchema, crc: countSchema });
@@ -66,12 +67,7 @@ export function parseLastKnownMember(text: string): LastKnownMember | undefined 
  */
 export async function writeLastKnownMember(stateDirectory: string, member: LastKnownMember): Promise<void> {
   const path = join(stateDirectory, lastKnownMemberFile);
-  {
-    await using file = await open(`${path}.part`, 'w', 0o600);
-    await file.writeFile(JSON.stringify(member));
-    await file.datasync();
-  }
-  await rename(`${path}.part`, path);
+  await replaceFile(path, JSON.stringify(member), { partPath: `${path}.part`, syncs: 'content' });
 }
 
 export async function deleteLastKnownMember(stateDirectory: string): Promise<void> {

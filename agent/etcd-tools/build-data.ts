@@ -1,14 +1,14 @@
 import { spawn } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
-import { chmod, mkdir, readdir, rename, rm, stat, open, type FileHandle } from 'node:fs/promises';
+import { chmod, mkdir, readdir, rm, stat, open, type FileHandle } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { readSummary } from '../../core/database/summary.ts';
 import { advise, asFailure, Failure, messageOf } from '../../core/errors/failure.ts';
 import { openFile } from '../../core/files/source.ts';
 import { runBuiltInRestore, type MemberOptions } from '../../core/restore/built-in-restore.ts';
+import { renameDurably, syncTree } from '../../core/files/durable.ts';
 import type { RaftMember } from '../data-dir/raft-snapshot.ts';
-import { fsyncPath, fsyncTree } from '../host/fs/durable.ts';
 import { raiseOomScore, lowerPriority } from '../host/lower-priority.ts';
 import { toolEnvironment } from './tool-version.ts';
 import { nameOfTool, type EtcdRestoreTool } from './find-tool.ts';
@@ -69,16 +69,13 @@ export async function buildDataDirFromSnapshot(options: DataDirBuildOptions): Pr
     await (options.patch === undefined ? restore(options, suffix) : restorePatched(options, options.patch, suffix));
     for (const { partialDir } of outputs) {
       await chmod(partialDir, 0o700);
-      await fsyncTree(partialDir);
+      await syncTree(partialDir);
     }
     const restoredData = await readRestoredData(`${targetDir}${suffix}`, options.initialCluster);
     const ownMember = checkNewData(restoredData, { name, snapshot, snapshotRevision, bumpRevision });
     signal?.throwIfAborted();
     // Rename the data directory last, as the commit point.
-    for (const { partialDir, directory } of outputs.toReversed()) {
-      await rename(partialDir, directory);
-      await fsyncPath(dirname(directory));
-    }
+    for (const { partialDir, directory } of outputs.toReversed()) await renameDurably(partialDir, directory);
     return {
       memberId: ownMember.id,
       members: restoredData.members,

@@ -1,9 +1,10 @@
-import { copyFile, mkdir, readdir, readlink, rename, rm, stat } from 'node:fs/promises';
+import { copyFile, mkdir, readdir, readlink, rm, stat } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { parseVersion } from '../../core/versions/etcd-versions.ts';
 import { asFailure, Failure } from '../../core/errors/failure.ts';
 import { getFreeDiskSpace, whyNoSpace } from '../../core/files/free-space.ts';
-import { isSameFile, pathExists, fsyncPath, fsyncTree } from '../host/fs/durable.ts';
+import { syncAndRename } from '../../core/files/durable.ts';
+import { isSameFile, pathExists } from '../host/fs/paths.ts';
 import { HostFilesystem } from '../host/fs/root.ts';
 import { readToolVersion } from './tool-version.ts';
 import { findFileInLayers, type ContainerFilesystem } from './image/layers.ts';
@@ -89,9 +90,7 @@ export async function cacheEtcdTools(options: {
       await rm(partialFolder, { recursive: true });
       return;
     }
-    await fsyncTree(partialFolder);
-    await rename(partialFolder, folder);
-    await fsyncPath(toolsDir);
+    await syncAndRename(partialFolder, folder);
     await deleteOlderVersions(toolsDir, version);
   } catch (error) {
     await rm(partialFolder, { recursive: true, force: true });

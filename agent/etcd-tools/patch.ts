@@ -13,7 +13,7 @@ import { SequentialFileWriter } from '../../core/files/sequential-file-writer.ts
 import { openFile } from '../../core/files/source.ts';
 import { readFileWithReusedBuffer } from '../../core/protocol/block-buffers.ts';
 import { nonNegativeInt } from '../../core/protocol/values.ts';
-import { fsyncPath } from '../host/fs/durable.ts';
+import { syncDirectory } from '../../core/files/durable.ts';
 
 export const databasePatch = v.object({
   /** The name and version of the tool that made the changes. */
@@ -79,7 +79,7 @@ export async function applyPatch(
   }
   // Sync the rename before patching. Otherwise, after a power cut, the patched file could reappear under the snapshot's
   // name.
-  await fsyncPath(dirname(snapshotPath));
+  await syncDirectory(dirname(snapshotPath));
   await using file = await open(databasePath, 'r+');
   await file.truncate(sizeBytes);
   for (const { offset, base64 } of blocks) {

@@ -1,6 +1,6 @@
 import { posix } from 'node:path';
 import { isDefragTempFile, type DefragLeftover } from '../../core/protocol/defrag-leftovers.ts';
-import { pathSizeBytes } from './fs/durable.ts';
+import { pathSizeBytes } from './fs/paths.ts';
 import { findLockHolderPid } from './fs/lock-holder.ts';
 import type { HostFilesystem } from './fs/root.ts';
 

@@ -2,7 +2,7 @@ import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
 import { Failure, messageOf } from '../../core/errors/failure.ts';
 import { hostSearchPath } from '../../core/files/host-path.ts';
-import { isSameFile } from './fs/durable.ts';
+import { isSameFile } from './fs/paths.ts';
 
 const execFileAsync = promisify(execFile);
 const commandTimeoutMs = 60_000;

@@ -5,7 +5,7 @@ import { omitUndefined } from '../../core/encoding/defined.ts';
 import { findMountOf, parseMounts, translatePath, type Mount } from '../../core/files/mount-table.ts';
 import { findAsync } from '../../core/async/find-async.ts';
 import type { DetachedData } from '../../core/protocol/node-data.ts';
-import { isSameFile, pathExists } from '../host/fs/durable.ts';
+import { isSameFile, pathExists } from '../host/fs/paths.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 import type { LocalEtcdAccessor } from '../setups/local-etcd.ts';
 import { findDetachedEtcd, type DetachedEtcd, type OpenFile } from '../setups/open-files.ts';

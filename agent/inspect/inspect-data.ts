@@ -23,7 +23,7 @@ import { openLiveDatabase } from '../../core/etcd/live-database.ts';
 import { MemberClient } from '../../core/etcd/member-client.ts';
 import { isAuthError } from '../../core/etcd/silent-member.ts';
 import { GrpcError } from '../../core/grpc/session.ts';
-import { hasMemberFolder } from '../host/fs/durable.ts';
+import { hasMemberFolder } from '../host/fs/paths.ts';
 import { findLockHolderPid } from '../host/fs/lock-holder.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 import type { StaticPodManifests } from '../runtime/manifest-directory.ts';

@@ -29,7 +29,7 @@ import type { MemberEndpoint } from '../../core/etcd/member-client.ts';
 import type { StatusReply } from '../../core/etcd/messages.ts';
 import { memberNotRespondingFailure } from '../../core/etcd/silent-member.ts';
 import { readFilesystemStats } from '../host/fs/disk.ts';
-import { hasMemberFolder, pathSizeBytes, pathExists } from '../host/fs/durable.ts';
+import { hasMemberFolder, pathSizeBytes, pathExists } from '../host/fs/paths.ts';
 import { findFullDisks } from '../host/fs/full-disks.ts';
 import { fileHash, type HostNode, type HostFilesystem } from '../host/fs/root.ts';
 import type { HostCommandRunner } from '../host/host-commands.ts';

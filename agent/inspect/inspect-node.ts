@@ -28,7 +28,7 @@ import { toMemberStatus, askMember } from '../../core/etcd/inspect-member.ts';
 import { parseHistogram, readMetrics, sumMetric } from '../../core/etcd/metrics.ts';
 import { memberNotRespondingFailure } from '../../core/etcd/silent-member.ts';
 import { findDefragLeftovers } from '../host/defrag-leftovers.ts';
-import { hasMemberFolder } from '../host/fs/durable.ts';
+import { hasMemberFolder } from '../host/fs/paths.ts';
 import { findLockHolderPid } from '../host/fs/lock-holder.ts';
 import type { HostNode, HostFilesystem } from '../host/fs/root.ts';
 import { readManifests, type StaticPodManifests } from '../runtime/manifest-directory.ts';

@@ -9,7 +9,7 @@ import { resolveMemberPaths } from '../data-dir/copy-member.ts';
 import { readMemberFileState, readWalTail, type MemberDataPaths } from '../data-dir/member-files.ts';
 import { readIfUnchanged } from '../data-dir/read-unchanged.ts';
 import type { StatusReply } from '../../core/etcd/messages.ts';
-import { pathExists } from '../host/fs/durable.ts';
+import { pathExists } from '../host/fs/paths.ts';
 import { findLockHolderPid } from '../host/fs/lock-holder.ts';
 import type { HostNode, HostFilesystem } from '../host/fs/root.ts';
 import {

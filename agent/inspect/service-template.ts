@@ -15,7 +15,7 @@ import { coversHost, findCaKey, hostsOf, parsePemCertificates } from '../config-
 import { flagsForTargetMember, hostReplacements } from '../control/adapt-configuration.ts';
 import { adaptServiceFileForMember, type ServiceFile } from '../control/adapt-service.ts';
 import { type HostUsersAndGroups, readAccounts } from '../host/accounts.ts';
-import { pathExists } from '../host/fs/durable.ts';
+import { pathExists } from '../host/fs/paths.ts';
 import type { HostNode, HostFilesystem } from '../host/fs/root.ts';
 import type { HostCommandRunner } from '../host/host-commands.ts';
 import { findSystemdUnitFile, readSystemdService } from '../runtime/service.ts';

@@ -4,7 +4,7 @@ import { omitUndefined } from '../../core/encoding/defined.ts';
 import type { SharedKey } from '../../core/protocol/inspection.ts';
 import type { DetectedApiServerConfig } from '../api-server/api-server.ts';
 import { findCaKey } from '../config-files/read-certificates.ts';
-import { pathExists } from '../host/fs/durable.ts';
+import { pathExists } from '../host/fs/paths.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 import type { DetectedEtcdConfig } from '../setups/driver.ts';
 

@@ -17,7 +17,7 @@ import { readIfUnchanged } from '../data-dir/read-unchanged.ts';
 import { findEtcdProgram } from '../etcd-tools/find-etcd.ts';
 import { stopStandaloneMember, withStandaloneMember } from '../etcd-tools/standalone-member.ts';
 import { openSnapshot, type SnapshotStream } from '../../core/etcd/snapshot.ts';
-import { pathExists, makeFolders } from '../host/fs/durable.ts';
+import { pathExists, makeFolders } from '../host/fs/paths.ts';
 import { findLockHolderPid } from '../host/fs/lock-holder.ts';
 import type { HostNode } from '../host/fs/root.ts';
 import { retainedFolderFor } from './inspect-for-operation.ts';

@@ -2,9 +2,10 @@
  * Cloud providers give credentials to the keeper's pod, as variables and token files. The agent runs outside that pod,
  * so the keeper passes on the variables and keeps copies of the files.
  */
-import { mkdir, readFile, rename, rm, writeFile } from 'node:fs/promises';
+import { mkdir, readFile, rm } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import * as v from 'valibot';
+import { replaceFile } from '../../core/files/durable.ts';
 
 /**
  * The identity variables to pass on to the agent. They must not hold secrets, because they may end up in the manifest
@@ -69,17 +70,16 @@ export async function copyPodIdentityTokens(environment: NodeJS.ProcessEnv, fold
     }
     const text = await readFile(sourcePath, 'utf8');
     const { success: isFederated, output: credentials } = v.safeParse(federatedCredentialsSchema, text);
-    if (isFederated) await replaceFile(`${copyPath}.token`, await readFile(credentials.credential_source.file, 'utf8'));
+    if (isFederated) await writeToken(`${copyPath}.token`, await readFile(credentials.credential_source.file, 'utf8'));
     const credentialSource = isFederated && { ...credentials.credential_source, file: `${copyPath}.token` };
-    await replaceFile(
+    await writeToken(
       copyPath,
       isFederated ? JSON.stringify({ ...credentials, credential_source: credentialSource }) : text,
     );
   }
 }
 
-async function replaceFile(path: string, text: string): Promise<void> {
+async function writeToken(path: string, text: string): Promise<void> {
   await mkdir(dirname(path), { recursive: true, mode: 0o700 });
-  await writeFile(`${path}.part`, text, { mode: 0o600 });
-  await rename(`${path}.part`, path);
+  await replaceFile(path, text, { partPath: `${path}.part`, syncs: 'nothing' });
 }

@@ -1,23 +1,12 @@
 import { createHash } from 'node:crypto';
-import {
-  copyFile,
-  cp,
-  lstat,
-  mkdir,
-  readdir,
-  readFile,
-  readlink,
-  realpath,
-  rename,
-  rm,
-  symlink,
-} from 'node:fs/promises';
+import { copyFile, cp, lstat, mkdir, readdir, readFile, readlink, realpath, rm, symlink } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
 import { messageOf } from '../../core/errors/failure.ts';
 import { listProgramFiles } from '../../core/files/program-files.ts';
 import { programVersion } from '../../core/versions/version.ts';
+import { syncAndRename, renameDurably, syncTree, syncDirectory } from '../../core/files/durable.ts';
 import type { AgentConfiguration } from '../configuration.ts';
-import { pathExists, fsyncPath, fsyncTree } from '../host/fs/durable.ts';
+import { pathExists } from '../host/fs/paths.ts';
 import {
   commandSymlinkPath,
   currentVersionSymlink,
@@ -54,13 +43,12 @@ export async function installAgentProgram(
   const name = uploadedName ?? `${programVersion}-${await hashProgram(source)}`;
   const folder = join(programsFolder, name);
   // An uploaded program is already in place, but its files still need to be synced.
-  if (uploadedName !== undefined) await fsyncTree(folder);
+  if (uploadedName !== undefined) await syncTree(folder);
   else if (!(await pathExists(folder))) {
     const partialFolder = join(programsFolder, `.${name}.part`);
     await rm(partialFolder, { recursive: true, force: true });
     await copyProgram(source, partialFolder);
-    await fsyncTree(partialFolder);
-    await rename(partialFolder, folder);
+    await syncAndRename(partialFolder, folder);
   }
   const currentSymlink = join(programsFolder, currentVersionSymlink);
   const previousName = await readlink(currentSymlink).catch(() => undefined);
@@ -69,8 +57,7 @@ export async function installAgentProgram(
     const newSymlink = join(programsFolder, `.${currentVersionSymlink}.part`);
     await rm(newSymlink, { force: true });
     await symlink(name, newSymlink);
-    await rename(newSymlink, currentSymlink);
-    await fsyncPath(programsFolder);
+    await renameDurably(newSymlink, currentSymlink);
   }
   for (const entry of await readdir(programsFolder)) {
     if (![name, previousName, currentVersionSymlink].includes(entry) && !entry.startsWith(uploadPrefix)) {
@@ -109,7 +96,7 @@ export async function createCommandSymlink(hostRoot: string, stateDirectory: str
     await mkdir(join(link, '..'), { recursive: true });
     await rm(link, { force: true });
     await symlink(target, link);
-    await fsyncPath(dirname(link));
+    await syncDirectory(dirname(link));
     return undefined;
   } catch (error) {
     return `cannot create ${commandSymlinkPath}: ${messageOf(error)}; the command is ${target}`;

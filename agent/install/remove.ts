@@ -10,7 +10,7 @@ import { knownGoodConfigFolder } from '../control-plane/known-good-store.ts';
 import { lastKnownMemberFile, withMemberRecordLock } from '../data-guard/known-member.ts';
 import { toolsFolder } from '../etcd-tools/cache-tools.ts';
 import { damageMarkerFileName } from '../host/damage-mark.ts';
-import { pathExists } from '../host/fs/durable.ts';
+import { pathExists } from '../host/fs/paths.ts';
 import { createHostCommandRunner } from '../host/host-commands.ts';
 import { etcdVersionFileName } from '../operation/tool-cache.ts';
 import { closedOperationsFileName, OperationStore } from '../operation/store.ts';

@@ -2,7 +2,8 @@ import { readFile, rm } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { stringify } from 'yaml';
 import { Failure } from '../../core/errors/failure.ts';
-import { isFolder, pathExists, fsyncIfExists, writeDurably } from '../host/fs/durable.ts';
+import { writeDurably, syncDirectoryIfExists } from '../../core/files/durable.ts';
+import { isFolder, pathExists } from '../host/fs/paths.ts';
 import { HostFilesystem } from '../host/fs/root.ts';
 import { createHostCommandRunner, type HostCommandRunner } from '../host/host-commands.ts';
 import { readManifests } from '../runtime/manifest-directory.ts';
@@ -79,7 +80,7 @@ function createSystemdSupervisor(options: SupervisorOptions): AgentSupervisor {
       await run(['systemctl', 'enable', '--quiet', unitName]);
       // systemctl doesn't sync the link that starts the agent at boot, nor the directory if it had to create it.
       for (const folder of [join(dirname(unitFile), `${systemdTarget}.wants`), dirname(unitFile)]) {
-        await fsyncIfExists(folder);
+        await syncDirectoryIfExists(folder);
       }
       await run(['systemctl', forceRestart || environmentChanged || unitChanged ? 'restart' : 'start', unitName]);
     },

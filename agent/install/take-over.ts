@@ -5,11 +5,12 @@ import * as v from 'valibot';
 import { followedObject } from '../../core/access/declaration.ts';
 import { declaredClusterName } from '../../core/access/declared-name.ts';
 import { messageOf } from '../../core/errors/failure.ts';
+import { writeDurably } from '../../core/files/durable.ts';
 import { AccessStateStore } from '../access/store.ts';
 import { AgentsNamespace, type PodTemplateVersion } from '../api-server/agents-namespace.ts';
 import { followObject, isRestored } from '../api-server/follow-object.ts';
 import type { AgentConfiguration } from '../configuration.ts';
-import { pathExists, writeDurably } from '../host/fs/durable.ts';
+import { pathExists } from '../host/fs/paths.ts';
 import { OperationStore } from '../operation/store.ts';
 import { agentAccessStateFolder, installTimeFileName, templatesFileName } from './paths.ts';
 

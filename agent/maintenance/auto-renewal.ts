@@ -9,7 +9,7 @@ import { messageOf } from '../../core/errors/failure.ts';
 import { scaledDelayMs } from '../../core/time/time-scale.ts';
 import type { InstallationClient } from '../access/installation.ts';
 import type { WorkAttempts } from '../backup/records.ts';
-import { pathExists } from '../host/fs/durable.ts';
+import { pathExists } from '../host/fs/paths.ts';
 import type { NodeOperationService } from '../operation/operations.ts';
 import type { UnattendedOperations } from './unattended.ts';
 

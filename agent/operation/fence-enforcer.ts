@@ -9,9 +9,10 @@ import { workload, type Workload } from '../../core/operation/workload.ts';
 import { decodeJson } from '../../core/protocol/decode.ts';
 import type { ClusterMarks } from '../../core/protocol/former-members.ts';
 import { scaledDelayMs } from '../../core/time/time-scale.ts';
+import { writeDurably } from '../../core/files/durable.ts';
 import type { FencedNodeRegistry } from '../access/fences.ts';
 import type { WorkloadControl } from '../control/workload-control.ts';
-import { pathExists, writeDurably } from '../host/fs/durable.ts';
+import { pathExists } from '../host/fs/paths.ts';
 import type { HostNode } from '../host/fs/root.ts';
 
 /**

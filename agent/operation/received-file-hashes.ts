@@ -1,7 +1,7 @@
-import { stat, rename } from 'node:fs/promises';
+import { stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { StepOfKind } from '../../core/operation/plan.ts';
-import { fsyncPath } from '../host/fs/durable.ts';
+import { renameDurably } from '../../core/files/durable.ts';
 import { receiveFile } from '../host/fs/receive-file.ts';
 
 /**
@@ -31,8 +31,7 @@ export class ReceivedFileHashes {
   async adopt(from: string, { file, sha256 }: StepOfKind<'receive'>, folder: string): Promise<void> {
     const path = join(folder, file);
     const ageMs = Date.now() - (await stat(from)).mtimeMs;
-    await rename(from, path);
-    await fsyncPath(folder);
+    await renameDurably(from, path);
     this.#lastReceived = { path, sha256, stamp: await readFileSignature(path), atMs: performance.now() - ageMs };
   }
 

@@ -8,7 +8,7 @@ import { openFile } from '../../core/files/source.ts';
 import type { OperationOutcome } from '../../core/operation/journal.ts';
 import type { RetainedDataReply, NodeState, LiveClusterSummary } from '../../core/operation/messages.ts';
 import type { Plan } from '../../core/operation/plan.ts';
-import { pathExists, pathSizeBytes } from '../host/fs/durable.ts';
+import { pathExists, pathSizeBytes } from '../host/fs/paths.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 import { outcomeOf, retainedDataPathsOf } from './retained-paths.ts';
 import type { NodeOperationContext } from './node-operations.ts';

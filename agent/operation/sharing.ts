@@ -6,7 +6,7 @@ import type { FileHandle } from 'node:fs/promises';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { type Plan, allSteps } from '../../core/operation/plan.ts';
 import { readFileWithReusedBuffer, joinChunks } from '../../core/protocol/block-buffers.ts';
-import { pathExists } from '../host/fs/durable.ts';
+import { pathExists } from '../host/fs/paths.ts';
 import { openScratchFile } from '../../core/files/unlinked-file.ts';
 
 /**

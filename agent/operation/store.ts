@@ -1,4 +1,4 @@
-import { link, mkdir, open, readdir, readFile, rename, rm, stat, truncate } from 'node:fs/promises';
+import { link, mkdir, readdir, readFile, rm, stat, truncate } from 'node:fs/promises';
 import { join } from 'node:path';
 import * as v from 'valibot';
 import {
@@ -17,7 +17,7 @@ import { allSteps, isNewerPlan, plan, type Plan } from '../../core/operation/pla
 import { stallOf } from '../../core/operation/state.ts';
 import { decodeJson } from '../../core/protocol/decode.ts';
 import { operationId } from '../../core/protocol/names.ts';
-import { fsyncPath, writeDurably } from '../host/fs/durable.ts';
+import { writeDurably, appendDurably, renameDurably } from '../../core/files/durable.ts';
 import {
   ClosedOperationCache,
   savedSnapshotsInJournal,
@@ -241,9 +241,7 @@ export class OperationStore {
     await mkdir(partialPath, { mode: 0o700 });
     await writeDurably(join(partialPath, planFile), `${JSON.stringify(newPlan, null, 1)}\n`);
     await writeDurably(join(partialPath, journalFile), '');
-    await fsyncPath(partialPath);
-    await rename(partialPath, this.folderOf(newPlan.id));
-    await fsyncPath(this.#folder);
+    await renameDurably(partialPath, this.folderOf(newPlan.id));
     return true;
   }
 
@@ -280,17 +278,14 @@ export class OperationStore {
     const backupPath = join(folder, `plan-${currentPlan.version ?? 1}.json`);
     await rm(backupPath, { force: true });
     await link(join(folder, planFile), backupPath);
-    await rename(partialPath, join(folder, planFile));
-    await fsyncPath(folder);
+    await renameDurably(partialPath, join(folder, planFile));
   }
 
   /** Appends one record, and syncs it to disk before returning. */
   async append(id: string, record: JournalRecord): Promise<void> {
     const path = join(this.folderOf(id), journalFile);
     await dropTornLine(path);
-    await using file = await open(path, 'a');
-    await file.writeFile(`${JSON.stringify(record)}\n`);
-    await file.datasync();
+    await appendDurably(path, `${JSON.stringify(record)}\n`);
   }
 
   /** Deletes files that an operation no longer needs once it is closed. */

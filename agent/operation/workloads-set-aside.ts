@@ -5,7 +5,7 @@ import type { NodeState, StoredOperation } from '../../core/operation/messages.t
 import { allSteps } from '../../core/operation/plan.ts';
 import type { Workload } from '../../core/operation/workload.ts';
 import { adviceToRecord } from '../../core/protocol/failure-record.ts';
-import { pathExists } from '../host/fs/durable.ts';
+import { pathExists } from '../host/fs/paths.ts';
 import type { HostNode } from '../host/fs/root.ts';
 import { outcomeOf } from './retained-paths.ts';
 import type { OperationStore } from './store.ts';

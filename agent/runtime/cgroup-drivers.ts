@@ -2,7 +2,7 @@
 import * as v from 'valibot';
 import type { CgroupMismatch } from '../../core/protocol/component-history.ts';
 import type { NamedSettings } from '../../core/protocol/configuration.ts';
-import { pathExists } from '../host/fs/durable.ts';
+import { pathExists } from '../host/fs/paths.ts';
 import type { HostFilesystem, HostNode } from '../host/fs/root.ts';
 import {
   containerdConfigFile,

@@ -7,7 +7,7 @@ import { catchFailure, Failure } from '../../core/errors/failure.ts';
 import type { NamedSettings } from '../../core/protocol/configuration.ts';
 import { parseFlagsToMap } from '../config-files/flags.ts';
 import { readToml } from '../config-files/toml.ts';
-import { pathExists } from '../host/fs/durable.ts';
+import { pathExists } from '../host/fs/paths.ts';
 import type { HostFilesystem, HostNode } from '../host/fs/root.ts';
 import type { HostCommandRunner } from '../host/host-commands.ts';
 import { expandGlob, findSystemdUnitFile, readSystemdService } from './service.ts';

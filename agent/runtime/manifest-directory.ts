@@ -3,7 +3,7 @@ import { Failure } from '../../core/errors/failure.ts';
 import { yamlLimitBytes } from '../../core/files/bounded-yaml.ts';
 import type { Workload } from '../../core/operation/workload.ts';
 import { parseManifest, type Pod } from '../config-files/static-manifest.ts';
-import { pathExists } from '../host/fs/durable.ts';
+import { pathExists } from '../host/fs/paths.ts';
 import { type HostFilesystem, NotAFileFailure } from '../host/fs/root.ts';
 import { readKubeletSetting, ignoreUnreadableConfig } from './kubelet.ts';
 import { findRancherDataDir } from './rancher-folder.ts';

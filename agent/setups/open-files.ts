@@ -11,7 +11,7 @@ import { openFile } from '../../core/files/source.ts';
 import { findAsync } from '../../core/async/find-async.ts';
 import type { EtcdProcess, EtcdSetup } from '../../core/protocol/messages.ts';
 import type { UnlinkedDatabase } from '../../core/etcd/member-client.ts';
-import { isSameFile } from '../host/fs/durable.ts';
+import { isSameFile } from '../host/fs/paths.ts';
 import { findLockHolderPid } from '../host/fs/lock-holder.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 import type { DetectedEtcdConfig } from './driver.ts';

@@ -1,12 +1,11 @@
 /** The manifest beside a snapshot, FILE.json: its cluster, its content, its checksum. The snapshot is also usable without it. */
-import { open, readFile, rename } from 'node:fs/promises';
-import * as path from 'node:path';
+import { readFile } from 'node:fs/promises';
 import * as v from 'valibot';
 import { advise, asFailure, Failure, systemErrorCode } from '../errors/failure.ts';
-import { syncDirectory } from '../files/sync-directory.ts';
 import { snapshotSource, nonExpiringKeyTotals } from '../protocol/messages.ts';
 import { fileName } from '../protocol/names.ts';
 import { nonNegativeInt, sha256 } from '../protocol/values.ts';
+import { replaceFile } from '../files/durable.ts';
 
 export const manifestFormat = 'kubectl-etcd.snapshot/v1';
 /** A separate format, so that older versions don't mistake an increment for a full snapshot. */
@@ -302,15 +301,8 @@ export function serializeManifest(manifest: SnapshotManifest): string {
 /** Writes the manifest beside a snapshot, mode 0600, completely or not at all. @throws {Failure} `manifest-unwritable`. */
 export async function writeManifest(snapshotPath: string, manifest: SnapshotManifest): Promise<void> {
   const file = manifestPath(snapshotPath);
-  const partPath = `${file}.part`;
   try {
-    {
-      await using handle = await open(partPath, 'w', 0o600);
-      await handle.writeFile(serializeManifest(manifest));
-      await handle.sync();
-    }
-    await rename(partPath, file);
-    await syncDirectory(path.dirname(file));
+    await replaceFile(file, serializeManifest(manifest), { partPath: `${file}.part` });
   } catch (error) {
     throw asFailure(error, { reason: 'manifest-unwritable', what: `cannot write the manifest ${file}` });
   }

@@ -1,15 +1,15 @@
 /** Copies a snapshot to where an installer expects it. */
 import { createWriteStream } from 'node:fs';
-import { mkdir, rename, rm, writeFile } from 'node:fs/promises';
-import { basename, dirname, join, resolve } from 'node:path';
+import { mkdir, rm, writeFile } from 'node:fs/promises';
+import { basename, join, resolve } from 'node:path';
 import { pipeline } from 'node:stream/promises';
 import { createGzip } from 'node:zlib';
 import { installerApi } from '../../core/endpoints/installer.ts';
-import { syncDirectory } from '../../core/files/sync-directory.ts';
 import { readFileWithReusedBuffer } from '../../core/protocol/block-buffers.ts';
 import type { UploadedFileInfo } from '../../core/protocol/distributions.ts';
 import { encodeFileAsBlocks } from '../../core/protocol/file-blocks.ts';
 import { sanitizeClusterName } from '../../core/snapshot/store-names.ts';
+import { syncAndRename } from '../../core/files/durable.ts';
 import { getNodeByName, openSession, type ClusterConnection } from '../connect/agent/connection.ts';
 
 /** Derives a shell-safe name for the unpacked snapshot, since the name appears in printed commands. */
@@ -65,16 +65,13 @@ export async function writeEtcdManagerBackup(
         onBytes((doneBytes += chunk.length));
       }
     };
-    const file = createWriteStream(join(tempFolder, 'etcd.backup.gz'), { mode: 0o600, flush: true });
+    const file = createWriteStream(join(tempFolder, 'etcd.backup.gz'), { mode: 0o600 });
     await pipeline(chunks(), createGzip({ level: 1 }), file, { signal });
     const backupMetadata = { etcdVersion, clusterSpec: { memberCount: members, etcdVersion } };
     await writeFile(join(tempFolder, '_etcd_backup.meta'), `${JSON.stringify(backupMetadata, undefined, 2)}\n`, {
       mode: 0o600,
-      flush: true,
     });
-    await syncDirectory(tempFolder);
-    await rename(tempFolder, folder);
-    await syncDirectory(dirname(folder));
+    await syncAndRename(tempFolder, folder);
     return folder;
   } catch (error) {
     await rm(tempFolder, { recursive: true, force: true });

@@ -3,11 +3,11 @@ import { dirname } from 'node:path';
 import type { Message } from '../../core/errors/advice.ts';
 import { advise, exitCode, Failure, messageOf, refusalFailure, systemErrorCode } from '../../core/errors/failure.ts';
 import { isNameTaken } from '../../core/files/rename-without-overwrite.ts';
-import { AtomicFileWriter } from '../../core/files/atomic-file-writer.ts';
 import { requireFreeSpace, getFreeDiskSpace, type FreeSpace } from '../../core/files/free-space.ts';
 import type { Reason } from '../../core/errors/reasons.ts';
 import { quotedCommand } from '../../core/text/shell.ts';
 import { diskCauseOf, isOutOfSpace } from '../../core/errors/system-errors.ts';
+import { AtomicFileWriter } from '../../core/files/durable.ts';
 
 const overwriteAdvice = 'name another file, or overwrite it with --overwrite';
 /** A running save writes far more often. Without a limit, one killed cron job would block all later ones. */
@@ -32,6 +32,7 @@ export async function createPartFile(
   return await AtomicFileWriter.create({
     path,
     partPath,
+    exclusive: true,
     nameTakenFailure: () => refusal('file-exists', `${path} has appeared in the meantime`, overwriteAdvice),
     explain: (cause, phase, writtenBytes) => {
       if (phase !== 'create') {

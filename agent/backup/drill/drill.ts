@@ -23,7 +23,7 @@ import { findBestRestoreTool } from '../../etcd-tools/find-tool.ts';
 import { stopStandaloneMember, withStandaloneMember } from '../../etcd-tools/standalone-member.ts';
 import { checkRestoredCluster, type RestoredClusterCheck } from '../../etcd/check-restored.ts';
 import { MemberClient, type MemberEndpoint } from '../../../core/etcd/member-client.ts';
-import { makeFolders } from '../../host/fs/durable.ts';
+import { makeFolders } from '../../host/fs/paths.ts';
 import type { HostNode } from '../../host/fs/root.ts';
 import { checkMemory } from '../../inspect/needs/memory.ts';
 import { apiErrorMessageOf, type DiscoveredApiResource, type ScratchApiClient } from '../open/scratch-api.ts';

@@ -17,7 +17,7 @@ import { exitReasonFromLog } from '../../control-plane/log-errors.ts';
 import type { EtcdProgram } from '../../etcd-tools/find-etcd.ts';
 import { withStandaloneMember } from '../../etcd-tools/standalone-member.ts';
 import type { MemberClient } from '../../../core/etcd/member-client.ts';
-import { pathExists } from '../../host/fs/durable.ts';
+import { pathExists } from '../../host/fs/paths.ts';
 import type { HostNode, HostFilesystem } from '../../host/fs/root.ts';
 import { wrapCommandForHost } from '../../host/host-commands.ts';
 import { readAvailableMemoryBytes } from '../../inspect/needs/memory.ts';

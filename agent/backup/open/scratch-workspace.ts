@@ -11,7 +11,7 @@ import {
 import { findEtcdProgram } from '../../etcd-tools/find-etcd.ts';
 import type { FindToolOptions } from '../../etcd-tools/find-tool.ts';
 import { stopStandaloneMember } from '../../etcd-tools/standalone-member.ts';
-import { makeFolders } from '../../host/fs/durable.ts';
+import { makeFolders } from '../../host/fs/paths.ts';
 import type { NodeOperationService } from '../../operation/operations.ts';
 import type { ScratchCluster } from './scratch-cluster.ts';
 

@@ -5,7 +5,7 @@ import { Database } from '../../../core/bbolt/database.ts';
 import { Failure, catchFailure } from '../../../core/errors/failure.ts';
 import { openFile } from '../../../core/files/source.ts';
 import { decode } from '../../../core/protocol/decode.ts';
-import { pathExists } from '../../host/fs/durable.ts';
+import { pathExists } from '../../host/fs/paths.ts';
 import { HostFilesystem } from '../../host/fs/root.ts';
 import { ContainerRuntime } from '../../runtime/cri.ts';
 import { findImageId, findLastEtcdImageId } from '../../runtime/image-id.ts';

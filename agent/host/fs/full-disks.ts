@@ -2,7 +2,7 @@ import { advise, Failure } from '../../../core/errors/failure.ts';
 import { whyNoSpace } from '../../../core/files/free-space.ts';
 import type { DataDirectories } from '../../../core/operation/plan.ts';
 import { readFilesystemStats } from './disk.ts';
-import { pathExists } from './durable.ts';
+import { pathExists } from './paths.ts';
 import type { HostNode, HostFilesystem } from './root.ts';
 
 const mib = 1024 ** 2;

@@ -1,11 +1,9 @@
 import { createHash } from 'node:crypto';
-import { open, rename } from 'node:fs/promises';
 import { join } from 'node:path';
 import { type FileGmac, GmacHasher } from '../../../core/database/gmac.ts';
 import { Failure } from '../../../core/errors/failure.ts';
-import { SequentialFileWriter } from '../../../core/files/sequential-file-writer.ts';
 import type { Digest } from '../../../core/protocol/values.ts';
-import { fsyncPath } from './durable.ts';
+import { AtomicFileWriter } from '../../../core/files/durable.ts';
 
 /**
  * Stores an incoming file, and gives it its final name only if its length and checksum match `expected`. The checksum
@@ -18,23 +16,18 @@ export async function receiveFile(
   onProgress: (doneBytes: number) => void,
 ): Promise<void> {
   const path = join(folder, expected.file);
-  const partialFile = `${path}.part`;
   const hash = expected.gmac === undefined ? createHash('sha256') : new GmacHasher(expected.gmac.key);
   let receivedBytes = 0;
-  {
-    await using handle = await open(partialFile, 'w', 0o600);
-    const writer = new SequentialFileWriter(handle);
-    for await (const chunk of bytes) {
-      receivedBytes += chunk.length;
-      // Stop at the expected size, so that an endless stream can't fill the disk.
-      if (receivedBytes > expected.sizeBytes) break;
-      // Hash while another thread writes.
-      const pendingWrite = writer.write(chunk);
-      hash.update(chunk);
-      await pendingWrite;
-      onProgress(receivedBytes);
-    }
-    await writer.sync();
+  await using writer = await AtomicFileWriter.create({ path, partPath: `${path}.part` });
+  for await (const chunk of bytes) {
+    receivedBytes += chunk.length;
+    // Stop at the expected size, so that an endless stream can't fill the disk.
+    if (receivedBytes > expected.sizeBytes) break;
+    // Hash while another thread writes.
+    const pendingWrite = writer.write(chunk);
+    hash.update(chunk);
+    await pendingWrite;
+    onProgress(receivedBytes);
   }
   if (receivedBytes !== expected.sizeBytes || hash.digest('hex') !== (expected.gmac?.tag ?? expected.sha256)) {
     throw new Failure({
@@ -45,6 +38,5 @@ export async function receiveFile(
       next: 'run the command again',
     });
   }
-  await rename(partialFile, path);
-  await fsyncPath(folder);
+  await writer.commit({ replace: true });
 }

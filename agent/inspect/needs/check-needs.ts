@@ -25,7 +25,7 @@ import { MemberClient } from '../../../core/etcd/member-client.ts';
 import { createPeerMemberClient } from '../../../core/etcd/other-member.ts';
 import { findDefragLeftovers } from '../../host/defrag-leftovers.ts';
 import { readFilesystemStats } from '../../host/fs/disk.ts';
-import { isFolder, pathSizeBytes } from '../../host/fs/durable.ts';
+import { isFolder, pathSizeBytes } from '../../host/fs/paths.ts';
 import { findFullDisks } from '../../host/fs/full-disks.ts';
 import { checkListeners } from './listeners.ts';
 import { checkMemory } from './memory.ts';

@@ -11,7 +11,7 @@ import { parseEtcdInvocation } from '../../config-files/command-line.ts';
 import { readCommandLine, etcdOptionsFromConfigFile, type EtcdOptions } from '../../config-files/flags.ts';
 import type { TlsFiles } from '../../config-files/options.ts';
 import { findEtcdContainer, parseManifest } from '../../config-files/static-manifest.ts';
-import { isSameFile, pathExists } from '../../host/fs/durable.ts';
+import { isSameFile, pathExists } from '../../host/fs/paths.ts';
 import { pidsOfUnit } from '../../host/proc.ts';
 import { readContainerState } from '../../runtime/etcd-container.ts';
 import { findSystemdUnitFile } from '../../runtime/service.ts';

@@ -1,10 +1,11 @@
-import { readFile, rename, writeFile } from 'node:fs/promises';
+import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import type * as v from 'valibot';
 import { advise, exitCode, Failure } from '../../../core/errors/failure.ts';
 import { type CoordinatorClaim, isNewerClaim, coordinatorClaim } from '../../../core/operation/coordinator-messages.ts';
 import { decodeJson } from '../../../core/protocol/decode.ts';
 import { SerialQueue } from '../../../core/async/serial-queue.ts';
+import { replaceFile } from '../../../core/files/durable.ts';
 import type { OperationStore } from '../store.ts';
 
 export const coordinatorClaimFileName = 'claim.json';
@@ -64,9 +65,7 @@ export function coordinatorReplacedFailure(id: string, newCoordinator: string): 
  * the journal alone ensures that each step runs only once, and never during a rollback.
  */
 export async function writeStateFile(path: string, value: unknown): Promise<void> {
-  await writeFile(`${path}.part`, JSON.stringify(value), { mode: 0o600 })
-    .then(() => rename(`${path}.part`, path))
-    .catch(() => undefined);
+  await replaceFile(path, JSON.stringify(value), { partPath: `${path}.part`, syncs: 'nothing' }).catch(() => undefined);
 }
 
 /** @returns undefined if the file is missing or damaged. */

@@ -2,7 +2,8 @@ import { chmod, link, rename, rm, stat } from 'node:fs/promises';
 import { posix } from 'node:path';
 import { advise, Failure } from '../../../core/errors/failure.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
-import { isSameFile, pathExists, makeFolders, renameDurably, fsyncPath } from '../../host/fs/durable.ts';
+import { renameDurably, syncFile, syncDirectory } from '../../../core/files/durable.ts';
+import { isSameFile, pathExists, makeFolders } from '../../host/fs/paths.ts';
 import type { StepContext, StepDriver } from './step.ts';
 
 /**
@@ -17,11 +18,11 @@ export const swapInStagedFilesStep: StepDriver<'exchange-files'> = {
     // Do all the renames back to back.
     for (const { file, stagedFile } of swaps) if (await pathExists(stagedFile)) await rename(stagedFile, file);
     for (const { file, stagedFile, oldFile, had } of swaps) {
-      await fsyncPath(posix.dirname(file));
-      await fsyncPath(posix.dirname(stagedFile));
+      await syncDirectory(posix.dirname(file));
+      await syncDirectory(posix.dirname(stagedFile));
       // The old key was already private; make the old certificate private too, so that nobody uses it by mistake.
       if (had) await chmod(oldFile, 0o600);
-      if (had) await fsyncPath(oldFile);
+      if (had) await syncFile(oldFile);
     }
   },
 
@@ -121,7 +122,7 @@ async function restoreOldFile({ file, stagedFile, oldFile, had }: FileSwap): Pro
 async function linkDurably(from: string, to: string): Promise<void> {
   await makeFolders(posix.dirname(to));
   await link(from, to);
-  await fsyncPath(posix.dirname(to));
+  await syncDirectory(posix.dirname(to));
 }
 
 function fileReappearedFailure(hostPath: string, node: string): Failure {

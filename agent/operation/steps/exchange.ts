@@ -11,11 +11,12 @@ import {
 import { yamlLimitBytes } from '../../../core/files/bounded-yaml.ts';
 import type { DataDirectories, StepOfKind } from '../../../core/operation/plan.ts';
 import type { Workload } from '../../../core/operation/workload.ts';
+import { renameDurably } from '../../../core/files/durable.ts';
 import { createEtcdFlagEditor, dryRunFlagEdit } from '../../control/etcd-configuration.ts';
 import { findWorkloadStopBlockers } from '../../control/stop-blockers.ts';
 import { makeFolderWithParentOwner } from '../../data-dir/copy-ownership.ts';
 import { resetDataGuard } from '../../data-guard/block-start.ts';
-import { pathExists, renameDurably, makeFolders } from '../../host/fs/durable.ts';
+import { pathExists, makeFolders } from '../../host/fs/paths.ts';
 import { findFullDisks } from '../../host/fs/full-disks.ts';
 import {
   anyExists,

@@ -1,12 +1,13 @@
 import { hash } from 'node:crypto';
-import { open, readFile, rename, rm, rmdir } from 'node:fs/promises';
+import { readFile, rm, rmdir } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import * as v from 'valibot';
 import type { CertificateAndKey } from '../../../core/access/sign-certificate.ts';
 import { advise, Failure, catchFailure, refusalFailure } from '../../../core/errors/failure.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
 import { decodeJson } from '../../../core/protocol/decode.ts';
-import { pathExists, makeFolders, fsyncPath, writeDurably } from '../../host/fs/durable.ts';
+import { writeDurably, syncDirectoryIfExists } from '../../../core/files/durable.ts';
+import { pathExists } from '../../host/fs/paths.ts';
 import { fingerprintOf, publicKeyHashOf } from '../../inspect/shared-keys.ts';
 import type { StepContext, StepDriver } from './step.ts';
 
@@ -59,7 +60,7 @@ export async function deleteCopiedCaFiles({ root, folder }: Pick<StepContext, 'r
     const localPath = await root.localPath(file);
     if ((await sha256Of(file, root)) === sha256) await rm(localPath, { force: true });
     await rm(partialPathOf(localPath), { force: true });
-    if (await pathExists(dirname(localPath))) await fsyncPath(dirname(localPath));
+    await syncDirectoryIfExists(dirname(localPath));
     // Remove the directory if it is now empty.
     await rmdir(dirname(localPath)).catch(() => undefined);
   }
@@ -141,18 +142,7 @@ async function sha256Of(file: string, root: StepContext['root']): Promise<string
 async function writeIfMissing(file: string, text: string, mode: number, { root }: StepContext): Promise<void> {
   const localPath = await root.localPath(file);
   if (await pathExists(localPath)) return;
-  await makeFolders(dirname(localPath));
-  await rm(partialPathOf(localPath), { force: true });
-  {
-    await using handle = await open(partialPathOf(localPath), 'wx', 0o600);
-    await handle.writeFile(text);
-    await handle.chmod(mode);
-    await handle.sync();
-  }
-  await rename(partialPathOf(localPath), localPath);
-  for (let folder = dirname(localPath), level = 0; level < 3; folder = dirname(folder), level += 1) {
-    await fsyncPath(folder);
-  }
+  await writeDurably(localPath, text, { mode, partPath: partialPathOf(localPath) });
 }
 
 function partialPathOf(file: string): string {

@@ -1,5 +1,5 @@
-import { stat, rename, rm } from 'node:fs/promises';
-import { dirname, join, posix } from 'node:path';
+import { stat, rm } from 'node:fs/promises';
+import { join, posix } from 'node:path';
 import { omitUndefined } from '../../../core/encoding/defined.ts';
 import { advise, Failure } from '../../../core/errors/failure.ts';
 import { formatInitialClusterFlag } from '../../../core/operation/identity.ts';
@@ -18,7 +18,7 @@ import { findEtcdProgram } from '../../etcd-tools/find-etcd.ts';
 import { findRestoreTool } from '../../etcd-tools/find-tool.ts';
 import { stopStandaloneMember, withStandaloneMember } from '../../etcd-tools/standalone-member.ts';
 import type { MemberClient } from '../../../core/etcd/member-client.ts';
-import { fsyncTree, fsyncPath } from '../../host/fs/durable.ts';
+import { renameDurably, syncTree } from '../../../core/files/durable.ts';
 import { deleteStagedDataDirs, assertMembersAsPlanned } from './build.ts';
 import { findMemberByPeerUrls } from './membership.ts';
 import { assertDatabaseNotLocked } from './move-data.ts';
@@ -55,7 +55,7 @@ export const forceNewClusterStep: StepDriver<'force-new-cluster'> = {
     await copyOwnershipFromOldData(step, context);
     context.progress('flushing it to disk');
     for (const folder of [paths.dataDir, ...(paths.walDir === undefined ? [] : [paths.walDir])]) {
-      await fsyncTree(folder);
+      await syncTree(folder);
     }
     const entriesAboveCommit = fileState.wal.last.index - commitIndex;
     return {
@@ -247,8 +247,7 @@ async function rebuildWithBumpedRevision(
   ] as const) {
     if (from === undefined || to === undefined) continue;
     await rm(to, { recursive: true, force: true });
-    await rename(from, to);
-    await fsyncPath(dirname(to));
+    await renameDurably(from, to);
   }
   return buildResult.revision;
 }

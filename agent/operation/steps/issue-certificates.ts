@@ -9,7 +9,8 @@ import { editKubeconfig, readKubeconfig, type KeyPairFiles } from '../../../core
 import { Failure } from '../../../core/errors/failure.ts';
 import type { KeyPairReply } from '../../../core/operation/member-host.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
-import { pathExists, writeDurably } from '../../host/fs/durable.ts';
+import { writeDurably } from '../../../core/files/durable.ts';
+import { pathExists } from '../../host/fs/paths.ts';
 import { stagedCertificatesFolder } from './exchange-certificates.ts';
 import type { StepContext, StepDriver } from './step.ts';
 

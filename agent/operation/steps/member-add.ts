@@ -11,7 +11,8 @@ import { MemberClient, type MemberEndpoint } from '../../../core/etcd/member-cli
 import type { ListedMember } from '../../../core/etcd/messages.ts';
 import { whyNotServing, createPeerMemberClient } from '../../../core/etcd/other-member.ts';
 import { GrpcError } from '../../../core/grpc/session.ts';
-import { pathExists, writeDurably } from '../../host/fs/durable.ts';
+import { writeDurably } from '../../../core/files/durable.ts';
+import { pathExists } from '../../host/fs/paths.ts';
 import { removeMember } from './member-remove.ts';
 import {
   membershipChangeTimeoutMs,

@@ -3,7 +3,8 @@ import { mkdir, readdir, rename, rmdir } from 'node:fs/promises';
 import { join, posix } from 'node:path';
 import { advise, Failure, refusalFailure, systemErrorCode, fallbackOn } from '../../../core/errors/failure.ts';
 import type { DataDirectories } from '../../../core/operation/plan.ts';
-import { pathExists, renameDurably, fsyncPath, hasMemberFolder } from '../../host/fs/durable.ts';
+import { renameDurably, syncDirectory } from '../../../core/files/durable.ts';
+import { pathExists, hasMemberFolder } from '../../host/fs/paths.ts';
 import { findLockHolderPid } from '../../host/fs/lock-holder.ts';
 import type { HostFilesystem } from '../../host/fs/root.ts';
 import type { StepContext } from './step.ts';
@@ -28,8 +29,8 @@ export async function moveDirectoryEntries(names: readonly string[], from: strin
     await assertPathUnused(join(to, name));
     await rename(join(from, name), join(to, name));
   }
-  await fsyncPath(to);
-  await fsyncPath(from);
+  await syncDirectory(to);
+  await syncDirectory(from);
 }
 
 export async function moveDurably(from: string, to: string): Promise<void> {
@@ -50,7 +51,7 @@ async function assertPathUnused(path: string): Promise<void> {
 
 export async function makeFolder(path: string): Promise<void> {
   await mkdir(path, { recursive: true, mode: 0o700 });
-  await fsyncPath(posix.dirname(path));
+  await syncDirectory(posix.dirname(path));
 }
 
 /** Removes a directory if it is empty, and leaves it if someone else put files there. */

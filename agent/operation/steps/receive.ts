@@ -5,7 +5,7 @@ import { advise, Failure, catchFailure, isOneOf } from '../../../core/errors/fai
 import { openFile } from '../../../core/files/source.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
 import { keepPolling, pollUntil } from '../../../core/time/poll.ts';
-import { pathExists } from '../../host/fs/durable.ts';
+import { pathExists } from '../../host/fs/paths.ts';
 import type { StepContext, StepDriver } from './step.ts';
 
 const peerRetryTimeoutMs = 30_000;

@@ -4,9 +4,10 @@ import * as v from 'valibot';
 import { isMap, isSeq, parseDocument, type Document, type YAMLSeq } from 'yaml';
 import { messageOf } from '../../../core/errors/failure.ts';
 import type { ApiServerEndpoint, EtcdFlags } from '../../../core/operation/plan.ts';
+import { writeDurably } from '../../../core/files/durable.ts';
 import { sendApiServerRequest, waitForApiServerReady } from '../../api-server/send-request.ts';
 import { etcdOptionsFromEnvironment } from '../../config-files/flags.ts';
-import { pathExists, writeDurably } from '../../host/fs/durable.ts';
+import { pathExists } from '../../host/fs/paths.ts';
 import type { StepContext, StepDriver } from './step.ts';
 
 const kubeadmConfigMapPath = '/api/v1/namespaces/kube-system/configmaps/kubeadm-config';

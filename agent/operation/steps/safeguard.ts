@@ -1,17 +1,17 @@
-import { open, rename, rm } from 'node:fs/promises';
+import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { PageCheckResult } from '../../../core/database/check-pages.ts';
 import { SnapshotHasher } from '../../../core/database/checksum.ts';
 import { readSummary } from '../../../core/database/summary.ts';
 import { omitUndefined } from '../../../core/encoding/defined.ts';
 import { Failure } from '../../../core/errors/failure.ts';
-import { SequentialFileWriter } from '../../../core/files/sequential-file-writer.ts';
 import { openFile, type RandomAccessSource } from '../../../core/files/source.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
 import { verifySnapshot } from '../../../core/snapshot/verify.ts';
 import { copyEtcdFolder } from '../../data-dir/copy-member.ts';
 import { openSnapshot } from '../../../core/etcd/snapshot.ts';
-import { pathExists, fsyncPath, fsyncTree } from '../../host/fs/durable.ts';
+import { AtomicFileWriter, syncAndRename } from '../../../core/files/durable.ts';
+import { pathExists } from '../../host/fs/paths.ts';
 import type { StepContext, StepDriver } from './step.ts';
 
 /**
@@ -49,37 +49,30 @@ async function saveFromMember(
     allowDamaged: true,
   });
   const path = join(folder, file);
-  const partialPath = `${path}.part`;
-  {
-    await using handle = await open(partialPath, 'w', 0o600);
-    const writer = new SequentialFileWriter(handle);
-    for await (const chunk of bytes) {
-      // Hash while another thread writes.
-      const pendingWrite = writer.write(chunk);
-      hasher.update(chunk);
-      await pendingWrite;
-      progress('saving the current data', hasher.sizeBytes, source.dbSizeBytes);
-    }
-    await writer.sync();
+  await using writer = await AtomicFileWriter.create({ path, partPath: `${path}.part` });
+  for await (const chunk of bytes) {
+    // Hash while another thread writes.
+    const pendingWrite = writer.write(chunk);
+    hasher.update(chunk);
+    await pendingWrite;
+    progress('saving the current data', hasher.sizeBytes, source.dbSizeBytes);
   }
   const { sizeBytes, trailer, contentSha256 } = hasher.finish();
   if (trailer !== 'matches' || contentSha256 !== end().sha256) {
     throw new Failure({ reason: 'snapshot-damaged', what: 'the data from etcd does not match its checksum', node });
   }
-  await using savedFile = await openFile(partialPath);
+  await using savedFile = await openFile(writer.partPath);
   const damage = await findDamage(savedFile, verdict?.(), signal);
   const clusterId = source.etcdClusterId;
   if (damage !== undefined) {
     const summary = await readSummary(savedFile).catch(() => undefined);
-    await rename(partialPath, damagedPathOf(path));
-    await fsyncPath(folder);
+    await writer.commit({ replace: true, path: damagedPathOf(path) });
     // Omit `file`, so that no version of the plugin offers this snapshot for a restore.
     const warning = `${damageWarning(node, damagedPathOf(file))} (${damage})`;
     return { warning, clusterId, ...omitUndefined({ revision: summary?.revision }) };
   }
   const { revision } = await readSummary(savedFile);
-  await rename(partialPath, path);
-  await fsyncPath(folder);
+  await writer.commit({ replace: true });
   return { file, sizeBytes, revision, clusterId };
 }
 
@@ -114,9 +107,7 @@ async function copyFiles({ file, places }: StepOfKind<'safeguard'>, context: Ste
   if (places.walDir !== undefined) {
     await copyEtcdFolder(await root.localPath(places.walDir), join(partialPath, 'wal'), options);
   }
-  await fsyncTree(partialPath);
-  await rename(partialPath, copyPath);
-  await fsyncPath(folder);
+  await syncAndRename(partialPath, copyPath);
   return { file: copyPathOf(file), because: cause.message };
 }
 

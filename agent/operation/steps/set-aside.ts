@@ -1,8 +1,9 @@
 import { posix } from 'node:path';
 import { advise, Failure } from '../../../core/errors/failure.ts';
 import type { DataDirectories } from '../../../core/operation/plan.ts';
+import { renameDurably } from '../../../core/files/durable.ts';
 import { resetDataGuard } from '../../data-guard/block-start.ts';
-import { pathExists, renameDurably } from '../../host/fs/durable.ts';
+import { pathExists } from '../../host/fs/paths.ts';
 import {
   anyExists,
   removeFolderIfEmpty,

@@ -3,9 +3,7 @@ import { lstat, mkdir, open, opendir, rm, type FileHandle } from 'node:fs/promis
 import { dirname, join } from 'node:path';
 import { Failure, systemErrorCode, advise, messageOf } from '../../errors/failure.ts';
 import { isNameTaken } from '../../files/rename-without-overwrite.ts';
-import { AtomicFileWriter } from '../../files/atomic-file-writer.ts';
 import { requireFreeSpace, getFreeDiskSpace } from '../../files/free-space.ts';
-import { syncDirectory } from '../../files/sync-directory.ts';
 import { diskAdvice } from '../../errors/system-advice.ts';
 import { diskCauseOf, isOutOfSpace } from '../../errors/system-errors.ts';
 import { isValidStoredFileName, finalNameOfPartFile, uniquePartFileName, assertValidStoredFileName } from '../names.ts';
@@ -20,6 +18,7 @@ import {
 import type { NameRange, ReadRange, Store, StoredFile, WriteOptions, WriteResult } from '../store.ts';
 import { streamUntilAborted } from '../until-aborted.ts';
 import { FileSystemHangGuard } from './hang-guard.ts';
+import { AtomicFileWriter, removeDurably, syncDirectory } from '../../files/durable.ts';
 
 /**
  * The size of each read. It stays below 128 KiB, because the C library maps fresh memory for every buffer of that size
@@ -203,6 +202,7 @@ export class DirectoryStore implements Store {
     return await AtomicFileWriter.create({
       path: join(this.#directory, name),
       partPath: join(this.#directory, uniquePartFileName(name)),
+      exclusive: true,
       nameTakenFailure: () => fileExistsRefusal(this.url, name),
       explain: (error, phase) =>
         phase === 'commit' && systemErrorCode(error) === 'ENOENT'
@@ -218,10 +218,7 @@ export class DirectoryStore implements Store {
 
   async #delete(name: string): Promise<void> {
     await this.#withStoreErrors('delete from', async () => {
-      await rm(join(this.#directory, name), { force: true });
-      await syncDirectory(this.#directory).catch((error: unknown) => {
-        if (systemErrorCode(error) !== 'ENOENT') throw error;
-      });
+      await removeDurably(join(this.#directory, name));
     });
   }
 

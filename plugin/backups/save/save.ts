@@ -6,7 +6,6 @@ import { readSummary, type SnapshotSummary } from '../../../core/database/summar
 import { agentApi } from '../../../core/endpoints/agent.ts';
 import { advise, exitCode, Failure, refusalFailure } from '../../../core/errors/failure.ts';
 import { isNameTaken } from '../../../core/files/rename-without-overwrite.ts';
-import type { AtomicFileWriter } from '../../../core/files/atomic-file-writer.ts';
 import { openFile } from '../../../core/files/source.ts';
 import { readBlocks } from '../../../core/protocol/block-reader.ts';
 import { decodeJson } from '../../../core/protocol/decode.ts';
@@ -18,6 +17,7 @@ import {
   assertCompleteSnapshot,
   buildSnapshotManifest,
 } from '../../../core/snapshot/new-snapshot.ts';
+import { type AtomicFileWriter } from '../../../core/files/durable.ts';
 import {
   openBulkTransferSession,
   type ClusterNodeInfo,

@@ -1,4 +1,4 @@
-import { lstat, mkdir, open, readdir } from 'node:fs/promises';
+import { lstat, mkdir, readdir } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { readBundle, type BundleFile } from '../../../core/bundle/bundle.ts';
 import {
@@ -12,6 +12,7 @@ import {
 } from '../../../core/errors/failure.ts';
 import { once } from '../../../core/async/once.ts';
 import { quotedCommand } from '../../../core/text/shell.ts';
+import { createDurably } from '../../../core/files/durable.ts';
 import { streamRecoveryBundle } from '../../backups/find-bundle.ts';
 import type { CommandFlags, outputFlag } from '../../command-line/flags.ts';
 import type { CommandInput } from '../../connect/context.ts';
@@ -113,9 +114,7 @@ export async function extractBundle(files: AsyncIterable<BundleFile>, directory:
     const target = join(directory, path);
     try {
       await mkdir(dirname(target), { recursive: true, mode: 0o700 });
-      await using handle = await open(target, 'wx', 0o600);
-      await handle.writeFile(bytes);
-      await handle.sync();
+      await createDurably(target, bytes);
     } catch (error) {
       throw asFailure(error, {
         reason: 'bundle-not-extracted',

@@ -20,6 +20,7 @@ import { generateAgeIdentity, recipientsOf } from '../../../core/seal/new-identi
 import { decryptAndDecompress } from '../../../core/seal/unseal.ts';
 import type { StoreDefinition } from '../../../core/store/definition.ts';
 import { parseStoreUrl } from '../../../core/store/parse-store-url.ts';
+import { createDurably } from '../../../core/files/durable.ts';
 import { listRecentBackups, recipientsIn, type RecentBackup } from '../../backups/destination.ts';
 import { runScheduledBackupNow } from '../../backups/schedule/run-run.ts';
 import { runScheduleSet } from '../../backups/schedule/run-set.ts';
@@ -28,7 +29,6 @@ import { fetchBackupStates } from '../../cluster/backup-states.ts';
 import { accessDirectory, keyFileExtension } from '../../connect/agent/access-directory.ts';
 import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
-import { createSecretFile } from '../../connect/agent/replace-access-file.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
 import { readIdentityFile } from '../../snapshot-source/identity-file.ts';
 import { loadKnownStores } from '../../stores/known-stores.ts';
@@ -205,7 +205,7 @@ async function ensureKeyFile(directory: string, clusterName: string) {
   try {
     await mkdir(dirname(path), { recursive: true, mode: 0o700 });
     const { text, recipient } = await generateAgeIdentity();
-    await createSecretFile(path, text);
+    await createDurably(path, text);
     return { path, recipient, isNew: true };
   } catch (error) {
     if (systemErrorCode(error) !== 'EEXIST') throw error;

@@ -2,7 +2,7 @@
 import { readFile } from 'node:fs/promises';
 import { basename } from 'node:path';
 import { advise, asFailure, systemErrorCode, nothingTouched } from '../../../core/errors/failure.ts';
-import { createSecretFile } from '../../connect/agent/replace-access-file.ts';
+import { createDurably } from '../../../core/files/durable.ts';
 
 /** Leaves room for the rest of the name within the 255 bytes that file systems allow. */
 const maxStemLength = 220;
@@ -37,7 +37,7 @@ export async function saveOldValue(preferredName: string, value: Buffer): Promis
   for (let attempt = 1; ; attempt += 1) {
     const file = attempt === 1 ? preferredName : preferredName.replace(/(\.plain)?\.value$/, `-${attempt}$&`);
     try {
-      await createSecretFile(file, value);
+      await createDurably(file, value);
       return file;
     } catch (error) {
       if (systemErrorCode(error) === 'EEXIST') continue;

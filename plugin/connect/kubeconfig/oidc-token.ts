@@ -1,4 +1,4 @@
-import { readFileSync, realpathSync, renameSync, statSync, writeFileSync } from 'node:fs';
+import { readFileSync, realpathSync, statSync } from 'node:fs';
 import { Agent } from 'node:https';
 import * as v from 'valibot';
 import { parseDocument } from 'yaml';
@@ -12,6 +12,7 @@ import { trustedCaBundle } from './known-authorities.ts';
 import { goYamlOptions, readKubeconfig, type UserEntry } from './kubeconfig-file.ts';
 import { cachedLogin, type Credentials } from './logins.ts';
 import { proxyForUrl } from '../../../core/network/proxy.ts';
+import { replaceFile } from '../../../core/files/durable.ts';
 import { requestTimeoutMs } from './request-json.ts';
 
 export function isOidc({ authProvider }: UserEntry): boolean {
@@ -31,7 +32,7 @@ export async function oidcToken({ file = '', name }: UserEntry, context: LoginCo
     if (Date.now() < expiresAtMs) return { credentials: { token: idToken }, expiresAtMs };
     const newTokens = await refreshTokens(settings, context);
     try {
-      writeSettings(file, name, newTokens);
+      await writeSettings(file, name, newTokens);
     } catch (error) {
       context.terminal?.note(`warning: cannot write your new login to ${file}: ${messageOf(error)}`);
     }
@@ -56,16 +57,14 @@ function expiryOf(token: string): number {
 const kubeconfigUsersSchema = v.object({ users: v.array(v.looseObject({ name: v.optional(v.string()) })) });
 
 /** Updates the settings atomically, preserving the rest of the file including comments. */
-function writeSettings(file: string, name: string, settings: Readonly<Record<string, string>>): void {
+async function writeSettings(file: string, name: string, settings: Readonly<Record<string, string>>): Promise<void> {
   const path = realpathSync(file);
   const document = parseDocument(decodeText(readFileSync(path)), goYamlOptions);
   const { users } = v.parse(kubeconfigUsersSchema, document.toJS());
   const configPath = ['users', users.findIndex((user) => user.name === name), 'user', 'auth-provider', 'config'];
   for (const [key, value] of Object.entries(settings)) document.setIn([...configPath, key], value);
-  const partialPath = `${path}.${process.pid}`;
-  // Without the flush, a power cut could leave an empty kubeconfig.
-  writeFileSync(partialPath, document.toString({ lineWidth: 0 }), { mode: statSync(path).mode & 0o777, flush: true });
-  renameSync(partialPath, path);
+  const mode = statSync(path).mode & 0o777;
+  await replaceFile(path, document.toString({ lineWidth: 0 }), { mode, partPath: `${path}.${process.pid}` });
 }
 
 /** The auth provider's settings, keyed as in the kubeconfig. */

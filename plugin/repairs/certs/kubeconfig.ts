@@ -5,9 +5,9 @@ import { kubeconfigText } from '../../../core/certificates/kubeconfig.ts';
 import { advise, exitCode, Failure, messageOf, refusalFailure, type ExitCode } from '../../../core/errors/failure.ts';
 import type { ClientCertificateReply } from '../../../core/protocol/certificates.ts';
 import { setVariableCommand } from '../../../core/text/shell.ts';
+import { writeDurably, createDurably } from '../../../core/files/durable.ts';
 import { accessDirectory, hasSameCa } from '../../connect/agent/access-directory.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
-import { createSecretFile, replaceSecretFile } from '../../connect/agent/replace-access-file.ts';
 import type { CommandContext, ConnectionFlags } from '../../connect/context.ts';
 import { apiServerFromUrl, apiServerOf } from '../../connect/kubeconfig/api-server.ts';
 import { tryLoadKubeConfig } from '../../connect/kubeconfig/without-kubeconfig.ts';
@@ -89,9 +89,10 @@ async function saveWithBackup(path: string, text: string): Promise<string | unde
   const backupPath = existingPath && `${existingPath}.before-${new Date().toISOString().replace(/[-:]|\.\d+/g, '')}`;
   try {
     if (existingPath !== undefined && backupPath !== undefined) {
-      await createSecretFile(backupPath, await readFile(existingPath));
+      await createDurably(backupPath, await readFile(existingPath));
     }
-    await replaceSecretFile(existingPath ?? path, text);
+    const target = existingPath ?? path;
+    await writeDurably(target, text, { partPath: `${target}.${process.pid}.part` });
     return backupPath;
   } catch (cause) {
     throw refusalFailure({

@@ -1,6 +1,6 @@
-/** Traces how the plugin writes files on the user's machine, which the power cuts of test/vm don't reach. */
+/** Traces the system calls with which files reach the disk. Otherwise only the power cuts of test/vm would notice a missing sync. */
 import { beforeAll, expect, test } from '@jest/globals';
-import { mkdtempDisposable, readFile } from 'node:fs/promises';
+import { mkdir, mkdtempDisposable, readFile, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { run } from '../../lab/command.ts';
@@ -9,25 +9,83 @@ import { checkout } from '../../lab/where.ts';
 
 beforeAll(() => installPackages(['strace']), 300_000);
 
+const durable = 'core/files/durable.ts';
+const stream = (replace: boolean) =>
+  `AtomicFileWriter.create({ path: 'a', partPath: 'a.part' })
+    .then((file) => file.write(Buffer.from('text')).then(() => file.commit({ replace: ${replace} })))`;
+const emptyFile = "{ file: 'a', sizeBytes: 0, sha256: crypto.createHash('sha256').digest('hex') }";
+
+// Each case starts in a directory with the file operations/r-abcde/old. A path in the last column stands for its sync.
 test.each([
+  ['a stream', durable, stream(true), './a.part rename .'],
+  ['a stream that must not overwrite', durable, stream(false), './a.part link .'],
+  [
+    'a file in new directories',
+    durable,
+    "writeDurably('a/b/c/d', 'text')",
+    './a/b/c/.d.part rename ./a/b/c ./a/b ./a .',
+  ],
+  ['a replaced file', durable, "replaceFile('a', 'text')", './.a.part rename .'],
+  ['a finished file', durable, "syncAndRename('operations/r-abcde/old', 'a')", './operations/r-abcde/old rename .'],
+  [
+    'a finished tree',
+    durable,
+    "syncAndRename('operations', 'a')",
+    './operations/r-abcde/old ./operations/r-abcde ./operations rename .',
+  ],
+  ['a move', durable, "renameDurably('operations/r-abcde/old', 'a/b')", 'rename ./a . ./operations/r-abcde'],
+  ['a removal', durable, "removeDurably('operations/r-abcde/old')", 'unlink ./operations/r-abcde'],
+  [
+    "a journal's record",
+    'agent/operation/store.ts',
+    "OperationStore({ stateDirectory: '.', node: 'n1' }).append('r-abcde', {})",
+    './operations/r-abcde/journal.jsonl',
+  ],
+  [
+    'a received snapshot',
+    'agent/host/fs/receive-file.ts',
+    `receiveFile(${emptyFile}, [], { folder: '.' })`,
+    './a.part rename .',
+  ],
+  [
+    "the member's record, with one flush",
+    'agent/data-guard/known-member.ts',
+    "writeLastKnownMember('.', {})",
+    /^\S+\.part rename$/,
+  ],
+  ["a snapshot's manifest", 'core/snapshot/manifest.ts', "writeManifest('a', {})", './a.json.part rename .'],
   [
     'an access file',
-    'connect/agent/replace-access-file.ts',
-    "replaceSecretFile('a', 'text')",
-    /^\.\/a\S+\.part rename \.$/,
+    'plugin/connect/agent/replace-access-file.ts',
+    "replaceAccessFile('a', {})",
+    /^\.\/a\S+\.part rename \.( |$)/,
   ],
-  ['an old value', 'commands/keys/old-value-file.ts', "saveOldValue('a', Buffer.from('text'))", /^\.\/a \.$/],
+  ['an old value', 'plugin/commands/keys/old-value-file.ts', "saveOldValue('a', Buffer.from('text'))", './a .'],
   [
     'a backup for kOps',
-    'distributions/deliver.ts',
+    'plugin/distributions/deliver.ts',
     "writeEtcdManagerBackup({ name: 'a.db', localPath: '/etc/os-release', onBytes() {} }, {})",
-    /^\S+\.gz \S+\.meta \S+\.part rename \.$/,
+    /^(\S+\.(gz|meta) ){2}\S+\.part rename \.$/,
   ],
-])('syncs %s, and then its directory', async (_what, file, call, order) => {
+])('syncs %s', async (_what, file, call, order) => {
   await using folder = await mkdtempDisposable(join(tmpdir(), 'synced-'));
-  const script = `import(process.argv[1]).then((module) => module.${call})`;
-  const strace = ['strace', '-fy', '--seccomp-bpf', '-e', 'trace=fsync,/^rename', '-o', 'trace'];
-  await run([...strace, process.execPath, '-e', script, join(checkout, 'plugin', file)], { cwd: folder.path });
+  await mkdir(join(folder.path, 'operations/r-abcde'), { recursive: true });
+  for (const name of ['old', ...(call.includes('append') ? ['journal.jsonl'] : [])]) {
+    await writeFile(join(folder.path, 'operations/r-abcde', name), '');
+  }
+  const script = `import(process.argv[1]).then((module) => ${/^\w+Store\(/.test(call) ? 'new ' : ''}module.${call})`;
+  const strace = [
+    'strace',
+    '-fy',
+    '--seccomp-bpf',
+    '-e',
+    'trace=fsync,fdatasync,/^(rename|link|unlink)',
+    '-o',
+    'trace',
+  ];
+  await run([...strace, process.execPath, '-e', script, join(checkout, file)], { cwd: folder.path });
   const trace = (await readFile(join(folder.path, 'trace'), 'utf8')).replaceAll(folder.path, '.');
-  expect(trace.match(/(?<=fsync\(\d+<)[^>]+|rename/g)?.join(' ')).toMatch(order);
+  const calls = trace.match(/(?<=sync\(\d+<)[^>]+|(?<=^\d+ +)(?:rename|link|unlink(?!.*\.part"))/gm)?.join(' ');
+  if (typeof order === 'string') expect(calls).toBe(order);
+  else expect(calls).toMatch(order);
 });

@@ -12,3 +12,31 @@ test("every restart of the kubelet first resets systemd's start limit", () => {
   expect(restarts.length).toBeGreaterThan(3);
   expect(restarts.filter(({ statement }) => !/withStartLimitReset\(|reset-failed/.test(statement))).toEqual([]);
 });
+
+/** The files that rename or sync by themselves, and why core/files/durable.ts doesn't do it for them. */
+const ownRenamesAndSyncs = {
+  'agent/backup/drill/write-database.ts': 'writes a scratch file',
+  'agent/control/static-pod-control.ts': 'hides a manifest for a moment',
+  'agent/data-dir/raise-commit.ts': 'changes a log in place',
+  'agent/data-guard/block-start.ts': "must get ahead of etcd's next start, and syncs afterwards",
+  'agent/etcd-tools/build-data.ts': "flushes another program's output",
+  'agent/etcd-tools/patch.ts': 'writes into a tree that is synced and renamed as a whole',
+  'agent/http/log.ts': 'rotates a log',
+  'agent/operation/steps/exchange-certificates.ts': 'renames several files back to back',
+  'agent/operation/steps/exchange.ts': 'probes whether a rename works',
+  'agent/operation/steps/move-data.ts': 'renames several files back to back',
+  'core/etcd/database-copy.ts': 'flushes a scratch file',
+  'core/files/durable.ts': 'is the implementation',
+  'core/files/rename-without-overwrite.ts': 'is part of the implementation',
+  'core/files/sequential-file-writer.ts': 'is part of the implementation',
+  'core/restore/built-in-restore.ts': 'writes into a tree that is synced and renamed as a whole',
+  'plugin/commands/snapshot/restore/output-directory.ts': 'renames several files back to back',
+  'plugin/keys/indexed-keys.ts': 'writes a cache with checksums',
+};
+
+test('files are renamed and synced only by core/files/durable.ts, apart from the listed exceptions', () => {
+  const renames = /import \{[^}]*\brename(?:Sync)?\b[^}]*\} from 'node:fs|\b(?:fs|promises)\.rename/;
+  const syncs = /\.(?:data)?sync\(\)|\bf(?:data)?sync(?:Sync)?\(|\bflush: true/;
+  const found = files.filter((file) => renames.test(read(file)) || syncs.test(read(file)));
+  expect(found.sort()).toEqual(Object.keys(ownRenamesAndSyncs));
+});

@@ -1,8 +1,8 @@
-import { mkdir, mkdtemp, open, readdir, rename, rm, rmdir } from 'node:fs/promises';
+import { mkdir, mkdtemp, readdir, rename, rm, rmdir } from 'node:fs/promises';
 import { dirname, join, resolve } from 'node:path';
 import { advise, fallbackOn, nothingTouched, refusalFailure } from '../../../../core/errors/failure.ts';
 import { isNameTaken } from '../../../../core/files/rename-without-overwrite.ts';
-import { syncDirectory } from '../../../../core/files/sync-directory.ts';
+import { syncTree, syncDirectory } from '../../../../core/files/durable.ts';
 import { removeLeftoverFolders, tempFolderPrefix } from '../../../snapshot-files/leftover-folders.ts';
 
 /**
@@ -66,17 +66,4 @@ async function createMissingDirectories(path: string, undo: AsyncDisposableStack
   undo.defer(() => rmdir(path).catch(fallbackOn(['ENOTEMPTY', 'EEXIST', 'ENOENT'], undefined)));
   // A drop box may be writable without being readable.
   await syncDirectory(parent).catch(fallbackOn(['EACCES'], undefined));
-}
-
-async function syncTree(directory: string): Promise<void> {
-  for (const entry of await readdir(directory, { withFileTypes: true })) {
-    const path = join(directory, entry.name);
-    if (entry.isDirectory()) await syncTree(path);
-    else {
-      // Windows syncs only files that are open for writing.
-      await using file = await open(path, 'r+');
-      await file.sync();
-    }
-  }
-  await syncDirectory(directory);
 }

@@ -14,6 +14,7 @@ export const quickDisk = {
   readFile: atOnce(fs.readFileSync),
   rename: atOnce(fs.renameSync),
   rm: atOnce(fs.rmSync),
+  stat: atOnce(fs.statSync),
   open: atOnce((path: string, flags: string | number, mode?: number) => {
     // The files of a recovery bundle are opened without blocking, and need a real file handle.
     if (typeof flags === 'number' && (flags & fs.constants.O_NONBLOCK) !== 0) {
@@ -24,7 +25,10 @@ export const quickDisk = {
     return {
       writeFile: atOnce((text: string) => fs.writeFileSync(file, text)),
       chmod: atOnce((next: number) => fs.fchmodSync(file, next)),
+      write: atOnce((bytes: Buffer, offset: number) => ({ bytesWritten: fs.writeSync(file, bytes, offset) })),
+      stat: atOnce((options?: fs.StatOptions) => fs.fstatSync(file, options)),
       sync: () => Promise.resolve(),
+      datasync: () => Promise.resolve(),
       close,
       [Symbol.asyncDispose]: close,
     };

@@ -42,8 +42,11 @@ export function stoppable(): Stop {
         flags,
         mode,
       );
-      const write = handle.writeFile.bind(handle);
-      return Object.assign(handle, { writeFile: guarded(`write ${path}`, write as (text: string) => Promise<void>) });
+      const [write, writeFile] = [handle.write.bind(handle), handle.writeFile.bind(handle)];
+      return Object.assign(handle, {
+        write: guarded(`write ${path}`, write as (bytes: Buffer) => Promise<unknown>),
+        writeFile: guarded(`write ${path}`, writeFile as (text: string) => Promise<void>),
+      });
     }) as typeof files.open,
     truncate: guarded('truncate', files.truncate as (path: string, length: number) => Promise<void>),
   };
