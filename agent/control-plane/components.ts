@@ -5,7 +5,6 @@ import { Failure, catchFailure } from '../../core/errors/failure.ts';
 import { stagedManifestsFolder } from '../../core/operation/paths.ts';
 import {
   componentRoles,
-  emptyManifest,
   type ComponentRole,
   type ComponentFault,
   type ComponentSupervisor,
@@ -145,8 +144,10 @@ async function readStaticPod(
     };
   }
   if (pod instanceof Failure || pod === undefined || container === undefined) {
-    const why = pod instanceof Failure ? (pod.why ?? pod.what) : emptyManifest;
-    return { ...commonFields, inputFiles: [], fault: { kind: 'file-invalid', file, why } };
+    // Plugins up to 0.2.0 recognize an empty manifest by this text.
+    const empty = { why: 'it is empty, or does not describe a pod', isEmpty: true };
+    const details = pod instanceof Failure ? { why: pod.why ?? pod.what } : empty;
+    return { ...commonFields, inputFiles: [], fault: { kind: 'file-invalid', file, ...details } };
   }
   // Include mounted folders only for load balancers. The other components mount the whole PKI, but read only the files
   // that their flags name.

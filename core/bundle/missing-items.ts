@@ -50,6 +50,20 @@ export function findStaticPodManifest(component: Component, files: BundleFiles):
 
 /** Describes each missing item in a sentence. Empty if the bundle is enough to set up new machines. */
 export function missingFromBundle(files: BundleFiles, now = new Date()): readonly string[] {
+  const blockers = findRebuildBlockers(files, now);
+  if (filesInComponentFlags('kube-apiserver', files) === undefined) return blockers;
+  const hasAgentState = files.has(`${accessStateFolder}/register.json`) && files.has(`${accessStateFolder}/ca.key`);
+  return [
+    ...blockers,
+    ...(readBundleIndex(files).units.length === 0 ? [] : missingCaKeys(files)),
+    ...(hasAgentState
+      ? []
+      : ["the agents' own keys, stores and schedules are missing: they would have to be set up again"]),
+  ];
+}
+
+/** Those items of `missingFromBundle` that make a rebuild impossible, whichever machines are used. */
+export function findRebuildBlockers(files: BundleFiles, now = new Date()): readonly string[] {
   const apiServerFiles = filesInComponentFlags('kube-apiserver', files);
   if (apiServerFiles === undefined) {
     return [`there is neither ${manifestFolder}/kube-apiserver.yaml nor kube-apiserver.service`];
@@ -67,9 +81,6 @@ export function missingFromBundle(files: BundleFiles, now = new Date()): readonl
       : missingUnitFiles(files)),
     ...missingAdmissionFiles(apiServerFiles.get('admission-control-config-file'), files),
     ...missingMountedFiles(files),
-    ...(files.has(`${accessStateFolder}/register.json`) && files.has(`${accessStateFolder}/ca.key`)
-      ? []
-      : [missingAgentStateText]),
   ];
 }
 
@@ -91,40 +102,33 @@ export function whyKeysAreMissing(files: BundleFiles): string | undefined {
   return missingPath && `${missingPath} could not be read`;
 }
 
-const missingAgentStateText =
-  "the agents' own keys, stores and schedules are missing: they would have to be set up again";
-const needsOldAddressesText = 'new machines could not get certificates from that CA, so they need the old addresses';
-export const copyFileManuallyAdvice = 'needs it: put it on the new machines yourself';
-
-/** Whether an item from `missingFromBundle` makes a rebuild impossible, whichever machines are used. */
-export function missingItemBlocksRebuild(missingItem: string): boolean {
-  return (
-    missingItem !== missingAgentStateText &&
-    !missingItem.endsWith(needsOldAddressesText) &&
-    !missingItem.endsWith(copyFileManuallyAdvice)
-  );
-}
-
 export function usesKms(files: BundleFiles): boolean {
   const path = filesInComponentFlags('kube-apiserver', files)?.get('encryption-provider-config') ?? '';
   return /^[^#\n]*\bkms"?:/m.test(files.get(path)?.toString('utf8') ?? '');
 }
 
-function missingUnitFiles(files: BundleFiles): string[] {
-  const flagFiles = components.flatMap((component) =>
+function listFlagFiles(files: BundleFiles) {
+  return components.flatMap((component) =>
     [...(filesInComponentFlags(component, files) ?? [])].map(([flag, path]) => ({ component, flag, path })),
   );
-  const trustedCaFiles = flagFiles.filter(
+}
+
+function missingUnitFiles(files: BundleFiles): string[] {
+  return listFlagFiles(files)
+    .filter(({ path }) => !files.has(path))
+    .map(({ component, flag, path }) => `${path} is missing, which ${component} reads (--${flag})`);
+}
+
+function missingCaKeys(files: BundleFiles): string[] {
+  const trustedCaFiles = listFlagFiles(files).filter(
     ({ flag, path }) => /^(?:client|(?:peer-)?trusted)-ca-file$/.test(flag) && files.has(path),
   );
-  return [
-    ...flagFiles
-      .filter(({ path }) => !files.has(path))
-      .map(({ component, flag, path }) => `${path} is missing, which ${component} reads (--${flag})`),
-    ...[...new Set(trustedCaFiles.map(({ path }) => path))]
-      .filter((path) => findIssuingCa(tryParseCertificate(files.get(path)), files) === undefined)
-      .map((path) => `the key of ${path} is not beside it: ${needsOldAddressesText}`),
-  ];
+  return [...new Set(trustedCaFiles.map(({ path }) => path))]
+    .filter((path) => findIssuingCa(tryParseCertificate(files.get(path)), files) === undefined)
+    .map(
+      (path) =>
+        `the key of ${path} is not beside it: new machines could not get certificates from that CA, so they need the old addresses`,
+    );
 }
 
 function missingKubeadmFiles(apiServerFiles: ReadonlyMap<string, string>, files: BundleFiles, now: Date): string[] {

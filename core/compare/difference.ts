@@ -56,10 +56,10 @@ export class KeyDiffCounter {
   readonly #secrets = { helmRecords: emptyCount(), bootstrapTokens: emptyCount(), others: emptyCount() };
   #keyCount = 0;
 
-  /** @param options.mostGroups lowered in tests. */
-  constructor({ etcdPrefix = defaultPrefix, mostGroups = defaultMaxGroups } = {}) {
+  /** @param options.maxGroups lowered in tests. */
+  constructor({ etcdPrefix = defaultPrefix, maxGroups = defaultMaxGroups } = {}) {
     this.#etcdPrefix = etcdPrefix;
-    this.#maxGroups = mostGroups;
+    this.#maxGroups = maxGroups;
   }
 
   /** @param key one character per byte. */

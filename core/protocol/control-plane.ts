@@ -42,7 +42,13 @@ const faultSchema = v.variant('kind', [
     isUnset: v.optional(v.boolean()),
   }),
   v.pipe(
-    v.object({ kind: v.literal('file-invalid'), file: absolutePath, why: quotedText }),
+    v.object({
+      kind: v.literal('file-invalid'),
+      file: absolutePath,
+      why: quotedText,
+      /** Set for a manifest that has no pod definition left to correct. */
+      isEmpty: v.optional(v.boolean()),
+    }),
     v.transform((fileFault) => ({ ...fileFault, ...parseInvalidFileReason(fileFault.why) })),
   ),
   v.object({ kind: v.literal('file-missing'), file: absolutePath, flag: v.string() }),
@@ -87,12 +93,9 @@ const faultSchema = v.variant('kind', [
 ]);
 export type ComponentFault = v.InferOutput<typeof faultSchema>;
 
-/** The `why` of a `file-invalid` fault for a manifest that has no pod definition left to correct. */
-export const emptyManifest = 'it is empty, or does not describe a pod';
-
-/** Extracts the details from `why`, because agents send them only as text. */
+/** Extracts the parser's line number from `why`, and `isEmpty`, which older agents send only as text. */
 function parseInvalidFileReason(why: string): { isEmpty?: boolean; line?: number } {
-  if (why === emptyManifest) return { isEmpty: true };
+  if (why === 'it is empty, or does not describe a pod') return { isEmpty: true };
   const [, line] = /^line (\d+)/.exec(why) ?? [];
   return line === undefined ? {} : { line: Number(line) };
 }

@@ -56,7 +56,12 @@ const verdictSchema = v.variant('state', [
     contradicts: v.optional(v.array(shortText)),
   }),
   v.object({ state: v.literal('damaged'), why: shortText, clusterUid: v.optional(clusterUid) }),
-  v.object({ state: v.literal('unverified'), why: shortText }),
+  v.object({
+    state: v.literal('unverified'),
+    why: shortText,
+    /** Set if nothing prevented the check: another backup was chosen. Absent from older agents. */
+    isNotChosen: v.optional(v.boolean()),
+  }),
 ]);
 export type BackupVerdict = v.InferOutput<typeof verdictSchema>;
 

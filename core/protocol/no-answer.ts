@@ -1,18 +1,16 @@
 /** How an agent reports that a call to etcd has timed out. */
 import type { FailureDetails } from '../errors/failure.ts';
 
-/** Never change this text. It is the only way that older agents and plugins identify a timeout. */
-const timeoutMessagePrefix = 'no answer within';
-
 type FailureSummary = Pick<FailureDetails, 'reason' | 'why' | 'timedOut'>;
 
+/** We recognize this error by its code. Older plugins go by the start of its text. */
 export function noAnswerError(timeoutMs: number): Error {
-  return Object.assign(new Error(`${timeoutMessagePrefix} ${timeoutMs / 1000} s`), { code: 'ETIMEDOUT' });
+  return Object.assign(new Error(`no answer within ${timeoutMs / 1000} s`), { code: 'ETIMEDOUT' });
 }
 
 /** Sets `timedOut` based on the failure's text, because older agents don't send that field. */
 export function withDecodedTimeout<Summary extends FailureSummary>(record: Summary): Summary {
-  return record.reason === 'etcd-silent' && record.why?.startsWith(timeoutMessagePrefix) === true
+  return record.reason === 'etcd-silent' && record.why?.startsWith('no answer within') === true
     ? { timedOut: true, ...record }
     : record;
 }

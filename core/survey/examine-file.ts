@@ -143,7 +143,7 @@ async function identify(source: RandomAccessSource, options: IdentifyOptions): P
   if (problem !== undefined) return [{ verdict: { state: 'damaged', why: problem.text } }];
   if ((await database.bucket('key')) === undefined && (await database.bucket('meta')) === undefined) return [];
   const identity = await identifyDatabase(database, options);
-  return [{ identity, verdict: { state: 'unverified', why: notChosenText } }];
+  return [{ identity, verdict: { state: 'unverified', why: 'only the chosen backup is verified', isNotChosen: true } }];
 }
 
 /**
@@ -161,7 +161,6 @@ async function identifyMemberDatabase(source: RandomAccessSource, options: Ident
   return [{ verdict: { ...verdict, ...omitUndefined({ clusterUid: origin?.uid }) } }];
 }
 
-export const notChosenText = 'only the chosen backup is verified';
 export const noTimeText = 'there was no time';
 const unfinishedVerdict: BackupVerdict = { state: 'damaged', why: 'it is still being written, or was interrupted' };
 const damageReasons: readonly Reason[] = [

@@ -20,6 +20,8 @@ export interface Check {
   readonly state: 'passed' | 'failed' | 'not-checked';
   /** Why the check failed or wasn't run. Absent if it passed. */
   readonly why?: string;
+  /** Set if the check wasn't run for lack of a working API server. */
+  readonly lacksApiServer?: true;
 }
 
 type RuleFilter = (rule: RuleName) => boolean;
@@ -36,8 +38,6 @@ interface CheckDefinition extends Pick<Check, 'name' | 'subject'> {
   /** The fact that the check reads. */
   readonly fact?: FactName;
 }
-
-const noApiServerReason = 'no working API server was queried';
 
 function factCheck(fact: FactName, name: string, subject: string, rules: RuleFilter): CheckDefinition {
   const whyUnchecked = (cluster: Cluster) =>
@@ -63,7 +63,9 @@ function kubernetesCheck(
     const [firstReason] = reports.flatMap((report) =>
       [whyUncheckedIn(report) ?? []].flat().map((why) => `${report.node}: ${why}`),
     );
-    return reports.length === 0 ? noApiServerReason : (whyUnread('kubernetes', cluster) ?? firstReason);
+    return reports.length === 0
+      ? 'no working API server was queried'
+      : (whyUnread('kubernetes', cluster) ?? firstReason);
   };
   return { name, subject, rules, whyUnchecked, fact: 'kubernetes' };
 }
@@ -187,7 +189,7 @@ const checkDefinitions: readonly CheckDefinition[] = [
 ];
 
 export function listChecks(cluster: Cluster, findings: readonly Finding[]): Check[] {
-  const checks = checkDefinitions.map(({ name, subject, rules, whyUnchecked }): Check => {
+  const checks = checkDefinitions.map(({ name, subject, rules, whyUnchecked, fact }): Check => {
     const failingFinding =
       rules === undefined
         ? sortBySeverity(findKubernetesProblems(cluster, name))[0]
@@ -199,9 +201,10 @@ export function listChecks(cluster: Cluster, findings: readonly Finding[]): Chec
       return { name, subject, state: isWaived ? 'not-checked' : 'failed', why: failingFinding.what };
     }
     const uncheckedReason = whyUnchecked(cluster);
+    const lacksApiServer = fact === 'kubernetes' && healthReports(cluster).length === 0;
     return uncheckedReason === undefined
       ? { name, subject, state: 'passed' }
-      : { name, subject, state: 'not-checked', why: uncheckedReason };
+      : { name, subject, state: 'not-checked', why: uncheckedReason, ...(lacksApiServer && { lacksApiServer }) };
   });
   const unreadFactChecks = factNames
     .filter((name) => checkDefinitions.every(({ fact }) => fact !== name))
@@ -273,7 +276,7 @@ export function describeUnchecked(checks: readonly Check[]): string {
   const skippedChecks = checks.filter(({ state }) => state === 'not-checked');
   if (skippedChecks.length === 0) return 'Pod networks, DNS and workloads were not checked.';
   const subjects = [
-    ...new Set(skippedChecks.map(({ subject, why }) => (why === noApiServerReason ? 'Kubernetes' : subject))),
+    ...new Set(skippedChecks.map(({ subject, lacksApiServer }) => (lacksApiServer ? 'Kubernetes' : subject))),
   ];
   const suffix = subjects.length > maxListedSubjects ? ` and ${subjects.length - maxListedSubjects} more` : '';
   return `Not checked: pod networks, DNS, workloads, ${subjects.slice(0, maxListedSubjects).join(', ')}${suffix} (-o yaml says why).`;

@@ -139,7 +139,14 @@ export class ObjectRestorer {
   async #restoreOrSkip(oldObject: ObjectToRestore): Promise<ObjectRestoreResult | undefined> {
     const displayName = objectDisplayName(oldObject);
     if (oldObject.skipReason !== undefined) {
-      return { object: displayName, outcome: 'left out', changes: [], notes: [oldObject.skipReason] };
+      const { skipReason, isRecreated } = oldObject;
+      return {
+        object: displayName,
+        outcome: 'left out',
+        changes: [],
+        notes: [skipReason],
+        ...(isRecreated && { isRecreated }),
+      };
     }
     if (oldObject !== this.#target && oldObject.resource === crdResource && (await hasCrd(oldObject, this.#context))) {
       return undefined;

@@ -24,6 +24,8 @@ export interface ObjectToRestore {
   readonly complete: () => Promise<ObjectToApply>;
   /** Why the object is not put back along with its namespace. */
   readonly skipReason?: string;
+  /** Set if it is skipped because Kubernetes recreates it. */
+  readonly isRecreated?: true;
   /** The volume that a claim was bound to. */
   readonly volume?: ObjectToRestore;
   /**

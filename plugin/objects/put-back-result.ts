@@ -2,7 +2,6 @@
 import type { KubernetesApi } from '../connect/kubeconfig/kubernetes-api.ts';
 import { formatCount } from '../report/format-count.ts';
 import type { ObjectToApply } from './put-back-form.ts';
-import { recreatedByKubernetesNote } from './put-back-selection.ts';
 
 export interface ObjectRestoreResult {
   /** For example `deployments/cart`. */
@@ -14,6 +13,8 @@ export interface ObjectRestoreResult {
   readonly notes?: readonly string[];
   /** The parts of the object that could not be restored. Any entry makes the command fail. */
   readonly incomplete?: readonly string[];
+  /** Set if the object was left out because Kubernetes recreates it. */
+  readonly isRecreated?: true;
 }
 
 /** The settings and callbacks shared by all steps of one put-back command. */
@@ -47,8 +48,8 @@ export function formatObjectRestoreResult(
   return [`${object} ${outcomeLabel}`, ...details.map((text) => `  ${text.replaceAll('\n', '\n    ')}`), ''].join('\n');
 }
 
-export function isLeftToController({ outcome, notes }: ObjectRestoreResult): boolean {
-  return outcome === 'left out' && notes?.[0] === recreatedByKubernetesNote;
+export function isLeftToController({ isRecreated }: ObjectRestoreResult): boolean {
+  return isRecreated === true;
 }
 
 /** For example `Put back 7 objects. Kubernetes recreates 6 others as needed (pods, replicasets).` */

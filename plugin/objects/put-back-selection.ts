@@ -1,5 +1,4 @@
 /** Decides which objects of a namespace are put back, and in which order. Pure. */
-import { omitUndefined } from '../../core/encoding/defined.ts';
 import { isObject } from '../../core/kubernetes/decode-message.ts';
 import { getStringAtPath, getValueAtPath } from '../../core/kubernetes/fields.ts';
 import type { ObjectToRestore } from './old-object.ts';
@@ -11,9 +10,9 @@ export const crdResource = 'customresourcedefinitions.apiextensions.k8s.io';
  * The skip reason for objects that Kubernetes recreates by itself. The output counts such objects, but doesn't list
  * them.
  */
-export const recreatedByKubernetesNote = 'Kubernetes recreates it if needed';
+const recreated = { skipReason: 'Kubernetes recreates it if needed', isRecreated: true } as const;
 
-type Candidate = Pick<ObjectToRestore, 'resource' | 'object' | 'skipReason'>;
+type Candidate = Pick<ObjectToRestore, 'resource' | 'object' | 'skipReason' | 'isRecreated'>;
 
 /**
  * These resources are restored first, because other objects refer to them. Claims must come before any controller that
@@ -92,10 +91,7 @@ export function withSkipReasons<Item extends Candidate>(objects: readonly Item[]
       )
       .map(({ object }) => object.metadata.name),
   );
-  const annotatedObjects = objects.map((object) => ({
-    ...object,
-    ...omitUndefined({ skipReason: reasonToLeaveOut(object, servicesWithSelector) }),
-  }));
+  const annotatedObjects = objects.map((object) => ({ ...object, ...reasonToLeaveOut(object, servicesWithSelector) }));
   const skippedUids = new Set(
     annotatedObjects.filter(({ skipReason }) => skipReason).map(({ object }) => object.metadata.uid),
   );
@@ -110,25 +106,25 @@ export function withSkipReasons<Item extends Candidate>(objects: readonly Item[]
 function reasonToLeaveOut(
   { resource, object }: Candidate,
   servicesWithSelector: ReadonlySet<string>,
-): string | undefined {
+): Pick<Candidate, 'skipReason' | 'isRecreated'> | undefined {
   const { name, deletionTimestamp, ownerReferences = [] } = object.metadata;
   const controller = ownerReferences.find((owner) => owner.controller === true);
-  if (resource === 'events' || resource === 'leases') return 'it is out of date';
+  if (resource === 'events' || resource === 'leases') return { skipReason: 'it is out of date' };
   if (resource === 'persistentvolumeclaims') {
     return controller !== undefined && groupQualifiedKind(controller) === 'Pod' && !name.endsWith(`-${controller.name}`)
-      ? `it is an ephemeral volume of Pod ${controller.name}`
+      ? { skipReason: `it is an ephemeral volume of Pod ${controller.name}` }
       : undefined;
   }
-  if (deletionTimestamp !== undefined) return 'it was already being deleted';
+  if (deletionTimestamp !== undefined) return { skipReason: 'it was already being deleted' };
   const isCompletionRecord =
     resource === 'jobs' && isFinishedPodOrJob(object) && controller && groupQualifiedKind(controller) !== 'CronJob';
   if (controller !== undefined && disposableResources.has(resource) && isCompletionRecord !== true) {
-    return recreatedByKubernetesNote;
+    return recreated;
   }
-  if (resource === 'pods' && isFinishedPodOrJob(object)) return 'it had finished, and would run again';
-  if (resource === 'endpoints' && servicesWithSelector.has(name)) return recreatedByKubernetesNote;
-  if (resource === 'configmaps' && name === 'kube-root-ca.crt') return recreatedByKubernetesNote;
-  return isGeneratedToken(name, serviceAccountOfToken(object)) ? recreatedByKubernetesNote : undefined;
+  if (resource === 'pods' && isFinishedPodOrJob(object)) return { skipReason: 'it had finished, and would run again' };
+  if (resource === 'endpoints' && servicesWithSelector.has(name)) return recreated;
+  if (resource === 'configmaps' && name === 'kube-root-ca.crt') return recreated;
+  return isGeneratedToken(name, serviceAccountOfToken(object)) ? recreated : undefined;
 }
 
 /** Whether a Pod or a Job has finished. */

@@ -95,14 +95,13 @@ function normalizeCommand(command: string): string {
 
 /** Replaces the command at the end of a step with a request to run the current command again. */
 function withRetryAdvice(precedingParts: readonly MessagePart[]): MessagePart[] {
-  const leadInText = /[^\n;]*:\s*$/.exec(String(new Instructions(precedingParts)))?.[0];
-  if (leadInText === undefined) {
+  const hasLeadIn = /:\s*$/.test(String(new Instructions(precedingParts)));
+  if (!hasLeadIn) {
     return [...precedingParts, { kind: 'text', text: 'once the cause is fixed, run this command again' }];
   }
-  const ending = /\b(?:check|try) again\b/.test(leadInText) ? '' : ': run this command again';
   const colonPartIndex = precedingParts.findLastIndex(({ text }) => text.includes(':'));
   return [
     ...precedingParts.slice(0, colonPartIndex),
-    { kind: 'text', text: precedingParts[colonPartIndex]?.text.replace(/:\s*$/, ending) ?? '' },
+    { kind: 'text', text: precedingParts[colonPartIndex]?.text.replace(/:\s*$/, ': run this command again') ?? '' },
   ];
 }

@@ -108,6 +108,8 @@ export interface MemberRow {
   readonly healthy: boolean | null;
   /** The member's state in a few words, such as `healthy`. */
   readonly status: string;
+  /** Set if etcd's own authentication locks out the agent. */
+  readonly authRequired?: true;
   readonly leader: boolean;
   readonly learner: boolean;
   readonly knowsLeader: boolean;

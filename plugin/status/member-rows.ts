@@ -4,7 +4,7 @@ import { parseAlarm } from '../../core/protocol/alarm-text.ts';
 import type { AgentReport, MemberWithStatus, MembersReply, MemberStatus } from '../../core/protocol/messages.ts';
 import type { MemberRow, NodeAgent } from './document.ts';
 
-export const authRequiredStatus = 'wants a user';
+const authRequiredStatus = 'authentication required';
 
 export interface MemberContext {
   readonly nodeByMemberId: ReadonlyMap<string, string>;
@@ -27,6 +27,7 @@ export function rowsFromAgentReports(
     .flatMap(([node, report]) => (report.etcd === undefined ? [] : [{ node, report, etcd: report.etcd }]))
     .map(({ node, report, etcd }): MemberRow => {
       const stopReason = whyStopped(report);
+      const authRequired = stopReason === undefined && failure.reason === 'etcd-wants-user';
       return {
         name: etcd.name,
         id: null,
@@ -34,7 +35,8 @@ export function rowsFromAgentReports(
         endpoint: etcd.clientUrl,
         peerUrls: etcd.peerUrls,
         healthy: false,
-        status: stopReason ?? (failure.reason === 'etcd-wants-user' ? authRequiredStatus : 'does not answer'),
+        status: stopReason ?? (authRequired ? authRequiredStatus : 'does not answer'),
+        ...(authRequired && { authRequired }),
         ...emptyStatusFields,
         learner: false,
         started: true,
@@ -70,6 +72,7 @@ function memberRow(
     peerUrls: member.peerUrls,
     healthy: member.isUnreached === true ? null : problem === undefined,
     status: problem ?? 'healthy',
+    ...(status?.wantsUser !== undefined && { authRequired: true }),
     ...(status === undefined ? emptyStatusFields : statusFields(status, member.id, leaderIndex)),
     learner: member.learner,
     started: member.name !== '' || status !== undefined,

@@ -15,7 +15,6 @@ import { guessSshDestination } from '../connect/ssh/guess-destinations.ts';
 import type { Problem } from '../diagnosis/access.ts';
 import { formatPercent, formatSize } from '../report/units.ts';
 import type { MemberRow, StatusDocument } from './document.ts';
-import { authRequiredStatus } from './member-rows.ts';
 import type { DataRegressions } from './data-loss-reports.ts';
 
 /** Warn when a database reaches this share of its quota. At the quota, etcd refuses every write. */
@@ -37,8 +36,7 @@ export function findProblems(
   if (reply instanceof Failure && reply.reason === 'unsupported-cluster') return [noMemberListProblem(reply, 0)];
   const membersRequiringAuth =
     reply instanceof Failure ? [] : reply.members.filter(({ status }) => status?.wantsUser !== undefined);
-  const isAlreadyReported = ({ id, status }: MemberRow) =>
-    status === authRequiredStatus || membersRequiringAuth.some((member) => member.id === id);
+  const isAlreadyReported = ({ authRequired }: MemberRow) => authRequired === true;
   return [
     ...lostQuorumProblems(summary),
     ...failedReadProblems(summary, reply),

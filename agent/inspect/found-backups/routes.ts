@@ -13,7 +13,7 @@ import { SerialQueue } from '../../../core/async/serial-queue.ts';
 import { manifestPath } from '../../../core/snapshot/manifest.ts';
 import { choosePerCluster, likelyTimeMs } from '../../../core/survey/choose.ts';
 import { findMemberDatabase } from '../../../core/survey/data-directory.ts';
-import { notChosenText, type BackupFile } from '../../../core/survey/examine-file.ts';
+import type { BackupFile } from '../../../core/survey/examine-file.ts';
 import { describeDeltasAfter, isCompanionFile } from '../../../core/survey/names.ts';
 import { BackupSurvey } from '../../../core/survey/survey.ts';
 import { sortedSegments } from '../../../core/wal/segments.ts';
@@ -224,7 +224,7 @@ class BackupFinder {
       open: async (backup) => ({ source: await openPlainDatabase(backup, dependencies) }),
     });
     const { backups } = survey;
-    const isComplete = backups.every(({ verdict }) => verdict.state !== 'unverified' || verdict.why === notChosenText);
+    const isComplete = backups.every(({ verdict }) => verdict.state !== 'unverified' || verdict.isNotChosen === true);
     if (isComplete && !signal.aborted) this.#lastSurvey = { files: cacheKey, backups };
     return backups;
   }

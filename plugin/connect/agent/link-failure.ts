@@ -5,11 +5,13 @@ import { rbacAdvice } from './permission.ts';
 
 /** Printed by a pod that is still waiting for the agent's program (plugin/commands/install/without-image.yaml). */
 const programMissingText = 'the program is not yet on this node';
-const notInstalledText = 'the agent is not installed on this node yet';
+
+/** Has no reason of its own, because scripts know it as `agent-not-answering`. */
+class ProgramMissingFailure extends Failure {}
 
 /** Whether a request failed because the pod is still waiting for the agent's program. */
 export function isPodWaitingForAgentBinary(result: unknown): boolean {
-  return result instanceof Failure && result.what === notInstalledText;
+  return result instanceof ProgramMissingFailure;
 }
 
 /** Whether a request failed because the agent is missing, which `install` would fix. */
@@ -80,9 +82,9 @@ export function connectionLostFailure(node: string, stderr: string): Failure {
 /** The remote process exited. That is always an error, because `bridge` runs until we disconnect. */
 export function remoteExitFailure(statusText: string, stderr: string, node: string): Failure {
   if (stderr.includes(programMissingText)) {
-    return new Failure({
+    return new ProgramMissingFailure({
       reason: 'agent-not-answering',
-      what: notInstalledText,
+      what: 'the agent is not installed on this node yet',
       node,
       why: 'the node joined, or lost its disk, after the last kubectl etcd install',
       next: advise`$ kubectl etcd install`,

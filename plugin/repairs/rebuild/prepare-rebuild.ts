@@ -3,7 +3,6 @@ import { readdir } from 'node:fs/promises';
 import { dirname, resolve } from 'node:path';
 import { defaultAgentPort } from '../../../core/access/names.ts';
 import { adviceLines, type Message } from '../../../core/errors/advice.ts';
-import { missingItemBlocksRebuild } from '../../../core/bundle/missing-items.ts';
 import {
   advise,
   refusalFailure,
@@ -220,8 +219,7 @@ function buildRebuildDocument(
   };
 }
 
-function assertBackupComplete({ snapshot, files, missingItems, derived }: RebuildBackup): void {
-  const blockingItems = missingItems.filter(missingItemBlocksRebuild);
+function assertBackupComplete({ snapshot, files, blockingItems, derived }: RebuildBackup): void {
   if (blockingItems.length === 0 && files.size > 0) return;
   const neededFiles = (derived?.missing ?? []).filter(
     ({ path }) => !blockingItems.some((candidate) => candidate.includes(path)),

@@ -7,7 +7,7 @@ import { readBundleIndex } from '../../../core/bundle/contents.ts';
 import {
   missingFromBundle,
   filesInComponentFlags,
-  missingItemBlocksRebuild,
+  findRebuildBlockers,
   type BundleFiles,
 } from '../../../core/bundle/missing-items.ts';
 import { openDatabase } from '../../../core/database/open-database.ts';
@@ -61,6 +61,8 @@ export interface RebuildBackup extends AsyncDisposable {
   readonly derived?: DerivedBackup;
   /** What is missing for a rebuild, as sentences. */
   readonly missingItems: readonly string[];
+  /** Those of `missingItems` that make a rebuild impossible, whichever machines are used. */
+  readonly blockingItems: readonly string[];
 }
 
 /**
@@ -119,19 +121,16 @@ export async function readBackup(
       : await findWrongKeys(localSnapshot.file, encryptionKeys, signal);
   // If an encryption key is wrong, report only that. Objects that couldn't be decrypted would otherwise be reported as
   // missing.
-  const missingItems =
-    wrongKeys.length === 0
-      ? contents.missingItems
-      : [
-          `the supplied ${encryptionConfigPath(contents.files)} does not decrypt the objects that were encrypted by ${wrongKeys.join(', ')}`,
-        ];
+  const wrongKeyItems = [
+    `the supplied ${encryptionConfigPath(contents.files)} does not decrypt the objects that were encrypted by ${wrongKeys.join(', ')}`,
+  ];
   const resources = cleanup.move();
   return {
     localSnapshot,
     snapshot,
     identities,
     ...contents,
-    missingItems,
+    ...(wrongKeys.length > 0 && { missingItems: wrongKeyItems, blockingItems: wrongKeyItems }),
     [Symbol.asyncDispose]: () => resources.disposeAsync(),
   };
 
@@ -142,11 +141,16 @@ export async function readBackup(
     for (const [path, bytes] of suppliedFiles) files.set(path, bytes);
     const cluster = await readClusterFromSnapshot(localSnapshot.file, signal, readEncryptionKeys(files));
     const bundleLocation = parseSnapshotLocation(bundleRefFor(resolvedRef, flags.store, hasBundle), flags.store);
+    const fileBlockers = findRebuildBlockers(files);
+    // The files that a rebuild would write can be checked only if it could start.
+    const unwrittenFiles = fileBlockers.length === 0 ? missingReferencedFiles(files, cluster) : [];
+    const recordItems = missingRecordItems(snapshot, files, cluster);
     return {
       files,
       cluster,
       bundleLocation,
-      missingItems: [...missingFileItems(files, cluster), ...missingRecordItems(snapshot, files, cluster)],
+      missingItems: [...missingFromBundle(files), ...unwrittenFiles, ...recordItems],
+      blockingItems: [...fileBlockers, ...recordItems],
     };
   }
 
@@ -163,6 +167,7 @@ export async function readBackup(
       files: derived.files,
       cluster: derived.cluster,
       missingItems,
+      blockingItems: missingItems,
       derived: { ...derived, skipReasons: [...bundleWarnings, ...derived.skipReasons] },
     };
   }
@@ -200,14 +205,6 @@ function missingFromDerivedBackup(
 
 function encryptionConfigPath(files: BundleFiles): string | undefined {
   return filesInComponentFlags('kube-apiserver', files)?.get('encryption-provider-config');
-}
-
-/** Checks the bundle and, if a rebuild could start from it, the files that the rebuild would write. */
-function missingFileItems(files: BundleFiles, cluster: ClusterInSnapshot): readonly string[] {
-  const missingItems = missingFromBundle(files);
-  return missingItems.some(missingItemBlocksRebuild)
-    ? missingItems
-    : [...missingItems, ...missingReferencedFiles(files, cluster)];
 }
 
 /** The API server's keys for encryption at rest. Empty if it encrypts nothing. */

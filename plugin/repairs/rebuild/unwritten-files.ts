@@ -2,7 +2,7 @@
 import { posix } from 'node:path';
 import { parseBundledPod } from '../../../core/bundle/bundled-pod.ts';
 import { readBundleIndex, type BundledSystemdUnit } from '../../../core/bundle/contents.ts';
-import { kubeadmIssuedFiles, copyFileManuallyAdvice, type BundleFiles } from '../../../core/bundle/missing-items.ts';
+import { kubeadmIssuedFiles, type BundleFiles } from '../../../core/bundle/missing-items.ts';
 import { filePathsInFlagValue, filePathsInConfig, folderPathsInConfig } from '../../../core/bundle/other-files.ts';
 import { controlPlaneComponents, filesForMachine, listBundledStaticPods } from './machine-files.ts';
 import { readBackedUpNode, type BackedUpNode } from './old-node.ts';
@@ -43,7 +43,7 @@ export function missingReferencedFiles(files: BundleFiles, cluster: ClusterInSna
       .filter((path) => !writtenPaths.has(path))
       .map(
         (path) =>
-          `${path} ${files.has(path) ? 'would not be copied' : 'is missing'}, but ${consumerName} ${copyFileManuallyAdvice}`,
+          `${path} ${files.has(path) ? 'would not be copied' : 'is missing'}, but ${consumerName} needs it: put it on the new machines yourself`,
       ),
   );
 }

@@ -238,7 +238,7 @@ describe('keys that differ', () => {
   });
 
   test('keep their namespace although Events have changed in many others', () => {
-    const counter = new KeyDiffCounter({ mostGroups: 100 });
+    const counter = new KeyDiffCounter({ maxGroups: 100 });
     for (let at = 0; at < 100; at += 1) counter.add(`/registry/events/n${at}/x`);
     counter.add('/registry/secrets/shop/tls');
     expect(counter.finish().groups.at(-1)).toMatchObject({ resource: 'secrets', namespace: 'shop' });
@@ -250,7 +250,7 @@ describe('keys that differ', () => {
         fc.array(fc.tuple(fc.nat(9), fc.nat(9)), { maxLength: 200 }),
         fc.integer({ min: 2, max: 12 }),
         (names, maxGroups) => {
-          const counter = new KeyDiffCounter({ mostGroups: maxGroups });
+          const counter = new KeyDiffCounter({ maxGroups });
           for (const [resource, namespace] of names) counter.add(`/registry/r${resource}/n${namespace}/x`);
           const { keys, groups, others } = counter.finish();
           expect(keys).toBe(names.length);

@@ -1,6 +1,6 @@
 import { expect, test } from '@jest/globals';
 import * as v from 'valibot';
-import { emptyManifest, type ControlPlaneReport, controlPlaneReport } from '../../../core/protocol/control-plane.ts';
+import { type ControlPlaneReport, controlPlaneReport } from '../../../core/protocol/control-plane.ts';
 import { reportRemedy } from '../../../plugin/diagnosis/remedy.ts';
 import { copy, node } from '../repairs/nodes-with-data.ts';
 import { controlPlaneOf, edited } from '../repairs/config-repair/control-planes.ts';
@@ -82,8 +82,11 @@ test('does not advise putting back a certificate without its key', () => {
   expect(found(inspection, 'api-server-not-ready').commands.join('\n')).not.toContain('cp /kept');
 });
 
-test('says how to write an emptied manifest again', () => {
-  const faults = [{ kind: 'file-invalid' as const, file: '/m.yaml', why: emptyManifest }];
+test.each([
+  ['a current agent', { why: 'any text', isEmpty: true }],
+  ['an older agent', { why: 'it is empty, or does not describe a pod' }],
+])('says how to write an emptied manifest again, as reported by %s', (_, details) => {
+  const faults = [{ kind: 'file-invalid' as const, file: '/m.yaml', ...details }];
   const sent = controlPlaneOf({ 'kube-apiserver': { state: 'stopped', faults } });
   const inspection = onAll(v.parse(controlPlaneReport, sent), apiDown);
   expect(found(inspection, 'api-server-not-ready').commands.join('\n')).toContain('phase control-plane apiserver');

@@ -45,7 +45,7 @@ test('never prints a token', () => {
 test.each([
   [advise`$ kubectl etcd doctor --fix`, 'once the cause is fixed, run this command again'],
   [advise`free some space; then: $ kubectl etcd doctor --fix`, 'free some space; then: run this command again'],
-  [advise`check again in a minute:\n   $ kubectl etcd doctor --fix`, 'check again in a minute'],
+  [advise`in a minute:\n   $ kubectl etcd doctor --fix`, 'in a minute: run this command again'],
 ])('does not advise the running command: %s', (advice, fitted) => {
   expect(String(fitAdvice(advice, running))).toBe(fitted);
 });

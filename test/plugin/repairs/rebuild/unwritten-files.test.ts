@@ -1,5 +1,4 @@
 import { expect, test } from '@jest/globals';
-import { missingItemBlocksRebuild } from '../../../../core/bundle/missing-items.ts';
 import { missingReferencedFiles } from '../../../../plugin/repairs/rebuild/unwritten-files.ts';
 import { bundleFiles } from '../../../core/bundle/bundle-files.ts';
 
@@ -81,5 +80,4 @@ test.each<[string, Record<string, string>]>([
 ])('warns that %s', (sentence, more) => {
   const lacks = check(more);
   expect(lacks).toEqual([`${sentence}: put it on the new machines yourself`]);
-  expect(lacks.filter(missingItemBlocksRebuild)).toEqual([]);
 });
