@@ -1,4 +1,7 @@
-/** What `hack/test.sh --release` plays: one story for each claim of the README. docs/reference/tested.md summarizes this list. */
+/**
+ * The stories of `hack/test.sh --release`: one for each claim of the README, unless one of that run's integration files
+ * proves it (hack/test-files.ts). docs/reference/tested.md summarizes this list.
+ */
 
 export type Story = {
   readonly claim: string;
@@ -17,26 +20,7 @@ const localStories: readonly Story[] = [
   { claim: 'the demo rescues three corrupt databases', command: ['hack/demo.sh'] },
   { claim: 'the image has the same code as the plugin', command: ['hack/image-check'] },
   { claim: 'the repairs work on etcd 3.4', file: 'test/integration/old-etcd.test.ts' },
-  {
-    claim: 'a killed restore is finished, resumed or rolled back',
-    file: 'test/integration/crash/restore.test.ts',
-    cases: [
-      'resumes after the plugin is killed during the step start-etcd.n1.start',
-      'rolls back after the plugin is killed during the step exchange.n2.exchange',
-      'continues after the agent is killed and restarted during the step exchange.n2.exchange',
-    ],
-  },
-  {
-    claim: 'a killed recovery is finished, resumed or rolled back',
-    file: 'test/integration/crash/recover.test.ts',
-    cases: ['etcd 3.5 a recovery interrupted during the step force-new-cluster'],
-  },
   { claim: 'a year of backups costs no more than a month', file: 'test/agent/backup/year/year.test.ts' },
-  {
-    claim: 'backups in a directory, on S3 and on SFTP work for their whole life',
-    file: 'test/integration/stores/life.test.ts',
-    cases: ['in a directory on the node', 'in an S3 bucket', 'on OpenSSH'],
-  },
   { claim: 'on RKE2 it diagnoses, backs up and prints the repair steps', file: 'test/integration/handover.test.ts' },
 ];
 

@@ -10,6 +10,7 @@ import { TestRecord } from './test-record.ts';
 import { playRelease } from './test-release.ts';
 import { succeeds, TestRun, tool } from './test-run.ts';
 import { playSample } from './test-sample.ts';
+import { batchesOf, canFetchKubernetes, isSlow, needsCondaForge, prepareIntegration, workers } from './test-files.ts';
 
 /** The end-to-end tests that the second tier runs in the lab, most important first. `--all` runs every file in test/e2e. */
 const labStories = ['restore', 'from-nothing'];
@@ -17,41 +18,14 @@ const labStories = ['restore', 'from-nothing'];
 /** The stories that `--all` repeats on Kubernetes 1.20, whose kubelet, joins, Jobs and stored objects differ the most. */
 const oldKubernetesStories = ['before-install', 'member-add', 'recover', 'restore', 'undelete'];
 
-/** Integration files that the second tier only samples, because it has no time for them on two slow cores. */
-const slowFiles = [
-  /^test\/integration\/crash\/(?!restore\.|rejoin\.)/,
-  /^test\/integration\/stores\/(?!life\.)/,
-  /^test\/integration\/(access|backups?|certs|enroll|fallback|from-node|sealed|snapshot-diff|tls-attacks)\.test/,
-  /^test\/integration\/(alerts|damaged-member|defrag-readers|every-kind|held-database|kubernetes-checks|other-cluster|put-back-kinds|second-cluster|set-up-backups|store-keys|two-networks|wrong-member)\.test/,
-  /^test\/integration\/long-run\//,
-  /^test\/repository\/packaging\/windows\./,
-  /^test\/core\/wal\/read-wal\./,
-];
-
-/** `--all` records its progress after this many integration files. */
-const batchSize = 10;
-
-/** With `--all`, each of these files runs three clusters at once. Another file beside it would starve their agents. */
-const exclusiveFiles = [
-  'test/integration/collisions/collisions.test.ts',
-  'test/integration/disasters.test.ts',
-  'test/integration/generated-disasters.test.ts',
-];
-
 /** Files that the sample leaves out, because they take far longer than its budget. */
 const neverSampled =
   /^test\/(?:repository\/packaging\/windows|integration\/long-run\/long-run|e2e\/(?:kubeadm-upgrade|copies|rebuild-hardened|newer-hosts|routes))\./;
 
-const isSlow = (file: string) => slowFiles.some((pattern) => pattern.test(file));
-const canFetchKubernetes = () => succeeds(['sh', '-c', 'command -v micromamba >/dev/null']);
-const needsCondaForge = (file: string) =>
-  /(?:local-kubernetes|fetch-helm|life-stores|minio-server)\.ts/.test(readSource(file));
 const allFiles = () => (['story', 'unit', 'integration', 'e2e', 'vm'] as const).flatMap(filesOf);
 const isLinux = process.platform === 'linux';
 const node = process.execPath;
 const cores = availableParallelism();
-/** More workers than cores, so that a test that waits for an election leaves no core idle. */
-const workers = cores + 1;
 
 async function checkSource(run: TestRun): Promise<void> {
   await run.check('format', tool('oxfmt/bin/oxfmt', '--check'));
@@ -70,18 +44,6 @@ async function runUnitTests(run: TestRun): Promise<void> {
     'they need Linux',
   );
   await run.tests('unit tests', [...(hasEtcd ? filesOf('story') : []), ...unit.filter(runsHere)], workers);
-}
-
-/** Fetches the programs that integration tests start. @returns those of `files` that can run on this machine. */
-async function prepareIntegration(run: TestRun, files: readonly string[]): Promise<string[]> {
-  await run.check('etcd is fetched', [node, 'test/lab/fetch-etcd.ts']);
-  if (!(await canFetchKubernetes())) {
-    run.skip(files.filter(needsCondaForge), 'they need Kubernetes 1.34, Helm or MinIO, and so micromamba');
-    return files.filter((file) => !needsCondaForge(file));
-  }
-  await run.check('Kubernetes is fetched', [node, 'test/lab/fetch-kubernetes.ts']);
-  await run.check('Helm is fetched', [node, 'test/lab/fetch-helm.ts']);
-  return [...files];
 }
 
 async function runIntegrationTests(run: TestRun): Promise<void> {
@@ -166,9 +128,7 @@ async function runAllTests(run: TestRun, { part, files: namedFiles }: Options): 
       pendingFilesOf([...filesOf('story'), ...filesOf('integration')]),
     );
     await play('unit tests', pendingFilesOf(filesOf('unit')));
-    const batched = pendingFiles.filter((file) => !exclusiveFiles.includes(file));
-    while (batched.length > 0) await play('integration tests', batched.splice(0, batchSize));
-    for (const file of pendingFiles) if (exclusiveFiles.includes(file)) await play(basename(file), [file]);
+    for (const batch of batchesOf(pendingFiles)) await play('integration tests', batch);
   }
   const share = shareOf(filesOf('e2e'), part);
   await playOnLab(share);

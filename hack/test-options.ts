@@ -6,13 +6,14 @@ export const usage = `usage: hack/test.sh [ROOM | --integration | --lab | --rele
   ROOM           only the tests of one room, such as status or plugin/commands/status
   --integration  adds the tests that start processes, and the compatibility check; needs root on Debian 12
   --lab          adds those and the most important stories on a real Kubernetes cluster, and a sample of the slow files
-  --release      one story for each claim of the README; continues where an earlier run of the same code stopped
+  --release      one story for each claim of the README, and every integration file that --lab doesn't run in full;
+                 continues where an earlier run of the same code stopped
   --all          runs every case, with long fuzzing and simulation, and five stories on Kubernetes 1.20; takes hours,
                  and continues where it stopped, even on a later commit
   --all FILE...  plays only these test files, and adds the results to that record
   --part N/M     runs one of M parts of --all: the first has everything that needs no lab, and the others share the lab's files
   --timed        a benchmark for an idle machine: runs the files that have time limits one by one, and enforces the limits
-  --again        runs a file that fails once more, and counts the cases that needed it
+  --again        runs a file of the lab that fails once more, and counts the cases that needed it
   --coverage     reports which share of each room's lines the tests ran
 `;
 

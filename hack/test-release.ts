@@ -1,9 +1,10 @@
-/** `hack/test.sh --release`: plays the stories of hack/release-stories.ts, and remembers which have passed. */
+/** `hack/test.sh --release`: plays hack/release-stories.ts and what CI leaves of the integration tests, and remembers what has passed. */
 import { hash } from 'node:crypto';
 import { stories, type Story } from './release-stories.ts';
 import { digestOf, git, treeOfCommit, type Tree } from './test-inputs.ts';
 import { TestRecord } from './test-record.ts';
 import type { TestRun } from './test-run.ts';
+import { batchesOf, integrationFilesOfRelease, prepareIntegration, workers } from './test-files.ts';
 
 /** Changes with everything that could change the story's result: all code, apart from other tests, benchmarks and this runner. */
 export function keyOf(story: Story, tree: Tree): string {
@@ -38,6 +39,22 @@ async function play(run: TestRun, story: Story, lab: SharedLab): Promise<boolean
   return await run.tests(story.claim, [story.file], 1, { titles: story.cases });
 }
 
+/** Plays the files that haven't passed with this code yet. @returns the keys of all files in the record. */
+async function playIntegrationFiles(run: TestRun, record: TestRecord, tree: Tree): Promise<string[]> {
+  const files = integrationFilesOfRelease();
+  const keys = new Map(files.map((file) => [file, keyOf({ claim: file, file }, tree)]));
+  const keyOfFile = (file: string) => keys.get(file) ?? '';
+  const pendingFiles = files.filter((file) => !record.hasPassed(keyOfFile(file)));
+  for (const file of files) if (!pendingFiles.includes(file)) run.passedEarlier(file);
+  const runnableFiles = await prepareIntegration(run, pendingFiles);
+  if (runnableFiles.length < pendingFiles.length) run.fail('the release run needs micromamba');
+  for (const batch of batchesOf(runnableFiles)) {
+    await run.tests('integration tests', batch, Math.min(workers, batch.length));
+    for (const file of batch) record.add(keyOfFile(file), run.resultOf(file));
+  }
+  return [...keys.values()];
+}
+
 export async function playRelease(run: TestRun): Promise<void> {
   const changes = git('status', '--porcelain');
   if (changes !== '') {
@@ -55,6 +72,8 @@ export async function playRelease(run: TestRun): Promise<void> {
     else record.add(key, { passed: await play(run, story, lab), seconds: (performance.now() - startMs) / 1000 });
   }
   await lab.use(undefined);
+  const fileKeys = await playIntegrationFiles(run, record, tree);
   const keys = stories.map((story) => keyOf(story, tree));
   process.stdout.write(`commit ${commit}: ${record.summary(keys, 'stories')}\n`);
+  process.stdout.write(`commit ${commit}: ${record.summary(fileKeys, 'integration files')}\n`);
 }

@@ -4,7 +4,7 @@ import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'no
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { passedCasesVariable } from '../test/support/environment/passed-cases.ts';
-import { readSource } from '../test/support/environment/projects.ts';
+import { projectOf, readSource } from '../test/support/environment/projects.ts';
 import { sampleVariable, type Sample } from '../test/support/environment/sample.ts';
 import { coverageByRoom, type Coverage } from './test-coverage.ts';
 import type { Options } from './test-options.ts';
@@ -32,6 +32,11 @@ export function succeeds([program = '', ...flags]: readonly string[], env = proc
       resolve(false);
     });
   });
+}
+
+/** Only the lab may fail by chance: its Kubernetes shares a few cores. Any other failure must end the run red. */
+export function filesToRetry(results: readonly Pick<FileResult, 'file' | 'failed'>[]): string[] {
+  return results.filter(({ file, failed }) => failed.length > 0 && projectOf(file) === 'e2e').map(({ file }) => file);
 }
 
 /** Narrows a run to some of a file's cases. */
@@ -80,7 +85,7 @@ export class TestRun implements Disposable {
   async tests(name: string, files: readonly string[], workers: number, cases: Cases = {}): Promise<boolean> {
     const startMs = performance.now();
     let results = await this.#jest(files, workers, cases);
-    const failingFiles = results.filter(({ failed }) => failed.length > 0).map(({ file }) => file);
+    const failingFiles = filesToRetry(results);
     if (this.#options.again && failingFiles.length > 0) {
       log(`once more: ${failingFiles.join(' ')}`);
       results = withRetries(results, await this.#jest(failingFiles, 1, cases));
