@@ -83,12 +83,10 @@ export const certificateReply = v.object({
   revocations: v.optional(v.array(revocationRecord)),
   unreached: v.array(unreachedNode),
 });
-export type CertificateReply = v.InferOutput<typeof certificateReply>;
 
 /** Requests a temporary certificate. The private key never leaves the caller's memory. */
 export const temporaryCertificateRequest = v.object({ publicKey: pem });
 export const temporaryCertificateReply = v.object({ certificate: pem, authority: pem });
-export type TemporaryCertificateReply = v.InferOutput<typeof temporaryCertificateReply>;
 
 /** Revokes all certificates with this name, or the one with this serial number. */
 export const revocationRequest = v.object({

@@ -21,7 +21,6 @@ export const scheduleReply = v.object({
   unchanged: v.optional(v.boolean()),
   ...broadcastReply.entries,
 });
-export type ScheduleReply = v.InferOutput<typeof scheduleReply>;
 export const schedulesReply = v.object({ node: nodeName, schedules: v.array(scheduleRecord) });
 
 export const testNotifyRequest = v.object({ schedule: storeOrScheduleName });
@@ -32,12 +31,9 @@ export const testNotifyRequest = v.object({ schedule: storeOrScheduleName });
 const notifyDelivery = v.object({ to: v.string(), why: v.optional(v.string()) });
 export type NotifyDelivery = v.InferOutput<typeof notifyDelivery>;
 export const testNotifyReply = v.object({ deliveries: v.array(notifyDelivery) });
-export type TestNotifyReply = v.InferOutput<typeof testNotifyReply>;
-export type SchedulesReply = v.InferOutput<typeof schedulesReply>;
 
 /** `history` is absent if the agent isn't enrolled. */
 export const historyReply = v.object({ history: v.optional(backupHistory) });
-export type HistoryReply = v.InferOutput<typeof historyReply>;
 
 export const takeBackupRequest = v.object({
   store: storeReference,

@@ -23,7 +23,6 @@ export type StoreReference = v.InferOutput<typeof storeReference>;
 const redactedStore = v.looseObject({ name: v.string(), version: nonNegativeInt, url: v.string() });
 
 export const storesReply = v.object({ node: nodeName, stores: v.array(redactedStore) });
-export type StoresReply = v.InferOutput<typeof storesReply>;
 
 /** A definition without `version`, `by` and `at`. */
 export const storeSpec = v.object({
@@ -36,13 +35,11 @@ export const storeSpec = v.object({
   withoutEncryption: v.optional(v.boolean()),
 });
 export const storeReply = v.object({ store: redactedStore, ...broadcastReply.entries });
-export type StoreReply = v.InferOutput<typeof storeReply>;
 
 /** The registry's store definitions, including secrets. */
 export const storeDefinitionsReply = v.object({
   stores: v.array(v.looseObject({ name: v.string(), version: nonNegativeInt })),
 });
-export type StoreDefinitionsReply = v.InferOutput<typeof storeDefinitionsReply>;
 
 export const storeRequest = v.object({ store: storeReference });
 export const storeTestReply = v.object({
@@ -60,7 +57,6 @@ export const storeTestReply = v.object({
   isTooSlowToTest: v.optional(v.boolean()),
   isVersioned: v.optional(v.boolean()),
 });
-export type StoreTestReply = v.InferOutput<typeof storeTestReply>;
 
 /** One line of the response to /v1/stores/list. A response without a final `end` line was cut off. */
 export const catalogLine = v.variant('line', [
@@ -130,7 +126,6 @@ export const deleteRequest = v.object({
   names: v.pipe(v.array(storedFileName), v.maxLength(1000)),
 });
 export const deleteReply = v.object({ deleted: v.array(v.string()) });
-export type DeleteReply = v.InferOutput<typeof deleteReply>;
 
 /** Applies these rules to this cluster's snapshots only. */
 export const pruneRequest = v.object({ store: storeReference, rules: retentionRules, dryRun: v.boolean() });
@@ -144,4 +139,3 @@ export const pruneReply = v.object({
     v.object({ name: v.string(), sizeBytes: nonNegativeInt, time: isoTimeString, because: v.array(v.string()) }),
   ),
 });
-export type PruneReply = v.InferOutput<typeof pruneReply>;

@@ -1,6 +1,4 @@
-import { flatten } from '../async/flatten.ts';
-import type { DecodeErrorContext } from '../protocol/decode.ts';
-import { readRecords, RecordReader, type LiveKey } from '../protocol/key-records.ts';
+import { RecordReader, type LiveKey } from '../protocol/key-records.ts';
 import { KeyValueParser } from './key-value.ts';
 
 /** A key with its value and all its metadata. */
@@ -10,14 +8,6 @@ export interface LiveKeyValue extends LiveKey {
   /** Hexadecimal, as etcdctl prints it. */
   readonly lease?: string | undefined;
   readonly value: Buffer;
-}
-
-/** The keys and values in an agent's reply. They are complete only if the generator ends without throwing. @throws {Failure} `stream-damaged`. */
-export function readKeyValueStream(
-  chunks: AsyncIterable<Buffer>,
-  context: DecodeErrorContext,
-): AsyncGenerator<LiveKeyValue, void, undefined> {
-  return flatten(readRecords(chunks, new KeyValueReader(context)));
 }
 
 export class KeyValueReader extends RecordReader<LiveKeyValue> {

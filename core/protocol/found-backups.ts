@@ -102,7 +102,6 @@ export const backupDescription = v.object({
   /** See `SurveyedBackup`. */
   notApplied: v.optional(shortText),
 });
-export type BackupDescription = v.InferOutput<typeof backupDescription>;
 
 /** Builds the `node://` URL with which a SNAPSHOT argument refers to a file or folder on a node. */
 export function formatNodeFileUrl(node: string, hostPath: string): string {

@@ -202,7 +202,6 @@ export type AgentReport = v.InferOutput<typeof agentReport>;
 
 /** The files that remain in the state directory after the agent is removed. */
 export const agentRemovalReply = v.object({ kept: v.array(v.string()) });
-export type AgentRemovalReply = v.InferOutput<typeof agentRemovalReply>;
 
 /** One member's Status response from etcd. */
 export const memberStatus = v.object({

@@ -20,9 +20,6 @@ const barColumns = 36;
 
 type Display = Pick<Terminal, 'isLive' | 'showLive' | 'note'>;
 
-/** A display that shows nothing, for background work while another task shows its progress. */
-export const noDisplay: Display = { isLive: false, showLive: () => undefined, note: () => undefined };
-
 /**
  * The wait messages already printed on each display. A command may wait for the same thing many times, but prints the
  * message only once.
