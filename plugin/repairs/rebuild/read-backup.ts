@@ -141,17 +141,7 @@ export async function readBackup(
     for (const [path, bytes] of suppliedFiles) files.set(path, bytes);
     const cluster = await readClusterFromSnapshot(localSnapshot.file, signal, readEncryptionKeys(files));
     const bundleLocation = parseSnapshotLocation(bundleRefFor(resolvedRef, flags.store, hasBundle), flags.store);
-    const fileBlockers = findRebuildBlockers(files);
-    // The files that a rebuild would write can be checked only if it could start.
-    const unwrittenFiles = fileBlockers.length === 0 ? missingReferencedFiles(files, cluster) : [];
-    const recordItems = missingRecordItems(snapshot, files, cluster);
-    return {
-      files,
-      cluster,
-      bundleLocation,
-      missingItems: [...missingFromBundle(files), ...unwrittenFiles, ...recordItems],
-      blockingItems: [...fileBlockers, ...recordItems],
-    };
+    return { files, cluster, bundleLocation, ...missingWithBundle(snapshot, files, cluster) };
   }
 
   async function withoutBundle() {
@@ -205,6 +195,21 @@ function missingFromDerivedBackup(
 
 function encryptionConfigPath(files: BundleFiles): string | undefined {
   return filesInComponentFlags('kube-apiserver', files)?.get('encryption-provider-config');
+}
+
+function missingWithBundle(
+  snapshot: SnapshotFacts,
+  files: BundleFiles,
+  cluster: ClusterInSnapshot,
+): Pick<RebuildBackup, 'missingItems' | 'blockingItems'> {
+  const fileBlockers = findRebuildBlockers(files);
+  // The files that a rebuild would write can be checked only if it could start.
+  const unwrittenFiles = fileBlockers.length === 0 ? missingReferencedFiles(files, cluster) : [];
+  const recordItems = missingRecordItems(snapshot, files, cluster);
+  return {
+    missingItems: [...missingFromBundle(files), ...unwrittenFiles, ...recordItems],
+    blockingItems: [...fileBlockers, ...recordItems],
+  };
 }
 
 /** The API server's keys for encryption at rest. Empty if it encrypts nothing. */

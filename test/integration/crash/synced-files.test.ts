@@ -9,13 +9,14 @@ import { checkout } from '../../lab/where.ts';
 
 beforeAll(() => installPackages(['strace']), 300_000);
 
+const journal = 'operations/r-abcde/journal.jsonl';
 const durable = 'core/files/durable.ts';
 const stream = (replace: boolean) =>
   `AtomicFileWriter.create({ path: 'a', partPath: 'a.part' })
     .then((file) => file.write(Buffer.from('text')).then(() => file.commit({ replace: ${replace} })))`;
 const emptyFile = "{ file: 'a', sizeBytes: 0, sha256: crypto.createHash('sha256').digest('hex') }";
 
-// Each case starts in a directory with the file operations/r-abcde/old. A path in the last column stands for its sync.
+// Each case starts in a directory with only an empty journal. A path in the last column stands for its sync.
 test.each([
   ['a stream', durable, stream(true), './a.part rename .'],
   ['a stream that must not overwrite', durable, stream(false), './a.part link .'],
@@ -26,19 +27,24 @@ test.each([
     './a/b/c/.d.part rename ./a/b/c ./a/b ./a .',
   ],
   ['a replaced file', durable, "replaceFile('a', 'text')", './.a.part rename .'],
-  ['a finished file', durable, "syncAndRename('operations/r-abcde/old', 'a')", './operations/r-abcde/old rename .'],
+  [
+    'a finished file',
+    durable,
+    "syncAndRename('operations/r-abcde/journal.jsonl', 'a')",
+    './operations/r-abcde/journal.jsonl rename .',
+  ],
   [
     'a finished tree',
     durable,
     "syncAndRename('operations', 'a')",
-    './operations/r-abcde/old ./operations/r-abcde ./operations rename .',
+    './operations/r-abcde/journal.jsonl ./operations/r-abcde ./operations rename .',
   ],
-  ['a move', durable, "renameDurably('operations/r-abcde/old', 'a/b')", 'rename ./a . ./operations/r-abcde'],
-  ['a removal', durable, "removeDurably('operations/r-abcde/old')", 'unlink ./operations/r-abcde'],
+  ['a move', durable, "renameDurably('operations/r-abcde/journal.jsonl', 'a/b')", 'rename ./a . ./operations/r-abcde'],
+  ['a removal', durable, "removeDurably('operations/r-abcde/journal.jsonl')", 'unlink ./operations/r-abcde'],
   [
     "a journal's record",
     'agent/operation/store.ts',
-    "OperationStore({ stateDirectory: '.', node: 'n1' }).append('r-abcde', {})",
+    "new OperationStore({ stateDirectory: '.', node: 'n1' }).append('r-abcde', {})",
     './operations/r-abcde/journal.jsonl',
   ],
   [
@@ -70,10 +76,8 @@ test.each([
 ])('syncs %s', async (_what, file, call, order) => {
   await using folder = await mkdtempDisposable(join(tmpdir(), 'synced-'));
   await mkdir(join(folder.path, 'operations/r-abcde'), { recursive: true });
-  for (const name of ['old', ...(call.includes('append') ? ['journal.jsonl'] : [])]) {
-    await writeFile(join(folder.path, 'operations/r-abcde', name), '');
-  }
-  const script = `import(process.argv[1]).then((module) => ${/^\w+Store\(/.test(call) ? 'new ' : ''}module.${call})`;
+  await writeFile(join(folder.path, journal), '');
+  const script = `import(process.argv[1]).then((module) => ${call.replace(/^(new )?/, '$1module.')})`;
   const strace = [
     'strace',
     '-fy',
