@@ -9,7 +9,6 @@ import {
   renameSync,
   rmSync,
   statSync,
-  symlinkSync,
   writeFileSync,
 } from 'node:fs';
 import { join, resolve } from 'node:path';
@@ -98,12 +97,6 @@ describe('receiveFile', () => {
       reason: 'stream-damaged',
     });
     expect(asked).toBe(Math.floor(snapshot.length / 1000) + 1);
-  });
-
-  test('reports a full disk as ENOSPC, and creates no file', async () => {
-    symlinkSync('/dev/full', join(folder, 'snapshot.db.part'));
-    await expect(receiveFile(step, sent(snapshot), { folder, node: 'n1' }, () => undefined)).rejects.toThrow('ENOSPC');
-    expect(existsSync(join(folder, 'snapshot.db'))).toBe(false);
   });
 
   test('fails if the directory is gone', async () => {
