@@ -52,7 +52,10 @@ export class Files {
 
   text(path: string): string | undefined {
     const found = this.find(path);
-    return found === undefined || isFolder(found) ? undefined : found.bytes.toString();
+    if (found === undefined || isFolder(found)) return undefined;
+    const text = texts.get(found.bytes) ?? found.bytes.toString();
+    texts.set(found.bytes, text);
+    return text;
   }
 
   /** Creates any missing parent directories and replaces an existing file. */
@@ -274,6 +277,9 @@ function statusOf(entry: Entry) {
     isFile: () => !isFolder(entry),
   };
 }
+
+/** Stories poll the same files every simulated millisecond. A write replaces a file's buffer, and never changes it. */
+const texts = new WeakMap<Buffer, string>();
 
 function namesOf(path: string): string[] {
   return path.split('/').filter((name) => name !== '' && name !== '.');

@@ -3,12 +3,12 @@
  * keeps unit tests fast and portable.
  */
 import childProcess from 'node:child_process';
-import { TestEnvironment } from 'jest-environment-node';
+import { FastEnvironment } from './fast.ts';
 
 const starters = ['exec', 'execFile', 'execFileSync', 'execSync', 'fork', 'spawn', 'spawnSync'] as const;
 const real = Object.fromEntries(starters.map((name) => [name, childProcess[name]]));
 
-export default class NoProcessesEnvironment extends TestEnvironment {
+export default class NoProcessesEnvironment extends FastEnvironment {
   #refusal: Error | undefined;
 
   override async setup(): Promise<void> {

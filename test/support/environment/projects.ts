@@ -78,9 +78,12 @@ export function runsOn(platform: NodeJS.Platform, file: string, read = readSourc
   return withoutLocalPaths.test(file) && !sourcesOf(file, read).some((text) => needsPosix.test(text));
 }
 
+let filesByProject: Partial<Record<Project, string[]>> | undefined;
+
 export function filesOf(project: Project): string[] {
-  return globSync('test/**/*.test.ts', { cwd: checkout })
-    .map((file) => file.replaceAll('\\', '/'))
-    .filter((file) => projectOf(file) === project)
-    .sort();
+  filesByProject ??= Object.groupBy(
+    globSync('test/**/*.test.ts', { cwd: checkout }).map((file) => file.replaceAll('\\', '/')),
+    (file) => projectOf(file),
+  );
+  return (filesByProject[project] ?? []).toSorted();
 }

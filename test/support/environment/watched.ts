@@ -4,16 +4,16 @@
  * never reaches its tests.
  */
 import { Worker } from 'node:worker_threads';
-import { TestEnvironment } from 'jest-environment-node';
+import { FastEnvironment } from './fast.ts';
 import { PassedCases } from './passed-cases.ts';
 import { Sampler, type Block } from './sample.ts';
 
-export default class WatchedEnvironment extends TestEnvironment {
+export default class WatchedEnvironment extends FastEnvironment {
   readonly #watchdog: Worker;
   readonly #sampler: Sampler | undefined;
   readonly #passed: PassedCases | undefined;
 
-  constructor(...of: ConstructorParameters<typeof TestEnvironment>) {
+  constructor(...of: ConstructorParameters<typeof FastEnvironment>) {
     super(...of);
     // The programs that a test starts inherit this.
     this.global.process.env['KUBECTL_ETCD_TEST_TIME_SCALE'] = String(
