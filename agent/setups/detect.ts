@@ -1,5 +1,6 @@
 import { posix } from 'node:path';
 import { advise, Failure, catchFailure, wrongUsageFailure } from '../../core/errors/failure.ts';
+import { restartKubeletCommand } from '../../core/text/shell.ts';
 import type { Installer } from '../../core/protocol/messages.ts';
 import { warningPhrases } from '../../core/protocol/node-warnings.ts';
 import { quotedCommand } from '../../core/text/shell.ts';
@@ -307,7 +308,7 @@ function twoEtcdsFailure(first: EtcdCandidate, second: EtcdCandidate, node: stri
     node,
     why: `both ${first.source} and ${second.source} run etcd; the kubelet reads every file there whose name does not start with a dot`,
     next: isCopy
-      ? advise`on the node, move the wrong one out of the folder: $ mv ${second.source} /root/`
+      ? advise`on the node, move the wrong one out of the folder: $ mv ${second.source} /root/; then restart the kubelet: $ ${restartKubeletCommand()}`
       : `choose one: --etcd ${posix.basename(first.source)}, or --etcd ${posix.basename(second.source)}`,
   });
 }

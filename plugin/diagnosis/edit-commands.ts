@@ -1,7 +1,7 @@
 /** Shell commands that make one small edit to a manifest, for advice that can be pasted. Pure. */
 import type { AdviceStep } from '../../core/errors/advice.ts';
 import type { EtcdSetup } from '../../core/protocol/messages.ts';
-import { quotedCommand } from '../../core/text/shell.ts';
+import { quotedCommand, restartKubeletCommand } from '../../core/text/shell.ts';
 
 /**
  * Builds a command that replaces a path, except where it is part of a longer path.
@@ -44,4 +44,12 @@ export const restartApiServerCommand = 'kill -KILL $(pidof kube-apiserver)';
 /** Builds a command that deletes a flag. It works only if the flag is on its own line, as in kubeadm's manifests. */
 export function removeFlagCommand(file: string, flag: string): string {
   return quotedCommand`sed -Ei ${`/^ *- +.?--${flag}\\b/d`} ${file}`;
+}
+
+/**
+ * The step after removing one of a pod's two manifests. The kubelet stops the pod when either file disappears, and may
+ * not start it again from the other one.
+ */
+export function afterRemovingManifestCopyAdvice(node: string): AdviceStep {
+  return { on: node, note: 'then restart the kubelet, or it may leave the pod stopped', run: restartKubeletCommand() };
 }

@@ -246,6 +246,8 @@ export const explanations: readonly Explanation[] = [
     applies: (pair) => blockersOfEtcd(pair).length > 0 && hasNoReadyApiServer(pair.cluster),
     misleading: 'finding',
   },
+  // With two different manifests, the agent can't tell how to reach etcd.
+  { causes: ['manifest-copy'], effects: ['quorum-unknown', 'member-down'], applies: isCertain, misleading: 'advice' },
   {
     causes: addressChangeRules,
     effects: [...noQuorumRules, 'peers-unreachable'],

@@ -80,6 +80,9 @@ export async function runDoctor(input: Input): Promise<ExitCode> {
   });
   context.terminal.printAdvice(output, format);
   if (fixResult?.dataLossRefusal !== undefined) throw fixResult.dataLossRefusal;
+  if (fixResult?.attemptedRemedies.length === 0 && diagnosis.critical > 0) {
+    context.terminal.note('--fix has repaired nothing: you have to run the steps in the report yourself.');
+  }
   return exit;
 }
 

@@ -4,7 +4,7 @@ import type { Advice } from '../../../core/errors/advice.ts';
 import { quotedCommand } from '../../../core/text/shell.ts';
 import { type Cluster, reachableNodes } from '../../cluster/cluster.ts';
 import { justifiedBy } from '../../repairs/justification.ts';
-import { removeFlagCommand } from '../edit-commands.ts';
+import { afterRemovingManifestCopyAdvice, removeFlagCommand } from '../edit-commands.ts';
 import type { Rule, Findings } from '../finding.ts';
 import type { Remedy } from '../remedy.ts';
 import { repairStep } from '../../repairs/repair.ts';
@@ -47,16 +47,16 @@ export const strayManifestCopyRule: Rule = (cluster) =>
         evidence: [
           ...podManifests.map(({ file, namespace, name }) => `${file} is the pod ${namespace}/${name}`),
           'the kubelet reads every file there whose name does not start with a dot (k8s#129364)',
-          ...(copiesDiffer ? [noEtcd.why ?? noEtcd.what] : []),
         ],
         commands: [
           copiesDiffer
             ? {
                 on: node,
-                note: 'compare the files, and keep only the right one there',
+                note: 'compare the files, and move the wrong one to another folder',
                 run: quotedCommand`diff ${podManifests.map(({ file }) => file)}`,
               }
             : { when: 'if the copy is the wrong one', on: node, run: quotedCommand`mv ${copies} /root/` },
+          afterRemovingManifestCopyAdvice(node),
         ],
       };
     });

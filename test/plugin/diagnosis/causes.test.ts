@@ -326,6 +326,24 @@ test('offers no restart for an etcd whose certificate lacks the address that the
   expect(text).not.toContain('member start');
 });
 
+test('names a differing copy of the manifest first, and restarts the kubelet once it is gone', () => {
+  const pods = ['/m/etcd.yaml', '/m/etcd.yaml.backup'].map((file) => ({
+    file,
+    namespace: 'kube-system',
+    name: 'etcd',
+    runsEtcd: true,
+  }));
+  const change: Change = {
+    etcd: undefined,
+    member: undefined,
+    noEtcd: { reason: 'two-etcd-manifests', what: 'the kubelet has manifests for two different etcd instances' },
+    manifests: { folder: '/m', unreadable: [], pods },
+  };
+  const text = report(onAll(change), 'table');
+  expect(/CRITICAL .*/.exec(text)?.[0]).toContain("has a copy of etcd's manifest");
+  expect(text).toMatch(/as a result, cannot tell whether etcd works[^]*diff [^]*systemctl restart kubelet/);
+});
+
 test("names the service that has taken etcd's port", () => {
   const fault = { kind: 'port-taken', port: 2379, pid: 7, program: 'etcd', unit: 'etcd.service' } as const;
   const controlPlane = controlPlaneOf({ etcd: { state: 'exiting', faults: [fault] } });

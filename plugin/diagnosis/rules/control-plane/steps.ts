@@ -10,7 +10,7 @@ import { whyNotRepairable, hasOnlyOutdatedCache } from '../../../repairs/config-
 import { type JustifiedRepair, repairStep } from '../../../repairs/repair.ts';
 import { errorBlamesSettings } from '../../clues.ts';
 import { diskTroubleInMessage } from '../../disk-trouble.ts';
-import { replacePathCommand } from '../../edit-commands.ts';
+import { afterRemovingManifestCopyAdvice, replacePathCommand } from '../../edit-commands.ts';
 import { keepAnonymousOff, stepsForRestartLoop } from './restart-loop-steps.ts';
 
 export function componentRepair(node: string, { name }: Component): JustifiedRepair {
@@ -212,7 +212,10 @@ function stepsForFault(fault: ComponentFault, node: string, component: Component
     case 'empty-prefix':
       return [{ on: node, note: `remove --etcd-prefix from ${source}` }];
     case 'second-manifest':
-      return [{ on: node, note: `keep only ${source} in that folder`, run: quotedCommand`mv ${fault.file} /root/` }];
+      return [
+        { on: node, note: `keep only ${source} in that folder`, run: quotedCommand`mv ${fault.file} /root/` },
+        afterRemovingManifestCopyAdvice(node),
+      ];
     case 'swap-on':
       return [{ on: node, note: 'turn swap off, and remove it from /etc/fstab', run: 'swapoff -a' }];
     case 'masked':
