@@ -19,7 +19,12 @@ const script = `
 
 test('an idle process gives back the memory of the buffers that it no longer uses', () => {
   // Without these flags, V8 may happen to collect the buffers by itself.
-  const flags = ['--no-memory-reducer', '--no-incremental-marking', '--input-type=module'];
+  const flags = [
+    '--no-memory-reducer',
+    '--no-incremental-marking',
+    '--initial-old-space-size=512',
+    '--input-type=module',
+  ];
   const argv = [...flags, '-e', script, pathToFileURL('agent/host/release-memory.ts').href];
   // The agent runs with this threshold too. It makes the C library unmap large buffers as soon as they are freed.
   const env = { KUBECTL_ETCD_TEST_TIME_SCALE: '0.02', MALLOC_MMAP_THRESHOLD_: '2097152' };
