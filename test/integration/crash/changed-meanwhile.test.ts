@@ -167,7 +167,7 @@ describe('a cluster of three', () => {
     3 * minutes,
   );
 
-  test(
+  testAll(
     'refuses to restore a salvage if the members regain their quorum during the prompt',
     async () => {
       await Promise.all(scene.names.map(async (name) => scene.cluster.killEtcd(name)));
@@ -184,7 +184,7 @@ describe('a cluster of three', () => {
     3 * minutes,
   );
 
-  test(
+  testAll(
     'rolls back all nodes consistently when a colleague resumes during the rollback prompt',
     async () => {
       const snapshot = join(scene.work, 'again.db');
@@ -226,7 +226,7 @@ describe('a cluster of three', () => {
     minutes,
   );
 
-  test(
+  testAll(
     'rolls back the addition of a voting member without losing quorum',
     async () => {
       for (const name of ['n3', 'n2']) expectCode(await scene.plugin('member', 'remove', name, ...consent), 0);
