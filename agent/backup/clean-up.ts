@@ -4,7 +4,7 @@ import { scheduledTimeOf } from '../../core/backup/restorable.ts';
 import { defaultTimeLimitSeconds, type ScheduleRecord } from '../../core/backup/schedule.ts';
 import { messageOf } from '../../core/errors/failure.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
-import { whyForeignSnapshot, writtenByCopy } from '../../core/retention/ownership.ts';
+import { whyForeignSnapshot } from '../../core/retention/ownership.ts';
 import { readSnapshots, type CatalogEntry } from '../../core/snapshot/catalog.ts';
 import { withoutSetAside } from '../../core/snapshot/lines.ts';
 import { listPeriod } from '../../core/snapshot/list-files.ts';
@@ -181,7 +181,10 @@ function findBackupWithNewerSettings(
   const settings = settingsOf(schedule, openedStore.definition);
   return withoutSetAside(withNewerSettings(snapshots, settings), backups.history.current)
     .filter(({ manifest }) => unreachableNodes.includes(manifest.node))
-    .find((entry) => (whyForeignSnapshot(entry, backups.owner(cluster)) ?? writtenByCopy) === writtenByCopy);
+    .find((entry) => {
+      const exclusion = whyForeignSnapshot(entry, backups.owner(cluster));
+      return exclusion === undefined || exclusion.kind === 'clone';
+    });
 }
 
 /**

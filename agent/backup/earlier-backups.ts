@@ -1,7 +1,7 @@
 /** Compares a new backup with the earlier ones in its store, to notice a loss of data. */
 import type { RunRecord } from '../../core/backup/node-state.ts';
 import { omitUndefined } from '../../core/encoding/defined.ts';
-import { writtenByCopy, type SnapshotOwner, whyForeignSnapshot } from '../../core/retention/ownership.ts';
+import { type SnapshotOwner, whyForeignSnapshot } from '../../core/retention/ownership.ts';
 import { isAnswered, shrinkId } from '../../core/snapshot/answers.ts';
 import { readCatalogEntry } from '../../core/snapshot/catalog.ts';
 import { describeSizeDrop } from '../../core/snapshot/size-drop.ts';
@@ -59,7 +59,7 @@ export async function findEarlierSnapshots(options: {
     const entry = await readCatalogEntry({ store, name, files, signal });
     if (entry?.kind !== 'snapshot') return [];
     const foreignReason = whyForeignSnapshot(entry, owner);
-    if (foreignReason === writtenByCopy) options.onCopy(entry.manifest);
+    if (foreignReason?.kind === 'clone') options.onCopy(entry.manifest);
     return foreignReason === undefined ? [entry] : [];
   };
   const findIn = async (files: ListedFiles): Promise<readonly StoredSnapshot[] | undefined> => {

@@ -17,22 +17,13 @@ export interface RetentionDecision<Snapshot extends RetentionCandidate> {
   readonly because: readonly string[];
   /** Set if the snapshot is kept only because it isn't ours, so that no rule was applied to it. */
   readonly isForeign?: true;
+  /** Whether the snapshot is one of those whose existence makes it safe to delete others. */
+  readonly isSafeguard?: boolean;
 }
 
 export interface RetentionResult<Snapshot extends RetentionCandidate> {
   readonly keep: readonly RetentionDecision<Snapshot>[];
   readonly remove: readonly RetentionDecision<Snapshot>[];
-}
-
-const safeguards = {
-  verified: 'the newest verified one',
-  newest: 'the newest one',
-  confirmed: 'the newest known to have every write',
-};
-
-/** Whether the snapshot is one of those whose existence makes it safe to delete others. */
-export function isSafeguard({ because }: Pick<RetentionDecision<RetentionCandidate>, 'because'>): boolean {
-  return Object.values(safeguards).some((reason) => because.includes(reason));
 }
 
 /** Two backups for one scheduled time are duplicates only if they are at most this far apart. */
@@ -62,9 +53,7 @@ export function selectRetained<Snapshot extends RetentionCandidate>(
   for (const { name, because } of applyRules(ownSnapshots)) addReason(name, because);
   // If the store's time is later than a snapshot's own time, either the node's clock was behind or the file was copied.
   // To cover both cases, apply the rules again with the store's times.
-  for (const { name, because } of ownSnapshots.some(({ storeTimeMs }) => storeTimeMs !== undefined)
-    ? applyRules(ownSnapshots.map(withStoreTime))
-    : []) {
+  for (const { name, because } of applyRules(ownSnapshots.map(withStoreTime))) {
     if (!reasons.has(name)) addReason(name, `${because}, by the store's clock`);
   }
   for (const { name, cluster } of newestFirst) {
@@ -72,35 +61,40 @@ export function selectRetained<Snapshot extends RetentionCandidate>(
     else if (activeRules.length === 0) addReason(name, 'no rules are set');
     if (context.inUse.has(name)) addReason(name, 'it is being read');
   }
-  const [newest] = ownSnapshots;
-  const newestVerified = ownSnapshots.find(({ verified }) => verified);
-  const newestConfirmed = ownSnapshots.find(
-    ({ verified, confirmed }) => confirmed && (verified || newestVerified === undefined),
-  );
-  if (newestVerified !== undefined) addReason(newestVerified.name, safeguards.verified);
-  // If no snapshot is verified, keep the newest as the best guess.
-  else if (newest !== undefined) addReason(newest.name, safeguards.newest);
-  // Also keep the newest confirmed snapshot, because a partitioned member's snapshot may have a later timestamp but
-  // older data.
-  if (newestConfirmed !== undefined && newestConfirmed !== (newestVerified ?? newest)) {
-    addReason(newestConfirmed.name, safeguards.confirmed);
-  }
-
+  const safeguards = findSafeguards(ownSnapshots);
+  for (const [{ name }, reason] of safeguards) addReason(name, reason);
   for (const [name, reason] of findLastBeforeSizeDrop(ownSnapshots)) addReason(name, reason);
 
   const decisions = newestFirst.map((snapshot) => ({ snapshot, because: reasons.get(snapshot.name) }));
   return {
-    keep: decisions.flatMap(({ snapshot, because }) => (because === undefined ? [] : [{ snapshot, because }])),
+    keep: decisions.flatMap(({ snapshot, because }) =>
+      because === undefined ? [] : [{ snapshot, because, isSafeguard: safeguards.has(snapshot) }],
+    ),
     remove: decisions.flatMap(({ snapshot, because }) =>
       because === undefined ? [{ snapshot, because: ['no rule keeps it'] }] : [],
     ),
   };
 }
 
+/** The snapshots that stay whatever the rules are, each with the reason. */
+function findSafeguards(newestFirst: readonly RetentionCandidate[]): ReadonlyMap<RetentionCandidate, string> {
+  const verifiedSnapshots = newestFirst.filter(({ verified }) => verified);
+  // If no snapshot is verified, keep the newest as the best guess.
+  const [bestSnapshots, newestReason] =
+    verifiedSnapshots.length > 0 ? [verifiedSnapshots, 'the newest verified one'] : [newestFirst, 'the newest one'];
+  // Also keep the newest confirmed snapshot, because a partitioned member's snapshot may have a later timestamp but
+  // older data.
+  const [newest, newestConfirmed] = [bestSnapshots[0], bestSnapshots.find(({ confirmed }) => confirmed)];
+  const safeguards = new Map<RetentionCandidate, string>();
+  if (newestConfirmed !== undefined) safeguards.set(newestConfirmed, 'the newest known to have every write');
+  if (newest !== undefined) safeguards.set(newest, newestReason);
+  return safeguards;
+}
+
 function withStoreTime(snapshot: RetentionCandidate): RetentionCandidate {
   const { timeMs, storeTimeMs = timeMs, increments } = snapshot;
-  const endMs = Math.max(storeTimeMs, (increments?.endMs ?? 0) + storeTimeMs - timeMs);
-  return { ...snapshot, timeMs: storeTimeMs, increments: increments && { ...increments, endMs } };
+  const shiftedIncrements = increments && { ...increments, endMs: increments.endMs + storeTimeMs - timeMs };
+  return { ...snapshot, timeMs: storeTimeMs, increments: shiftedIncrements };
 }
 
 /**
@@ -153,23 +147,32 @@ export function findDuplicateScheduledBackups<Snapshot extends RetentionCandidat
         (b.orderMs ?? 0) - (a.orderMs ?? 0) ||
         (a.name < b.name ? -1 : 1),
     );
-    // After a clock jump, the same scheduled time can occur twice. The two backups then hold different data, so they
-    // aren't duplicates.
-    const isFromOtherTime = ({ orderMs, timeMs, storeTimeMs = timeMs }: Snapshot) => {
-      if (orderMs === undefined) return false;
-      if (Math.abs(storeTimeMs - (keptSnapshot?.storeTimeMs ?? keptSnapshot?.timeMs ?? 0)) > duplicateWindowMs) {
-        return true;
-      }
-      const [fromMs, toMs] = [Math.min, Math.max].map((pick) => pick(orderMs, keptSnapshot?.orderMs ?? orderMs)) as [
-        number,
-        number,
-      ];
-      const isBetween = (snapshot: Snapshot) =>
-        !tickSnapshots.includes(snapshot) && (snapshot.orderMs ?? 0) > fromMs && (snapshot.orderMs ?? 0) < toMs;
-      return toMs - fromMs > duplicateWindowMs || snapshots.some(isBetween);
-    };
-    return duplicates.filter((duplicate) => !context.inUse.has(duplicate.name) && !isFromOtherTime(duplicate));
+    const otherTicks = () => snapshots.filter((snapshot) => !tickSnapshots.includes(snapshot));
+    return duplicates.filter(
+      (duplicate) =>
+        !context.inUse.has(duplicate.name) && !isFromOtherTime(duplicate, keptSnapshot ?? duplicate, otherTicks()),
+    );
   });
+}
+
+/**
+ * After a clock jump, the same scheduled time can occur twice. The two backups then hold different data, so they aren't
+ * duplicates.
+ */
+function isFromOtherTime(
+  duplicate: RetentionCandidate,
+  kept: RetentionCandidate,
+  otherTicks: readonly RetentionCandidate[],
+): boolean {
+  if (duplicate.orderMs === undefined) return false;
+  const storedMs = ({ timeMs, storeTimeMs = timeMs }: RetentionCandidate) => storeTimeMs;
+  const ordersMs = [duplicate.orderMs, kept.orderMs ?? duplicate.orderMs];
+  const [fromMs, toMs] = [Math.min(...ordersMs), Math.max(...ordersMs)];
+  return (
+    Math.abs(storedMs(duplicate) - storedMs(kept)) > duplicateWindowMs ||
+    toMs - fromMs > duplicateWindowMs ||
+    otherTicks.some(({ orderMs = 0 }) => orderMs > fromMs && orderMs < toMs)
+  );
 }
 
 function isFarSmaller(a: RetentionCandidate, b: RetentionCandidate): boolean {

@@ -17,14 +17,29 @@ export interface SnapshotOwner {
   readonly history: BackupHistory;
 }
 
-/** The explanation for a backup that has this cluster's identity and signature, but isn't in the cluster's history. */
-export const writtenByCopy = "this cluster's agents did not write it; it may be from a clone or a rehearsal";
+/** Why a backup doesn't count as the cluster's own. */
+export interface Exclusion {
+  /** `clone`: the backup has this cluster's identity and signature, but isn't in the cluster's history. */
+  readonly kind: 'clone' | 'other-cluster' | 'untrusted' | 'replaced';
+  readonly why: string;
+}
+
+export const writtenByCopy: Exclusion = {
+  kind: 'clone',
+  why: "this cluster's agents did not write it; it may be from a clone or a rehearsal",
+};
 
 /** Why retention must ignore this snapshot. Undefined if this cluster's agents took it, or the cluster descends from it. */
-export function whyForeignSnapshot({ name, manifest }: NamedBackup, owner: SnapshotOwner): string | undefined {
-  if (!isSameCluster(manifest.cluster, owner.cluster)) return `from another cluster, ${manifest.cluster.name}`;
-  if (manifest.outside !== undefined) return `from a member that may not belong to the cluster: ${manifest.outside}`;
-  return whyNotSigned(name, manifest, owner) ?? (isInHistory(manifest, owner.history) ? undefined : writtenByCopy);
+export function whyForeignSnapshot({ name, manifest }: NamedBackup, owner: SnapshotOwner): Exclusion | undefined {
+  if (!isSameCluster(manifest.cluster, owner.cluster)) {
+    return { kind: 'other-cluster', why: `from another cluster, ${manifest.cluster.name}` };
+  }
+  const why =
+    manifest.outside === undefined
+      ? whyNotSigned(name, manifest, owner)
+      : `from a member that may not belong to the cluster: ${manifest.outside}`;
+  if (why !== undefined) return { kind: 'untrusted', why };
+  return isInHistory(manifest, owner.history) ? undefined : writtenByCopy;
 }
 
 /**

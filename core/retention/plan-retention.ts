@@ -21,14 +21,13 @@ import { findBackupsInGrace, findBackupsOfReplacedKeys } from './grace.ts';
 import {
   selectRetained,
   findDuplicateScheduledBackups,
-  isSafeguard,
   newerFirst as byHistory,
   type RetentionDecision,
   type RetentionResult,
   type RetentionContext,
 } from './keep.ts';
-import { whyForeignSnapshot, writtenByCopy, type SnapshotOwner } from './ownership.ts';
-import { describeSizeExcess, type RetentionRules } from './rules.ts';
+import { whyForeignSnapshot, type Exclusion, type SnapshotOwner } from './ownership.ts';
+import { describeSizeExcess, hasRules, type RetentionRules } from './rules.ts';
 
 /** A complete snapshot, as a catalog lists it. */
 export interface CatalogSnapshot extends ListedBackup {
@@ -79,7 +78,7 @@ export async function planRetention<Entry extends CatalogSnapshot>(
     const whyShared = findSharedBackups(ownBackups, copies);
     return (backup: Entry) => whyInGrace(backup) ?? whyShared(backup.manifest) ?? replacedKeyReasons.get(backup);
   };
-  const cloneBackups = [...foreignReasons].flatMap(([entry, why]) => (why === writtenByCopy ? [entry] : []));
+  const cloneBackups = [...foreignReasons].flatMap(([entry, { kind }]) => (kind === 'clone' ? [entry] : []));
   const plan = planExcludingForeign(foreignReasons, scheduleEntries, protectedBy(cloneBackups), options);
   const adoptedEntries = new Set([...foreignReasons.keys()].filter(answeredBackups(owner.history, 'adopted')));
   if (adoptedEntries.size === 0) return plan;
@@ -118,7 +117,7 @@ export async function planCheckedRetention<Entry extends CatalogSnapshot>(
   const damaged: Entry[] = [];
   let plan = await planRetention(entries, options);
   while (plan.remove.length > 0) {
-    const entry = plan.keep.find((kept) => isSafeguard(kept) && !checked.has(kept.snapshot.entry))?.snapshot.entry;
+    const entry = plan.keep.find((kept) => kept.isSafeguard && !checked.has(kept.snapshot.entry))?.snapshot.entry;
     if (entry === undefined) break;
     checked.add(entry);
     if (!(await isDamaged(entry))) continue;
@@ -133,7 +132,7 @@ export async function planCheckedRetention<Entry extends CatalogSnapshot>(
 
 /** @param whyProtected says why a backup stays although no rule keeps it. */
 function planExcludingForeign<Entry extends CatalogSnapshot>(
-  foreignReasons: ReadonlyMap<Entry, string>,
+  foreignReasons: ReadonlyMap<Entry, Exclusion>,
   entries: readonly Entry[],
   whyProtected: (backup: Entry) => string | undefined,
   { rules, owner, schedule, inUse: isInUse, nowMs }: RetentionOptions,
@@ -145,7 +144,7 @@ function planExcludingForeign<Entry extends CatalogSnapshot>(
     ...toCandidate(backup),
     isReleased: isReleased(backup.entry),
   }));
-  const foreignDecisions = [...foreignReasons].flatMap(([entry, why]) =>
+  const foreignDecisions = [...foreignReasons].flatMap(([entry, { why }]) =>
     sortByHistory([entry]).map((backup) => ({
       snapshot: toCandidate(backup),
       because: [`${why}: neither counted nor deleted`],
@@ -198,8 +197,8 @@ async function findForeignBackups<Entry extends CatalogSnapshot>(
   entries: readonly Entry[],
   owner: SnapshotOwner,
   signal: AbortSignal,
-): Promise<ReadonlyMap<Entry, string>> {
-  const foreignReasons = new Map<Entry, string>();
+): Promise<ReadonlyMap<Entry, Exclusion>> {
+  const foreignReasons = new Map<Entry, Exclusion>();
   const numberOf = ({ manifest }: Entry) => manifest.lineage?.number ?? 0;
   let { history } = owner;
   for (const entry of entries.toSorted((a, b) => numberOf(b) - numberOf(a))) {
@@ -280,7 +279,7 @@ function decideIncrements<Entry extends CatalogSnapshot>(
   );
   const decisions = increments.map((snapshot) => {
     const { name } = snapshot;
-    const why = Object.keys(rules).length === 0 ? 'no rules are set' : keepReasons.get(name);
+    const why = hasRules(rules) ? keepReasons.get(name) : 'no rules are set';
     return { snapshot, why: inUse.has(name) ? 'it is being read' : why };
   });
   const removalReason = (snapshot: CatalogCandidate<Entry>) =>

@@ -22,6 +22,10 @@ export const retentionRules = v.object({
 });
 export type RetentionRules = v.InferOutput<typeof retentionRules>;
 
+export function hasRules(rules: RetentionRules): boolean {
+  return Object.values(rules).some((limit) => limit !== undefined);
+}
+
 /**
  * Returns a warning that the backups exceed `--max-size`, and explains why retention allows that. Undefined if they
  * fit, or if there is no limit.
@@ -31,7 +35,7 @@ export function describeSizeExcess(
   { totalBytes, ...otherRules }: RetentionRules,
 ): string | undefined {
   if (totalBytes === undefined || storedBytes <= totalBytes) return undefined;
-  const why = Object.values(otherRules).some((rule) => rule !== undefined)
+  const why = hasRules(otherRules)
     ? 'retention never deletes the newest backup, its increments, or backups that another rule keeps'
     : 'retention never deletes the newest backup or its increments';
   return `the backups take ${formatSize(storedBytes)}, more than the size limit of ${formatSize(totalBytes)}; ${why}, and keeps earlier backups for a week after a restore`;

@@ -102,5 +102,5 @@ function whyNotDrillable(snapshot: Snapshot, owner: SnapshotOwner): string | und
   if (snapshot.manifest.verified === undefined) return 'it was never verified';
   // Without a CA we can't check the signature. That is acceptable here, because a drill deletes nothing.
   if (owner.authority === undefined && isSameCluster(snapshot.manifest.cluster, owner.cluster)) return undefined;
-  return whyForeignSnapshot(snapshot, owner);
+  return whyForeignSnapshot(snapshot, owner)?.why;
 }

@@ -1,5 +1,5 @@
 /** Decides which backups are trusted enough to be `latest`. Pure. */
-import { writtenByCopy } from '../../../core/retention/ownership.ts';
+import { type Exclusion, writtenByCopy } from '../../../core/retention/ownership.ts';
 import { isInHistory } from '../../../core/snapshot/lineage.ts';
 import { isSameCluster, type SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import type { Catalog, ClusterSelector } from './catalog.ts';
@@ -10,9 +10,11 @@ export function whyNotCounted(
   manifest: SnapshotManifest,
   cluster: ClusterSelector,
   trust: SignatureChecker,
-): string | undefined {
+): Exclusion | undefined {
+  const why = whyUntrusted(manifest, trust);
+  if (why !== undefined) return { kind: 'untrusted', why };
   const belongsToHistory = cluster?.history === undefined || isInHistory(manifest, cluster.history);
-  return whyUntrusted(manifest, trust) ?? (belongsToHistory ? undefined : writtenByCopy);
+  return belongsToHistory ? undefined : writtenByCopy;
 }
 
 function whyUntrusted(manifest: SnapshotManifest, trust: SignatureChecker): string | undefined {

@@ -1,6 +1,6 @@
 /** Resolves `latest`, and explains any newer snapshots that are skipped. */
 import { advise, refusalFailure, type Failure } from '../../../core/errors/failure.ts';
-import { writtenByCopy } from '../../../core/retention/ownership.ts';
+import type { Exclusion } from '../../../core/retention/ownership.ts';
 import { quotedCommand, userCommand } from '../../../core/text/shell.ts';
 import { isQuorumConfirmed, isSnapshotSuperseded } from '../../../core/snapshot/confirmed.ts';
 import { emptyHistory, isNewestOfListing, sortByHistory, withAncestorsOf } from '../../../core/snapshot/lineage.ts';
@@ -106,10 +106,10 @@ function rankSnapshots({ entries, storeName = 'STORE', storeUrl }: Catalog, opti
   const exclusionReasons = new Map(
     clusterSnapshots.map(({ manifest }) => [manifest, whyNotCounted(manifest, cluster, trust)]),
   );
-  const whyExcluded = ({ manifest }: StoredBackupChainFile) =>
+  const whyExcluded = ({ manifest }: StoredBackupChainFile): Exclusion | undefined =>
     exclusionReasons.has(manifest)
       ? exclusionReasons.get(manifest)
-      : `it is from another cluster, ${manifest.cluster.name}`;
+      : { kind: 'other-cluster', why: `it is from another cluster, ${manifest.cluster.name}` };
   const lineWarnings: string[] = [];
   if (cluster?.history === undefined) {
     const trustedSnapshots = clusterSnapshots.filter((snapshot) => whyExcluded(snapshot) === undefined);
@@ -124,7 +124,7 @@ function rankSnapshots({ entries, storeName = 'STORE', storeUrl }: Catalog, opti
     const liveLineBackups = new Set(liveLine.backups);
     for (const snapshot of trustedSnapshots) {
       if (!liveLineBackups.has(snapshot) && !lateSnapshots.has(snapshot)) {
-        exclusionReasons.set(snapshot.manifest, 'its history has been replaced by another');
+        exclusionReasons.set(snapshot.manifest, { kind: 'replaced', why: 'its history has been replaced by another' });
       }
     }
   }
@@ -145,7 +145,7 @@ function rankSnapshots({ entries, storeName = 'STORE', storeUrl }: Catalog, opti
     const links = linksOf(candidate);
     if ('why' in links) return links.why;
     for (const link of links.toReversed()) {
-      const why = whyExcluded(link);
+      const why = whyExcluded(link)?.why;
       if (why !== undefined) return link.name === candidate.name ? why : `it needs ${link.name}, and ${why}`;
     }
     return undefined;
@@ -177,7 +177,7 @@ function checkForDoubts(
       .find((other) => isForeign(other) && isSameCluster(other.manifest.cluster, candidate.manifest.cluster));
     if (newerForeignBackup !== undefined) throw outdatedAuthorityRefusal(candidate, newerForeignBackup);
   }
-  const cloneBackups = candidates.filter((candidate) => whyExcluded(candidate) === writtenByCopy);
+  const cloneBackups = candidates.filter((candidate) => whyExcluded(candidate)?.kind === 'clone');
   const doubt = doubtAbout(links, { ownBackups: eligible, copies: cloneBackups, cluster });
   const isRefused =
     isForRestore && beforeMs === Infinity && (doubt?.mayBeIntended !== true || options.isAutomatic === true);
@@ -198,7 +198,7 @@ function latestOfEarlierInstallation(
 ): StoredSnapshot | undefined {
   const hasOwnBackup = candidates.some((candidate) => whyExcluded(candidate) === undefined);
   if (options.isAutomatic === true || hasOwnBackup) return undefined;
-  const cloneBackups = candidates.filter((candidate) => whyExcluded(candidate) === writtenByCopy);
+  const cloneBackups = candidates.filter((candidate) => whyExcluded(candidate)?.kind === 'clone');
   const isClone = cloneBackups.some(
     ({ manifest }) => manifest.lineage === undefined || sharesOrigin(manifest, cluster?.history ?? emptyHistory),
   );
@@ -411,7 +411,7 @@ export function isFromCopy(manifest: SnapshotManifest, cluster: ClusterSelector,
   return (
     cluster !== undefined &&
     belongsToCluster(manifest, cluster) &&
-    whyNotCounted(manifest, cluster, trust) === writtenByCopy
+    whyNotCounted(manifest, cluster, trust)?.kind === 'clone'
   );
 }
 

@@ -1,15 +1,20 @@
 /** Retention in a store that clones, rehearsals and wrong clocks have written to. */
-import { expect, test } from '@jest/globals';
+import { describe, expect, test } from '@jest/globals';
 import { planRetention } from '../../../core/retention/plan-retention.ts';
 import type { RetentionRules } from '../../../core/retention/rules.ts';
-import { decisionNow, mergeHistories } from '../../../core/snapshot/lineage.ts';
+import { backupDigest } from '../../../core/snapshot/answers.ts';
+import { decisionNow, emptyHistory, mergeHistories } from '../../../core/snapshot/lineage.ts';
 import { hourMs, startMs, WritingCluster, type NumberedBackup } from '../../support/suites/histories.ts';
 
-async function deletedBy({ history }: WritingCluster, store: readonly NumberedBackup[], rules: RetentionRules) {
+function planFor({ history }: WritingCluster, store: readonly NumberedBackup[], rules: RetentionRules) {
   const owner = { cluster: { name: 'prod', uid: 'uid-1' }, authority: undefined, revoked: new Set<string>(), history };
   const nowMs = Date.parse(store.at(-1)?.modifiedAt ?? '');
   const { signal } = new AbortController();
-  const { remove } = await planRetention(store, { rules, owner, schedule: 'main', inUse: () => false, nowMs, signal });
+  return planRetention(store, { rules, owner, schedule: 'main', inUse: () => false, nowMs, signal });
+}
+
+async function deletedBy(...given: Parameters<typeof planFor>) {
+  const { remove } = await planFor(...given);
   return remove.map(({ snapshot }) => snapshot.name).sort();
 }
 
@@ -141,4 +146,101 @@ test('--max-age counts from the newest backup, however late this clock says it i
   const store = [cluster.backUp('first', 0), cluster.backUp('newest', 1.5)];
   const byClone = cluster.clone().backUp('a day later', 24, { schedule: undefined });
   expect(await deletedBy(cluster, [...store, byClone], { withinSeconds: 7_200 })).toEqual([]);
+});
+
+test('a backup without a number is in the week of grace only if it is no newer than the last one from before', async () => {
+  const cluster = new WritingCluster();
+  const unnumbered = (name: string, hour: number) =>
+    cluster.clone().backUp(name, hour, { lineage: undefined, schedule: { name: 'main', tick: name } });
+  const store = [cluster.backUp('before', 1), unnumbered('as old', 1), unnumbered('newer', 3)];
+  cluster.history = mergeHistories(cluster.history, decisionNow(cluster.history, startMs + 2 * hourMs));
+  store.push(
+    cluster.backUp('after, by a slow clock', 4, { clockHours: -4, isOnNode: true }),
+    cluster.backUp('last', 5),
+  );
+  expect(await deletedBy(cluster, store, { last: 1 })).toEqual(['after, by a slow clock', 'newer']);
+});
+
+test('a restore needs no backups from before it', async () => {
+  const cluster = new WritingCluster();
+  restore(cluster, { planned: 0, done: 0 });
+  expect(await deletedBy(cluster, [], { last: 1 })).toEqual([]);
+  expect(await deletedBy(cluster, [cluster.backUp('a', 1), cluster.backUp('b', 2)], { last: 1 })).toEqual(['a']);
+});
+
+test("a clone's later backup doesn't end the week of grace", async () => {
+  const cluster = new WritingCluster();
+  const [clone, store] = [cluster.clone(), [cluster.backUp('before', 0)]];
+  restore(cluster, { planned: 1, done: 1 });
+  store.push(cluster.backUp('after', 2), clone.backUp('by the clone', 300));
+  expect(await deletedBy(cluster, store, { last: 1 })).toEqual([]);
+});
+
+test('a running clone protects the backups that have no number', async () => {
+  const cluster = new WritingCluster();
+  const store = [cluster.clone().backUp('old', 0, { lineage: undefined }), cluster.clone().backUp('by the clone', 1)];
+  expect(await deletedBy(cluster, [...store, cluster.backUp('new', 2)], { last: 1 })).toEqual([]);
+  expect(await deletedBy(cluster, [...store, cluster.backUp('35 days later', 1 + 35 * 24)], { last: 1 })).toEqual([
+    'old',
+  ]);
+});
+
+test('the last backup before a loss of data stays until the owner releases it', async () => {
+  const cluster = new WritingCluster();
+  const large = cluster.backUp('large', 0, { keys: 1_000 });
+  const store = [large, cluster.backUp('small', 1, { keys: 3 })];
+  expect(await deletedBy(cluster, store, { last: 1 })).toEqual([]);
+  cluster.history.answers = [{ id: `intended-${'0'.repeat(20)}`, number: 3, released: [backupDigest(large)] }];
+  expect(await deletedBy(cluster, store, { last: 1 })).toEqual(['large']);
+});
+
+describe("an earlier installation's backups, once adopted,", () => {
+  const answerId = (kind: string, digit = '0') => `${kind}-${digit.repeat(20)}`;
+  function adopt(hours: readonly number[]) {
+    const [earlier, cluster] = [new WritingCluster(), new WritingCluster()];
+    const adopted = hours.map((hour) => earlier.backUp(`adopted ${hour}`, hour));
+    const answers = [
+      { id: answerId('ours'), number: 1, adopted: adopted.map(backupDigest) },
+      { id: answerId('intended'), number: 1 },
+    ];
+    cluster.history = { ...cluster.history, answers };
+    return { earlier, cluster, store: [...adopted, cluster.backUp('own 10', 10), cluster.backUp('own 11', 11)] };
+  }
+
+  test('expire by the rules, unlike those that were not adopted', async () => {
+    const { cluster, store } = adopt([0, 1]);
+    const others = [
+      new WritingCluster().backUp('stranger', 0),
+      cluster.clone().backUp('unnumbered', 0, { lineage: undefined, outside: 'left' }),
+    ];
+    expect(await deletedBy(cluster, [...others, ...store], { last: 3 })).toEqual(['adopted 0']);
+    expect(await deletedBy(cluster, [...others, ...store], { last: 1 })).toEqual(['adopted 0', 'adopted 1', 'own 10']);
+  });
+
+  test("never cause one of the cluster's own backups to be deleted", async () => {
+    const { cluster, store } = adopt([20, 21]);
+    const { keep, remove } = await planFor(cluster, store, { last: 2 });
+    expect(keep.map(({ snapshot }) => snapshot.name)).toEqual(['adopted 21', 'adopted 20', 'own 11', 'own 10']);
+    expect(remove).toEqual([]);
+  });
+
+  test('get a week of grace', async () => {
+    const { cluster, store } = adopt([0, 1]);
+    cluster.history = { ...cluster.history, decided: { at: new Date(startMs + 5 * hourMs).toISOString(), number: 0 } };
+    expect(await deletedBy(cluster, store, { last: 1 })).toEqual(['own 10']);
+  });
+
+  test('stay if their cluster turns out to be running', async () => {
+    const { earlier, cluster, store } = adopt([0, 1]);
+    expect(await deletedBy(cluster, [...store, earlier.backUp('alive', 12)], { last: 2 })).toEqual([]);
+  });
+
+  test.each<[what: string, ids: string[], deleted: string[]]>([
+    ['stay if a running copy shares the adoption', [answerId('intended'), answerId('ours')], []],
+    ['expire if that copy has adopted other backups', [answerId('intended'), answerId('ours', '1')], ['adopted 0']],
+  ])('%s', async (_, ids, deleted) => {
+    const { cluster, store } = adopt([0]);
+    const copy = new WritingCluster({ ...emptyHistory, answers: ids.map((id) => ({ id, number: 1 })) });
+    expect(await deletedBy(cluster, [...store, copy.backUp('by the copy', 12)], { last: 2 })).toEqual(deleted);
+  });
 });

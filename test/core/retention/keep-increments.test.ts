@@ -43,10 +43,24 @@ test('keeps two days of increments that build on a full snapshot', () => {
     99,
   );
   expect(kept.get('inc-99')).toBe('less than two days old');
-  expect(kept.has('inc-51')).toBe(true);
+  expect(kept.get('inc-51')).toBe('less than two days old');
   // This increment is older than two days, but it links that morning's full snapshot to the kept increments.
   expect(kept.get('inc-49')).toMatch(/needs it$/);
   expect(kept.has('inc-47')).toBe(false);
+});
+
+test.each([
+  ['from the newest backup if this clock is ahead', 1_000, 51],
+  ["from this clock if a backup's clock was ahead", 60, 12],
+])('counts the two days %s', (_, nowHour, firstHour) => {
+  const kept = keptOf(
+    history(100, () => true),
+    nowHour,
+  );
+  expect([firstHour - 1, firstHour].map((hour) => kept.get(`inc-${hour}`))).toEqual([
+    undefined,
+    'less than two days old',
+  ]);
 });
 
 test('keeps older increments if the only full snapshot is even older', () => {

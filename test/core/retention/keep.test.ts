@@ -70,7 +70,27 @@ test.each<[string, string, RetentionRules, string]>([
     { last: 1 },
     '21T11; 21T09 v',
   ],
-  ['keeps the newest snapshot if none is verified', '21T11; 21T10', { withinSeconds: 1 }, '21T11'],
+  [
+    'keeps the only verified snapshot, even if no quorum has confirmed it',
+    '21T11; 21T10 v cut',
+    { last: 1 },
+    '21T11; 21T10 v cut',
+  ],
+  ['keeps the newest snapshot if none is verified', '21T11 cut; 21T10 cut', { totalBytes: 1 }, '21T11 cut'],
+  [
+    'also keeps the newest confirmed snapshot if none is verified',
+    '21T11 cut; 21T10; 21T09',
+    { totalBytes: 1 },
+    '21T11 cut; 21T10',
+  ],
+  ['prefers a confirmed snapshot that is verified', '21T11 v cut; 21T10; 21T09 v', { last: 1 }, '21T11 v cut; 21T09 v'],
+  [
+    "doesn't let another cluster's snapshot take the place of ours",
+    '21T11 v other; 21T10 v; 21T09 v',
+    { last: 2 },
+    '21T11 v other; 21T10 v; 21T09 v',
+  ],
+  ['sorts by time, and then by name', '20 v; 21 v b; 21 v a; 21 v c; 19 v', {}, '21 v a; 21 v b; 21 v c; 20 v; 19 v'],
   [
     "keeps another cluster's snapshots without counting them",
     '21T11 other; 21T10 v; 20 other; 19 v',
@@ -133,6 +153,109 @@ test('gives a reason for keeping or removing each snapshot', () => {
     ['daily 2 of 2 (2026-11-20)'],
   ]);
   expect(remove.map(({ because }) => because)).toEqual([['no rule keeps it']]);
+});
+
+/** A verified snapshot named `name`, taken `minutes` before now. */
+const before = (name: string, minutes: number, more: Partial<RetentionCandidate> = {}): RetentionCandidate => ({
+  name,
+  timeMs: nowMs - minutes * 60_000,
+  storedBytes: 10,
+  cluster,
+  verified: true,
+  confirmed: true,
+  contentStats: holdingOf(100),
+  ...more,
+});
+const decide = (all: readonly RetentionCandidate[], rules: RetentionRules) =>
+  selectRetained(all, rules, { nowMs, cluster, inUse: new Set() });
+
+test.each<[rules: RetentionRules, reason: string]>([
+  [{ hourly: 2 }, 'hourly 2 of 2 (2026-10-31T23)'],
+  [{ weekly: 2 }, 'weekly 2 of 2 (week of 2026-10-26)'],
+  [{ monthly: 2 }, 'monthly 2 of 2 (2026-10)'],
+])('explains that the rule %j keeps an older snapshot', (rules, reason) => {
+  const all = [before('new', 0), before('old', 0, { timeMs: Date.parse('2026-10-31T23:00Z') })];
+  expect(decide(all, rules).keep[1]?.because).toEqual([reason]);
+});
+
+test.each([
+  [90, '90 s'],
+  [24 * 3600, '24 h'],
+  [48 * 3600, '2 days'],
+  [49 * 3600, '49 h'],
+])('shows an age limit of %d seconds as %s', (withinSeconds, text) => {
+  expect(decide([before('a', 0)], { withinSeconds }).keep[0]?.because[0]).toBe(`not older than ${text}`);
+});
+
+test("measures a chain's age by the store's clock too, from its last increment", () => {
+  const stored = (name: string, storeMinutes: number) =>
+    before(name, 1_000, {
+      storeTimeMs: nowMs - storeMinutes * 60_000,
+      increments: { storedBytes: 1, endMs: nowMs - 970 * 60_000 },
+    });
+  const { keep } = decide([before('new', 0), stored('recent', 90), stored('expired', 91)], { withinSeconds: 3_600 });
+  expect(keep.slice(1).map(({ snapshot, because }) => [snapshot.name, because])).toEqual([
+    ['recent', ["not older than 1 h, by the store's clock"]],
+  ]);
+});
+
+test.each<[when: string, newer: Partial<RetentionCandidate>, older: Partial<RetentionCandidate>, stays: boolean]>([
+  ['in the same timeline', { timeline: 2 }, { timeline: 2 }, true],
+  ['and the timelines are unknown', {}, {}, true],
+  ['because of a restore', { timeline: 3 }, { timeline: 2 }, false],
+  ['and the owner has accepted the loss', {}, { isReleased: true }, false],
+])('decides on the last snapshot before the revision went back %s', (_, newer, older, stays) => {
+  const all = [
+    before('new', 0, { ...newer, contentStats: { ...holdingOf(100), revision: 50 } }),
+    before('old', 1, older),
+  ];
+  expect(decide(all, { last: 1 }).keep).toHaveLength(stays ? 2 : 1);
+});
+
+describe('of the snapshots for one scheduled time', () => {
+  const ofTick = (name: string, minutes: number, more: Partial<RetentionCandidate> = {}) =>
+    before(name, minutes, { orderMs: nowMs - minutes * 60_000, schedule: { name: 'main', tick: '1' }, ...more });
+  const ofOtherTick = (minutes: number) =>
+    ofTick(`other ${minutes}`, minutes, { schedule: { name: 'main', tick: `at ${minutes}` } });
+  const small = { contentStats: holdingOf(2) };
+  const unnumbered = { orderMs: undefined };
+
+  test.each<[what: string, all: RetentionCandidate[], deleted: string[]]>([
+    ['the latest stays', [ofTick('a', 2), ofTick('b', 0), ofTick('c', 1)], ['a', 'c']],
+    [
+      'the first by name stays if the order is unknown',
+      [ofTick('b', 0, unnumbered), ofTick('a', 500, unnumbered), ofTick('c', 0, unnumbered)],
+      ['b', 'c'],
+    ],
+    [
+      'a complete one stays instead of a far smaller one',
+      [ofTick('a', 0, small), ofTick('b', 1), ofTick('c', 0, small)],
+      ['a', 'c'],
+    ],
+    ['one that is being read stays too', [ofTick('a', 0), ofTick('read', 1)], []],
+    ['one that is an hour older is a duplicate', [ofTick('a', 0), ofTick('b', 60)], ['b']],
+    [
+      'one that was stored over an hour apart stays too',
+      [ofTick('a', 0), ofTick('b', 1, { storeTimeMs: nowMs + 3_600_001 })],
+      [],
+    ],
+    [
+      'one that is over an hour earlier in the history stays too',
+      [ofTick('a', 0), ofTick('b', 1, { orderMs: nowMs - 3_600_001 })],
+      [],
+    ],
+    ['both stay if another scheduled time came between them', [ofTick('a', 0), ofOtherTick(1), ofTick('b', 2)], []],
+    [
+      'one goes if the other scheduled times came before or after',
+      [ofTick('a', 1), ofTick('b', 2), ...[0, 1, 2, 3].map(ofOtherTick)],
+      ['b'],
+    ],
+  ])('%s', (_, all, deleted) => {
+    for (const listed of [all, all.toReversed()]) {
+      const duplicates = findDuplicateScheduledBackups(listed, { cluster, inUse: new Set(['read']) });
+      expect(duplicates.map(({ name }) => name).sort()).toEqual(deleted);
+    }
+  });
 });
 
 const candidates = fc.array(

@@ -9,6 +9,9 @@ const two = backupAt(4, { after: one });
 const merge = backupAt(6, { after: start, merged: true });
 const tail = backupAt(7, { after: merge });
 const chain = [full, start, one, two, merge, tail];
+const last = backupAt(5, { after: start, revision: 60 });
+/** Renames a small increment that has the same time as a merged one. */
+const withOwnName = (backup: Backup) => (chain.includes(backup) ? backup : { ...backup, name: `other-${backup.name}` });
 
 interface Situation {
   readonly stored: readonly Backup[];
@@ -47,6 +50,42 @@ test.each<[string, Situation, Backup[]]>([
     { stored: [full, start, one, backupAt(4, { after: one, revision: 61 }), merge] },
     [],
   ],
+  ['keeps the small increments until the 15 minutes have passed', { stored: chain, minute: 21 }, []],
+  [
+    'keeps the small increments if a later one covers them without being a merge',
+    { stored: [full, start, one, two, backupAt(6, { after: start })] },
+    [],
+  ],
+  ['keeps an earlier merge', { stored: [full, start, backupAt(4, { after: start, merged: true }), merge] }, []],
+  ['keeps all the increments that a remaining one needs', { stored: [...chain, backupAt(6.5, { after: two })] }, []],
+  [
+    'keeps an increment that starts before the merge does',
+    { stored: [full, start, backupAt(3, { after: full }), merge] },
+    [],
+  ],
+  [
+    "keeps an increment from before the merge's predecessor",
+    { stored: [full, start, backupAt(2, { after: start }), merge].map(withOwnName) },
+    [],
+  ],
+  [
+    'keeps an increment that was taken after the merge',
+    { stored: [full, start, merge, backupAt(6, { after: start })].map(withOwnName) },
+    [],
+  ],
+  [
+    "keeps another etcd cluster's increment",
+    {
+      stored: [
+        full,
+        start,
+        backupAt(3, { after: start, more: { cluster: { name: 'prod', etcdClusterId: 'other' } } }),
+        merge,
+      ],
+    },
+    [],
+  ],
+  ['deletes an increment that ends at the same revision as the merge', { stored: [full, start, last, merge] }, [last]],
   ['never deletes a full backup', { stored: [...chain, backupAt(5)] }, [two, one]],
 ])('cleanup after merging increments %s', (_, { stored, minute = 22, inUse }, expected) => {
   const nowMs = backupAt(minute).modifiedAt.getTime();

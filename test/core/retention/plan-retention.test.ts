@@ -1,7 +1,7 @@
 import { expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import { emptyHistory } from '../../../core/snapshot/lineage.ts';
-import { planRetention } from '../../../core/retention/plan-retention.ts';
+import { planCheckedRetention, planRetention } from '../../../core/retention/plan-retention.ts';
 import type { RetentionRules } from '../../../core/retention/rules.ts';
 import { backupAt, type Backup } from '../../support/suites/backup-chains.ts';
 
@@ -13,12 +13,14 @@ const own = {
 };
 const names = (backups: readonly { readonly name: string }[]) => backups.map(({ name }) => name).sort();
 
-async function judge(all: readonly Backup[], rules: RetentionRules, reading: readonly Backup[] = []) {
+function optionsFor(all: readonly Backup[], rules: RetentionRules, reading: readonly Backup[] = []) {
   const nowMs = Math.max(...all.map(({ modifiedAt }) => modifiedAt.getTime()));
   const inUse = (name: string) => names(reading).includes(name);
   const { signal } = new AbortController();
-  return await planRetention(all, { rules, owner: own, schedule: 'main', inUse, nowMs, signal });
+  return { rules, owner: own, schedule: 'main', inUse, nowMs, signal };
 }
+
+const judge = (...given: Parameters<typeof optionsFor>) => planRetention(given[0], optionsFor(...given));
 
 async function kept(...given: Parameters<typeof judge>) {
   const { keep } = await judge(...given);
@@ -38,14 +40,100 @@ test.each<[what: string, rules: RetentionRules, reading: Backup[], expected: Bac
   ['keeps two backup chains that exactly fill the size limit', { totalBytes: 600 }, [], [...b, ...c]],
   ['keeps the whole newest backup chain, even if it exceeds the size limit', { totalBytes: 1 }, [], c],
   ["measures a backup chain's age from its last increment", { withinSeconds: 65 * 60 }, [], [...b, ...c]],
+  ["measures a backup chain's age exactly", { withinSeconds: 60 * 60 }, [], [...b, ...c]],
   ['keeps a whole backup chain while one of its increments is being read', { last: 1 }, a.slice(2), [...a, ...c]],
 ])('retention %s', async (_what, rules, reading, expected) => {
   expect(await kept([...a, ...b, ...c], rules, reading)).toEqual(names(expected));
 });
 
+test.each<RetentionRules>([{}, { last: undefined }])('without rules (%p), even old increments stay', async (rules) => {
+  const all = [...a, backupAt(5_000)];
+  expect(await kept(all, rules)).toEqual(names(all));
+});
+
+test('keeps a chain whose last increment is within the age limit, although its full backup is not', async () => {
+  const all = [...a, backupAt(100)];
+  expect(await kept(all, { withinSeconds: 60 * 60 })).toEqual(names(all));
+});
+
+test('gives each backup one decision with a reason, newest first', async () => {
+  const [full, increment] = [backupAt(5_000), backupAt(5_010, { after: backupAt(5_000) })];
+  const twin = backupAt(6_000, { more: { verified: undefined } });
+  const newest = backupAt(6_001, { more: { schedule: twin.manifest.schedule } });
+  const stranger = backupAt(7_000, { more: { cluster: { name: 'test', etcdClusterId: 'a' } } });
+  const extras = [backupAt(1, { extra: true }), backupAt(6_500, { extra: true })];
+  const all = [...a, full, increment, twin, newest, backupAt(6_010, { after: newest }), stranger, ...extras];
+  const { keep, remove } = await judge(all, { last: 1 });
+  const [keptLines, removedLines] = [keep, remove].map((decisions) =>
+    decisions.map(
+      ({ snapshot, because }) =>
+        `${(snapshot.timeMs - backupAt(0).modifiedAt.getTime()) / 60_000}: ${because.join('; ')}`,
+    ),
+  );
+  expect(keptLines).toEqual([
+    '7000: from another cluster, test: neither counted nor deleted',
+    '6500: last 1 of 1; the newest verified one',
+    '6010: less than two days old',
+    '6001: last 1 of 1; the newest verified one',
+  ]);
+  expect(removedLines).toEqual([
+    '6000: another backup has the same scheduled time',
+    '5010: no rule keeps its full snapshot',
+    '5000: no rule keeps it',
+    '40: it is more than two days old, or cannot be restored',
+    '20: it is more than two days old, or cannot be restored',
+    '1: no rule keeps it',
+    '0: no rule keeps it',
+  ]);
+});
+
+test('keeps both backups of one scheduled time if no schedule is named', async () => {
+  const all = [
+    backupAt(0),
+    backupAt(1, { more: { schedule: backupAt(0).manifest.schedule } }),
+    backupAt(2, { more: { schedule: undefined } }),
+  ];
+  expect((await planRetention(all, { ...optionsFor(all, { last: 3 }), schedule: undefined })).remove).toEqual([]);
+});
+
+test('never deletes the last verified backup in favor of unverified ones', async () => {
+  const all = [backupAt(0), backupAt(1), backupAt(2, { more: { verified: undefined, stored: undefined } })];
+  expect(await kept(all, { last: 1 })).toEqual(names(all.slice(1)));
+});
+
+test.each<[what: string, more: Partial<Backup['manifest']>]>([
+  ['from a member that may have left the cluster', { outside: 'it has another cluster ID' }],
+  ['with a signature that this installation cannot check', { signature: {} as Backup['manifest']['signature'] }],
+])('neither counts nor deletes backups %s', async (_, more) => {
+  const all = [backupAt(0, { more }), backupAt(1), backupAt(2, { more })];
+  expect(await kept(all, { last: 1 })).toEqual(names(all));
+});
+
+test('stops when it is aborted', async () => {
+  await expect(planRetention(a, { ...optionsFor(a, {}), signal: AbortSignal.abort() })).rejects.toThrow();
+});
+
+test.each<[what: string, last: number, bad: number[], checked: number[], deleted: number[]]>([
+  ['checks only the backup that the deletions rely on', 2, [], [3], [1, 0]],
+  ['keeps older backups in place of damaged ones', 1, [3, 2], [3, 2, 1], [0]],
+  ['deletes nothing if only the oldest backup is intact', 1, [3, 2, 1], [3, 2, 1], []],
+  ['checks nothing if nothing is to be deleted', 4, [3], [], []],
+])('checked retention %s', async (_, last, bad, checked, deleted) => {
+  const all = [0, 1, 2, 3].map((minute) => backupAt(minute));
+  const asked: number[] = [];
+  const { remove, damaged } = await planCheckedRetention(all, optionsFor(all, { last }), (entry) => {
+    asked.push(all.indexOf(entry));
+    return Promise.resolve(bad.includes(all.indexOf(entry)));
+  });
+  expect(asked).toEqual(checked);
+  expect(remove.map(({ snapshot }) => all.indexOf(snapshot.entry))).toEqual(deleted);
+  expect(damaged.map((entry) => all.indexOf(entry))).toEqual(checked.filter((index) => bad.includes(index)));
+});
+
 const waiting = backupAt(170, { anew: 'etcd was restored' });
 
 test.each<[what: string, rules: RetentionRules, more: Backup[], warning: RegExp]>([
+  ['is silent if there is none', { last: 1 }, [], /^$/],
   ['is silent if the backups that stay fit', { totalBytes: 300 }, [], /^$/],
   ['warns if the newest chain alone is too large', { totalBytes: 299 }, [], /take 300 B.*newest backup/],
   ['warns if another rule keeps too much', { totalBytes: 300, last: 2 }, [], /take 600 B.*another rule/],
@@ -72,10 +160,21 @@ test.each<[what: string, keys: string[][], lastMinute: number, expected: number[
   ['keeps the last backup of a replaced key', [['old'], ['old'], ['new'], ['new']], 3, [1, 3]],
   ['deletes the last backup of a replaced key after a week', [['old'], ['old'], ['new'], ['new']], 7 * 1440 + 1, [3]],
   ['keeps the last backup of each replaced key', [['old'], ['wrong'], ['new']], 2, [0, 1, 2]],
+  ['keeps nothing more when a spare key is withdrawn', [['old', 'spare'], ['old']], 1, [1]],
   ['keeps nothing more when a spare key is added', [['old'], ['old', 'spare']], 1, [1]],
   ['keeps nothing more when encryption is turned on', [[], ['new']], 1, [1]],
   ['keeps nothing more when encryption is turned off', [['old'], []], 1, [1]],
 ])('%s', async (_, keys, lastMinute, expected) => {
   const all = keys.map((encryptTo, index) => backupAt(index === keys.length - 1 ? lastMinute : index, { encryptTo }));
   expect(await kept(all, { last: 1 })).toEqual(names(all.filter((_, index) => expected.includes(index))));
+});
+
+test("an increment or an unverified backup can't be the last backup of a replaced key", async () => {
+  const old = { encryptTo: ['old'] };
+  const full = backupAt(0, old);
+  const others = [backupAt(1, { ...old, after: full }), backupAt(2, { ...old, more: { verified: undefined } })];
+  const { keep } = await judge([full, ...others, backupAt(3, { encryptTo: ['new'] })], { last: 1 });
+  expect(keep.slice(1)).toMatchObject([
+    { snapshot: { name: full.name }, because: [expect.stringContaining('earlier key')] },
+  ]);
 });

@@ -9,7 +9,9 @@ test.each<[string, (day: number) => boolean, number | undefined, number]>([
   ['every day', () => true, undefined, 28],
   ['every fifth day', (day) => day % 5 === 0, undefined, 28],
   ['on each of the last six days', (day) => day >= days - 6, undefined, days],
-  ['every day, and has just adopted backups', () => true, days - 3, days],
+  ['every day, and has just adopted backups', () => true, days - 7, days],
+  ['every day, and adopted backups over a week ago', () => true, days - 8, 28],
+  ['in only three of the last four weeks', (day) => day >= days - 21, undefined, days],
 ])('a cluster that is restored %s', async (_, isRestoredOn, adoptionDay, keptCount) => {
   const owner = new WritingCluster();
   const store: NumberedBackup[] = [];
