@@ -50,8 +50,10 @@ const maxBodyBytes = 4 * 1024 * 1024;
 
 /** Identifies a session's caller. The TLS handshake has already verified the certificate. */
 export function callerOf(session: Http2Session | undefined): Caller {
-  const socket: unknown = session?.socket;
-  if (session?.encrypted !== true) return { by: 'socket' };
+  // A destroyed stream has no session. Its caller is unknown, and must not get the rights of the local socket.
+  if (session === undefined) throw new Error('the caller has disconnected');
+  if (session.encrypted !== true) return { by: 'socket' };
+  const socket: unknown = session.socket;
   const certificate = socket instanceof TLSSocket ? socket.getPeerX509Certificate() : undefined;
   const certificateInfo = certificate === undefined ? undefined : readCertificate(certificate);
   if (certificateInfo?.role === undefined) throw new Error('received a connection without a valid certificate');

@@ -4,7 +4,7 @@
  */
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { createCipheriv, randomBytes } from 'node:crypto';
-import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { cpSync, globSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { zstdDecompressSync } from 'node:zlib';
 import { sendPeerRequest } from '../../agent/access/peers.ts';
@@ -12,9 +12,14 @@ import { issueCertificate, generatePemKeyPair } from '../../core/access/certific
 import type { DialCredentials } from '../../core/access/dial.ts';
 import type { FanOutReply } from '../../core/access/messages.ts';
 import { accessApi } from '../../core/endpoints/access.ts';
+import { agentApi } from '../../core/endpoints/agent.ts';
+import { allEndpoints } from '../../core/endpoints/all.ts';
 import { scheduleApi } from '../../core/endpoints/backups.ts';
+import type { AgentRequest } from '../../core/endpoints/endpoint.ts';
 import { forwardingApi, forwardedTo } from '../../core/endpoints/forwarding.ts';
+import { inspectionApi } from '../../core/endpoints/inspection.ts';
 import { keyApi } from '../../core/endpoints/keys.ts';
+import { facts } from '../../core/facts/facts.ts';
 import { connectByAccessFile } from '../../plugin/connect/agent/access-file.ts';
 import { askAnyAgent } from '../../plugin/connect/agent/ask-agents.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
@@ -28,7 +33,12 @@ import { everything, testAll } from '../support/local/tier.ts';
 const roles = ['read-only', 'backup', 'admin'] as const;
 type Role = (typeof roles)[number];
 
-const secrets = { webhook: 'token-of-the-webhook', password: 'password-in-a-secret', privateKey: 'PRIVATE KEY' };
+const secrets = {
+  webhook: 'token-of-the-webhook',
+  password: 'password-in-a-secret',
+  storeKey: 'key-of-the-store',
+  privateKey: 'PRIVATE KEY',
+};
 const secretKey = '/registry/secrets/default/db';
 const forwardedPath = (node: string, target: string) => forwardedTo(node, rawGet(target)).target;
 const paths = agentPaths.filter((path) => !path.endsWith('/'));
@@ -44,7 +54,11 @@ beforeAll(async () => {
   const etcdDirectory = await directoryOfEtcd();
   cluster = await startLocalCluster({ directory: join(work, 'c'), etcdDirectory, members: 2, tls: true });
   await storeEncryptedSecret();
+  writeFileSync(join(work, 'aws'), `[default]\naws_access_key_id=id\naws_secret_access_key=${secrets.storeKey}\n`, {
+    mode: 0o600,
+  });
   for (const line of [
+    `store add s3 s3://etcd/a --endpoint http://127.0.0.1:${await freePort()} --region r --credentials-file aws --no-encryption`,
     `store add nas node://${work}/store`,
     `schedule set main --every 1d --store nas --suspend --notify http://127.0.0.1:${await freePort()}/${secrets.webhook}`,
     ...roles.map((role) => `access save ${role}.json --name ${role} --role ${role}`),
@@ -94,12 +108,13 @@ interface Answer {
   readonly isJson: boolean;
 }
 
-async function ask(role: Role | 'agent', node: string, path: string, method = 'GET'): Promise<Answer> {
+async function ask(role: Role | 'agent', node: string, path: string, method = 'GET', json?: unknown): Promise<Answer> {
   const credentials = JSON.parse(readFileSync(join(work, `${role}.json`), 'utf8')) as DialCredentials;
   const target = { node, addresses: ['127.0.0.1'], port: cluster.member(node).agentPort };
   const done = new AbortController();
   const signal = AbortSignal.any([done.signal, AbortSignal.timeout(60_000)]);
-  const { status, headers, bytes } = await sendPeerRequest({ target, credentials, method, path, signal });
+  const sent = json === undefined ? {} : { body: Buffer.from(JSON.stringify(json)) };
+  const { status, headers, bytes } = await sendPeerRequest({ target, credentials, method, path, signal, ...sent });
   // A watch never ends.
   if (status === 200 && path.endsWith(keyApi.watch.path)) {
     done.abort();
@@ -116,7 +131,9 @@ async function ask(role: Role | 'agent', node: string, path: string, method = 'G
 }
 
 function revealedIn(text: string): string[] {
-  return Object.entries(secrets).flatMap(([name, marker]) => (text.includes(marker) ? [name] : []));
+  return Object.entries(secrets).flatMap(([name, marker]) =>
+    [marker, btoa(marker)].some((form) => text.includes(form)) ? [name] : [],
+  );
 }
 
 test('an older agent, which forwards under its own certificate, gets no secrets', async () => {
@@ -131,6 +148,56 @@ test('an older agent, which forwards under its own certificate, gets no secrets'
     expect({ target, outcome, revealed: revealedIn(text) }).toEqual({ target, outcome: 'answered', revealed: [] });
     expect(revealedIn((await ask('agent', 'n1', forwardedPath('n2', target))).text)).toEqual([]);
   }
+});
+
+/** What an endpoint needs in order to answer. The test below fails for a new endpoint that needs more than a path. */
+const requests: readonly AgentRequest[] = [
+  rawGet(`${agentApi.range.path}?values=true&key=${secretKey}`),
+  inspectionApi.facts.request({ query: { names: Object.keys(facts) } }),
+  keyApi.history.request({ body: { source: 'database', etcdPrefix: '/registry', patterns: [{}] } }),
+  rawGet('/v1/hash?revision=2'),
+  scheduleApi.run.request({ body: { schedule: 'main' } }),
+];
+/** Needs a stopped etcd. */
+const unanswerable: readonly string[] = [agentApi.snapshotOfStopped.path];
+
+test.each(roles)(
+  'an endpoint that lower roles may call gives secrets only to admins, whatever its method: %s',
+  async (role) => {
+    const endpoints = allEndpoints.filter(
+      (endpoint) => endpoint.role === 'read-only' || (endpoint.role === 'backup' && role !== 'read-only'),
+    );
+    const revealed: string[] = [];
+    const unanswered: string[] = [];
+    for (const { method, path } of endpoints) {
+      const { target, json } = requests.find(({ target }) => target.split('?')[0] === path) ?? rawGet(path);
+      const { outcome, text } = await ask(role, 'n2', target, method, json);
+      if (outcome !== 'answered' && !unanswerable.includes(path)) unanswered.push(`${path}: ${text}`);
+      revealed.push(...revealedIn(text).map((secret) => `${path}: ${secret}`));
+    }
+    expect(unanswered).toEqual([]);
+    // The admin's answers prove that the secrets are there to be found.
+    const forAdmins = ['/v1/range: password', '/v1/changes: password', '/v1/schedules: webhook'];
+    expect(revealed).toEqual(role === 'admin' ? expect.arrayContaining(forAdmins) : []);
+  },
+  120_000,
+);
+
+test("marks the backup role's backup as extra, so that it can't push others out of retention", async () => {
+  const store = join(work, 'store');
+  const manifests = () => globSync('**/*.json', { cwd: store });
+  const before = manifests();
+  const { target, json } = scheduleApi.run.request({ body: { schedule: 'main' } });
+  await ask('backup', 'n1', target, 'POST', json);
+  const added = manifests().filter((name) => !before.includes(name));
+  expect(added.map((name) => JSON.parse(readFileSync(join(store, name), 'utf8')) as unknown)).toMatchObject([
+    { schedule: { name: 'main', extra: true } },
+  ]);
+}, 60_000);
+
+test.each(['read-only', 'backup'] as const)('checks the role %s again for each fact', async (role) => {
+  const { target } = inspectionApi.facts.request({ query: { names: ['state'] } });
+  expect(JSON.parse((await ask(role, 'n2', target)).text)).toMatchObject({ why: { reason: 'role-forbids' } });
 });
 
 describe.each(roles)('with the role %s', (role) => {
@@ -156,7 +223,8 @@ describe.each(roles)('with the role %s', (role) => {
       } else expect({ target, revealed: revealedIn(fanned.text) }).toEqual({ target, revealed: [] });
       for (const name of expected.revealed) revealed.add(name);
     }
-    expect([...revealed].sort()).toEqual(role === 'admin' ? ['password', 'webhook'] : []);
+    const forAdmins = everything ? ['password', 'storeKey', 'webhook'] : ['password', 'webhook'];
+    expect([...revealed].sort()).toEqual(role === 'admin' ? forAdmins : []);
   }, 120_000);
 
   testAll(

@@ -1,7 +1,26 @@
-import { expect, test } from '@jest/globals';
-import type { Caller } from '../../../core/server/request.ts';
-import { assertCallerAuthorized } from '../../../core/server/permissions.ts';
+import { describe, expect, test } from '@jest/globals';
+import { once } from 'node:events';
+import { connect } from 'node:http2';
+import type { AddressInfo } from 'node:net';
+import { json } from 'node:stream/consumers';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { accessRoutes } from '../../../agent/access/routes.ts';
+import { createAgentServer } from '../../../agent/http/server.ts';
+import { TlsListener } from '../../../agent/http/tls-listener.ts';
+import { installedAgentRoutes } from '../../../agent/install/routes.ts';
+import { createCertificateAuthority, generatePemKeyPair, issueCertificate } from '../../../core/access/certificates.ts';
+import { dialAgent } from '../../../core/access/dial.ts';
 import type { Role } from '../../../core/access/read-certificate.ts';
+import { accessRole, accessRoleOf, certificateRoleNames } from '../../../core/access/roles.ts';
+import { accessApi } from '../../../core/endpoints/access.ts';
+import { agentApi } from '../../../core/endpoints/agent.ts';
+import { allEndpoints } from '../../../core/endpoints/all.ts';
+import { emptyMessage, type EndpointAddress } from '../../../core/endpoints/endpoint.ts';
+import { type FactName, facts } from '../../../core/facts/facts.ts';
+import { assertCallerAuthorized, assertMayReadFact, mayReadSecrets } from '../../../core/server/permissions.ts';
+import { type Caller, callerOf } from '../../../core/server/request.ts';
+import type { Routes } from '../../../core/server/route.ts';
+import { stubRoute } from '../../support/local/raw-endpoints.ts';
 
 const caller = (role: Role): Caller => ({ by: 'network', role, name: 'anna', serial: '01', expiresAtMs: Infinity });
 const may = (who: Caller, method: string, target: string): boolean => {
@@ -38,6 +57,9 @@ test.each<[method: string, target: string, readOnly: boolean, backup: boolean]>(
   ['POST', '/v1/backup/take', false, false],
   ['POST', '/v1/access/certificates', false, false],
   ['POST', '/v1/operations', false, false],
+  ['GET', '/v1/nodes/v1/agent', false, false],
+  ['GET', '/v1/other/cp2/v1/agent', false, false],
+  ['GET', '/v1/nodes/cp2', false, false],
   ['GET', '/v1/a-request-of-tomorrow', false, false],
 ])(
   "checks the caller's role for %s %s (read-only role allowed: %s; backup role allowed: %s)",
@@ -49,3 +71,130 @@ test.each<[method: string, target: string, readOnly: boolean, backup: boolean]>(
     }
   },
 );
+
+test.each<[Role | 'socket', boolean]>([
+  ['socket', true],
+  ['plugin', true],
+  ['agent', false],
+  ['backup', false],
+  ['read-only', false],
+])('%s may read secrets: %s', (role, expected) => {
+  expect(mayReadSecrets(role === 'socket' ? { by: 'socket' } : caller(role))).toBe(expected);
+});
+
+test.each(['read-only', 'backup'] as const)("the role %s can't read the facts that show a node's files", (role) => {
+  const refused = (Object.keys(facts) as FactName[]).filter((name) => {
+    try {
+      assertMayReadFact(caller(role), name);
+      return false;
+    } catch {
+      return true;
+    }
+  });
+  expect(refused).toEqual(['state', 'earlierData', 'controlPlane', 'evidence', 'configuration', 'unreadableObjects']);
+});
+
+test.each([
+  ['has disconnected', undefined, 'disconnected'],
+  ['has shown no certificate', { encrypted: true }, 'without a valid certificate'],
+])('gives no role to a caller who %s', (_, session, message) => {
+  expect(() => callerOf(session as never)).toThrow(message);
+});
+
+test('each role of an access file has its own name in certificates', () => {
+  expect(certificateRoleNames).toEqual({ 'read-only': 'read-only', backup: 'backup', admin: 'plugin' });
+  expect(Object.values(certificateRoleNames).map(accessRoleOf)).toEqual(accessRole.options);
+  expect(accessRole.options).toEqual(['read-only', 'backup', 'admin']);
+});
+
+describe("the agent's server", () => {
+  const authority = createCertificateAuthority({ clusterName: 'x' });
+  function credentials(role: Role) {
+    const { key, publicKey } = generatePemKeyPair();
+    const dnsName = role === 'agent' ? 'cp1.agents.kubectl-etcd' : undefined;
+    const { certificate } = issueCertificate({ authority, publicKey, role, name: 'cp1', dnsName });
+    return { authority: authority.certificate, certificate, key };
+  }
+  const nameOf = ({ method, path }: EndpointAddress) => `${method} ${path}`;
+
+  /** Sends one request to each endpoint, over mutual TLS unless `role` is `socket`. @returns the replies. */
+  async function ask(role: Role | 'socket', routes: Routes, endpoints: readonly EndpointAddress[], body = '{}') {
+    await using stack = new AsyncDisposableStack();
+    const http2 = createAgentServer(routes, 'cp1');
+    const openSession = async () => {
+      if (role === 'socket') {
+        await once(stack.use(http2).listen(0, '127.0.0.1'), 'listening');
+        return connect(`http://127.0.0.1:${(http2.address() as AddressInfo).port}`);
+      }
+      const own = credentials('agent');
+      const options = { node: 'cp1', host: '127.0.0.1', port: 0, http2 };
+      const listener = new TlsListener({ ...options, credentials: () => own, isRevoked: () => false });
+      stack.defer(() => listener.close());
+      listener.refresh();
+      while (listener.port === undefined) await sleep(5);
+      const target = { node: 'cp1', addresses: ['127.0.0.1'], port: listener.port };
+      const socket = await dialAgent(target, credentials(role), AbortSignal.timeout(20_000));
+      return connect('https://agent', { createConnection: () => socket });
+    };
+    const session = stack.adopt(await openSession(), (session) => session.destroy());
+    const replies: { readonly reason?: string }[] = [];
+    for (const { method, path } of endpoints) {
+      const stream = session.request({ ':method': method === 'any' ? 'GET' : method, ':path': path });
+      if (method === 'PUT' || method === 'POST') stream.end(body);
+      replies.push((await json(stream)) as { readonly reason?: string });
+    }
+    return replies;
+  }
+
+  // test/core/endpoints/all.test.ts pins the endpoints that need less than the admin role.
+  test.each<[role: Role | 'socket', allowed: readonly string[]]>([
+    ['read-only', ['read-only']],
+    ['backup', ['read-only', 'backup']],
+    ['plugin', ['read-only', 'backup', 'admin']],
+    ['agent', ['read-only', 'backup', 'admin']],
+    ['socket', ['read-only', 'backup', 'admin']],
+  ])('lets %s reach the handlers of exactly the endpoints for %j', async (role, allowed) => {
+    const handled: string[] = [];
+    const routes = allEndpoints.map((endpoint) =>
+      stubRoute(endpoint, ({ caller }) => {
+        handled.push(`${nameOf(endpoint)} by ${caller.by === 'network' ? caller.role : caller.by}`);
+        return Promise.resolve({ json: {} });
+      }),
+    );
+    const replies = await ask(role, routes, allEndpoints);
+    const isAllowed = (endpoint: EndpointAddress) => allowed.includes(endpoint.role);
+    expect(handled).toEqual(allEndpoints.filter(isAllowed).map((endpoint) => `${nameOf(endpoint)} by ${role}`));
+    expect(replies.map(({ reason }) => reason)).toEqual(
+      allEndpoints.map((endpoint) => (isAllowed(endpoint) ? undefined : 'role-forbids')),
+    );
+  });
+
+  const { getAuthority, setAuthority, issueTemporaryCertificate, mergeRegister } = accessApi;
+  const socketOnly = [getAuthority, setAuthority, issueTemporaryCertificate, agentApi.remove];
+  test.each<[role: Role | 'socket', refused: readonly EndpointAddress[]]>([
+    ['socket', []],
+    ['agent', socketOnly],
+    ['plugin', [...socketOnly, mergeRegister]],
+  ])(
+    "decides whether %s may get or replace the CA's key and the register, or remove the agent",
+    async (role, refused) => {
+      const endpoints = [...socketOnly, mergeRegister];
+      // Without dependencies, a handler that gets past its guard fails before it changes anything.
+      const ownRoutes = installedAgentRoutes({} as never, {} as never);
+      const replies = await ask(role, accessRoutes({} as never, ownRoutes), endpoints);
+      expect(endpoints.filter((_, at) => replies[at]?.reason === 'socket-only').map(nameOf)).toEqual(
+        refused.map(nameOf),
+      );
+    },
+  );
+
+  test.each([
+    [4 * 2 ** 20, undefined],
+    [4 * 2 ** 20 + 1, 'request-too-large'],
+  ])('answers a request of %d bytes with the reason %s', async (sizeBytes, reason) => {
+    const endpoint = { method: 'POST', path: '/v1/n', role: 'admin' } as const;
+    const route = stubRoute(endpoint, async (request) => ({ json: await request.json(emptyMessage) }));
+    const [reply] = await ask('socket', [route], [endpoint], '{}'.padEnd(sizeBytes));
+    expect(reply?.reason).toBe(reason);
+  });
+});
