@@ -4,7 +4,7 @@
  */
 import { execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { readFileSync } from 'node:fs';
+import { globSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import type { Command } from 'commander';
@@ -14,7 +14,7 @@ import { agentProgram } from '../../support/local/local-cluster.ts';
 import { runPlugin } from '../../support/local/run-plugin.ts';
 import { builtModules, programFolder } from '../../repository/packaging/built-modules.ts';
 import { setStage, type Stage } from './stage.ts';
-import { onlyLoaded, steps } from './steps.ts';
+import { confirmedElsewhere, noTerminal, onlyLoaded, steps, unconfirmed } from './steps.ts';
 
 const stepsFile = 'test/integration/every-command/steps.ts';
 const lazyParts = builtModules().flatMap(({ source, ...module }) =>
@@ -41,6 +41,51 @@ test('this suite runs every command', () => {
   expect(missing.map((command) => `add a step that runs "${command}" to ${stepsFile}`)).toEqual([]);
 });
 
+test('every command is refused without consent, or is listed with the reason why it needs none', () => {
+  const program = kubectlEtcd({} as CommandContext);
+  const asking = steps.flatMap(([line, , output]) => (output === noTerminal ? `${line} ` : []));
+  const listed = [...Object.values(confirmedElsewhere), ...Object.values(unconfirmed)].flat();
+  const visibleLeaves = (command: Command, path: string): string[] =>
+    command.commands.length === 0
+      ? [path.trim()]
+      : command
+          .createHelp()
+          .visibleCommands(command)
+          .flatMap((each) => visibleLeaves(each, `${path} ${each.name()}`));
+  const commands = visibleLeaves(program, '').filter(
+    (command) => !asking.some((line) => line.startsWith(`${command} `)),
+  );
+  expect(commands.sort()).toEqual(listed.sort());
+});
+
+async function askEtcd(path: string, body: object = {}): Promise<Record<string, unknown>> {
+  const reply = await fetch(`${stage.values['endpoint']}/v3/${path}`, { method: 'POST', body: JSON.stringify(body) });
+  return (await reply.json()) as Record<string, unknown>;
+}
+
+/** What a command could change: etcd's data and members, the nodes' operations, old data and registers, and the store. */
+async function observe() {
+  const { work } = stage;
+  const { hash, compact_revision: compactedAt } = await askEtcd('maintenance/hashkv');
+  const { members } = await askEtcd('cluster/member/list');
+  const files = globSync(['*.db', 'disk/**', 'c/*/state/operations/*', 'c/*/data*/*'], { cwd: work }).sort();
+  const registers = globSync('c/*/state/access/*.json', { cwd: work })
+    .sort()
+    .map((file) => readFileSync(join(work, file), 'utf8'));
+  return { hash, compactedAt, members, files, registers };
+}
+
+test('`doctor --fix` asks before a remedy that has no plan', async () => {
+  // A member that no longer exists has left this alarm behind.
+  const alarm = { memberID: '1', alarm: 'CORRUPT' };
+  await askEtcd('maintenance/alarm', { action: 'ACTIVATE', ...alarm });
+  const environment = { ...stage.environment, KUBECTL_ETCD_ACCESS: stage.accessFile };
+  const { code, stderr } = await runPlugin(['doctor', '--fix'], { environment, cwd: stage.work });
+  const cleared = await askEtcd('maintenance/alarm', { action: 'DEACTIVATE', ...alarm });
+  expect(stderr).toMatch(/Remedy: kubectl etcd alarm disarm[^]*no terminal/);
+  expect({ code, stillRaised: cleared['alarms'] }).toEqual({ code: 5, stillRaised: [alarm] });
+}, 120_000);
+
 test.each(steps)(
   '`kubectl etcd %s` gives the expected output and exit code',
   async (line, code, output) => {
@@ -48,6 +93,7 @@ test.each(steps)(
     const words = line.split(' ').filter((word) => word !== '');
     const argv = words.map((word) => word.replace(/\{(\w+)\}/g, (all, name: string) => values[name] ?? all));
     const access = argv.includes('--kubeconfig') ? {} : { KUBECTL_ETCD_ACCESS: accessFile };
+    const before = output === noTerminal && (await observe());
     const ran = await runPlugin(argv, { environment: { ...stage.environment, ...access }, cwd: work });
     const said = ran.stdout + ran.stderr;
     const [operation] = /(?<=Operation )r-\w+/.exec(said) ?? [];
@@ -56,6 +102,7 @@ test.each(steps)(
     if (endpointCluster !== undefined) values['endpointCluster'] = endpointCluster;
     expect(said).toMatch(output);
     expect([code].flat()).toContain(ran.code);
+    if (before) expect(await observe()).toEqual(before);
   },
   120_000,
 );

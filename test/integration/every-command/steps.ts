@@ -7,6 +7,8 @@ const yes = '--yes --cluster-name local';
  * The lab tests the rest.
  */
 const apiDown = '--kubeconfig kubeconfig';
+/** The test also checks that a step with this output has changed nothing. */
+export const noTerminal = /cannot ask for confirmation: no terminal/;
 const noAnswer = /API server https:\/\/127\.0\.0\.1:\d+ does not answer/;
 
 const reading: readonly Step[] = [
@@ -31,13 +33,17 @@ const reading: readonly Step[] = [
 ];
 
 const keys: readonly Step[] = [
+  ['put /colour blue', 5, noTerminal],
   [`put /colour blue ${yes}`, 0, /Wrote \/colour/],
   [`put /shape round ${yes}`, 0, /Wrote \/shape/],
+  [`put /registry/namespaces/kube-system x ${yes}`, 5, /could break the cluster/],
   ['get /colour', 0, /blue|Ymx1ZQ/],
   ['ls /', 0, /\/colour\n\/shape/],
   ['usage', 0, /B live/],
   ['watch / --for 1s', 0, /0 writes/],
   ['del /sha --prefix --dry-run', 0, /Delete 1 key /],
+  ['del /sha --prefix', 5, noTerminal],
+  ['del /shape', 5, noTerminal],
   [`del /shape ${yes}`, 0, /Deleted \/shape/],
   ['history --deleted', 0, /No deletions/],
   ['undelete cm/none', 1, /found no deletion/],
@@ -74,6 +80,7 @@ const snapshots: readonly Step[] = [
 /** The name of an etcd without Kubernetes depends on its ports, so `{endpointCluster}` comes from `status`. */
 const withoutNode: readonly Step[] = [
   ['status --endpoints {endpoint}', 0, /1 of 3 healthy, 2 unknown/],
+  ['defrag n1 --endpoints {endpoint}', 5, noTerminal],
   ['defrag n1 --endpoints {endpoint} --yes --cluster-name {endpointCluster}', 0, /Defragmented/],
   ['snapshot save s3://etcd/endpoint --endpoints {endpoint} --encrypt-to {recipient}', 0, /Saved .*\.zst\.age to s3:/],
 ];
@@ -109,23 +116,32 @@ const stores: readonly Step[] = [
   [`store add other s3://etcd/b --endpoint {s3} --credentials-secret kube-system/s3 ${apiDown}`, 1, noAnswer],
   ['store list', 0, /sftp:/],
   ['snapshot copy now.db disk', 0, /Copied/],
+  [`snapshot delete disk now.db ${yes}`, 5, /newest verified/],
+  ['store add disk node://{work}/other --no-encryption', 5, /disk already exists/],
   ['snapshot import kubernetes.zip ./imported', 0, /Imported.*22 keys/],
   ['schedule set nightly --store disk --cron @yearly', 0, /nightly is set/],
   ['schedule run nightly', 0, /Saved/],
+  ['schedule run nightly', 0, /Saved/],
   ['schedule list', 0, /nightly/],
   ['schedule status', 0, /nightly/],
+  [`store remove disk ${yes}`, 5, /a schedule saves to disk/],
   ['schedule remove nightly', 0, /Removed/],
   ['snapshot list disk', 0, /now\.db/],
   ['snapshot prune disk --keep-last 1 --dry-run', 0, / keep /],
+  ['snapshot prune disk --keep-last 1', 5, noTerminal],
+  ['snapshot delete disk now.db --even-newest-verified', 5, noTerminal],
   [`snapshot delete disk now.db --even-newest-verified ${yes}`, 0, /Deleted 1 snapshot/],
+  ['store remove google', 5, noTerminal],
   [`store remove google ${yes}`, 0, /Removed/],
 ];
 
 const operations: readonly Step[] = [
+  ['compact --revision latest', 5, noTerminal],
   [`compact --revision latest ${yes}`, 0, /Removed the history/],
   [`compaction 1 ${yes}`, 0, /Nothing to do/],
   ['config get', 0, /log-level +info/],
   ['config set log-level=warn --dry-run', 0, /n1 +log-level/],
+  ['config set log-level=warn', 5, noTerminal],
   ['config repair n1 --dry-run', 5, /no static pods or units/],
   ['logs n1 kubelet', 2, /no component "kubelet"/],
   ['defrag n1 --dry-run', 0, /n1/],
@@ -135,7 +151,10 @@ const operations: readonly Step[] = [
   ['member start n3 --dry-run', 5, /is running, and answers/],
   ['member rejoin n3 --dry-run', 0, /Bring back n3/],
   ['member remove n3 --dry-run', 0, /2 members remain/],
+  ['member remove n3', 5, noTerminal],
+  ['member rejoin n3', 5, noTerminal],
   ['member replace n3 --dry-run', 0, /a new member replaces n3/],
+  ['member replace n3', 5, noTerminal],
   ['member add n3 --dry-run', 5, /already has a member/],
   ['certs renew --dry-run', 5, /does not use TLS/],
   ['certs auto', 0, /Automatic renewal is off/],
@@ -146,12 +165,14 @@ const operations: readonly Step[] = [
   ['readdress --ssh 127.0.0.1:{closedPort} --dry-run', 1, /cannot reach .* by SSH/],
   ['recover --dry-run', 5, /quorum is not lost/],
   ['rebuild --snapshot now.db --ssh 127.0.0.1:{closedPort} --dry-run', 5, /no recovery bundle/],
+  ['restore now.db', 5, noTerminal],
   [`restore now.db ${yes}`, 0, /Restored/],
   ['operation list', 0, /restore now\.db +done/],
   ['operation show {operation}', 0, /restore now\.db/],
   [`operation resume {operation} ${yes}`, 0, /Restored/],
   [`operation abandon {operation} ${yes}`, 5, /is closed: done/],
   ['kept list', 0, /old data/],
+  ['kept delete --all', 5, noTerminal],
   [`kept delete --all ${yes}`, 0, /Deleted/],
   [`operation rollback {operation} ${yes}`, 5, /is closed: done/],
 ];
@@ -169,6 +190,7 @@ const installation: readonly Step[] = [
   [`install --name local --ssh 127.0.0.1:{closedPort} ${yes}`, 1, /cannot reach .* by SSH/],
   [`uninstall ${apiDown}`, 1, noAnswer],
   ['access replace-ca --access {sockets} --ssh 127.0.0.1:{closedPort}', 1, /cannot reach .* by SSH/],
+  ['access replace-ca --access {sockets}', 5, noTerminal],
   [`access replace-ca --access {sockets} ${yes}`, 0, /Replaced the CA/],
 ];
 
@@ -181,6 +203,75 @@ export const steps: readonly Step[] = [
   ...operations,
   ...installation,
 ];
+
+/**
+ * The commands with `--cluster-name` that don't get as far as asking on this healthy cluster of local processes.
+ * test/plugin/report/confirmations.test.ts names the test for the file in which each of them asks.
+ */
+export const confirmedElsewhere: Readonly<Record<string, readonly string[]>> = {
+  'commands/doctor/fix.ts': ['doctor'],
+  'commands/install/confirm-new-nodes.ts': ['install'],
+  'commands/install/run-uninstall.ts': ['uninstall'],
+  'commands/operation/run-abandon.ts': ['operation abandon'],
+  'commands/rebuild/run-rebuild.ts': ['rebuild'],
+  'operation/resume/run-resume.ts': ['operation resume'],
+  'operation/resume/run-rollback.ts': ['operation rollback'],
+  'operation/run-repair.ts': [
+    'recover',
+    'salvage',
+    'member start',
+    'member add',
+    'config repair',
+    'certs renew',
+    'certs publish',
+  ],
+  'repairs/member/fence.ts': ['member fence'],
+  'repairs/readdress/readdress.ts': ['readdress'],
+};
+
+/** The commands that ask for no confirmation, by the reason. */
+export const unconfirmed: Readonly<Record<string, readonly string[]>> = {
+  'it only reads': [
+    'status',
+    'get',
+    'ls',
+    'history',
+    'usage',
+    'watch',
+    'top',
+    'logs',
+    'version',
+    'completion',
+    ...['verify', 'list', 'status', 'objects', 'get', 'keys', 'usage', 'diff'].map((name) => `snapshot ${name}`),
+    ...['store', 'schedule', 'member', 'operation', 'kept', 'alarm', 'access'].map((group) => `${group} list`),
+    'schedule status',
+    'bundle show',
+    'operation show',
+    'config get',
+    'certs check',
+    'access show',
+  ],
+  'it only works on temporary data': ['check', 'drill', 'snapshot open', 'store test'],
+  'it only adds files or objects, unless a flag says otherwise': [
+    ...['save', 'copy', 'import', 'restore', 'put-back'].map((name) => `snapshot ${name}`),
+    'undelete',
+    'bundle extract',
+    'store add',
+    'schedule run',
+    'certs kubeconfig',
+    'access save',
+  ],
+  'it changes a setting or a state, and loses no data': [
+    'schedule set',
+    'schedule remove',
+    'member move-leader',
+    'member promote',
+    'alarm disarm',
+    'certs auto',
+    'certs workers',
+    'access revoke',
+  ],
+};
 
 /** Lazily loaded modules that no step can reach, each with the reason. The test only checks that they load. */
 export const onlyLoaded: Readonly<Record<string, string>> = {

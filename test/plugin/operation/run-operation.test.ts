@@ -4,8 +4,8 @@
 import { renameSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { describe, expect, test } from '@jest/globals';
-import type { Phase, Plan } from '../../../core/operation/plan.ts';
+import { describe, expect, jest, test } from '@jest/globals';
+import type { Phase, Plan, Step } from '../../../core/operation/plan.ts';
 import { runAbandon } from '../../../plugin/commands/operation/run-abandon.ts';
 import { fetchMergedOperation } from '../../../plugin/operation/resume/merged-operation.ts';
 import { runResume } from '../../../plugin/operation/resume/run-resume.ts';
@@ -351,6 +351,22 @@ describe('an operation that stopped half-way', () => {
     expect(await runAbandon(parts(plan.id))).toBe(0);
     for (const journal of await journals()) expect(journal).toMatch(/^(?!.*undo).*closed abandoned$/);
     expect(await run(other)).toBe(0);
+  });
+
+  test("requires the cluster's name to resume a restore that would now lose later writes", async () => {
+    const does: Step = {
+      kind: 'stop',
+      workloads: [{ by: 'process', component: 'etcd' }],
+      graceSeconds: 1,
+      startsAgain: true,
+    };
+    const stop: Phase = { name: 'stop', what: 'stop', steps: [{ id: 'stop.n1', node: 'n1', does }] };
+    spoil('n2 b');
+    await expect(run({ ...plan, phases: [...plan.phases, stop] })).rejects.toMatchObject({ exit: 6 });
+    const before = await journals();
+    using _anHourLater = jest.spyOn(Date, 'now').mockReturnValue(Date.now() + 3_600_000);
+    await expect(runResume({ ...parts(plan.id), flags: {} })).rejects.toMatchObject({ reason: 'not-confirmed' });
+    expect(await journals()).toEqual(before);
   });
 
   test("requires the cluster's name to abandon or roll back", async () => {
