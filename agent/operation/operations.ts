@@ -5,14 +5,14 @@ import { omitUndefined } from '../../core/encoding/defined.ts';
 import { agentApi } from '../../core/endpoints/agent.ts';
 import { operationApi } from '../../core/endpoints/operations.ts';
 import { readReply } from '../../core/endpoints/read-reply.ts';
-import { messageOf, Failure } from '../../core/errors/failure.ts';
+import { messageOf } from '../../core/errors/failure.ts';
 import { isScheduledDefrag } from '../../core/operation/defrag.ts';
 import { replacesClusterData } from '../../core/operation/kinds.ts';
 import type { ConfigurationDraft, MemberHostState } from '../../core/operation/member-host.ts';
 import { type StoredOperation, type NodeState, agentCapabilities } from '../../core/operation/messages.ts';
 import type { PreflightReply, PreflightRequest } from '../../core/operation/needs.ts';
 import { stagedManifestsFolder } from '../../core/operation/paths.ts';
-import { type Phase, type Plan, allSteps, type NodeStep } from '../../core/operation/plan.ts';
+import { type Phase, type Plan, allSteps } from '../../core/operation/plan.ts';
 import { operationStateOf } from '../../core/operation/state.ts';
 import type { Workload } from '../../core/operation/workload.ts';
 import { freeChunksAfterUse, joinChunks } from '../../core/protocol/block-buffers.ts';
@@ -55,7 +55,7 @@ import { UploadForwarder } from './sharing.ts';
 import { restartFailedEtcdUnit } from './restart-failed-unit.ts';
 import type { StepContext } from './steps/step.ts';
 import { OperationStore } from './store.ts';
-import { assertPlanAssumptionsHold } from './verify.ts';
+import { assertPlanAssumptionsHold, PhaseVerificationCache } from './verify.ts';
 import { listDisabledStaticPods, listHeldPods, explainMissingEtcd } from './workloads-set-aside.ts';
 
 /** Wires together this agent's operation store, step runner and fence enforcer. */
@@ -404,48 +404,4 @@ function clusterReplacementsOf({ plan, journal }: StoredOperation): NonNullable<
     to: newClusterId,
     revision,
   }));
-}
-
-/**
- * How long a check of a phase's assumptions stays valid. All nodes check before any node starts the phase. In a phase
- * with several long steps, the result expires and the check is repeated between steps.
- */
-const verificationLifetimeMs = 60_000;
-
-/** Caches the phases whose assumptions this agent has recently verified. Any other phase is verified again. */
-class PhaseVerificationCache {
-  readonly #node: string;
-  readonly #assertAssumptionsHold: (operation: StoredOperation, phase: Phase) => Promise<void>;
-  readonly #verifiedAtMs = new Map<string, number>();
-
-  constructor(node: string, assertAssumptionsHold: (operation: StoredOperation, phase: Phase) => Promise<void>) {
-    this.#node = node;
-    this.#assertAssumptionsHold = assertAssumptionsHold;
-  }
-
-  /** @throws {Failure} `cluster-changed`; `unknown-phase`. */
-  async verify(operation: StoredOperation, phaseName: string): Promise<void> {
-    const { plan } = operation;
-    const phase = plan.phases.find((phase) => phase.name === phaseName);
-    if (phase === undefined) {
-      throw new Failure({ reason: 'unknown-phase', what: `${plan.id} has no phase ${phaseName}`, node: this.#node });
-    }
-    const key = `${plan.id} ${phaseName}`;
-    this.#verifiedAtMs.delete(key);
-    await this.#assertAssumptionsHold(operation, phase);
-    this.#verifiedAtMs.set(key, performance.now());
-  }
-
-  /**
-   * Verifies again if the last verification is stale, regardless of who requested the step.
-   * @throws {Failure} `cluster-changed`.
-   */
-  async beforeStep(operation: StoredOperation, step: NodeStep): Promise<void> {
-    const phase = operation.plan.phases.find(({ steps }) => steps.some(({ id }) => id === step.id));
-    if (phase?.assumes?.some(({ node }) => node === this.#node) !== true) return;
-    const verifiedAtMs = this.#verifiedAtMs.get(`${operation.plan.id} ${phase.name}`);
-    if (verifiedAtMs === undefined || performance.now() - verifiedAtMs > verificationLifetimeMs) {
-      await this.verify(operation, phase.name);
-    }
-  }
 }

@@ -1,7 +1,14 @@
 /** Checks from this node that a plan's assumptions still hold. Runs right before a stop or an irreversible step. */
 import { isUnreachable } from '../../core/coordination/agents.ts';
 import { refusalFailure, Failure, isOneOf } from '../../core/errors/failure.ts';
-import { anyMemberId, type PlanAssumption, type AssumptionOfKind } from '../../core/operation/plan.ts';
+import type { StoredOperation } from '../../core/operation/messages.ts';
+import {
+  anyMemberId,
+  type PlanAssumption,
+  type AssumptionOfKind,
+  type NodeStep,
+  type Phase,
+} from '../../core/operation/plan.ts';
 import { keepPolling, pollUntil } from '../../core/time/poll.ts';
 import { isReadConfirmedByQuorum, MemberClient } from '../../core/etcd/member-client.ts';
 import type { StatusReply } from '../../core/etcd/messages.ts';
@@ -225,5 +232,49 @@ async function isAgentResponding(node: string, askAgent: AgentProbeFn): Promise<
   } catch (error) {
     // An error that the agent itself returned also proves that the agent is alive.
     return error instanceof Failure && !isOneOf(error.reason, 'unknown-node', 'not-enrolled') && !isUnreachable(error);
+  }
+}
+
+/**
+ * How long a check of a phase's assumptions stays valid. All nodes check before any node starts the phase. In a phase
+ * with several long steps, the result expires and the check is repeated between steps.
+ */
+const verificationLifetimeMs = 60_000;
+
+/** Caches the phases whose assumptions this agent has recently verified. Any other phase is verified again. */
+export class PhaseVerificationCache {
+  readonly #node: string;
+  readonly #assertAssumptionsHold: (operation: StoredOperation, phase: Phase) => Promise<void>;
+  readonly #verifiedAtMs = new Map<string, number>();
+
+  constructor(node: string, assertAssumptionsHold: (operation: StoredOperation, phase: Phase) => Promise<void>) {
+    this.#node = node;
+    this.#assertAssumptionsHold = assertAssumptionsHold;
+  }
+
+  /** @throws {Failure} `cluster-changed`; `unknown-phase`. */
+  async verify(operation: StoredOperation, phaseName: string): Promise<void> {
+    const { plan } = operation;
+    const phase = plan.phases.find((phase) => phase.name === phaseName);
+    if (phase === undefined) {
+      throw new Failure({ reason: 'unknown-phase', what: `${plan.id} has no phase ${phaseName}`, node: this.#node });
+    }
+    const key = `${plan.id} ${phaseName}`;
+    this.#verifiedAtMs.delete(key);
+    await this.#assertAssumptionsHold(operation, phase);
+    this.#verifiedAtMs.set(key, performance.now());
+  }
+
+  /**
+   * Verifies again if the last verification is stale, regardless of who requested the step.
+   * @throws {Failure} `cluster-changed`.
+   */
+  async beforeStep(operation: StoredOperation, step: NodeStep): Promise<void> {
+    const phase = operation.plan.phases.find(({ steps }) => steps.some(({ id }) => id === step.id));
+    if (phase?.assumes?.some(({ node }) => node === this.#node) !== true) return;
+    const verifiedAtMs = this.#verifiedAtMs.get(`${operation.plan.id} ${phase.name}`);
+    if (verifiedAtMs === undefined || performance.now() - verifiedAtMs > verificationLifetimeMs) {
+      await this.verify(operation, phase.name);
+    }
   }
 }

@@ -36,7 +36,7 @@ export class UnaryGrpcClient implements Disposable {
       if (callError !== undefined) throw callError;
       return definition.responseDeserialize(reply);
     } catch (error) {
-      if (error instanceof GrpcError || !(error instanceof Error)) throw error;
+      if (error instanceof GrpcError) throw error;
       throw new GrpcError(grpcStatus.unavailable, messageOf(error), error);
     } finally {
       clearTimeout(timer);

@@ -5,6 +5,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createCertificateAuthority } from '../../../core/access/certificates.ts';
 import { emptyRegistry } from '../../../core/access/register.ts';
+import { chooseEncoding } from '../../../core/backup/encoding.ts';
 import { scheduleReply } from '../../../core/backup/messages.ts';
 import { scheduleApi } from '../../../core/endpoints/backups.ts';
 import type { EndpointAddress } from '../../../core/endpoints/endpoint.ts';
@@ -111,4 +112,25 @@ test("keeps a schedule's recipients if an older plugin omits them, and clears th
   await schedule({ ...usual, encryptTo });
   expect((await schedule({ ...usual, cron: '0 3 * * *' })).schedule.encryptTo).toEqual(encryptTo);
   expect((await schedule({ ...usual, encryptTo: [] })).schedule.encryptTo).toEqual([]);
+});
+
+test('refuses to remove a store that a schedule saves to', async () => {
+  const { put, schedule, recipients } = await agent();
+  await put({ store: { ...store, encryptTo: ['age1old'] } });
+  await schedule({ name: 'main', store: store.name, cron: '0 * * * *', keep: {} });
+  await expect(put({ name: store.name }, storeApi.remove)).rejects.toMatchObject({ reason: 'store-in-use' });
+  expect(recipients()).toEqual(['age1old']);
+});
+
+test("refuses a schedule that would store the cluster's private keys without encryption", async () => {
+  const { put, schedule } = await agent();
+  await put({ store });
+  const withPki = schedule({ name: 'main', store: store.name, cron: '0 * * * *', keep: {}, withPki: true });
+  await expect(withPki).rejects.toMatchObject({ reason: 'pki-needs-encryption' });
+});
+
+test("doesn't guess the key if a store's schedules encrypt to different ones", () => {
+  const holders = ['age1a', 'age1b'].map((recipient) => ({ title: 'a schedule', encryptTo: [recipient] }));
+  expect(() => chooseEncoding({}, undefined, holders)).toThrow('cannot tell which key to encrypt to');
+  expect(chooseEncoding({}, undefined, holders.slice(1)).encryptTo).toEqual(['age1b']);
 });

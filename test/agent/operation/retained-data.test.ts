@@ -22,6 +22,7 @@ import type { NodeStep, Plan } from '../../../core/operation/plan.ts';
 import type { StepOfKind } from '../../../core/operation/steps.ts';
 import type { Workload } from '../../../core/operation/workload.ts';
 import { planOf } from '../../core/operation/plans.ts';
+import { fixtures } from '../../core/snapshot/fixtures/fixtures.ts';
 
 const aside = '/etc/kubernetes/kubectl-etcd';
 
@@ -319,6 +320,25 @@ describe('kept data', () => {
     const outcome = await deleteRetainedData(operations, ['r-1111'], { revision: served, members: 3, clusters: [] });
     expect(outcome.deleted).toHaveLength(deleted);
     expect(outcome.needed.map(({ reason }) => reason)).toEqual(deleted === 1 ? [] : ['kept-still-needed']);
+    expect(await listRetainedData(operations)).toHaveLength(1 - deleted);
+  });
+
+  test.each<[what: string, cluster: string, deleted: number]>([
+    ['is not deleted if only a smaller, unrelated cluster answers', 'beef', 0],
+    ['is deleted if its own cluster has since become smaller', 'c0ffee', 1],
+  ])('%s', async (_, cluster, deleted) => {
+    const plan = planNumber('r-4444');
+    const assumes = { that: 'data', dataDir: '/etcd', clusterId: 'c0ffee', memberId: 'a1' } as const;
+    const closed = { event: 'closed', at: plan.createdAt, outcome: 'done', by: 'anna' } as const;
+    await operations.store.append(two.id, closed);
+    await operations.store.begin({
+      ...plan,
+      phases: plan.phases.map((phase) => ({ ...phase, assumes: [{ node: 'n1', assumes }] })),
+    });
+    await operations.store.append(plan.id, closed);
+    left(plan, 'kept');
+    copyFileSync(fixtures.etcd35, join(work, 'host/etcd-kubectl-etcd/r-4444/old/member/snap/db'));
+    await deleteRetainedData(operations, [plan.id], { revision: 1_000_000, members: 0, clusters: [cluster] });
     expect(await listRetainedData(operations)).toHaveLength(1 - deleted);
   });
 });

@@ -2,7 +2,8 @@
 import { mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { duplexPair } from 'node:stream';
 import { join } from 'node:path';
-import { expect, test } from '@jest/globals';
+import { afterEach, beforeEach, describe, expect, jest, test } from '@jest/globals';
+import type * as v from 'valibot';
 import { AgentIdentity } from '../../../agent/access/agent-identity.ts';
 import { createInstallationClient } from '../../../agent/access/installation.ts';
 import { PeerAgentClient } from '../../../agent/access/peers.ts';
@@ -13,12 +14,15 @@ import { readConfiguration } from '../../../agent/configuration.ts';
 import { NodeOperationService } from '../../../agent/operation/operations.ts';
 import { createLocalEtcdAccessor } from '../../../agent/setups/local-etcd.ts';
 import { createAgentServer } from '../../../agent/http/server.ts';
+import type { AgentRequest } from '../../../core/endpoints/endpoint.ts';
+import { storeApi } from '../../../core/endpoints/stores.ts';
+import { askAnyAgent } from '../../../plugin/connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../../plugin/connect/agent/connection.ts';
 import { AgentProxiedStore } from '../../../plugin/stores/through-agent.ts';
 
 const node = 'cp1';
 
-function reachAgent(stateDirectory: string): ClusterConnection {
+function startAgent(stateDirectory: string): { backups: BackupService; connection: ClusterConnection } {
   const configuration = readConfiguration({ NODE_NAME: node, KUBECTL_ETCD_STATE: stateDirectory });
   const access = new AgentIdentity({ node, store: new AccessStateStore(stateDirectory) });
   const peers = new PeerAgentClient({ node, register: () => access.register, credentials: () => access.credentials() });
@@ -45,7 +49,7 @@ function reachAgent(stateDirectory: string): ClusterConnection {
   });
   const backups = new BackupService({ ...configuration, etcd, operations, installation, log });
   const server = createAgentServer(backupRoutes(backups), node);
-  return {
+  const connection: ClusterConnection = {
     route: 'sockets',
     cluster: { name: 'prod', uid: undefined },
     nodes: [{ name: node, addresses: [], agent: { pod: 'agent-1', ready: true } }],
@@ -55,6 +59,7 @@ function reachAgent(stateDirectory: string): ClusterConnection {
       return Promise.resolve(here);
     },
   };
+  return { backups, connection };
 }
 
 test('deletes more snapshots than an agent accepts in one request', async () => {
@@ -66,7 +71,7 @@ test('deletes more snapshots than an agent accepts in one request', async () => 
     for (const name of [...names, 'stays.db']) {
       for (const file of [name, `${name}.json`]) writeFileSync(join(directory, file), '{}');
     }
-    const connection = reachAgent(join(work, 'state'));
+    const { connection } = startAgent(join(work, 'state'));
     const [agent] = connection.nodes;
     if (agent === undefined) throw new Error('no agent');
     const url = `node://${directory}`;
@@ -83,3 +88,56 @@ test('deletes more snapshots than an agent accepts in one request', async () => 
     rmSync(work, { recursive: true, force: true });
   }
 }, 120_000);
+
+describe('the agent leaves the store as it is', () => {
+  const files = ['a.db', 'a.db.json'];
+  let work: string;
+  let agent: ReturnType<typeof startAgent>;
+  let store: { definition: { url: string } };
+  beforeEach(() => {
+    work = mkdtempSync('/tmp/kst-');
+    mkdirSync(join(work, 'backups'));
+    for (const file of files) writeFileSync(join(work, 'backups', file), '{}');
+    store = { definition: { url: `node://${work}/backups` } };
+    agent = startAgent(join(work, 'state'));
+  });
+  afterEach(() => {
+    const remaining = readdirSync(join(work, 'backups'));
+    rmSync(work, { recursive: true, force: true });
+    expect(remaining).toEqual(files);
+  });
+  const signal = new AbortController().signal;
+  const ask = (request: AgentRequest<v.GenericSchema>) => askAnyAgent(agent.connection, request, signal);
+  const remove = (name: string) => ask(storeApi.deleteSnapshots.request({ body: { store, names: [name] } }));
+  const cluster = { name: 'prod', uid: 'uid-1' };
+
+  test('if asked to delete a snapshot that is being read', async () => {
+    await using opened = await agent.backups.stores.open(store, signal);
+    using _reading = agent.backups.stores.hold(opened.store.url, 'a.db');
+    await expect(remove('a.db')).rejects.toMatchObject({ reason: 'snapshot-in-use' });
+  });
+
+  test("if asked to delete a snapshot that doesn't exist", async () => {
+    await expect(remove('b.db')).rejects.toMatchObject({ reason: 'store-file-missing' });
+  });
+
+  test('if asked to prune while a restore is open', async () => {
+    jest.spyOn(agent.backups, 'findOpenRestore').mockResolvedValue('r-2345');
+    const prune = storeApi.prune.request({ body: { store, rules: { last: 1 }, dryRun: false } });
+    await expect(ask(prune)).rejects.toMatchObject({ reason: 'operation-open' });
+  });
+
+  test("if a schedule would back up another cluster's data", async () => {
+    jest.spyOn(agent.backups, 'member').mockResolvedValue({ clusterUid: 'uid-2' } as never);
+    const schedule = { name: 'main', tick: new Date().toISOString() };
+    expect(await agent.backups.take({ store, cluster, schedule }, signal, () => undefined)).toMatchObject({
+      failure: { reason: 'backup-of-other-cluster' },
+    });
+  });
+
+  test("if a backup would include the cluster's private keys without encryption", async () => {
+    expect(await agent.backups.take({ store, cluster, withPki: true }, signal, () => undefined)).toMatchObject({
+      failure: { reason: 'pki-needs-encryption' },
+    });
+  });
+});

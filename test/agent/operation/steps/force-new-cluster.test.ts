@@ -195,6 +195,9 @@ describe('forcing a new cluster from one member', () => {
         reason: 'member-changed',
       });
     }
+    await expect(
+      forceNewClusterStep.apply({ ...step, revisionAtLeast: 1_000_000 }, contextOf(cluster)),
+    ).rejects.toMatchObject({ reason: 'not-alone' });
     expect(readdirSync(cluster.place('n1').dataDir)).toEqual(['member']);
   }, 60_000);
 
