@@ -277,8 +277,9 @@ function roleOf({ leader, learner, knowsLeader, version, started }: MemberRow): 
   return leader ? 'leader' : 'follower';
 }
 
-function statusCell({ healthy, status }: MemberRow): Cell {
-  return healthy === false ? { text: status, style: 'red' } : status;
+function statusCell({ healthy, status, authRequired }: MemberRow): Cell {
+  const text = authRequired === true ? 'authentication required' : status;
+  return healthy === false ? { text, style: 'red' } : text;
 }
 
 function sizeCell({ dbSizeBytes, dbInUseBytes }: MemberRow): string {

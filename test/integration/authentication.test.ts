@@ -66,6 +66,7 @@ describeEach(['without a certificate', withCertificate], [withCertificate])('an 
     await cluster.killEtcd('n1');
     await cluster.untilHealthy('n2', 'n3');
     const { members } = JSON.parse((await plugin('status -o json')).stdout) as StatusDocument;
-    expect(members.map(({ status }) => status === 'authentication required')).toEqual([false, true, true]);
+    expect(members.map(({ status }) => status === 'wants a user')).toEqual([false, true, true]);
+    expect((await plugin('status')).stdout).toMatch(/^n2 .* authentication required /m);
   });
 });

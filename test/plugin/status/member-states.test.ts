@@ -9,7 +9,7 @@ test('reports that etcd requires authentication instead of suspecting an electio
     member.status === undefined ? member : { ...member, status: { ...member.status, wantsUser: 'user name is empty' } },
   );
   const { document, exit } = assessStatus(inspected({ ...reply, members }, nodesNamed(['cp1'])));
-  expect({ exit, status: document.members[0]?.status }).toEqual({ exit: 3, status: 'authentication required' });
+  expect({ exit, status: document.members[0]?.status }).toEqual({ exit: 3, status: 'wants a user' });
   expect(document.problems.map(({ what }) => what)).toEqual([
     'etcd answers, but requires a user: authentication is enabled (user name is empty)',
   ]);
