@@ -4,7 +4,6 @@ import { parseAlarm } from '../../core/protocol/alarm-text.ts';
 import type { AgentReport, MemberWithStatus, MembersReply, MemberStatus } from '../../core/protocol/messages.ts';
 import type { MemberRow, NodeAgent } from './document.ts';
 
-/** Scripts may compare this text in `-o json`, so only the table has other words. */
 const authRequiredStatus = 'wants a user';
 
 export interface MemberContext {

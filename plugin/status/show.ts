@@ -277,8 +277,11 @@ function roleOf({ leader, learner, knowsLeader, version, started }: MemberRow): 
   return leader ? 'leader' : 'follower';
 }
 
-function statusCell({ healthy, status, authRequired }: MemberRow): Cell {
-  const text = authRequired === true ? 'authentication required' : status;
+/** Clearer words for the table. Scripts may compare the released ones in `-o json`. */
+const statusLabels = new Map([['wants a user', 'authentication required']]);
+
+function statusCell({ healthy, status }: MemberRow): Cell {
+  const text = statusLabels.get(status) ?? status;
   return healthy === false ? { text, style: 'red' } : text;
 }
 
