@@ -195,6 +195,11 @@ test("marks the backup role's backup as extra, so that it can't push others out 
   ]);
 }, 60_000);
 
+test("only an admin's access file holds the stores' secrets", () => {
+  const withKey = roles.filter((role) => readFileSync(join(work, `${role}.json`), 'utf8').includes(secrets.storeKey));
+  expect(withKey).toEqual(['admin']);
+});
+
 test.each(['read-only', 'backup'] as const)('checks the role %s again for each fact', async (role) => {
   const { target } = inspectionApi.facts.request({ query: { names: ['state'] } });
   expect(JSON.parse((await ask(role, 'n2', target)).text)).toMatchObject({ why: { reason: 'role-forbids' } });

@@ -130,7 +130,7 @@ function withCurrentChange(info: ClusterInfo, step: PublishStep): FormerControlP
 }
 
 /** Gives new control-plane Nodes their role, and removes the former ones if they can never connect again. */
-async function replaceNodes(
+export async function replaceNodes(
   api: KubernetesClient,
   { nodes, keep, hasNewCa }: PublishStep & { readonly hasNewCa: boolean },
   context: StepContext,

@@ -1,7 +1,7 @@
 /** Checks each kind of assumption against a real etcd, and real sockets and files. */
 import { afterAll, afterEach, beforeAll, describe, expect, jest, test } from '@jest/globals';
 import { createHash } from 'node:crypto';
-import { cpSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, utimesSync, writeFileSync } from 'node:fs';
 import { createServer, type AddressInfo, type Server } from 'node:net';
 import { join } from 'node:path';
 import { HostFilesystem } from '../../../agent/host/fs/root.ts';
@@ -262,6 +262,13 @@ describe.each(Object.entries(cases))('the assumption "%s"', (kind, rows) => {
       }
     });
   }
+});
+
+test("waits for the files of an etcd that doesn't answer to settle, instead of skipping the check", async () => {
+  writeFileSync(join(root, 'proc/locks'), readFileSync('/proc/locks'));
+  utimesSync(join(root, 'data/member/snap/db'), new Date(), new Date());
+  const held = assertPlanAssumptionsHold([data({ memberId: 'a009' })], looking());
+  await expect(held).rejects.toMatchObject({ reason: 'cluster-changed' });
 });
 
 test('lists each change on a line of its own', async () => {

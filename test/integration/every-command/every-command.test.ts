@@ -100,6 +100,8 @@ test.each(steps)(
     if (operation !== undefined) values['operation'] = operation;
     const [endpointCluster] = /(?<=^CLUSTER )etcd-\w+/.exec(said) ?? [];
     if (endpointCluster !== undefined) values['endpointCluster'] = endpointCluster;
+    const [backup] = /local-nightly-\w+\.db\.zst/.exec(said) ?? [];
+    if (backup !== undefined) values['backup'] = backup;
     expect(said).toMatch(output);
     expect([code].flat()).toContain(ran.code);
     if (before) expect(await observe()).toEqual(before);

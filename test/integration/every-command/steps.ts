@@ -46,6 +46,9 @@ const keys: readonly Step[] = [
   ['del /shape', 5, noTerminal],
   [`del /shape ${yes}`, 0, /Deleted \/shape/],
   ['history --deleted', 0, /No deletions/],
+  [`put /registry/namespaces/shop x --allow-dangerous ${yes}`, 0, /Wrote/],
+  [`del /registry/namespaces/ --prefix ${yes}`, 5, /could break the cluster/],
+  [`del /registry/namespaces/shop --allow-dangerous ${yes}`, 0, /Deleted/],
   ['undelete cm/none', 1, /found no deletion/],
 ];
 
@@ -83,6 +86,7 @@ const withoutNode: readonly Step[] = [
   ['defrag n1 --endpoints {endpoint}', 5, noTerminal],
   ['defrag n1 --endpoints {endpoint} --yes --cluster-name {endpointCluster}', 0, /Defragmented/],
   ['snapshot save s3://etcd/endpoint --endpoints {endpoint} --encrypt-to {recipient}', 0, /Saved .*\.zst\.age to s3:/],
+  ['snapshot save s3://etcd/endpoint --endpoints {endpoint}', 5, /holds encrypted backups/],
 ];
 
 const stores: readonly Step[] = [
@@ -116,12 +120,12 @@ const stores: readonly Step[] = [
   [`store add other s3://etcd/b --endpoint {s3} --credentials-secret kube-system/s3 ${apiDown}`, 1, noAnswer],
   ['store list', 0, /sftp:/],
   ['snapshot copy now.db disk', 0, /Copied/],
-  [`snapshot delete disk now.db ${yes}`, 5, /newest verified/],
   ['store add disk node://{work}/other --no-encryption', 5, /disk already exists/],
   ['snapshot import kubernetes.zip ./imported', 0, /Imported.*22 keys/],
   ['schedule set nightly --store disk --cron @yearly', 0, /nightly is set/],
   ['schedule run nightly', 0, /Saved/],
   ['schedule run nightly', 0, /Saved/],
+  [`snapshot delete disk {backup} ${yes}`, 5, /newest verified/],
   ['schedule list', 0, /nightly/],
   ['schedule status', 0, /nightly/],
   [`store remove disk ${yes}`, 5, /a schedule saves to disk/],

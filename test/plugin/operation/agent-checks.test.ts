@@ -1,6 +1,7 @@
 /** Sends requests straight to an agent, which must refuse them even if no coordinator has checked anything. */
 import { text } from 'node:stream/consumers';
 import { describe, expect, jest, test } from '@jest/globals';
+import { FenceEnforcer } from '../../../agent/operation/fence-enforcer.ts';
 import { assertStepRequirements, checkDatabaseCopyRequirements } from '../../../agent/operation/needs.ts';
 import type { NodeOperationContext } from '../../../agent/operation/node-operations.ts';
 import { PhaseVerificationCache } from '../../../agent/operation/verify.ts';
@@ -40,6 +41,12 @@ describe('an agent', () => {
     await takeUpAll(assuming);
     expect(await apply('b.n1')).toContain('cluster-changed');
     expect(await agents.journal('n1', plan)).toBe('');
+  });
+
+  test('refuses a plan while its node is fenced', async () => {
+    using _fence = jest.spyOn(FenceEnforcer.prototype, 'fence', 'get').mockReturnValue({ operation: 'r-9999' });
+    expect(await send(operationApi.open.request({ body: plan }))).toContain('node-fenced');
+    expect(await agents.journal('n1', plan)).toBeUndefined();
   });
 
   test('refuses to receive a snapshot that its disk has no room for', async () => {
@@ -135,7 +142,7 @@ describe("rechecking a step's requirements", () => {
       checkNeeds: () => Promise.resolve({ warnings: [], unmet: fullNode === 'n1' ? unmet : [] }),
       dependencies: {
         async *requestPeer(node: string, { json }: AgentRequest) {
-          if (node === 'n3' || json === undefined) await Promise.reject(new Error('unreachable'));
+          if (node !== 'n2' || json === undefined) await Promise.reject(new Error('unreachable'));
           yield Buffer.from(JSON.stringify({ warnings: [], unmet: node === fullNode ? [{ ...unmet[0], node }] : [] }));
         },
       },

@@ -5,7 +5,9 @@ import { preflightRequestFor } from '../../../core/operation/needs-of.ts';
 import { preflightRequest } from '../../../core/operation/needs.ts';
 import { decodeJson } from '../../../core/protocol/decode.ts';
 import { preflightFromNodeState } from '../../../plugin/operation/preflight.ts';
+import { assertCanAddressMembers } from '../../../plugin/operation/without-nodes.ts';
 import { planRestore } from '../../../plugin/repairs/restore/plan-restore.ts';
+import { planOf } from '../../core/operation/plans.ts';
 import { factsOf, snapshotWith, nodeStateOf } from '../repairs/restore/facts.ts';
 
 const mib = 1024 ** 2;
@@ -65,4 +67,11 @@ test("refuses a defragmentation that doesn't fit in the free space reported by a
 test('an agent skips a requirement that only a newer plugin knows about', () => {
   const text = JSON.stringify({ purpose: 'it', needs: [{ need: 'luck' }, { need: 'memory' }] });
   expect(decodeJson(preflightRequest, text, { what: 'the request' }).needs).toEqual([undefined, { need: 'memory' }]);
+});
+
+test('refuses to pause a member through an endpoint that sends each call to another member', () => {
+  const endpoints = [{ node: 'n1', url: 'https://balancer', member: { given: { isBalancedPerCall: true } } }] as never;
+  const check = (phase: string) => () => assertCanAddressMembers(planOf(phase), endpoints);
+  expect(check('defrag: n1')).toThrow(expect.objectContaining({ reason: 'endpoint-is-balanced' }));
+  expect(check('defrag: n2')).not.toThrow();
 });

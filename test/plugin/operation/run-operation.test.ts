@@ -353,6 +353,16 @@ describe('an operation that stopped half-way', () => {
     expect(await run(other)).toBe(0);
   });
 
+  test('refuses a rollback that would start an empty cluster, because no node had data', async () => {
+    const does: Step = { kind: 'exchange', places: { dataDir: '/data', besideData: '/beside' }, hadMember: false };
+    const exchange: Phase = { name: 'exchange', what: 'exchange', steps: [{ id: 'exchange.n1', node: 'n1', does }] };
+    spoil('n2 b');
+    await expect(run({ ...plan, phases: [...plan.phases, exchange] })).rejects.toMatchObject({ exit: 6 });
+    const before = await journals();
+    await expect(runRollback(parts(plan.id))).rejects.toMatchObject({ reason: 'nothing-before' });
+    expect(await journals()).toEqual(before);
+  });
+
   test("requires the cluster's name to resume a restore that would now lose later writes", async () => {
     const does: Step = {
       kind: 'stop',

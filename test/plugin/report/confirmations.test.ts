@@ -72,7 +72,9 @@ const worker = {
 };
 const findings = { members: [], nodes: [], nodeStates: [], quorum: 'kept' };
 const details = { controlPlane: [{ role: 'kubernetes-ca', facts: { identity: 'ca' } }] };
-await replace('cluster/cluster.ts', { returnedMembers: () => [{ name: 'n3', machine: { name: 'n3', details: {} } }] });
+const formerMemberOn = (name: string) => [{ name, machine: { name, details: {} } }];
+const returnedMembers = jest.fn(() => formerMemberOn('n3'));
+await replace('cluster/cluster.ts', { returnedMembers });
 await replace('cluster/strangers.ts', { strangers: () => [] });
 await replace('cluster/inspect.ts', { inspect: () => Promise.resolve(findings) });
 await replace('cluster/survivors/unreadable-data.ts', { inspectUntilDataReadable: () => Promise.resolve(findings) });
@@ -116,6 +118,16 @@ type Input = CommandInput<{ readonly yes: true; readonly clusterName: string }>;
 const repair = (propose: Propose<object>) => (input: Input) =>
   runRepair(propose, {}, { ...input, consent: { isAutomatic: true } });
 
+function inputNaming(clusterName: string): Input {
+  const context = {
+    terminal: openScreen().terminal,
+    environment: {},
+    signal: new AbortController().signal,
+    run: change,
+  };
+  return { flags: { yes: true, clusterName }, context, open: () => Promise.resolve(connection as never) };
+}
+
 test.each<[what: string, run: (input: Input) => Promise<unknown>]>([
   ['fencing a former member', repair(proposeFence)],
   ['moving only workers', repair(proposeReaddress)],
@@ -133,12 +145,11 @@ test.each<[what: string, run: (input: Input) => Promise<unknown>]>([
   ],
   ['enrolling a new node', ({ flags, context }) => confirmNewNodes(flags, context, 'prod')(['n4']).then(change)],
 ])("%s changes nothing without the cluster's name", async (_, run) => {
-  const { terminal } = openScreen();
-  const context = { terminal, environment: {}, signal: new AbortController().signal, run: change };
-  const open = () => Promise.resolve(connection as never);
-  await expect(run({ flags: { yes: true, clusterName: 'staging' }, context, open })).rejects.toMatchObject({
-    reason: 'not-confirmed',
-    exit: 5,
-  });
-  await expect(run({ flags: { yes: true, clusterName: 'prod' }, context, open })).rejects.toBe(changed);
+  await expect(run(inputNaming('staging'))).rejects.toMatchObject({ reason: 'not-confirmed', exit: 5 });
+  await expect(run(inputNaming('prod'))).rejects.toBe(changed);
+});
+
+test("consent to fence one node doesn't cover another that has taken its place during the prompt", async () => {
+  returnedMembers.mockReturnValueOnce(formerMemberOn('n4'));
+  await expect(repair(proposeFence)(inputNaming('prod'))).rejects.toMatchObject({ reason: 'cluster-changed' });
 });

@@ -18,6 +18,7 @@ import type { Reason } from '../../../../core/errors/reasons.ts';
 import { MemberClient } from '../../../../core/etcd/member-client.ts';
 import { memberKeyRoutes } from '../../../../core/member/key-routes.ts';
 import { memberMaintenanceRoutes } from '../../../../core/member/maintenance-routes.ts';
+import { memberProfile } from '../../../../core/operation/certificate-profile.ts';
 import { restoredClusterIdentity } from '../../../../core/operation/identity.ts';
 import type { Step, StepKind, StepOfKind } from '../../../../core/operation/steps.ts';
 import { fixtures } from '../../../core/snapshot/fixtures/fixtures.ts';
@@ -116,9 +117,7 @@ const ownData = (name: string) => () => ({
   files: [{ path: at(`files/${name}`), uid: 0, mode: 0 }],
 });
 const refusing = (reason: Reason) => () => Promise.reject(new Failure({ reason, what: 'it is refused' }));
-const onlyAdds = { hasNoPrecondition: 'it only stages new files' };
-const onlyObserves = { hasNoPrecondition: 'it only waits or tests' };
-const patchesObjects = { hasNoPrecondition: 'it patches objects, and the API server refuses a stale patch' };
+const patchesObjects = { hasNoPrecondition: 'it reads each object just before it patches it' };
 
 /** The type makes a new kind of step take its place in the table. */
 const table: { readonly [Kind in StepKind]: Row<Kind> } = {
@@ -314,20 +313,35 @@ const table: { readonly [Kind in StepKind]: Row<Kind> } = {
   'update-records': ['update-records.test.ts: fails if a new Node is deleted before it gets its role'],
   disarm: ['member-remove.test.ts: never clears the CORRUPT alarm of a current member'],
   'list-members': { hasNoPrecondition: 'it repeats the `start` step' },
-  'draft-configuration': { hasNoPrecondition: 'it leaves an existing file alone' },
+  'draft-configuration': ['start.test.ts: a draft neither replaces nor deletes'],
   'replace-addresses': { hasNoPrecondition: 'it keeps the originals' },
   'restart-kubelet': { hasNoPrecondition: 'containers survive the restart' },
   compact: { hasNoPrecondition: 'the plan confirms the loss of the history' },
   fence: { hasNoPrecondition: 'the assumption `silent` covers it' },
   'lift-fence': { hasNoPrecondition: 'the assumption `fence` covers it' },
   'record-cluster': { hasNoPrecondition: 'it only changes the register' },
-  'issue-certificates': onlyAdds,
-  'issue-kubeconfigs': onlyAdds,
-  canary: onlyObserves,
+  'issue-certificates': [
+    {
+      when: "the CA's key is gone",
+      step: () => ({
+        pairs: [
+          {
+            certFile: at('files/new.crt'),
+            keyFile: at('files/new.key'),
+            authority: { certFile: at('files/ca.crt'), keyFile: at('files/ca.key') },
+            profile: memberProfile('n1', []),
+          },
+        ],
+      }),
+      reason: 'authority-unusable',
+    },
+  ],
+  'issue-kubeconfigs': { hasNoPrecondition: 'it only stages new files' },
+  canary: { hasNoPrecondition: 'it only tests, and warns' },
   'move-records': patchesObjects,
   'record-settings': patchesObjects,
   'publish-authority': patchesObjects,
-  'publish-control-plane': patchesObjects,
+  'publish-control-plane': ['update-records.test.ts: deletes only lost control-plane Nodes'],
 };
 
 describe.each(Object.entries(table))('the step %s', (kind, row) => {

@@ -131,3 +131,21 @@ test.each([
     .catch((error: unknown) => events.push((error as { reason: string }).reason));
   expect(events).toEqual([outcome]);
 });
+
+test('a draft neither replaces nor deletes the manifest that was set aside', async () => {
+  const [file, aside] = ['/etc/kubernetes/manifests/etcd.yaml', '/etc/kubernetes/kubectl-etcd/r-23456/etcd.yaml'];
+  const pod = {
+    by: 'static-pod',
+    component: 'etcd',
+    file,
+    aside,
+    namespace: 'kube-system',
+    pod: 'etcd-cp1',
+    container: 'etcd',
+  } as const;
+  await using host = await scratchRoot({ [aside]: 'the only copy' });
+  const control = new StaticPodControl(pod, { node: 'cp1', root: host.root, run: () => Promise.resolve('') } as never);
+  await control.writeDraft('a draft');
+  await control.deleteDraft('a draft');
+  expect(await host.root.readText(aside)).toBe('the only copy');
+});

@@ -5,6 +5,7 @@ import { createServer, type Server } from 'node:https';
 import type { AddressInfo } from 'node:net';
 import { text } from 'node:stream/consumers';
 import { createStepKubernetesClient, restartKubeProxy } from '../../../../agent/operation/steps/cluster-records.ts';
+import { replaceNodes } from '../../../../agent/operation/steps/publish-control-plane.ts';
 import type { StepContext } from '../../../../agent/operation/steps/step.ts';
 import { updateClusterObjectsStep } from '../../../../agent/operation/steps/update-records.ts';
 import { createCertificateAuthority } from '../../../../core/access/certificates.ts';
@@ -143,4 +144,22 @@ test('a 404 fails a POST or PATCH, but not a read, a deletion or the restart of 
   expect(await Promise.all(writes.map((write) => write.catch(httpStatusOf)))).toEqual([404, 404, 404]);
   expect([await api.has(path), await api.get(path), await api.delete(path)]).toEqual([false, null, undefined]);
   await expect(restartKubeProxy(api, 'operation')).resolves.toBeUndefined();
+});
+
+test.each([
+  [true, [`${nodes}/lost`]],
+  [false, []],
+])('deletes only lost control-plane Nodes that can never connect again (new CA: %s)', async (hasNewCa, expected) => {
+  const listed = ['cp1', 'kept', 'lost', 'worker'].map((name) => ({ name, isControlPlane: name !== 'worker' }));
+  const deleted: string[] = [];
+  const api = { list: () => listed, delete: (path: string) => deleted.push(path) };
+  const step = {
+    kind: 'publish-control-plane' as const,
+    apiServer: { url: '' },
+    nodes: ['cp1'],
+    keep: ['kept'],
+    hasNewCa,
+  };
+  await replaceNodes(api as never, step, { progress: () => undefined } as never);
+  expect(deleted.filter((path) => path.startsWith(nodes))).toEqual(expected);
 });
