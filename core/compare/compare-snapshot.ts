@@ -278,7 +278,7 @@ class SharedHistoryCheck {
   /** Call after all keys. Returns why revisions can't be compared, or undefined if they can. */
   whyIncomparable(liveRevision: number): string | undefined {
     if (liveRevision < this.#snapshotRevision) {
-      return `etcd is at revision ${liveRevision}, but the snapshot is at ${this.#snapshotRevision}: etcd did not continue from it`;
+      return `the snapshot (revision ${this.#snapshotRevision}) is ahead of etcd (revision ${liveRevision}), so their revisions cannot be compared`;
     }
     if (this.#earliestMismatch <= this.#newestSharedRevision) {
       return 'snapshot and etcd have different writes at the same revisions: they are from different clusters, or one was restored without a revision bump';

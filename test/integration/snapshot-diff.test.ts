@@ -317,7 +317,7 @@ describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
       const behind = {
         lost: { keys: 1 },
         setBack: null,
-        setBackUnknown: expect.stringMatching(/did not continue from/),
+        setBackUnknown: expect.stringMatching(/is ahead of etcd/),
       };
       expect(await compare('second.db')).toMatchObject(behind);
       for (let round = 0; round < 10; round += 1) await put(member.clientUrl, keys.slice(0, 1), 'third');

@@ -208,7 +208,7 @@ function permissionFollowUps(
   { clusterUid }: Pick<SnapshotFacts, 'clusterUid'>,
   dataLoss: DataLossDocument,
 ): FollowUp[] {
-  const next = advise`see who has access now: $ kubectl get clusterrolebindings,rolebindings -A -o wide; delete the bindings that you had withdrawn`;
+  const next = advise`see who has access now: $ kubectl get clusterrolebindings,rolebindings -A -o wide; if you had deleted a binding on purpose, delete it again`;
   if (dataLoss.live === null) {
     return clusterUid === undefined
       ? []
