@@ -132,6 +132,7 @@ describe('an on-demand backup', () => {
       ask('n3', storeApi.prune.request({ body: { store, rules, dryRun } }));
     expect((await prune({}, false)).removed).toEqual([]);
     expect((await prune({ last: 1 }, true)).removed).toHaveLength(3);
+    expect(snapshotFilesIn(path)).toHaveLength(8);
     expect((await prune({ last: 1 }, false)).kept).toHaveLength(1);
     const [left = '', manifest] = snapshotFilesIn(path);
     expect(manifest).toBe(`${left}.json`);

@@ -100,7 +100,9 @@ describe('snapshots in stores, in sequence', () => {
     }
     for (const how of [[], sealed]) {
       expect(await plugin(['snapshot', 'save', 'one.db', '--force', ...how])).toMatchObject({ code: 0 });
+      const { ino } = statSync(join(work, 'one.db'));
       expect(await plugin(['snapshot', 'save', './one.db', ...how])).toMatchObject({ code: 5 });
+      expect(statSync(join(work, 'one.db'))).toMatchObject({ ino });
       expect(await plugin(['snapshot', 'save', `./without-end-${how.length}`, ...how])).toMatchObject({ code: 0 });
       expect(statSync(join(work, `without-end-${how.length}`)).isFile()).toBe(true);
       expect(await plugin(['snapshot', 'save', 'nowhere/one.db', ...how])).toMatchObject({ code: 5 });
@@ -329,7 +331,9 @@ describe('snapshots in stores, in sequence', () => {
 
     const set = ['schedule', 'set', 'nightly', '--cron', '0 2 * * *', '--store', 'nas', '--keep-last', '2'];
     expect(await plugin(set)).toMatchObject({ code: 0 });
+    const earlier = snapshots('nodes');
     expect(await plugin(['schedule', 'run', 'nightly'])).toMatchObject({ code: 0 });
+    expect(earlier).not.toEqual(expect.arrayContaining(snapshots('nodes')));
     expect(await plugin(['schedule', 'run', 'weekly'])).toMatchObject({ code: 2 });
     const { code, stdout } = await plugin(['schedule', 'status', '-o', 'json']);
     expect(code).toBe(0);
@@ -343,12 +347,20 @@ describe('snapshots in stores, in sequence', () => {
     };
     await until('status says how old the latest backup is', isSaid, { timeoutMs: 90_000 });
     expect(await plugin(['store', 'remove', 'nas', '--yes', '--cluster-name', 'local'])).toMatchObject({ code: 5 });
+    const nodesThatKnow = (text: string) =>
+      cluster.members.filter(({ directory }) =>
+        readFileSync(join(directory, 'state/access/register.json'), 'utf8').includes(text),
+      ).length;
+    expect([url, '0 2 * * *'].map(nodesThatKnow)).toEqual([3, 3]);
+    const kept = files('nodes');
     expect(await plugin(['schedule', 'remove', 'nightly'])).toMatchObject({ code: 0 });
     expect(await plugin(['store', 'add', 'nas', url, '--replace', '--no-encryption'])).toMatchObject({ code: 0 });
     const [clear] = (JSON.parse((await plugin(['store', 'list', '-o', 'json'])).stdout) as { stores: object[] }).stores;
     expect(clear).toMatchObject({ name: 'nas', encryptTo: [] });
     expect(await plugin(['store', 'remove', 'nas', '--yes', '--cluster-name', 'local'])).toMatchObject({ code: 0 });
     expect(known()).toEqual([]);
+    expect([url, '0 2 * * *'].map(nodesThatKnow)).toEqual([0, 0]);
+    expect(files('nodes')).toEqual(expect.arrayContaining(kept));
     expect((await plugin(['store', 'list', '-o', 'json'])).stdout).toBe('{\n  "stores": []\n}\n');
     noneLeft();
   });

@@ -8,7 +8,6 @@ import { until } from '../lab/command.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { renewIn } from '../support/local/etcd-pki.ts';
 import { done, expectCode } from '../support/local/expect-code.ts';
-import { killInPhase } from '../support/local/kill-in-phase.ts';
 import { startLocalCluster, type LocalCluster } from '../support/local/local-cluster.ts';
 import { pluginCoordinates } from '../support/local/plugin-coordinates.ts';
 import { runPlugin } from '../support/local/run-plugin.ts';
@@ -58,9 +57,14 @@ test("automatic renewal is off by default, can't be turned on without the CA key
 testAll('finishes a renewal that was killed while etcd was stopped, even if automatic renewal is now off', async () => {
   await startAged(1);
   const argv = ['certs', 'renew', 'n1', '--all', '--automatic', '--yes', '--cluster-name', 'local'];
-  await killInPhase('renew-1', argv, cluster.environment);
+  const { signal } = await runPlugin(argv, {
+    environment: { ...cluster.environment, ...pluginCoordinates },
+    meanwhile: (child) => cluster.member('n1').etcd.once('exit', () => child.kill('SIGKILL')),
+  });
+  expect(signal).toBe('SIGKILL');
   done(await plugin('certs', 'auto', 'off'));
-  await untilLogged('n1', 'which was interrupted');
+  await untilLogged('n1', 'finished operation');
+  expect(isRenewed('n1')).toBe(true);
   expect(done(await plugin('operation', 'list')).stdout).toContain('automatic renewal on n1');
   done(await plugin('doctor'));
 });

@@ -103,5 +103,6 @@ test('certs workers prints a command for a worker that stopped reporting, and re
   expectCode(await certs('workers', '--script', 'w1; reboot'), 2);
   const ran = await certs('workers', '--ssh', 'root@w1', '-o', 'json');
   expectCode(ran, 0);
+  expect(workerIsValid()).toBe(true);
   expect(JSON.parse(ran.stdout)).toMatchObject({ renewed: ['w1'], workers: [{ node: 'w1', command: null }] });
 }, 60_000);

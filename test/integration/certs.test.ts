@@ -278,9 +278,11 @@ test('with one member down, refuses to renew a healthy member but renews the mem
       (await healthOverTls(clientUrl, join(directory, 'pki')))?.health === 'true' || 'not yet';
     await until('a leader', isHealthy, { timeoutMs: 30_000 });
   }
+  const before = serials();
   const all = await plugin('-v', 'certs', 'renew', 'n1', ...agreed);
   expect({ code: all.code, told: all.stderr.includes('no-member-to-spare') }).toEqual({ code: 5, told: true });
   const own = await plugin('certs', 'renew', 'n3', ...agreed);
   expect({ code: own.code, stderr: own.stderr }).toMatchObject({ code: 0 });
+  expect(names.filter((node) => !before.includes(serial(node)))).toEqual(['n3']);
   expect(await plugin('doctor')).toMatchObject({ code: 0, signal: null });
 }, 60_000);

@@ -4,7 +4,7 @@
  */
 import { execFileSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, statSync, utimesSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, statSync, utimesSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, jest, test } from '@jest/globals';
 import { generateIdentity, identityToRecipient } from 'age-encryption';
@@ -287,6 +287,7 @@ testAll("doesn't list a backup as kept if its file is missing, and lets it be de
   expect(await statusOf('gone')).not.toHaveProperty('lastSuccess.holdsLess');
   done(await plugin('snapshot', 'delete', 'gone', full, '--yes', '--cluster-name', 'local'));
   expect(Object.keys(await listed('gone'))).not.toContain(full);
+  expect(existsSync(join(work, 'gone', `${full}.json`))).toBe(false);
 });
 
 test('backups taken with the backup role never make retention delete another backup', async () => {

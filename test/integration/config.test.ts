@@ -1,4 +1,4 @@
-/** Changes the settings of three real members. */
+/** Changes the settings of three real members. The cases build on each other (@sequence). */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { execFileSync, spawnSync } from 'node:child_process';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
@@ -23,6 +23,15 @@ const agreed = '--yes --cluster-name local';
 const plugin = (line: string) => runPlugin(line.split(' '), { environment: cluster.environment });
 const etcdctl = () => [join(etcdDirectory, 'etcdctl'), `--endpoints=${cluster.member('n1').clientUrl}`] as const;
 
+/** Each member's command and process ID. */
+const descriptions = () => cluster.members.map(({ directory }) => readFileSync(join(directory, 'etcd.json'), 'utf8'));
+
+async function expectQuotaOf64MiB(): Promise<void> {
+  for (const { clientUrl } of cluster.members) {
+    expect(await (await fetch(`${clientUrl}/metrics`)).text()).toContain('quota_backend_bytes 6.7108864e+07');
+  }
+}
+
 async function valuesOf(name: string): Promise<string[] | undefined> {
   const { stdout } = await plugin(`config get ${name} -o json`);
   const { settings } = JSON.parse(stdout) as { settings: { members: { value: string }[] }[] };
@@ -41,9 +50,11 @@ test.each([
   ['rejects a flag that is not a supported setting', 'data-dir=/tmp', 2, /not a setting/],
   ['does nothing if a setting already has the requested value', `log-level=default ${agreed}`, 0, /Nothing to do/],
 ])('config set %s', async (_, words, code, says) => {
+  const before = descriptions();
   const ran = await plugin(`config set ${words}`);
   expect(ran.stdout + ran.stderr).toMatch(says);
   expect(ran.code).toBe(code);
+  expect(descriptions()).toEqual(before);
 });
 
 test('raising the quota of a full cluster makes it accept writes again', async () => {
@@ -54,9 +65,7 @@ test('raising the quota of a full cluster makes it accept writes again', async (
   const ran = await plugin(`config set quota=64MiB ${agreed} -o json`);
   expect(ran).toMatchObject({ code: 0, stdout: expect.stringContaining('"outcome": "done"') });
   execFileSync(program, [endpoint, 'put', '/after'], { input });
-  for (const { clientUrl } of cluster.members) {
-    expect(await (await fetch(`${clientUrl}/metrics`)).text()).toContain('quota_backend_bytes 6.7108864e+07');
-  }
+  await expectQuotaOf64MiB();
 }, 120_000);
 
 test('rolls all members back to their previous settings if one fails to restart', async () => {
@@ -71,13 +80,17 @@ test('rolls all members back to their previous settings if one fails to restart'
     stderr: expect.stringMatching(/conflicting environment variable[^]*was rolled back/),
   });
   expect(await valuesOf('quota')).toEqual(['67108864', '67108864', '67108864']);
+  await expectQuotaOf64MiB();
+  expect(descriptions().join()).not.toContain('log-level=warn');
   expect((await plugin('operation list')).stdout).toMatch(/log-level=warn.* rolled.back/);
 }, 120_000);
 
 testAll(
   'needs a confirmation, and can be resumed after Ctrl-C',
   async () => {
+    const before = descriptions();
     expect(await plugin('config set snapshot-count=500')).toMatchObject({ code: 5, stdout: '' });
+    expect(descriptions()).toEqual(before);
     const { code, stderr } = await runPlugin(`config set snapshot-count=500 ${agreed}`.split(' '), {
       environment: cluster.environment,
       meanwhile: (child, output) =>
@@ -89,6 +102,7 @@ testAll(
     const [resume = ''] = /operation resume \S+/.exec(stderr) ?? [];
     expect(await plugin(`${resume} ${agreed}`)).toMatchObject({ code: 0 });
     expect(await valuesOf('snapshot-count')).toEqual(['500', '500', '500']);
+    for (const description of descriptions()) expect(description).toContain('"--snapshot-count=500"');
   },
   120_000,
 );

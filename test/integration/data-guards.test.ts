@@ -1,5 +1,6 @@
 /** Types the repairs that would do harm, on real clusters that were mishandled before. */
 import { expect } from '@jest/globals';
+import { readFileSync, statSync } from 'node:fs';
 import { injuries } from '../faults/disasters/generator/injuries.ts';
 import { parse } from '../faults/disasters/generator/scenario.ts';
 import { openWorld, type World } from '../faults/disasters/generator/world.ts';
@@ -30,9 +31,16 @@ testRows<[string, string[], RegExp]>({
   async (injury, commands, reason) => {
     await using stack = new AsyncDisposableStack();
     const { scene } = await injured(`3 late-agents founded-together: ${injury}`, stack);
+    const traces = () =>
+      scene.nodes.map((node) => [
+        readFileSync(scene.path(node, 'etcd.json'), 'utf8'),
+        statSync(scene.database(node), { throwIfNoEntry: false })?.ino,
+      ]);
+    const before = traces();
     for (const command of commands) {
       const { code, stderr } = await scene.plugin(...command.split(' '), '--yes', '--cluster-name', 'local');
       expect({ code, stderr }).toEqual({ code: 5, stderr: expect.stringMatching(reason) });
+      expect(traces()).toEqual(before);
     }
   },
   240_000,

@@ -149,12 +149,19 @@ test(
 test(
   'commands refuse to change what is declared, and say where to change it',
   async () => {
+    const definitions = () => {
+      const { stores, schedules } = JSON.parse(read('n1/state/access/register.json')) as Record<string, unknown>;
+      return { stores, schedules };
+    };
+    const before = definitions();
+    expect(before).toMatchObject({ stores: [{ name: 'main' }], schedules: [{ name: 'main' }] });
     expect(expectCode(await plugin('schedule', 'set', 'main', '--every', '1h'), 5).stderr).toContain(
       'backups.schedules.main',
     );
     expect(expectCode(await plugin('schedule', 'remove', 'main'), 5).stderr).toContain('backups.schedules.main');
     const overwrite = ['store', 'add', 'main', `node://${pathOf('other')}`, '--overwrite'];
     expect(expectCode(await plugin(...overwrite), 5).stderr).toContain('backups.stores.main');
+    expect(definitions()).toEqual(before);
   },
   caseMs,
 );

@@ -1,4 +1,4 @@
-/** Deletes a flood of objects from a real etcd. */
+/** Deletes a flood of objects from a real etcd. The cases build on each other (@sequence). */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { mkdtempSync, readdirSync, rmSync } from 'node:fs';
 import { MemberClient } from '../../core/etcd/member-client.ts';
@@ -11,6 +11,7 @@ import { done } from '../support/local/expect-code.ts';
 import { startLocalCluster, type LocalCluster } from '../support/local/local-cluster.ts';
 import { runPlugin } from '../support/local/run-plugin.ts';
 import { testAll } from '../support/local/tier.ts';
+import { base64, callEtcd } from '../support/local/call-etcd.ts';
 
 let cluster: LocalCluster;
 let etcd: Etcd3;
@@ -91,6 +92,7 @@ test('doctor finds an object that cannot be decoded, and its advice removes it',
   await etcd.put(`${reports}a/torn`).value(report('2020-01-01T00:00:00Z').slice(0, 30));
   expect(await doctor()).toContain(`kubectl etcd del ${reports}a/torn`);
   expect(await del(`${reports}a/torn`)).toMatchObject({ code: 0 });
+  expect(await keysUnder(reports)).toEqual([]);
   expect(await doctor()).not.toContain('cannot read');
 }, 60_000);
 
@@ -123,7 +125,12 @@ test("deletes the older half of a flood that is large enough to be listed from t
     oldKeys: 10_500,
     signal: AbortSignal.timeout(120_000),
   });
+  const range = { key: base64(reports), range_end: base64(`${reports}~`), count_only: true };
+  const countLeft = async () =>
+    Number((await callEtcd<{ count?: string }>(large.member('n1'), 'kv/range', range)).count ?? 0);
   expect(done(await del('reports -A --older-than 1d', large)).stdout).toMatch(/^Deleted 10500 keys/);
+  expect(await countLeft()).toBe(10_500);
   expect(await del('reports -A --older-than 1d', large)).toMatchObject({ code: 1 });
   expect(done(await del(`${reports} --prefix`, large)).stdout).toMatch(/^Deleted 10500 keys/);
+  expect(await countLeft()).toBe(0);
 }, 180_000);

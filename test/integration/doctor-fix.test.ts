@@ -7,7 +7,7 @@ import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { Scene } from '../faults/disasters/scene.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { done, expectCode } from '../support/local/expect-code.ts';
-import { agentProgram, startLocalCluster } from '../support/local/local-cluster.ts';
+import { agentProgram, describedProcess, startLocalCluster } from '../support/local/local-cluster.ts';
 import { runAtTerminal } from '../support/local/run-at-terminal.ts';
 import { runPlugin } from '../support/local/run-plugin.ts';
 import { startSshNode } from '../support/local/ssh-node.ts';
@@ -29,6 +29,7 @@ afterAll(async () => {
 const foreignAddress = useUnreachableAddress(6);
 const confirmed = ['--yes', '--cluster-name', 'local'];
 const start = { args: ['member', 'start', 'n1'] };
+const isRunning = async () => (await describedProcess(scene.path('n1', 'etcd.json'))) !== undefined;
 
 test.each([
   ['--fix', 5, 'no terminal'],
@@ -41,6 +42,7 @@ test.each([
   async (flags, code, words) => {
     const ran = await scene.plugin('doctor', ...flags.split(' '));
     expect({ code: ran.code, stderr: ran.stderr }).toEqual({ code, stderr: expect.stringContaining(words) });
+    expect(await isRunning()).toBe(false);
   },
   60_000,
 );
@@ -64,6 +66,7 @@ test('-o json lists the remedy, and with --fix also the commands that ran', asyn
   });
   const fixed = await scene.plugin('doctor', '--fix', '-o', 'json', ...confirmed);
   expect(JSON.parse(fixed.stdout)).toMatchObject({ quorum: { state: 'kept' }, ran: [start] });
+  await scene.etcdctl('n1', ['put', '/after', 'x']);
 }, 60_000);
 
 testAll.each([
@@ -81,6 +84,7 @@ testAll.each([
     // Tolerate exit code 3, because a slow test disk produces a warning.
     expect(code === 3 ? 0 : code).toBe(exit);
     expect(screen.includes('Started in')).toBe(exit === 0);
+    expect(await isRunning()).toBe(exit === 0);
   },
   60_000,
 );
@@ -107,6 +111,7 @@ testAll(
     const { stdout } = await scene.plugin('doctor', '--fix', '-o', 'json', ...confirmed);
     expect(JSON.parse(stdout)).toMatchObject({ quorum: { state: 'kept' }, critical: 0 });
     expect(stdout).not.toContain('operation-open');
+    await scene.etcdctl('n1', ['put', '/after', 'x']);
   },
   120_000,
 );
@@ -125,6 +130,7 @@ esac`;
     const { environment } = scene.cleanUp.use(await startSshNode(home, script));
     const ran = await runPlugin(['doctor', '--fix', '--ssh', 'n1', ...confirmed], { environment, cwd: home });
     expect(ran.stdout + ran.stderr).toMatch(/^Ran: kubectl etcd member start n1\n(?!  failed)/m);
+    expect(await isRunning()).toBe(true);
     expect(new Set(readFileSync(`${home}/logins`, 'utf8').trim().split('\n')).size).toBe(1);
   },
   120_000,
@@ -138,4 +144,5 @@ test('member start refuses a member that is already running or has no data', asy
   await scene.cluster.loseData('n1');
   const { code, stderr } = await scene.plugin(...start.args, ...confirmed);
   expect({ code, stderr }).toEqual({ code: 5, stderr: expect.stringContaining('its data is not usable') });
+  expect(await isRunning()).toBe(false);
 }, 60_000);

@@ -98,6 +98,7 @@ test(
     writeFileSync(events, History.empty().objects(5, 'events').snapshot());
     expect(expectCode(await scene.plugin('restore', events, ...consent), 5).stderr).toContain('--allow-non-kubernetes');
     done(await scene.plugin('restore', events, '--allow-non-kubernetes', '--dry-run'));
+    expect(await keys()).toBe(40);
   },
   caseMs,
 );

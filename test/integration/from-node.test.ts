@@ -102,6 +102,10 @@ describe('without a kubeconfig or access file', () => {
       expect(status.stdout).toContain('QUORUM LOST');
       expectInTime(status.tookMs, 5_000);
       expectCode(await plugin(['snapshot', 'save', 'survivor.db']), 0);
+      expect(JSON.parse(readFileSync(join(work, 'survivor.db.json'), 'utf8'))).toMatchObject({
+        node: 'n2',
+        sizeBytes: statSync(join(work, 'survivor.db')).size,
+      });
     } finally {
       for (const name of ['n1', 'n3']) await cluster.restartAgent(name);
       await Promise.all(['n1', 'n3'].map((name) => cluster.restartEtcd(name)));

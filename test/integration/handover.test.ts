@@ -1,6 +1,6 @@
 /**
  * A real etcd on a node laid out like RKE2's. Read-only commands work, and commands that would edit RKE2's files print
- * instructions instead.
+ * instructions instead. The cases build on each other (@sequence).
  */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { spawn, spawnSync } from 'node:child_process';
@@ -174,10 +174,13 @@ test("member and certs commands print RKE2's commands", async () => {
     [['member', 'remove', 'cp1'], 'systemctl disable rke2-server'],
     [['member', 'replace', 'cp1', '--with', 'cp2'], 'systemctl enable --now rke2-server'],
   ];
+  const before = itsFiles();
   const ran = await Promise.all(commands.map(async ([argv, command]) => ({ command, ...(await plugin(...argv)) })));
   for (const { code, stdout, command } of ran) {
     expect({ code, stdout }).toEqual({ code: 5, stdout: expect.stringContaining(command) });
   }
+  expect(itsFiles()).toEqual(before);
+  expect(etcd.exitCode ?? etcd.signalCode).toBeNull();
 });
 
 test('prints no instructions for recover while quorum exists, or for an unknown node', async () => {

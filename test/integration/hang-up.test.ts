@@ -10,10 +10,9 @@ import type { LocalCluster } from '../support/local/local-cluster.ts';
 import { runPlugin } from '../support/local/run-plugin.ts';
 import type { RunOptions } from '../support/local/run-plugin.ts';
 import { testRows } from '../support/local/tier.ts';
+import { done } from '../support/local/expect-code.ts';
 
-const members = ['n1', 'n2', 'n3'];
-/** Kill times that span from before the first connection to after the last response. */
-const momentsMs = Array.from({ length: 12 }, (_, at) => 80 + 40 * at);
+const killCount = 12;
 
 /**
  * Large enough that the agent reads the database file instead of etcd's stream, and larger than all flow-control
@@ -24,13 +23,16 @@ const databaseBytes = 12e6;
 describe('the agents survive a plugin killed at any moment', () => {
   let work: string;
   let cluster: LocalCluster;
+  /** Kill times that span a whole save. Fixed times would all come before the first connection on a slow machine. */
+  let momentsMs: number[];
   beforeAll(async () => {
     work = mkdtempSync('/tmp/keu-');
     const etcdDirectory = await directoryOfEtcd();
     cluster = await startLocalCluster({ directory: join(work, 'c'), etcdDirectory, tls: true });
     const etcd = { url: cluster.member('n1').clientUrl, credentials: {} };
     await fillEtcd({ etcd, filling: 'random', databaseBytes });
-    expect(await plugin(['snapshot', 'save', 'good.db'])).toMatchObject({ code: 0 });
+    const { tookMs } = done(await plugin(['snapshot', 'save', 'good.db']));
+    momentsMs = Array.from({ length: killCount }, (_, at) => (tookMs * (at + 1)) / killCount);
   }, 60_000);
   afterAll(async () => {
     await cluster.stop();
@@ -56,7 +58,7 @@ describe('the agents survive a plugin killed at any moment', () => {
       for (const [at, momentMs] of momentsMs.entries()) {
         await plugin(argv(at), { meanwhile: (child) => void sleep(momentMs).then(() => child.kill('SIGKILL')) });
       }
-      expect(members.map((name) => cluster.member(name).agent.exitCode)).toEqual([null, null, null]);
+      expect(cluster.members.map(({ agent }) => agent.exitCode ?? agent.signalCode)).toEqual([null, null, null]);
       expect(await plugin(['version'])).toMatchObject({ code: 0, stderr: '' });
     },
     60_000,

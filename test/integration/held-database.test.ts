@@ -237,6 +237,8 @@ describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
     await using reader = await holdAmidWrites();
     let output = { stderr: '' };
     const argv = ['defrag', 'n1', '--yes', '--cluster-name', 'local'];
+    // Defragmentation writes a new file.
+    const { ino } = statSync(database);
     const writeThenLeave = async () => {
       await until(
         'defrag to wait',
@@ -245,6 +247,7 @@ describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
       );
       using client = new MemberClient(plain());
       await client.put('/served', 'yes', 5_000);
+      expect(statSync(database).ino).toBe(ino);
       await reader[Symbol.asyncDispose]();
     };
     const [ran] = await Promise.all([
@@ -252,6 +255,7 @@ describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
       writeThenLeave(),
     ]);
     done(ran);
+    expect(statSync(database).ino).not.toBe(ino);
   });
 
   // etcd 3.4 skips the empty commits that this relies on.

@@ -93,6 +93,7 @@ describe('snapshots', () => {
     const { stdout, stderr } = done(await piped('s.db', 'snapshot', 'import', '-', './store'));
     expect(stdout).toMatch(/^Imported standard input/);
     expect(stderr).toContain('counts as taken now');
+    expect(readdirSync(join(work, 'store')).filter((name) => /\.db(\.zst)?$/.test(name))).toHaveLength(1);
   });
 
   test('drill restores a data directory', async () => {
@@ -125,6 +126,7 @@ describe('snapshots', () => {
   });
 
   test('restores a piped archive of a data directory', async () => {
+    etcdctl('put /late4 not-in-the-archive');
     const { stderr } = expectCode(await piped('member.tar.gz', 'restore', '-'), 5);
     const consent = /--yes --cluster-name \S+/.exec(stderr)?.[0].split(' ') ?? [];
     expect(done(await piped('member.tar.gz', 'restore', '-', ...consent)).stderr).toContain('log was replayed');

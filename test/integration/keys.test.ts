@@ -106,6 +106,7 @@ describe('put and del', () => {
     }
     const plan = done(await plugin('del', 'cm', '--all', '-n', 'owners', '--allow-dangerous', '--dry-run'));
     expect(plan.stdout).toContain('lose their owner: 1 object (secrets: 1)');
+    expect(await stored('/registry/configmaps/owners/db')).toBeDefined();
   });
 
   test.concurrent.each(encrypted)(
@@ -119,17 +120,21 @@ describe('put and del', () => {
       });
       const before = await stored(key);
       const plain = await kubernetes.kubectl('get', resource, 'db', '-o', 'json');
-      done(await (await change('del', key))());
+      const undoDeletion = await change('del', key);
+      expect(await stored(key)).toBeUndefined();
+      done(await undoDeletion());
       expect(await stored(key)).toEqual(before);
 
       write(`${resource}.json`, plain.replace('hunter2', 'changed'));
       expect(expectCode(await plugin('put', key, '--file', `${resource}.json`, ...yes), 5).stderr).toContain(
         'in plain text',
       );
+      expect(await stored(key)).toEqual(before);
       const undo = await change('put', key, '--file', `${resource}.json`, '--encrypt');
       await eventually(async () =>
         expect(await kubernetes.kubectl('get', resource, '-A', '--show-labels')).toContain('word=changed'),
       );
+      expect(await kubernetes.etcdctl('get', key)).not.toContain('changed');
       done(await undo());
       expect(await stored(key)).toEqual(before);
 

@@ -56,6 +56,7 @@ testAll(
     expect(renewed.stdout + renewed.stderr).toContain('kubectl etcd member rejoin n1');
     expect(await Promise.all(names.map(isRunning))).toEqual([false, true, true]);
     expectCode(await plugin('member', 'rejoin', 'n1', ...agreed), 0);
+    expect(await isRunning('n1')).toBe(true);
   },
   240_000,
 );

@@ -134,7 +134,10 @@ describe('defrag', () => {
     await expectRefused(['defrag', 'n2', '--dry-run'], new RegExp(`on n2: rm ${leftover}`));
     expect((await plugin('doctor')).stdout).toContain(`on n2: rm ${leftover}`);
     rmSync(leftover);
+    // Defragmentation writes a new file.
+    const { ino } = statSync(join(small, 'member/snap/db'));
     expectCode(await plugin('defrag', 'n2', ...confirmed), 0);
+    expect(statSync(join(small, 'member/snap/db')).ino).not.toBe(ino);
   });
 
   testAll('is refused when the disk has no inodes left', async () => {
@@ -154,6 +157,7 @@ describe('defrag', () => {
 test('compact is refused on a disk that is full', async () => {
   using _ = filledUp(mib / 2);
   await expectRefused(['compact', '--revision', 'latest', ...confirmed], /not enough space for the compaction[^]*n2/);
+  expect(etcdctl(['get', '/registry/k0', '--keys-only', '--rev=2'])).toContain('/registry/k0');
 });
 
 describe.each([

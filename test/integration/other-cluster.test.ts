@@ -89,6 +89,8 @@ test(
     await cluster.untilEtcdHealthy('n2');
     await createKubeSystem('n2', '22222222-2222-4222-8222-222222222222');
     expect(await plugin(`recover --dead n2 ${yes}`, 0)).toContain('left out and fenced');
+    // Only a quorum accepts a write.
+    await createKubeSystem('n1', '11111111-1111-4111-8111-111111111111');
   },
   timeoutMs,
 );

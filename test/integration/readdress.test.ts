@@ -72,6 +72,7 @@ describe('a single member', () => {
       expect([ran.code, ran.stderr]).toEqual([5, expect.stringContaining('is not an address of this node')]);
       expect((await plugin('readdress', 'n1=cp1')).code).toBe(2);
       expect(done(await plugin('readdress')).stdout).toContain('Nothing to move');
+      await expectAt('127.0.0.1');
     },
     caseMs,
   );

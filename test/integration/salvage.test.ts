@@ -1,8 +1,9 @@
-/** Runs `salvage` with the built plugin, on a single member after a power cut. */
+/** Runs `salvage` with the built plugin, on a single member after a power cut. The cases build on each other (@sequence). */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { execFileSync } from 'node:child_process';
 import { cpSync, existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
+import { hash } from 'node:crypto';
 import { Scene, keyOf, prefix } from '../faults/disasters/scene.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { startLocalCluster, type LocalCluster } from '../support/local/local-cluster.ts';
@@ -50,12 +51,18 @@ test('marks the snapshot as incomplete if the database has no log', async () => 
 
 test('refuses to overwrite the original, to write an inexact result with --exact, and to salvage a file without keys', async () => {
   writeFileSync(join(work, 'text'), 'no database\n');
+  const digests = () =>
+    [join(work, 'damaged.db'), join(work, 'partial.db'), scene.database('n1')].map((file) =>
+      hash('sha256', readFileSync(file)),
+    );
+  const before = digests();
   expect((await plugin('salvage', 'damaged.db', '--to', 'damaged.db', '--overwrite')).code).toBe(5);
   const [database, onto] = [scene.database('n1'), (file: string) => ['--to', file, '--overwrite']];
   expect((await plugin('salvage', join(database, '../../wal'), ...onto(database))).code).toBe(5);
   expect((await plugin('salvage', 'damaged.db', '--fill-from', 'partial.db', ...onto('partial.db'))).code).toBe(5);
   expect((await plugin('salvage', 'damaged.db', '--to', 'exact.db', '--exact')).code).toBe(5);
   expect(existsSync(join(work, 'exact.db'))).toBe(false);
+  expect(digests()).toEqual(before);
   expect((await plugin('salvage', 'text')).stderr).toContain('nothing to salvage');
 });
 
@@ -104,6 +111,8 @@ testAll(
   async () => {
     const { code, stdout } = await plugin('salvage', 'damaged.db', '--restore', '--yes', '--cluster-name', 'local');
     expect([code, stdout]).toEqual([3, expect.stringMatching(/an unknown number lost[^]*Restored/)]);
+    const keys = lines(await scene.etcdctl('n1', ['get', prefix, '--prefix', '--keys-only']));
+    expect([keys.includes(keyOf(1)), keys.includes(keyOf(50))]).toEqual([true, false]);
   },
   120_000,
 );

@@ -146,6 +146,7 @@ testAll(
     const undeleting = plugin(['undelete', 'configmap/newer']);
     await eventually(() => expect(scratchProcesses()).toHaveLength(2));
     expect(expectCode(await undeleting, 0).stdout).toBe('configmaps/newer created\n');
+    expect(await kubernetes.kubectl('get', 'configmap/newer', '-o=name')).toBe('configmap/newer\n');
   },
   timeoutMs,
 );

@@ -4,7 +4,7 @@
  */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { execFileSync } from 'node:child_process';
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { startLocalCluster } from '../support/local/local-cluster.ts';
@@ -94,6 +94,7 @@ testAll(
     expect(status).toMatchObject({ code: 1, stdout: expect.stringMatching(/^CLUSTER local {3}DIVIDED/) });
     const refused = await plugin('-v', 'snapshot', 'save', 'which.db');
     expect(refused).toMatchObject({ code: 5, stderr: expect.stringContaining('cluster-unclear') });
+    expect(existsSync(join(work, 'which.db'))).toBe(false);
     expectCode(await plugin('snapshot', 'save', 'n2.db', '--from', 'n2'), 0);
     expect(manifestOf('n2.db').outside).toMatch(/there are 3 clusters/);
     const { stdout } = expectCode(await plugin('doctor'), 1);

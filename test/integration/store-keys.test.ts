@@ -1,7 +1,17 @@
 /** Tests that every way into an encrypting store uses its key, with a real etcd and its agent (@sequence). */
 import { afterAll, beforeAll, expect, jest, test } from '@jest/globals';
-import { mkdtempSync, readdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import {
+  globSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs';
 import { join } from 'node:path';
+import { Decrypter } from 'age-encryption';
 import { generateAgeIdentity } from '../../core/seal/new-identity.ts';
 import type { SnapshotManifest } from '../../core/snapshot/manifest.ts';
 import { until } from '../lab/command.ts';
@@ -24,17 +34,35 @@ const plugin = (...argv: string[]) =>
 const done = async (...argv: string[]) => expectCode(await plugin(...argv), 0);
 const url = (folder: string) => `node://${work}/${folder}`;
 
-/** Runs a command that writes a snapshot, and returns the snapshot's recipients. */
+/** The private key of each recipient. */
+const identities = new Map<string, string>();
+
+/** Runs a command that writes a snapshot, and returns the recipients whose keys open the file. */
 async function recipientsAfter(...argv: string[]): Promise<readonly string[]> {
   const result = JSON.parse((await done(...argv, '-o', 'json')).stdout) as SnapshotManifest & {
     manifest?: SnapshotManifest;
   };
-  return (result.manifest ?? result).stored?.encryptTo ?? [];
+  const { name = 'none', encryptTo = [] } = (result.manifest ?? result).stored ?? {};
+  // Several stores may have a file of that name.
+  const [newest = name] = globSync(join(work, '*', name)).sort((a, b) => statSync(b).ctimeMs - statSync(a).ctimeMs);
+  const bytes = readFileSync(newest);
+  const recipients: string[] = [];
+  for (const [recipient, identity] of identities) {
+    const decrypter = new Decrypter();
+    decrypter.addIdentity(identity);
+    await decrypter.decrypt(bytes).then(
+      () => recipients.push(recipient),
+      () => undefined,
+    );
+  }
+  expect(encryptTo).toEqual(recipients);
+  return recipients;
 }
 
 async function newKey(file: string): Promise<string> {
   const { text, recipient } = await generateAgeIdentity();
   writeFileSync(join(work, file), text, { mode: 0o600 });
+  identities.set(recipient, /AGE-SECRET-KEY-\w+/.exec(text)?.[0] ?? '');
   return recipient;
 }
 

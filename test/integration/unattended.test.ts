@@ -1,5 +1,5 @@
 /** Tests that an operation which an agent has started ends without a person, and that a person's doesn't. */
-import { mkdirSync, mkdtempSync, readdirSync, rmSync } from 'node:fs';
+import { mkdirSync, mkdtempSync, readdirSync, rmSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, jest, test } from '@jest/globals';
 import { streamSnapshot } from '../../core/etcd/snapshot-stream.ts';
@@ -138,10 +138,14 @@ testAll('a defragmentation stops if another member goes down while it waits for 
     await reader.return();
   };
   const argv = ['defrag', 'n1', '--yes', '--cluster-name', 'local'];
+  // Defragmentation would write a new file.
+  const database = join(cluster.member('n1').directory, 'data/member/snap/db');
+  const { ino } = statSync(database);
   const [{ stderr }] = await Promise.all([
     runPlugin(argv, { environment: cluster.environment, meanwhile: (_, live) => (output = live) }),
     loseMember(),
   ]);
   expect(stderr).toContain('without it quorum would be lost');
+  expect(statSync(database).ino).toBe(ino);
   await cluster.restartEtcd('n2');
 });

@@ -123,6 +123,9 @@ testAll('restores a custom resource together with the Secret that was garbage-co
   expect(done(await plugin('undelete wd/big -n shop')).stdout).toBe(
     'secrets/made created\nwidgets.example.com/big created\n',
   );
+  expect(await kubectl('get secret made -n shop -o jsonpath={..ownerReferences[*].uid}')).toBe(
+    await kubectl('get widget big -n shop -o jsonpath={.metadata.uid}'),
+  );
 });
 
 testAll(
@@ -148,6 +151,7 @@ testAll(
     expect(stdout).toContain('clusterroles/of-shop created');
     const advice = /to bring them back too: kubectl etcd (.*)/.exec(stderr)?.[1] ?? '';
     expect((await plugin(advice)).stdout).toContain('configmaps/just-before created');
+    await kubectl('get clusterrole/of-shop configmap/just-before -n shop');
   },
 );
 
@@ -189,5 +193,6 @@ testAll(
     expect(done(await plugin('undelete namespace/old --store ./store --allow-unsigned')).stdout).toContain(
       'secrets/early created',
     );
+    expect(await kubectl('get configmap/late secret/early -n old -o jsonpath={..data.a}')).toBe(btoa('b'));
   },
 );

@@ -54,7 +54,11 @@ test('clears a NOSPACE alarm on all members, both with defrag and when restoring
   // There is no API server here to compact the history.
   expect(await scene.plugin('compact')).toMatchObject({ code: 2 });
   const compact = ['compact', '--revision', 'latest', '--yes', '--cluster-name', 'local'];
+  const { header } = JSON.parse(etcdctl('put', '/taken', 'y', '-w', 'json')) as { header: { revision: number } };
+  const readOldValue = () => etcdctl('get', '/taken', `--rev=${header.revision - 1}`, '--print-value-only');
+  expect(readOldValue()).toBe('x\n');
   expect((await scene.plugin(...compact)).stdout).toMatch(/^Removed the history of local up to revision \d+/);
+  expect(readOldValue).toThrow('Command failed');
   expect((await scene.plugin(...compact)).stdout).toMatch(/^Nothing to do/);
 
   const dry = await scene.plugin('restore', 'full.db', '--dry-run');

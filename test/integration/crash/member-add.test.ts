@@ -168,8 +168,15 @@ describeEach(['3.5', '3.4'], ['3.5'])('member add, etcd %s', (version) => {
       execFileSync('mkdir', [join(folder('n3'), 'pki')]);
       execFileSync('mv', [join(folder('n3'), 'foreign.crt'), join(folder('n3'), 'pki/ca.crt')]);
       execFileSync('mv', [join(folder('n3'), 'foreign.key'), join(folder('n3'), 'pki/ca.key')]);
+      const traces = () => [
+        scene.membersOn('n1'),
+        readdirSync(join(folder('n3'), 'pki')),
+        readFileSync(join(folder('n3'), 'pki/ca.key'), 'utf8'),
+      ];
+      const before = traces();
       const ran = await scene.plugin(...add());
       expect(ran).toMatchObject({ code: 5 });
+      expect(traces()).toEqual(before);
       expect(ran.stderr).toContain("is not signed by the CA that this cluster's members trust");
       rmSync(join(folder('n3'), 'pki'), { recursive: true });
       await expectThere(await scene.plugin(...add()));

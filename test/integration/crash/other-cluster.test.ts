@@ -16,7 +16,12 @@ afterAll(() => scene.close());
 
 const restore = async (name: string, ...flags: string[]) => {
   const ran = await scene.plugin('restore', `${name}.db`, ...consent, ...flags);
-  return { code: ran.code, reason: /another cluster|is from this cluster(?=, not from)/.exec(ran.stderr)?.[0] };
+  const stored = scene.etcdctl('n1', 'get', '/registry/namespaces/kube-system');
+  return {
+    code: ran.code,
+    uid: /"uid":"([^"]+)/.exec(stored)?.[1],
+    reason: /another cluster|is from this cluster(?=, not from)/.exec(ran.stderr)?.[0],
+  };
 };
 
 /**
@@ -31,10 +36,14 @@ async function savedAs(name: string, uid: string): Promise<void> {
 test("restoring another cluster's snapshot gives this cluster the other cluster's identity", async () => {
   await savedAs('first', first);
   await savedAs('other', other);
-  expect(await restore('first')).toEqual({ code: 0, reason: undefined });
-  expect(await restore('other')).toEqual({ code: 5, reason: 'another cluster' });
-  expect(await restore('other', '--different-cluster', other)).toEqual({ code: 0, reason: undefined });
-  expect(await restore('other', '--different-cluster', other)).toEqual({ code: 5, reason: 'is from this cluster' });
-  expect(await restore('other')).toEqual({ code: 0, reason: undefined });
-  expect(await restore('first')).toEqual({ code: 5, reason: 'another cluster' });
+  expect(await restore('first')).toEqual({ code: 0, uid: first, reason: undefined });
+  expect(await restore('other')).toEqual({ code: 5, uid: first, reason: 'another cluster' });
+  expect(await restore('other', '--different-cluster', other)).toEqual({ code: 0, uid: other, reason: undefined });
+  expect(await restore('other', '--different-cluster', other)).toEqual({
+    code: 5,
+    uid: other,
+    reason: 'is from this cluster',
+  });
+  expect(await restore('other')).toEqual({ code: 0, uid: other, reason: undefined });
+  expect(await restore('first')).toEqual({ code: 5, uid: other, reason: 'another cluster' });
 }, 120_000);

@@ -357,6 +357,7 @@ testAll(
     const { code, screen } = await runAtTerminal(['recover'], { environment: cluster.environment, cwd: work, types });
     expect(screen).toMatch(/quorum is not lost/);
     expect(code).toBe(5);
+    expect(names.filter(runs)).toEqual(names);
     expect(scene.operationsOn('n1').map((id) => scene.journalOf('n1', id).at(-1)?.event)).toEqual(['closed']);
   },
   120_000,

@@ -2,7 +2,7 @@
  * Rejoins a member in local mode, killing the plugin or agent at every step. Each case ends with three voting members,
  * and the rejoined member has every acknowledged write.
  */
-import { afterAll, beforeAll, expect, test } from '@jest/globals';
+import { afterAll, beforeAll, beforeEach, expect, test } from '@jest/globals';
 import { openSync, readdirSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -41,9 +41,21 @@ describeEach(['3.5', '3.4'], ['3.5'])('member rejoin, etcd %s', (version) => {
     await scene.close();
   });
 
-  /** Expects three voting members, every acknowledged write on n3, and no open operation. */
+  const idOfN3 = () => /^(\w+), started, n3,/m.exec(etcdctl('n1', 'member', 'list'))?.[1];
+  let oldId: string | undefined;
+  beforeEach(() => void (oldId = idOfN3()));
+
+  async function makeN3Leader(): Promise<void> {
+    done(await plugin('member', 'move-leader', 'n3'));
+    const [, own, leader] =
+      /"member_id":(\d+).*"leader":(\d+)/.exec(etcdctl('n3', 'endpoint', 'status', '-w', 'json')) ?? [];
+    expect(leader ?? 'none').toBe(own);
+  }
+
+  /** Expects three voting members, a new one on n3 with every acknowledged write, and no open operation. */
   async function expectBack(ran: Ran): Promise<void> {
     done(ran);
+    expect(idOfN3() ?? oldId).not.toBe(oldId);
     const acknowledged = load.acknowledged();
     const list = JSON.parse((await plugin('member', 'list', '-o', 'json')).stdout) as {
       members: { name: string; node: string; role: string; healthy: boolean }[];
@@ -81,14 +93,14 @@ describeEach(['3.5', '3.4'], ['3.5'])('member rejoin, etcd %s', (version) => {
   );
 
   test('rejoins a healthy leader', async () => {
-    done(await plugin('member', 'move-leader', 'n3'));
+    await makeN3Leader();
     await expectBack(await rejoin());
   }, 60_000);
 
   testAll(
     'removes the leader and then rejoins it',
     async () => {
-      done(await plugin('member', 'move-leader', 'n3'));
+      await makeN3Leader();
       const ran = await plugin('member', 'remove', 'n3', ...consent);
       done(ran);
       expect(ran.stderr).toContain('warning: the remaining 2 members are no safer than 1');
@@ -153,6 +165,18 @@ describeEach(['3.5', '3.4'], ['3.5'])('member rejoin, etcd %s', (version) => {
       const id = await rejoinKilledAt('start-etcd');
       done(await plugin('operation', 'abandon', id, ...consent));
       await expectBack(await rejoin());
+    },
+    90_000,
+  );
+
+  testAll(
+    'member promote gives a vote to the learner that an abandoned rejoin has left',
+    async () => {
+      done(await plugin('operation', 'abandon', await scene.killPluginAt('start-etcd', rejoining, 'done'), ...consent));
+      const learners = () => etcdctl('n1', 'member', 'list').match(/, true$/gm) ?? [];
+      expect(learners()).toHaveLength(1);
+      await expectBack(await plugin('member', 'promote', 'n3'));
+      expect(learners()).toEqual([]);
     },
     90_000,
   );

@@ -3,7 +3,7 @@
  * snapshot or the previous data, and nothing is lost.
  */
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
-import { readdirSync } from 'node:fs';
+import { globSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { done } from '../../support/local/expect-code.ts';
 import type { Ran } from '../../support/local/run-plugin.ts';
@@ -80,12 +80,20 @@ describe('an interrupted restore', () => {
     for (const name of names) expect(readdirSync(join(scene.folder(name), 'data'))).toEqual(['member']);
   }
 
-  test('restores and keeps the old data when nothing is killed', async () => {
+  test('restores when nothing is killed, and keeps the old data until kept delete', async () => {
     const later = writeLater();
     await expectRestored(await plugin('restore', snapshot, ...consent), later);
     const kept = await plugin('kept', 'list', '-o', 'json');
     const { kept: list } = JSON.parse(kept.stdout) as { kept: { node: string; what: string }[] };
     expect(names.filter((name) => list.some(({ node, what }) => node === name && what === 'old data'))).toEqual(names);
+    const hasOldData = (name: string) =>
+      globSync('data-kubectl-etcd/**/snap/db', { cwd: scene.folder(name) }).some((file) =>
+        readFileSync(join(scene.folder(name), file)).includes(later),
+      );
+    expect(names.filter(hasOldData)).toEqual(names);
+    done(await plugin('kept', 'delete', '--all', ...consent));
+    expect(names.filter(hasOldData)).toEqual([]);
+    for (const name of names) expect(keysOn(name)).toHaveLength(20);
   }, 60_000);
 
   testAll(

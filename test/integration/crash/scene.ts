@@ -246,16 +246,17 @@ export class Scene {
     return id;
   }
 
-  /** Runs a command, kills the agent that reaches `point`, and restarts that agent. */
+  /** Runs a command, kills the agent that reaches `point`, and restarts that agent. @throws if none reaches it. */
   async killAgentAt(point: Point, argv: readonly string[]): Promise<Ran> {
     const before = this.#known();
-    return await this.during(argv, () => {
-      void this.until('begun', point, before).then(async ({ node }) => {
-        await this.cluster.killAgent(node);
-        await sleep(300);
-        await this.cluster.restartAgent(node);
-      });
-    });
+    const killAndRestart = async () => {
+      const { node } = await this.until('begun', point, before);
+      await this.cluster.killAgent(node);
+      await sleep(300);
+      await this.cluster.restartAgent(node);
+    };
+    const [ran] = await Promise.all([this.plugin(...argv), killAndRestart()]);
+    return ran;
   }
 
   #journalFile(name: string, id: string): string {

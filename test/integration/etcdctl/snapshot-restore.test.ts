@@ -131,8 +131,13 @@ test.each([
 });
 
 test("applies the log of a member's own database", async () => {
-  const ran = await ours(`etcdutl snapshot restore ${work}/m1.etcd/member/snap/db --data-dir data --skip-hash-check`);
+  // Only the log has the writes after the first, as after a power cut.
+  cpSync(join(work, 'm1.etcd'), join(cwd, 'stale'), { recursive: true });
+  cpSync(join(work, 'unsummed.db'), join(cwd, 'stale/member/snap/db'));
+  execFileSync('chmod', ['-R', 'a+rX', join(cwd, 'stale')]);
+  const ran = await ours('etcdutl snapshot restore stale/member/snap/db --data-dir data --skip-hash-check');
   expect(ran).toMatchObject({ code: 0, stdout: expect.stringContaining('revision 15,') });
+  expect(await real('etcdutl snapshot status data/member/snap/db -w json')).toContain('"revision":15,');
 });
 
 test.each(['unsummed.db', 'altered.db'])('--skip-hash-check accepts %s', async (file) => {

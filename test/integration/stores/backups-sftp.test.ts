@@ -12,6 +12,7 @@ import { makeKey, startSftp } from './sftp-server.ts';
 import type { SftpServer } from './sftp-server.ts';
 import { expectCode } from '../../support/local/expect-code.ts';
 import { testAll } from '../../support/local/tier.ts';
+import { snapshotFilesIn } from '../../support/suites/snapshot-files.ts';
 
 let work: string;
 let server: SftpServer;
@@ -55,6 +56,7 @@ test('every node logs in with the unlocked key, trusts the host key known to thi
   const { tried: rows } = JSON.parse(tried.stdout) as { tried: { from: string; works: boolean }[] };
   expect(rows.filter(({ works }) => works).map(({ from }) => from)).toEqual(['this machine', 'n1', 'n2', 'n3']);
   expect(await runPlugin(['snapshot', 'save', '--store', 'vault'], options())).toMatchObject({ code: 0 });
+  expect(snapshotFilesIn(join(server.files, 'backups'))).toHaveLength(2);
   const drill = await runPlugin(['drill', '--store', 'vault', '-o', 'json'], options());
   expect(JSON.parse(drill.stdout)).toMatchObject({ from: 'stored' });
 }, 120_000);
@@ -65,6 +67,12 @@ testAll(
     writeFileSync(join(work, '.ssh/id_ed25519'), server.privateKey, { mode: 0o600 });
     const saved = await runPlugin(['snapshot', 'save', server.url('mine')], options());
     expect(saved).toMatchObject({ code: 0, stderr: expect.stringContaining('saving via this machine') as unknown });
+    expect(snapshotFilesIn(join(server.files, 'mine'))).toHaveLength(2);
+    // The first lines of all OpenSSH keys are alike.
+    const secret = server.privateKey.split('\n')[4] ?? '';
+    for (const { directory } of cluster.members) {
+      expect(readFileSync(join(directory, 'state/access/register.json'), 'utf8')).not.toContain(secret);
+    }
   },
   60_000,
 );
