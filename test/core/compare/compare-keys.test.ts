@@ -127,7 +127,7 @@ describe("comparing a snapshot's keys with a live etcd's", () => {
     [
       "can't tell which keys changed if etcd is at an older revision than the snapshot",
       past,
-      /etcd is at revision 4, but the snapshot is at 7/,
+      /the snapshot \(revision 7\) is ahead of etcd \(revision 4\)/,
     ],
     [
       "can't tell which keys changed if etcd was restored to an older state without a revision bump",
