@@ -4,6 +4,7 @@ import { createHash } from 'node:crypto';
 import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, utimesSync, writeFileSync } from 'node:fs';
 import { createServer, type AddressInfo, type Server } from 'node:net';
 import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { HostFilesystem } from '../../../agent/host/fs/root.ts';
 import { readRaftLogPosition } from '../../../agent/inspect/inspect-raft.ts';
 import { DeadMemberMonitor } from '../../../agent/operation/dead-member-monitor.ts';
@@ -40,6 +41,8 @@ beforeAll(async () => {
     peerUrl,
     flags,
   });
+  // Wait for the last entry that etcd adds to its log by itself.
+  while ((await (await fetch(`${etcd.clientUrl}/version`)).text()).includes('not_decided')) await sleep(20);
   using client = new MemberClient({ url: etcd.clientUrl, credentials: {} });
   const learnerId = await client.addMember({ peerUrls: [learnerUrl], learner: true }, 10_000);
   await client.put('/key', 'value', 10_000);

@@ -63,16 +63,15 @@ async function askEtcd(path: string, body: object = {}): Promise<Record<string, 
   return (await reply.json()) as Record<string, unknown>;
 }
 
-/** What a command could change: etcd's data and members, the nodes' operations, old data and registers, and the store. */
+/** What a command could change: etcd's data and members, operations, old data, the stores, and the agents' CA. */
 async function observe() {
   const { work } = stage;
   const { hash, compact_revision: compactedAt } = await askEtcd('maintenance/hashkv');
   const { members } = await askEtcd('cluster/member/list');
   const files = globSync(['*.db', 'disk/**', 'c/*/state/operations/*', 'c/*/data*/*'], { cwd: work }).sort();
-  const registers = globSync('c/*/state/access/*.json', { cwd: work })
-    .sort()
-    .map((file) => readFileSync(join(work, file), 'utf8'));
-  return { hash, compactedAt, members, files, registers };
+  const readAccessFile = (name: string) => readFileSync(join(work, 'c/n1/state/access', name), 'utf8');
+  const { stores } = JSON.parse(readAccessFile('register.json')) as { stores: unknown };
+  return { hash, compactedAt, members, files, stores, authority: readAccessFile('ca.crt') };
 }
 
 test('`doctor --fix` asks before a remedy that has no plan', async () => {
