@@ -2,6 +2,7 @@ import { readFileSync, realpathSync, statSync } from 'node:fs';
 import { Agent } from 'node:https';
 import * as v from 'valibot';
 import { parseDocument } from 'yaml';
+import { SerialQueue } from '../../../core/async/serial-queue.ts';
 import { Deadline } from '../../../core/time/deadline.ts';
 import { omitUndefined } from '../../../core/encoding/defined.ts';
 import { messageOf } from '../../../core/errors/failure.ts';
@@ -24,20 +25,25 @@ export function isOidc({ authProvider }: UserEntry): boolean {
  * kubectl does, because many issuers accept a refresh-token only once.
  */
 export async function oidcToken({ file = '', name }: UserEntry, context: LoginContext): Promise<Credentials> {
-  return await cachedLogin(JSON.stringify([file, name]), async () => {
-    // Re-read the file, because kubectl may have refreshed the token.
-    const settings = readKubeconfig(file).users.find((user) => user.name === name)?.authProvider?.config ?? {};
-    const { 'id-token': idToken = '' } = settings;
-    const expiresAtMs = idToken === '' ? 0 : expiryOf(idToken);
-    if (Date.now() < expiresAtMs) return { credentials: { token: idToken }, expiresAtMs };
-    const newTokens = await refreshTokens(settings, context);
-    try {
-      await writeSettings(file, name, newTokens);
-    } catch (error) {
-      context.terminal?.note(`warning: cannot write your new login to ${file}: ${messageOf(error)}`);
-    }
-    return { credentials: { token: newTokens['id-token'] }, expiresAtMs: expiryOf(newTokens['id-token']) };
-  });
+  return await cachedLogin(JSON.stringify([file, name]), () => logins.run(() => logIn(file, name, context)));
+}
+
+/** A second login must wait for the first one's tokens, or it would use the spent refresh-token. */
+const logins = new SerialQueue();
+
+async function logIn(file: string, name: string, context: LoginContext) {
+  // Re-read the file, because kubectl may have refreshed the token.
+  const settings = readKubeconfig(file).users.find((user) => user.name === name)?.authProvider?.config ?? {};
+  const { 'id-token': idToken = '' } = settings;
+  const expiresAtMs = idToken === '' ? 0 : expiryOf(idToken);
+  if (Date.now() < expiresAtMs) return { credentials: { token: idToken }, expiresAtMs };
+  const newTokens = await refreshTokens(settings, context);
+  try {
+    await writeSettings(file, name, newTokens);
+  } catch (error) {
+    context.terminal?.note(`warning: cannot write your new login to ${file}: ${messageOf(error)}`);
+  }
+  return { credentials: { token: newTokens['id-token'] }, expiresAtMs: expiryOf(newTokens['id-token']) };
 }
 
 const claimsSchema = v.object({ exp: v.number() });

@@ -13,6 +13,7 @@ import {
   generatePemKeyPair,
 } from '../../../../core/access/certificates.ts';
 import { readKubeconfig } from '../../../../plugin/connect/kubeconfig/kubeconfig-file.ts';
+import { setImmediate } from 'node:timers/promises';
 import { clearCachedLogins } from '../../../../plugin/connect/kubeconfig/logins.ts';
 import { oidcToken } from '../../../../plugin/connect/kubeconfig/oidc-token.ts';
 
@@ -108,6 +109,16 @@ test.each(['header', 'form'] as const)(
     expect(inFile()).toMatchObject({ 'refresh-token': 'r2' });
   },
 );
+
+test('uses the refresh-token only once if the cached login is cleared during a refresh', async () => {
+  takes = 'header';
+  kubeconfig({ 'id-token': tokenFor(5), 'refresh-token': 'r0', 'client-secret': 's:' });
+  const first = token();
+  await setImmediate();
+  clearCachedLogins();
+  expect(await token()).toBe(await first);
+  expect(refreshed).toBe(1);
+});
 
 test.each([
   [{}, 'the id-token has expired, and renewing it requires refresh-token, client-id and idp-issuer-url'],
