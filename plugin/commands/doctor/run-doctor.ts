@@ -408,6 +408,6 @@ function markIfOutdated(finding: ReportedFinding, changedNodeNames: readonly str
   if (!isQuorumFinding) return { ...rest, evidence, cautions };
   return withAdvice({ ...rest, evidence, cautions, remedies: [] }, [
     ...finding.where.map((node) => ({ args: ['logs', node, '--tail', '30'] })),
-    { note: 'check again in half a minute', args: ['doctor'] },
+    { note: 'in half a minute', args: ['doctor'] },
   ]);
 }

@@ -74,7 +74,7 @@ export const backupsUnsearchedRule: Rule = ({ foundBackups }) =>
     what: `${node} could not be searched for backups`,
     where: [node],
     evidence: [failure.message],
-    commands: failure.advice === undefined ? [{ note: 'check again', args: ['doctor'] }] : [failure.advice],
+    commands: failure.advice === undefined ? [{ note: 'in a moment', args: ['doctor'] }] : [failure.advice],
   }));
 
 /**

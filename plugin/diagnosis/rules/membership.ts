@@ -40,7 +40,7 @@ export const memberListsDifferRule: Rule = (cluster) => {
         : []),
     ],
     commands: [
-      { note: 'if a member was just added or removed, check again in a few seconds', args: ['doctor'] },
+      { note: 'if a member was just added or removed, wait a few seconds', args: ['doctor'] },
       ...(hasKnownBug ? ['do not upgrade to 3.6 until all members run 3.5.32 or later'] : []),
     ],
   };

@@ -316,7 +316,7 @@ export const dataNotInspectedRule: Rule = (cluster) =>
       what: `the data on ${name} could not be checked`,
       where: [name],
       evidence: [failure.message],
-      commands: [{ note: 'the node may be busy, so check again', args: ['doctor'] }],
+      commands: [{ note: 'the node may be busy, so wait a moment', args: ['doctor'] }],
     };
   });
 

@@ -72,9 +72,7 @@ function reattachAdvice(situation: DetachedDataContext): Advice[] | undefined {
     node.controlPlane?.components.some(({ role, state }) => role === 'kubelet' && state === 'working') === true;
   if (earlierDataDir !== undefined && (managedBy ?? configFile) === undefined) {
     return [
-      ...(isKubeletUp
-        ? [{ note: 'the kubelet is about to apply the edit, so check again in a minute', args: ['doctor'] }]
-        : []),
+      ...(isKubeletUp ? [{ note: 'the kubelet is about to apply the edit, so wait a minute', args: ['doctor'] }] : []),
       {
         on: nodeName,
         note: 'point the manifest back at the data in use',

@@ -51,7 +51,7 @@ export const noLeaderRule: Rule = (cluster) => {
     ],
     commands: [
       ...safetySnapshotAdvice(snapshotSourceNodes(cluster)),
-      { note: 'a leader election may be in progress, so check again in a few seconds', args: ['doctor'] },
+      { note: 'a leader election may be in progress, so wait a few seconds', args: ['doctor'] },
       `on each control-plane node: check that the others can be reached, and open the firewall if not: ${peerUrlList}`,
       ...cluster.respondingNodes.slice(0, 1).map(({ name }) => ({ args: ['logs', name] })),
       ...reinspectionAdvice(unresponsiveVoters, cluster),
@@ -81,7 +81,7 @@ function soleMemberFinding(cluster: Cluster): Finding {
     evidence: findUnresponsiveVoters(cluster).map(({ node, text }) => `${node}: ${text}`),
     commands: [
       ...safetySnapshotAdvice(snapshotSourceNodes(cluster)),
-      { note: 'it may be starting or overloaded, so check again in a few seconds', args: ['doctor'] },
+      { note: 'it may be starting or overloaded, so wait a few seconds', args: ['doctor'] },
       ...nodeNames.map((node) => ({ args: ['logs', node] })),
     ],
   };

@@ -99,7 +99,7 @@ export const linearizableReadsFailRule: Rule = (cluster) => {
         `${memberDisplayName(member)}: ${member.status?.leader === '0' ? 'knows no leader' : 'knows a leader'}, and a read that needs quorum timed out after 1.5 s`,
     ),
     commands: [
-      { note: 'a leader election may be in progress, so check again in a few seconds', args: ['doctor'] },
+      { note: 'a leader election may be in progress, so wait a few seconds', args: ['doctor'] },
       ...nodeNames.map((node) => ({ args: ['logs', node] })),
       ...stuckMemberAdvice(nodeNames, cluster),
     ],

@@ -122,7 +122,7 @@ async function renewOverSsh(
       ...distinctMessages(
         failures.flatMap(({ outcome }) => (outcome.reason === 'machine-not-set-up' ? [] : (outcome.advice ?? []))),
       ),
-      advise`to try again: $ kubectl etcd certs workers --ssh ${[...(connection.ssh?.nodes.slice(0, 1) ?? []), ...failures.map(({ machine }) => machine)].join()}`,
+      advise`once that is fixed: $ kubectl etcd certs workers --ssh ${[...(connection.ssh?.nodes.slice(0, 1) ?? []), ...failures.map(({ machine }) => machine)].join()}`,
     ]),
   });
 }

@@ -20,7 +20,7 @@ export function componentRepair(node: string, { name }: Component): JustifiedRep
 /** @param dataDir where this node's etcd keeps its data, if it has one. */
 export function componentRepairAdvice(node: string, component: Component, dataDir?: string): Advice[] {
   const { name, faults, earlier, source, state, runsAs } = component;
-  if (isStarting(component)) return [{ note: 'check again in half a minute', args: ['doctor'] }];
+  if (isStarting(component)) return [{ note: 'in half a minute', args: ['doctor'] }];
   const diskSteps = stepsForDisk(node, component);
   if (diskSteps.length > 0) {
     return [...diskSteps, { note: 'then start whatever is still down', args: ['doctor', '--fix'] }];

@@ -58,7 +58,7 @@ export const leasesRule: Rule = (cluster) => {
     what: 'the control plane has just started, and not every lease has been renewed yet',
     where: [],
     evidence: [`waiting for ${formatNameList(startingComponents)}`],
-    commands: [{ note: 'check again in a minute', args: ['doctor'] }],
+    commands: [{ note: 'in a minute', args: ['doctor'] }],
   };
   return [...findings, startingFinding];
 };
