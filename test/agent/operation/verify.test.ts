@@ -5,6 +5,7 @@ import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, utimesSync, write
 import { createServer, type AddressInfo, type Server } from 'node:net';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { readMemberFileState } from '../../../agent/data-dir/member-files.ts';
 import { HostFilesystem } from '../../../agent/host/fs/root.ts';
 import { readRaftLogPosition } from '../../../agent/inspect/inspect-raft.ts';
 import { DeadMemberMonitor } from '../../../agent/operation/dead-member-monitor.ts';
@@ -13,6 +14,7 @@ import { Failure } from '../../../core/errors/failure.ts';
 import type { Reason } from '../../../core/errors/reasons.ts';
 import { MemberClient } from '../../../core/etcd/member-client.ts';
 import { anyMemberId, type AssumptionOfKind, type PlanAssumption } from '../../../core/operation/assumptions.ts';
+import { writeSnapshot } from '../../core/snapshot/fixtures/bbolt-writer.ts';
 import { freePort } from '../../support/local/free-ports.ts';
 import { realEtcd, startEtcd, type RunningEtcd } from '../etcd-tools/real-etcd.ts';
 
@@ -272,6 +274,26 @@ test("waits for the files of an etcd that doesn't answer to settle, instead of s
   utimesSync(join(root, 'data/member/snap/db'), new Date(), new Date());
   const held = assertPlanAssumptionsHold([data({ memberId: 'a009' })], looking());
   await expect(held).rejects.toMatchObject({ reason: 'cluster-changed' });
+});
+
+test("a member's files give no position to check if its log lacks entries that its database has applied", async () => {
+  const member = join(root, 'lagging/member');
+  cpSync(join(root, 'data/member/wal'), join(member, 'wal'), {
+    recursive: true,
+    filter: (path) => !path.endsWith('.tmp'),
+  });
+  mkdirSync(join(member, 'snap'));
+  const readWithApplied = (index: number) => {
+    const appliedIndex = Buffer.alloc(8);
+    appliedIndex.writeBigUInt64BE(BigInt(index));
+    writeFileSync(join(member, 'snap/db'), writeSnapshot({ meta: { consistent_index: appliedIndex }, key: {} }));
+    return readMemberFileState({ member, wal: join(member, 'wal') });
+  };
+  const { index } = (await readWithApplied(1)).wal.last;
+  expect(await readWithApplied(index)).toMatchObject({ commitIndex: index });
+  await expect(readWithApplied(index + 1)).rejects.toMatchObject({ reason: 'log-behind-database' });
+  writeFileSync(join(member, `snap/${'2'.padStart(16, '0')}-${'2'.padStart(16, '0')}.snap`), '');
+  await expect(readWithApplied(1)).rejects.toMatchObject({ reason: 'database-stale' });
 });
 
 test('lists each change on a line of its own', async () => {

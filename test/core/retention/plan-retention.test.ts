@@ -178,3 +178,28 @@ test("an increment or an unverified backup can't be the last backup of a replace
     { snapshot: { name: full.name }, because: [expect.stringContaining('earlier key')] },
   ]);
 });
+
+test("another cluster's newer backup doesn't end the week in which a replaced key's last backup stays", async () => {
+  const ours = [backupAt(0, { encryptTo: ['old'] }), backupAt(1, { encryptTo: ['new'] })];
+  const cluster = { ...backupAt(0).manifest.cluster, name: 'staging', uid: 'uid-2' };
+  const all = [...ours, backupAt(8 * 1440, { more: { cluster } })];
+  expect((await judge(all, { last: 1 })).remove).toEqual([]);
+});
+
+test("doesn't take the newest backup's key for a replaced one", async () => {
+  const { keep } = await judge([backupAt(0, { encryptTo: ['only'] })], { last: 1 });
+  expect(keep.flatMap(({ because }) => because).join()).not.toContain('earlier key');
+});
+
+test("applies the rules to backups whose manifests don't say how they are stored", async () => {
+  const all = [0, 1].map((minute) => backupAt(minute, { more: { stored: undefined } }));
+  expect(await kept(all, { last: 1 })).toEqual(names(all.slice(1)));
+});
+
+test.each([
+  ['stays if it is newer than every full backup', 61, true],
+  ['is deleted if a full backup is just as new', 60, false],
+])('an increment whose full backup is missing %s', async (_, minute, stays) => {
+  const orphan = backupAt(minute, { after: backupAt(0) });
+  expect((await kept([orphan, backupAt(60, { revision: 5_000 })], { last: 1 })).includes(orphan.name)).toBe(stays);
+});

@@ -5,14 +5,23 @@ import { hourMs, startMs, WritingCluster, type NumberedBackup } from '../../supp
 
 const days = 60;
 
-test.each<[string, (day: number) => boolean, number | undefined, number]>([
-  ['every day', () => true, undefined, 28],
-  ['every fifth day', (day) => day % 5 === 0, undefined, 28],
-  ['on each of the last six days', (day) => day >= days - 6, undefined, days],
-  ['every day, and has just adopted backups', () => true, days - 7, days],
-  ['every day, and adopted backups over a week ago', () => true, days - 8, 28],
-  ['in only three of the last four weeks', (day) => day >= days - 21, undefined, days],
-])('a cluster that is restored %s', async (_, isRestoredOn, adoptionDay, keptCount) => {
+type Case = [when: string, isRestoredOn: (day: number) => boolean, keptCount: number, events: Events];
+interface Events {
+  readonly adoptionDay?: number;
+  /** The backups before this day are from a version that didn't number them. */
+  readonly upgradeDay?: number;
+}
+
+test.each<Case>([
+  ['every day', () => true, 28, {}],
+  ['every fifth day', (day) => day % 5 === 0, 28, {}],
+  ['on each of the last six days', (day) => day >= days - 6, days, {}],
+  ['every day, and has just adopted backups', () => true, days, { adoptionDay: days - 7 }],
+  ['every day, and adopted backups over a week ago', () => true, 28, { adoptionDay: days - 8 }],
+  ['in only three of the last four weeks', (day) => day >= days - 21, days, {}],
+  ['twice, weeks apart', (day) => day === 20 || day === days - 1, days, {}],
+  ['in the three weeks since an upgrade', (day) => day >= days - 21, days, { upgradeDay: days - 25 }],
+])('a cluster that is restored %s', async (_, isRestoredOn, keptCount, { adoptionDay, upgradeDay = 0 }) => {
   const owner = new WritingCluster();
   const store: NumberedBackup[] = [];
   for (let day = 0; day < days; day += 1) {
@@ -23,7 +32,7 @@ test.each<[string, (day: number) => boolean, number | undefined, number]>([
       });
     }
     if (day === adoptionDay) owner.history.answers = [{ id: `ours-${'0'.repeat(20)}`, number: day + 1 }];
-    store.push(owner.backUp(`day ${day}`, day * 24 + 1));
+    store.push(owner.backUp(`day ${day}`, day * 24 + 1, day < upgradeDay ? { lineage: undefined } : {}));
   }
   const { keep } = await planRetention(store, {
     rules: { last: 5 },

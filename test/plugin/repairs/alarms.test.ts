@@ -1,8 +1,12 @@
-import { expect, test } from '@jest/globals';
+import { expect, jest, test } from '@jest/globals';
 import { clusterOf } from '../../../plugin/cluster/cluster.ts';
-import { assessAlarms } from '../../../plugin/repairs/alarms.ts';
+import * as inspecting from '../../../plugin/cluster/inspect.ts';
 import { asText } from '../../support/local/as-text.ts';
 import { member, inspected, type Change } from '../diagnosis/inspections.ts';
+
+const inspect = jest.fn<typeof inspecting.inspect>();
+jest.unstable_mockModule('../../../plugin/cluster/inspect.ts', () => ({ ...inspecting, inspect }));
+const { assessAlarms, proposeDisarm } = await import('../../../plugin/repairs/alarms.ts');
 
 const names = ['cp1', 'cp2', 'cp3'];
 const gib = 1024 ** 3;
@@ -50,4 +54,22 @@ test.each([
   const inspection = inspected([raised(corrupt)]);
   const nodes = inspection.nodes.map((node, at) => ({ ...node, hash: hashes[at] }));
   expect(assessAlarms(clusterOf({ ...inspection, nodes }))).toEqual([expect.objectContaining({ isOver })]);
+});
+
+test('`alarm disarm` refuses while the cause of every alarm remains', async () => {
+  const propose = (change: Change) => {
+    inspect.mockResolvedValue(inspected([change]));
+    const open = () => Promise.resolve({ cluster: { name: 'prod' }, nodes: [] });
+    return proposeDisarm({}, {
+      open,
+      signal: new AbortController().signal,
+      progress: { wait: () => undefined },
+      consent: {},
+    } as never);
+  };
+  expect(await propose(raised(noSpace, quotaBytes))).toMatchObject({
+    failure: { reason: 'alarm-not-over', node: 'cp1' },
+  });
+  expect(await propose(raised(corrupt))).toMatchObject({ failure: { reason: 'alarm-not-over' } });
+  expect(await propose(raised(noSpace, gib))).not.toHaveProperty('failure');
 });

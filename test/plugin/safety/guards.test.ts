@@ -1,25 +1,22 @@
 /** Calls each guard directly, on both sides of each of its conditions. In a whole plan, one guard can hide another. */
-import { describe, expect, test } from '@jest/globals';
 import type { ClusterView } from '../../../core/cluster-view/view.ts';
 import { Failure } from '../../../core/errors/failure.ts';
-import type { NodeState, PartialNodeState } from '../../../core/operation/messages.ts';
+import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Cluster } from '../../../plugin/cluster/cluster.ts';
 import { clockNotAhead } from '../../../plugin/safety/clock-guard.ts';
 import * as copyGuards from '../../../plugin/safety/copy-guards.ts';
-import { type EffectKind } from '../../../plugin/safety/effects.ts';
-import type { Guard } from '../../../plugin/safety/guard.ts';
 import * as lossGuards from '../../../plugin/safety/loss-guards.ts';
 import * as newDataGuards from '../../../plugin/safety/new-data-guards.ts';
 import * as ownDataGuards from '../../../plugin/safety/own-data-guards.ts';
 import { fitsClusterVersion, fitsOwnData } from '../../../plugin/safety/version-guards.ts';
 import { copy, members, type Copy } from '../repairs/nodes-with-data.ts';
+import { describeGuard, nothing } from './describe-guard.ts';
 import {
   inStep,
   up,
   down,
   withData,
   withEtcd,
-  clusterOf,
   peerUrl,
   probed,
   detached,
@@ -30,7 +27,6 @@ import {
   restored,
   expelling,
   unknown,
-  describeObjection,
   unread,
   hangs,
   three,
@@ -39,37 +35,11 @@ import {
   otherHost,
   all,
   divided,
+  parted,
 } from './states.ts';
-
-type Effects = Partial<Record<EffectKind, readonly string[]>>;
 
 const damaged = { damage: { foundAt: '2026-11-21T08:00:00Z', why: 'page 7 is torn' } };
 const forced = (state: NodeState) => withEtcd(state, { initial: { forcesNewCluster: true } });
-/** The guard judges the first node. `says` must match all its objections, one per line. */
-type Case = readonly [
-  when: string,
-  states: readonly NodeState[],
-  says: RegExp,
-  effects?: Effects,
-  change?: (cluster: Cluster) => Partial<Cluster>,
-];
-const nothing = /^$/;
-
-function describeGuard(name: string, guard: Guard, cases: readonly Case[]): void {
-  describe(name, () => {
-    for (const [when, states, says, effects = {}, change] of cases) {
-      test(`${says === nothing ? 'is silent' : 'objects'} if ${when}`, () => {
-        const cluster = clusterOf(states);
-        const context = {
-          ...cluster,
-          ...change?.(cluster),
-          nodesWithEffect: (kind: EffectKind) => effects[kind] ?? [],
-        };
-        expect([guard(states[0] as PartialNodeState, context)].flat().map(describeObjection).join('\n')).toMatch(says);
-      });
-    }
-  });
-}
 
 const joining = { 'copy-from': ['cp1'], 'replace-data': ['cp3'] };
 const closed = (at: number) => probed(up(at), 'closed');
@@ -178,7 +148,13 @@ describeGuard('writesKeptBySource', lossGuards.writesKeptBySource, [
   ['the data from before a restore was set aside', [down(0, {}, restored), withSetAside(empty(down(1)), {})], nothing],
   ['another member has a new cluster without writes', [down(0), down(1, {}, newAndEmpty)], nothing],
   ["the source's data wasn't read", [down(0, { data: undefined }), down(1)], nothing],
-  ["another member's data wasn't read", [down(0), down(1, { data: undefined })], nothing],
+  ["another member's data wasn't read", [down(0), down(1, { data: undefined }, copy(1, { 2: 130 }))], nothing],
+  [
+    "a salvage can't merge another member's history",
+    parted.slice(0, 2).toReversed(),
+    /^warn: this loses the writes that only cp1 has/,
+    { 'salvage-from': ['cp2'] },
+  ],
 ]);
 
 describeGuard('dataWasRead', lossGuards.dataWasRead, [
@@ -231,9 +207,23 @@ describeGuard('valuesKeptByCluster', lossGuards.valuesKeptByCluster, [
   ['the other hash is after another compaction', three, nothing, {}, hashed(1, { compactRevision: 5 })],
   ['the other hash is of another cluster', [up(0, {}, restored), up(1), up(2)], nothing, {}, hashed(1, 2)],
   ['the node has no hash', [up(1), up(0), up(2)], nothing, {}, hashed(undefined, 1, 2)],
+  [
+    'the node has no hash, and is listed last',
+    three,
+    nothing,
+    {},
+    (cluster) => ({ nodes: hashed(undefined, 1, 2)(cluster).nodes.toReversed() }),
+  ],
 ]);
 describeGuard('valuesKeptBySource', lossGuards.valuesKeptBySource, [
   ['no hash has a majority', three, /^warn: .*\[loses the values that differ/, {}, hashed(1, 2, 3)],
+  [
+    'only half of the members agree with the source',
+    three,
+    /^warn: .*\[loses the values that differ/,
+    {},
+    hashed(1, 2),
+  ],
 ]);
 describeGuard('valuesKeptBySnapshot', lossGuards.valuesKeptBySnapshot, [
   ['a restore replaces differing values', three, /^warn: /, {}, hashed(1, 1, 2)],
@@ -314,6 +304,13 @@ describeGuard('dataFitsCluster', ownDataGuards.dataFitsCluster, [
     renewing,
   ],
   ['a renewal chooses one of several clusters', rivals, startsAnyway, renewing, undecided],
+  [
+    'a renewal would start forced data, although the real cluster is known',
+    [down(0, {}, expelling), up(1), up(2)],
+    notStartable,
+    renewing,
+    ({ view }) => ({ view: { ...view, quorum: { ...view.quorum, voters: [] } } as unknown as ClusterView }),
+  ],
   [
     'that choice ignores an unreachable node',
     rivals,

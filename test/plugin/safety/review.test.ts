@@ -55,6 +55,13 @@ describe('starting etcd', () => {
     ['forced data', [down(0, {}, expelling), up(1), up(2)], all, { cp1: 'unfit-data' }],
     ['the cluster beside a second one', refounded, all, { cp2: 'second-cluster', cp3: 'second-cluster' }],
     [
+      'the cluster beside a second one that has no quorum',
+      refounded,
+      all,
+      {},
+      (view) => ({ ...view, others: view.others.map((group) => ({ ...group, backedBy: 0 })) }),
+    ],
+    [
       'a member of a serving cluster beside a second one',
       [refounded[0] as NodeState, up(1), up(2), down(2, { node: 'cp4', data: undefined, raft: undefined })],
       ['cp4'],
@@ -62,9 +69,24 @@ describe('starting etcd', () => {
     ],
     ['two clusters', divided, all, { cp1: 'divided', cp2: 'divided', cp3: 'divided' }],
     ['one of two clusters', divided, ['cp2', 'cp3'], {}],
+    ['a node that belongs to neither of two clusters', [...divided, unknown(3)], ['cp1', 'cp4'], {}],
+    [
+      'two groups that are not known to be rivals',
+      divided,
+      all,
+      {},
+      (view) => ({ ...view, verdict: 'unknown' }) as ClusterView,
+    ],
     ['parted logs', parted, all, { cp1: 'parted', cp2: 'parted', cp3: 'parted' }],
     ['parted logs under a leader', parted, all, {}, asKept],
     ['one of two parted histories', parted, ['cp2', 'cp3'], {}],
+    [
+      'parted logs, one of which stays stopped anyway',
+      [unmounted(down(0)), ...parted.slice(1)],
+      all,
+      { cp1: 'unmounted' },
+      () => viewOf(...parted),
+    ],
   ])('finds the hazards of %s', (_, states, started, hazards, change = (view) => view) => {
     const found = startGuard.findStartHazards(
       states.filter(({ node }) => started.includes(node)),

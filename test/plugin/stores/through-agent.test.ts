@@ -14,6 +14,7 @@ import { readConfiguration } from '../../../agent/configuration.ts';
 import { NodeOperationService } from '../../../agent/operation/operations.ts';
 import { createLocalEtcdAccessor } from '../../../agent/setups/local-etcd.ts';
 import { createAgentServer } from '../../../agent/http/server.ts';
+import { createCertificateAuthority } from '../../../core/access/certificates.ts';
 import type { AgentRequest } from '../../../core/endpoints/endpoint.ts';
 import { storeApi } from '../../../core/endpoints/stores.ts';
 import { askAnyAgent } from '../../../plugin/connect/agent/ask-agents.ts';
@@ -133,6 +134,25 @@ describe('the agent leaves the store as it is', () => {
     expect(await agent.backups.take({ store, cluster, schedule }, signal, () => undefined)).toMatchObject({
       failure: { reason: 'backup-of-other-cluster' },
     });
+  });
+
+  test.each([
+    ['not valid yet', 30],
+    ['no longer valid', -200 * 365],
+  ])("if a backup couldn't be signed, because the CA is %s", async (_, daysBehind) => {
+    const { certificate } = createCertificateAuthority({ clusterName: 'prod', nowMs: Date.now() });
+    jest
+      .spyOn(agent.backups.dependencies.installation, 'credentials')
+      .mockReturnValue({ authority: certificate } as never);
+    jest.useFakeTimers({
+      now: Date.now() - daysBehind * 86_400_000,
+      advanceTimers: true,
+      doNotFake: ['nextTick', 'setImmediate'],
+    });
+    const record = await agent.backups
+      .take({ store, cluster }, signal, () => undefined)
+      .finally(() => jest.useRealTimers());
+    expect(record).toMatchObject({ failure: { reason: 'cannot-sign-now' } });
   });
 
   test("if a backup would include the cluster's private keys without encryption", async () => {
