@@ -196,9 +196,9 @@ test('the last backup before a loss of data stays until the owner releases it', 
 
 describe("an earlier installation's backups, once adopted,", () => {
   const answerId = (kind: string, digit = '0') => `${kind}-${digit.repeat(20)}`;
-  function adopt(hours: readonly number[]) {
+  function adopt(hours: readonly number[], more = {}) {
     const [earlier, cluster] = [new WritingCluster(), new WritingCluster()];
-    const adopted = hours.map((hour) => earlier.backUp(`adopted ${hour}`, hour));
+    const adopted = hours.map((hour) => earlier.backUp(`adopted ${hour}`, hour, more));
     const answers = [
       { id: answerId('ours'), number: 1, adopted: adopted.map(backupDigest) },
       { id: answerId('intended'), number: 1 },
@@ -215,6 +215,13 @@ describe("an earlier installation's backups, once adopted,", () => {
     ];
     expect(await deletedBy(cluster, [...others, ...store], { last: 3 })).toEqual(['adopted 0']);
     expect(await deletedBy(cluster, [...others, ...store], { last: 1 })).toEqual(['adopted 0', 'adopted 1', 'own 10']);
+  });
+
+  test("expire beside a backup without a number, which doesn't show that another copy is running", async () => {
+    const unnumbered = { lineage: undefined, outside: 'left' };
+    const { earlier, cluster, store } = adopt([0], unnumbered);
+    const all = [...store, earlier.backUp('not adopted', 1, unnumbered)];
+    expect(await deletedBy(cluster, all, { last: 2 })).toEqual(['adopted 0']);
   });
 
   test("never cause one of the cluster's own backups to be deleted", async () => {

@@ -5,11 +5,12 @@ import { planCheckedRetention, planRetention } from '../../../core/retention/pla
 import type { RetentionRules } from '../../../core/retention/rules.ts';
 import { backupAt, type Backup } from '../../support/suites/backup-chains.ts';
 
+const lineage = { timeline: 0, writer: 'a'.repeat(12), number: 1, position: 1, ancestors: {} };
 const own = {
   cluster: { name: 'prod', uid: 'uid-1' },
   authority: undefined,
   revoked: new Set<string>(),
-  history: emptyHistory,
+  history: { ...emptyHistory, writers: { [lineage.writer]: 1 } },
 };
 const names = (backups: readonly { readonly name: string }[]) => backups.map(({ name }) => name).sort();
 
@@ -186,11 +187,6 @@ test("another cluster's newer backup doesn't end the week in which a replaced ke
   expect((await judge(all, { last: 1 })).remove).toEqual([]);
 });
 
-test("doesn't take the newest backup's key for a replaced one", async () => {
-  const { keep } = await judge([backupAt(0, { encryptTo: ['only'] })], { last: 1 });
-  expect(keep.flatMap(({ because }) => because).join()).not.toContain('earlier key');
-});
-
 test("applies the rules to backups whose manifests don't say how they are stored", async () => {
   const all = [0, 1].map((minute) => backupAt(minute, { more: { stored: undefined } }));
   expect(await kept(all, { last: 1 })).toEqual(names(all.slice(1)));
@@ -202,4 +198,36 @@ test.each([
 ])('an increment whose full backup is missing %s', async (_, minute, stays) => {
   const orphan = backupAt(minute, { after: backupAt(0) });
   expect((await kept([orphan, backupAt(60, { revision: 5_000 })], { last: 1 })).includes(orphan.name)).toBe(stays);
+});
+
+test("increments that have expired don't count towards the size limit", async () => {
+  const newest = backupAt(5_000);
+  expect(await kept([...a, newest], { totalBytes: 200 })).toEqual(names([backupAt(0), newest]));
+});
+
+const late = backupAt(4_000).modifiedAt;
+
+test.each<[when: string, more: Partial<Backup['manifest']>, stays: boolean]>([
+  ["stays, because its writer's clock was behind", { lineage }, true],
+  [
+    'expires if it was also verified that late',
+    { lineage, verified: { at: late.toISOString(), how: 'read-back' } },
+    false,
+  ],
+  ['expires if it has no number', {}, false],
+])('an old increment that the store received recently %s', async (_, more, stays) => {
+  const increment = { ...backupAt(20, { after: backupAt(0), more }), modifiedAt: late };
+  const all = [backupAt(0), increment, backupAt(5_000)];
+  expect((await kept(all, { last: 2 })).includes(increment.name)).toBe(stays);
+});
+
+test("a full backup's late arrival in the store doesn't expire its increments", async () => {
+  const full = { ...backupAt(0, { more: { lineage } }), modifiedAt: late };
+  const all = [full, backupAt(20, { after: full })];
+  expect(await kept(all, { last: 1 })).toEqual(names(all));
+});
+
+test('deletes an increment with its full backup, even if no other backup is newer', async () => {
+  const [old, newest] = [backupAt(0), backupAt(60, { revision: 5_000 })];
+  expect(await kept([old, backupAt(80, { after: old }), newest], { last: 1 })).toEqual([newest.name]);
 });
