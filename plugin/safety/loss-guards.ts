@@ -1,5 +1,5 @@
 /** Guards that compare the data that a plan gives up with the data that stays. */
-import { isFromNewerCluster, mayShareRaftHistory, wouldOverwrite } from '../../core/cluster-view/compare-data.ts';
+import { haveDiverged, isFromNewerCluster, mayShareRaftHistory } from '../../core/cluster-view/compare-data.ts';
 import {
   describeAlteredValues,
   findNodeObservation,
@@ -46,7 +46,7 @@ export const writesKeptBySource: Guard = ({ node: sourceNode }, { nodeStates, vi
     ({ node, data }) => data?.setAside.map((copy) => ({ ...copy, node })) ?? [],
   );
   return [
-    ...copies.filter((copy) => !donorNodes.includes(copy.node) || wouldOverwrite(sourceCopy, copy)),
+    ...copies.filter((copy) => !donorNodes.includes(copy.node) || haveDiverged(sourceCopy, copy)),
     ...setAsideCopies.filter((copy) => mayShareRaftHistory(copy, sourceCopy) || isFromNewerCluster(sourceCopy, copy)),
   ]
     .filter(({ newestRevision }) => newestRevision > 1)

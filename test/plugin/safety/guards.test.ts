@@ -150,6 +150,12 @@ describeGuard('writesKeptBySource', lossGuards.writesKeptBySource, [
   ["the source's data wasn't read", [down(0, { data: undefined }), down(1)], nothing],
   ["another member's data wasn't read", [down(0), down(1, { data: undefined }, copy(1, { 2: 130 }))], nothing],
   [
+    "a salvage can't merge another member's history, whichever has the later term",
+    parted.slice(0, 2),
+    /^warn: this loses the writes that only cp2 has/,
+    { 'salvage-from': ['cp1'] },
+  ],
+  [
     "a salvage can't merge another member's history",
     parted.slice(0, 2).toReversed(),
     /^warn: this loses the writes that only cp1 has/,
