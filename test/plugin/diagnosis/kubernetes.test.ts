@@ -206,6 +206,15 @@ test.each([
   expect(roots.map(({ rule, where }) => `${rule} ${where.join()}`)).toEqual(causes);
 });
 
+test("blames only the node that was dialed if all have a copy of one API server's certificate", () => {
+  const uncovered = { host: '10.0.0.12', names: ['cp1'] };
+  const problem = { kind: 'login', holder: 'kube-scheduler', file: '/a', trouble: 'rejected', why: '' } as const;
+  const kubernetes = { writes: [], leaders: [], checks: [{ name: 'logins', problems: [{ ...problem, uncovered }] }] };
+  const copied = { controlPlane: [certificate('apiserver', { names: ['cp1'] })] };
+  const { findings } = diagnose(inspected([copied, copied, copied], { ofNodes: [{}, { kubernetes }] })).diagnosis;
+  expect(findings.filter(({ rule }) => rule === 'api-server-names').map(({ where }) => where)).toEqual([['cp2']]);
+});
+
 test.each([
   [true, ['logins', 'permissions'], 'export KUBECONFIG'],
   [true, [], 'certs kubeconfig'],

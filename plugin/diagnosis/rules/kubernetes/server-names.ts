@@ -22,10 +22,16 @@ function servingCertificate({ details }: ReachableNode): CertificateReport | und
 
 /**
  * Lists the clients that reject this node's API server certificate. Behind a load balancer, a client may have reached
- * any node, so we identify the certificate by the names in it.
+ * any node, so we identify the certificate by the names in it. A client that dials a node's own address has reached
+ * that node, even if the others have a copy of its certificate.
  */
 export function clientsRejecting(node: ReachableNode, cluster: Cluster): Client[] {
   const names = servingCertificate(node)?.facts?.names.join();
+  const belongsToOtherNode = (host: string) =>
+    !node.addresses.includes(host) &&
+    reachableNodes(cluster).some(
+      (other) => other.addresses.includes(host) && servingCertificate(other)?.facts?.names.join() === names,
+    );
   return healthReports(cluster).flatMap((report) =>
     checksIn(report)
       .flatMap(({ problems }) => problems)
@@ -33,6 +39,7 @@ export function clientsRejecting(node: ReachableNode, cluster: Cluster): Client[
         if (!('uncovered' in problem) || problem.uncovered === undefined || problem.uncovered.names.join() !== names) {
           return [];
         }
+        if (belongsToOtherNode(problem.uncovered.host)) return [];
         const kubeconfigFields = problem.kind === 'login' && {
           file: problem.file,
           component: loginComponent(problem.holder),
