@@ -314,11 +314,7 @@ describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
       await restore();
       await put(member.clientUrl, keys.slice(300, 600), 'third');
       expect(await compare('first.db')).toMatchObject({ lost: { keys: 0 }, setBack: { keys: 300 } });
-      const behind = {
-        lost: { keys: 1 },
-        setBack: null,
-        setBackUnknown: expect.stringMatching(/is ahead of etcd/),
-      };
+      const behind = { lost: { keys: 1 }, setBack: null, setBackUnknown: expect.stringMatching(/is ahead of etcd/) };
       expect(await compare('second.db')).toMatchObject(behind);
       for (let round = 0; round < 10; round += 1) await put(member.clientUrl, keys.slice(0, 1), 'third');
       const anew = { lost: { keys: 1 }, setBack: null, setBackUnknown: expect.stringMatching(/different writes/) };
