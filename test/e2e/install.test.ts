@@ -95,7 +95,7 @@ describe('install and uninstall', () => {
       const ran = await uninstall();
       await writtenLate;
       expect(ran).toMatchObject({ code: 0, stdout: 'the agents are gone; etcd and its snapshots were not touched\n' });
-      expect(ran.stderr).toMatch(/backups .*stop/);
+      expect(ran.stderr).toMatch(/no backup schedule.*Access files stop working/);
       expect(await installation()).not.toContain('kubectl-etcd');
       for (const { name } of stage.lab.nodes) {
         expect(await stage.shell(name, agents)).toBe('0\n');
