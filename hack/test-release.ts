@@ -1,4 +1,4 @@
-/** `hack/test.sh --release`: plays hack/release-stories.ts and what CI leaves of the integration tests, and remembers what has passed. */
+/** `hack/test.sh --release`: plays hack/release-stories.ts and the integration tests that CI skips, and records what has passed. */
 import { hash } from 'node:crypto';
 import { stories, type Story } from './release-stories.ts';
 import { digestOf, git, treeOfCommit, type Tree } from './test-inputs.ts';

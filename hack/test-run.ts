@@ -34,7 +34,7 @@ export function succeeds([program = '', ...flags]: readonly string[], env = proc
   });
 }
 
-/** Only the lab may fail by chance: its Kubernetes shares a few cores. Any other failure must end the run red. */
+/** Only lab tests are retried, because their nodes share a few cores. Any other failure must fail the run. */
 export function filesToRetry(results: readonly Pick<FileResult, 'file' | 'failed'>[]): string[] {
   return results.filter(({ file, failed }) => failed.length > 0 && projectOf(file) === 'e2e').map(({ file }) => file);
 }

@@ -62,7 +62,7 @@ export function missingFromBundle(files: BundleFiles, now = new Date()): readonl
   ];
 }
 
-/** Those items of `missingFromBundle` that make a rebuild impossible, whichever machines are used. */
+/** The items of `missingFromBundle` that make a rebuild impossible, whichever machines are used. */
 export function findRebuildBlockers(files: BundleFiles, now = new Date()): readonly string[] {
   const apiServerFiles = filesInComponentFlags('kube-apiserver', files);
   if (apiServerFiles === undefined) {

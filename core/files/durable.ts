@@ -33,9 +33,9 @@ interface Permissions {
 
 interface CommitOptions extends Permissions {
   readonly replace: boolean;
-  /** Another final name than the one given at creation, in the same directory. */
+  /** Overrides the final name given at creation. Must be in the same directory. */
   readonly path?: string;
-  /** With less than `all`, a power cut may bring back the old file. With `nothing`, it may also leave a damaged one. */
+  /** Unless this is `all`, a power cut may bring back the old file. With `nothing`, it may also corrupt the file. */
   readonly syncs?: 'all' | 'content' | 'nothing';
   readonly signal?: AbortSignal;
 }
@@ -146,7 +146,7 @@ export async function writeDurably(path: string, content: string | Buffer, optio
   await mkdir(dirname(path), { recursive: true, mode: 0o700 });
   await replaceFile(path, content, options);
   for (let folder = dirname(path), level = 0; level < maxNewParents; folder = dirname(folder), level += 1) {
-    // We can't have created anything in a directory that is closed to us.
+    // We can't have created anything in a directory that we can't access.
     await syncDirectory(dirname(folder)).catch(fallbackOn(['EACCES', 'EPERM', 'EROFS'], undefined));
   }
 }

@@ -59,7 +59,7 @@ const verdictSchema = v.variant('state', [
   v.object({
     state: v.literal('unverified'),
     why: shortText,
-    /** Set if nothing prevented the check: another backup was chosen. Absent from older agents. */
+    /** Set if the check was skipped only because another backup was chosen. Absent from older agents. */
     isNotChosen: v.optional(v.boolean()),
   }),
 ]);

@@ -3,7 +3,7 @@ import type { FailureDetails } from '../errors/failure.ts';
 
 type FailureSummary = Pick<FailureDetails, 'reason' | 'why' | 'timedOut'>;
 
-/** We recognize this error by its code. Older plugins go by the start of its text. */
+/** We recognize this error by its code. Older plugins match the start of its text. */
 export function noAnswerError(timeoutMs: number): Error {
   return Object.assign(new Error(`no answer within ${timeoutMs / 1000} s`), { code: 'ETIMEDOUT' });
 }

@@ -176,7 +176,7 @@ test.each(roles)(
       revealed.push(...revealedIn(text).map((secret) => `${path}: ${secret}`));
     }
     expect(unanswered).toEqual([]);
-    // The admin's answers prove that the secrets are there to be found.
+    // The replies to the admin prove that the secrets exist.
     const forAdmins = ['/v1/range: password', '/v1/changes: password', '/v1/schedules: webhook'];
     expect(revealed).toEqual(role === 'admin' ? expect.arrayContaining(forAdmins) : []);
   },

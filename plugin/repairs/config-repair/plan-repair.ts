@@ -387,7 +387,7 @@ function pendingEditRefusals({ targetState: { node }, report, component }: Repai
       node,
       what: 'the kubelet would restart or stop the running etcd',
       why: "etcd's manifest has been edited or moved since etcd started",
-      next: advise`on ${node}, check etcd's manifest; if it is as you want it, start the kubelet yourself:\n$ ${restartKubeletCommand()}`,
+      next: advise`on ${node}, check etcd's manifest; if it is correct, start the kubelet yourself:\n$ ${restartKubeletCommand()}`,
     }),
   ];
 }

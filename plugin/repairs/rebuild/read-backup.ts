@@ -61,7 +61,7 @@ export interface RebuildBackup extends AsyncDisposable {
   readonly derived?: DerivedBackup;
   /** What is missing for a rebuild, as sentences. */
   readonly missingItems: readonly string[];
-  /** Those of `missingItems` that make a rebuild impossible, whichever machines are used. */
+  /** The `missingItems` that make a rebuild impossible, whichever machines are used. */
   readonly blockingItems: readonly string[];
 }
 

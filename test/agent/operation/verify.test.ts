@@ -112,7 +112,7 @@ type Case = readonly [
   change?: string,
 ];
 
-/** The type makes a new kind of assumption take its place in the table. */
+/** The type requires a row for every kind of assumption. */
 const cases: Readonly<Record<PlanAssumption['that'], readonly Case[]>> = {
   silent: [
     ['the dead node is unreachable', () => off(['https://127.0.0.1:1']), {}],

@@ -148,7 +148,7 @@ test('--max-age counts from the newest backup, however late this clock says it i
   expect(await deletedBy(cluster, [...store, byClone], { withinSeconds: 7_200 })).toEqual([]);
 });
 
-test('a backup without a number is in the week of grace only if it is no newer than the last one from before', async () => {
+test('an unnumbered backup gets the week of grace only if it is no newer than the last backup before the restore', async () => {
   const cluster = new WritingCluster();
   const unnumbered = (name: string, hour: number) =>
     cluster.clone().backUp(name, hour, { lineage: undefined, schedule: { name: 'main', tick: name } });
@@ -161,7 +161,7 @@ test('a backup without a number is in the week of grace only if it is no newer t
   expect(await deletedBy(cluster, store, { last: 1 })).toEqual(['after, by a slow clock', 'newer']);
 });
 
-test('a restore needs no backups from before it', async () => {
+test('handles a restore that has no earlier backups', async () => {
   const cluster = new WritingCluster();
   restore(cluster, { planned: 0, done: 0 });
   expect(await deletedBy(cluster, [], { last: 1 })).toEqual([]);
@@ -176,7 +176,7 @@ test("a clone's later backup doesn't end the week of grace", async () => {
   expect(await deletedBy(cluster, store, { last: 1 })).toEqual([]);
 });
 
-test('a running clone protects the backups that have no number', async () => {
+test('keeps unnumbered backups while a clone is running', async () => {
   const cluster = new WritingCluster();
   const store = [cluster.clone().backUp('old', 0, { lineage: undefined }), cluster.clone().backUp('by the clone', 1)];
   expect(await deletedBy(cluster, [...store, cluster.backUp('new', 2)], { last: 1 })).toEqual([]);
@@ -217,7 +217,7 @@ describe("an earlier installation's backups, once adopted,", () => {
     expect(await deletedBy(cluster, [...others, ...store], { last: 1 })).toEqual(['adopted 0', 'adopted 1', 'own 10']);
   });
 
-  test("expire beside a backup without a number, which doesn't show that another copy is running", async () => {
+  test('still expire if there is an unnumbered backup, which is no evidence of a running clone', async () => {
     const unnumbered = { lineage: undefined, outside: 'left' };
     const { earlier, cluster, store } = adopt([0], unnumbered);
     const all = [...store, earlier.backUp('not adopted', 1, unnumbered)];

@@ -8,7 +8,7 @@ const days = 60;
 type Case = [when: string, isRestoredOn: (day: number) => boolean, keptCount: number, events: Events];
 interface Events {
   readonly adoptionDay?: number;
-  /** The backups before this day are from a version that didn't number them. */
+  /** Backups before this day were written by a version that didn't number them. */
   readonly upgradeDay?: number;
 }
 

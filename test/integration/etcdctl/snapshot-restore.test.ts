@@ -131,7 +131,7 @@ test.each([
 });
 
 test("applies the log of a member's own database", async () => {
-  // Only the log has the writes after the first, as after a power cut.
+  // All writes but the first are only in the log, as after a power cut.
   cpSync(join(work, 'm1.etcd'), join(cwd, 'stale'), { recursive: true });
   cpSync(join(work, 'unsummed.db'), join(cwd, 'stale/member/snap/db'));
   execFileSync('chmod', ['-R', 'a+rX', join(cwd, 'stale')]);

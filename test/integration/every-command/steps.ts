@@ -233,7 +233,7 @@ export const confirmedElsewhere: Readonly<Record<string, readonly string[]>> = {
   'repairs/readdress/readdress.ts': ['readdress'],
 };
 
-/** The commands that ask for no confirmation, by the reason. */
+/** The commands that ask for no confirmation, grouped by reason. */
 export const unconfirmed: Readonly<Record<string, readonly string[]>> = {
   'it only reads': [
     'status',

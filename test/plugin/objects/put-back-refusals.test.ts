@@ -41,7 +41,7 @@ const commandInput = (flags: object = {}) => ({
   commandFor: () => 'put-back',
 });
 
-/** Puts back the objects, of which the user has named the last. @returns the failure, and the kinds that were written. */
+/** Puts back the objects. The last one is the one that the user named. @returns the failure, and the kinds that were written. */
 async function putBack(objects: readonly ObjectToRestore[], live: readonly ObjectToApply[], overwrite = true) {
   const written: string[] = [];
   const api = KubernetesApi.prototype;

@@ -249,7 +249,7 @@ describe('the review', () => {
     } else expect(review()).toHaveLength(1);
   });
 
-  test('refuses any effect while a left-out node is waiting for its fence', () => {
+  test('refuses every change until a left-out node has been fenced', () => {
     const register = { fences: [{ node: 'cp3', operation: 'r-2345' }], formerMembers: [{ id: 'a003', node: 'cp3' }] };
     const cluster = clusterOf([up(0, { members: members.slice(0, 2) }), up(2)]);
     const nodes = cluster.nodes.map((node) => ({ ...node, access: { register } }));

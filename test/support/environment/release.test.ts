@@ -40,7 +40,7 @@ test('the release run has the slow files and those with slow cases, and no story
   expect(batchesOf(files)).toContainEqual(['test/integration/disasters.test.ts']);
 });
 
-test('only failed files of the lab are retried', () => {
+test('retries a failed file only if it is a lab test', () => {
   const failed = ['test/e2e/restore.test.ts', 'test/integration/roles.test.ts', 'test/core/files/durable.test.ts'];
   const results = [...failed.map((file) => ({ file, failed: ['a case'] })), { file: 'test/e2e/a.test.ts', failed: [] }];
   expect(filesToRetry(results)).toEqual(['test/e2e/restore.test.ts']);

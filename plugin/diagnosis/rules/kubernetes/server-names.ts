@@ -73,7 +73,10 @@ export function findMissingServerNames(cluster: Cluster): Finding[] {
           // address.
           ...(files.length === clients.length ? [alternativeStep] : []),
           ...reissueSteps(certificate, [...names, ...missingNames], node.name, cluster),
-          restartApiServer(node.name, 'restart the API server, and wait until it answers before you do another node'),
+          restartApiServer(
+            node.name,
+            'restart the API server, and wait until it answers before you move on to the next node',
+          ),
         ],
       },
     ];

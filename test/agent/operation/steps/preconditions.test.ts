@@ -119,7 +119,7 @@ const ownData = (name: string) => () => ({
 const refusing = (reason: Reason) => () => Promise.reject(new Failure({ reason, what: 'it is refused' }));
 const patchesObjects = { hasNoPrecondition: 'it reads each object just before it patches it' };
 
-/** The type makes a new kind of step take its place in the table. */
+/** The type requires a row for every kind of step. */
 const table: { readonly [Kind in StepKind]: Row<Kind> } = {
   receive: ['receive.test.ts: rejects a valid snapshot with the wrong sha256'],
   safeguard: ['safeguard.test.ts: keeps the first copy when repeated'],

@@ -1,4 +1,4 @@
-/** `put` and `del` send no change to the agent unless it is safe, and can be undone. */
+/** `put` and `del` send a change to the agent only if it is safe and can be undone. */
 import { afterEach, expect, jest, test } from '@jest/globals';
 import { keyApi } from '../../../../core/endpoints/keys.ts';
 import type { Reason } from '../../../../core/errors/reasons.ts';
