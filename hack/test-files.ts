@@ -5,7 +5,7 @@ import { succeeds, type TestRun } from './test-run.ts';
 
 /** Integration files that the second tier only samples, because it has no time for them on two slow cores. */
 const slowFiles = [
-  /^test\/integration\/crash\/(?!restore\.|rejoin\.|changed-meanwhile\.|synced-files\.)/,
+  /^test\/integration\/crash\/(?!restore\.|compact-restore\.|rejoin\.|changed-meanwhile\.|synced-files\.)/,
   /^test\/integration\/stores\/(?!life\.)/,
   /^test\/integration\/(access|backups?|certs|enroll|fallback|from-node|sealed|snapshot-diff)\.test/,
   /^test\/integration\/(alerts|damaged-member|defrag-readers|every-kind|held-database|kubernetes-checks|other-cluster|put-back-kinds|second-cluster|set-up-backups|store-keys|two-networks|wrong-member)\.test/,

@@ -2,7 +2,8 @@
  * Copies a snapshot without its history and free pages. The copy is only for a restore that bumps the revision: its
  * compacted revision is still the original's, so etcd would otherwise answer reads of old revisions wrongly.
  */
-import { appendFile, open } from 'node:fs/promises';
+import { open, rm } from 'node:fs/promises';
+import { dirname } from 'node:path';
 import { crc32 } from 'node:zlib';
 import type { Database } from '../bbolt/database.ts';
 import { scanLeaves } from '../bbolt/scan.ts';
@@ -11,6 +12,9 @@ import { SnapshotHasher } from '../database/checksum.ts';
 import { GmacHasher, newGmacKey } from '../database/gmac.ts';
 import { openDatabase } from '../database/open-database.ts';
 import { revisionKeyBytes } from '../database/revision.ts';
+import { asFailure } from '../errors/failure.ts';
+import { hasFreeSpace } from '../files/free-space.ts';
+import { SequentialFileWriter } from '../files/sequential-file-writer.ts';
 import { openFile, type RandomAccessSource } from '../files/source.ts';
 import type { ScannedRevision } from '../keyspace/newest-first.ts';
 import { readFileWithReusedBuffer } from '../protocol/block-buffers.ts';
@@ -19,6 +23,19 @@ import { examineSnapshot, type SnapshotFacts } from './examine.ts';
 /** The facts in which a compact copy differs from its original. */
 export type CompactCopyFacts = Required<Pick<SnapshotFacts, 'sizeBytes' | 'sha256' | 'gmac' | 'withoutChecksum'>>;
 
+export interface CompactionOptions {
+  /** The snapshot that was examined. */
+  readonly source: RandomAccessSource;
+  readonly original: Pick<SnapshotFacts, 'revision' | 'liveKeys'>;
+  /** The copy. It must not exist yet. */
+  readonly file: string;
+  readonly signal: AbortSignal;
+}
+
+/** Below this size, compacting would save about a second at most. */
+const minSnapshotBytes = 64 * 1024 ** 2;
+/** The copy's pages are about a quarter empty, so above this share it would hardly be smaller than the original. */
+const maxKeptShare = 0.6;
 /** Enough for about 100,000 keys. */
 const defaultMaxKeyBytes = 12 * 1024 ** 2;
 /** The memory that a string in a Set needs besides its characters. */
@@ -42,9 +59,9 @@ export class SnapshotCompactor {
     this.#freeKeyBytes = maxKeyBytes;
   }
 
-  /** The size of the kept revisions. The copy is larger, because its pages aren't full. */
-  get keptBytes(): number {
-    return this.#keptBytes;
+  /** Whether a copy would save more time than it takes. Call this once all revisions have been added. */
+  isWorthwhile({ sizeBytes }: Pick<SnapshotFacts, 'sizeBytes'>): boolean {
+    return sizeBytes >= minSnapshotBytes && this.#keptBytes <= maxKeptShare * sizeBytes;
   }
 
   /** Call this with every revision, newest first. */
@@ -71,19 +88,29 @@ export class SnapshotCompactor {
   }
 
   /**
-   * Writes the copy to a new file, reads it back, checks every page, and compares its live records with the original's.
-   * @throws if the original has changed, the file can't be written, or the copy differs. The caller deletes the file.
+   * Like `writeCopy`, but leaves the disk's reserve alone, because an etcd may need the same disk.
+   * @throws {Failure} `restore-failed`, after deleting the copy; the errors of reading the snapshot.
    */
-  async writeCopy(options: {
-    readonly source: RandomAccessSource;
-    readonly original: Pick<SnapshotFacts, 'revision' | 'liveKeys'>;
-    readonly file: string;
-    readonly signal: AbortSignal;
-  }): Promise<CompactCopyFacts> {
-    const { source, original, file, signal } = options;
-    await this.#writePages(await openDatabase(source), file, signal);
+  async compact(options: CompactionOptions): Promise<CompactCopyFacts> {
+    const folder = dirname(options.file);
+    try {
+      if (!(await hasFreeSpace(folder, 2 * this.#keptBytes))) throw new Error(`${folder} is low on space`);
+      return await this.writeCopy(options);
+    } catch (error) {
+      await rm(options.file, { force: true });
+      options.signal.throwIfAborted();
+      throw asFailure(error, { reason: 'restore-failed', what: 'cannot compact the snapshot' });
+    }
+  }
+
+  /**
+   * Writes and syncs the copy, reads it back, checks every page, and compares its live records with the original's.
+   * The same snapshot always gives the same bytes.
+   * @throws if the original has changed, the file can't be written, or the copy differs.
+   */
+  async writeCopy({ source, original, file, signal }: CompactionOptions): Promise<CompactCopyFacts> {
+    const { hashes, gmac } = await this.#writeFile(await openDatabase(source), file, signal);
     await source.assertUnchanged();
-    const { hashes, gmac } = await appendChecksum(file, signal);
     await using copy = await openFile(file);
     let checksum = 0;
     const { revision, liveKeys, sizeBytes, sha256, withoutChecksum } = await examineSnapshot({
@@ -99,7 +126,7 @@ export class SnapshotCompactor {
     return { sizeBytes, sha256, gmac, withoutChecksum };
   }
 
-  async #writePages(database: Database, file: string, signal: AbortSignal): Promise<void> {
+  async #writeFile(database: Database, file: string, signal: AbortSignal) {
     let position = this.#revisionCount;
     const isNextKept = () => {
       signal.throwIfAborted();
@@ -113,12 +140,18 @@ export class SnapshotCompactor {
     }));
     const { pageBytes } = database.meta;
     await using handle = await open(file, 'wx', 0o600);
+    const writer = new SequentialFileWriter(handle);
     // Leave room for the two meta pages, which are known only at the end.
-    await handle.writeFile(Buffer.alloc(2 * pageBytes));
+    await writer.write(Buffer.alloc(2 * pageBytes));
     const blocks = writeDatabase(buckets, pageBytes);
     let block = await blocks.next();
-    for (; block.done !== true; block = await blocks.next()) await handle.writeFile(block.value);
+    // Fill the next block while another thread writes this one.
+    while (block.done !== true) [block] = await Promise.all([blocks.next(), writer.write(block.value)]);
     await handle.write(block.value, 0, block.value.length, 0);
+    const { trailer, ...checksums } = await computeChecksums(file, signal);
+    await writer.write(trailer);
+    await writer.sync();
+    return checksums;
   }
 }
 
@@ -127,8 +160,8 @@ function updateLiveChecksum(checksum: number, { page, index, isLive }: ScannedRe
   return isLive ? crc32(page.bytes.subarray(page.keyStart(index), page.valueEnd(index)), checksum) : checksum;
 }
 
-/** Appends etcd's checksum to a database. @returns the hashes and the GMAC of the finished file. */
-async function appendChecksum(file: string, signal: AbortSignal) {
+/** @returns etcd's checksum of a database, and the hashes and the GMAC that the file has once it ends in that checksum. */
+async function computeChecksums(file: string, signal: AbortSignal) {
   const key = newGmacKey();
   const [hasher, gmacHasher] = [new SnapshotHasher(), new GmacHasher(key)];
   const update = (bytes: Buffer) => {
@@ -139,6 +172,5 @@ async function appendChecksum(file: string, signal: AbortSignal) {
   for await (const chunk of readFileWithReusedBuffer(file)) update(chunk);
   const trailer = Buffer.from(hasher.finish().sha256, 'hex');
   update(trailer);
-  await appendFile(file, trailer);
-  return { hashes: hasher.finish(), gmac: { key, tag: gmacHasher.digest('hex') } };
+  return { trailer, hashes: hasher.finish(), gmac: { key, tag: gmacHasher.digest('hex') } };
 }

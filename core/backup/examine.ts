@@ -27,7 +27,7 @@ import { snapshotEtcdVersion } from './newer-etcd.ts';
 export interface SnapshotFacts extends Digest {
   /** The name shown to the user. For a fetched snapshot, its name in the store. */
   readonly file: string;
-  /** Absent if the file was hashed earlier, while it was unpacked or fetched. */
+  /** Absent if the plugin hashed the file while unpacking it, or an older agent fetched it. */
   readonly gmac?: FileGmac;
   /** True if the file lacks etcd's checksum, as when it was copied from a data directory. */
   readonly withoutChecksum: boolean;

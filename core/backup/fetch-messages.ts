@@ -5,7 +5,7 @@ import { pendingHelmRelease } from '../kubernetes/helm-releases.ts';
 import { databaseContents } from '../protocol/found-backups.ts';
 import { failureRecord, keyListingSource } from '../protocol/messages.ts';
 import { operationId } from '../protocol/names.ts';
-import { nonNegativeInt, sha256 } from '../protocol/values.ts';
+import { fileGmac, nonNegativeInt, sha256 } from '../protocol/values.ts';
 import { changesLine, changesQuery } from '../snapshot/history/changes.ts';
 import { snapshotManifest } from '../snapshot/manifest.ts';
 import { storeReference, storedFileName } from './store-messages.ts';
@@ -46,14 +46,24 @@ export const fetchRequest = v.object({
   ...backupFields,
   /** How many more copies of the database the command will need disk space for. */
   moreCopies: nonNegativeInt,
+  /** Whether the command may ask for a compact copy later. */
+  mayCompact: v.optional(v.boolean()),
 });
 export type FetchRequest = v.InferOutput<typeof fetchRequest>;
 
-const snapshotFactsSchema = v.object({
-  file: v.string(),
+/** The facts in which a compact copy differs from its original. */
+export const compactCopyFacts = v.object({
   sizeBytes: nonNegativeInt,
   sha256,
+  gmac: fileGmac,
   withoutChecksum: v.boolean(),
+});
+
+const snapshotFactsSchema = v.object({
+  file: v.string(),
+  ...compactCopyFacts.entries,
+  /** Older agents send none. */
+  gmac: v.exactOptional(fileGmac),
   revision: nonNegativeInt,
   lastRevision: nonNegativeInt,
   liveKeys: nonNegativeInt,
@@ -93,7 +103,13 @@ export const fetchEvent = v.variant('event', [
     doneBytes: nonNegativeInt,
     totalBytes: nonNegativeInt,
   }),
-  v.object({ event: v.literal('ready'), id: v.string(), facts: snapshotFactsSchema }),
+  v.object({
+    event: v.literal('ready'),
+    id: v.string(),
+    facts: snapshotFactsSchema,
+    /** Whether a compact copy is worthwhile. Older agents can't make one. */
+    isWorthCompacting: v.optional(v.boolean(), false),
+  }),
   /** `file` is set if one stored file is at fault. */
   v.object({ event: v.literal('failed'), failure: failureRecord, file: v.optional(v.string()) }),
 ]);

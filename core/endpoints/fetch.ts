@@ -5,6 +5,7 @@
 import {
   ageHeadersReply,
   ageHeadersRequest,
+  compactCopyFacts,
   compareBackupRequest,
   dataLossDocumentSchema,
   fetchEvent,
@@ -55,6 +56,14 @@ export const fetchApi = {
   }),
   /** The backup's keys, encoded like those of a running etcd. */
   keys: defineEndpoint({ method: 'GET', path: '/v1/fetch/keys', role: 'admin', query: fetchedQuery, reply: 'stream' }),
+  /** Replaces the fetched database with a copy that has no history and no free pages. If that fails, the original stays. */
+  compact: defineEndpoint({
+    method: 'POST',
+    path: '/v1/fetch/compact',
+    role: 'admin',
+    query: fetchedQuery,
+    reply: compactCopyFacts,
+  }),
   /** Gives the fetched database to an operation, so that the plugin doesn't have to upload it. */
   stage: defineEndpoint({
     method: 'POST',

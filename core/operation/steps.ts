@@ -12,15 +12,13 @@ import { certificateSteps } from './certificate-steps.ts';
 import { clusterIdentity, memberIdentity } from './identity.ts';
 import { apiServerEndpoint, dataDirectories } from './locations.ts';
 import { workload } from './workload.ts';
-import { absolutePath, nonNegativeInt, hexId, sha256 } from '../protocol/values.ts';
+import { absolutePath, fileGmac, nonNegativeInt, hexId, sha256 } from '../protocol/values.ts';
 
 /** A file in the operation's directory. */
 const operationFileName = v.pipe(v.string(), v.regex(/^[a-z0-9][a-z0-9.-]{0,60}$/));
 
 /** A member's name and client URL. */
 const endpoint = v.object({ name: v.string(), url: v.string() });
-
-const hex128 = v.pipe(v.string(), v.regex(/^[0-9a-f]{32}$/));
 
 /** Receives a snapshot from the plugin or from another node's agent, then verifies every page. */
 const receiveStep = v.object({
@@ -32,7 +30,7 @@ const receiveStep = v.object({
    * The file's GMAC, computed together with `sha256`. If set, the received file is checked against the GMAC, which is
    * much faster than SHA-256.
    */
-  gmac: v.optional(v.object({ key: hex128, tag: hex128 })),
+  gmac: v.optional(fileGmac),
   from: v.optional(v.string()),
   /**
    * If true, starts copying while the `from` node is still receiving the file. If the copy fails, the `build` step

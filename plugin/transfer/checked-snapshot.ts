@@ -1,10 +1,17 @@
-import type { ExamineOptions, SnapshotExamination } from '../../core/backup/examine.ts';
-import { Failure, formatFailureSummary } from '../../core/errors/failure.ts';
+import { SnapshotCompactor } from '../../core/backup/compact.ts';
+import type { SnapshotExamination } from '../../core/backup/examine.ts';
+import type { FetchRequest } from '../../core/backup/fetch-messages.ts';
+import { fetchApi } from '../../core/endpoints/fetch.ts';
+import { Failure, formatFailureSummary, messageOf } from '../../core/errors/failure.ts';
+import { openFile } from '../../core/files/source.ts';
+import type { ScannedRevision } from '../../core/keyspace/newest-first.ts';
 import type { SortedKeys } from '../../core/keyspace/sorted-keys.ts';
 import { once } from '../../core/async/once.ts';
 import type { ClusterNodeInfo, ClusterConnection } from '../connect/agent/connection.ts';
+import { PrivateTempDirectory } from '../snapshot-files/private-folder.ts';
 import { parseSnapshotLocation } from '../stores/location.ts';
 import {
+  type LocalSnapshot,
   type TrustedBackup,
   type SnapshotOptions,
   findTrustedBackup,
@@ -14,12 +21,10 @@ import {
 import { type BackupOnNode, downloadBackupToNode, isUnusableBackupFailure } from './download-to-node.ts';
 import { readSnapshotFacts } from '../snapshot-source/snapshot-facts.ts';
 
-/** A snapshot that a node is going to use, with every page checked: on a node if possible, or else on this machine. */
-export interface CheckedSnapshot extends AsyncDisposable {
+/** A snapshot whose pages were all checked where it is held: on a node if possible, or else on this machine. */
+export interface HeldSnapshot {
   readonly facts: SnapshotExamination;
   readonly nodeCopy: BackupOnNode | undefined;
-  /** See `LocalSnapshot`. */
-  readonly warnings: readonly string[];
   /**
    * Returns the path of the plain file on this machine. If only a node has the backup, the first call downloads it to
    * this machine.
@@ -27,24 +32,34 @@ export interface CheckedSnapshot extends AsyncDisposable {
   readonly localFile: () => Promise<string>;
 }
 
-interface Options extends SnapshotOptions {
+/** A snapshot that a node is going to use. */
+export interface CheckedSnapshot extends HeldSnapshot, AsyncDisposable {
+  /** See `LocalSnapshot`. */
+  readonly warnings: readonly string[];
+  /**
+   * Has the holder make a copy without history and free pages. Returns the snapshot itself without `mayCompact`, or if
+   * a copy isn't worthwhile or can't be made.
+   */
+  readonly compact: () => Promise<HeldSnapshot>;
+}
+
+interface Options extends SnapshotOptions, Pick<FetchRequest, 'moreCopies' | 'mayCompact'> {
   /**
    * Picks the node that fetches a stored backup, or none.
    * @param via the node through which the store was reached. Others may not have the backup.
    */
   readonly chooseNode: (connection: ClusterConnection, via: string | undefined) => Promise<ClusterNodeInfo | undefined>;
-  /** See `fetchRequest`. */
-  readonly moreCopies: number;
   /** Collects the snapshot's etcd keys, if the snapshot is checked on this machine. */
   readonly keys?: SortedKeys;
-  /** Called only if the snapshot is checked on this machine. */
-  readonly onRevision?: ExamineOptions['onRevision'];
 }
+
+/** Compacting many gigabytes takes minutes, and the session detects a dead agent without relying on this timeout. */
+const compactTimeoutMs = 3_600_000;
 
 /** @throws {Failure} any error from `resolveLocalSnapshot` or `examineSnapshot`. */
 export async function checkSnapshot(snapshotRef: string, options: Options): Promise<CheckedSnapshot> {
   const location = parseSnapshotLocation(snapshotRef, options.flags.store);
-  const { signal } = options.storeContext.context;
+  const { signal, terminal } = options.storeContext.context;
   await using cleanupOnError = new AsyncDisposableStack();
   const resources = cleanupOnError.use(new AsyncDisposableStack());
   const storedSnapshot =
@@ -58,18 +73,51 @@ export async function checkSnapshot(snapshotRef: string, options: Options): Prom
     storedSnapshot && 'manifest' in storedSnapshot
       ? resources.use(await tryDownloadToNode(storedSnapshot, options))
       : undefined;
-  const examineLocally = async () => {
-    const localSnapshot = await getLocalSnapshot();
-    return await readSnapshotFacts(localSnapshot.file, { ...options, ...localSnapshot, signal });
-  };
-  const facts = nodeCopy === undefined ? await examineLocally() : nodeCopy.facts;
+  const examineHere = once(async () => await examineLocalSnapshot(await getLocalSnapshot(), resources, options));
+  const { facts, isWorthCompacting } = nodeCopy ?? (await examineHere());
+  const snapshot = { facts, nodeCopy, localFile: async () => (await getLocalSnapshot()).file };
+
+  const compactHere = once(async () => await (await examineHere()).compact());
+  const compact = once(async (): Promise<HeldSnapshot> => {
+    if (!isWorthCompacting) return snapshot;
+    options.progress.wait("leaving out the snapshot's history and free space");
+    try {
+      const copyFacts = await (nodeCopy === undefined
+        ? compactHere().then((copy) => copy.facts)
+        : nodeCopy.session.ask(fetchApi.compact.request({ query: { fetchedId: nodeCopy.fetchedId } }), {
+            timeoutMs: compactTimeoutMs,
+            signal,
+          }));
+      // If the node loses its copy, this machine makes the same one.
+      return { facts: { ...facts, ...copyFacts }, nodeCopy, localFile: async () => (await compactHere()).file };
+    } catch (error) {
+      signal.throwIfAborted();
+      // This is safe even if the file has changed, because the nodes accept only the bytes that were checked.
+      terminal.note(`The nodes get the whole snapshot (${messageOf(error)})`);
+      return snapshot;
+    }
+  });
+  const warnings = (nodeCopy === undefined ? (await getLocalSnapshot()).warnings : undefined) ?? [];
   cleanupOnError.move();
+  return { ...snapshot, warnings, compact, [Symbol.asyncDispose]: () => resources.disposeAsync() };
+}
+
+/** Does on this machine what a node does with a backup that it has fetched. */
+async function examineLocalSnapshot(snapshot: LocalSnapshot, resources: AsyncDisposableStack, options: Options) {
+  const { signal } = options.storeContext.context;
+  const compactor = new SnapshotCompactor();
+  const mayCompact = options.mayCompact === true;
+  const onRevision = mayCompact ? (revision: ScannedRevision) => compactor.add(revision) : undefined;
+  const facts = await readSnapshotFacts(snapshot.file, { ...options, ...snapshot, onRevision, signal });
+  // Open the file now, so that a later change is noticed.
+  const source = resources.use(await openFile(snapshot.file));
   return {
     facts,
-    nodeCopy,
-    warnings: (nodeCopy === undefined ? (await getLocalSnapshot()).warnings : undefined) ?? [],
-    localFile: async () => (await getLocalSnapshot()).file,
-    [Symbol.asyncDispose]: () => resources.disposeAsync(),
+    isWorthCompacting: mayCompact && compactor.isWorthwhile(facts),
+    compact: async () => {
+      const file = resources.use(await PrivateTempDirectory.create(0)).file('compact.db');
+      return { file, facts: await compactor.compact({ source, original: facts, file, signal }) };
+    },
   };
 }
 

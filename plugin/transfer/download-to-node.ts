@@ -28,6 +28,7 @@ export interface BackupOnNode extends Disposable {
   /** The ID by which later requests refer to the fetched backup. */
   readonly fetchedId: string;
   readonly facts: SnapshotExamination;
+  readonly isWorthCompacting: boolean;
 }
 
 /**
@@ -127,10 +128,10 @@ export interface NodeCall {
  */
 export async function downloadBackupToNode(
   backup: TrustedBackup & { readonly manifest: SnapshotManifest; readonly reference: StoreReference },
-  options: NodeCall & { readonly moreCopies: number },
+  options: NodeCall & Pick<FetchRequest, 'moreCopies' | 'mayCompact'>,
 ): Promise<BackupOnNode> {
   const { name, manifest, reference: store, identities } = backup;
-  const { connection, node, moreCopies, progress } = options;
+  const { connection, node, moreCopies, mayCompact, progress } = options;
   using cleanup = new DisposableStack();
   const session = cleanup.use(await openSession(connection, node, options.signal));
   const releaseController = cleanup.adopt(new AbortController(), (controller) => controller.abort());
@@ -148,7 +149,7 @@ export async function downloadBackupToNode(
   };
   let currentStage: keyof typeof progressTexts = 'fetch';
   progress.state(progressTexts[currentStage]);
-  const body: BodyOf<typeof fetchApi.fetch> = { store, links: filesWithKeys, manifest, moreCopies };
+  const body: BodyOf<typeof fetchApi.fetch> = { store, links: filesWithKeys, manifest, moreCopies, mayCompact };
   const { bytes } = await session.stream(fetchApi.fetch.request({ body }), signal);
   const events = parseJsonLines(bytes, fetchApi.fetch.lines, { what: "the agent's reply", node: node.name });
   // Iterate manually: leaving a for-await loop would end the request, and the node would delete the backup.
@@ -165,7 +166,8 @@ export async function downloadBackupToNode(
         manifest: filesWithKeys.length > 1 ? buildMergedManifest(manifest, event.facts) : manifest,
       };
       const resources = cleanup.move();
-      return { node, session, fetchedId: event.id, facts, [Symbol.dispose]: () => resources.dispose() };
+      const { id: fetchedId, isWorthCompacting } = event;
+      return { node, session, fetchedId, facts, isWorthCompacting, [Symbol.dispose]: () => resources.dispose() };
     }
     if (event.part !== currentStage) progress.state(progressTexts[event.part]);
     ({ part: currentStage } = event);

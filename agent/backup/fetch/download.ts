@@ -1,7 +1,9 @@
 import { join } from 'node:path';
 import type { FetchProgress, FetchRequest, BackupFileWithKey } from '../../../core/backup/fetch-messages.ts';
 import { type FileHashes, SnapshotHasher } from '../../../core/database/checksum.ts';
+import { type FileGmac, GmacHasher, newGmacKey } from '../../../core/database/gmac.ts';
 import { ageHeaderByteRange } from '../../../core/seal/open-appendix.ts';
+import { observeChunks } from '../../../core/seal/seal.ts';
 import { type FileKey, ageHeaderOf } from '../../../core/seal/unseal.ts';
 import type { Store } from '../../../core/store/store.ts';
 import { decodeAndVerifyBackup, maxParallelFetches, mergeBackupChain } from '../../../core/unpack/join-links.ts';
@@ -26,9 +28,9 @@ export function uncompressedSizeOf(links: readonly BackupFileWithKey[]): number 
  * @throws {Failure} an `UnreadableChainFileFailure`, or the store's error.
  */
 export async function downloadBackup(
-  request: Omit<FetchRequest, 'moreCopies'>,
+  request: Pick<FetchRequest, 'store' | 'links' | 'manifest'>,
   { backups, folder, emit, signal }: DownloadContext,
-): Promise<{ readonly file: string; readonly hashes: FileHashes }> {
+): Promise<{ readonly file: string; readonly hashes: FileHashes; readonly gmac: FileGmac }> {
   const { links, manifest } = request;
   await using openedStore = await backups.stores.open(request.store, signal);
   const { store } = openedStore;
@@ -39,7 +41,17 @@ export async function downloadBackup(
   const progressReporterFor = (part: FetchProgress['part']) => (doneBytes: number) =>
     emit?.({ event: 'progress', part, doneBytes, totalBytes });
   const [file, hasher] = [join(folder, 'snapshot.db'), new SnapshotHasher()];
-  const destination = { file, expectedBytes: totalBytes, host: backups, signal };
+  const gmacKey = newGmacKey();
+  const gmacHasher = new GmacHasher(gmacKey);
+  const write = (plaintext: AsyncIterable<Buffer>, part: FetchProgress['part']) =>
+    writeDatabase({
+      plain: observeChunks(plaintext, (chunk) => gmacHasher.update(chunk)),
+      file,
+      expectedBytes: totalBytes,
+      host: backups,
+      onProgress: progressReporterFor(part),
+      signal,
+    });
   const options = { identities: [], signal };
   if (links.length > 1) {
     const plaintext = mergeBackupChain(links.map(withDecodedFileKey), {
@@ -49,17 +61,15 @@ export async function downloadBackup(
       hash: hasher,
       onFetched: progressReporterFor('fetch'),
     });
-    await writeDatabase({ ...destination, plain: plaintext, onProgress: progressReporterFor('join') });
+    await write(plaintext, 'join');
   } else {
     const [link] = links;
     const plaintext = decodeAndVerifyBackup({ ...withDecodedFileKey(link), manifest }, read(link), options, hasher);
-    await writeDatabase({ ...destination, plain: plaintext, onProgress: progressReporterFor('fetch') }).catch(
-      (error: unknown) => {
-        throw chainReadFailure(link.name, error);
-      },
-    );
+    await write(plaintext, 'fetch').catch((error: unknown) => {
+      throw chainReadFailure(link.name, error);
+    });
   }
-  return { file, hashes: hasher.finish() };
+  return { file, hashes: hasher.finish(), gmac: { key: gmacKey, tag: gmacHasher.digest('hex') } };
 }
 
 export function withDecodedFileKey(link: BackupFileWithKey): BackupFileWithKey & { readonly key: FileKey | undefined } {

@@ -1,6 +1,7 @@
 import { randomUUID } from 'node:crypto';
 import { mkdir, rm, statfs } from 'node:fs/promises';
 import { basename, join } from 'node:path';
+import { type CompactCopyFacts, SnapshotCompactor } from '../../../core/backup/compact.ts';
 import { type SnapshotExamination, examineSnapshot } from '../../../core/backup/examine.ts';
 import type { FetchProgress, FetchRequest } from '../../../core/backup/fetch-messages.ts';
 import type { fetchApi } from '../../../core/endpoints/fetch.ts';
@@ -24,9 +25,12 @@ type RequestWithBackup = Pick<EndpointRequest<typeof fetchApi.keys>, 'query' | '
 /** A backup that this node has fetched, decrypted and checked. */
 export interface FetchedBackup extends AsyncDisposable {
   readonly id: string;
-  readonly file: string;
+  /** The backup, or its compact copy once that is made. */
+  readonly database: { readonly file: string; readonly sha256: string };
   readonly facts: SnapshotExamination;
   readonly keys: SortedKeys;
+  /** Set if the request said `mayCompact`, and a compact copy is worthwhile. See `fetchApi.compact`. */
+  readonly compact: (() => Promise<CompactCopyFacts>) | undefined;
 }
 
 /** Holds decrypted backups in private folders, each until its request ends. File keys stay in memory. */
@@ -72,8 +76,9 @@ export class FetchedBackupCache {
     const isChain = links.length > 1;
     await using cleanup = new AsyncDisposableStack();
     const folder = await this.newFolder(uncompressedSizeOf(links) * Math.max(isChain ? 2 : 1, 1 + moreCopies), cleanup);
-    const { file, hashes } = await downloadBackup(request, { backups: this.#backups, folder, emit, signal });
+    const { file, hashes, gmac } = await downloadBackup(request, { backups: this.#backups, folder, emit, signal });
     const keys = cleanup.use(new SortedKeys(folder));
+    const compactor = request.mayCompact === true ? new SnapshotCompactor() : undefined;
     await using source = await openFile(file);
     const examination = await examineSnapshot({
       source,
@@ -82,12 +87,30 @@ export class FetchedBackupCache {
       signal,
       title: (links.at(-1) ?? links[0]).name,
       manifest: isChain ? buildMergedManifest(request.manifest, hashes) : request.manifest,
+      onRevision: compactor && ((revision) => compactor.add(revision)),
       onProgress: (doneBytes, totalBytes) => emit({ event: 'progress', part: 'verify', doneBytes, totalBytes }),
     });
+    const database = { file, sha256: examination.sha256 };
+    const replaceWithCopy = async (copier: SnapshotCompactor) => {
+      await using original = await openFile(file);
+      const copyFile = join(folder, 'compact.db');
+      const copyFacts = await copier.compact({ source: original, original: examination, file: copyFile, signal });
+      Object.assign(database, { file: copyFile, sha256: copyFacts.sha256 });
+      // Free the space now, so that the plan never needs more of it than without a copy.
+      await rm(file);
+      return copyFacts;
+    };
     const id = basename(folder);
     cleanup.defer(() => void this.#backupsById.delete(id));
     const resources = cleanup.move();
-    const backup = { id, file, facts: examination, keys, [Symbol.asyncDispose]: () => resources.disposeAsync() };
+    const backup = {
+      id,
+      database,
+      facts: { ...examination, gmac },
+      keys,
+      compact: compactor?.isWorthwhile(examination) === true ? once(() => replaceWithCopy(compactor)) : undefined,
+      [Symbol.asyncDispose]: () => resources.disposeAsync(),
+    };
     this.#backupsById.set(id, backup);
     return backup;
   }
@@ -111,7 +134,7 @@ export class FetchedBackupCache {
   async *databaseOf(request: RequestWithBackup): AsyncGenerator<Buffer, void, undefined> {
     if (request.query.fetchedId !== undefined) {
       await using backup = this.getForRequest(request);
-      yield* readFileWithReusedBuffer(backup.file);
+      yield* readFileWithReusedBuffer(backup.database.file);
     } else yield* readBlocks(request.bytes(), { what: 'the snapshot', node: this.#backups.node });
   }
 }

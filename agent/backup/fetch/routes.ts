@@ -49,7 +49,12 @@ export function backupFetchRoutes(
       return eventStreamReply(request.signal, async (emit, signal) => {
         try {
           await using backup = await fetchedBackups.fetch(body, throttleProgress(emit), signal);
-          const readyEvent = { event: 'ready', id: backup.id, facts: { ...backup.facts, manifest: undefined } };
+          const readyEvent = {
+            event: 'ready',
+            id: backup.id,
+            facts: { ...backup.facts, manifest: undefined },
+            isWorthCompacting: backup.compact !== undefined,
+          };
           emit(readyEvent);
           if (!signal.aborted) await once(signal, 'abort');
         } catch (error) {
@@ -84,9 +89,15 @@ export function backupFetchRoutes(
       bytes: encodeKeyStream(encodeKeyRecords(fetchedBackups.getForRequest(request).keys), 'zstd', node),
     })),
 
+    route(fetchApi.compact, async (request) => {
+      const { compact, facts } = fetchedBackups.getForRequest(request);
+      if (compact !== undefined) return await compact();
+      throw new Failure({ reason: 'unknown-file', what: `${facts.file} has no compact copy`, node });
+    }),
+
     route(fetchApi.stage, async (request) => {
       const { operation } = await request.json();
-      const { file, facts } = fetchedBackups.getForRequest(request);
+      const { database, facts } = fetchedBackups.getForRequest(request);
       // Use the change queue, so that the operation can't be closed before the file is staged. A file staged for a
       // closed operation would be left behind.
       await operations.changeQueue.run(async () => {
@@ -94,14 +105,14 @@ export function backupFetchRoutes(
         if (closed) throw alreadyClosedRefusal(operation, node);
         const { does: action } =
           allSteps(plan).find((step) => step.node === node && step.does.kind === 'receive') ?? {};
-        if (action?.kind !== 'receive' || action.sha256 !== facts.sha256) {
+        if (action?.kind !== 'receive' || action.sha256 !== database.sha256) {
           throw new Failure({
             reason: 'unknown-file',
             what: `cannot use ${facts.file} for operation ${operation}: its plan does not include that file`,
             node,
           });
         }
-        await operations.receivedFiles.adopt(file, action, operations.store.folderOf(operation));
+        await operations.receivedFiles.adopt(database.file, action, operations.store.folderOf(operation));
       });
       return {};
     }),

@@ -9,7 +9,7 @@ import type { ReadContext } from '../../connect/context.ts';
 import { detectEtcdInstaller } from '../../distributions/servers.ts';
 import { buildPreflightRequests, assertPreflightPasses } from '../../operation/preflight.ts';
 import type { OperationDraft } from '../../operation/propose.ts';
-import type { CheckedSnapshot } from '../../transfer/checked-snapshot.ts';
+import type { HeldSnapshot } from '../../transfer/checked-snapshot.ts';
 import type { BackupOnNode } from '../../transfer/download-to-node.ts';
 import { sendSnapshot } from '../../transfer/send-snapshot.ts';
 import type { RestorableNode } from './restorable-node.ts';
@@ -51,7 +51,7 @@ export function chooseUploadNode(nodeWithSnapshot: string | undefined, nodes: re
 
 /** Gets the snapshot to the first node; the others copy from it. */
 export function snapshotSender(
-  { facts: snapshot, nodeCopy, localFile }: CheckedSnapshot,
+  { facts: snapshot, nodeCopy, localFile }: HeldSnapshot,
   { connection, plan }: Pick<OperationDraft, 'connection' | 'plan'>,
   context: ReadContext,
 ) {

@@ -1,4 +1,3 @@
-import { SnapshotCompactor } from '../../../core/backup/compact.ts';
 import { type DataLossDocument, compareSnapshot } from '../../../core/compare/compare-snapshot.ts';
 import { fetchApi } from '../../../core/endpoints/fetch.ts';
 import { exitCode } from '../../../core/errors/failure.ts';
@@ -38,7 +37,6 @@ import {
 import { chooseDownloadNode, chooseUploadNode, snapshotSender } from './deliver-snapshot.ts';
 import { excludedMachines, nodesByRole } from './api-server-nodes.ts';
 import { chooseRestoreRevisionBump } from './bump.ts';
-import { prepareCompaction } from './compact-upload.ts';
 import { selectNodes, parseNodeSelection } from './node-selection.ts';
 import { safetySnapshotNodes, planRestore } from './plan-restore.ts';
 import type { RestorableNode } from './restorable-node.ts';
@@ -92,7 +90,6 @@ export async function draftRestore(
       ? untrustedVerdicts
       : untrustedVerdicts.filter((verdict) => verdict !== 'foreign');
   const keys = resources.use(new SortedKeys());
-  const compactor = new SnapshotCompactor();
   const checkedSnapshot = await checkSnapshot(request.snapshot, {
     flags: request,
     storeContext: { flags: planningContext.access ?? {}, context, open },
@@ -101,20 +98,18 @@ export async function draftRestore(
     rejectedVerdicts,
     isForRestore: true,
     keys,
-    onRevision: (revision) => compactor.add(revision),
+    mayCompact: true,
     // Reserve no disk space for further copies here, because the plan checks that itself.
     moreCopies: 0,
     chooseNode: (connection, viaNode) => chooseDownloadNode(connection, { ...selectionFlags, via: viaNode, signal }),
   });
   resources.use(checkedSnapshot);
-  const compact = await prepareCompaction(checkedSnapshot, compactor, planningContext);
-  return await inspectAndPlan(request, { ...planningContext, selectionFlags, checkedSnapshot, compact, keys });
+  return await inspectAndPlan(request, { ...planningContext, selectionFlags, checkedSnapshot, keys });
 }
 
 interface RestoreContext extends PlanningContext {
   readonly selectionFlags: ReturnType<typeof parseNodeSelection>;
   readonly checkedSnapshot: CheckedSnapshot;
-  readonly compact: () => Promise<CheckedSnapshot>;
   readonly keys: SortedKeys;
 }
 
@@ -139,7 +134,7 @@ async function inspectAndPlan(
   const { nodes, verdict } = targets;
   const revisionBump = chooseRestoreRevisionBump(request.bumpRevision ?? 'auto', snapshot, nodes, Date.now());
   // Without a bump, the restored cluster keeps the snapshot's history.
-  const upload = revisionBump.bump === undefined ? checkedSnapshot : await restoreContext.compact();
+  const upload = revisionBump.bump === undefined ? checkedSnapshot : await checkedSnapshot.compact();
 
   // Work out what the restore would change.
   progress.wait('comparing with the current data');

@@ -1,94 +1,90 @@
-/** Restores a database that consists mostly of history and unused space. */
-import { execFileSync } from 'node:child_process';
-import { mkdirSync, readFileSync, readdirSync, statSync, truncateSync, writeFileSync } from 'node:fs';
+/** Restores a snapshot that is mostly history, from a store and from a file. */
+import { mkdirSync, readFileSync, readdirSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { afterAll, beforeAll, beforeEach, describe, expect, jest, test } from '@jest/globals';
+import { afterAll, beforeAll, beforeEach, expect, jest, test } from '@jest/globals';
+import { generateIdentity, identityToRecipient } from 'age-encryption';
+import { callEtcd } from '../../support/local/call-etcd.ts';
 import { expectCode } from '../../support/local/expect-code.ts';
-import { type Ran, runPlugin } from '../../support/local/run-plugin.ts';
+import { runAtTerminal } from '../../support/local/run-at-terminal.ts';
+import { runPlugin } from '../../support/local/run-plugin.ts';
 import { testAll } from '../../support/local/tier.ts';
 import { Scene, consent } from './scene.ts';
 
 jest.setTimeout(180_000);
 
-const fileBytes = 64 * 1024 ** 2;
-const restore = ['restore', 'member.db', ...consent];
+const mebibyte = 1024 ** 2;
+let scene: Scene;
+let savedRecords: unknown;
+const fromStore = () => ['restore', 'latest', '--store', `node://${scene.work}/store`, '--identity', 'key.txt'];
+const fetchedOnFirstNode = () => join(scene.folder('n1'), 'state/fetched');
+const databaseBytesOn = (node: string) => statSync(join(scene.flagOf(node, 'data-dir') ?? '', 'member/snap/db')).size;
+const put = (key: string, value: string) =>
+  callEtcd(scene.cluster.member('n1'), 'kv/put', { key: btoa(key), value: btoa(value) });
 
-describe.each(['3.5', '3.4'] as const)('etcd %s', (version) => {
-  let scene: Scene;
-  let saved: ReturnType<typeof readAll>;
-  const readAll = (node: string) =>
-    JSON.parse(scene.etcdctl(node, 'get', '', '--prefix', '-w', 'json')) as {
-      header: { revision: number };
-      kvs: object[];
-    };
-  const restoreWithTemp = (folder: string, ...flags: string[]) =>
-    runPlugin([...restore, ...flags], {
-      environment: { ...scene.cluster.environment, TMPDIR: join(scene.work, folder) },
-      cwd: scene.work,
-    });
+/** Every key with its value, revisions and version. */
+async function recordsOn(node: string): Promise<unknown> {
+  const everything = { key: btoa('\0'), range_end: btoa('\0') };
+  return (await callEtcd<{ kvs: unknown }>(scene.cluster.member(node), 'kv/range', everything)).kvs;
+}
 
-  beforeAll(async () => {
-    scene = await Scene.open({ version });
-    const [, lease] = scene.etcdctl('n1', 'lease', 'grant', '3600').split(' ');
-    const writes = `put /a 1,put /a 2 --lease=${lease},put /b 1,del /b,put /b 2,put /c 1,del /c,put /d old,del /d`;
-    for (const write of writes.split(',')) scene.etcdctl('n1', ...write.split(' '));
-    saved = readAll('n1');
-    expectCode(await scene.plugin('snapshot', 'save', 'saved.db'), 0);
-    // Like a member's own file, this one has no checksum, and unused space at its end.
-    writeFileSync(join(scene.work, 'member.db'), readFileSync(join(scene.work, 'saved.db')).subarray(0, -32));
-    truncateSync(join(scene.work, 'member.db'), fileBytes);
-    mkdirSync(join(scene.work, 'temp'));
-  });
-  afterAll(() => scene.close());
-  beforeEach(() => void scene.etcdctl('n1', 'put', '/later', 'x'));
-
-  function expectRestored(ran: Ran): void {
-    expectCode(ran, 0);
-    for (const node of scene.names) expect(readAll(node).kvs).toEqual(saved.kvs);
+async function expectCompactData(): Promise<void> {
+  for (const node of scene.names) {
+    expect(await recordsOn(node)).toEqual(savedRecords);
+    expect(databaseBytesOn(node)).toBeLessThan(32 * mebibyte);
   }
-  const readOldRevision = () => scene.etcdctl('n2', 'get', '/d', `--rev=${saved.header.revision - 1}`);
+}
 
-  test('the nodes get only the live keys, with their revisions, versions and leases', async () => {
-    const ran = await restoreWithTemp('temp');
-    expectRestored(ran);
-    expect(ran.stdout + ran.stderr).toMatch(/each node gets [\d.]+ k/i);
-    expect(statSync(join(scene.folder('n2'), 'data/member/snap/db')).size).toBeLessThan(fileBytes / 2);
-    expect(readOldRevision).toThrow('Command failed');
-    expect(readdirSync(join(scene.work, 'temp')).filter((name) => name.startsWith('kubectl-etcd-'))).toEqual([]);
-  });
+beforeAll(async () => {
+  scene = await Scene.open();
+  await put('/deleted', 'x');
+  // Enough live data for the nodes to share one build.
+  for (let write = 0; write < 66; write++) await put(`/key/${write % 9}`, String(write).padEnd(mebibyte, '.'));
+  scene.etcdctl('n1', 'del', '/deleted');
+  savedRecords = await recordsOn('n1');
+  const identity = await generateIdentity();
+  writeFileSync(join(scene.work, 'key.txt'), identity, { mode: 0o600 });
+  mkdirSync(join(scene.work, 'store'));
+  const recipient = await identityToRecipient(identity);
+  expectCode(await scene.plugin('snapshot', 'save', `node://${scene.work}/store`, '--encrypt-to', recipient), 0);
+  scene.etcdctl('n1', 'snapshot', 'save', join(scene.work, 'history.db'));
+});
+afterAll(() => scene.close());
+beforeEach(() => put('/later', 'x'));
 
-  testAll('keeps the history if the revision is not bumped', async () => {
-    expectRestored(await restoreWithTemp('temp', '--bump-revision', '0'));
-    expect(readOldRevision()).toContain('old');
-  });
+test('a node compacts the backup that it has fetched, and the others check it by GMAC', async () => {
+  // With no temporary directory, the plugin would fail if it fetched the backup itself.
+  const environment = { ...scene.cluster.environment, TMPDIR: join(scene.work, 'none') };
+  expectCode(await runPlugin([...fromStore(), ...consent], { environment, cwd: scene.work }), 0);
+  await expectCompactData();
+  const [id = ''] = scene.operationsOn('n1');
+  const plan = readFileSync(join(scene.folder('n1'), 'state/operations', id, 'plan.json'), 'utf8');
+  expect(plan.match(/"gmac"/g)).toHaveLength(3);
+});
 
-  testAll('uploads the whole file if the copy cannot be written', async () => {
-    const ran = await restoreWithTemp('missing');
-    expectRestored(ran);
-    expect(ran.stderr).toContain('The nodes get the whole snapshot');
-  });
+testAll('this machine compacts a file', async () => {
+  expectCode(await scene.plugin('restore', 'history.db', ...consent), 0);
+  await expectCompactData();
+});
 
-  testAll("uploads the whole file if the copy would use up the disk's reserve", async () => {
-    const folder = join(scene.work, 'small');
-    mkdirSync(folder);
-    execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=500m', 'tmpfs', folder]);
-    try {
-      const ran = await restoreWithTemp('small');
-      expectRestored(ran);
-      expect(ran.stderr).toContain(`${folder} is low on space`);
-    } finally {
-      execFileSync('umount', [folder]);
-    }
+testAll('this machine makes the same copy if the node loses its own while the user reads the plan', async () => {
+  const meanwhile = () => {
+    const [id = ''] = readdirSync(fetchedOnFirstNode());
+    expect(readdirSync(join(fetchedOnFirstNode(), id))).toEqual(['compact.db']);
+    rmSync(join(fetchedOnFirstNode(), id, 'compact.db'));
+    return Promise.resolve();
+  };
+  const { code, screen } = await runAtTerminal(fromStore(), {
+    environment: scene.cluster.environment,
+    cwd: scene.work,
+    types: [{ when: /Type the name of the cluster/, type: 'local\n', meanwhile }],
   });
+  expect({ code, screen }).toEqual({ code: 0, screen: expect.stringContaining('no longer has it') as unknown });
+  await expectCompactData();
+});
 
-  testAll('rolls back after the plugin is killed during the upload, and can then be repeated', async () => {
-    const before = readAll('n1').kvs;
-    expectCode(await scene.plugin('operation', 'rollback', await scene.killPluginAt('stage.n1.receive', restore)), 0);
-    for (const node of scene.names) expect(readAll(node).kvs).toEqual(before);
-    expectRestored(await restoreWithTemp('temp'));
-  });
-
-  testAll('resumes after the plugin is killed', async () => {
-    expectRestored(await scene.plugin('operation', 'resume', await scene.killPluginAt('prepare.n2.build', restore)));
-  });
+testAll('restores the whole file if there is no room for a copy', async () => {
+  const environment = { TMPDIR: join(scene.work, 'none') };
+  const ran = expectCode(await scene.during(['restore', 'history.db', ...consent], () => undefined, environment), 0);
+  expect(ran.stderr).toContain('The nodes get the whole snapshot');
+  for (const node of scene.names) expect(await recordsOn(node)).toEqual(savedRecords);
 });

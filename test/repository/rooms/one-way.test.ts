@@ -25,6 +25,7 @@ const ownRenamesAndSyncs = {
   'agent/operation/steps/exchange-certificates.ts': 'renames several files back to back',
   'agent/operation/steps/exchange.ts': 'probes whether a rename works',
   'agent/operation/steps/move-data.ts': 'renames several files back to back',
+  'core/backup/compact.ts': 'writes a scratch file',
   'core/etcd/database-copy.ts': 'flushes a scratch file',
   'core/files/durable.ts': 'is the implementation',
   'core/files/rename-without-overwrite.ts': 'is part of the implementation',
