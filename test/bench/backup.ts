@@ -2,7 +2,7 @@
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { startPlaces, type BackupPlace } from './backup-places.ts';
-import { inTurns, pluginOf, rounds, roundsText } from './bench.ts';
+import { inTurns, pluginOf, roundsText } from './bench.ts';
 import { comparisonTable, each, gigabytes, highest } from './figures.ts';
 import type { LocalBench } from './local-bench.ts';
 import type { Table } from './results.ts';
@@ -18,16 +18,15 @@ export async function measureBackup(bench: LocalBench): Promise<Table> {
     const { name, upload, environment } = place;
     const seal = upload === undefined ? ['--compress', 'none'] : ['--encrypt-to', recipient];
     await pluginOf(bench, { ...cluster.environment, ...environment })(['store', 'add', name, ...place.flags, ...seal]);
-    const { ours, theirs } = await inTurns(bench, rounds.seconds, {
+    const { ours, theirs } = await inTurns(bench, {
       ours: () => measure(['snapshot', 'save', name]).finally(place.empty),
       theirs: () => byScript(bench, place).finally(place.empty),
     });
-    const aim = upload === undefined ? 1.3 : 0.5;
-    comparisons.push({ work: place.title, ours: each(ours, 'seconds'), theirs: each(theirs, 'seconds'), aim });
+    comparisons.push({ work: place.title, ours: each(ours, 'seconds'), theirs: each(theirs, 'seconds') });
     agentBytes.push(...each(ours, 'agentBytes'));
   }
   return comparisonTable(
-    `Back up ${gigabytes(bench.databaseBytes)} to a store (one etcd, ${roundsText(bench, rounds.seconds)})`,
+    `Back up ${gigabytes(bench.databaseBytes)} to a store (one etcd, ${roundsText(bench)})`,
     comparisons,
     [
       'The other way is `etcdctl snapshot save`, and for the servers then `zstd | age` and `rclone` or `scp`. It verifies nothing.',

@@ -9,51 +9,37 @@ export interface Bench {
   readonly directory: string;
   readonly kubectl: string;
   readonly databaseBytes: number;
-  /** Use small sizes and one round, to try the benchmark itself. */
+  /** Use small sizes and short waits, to try the benchmark itself. */
   readonly isSmall: boolean;
-  /** Run the slow comparisons fewer times. */
-  readonly isQuick: boolean;
+  /** How often each comparison is repeated. */
+  readonly rounds: number;
   readonly say: (line: string) => void;
   /** Checked between rounds and while filling, so that an operation is never cut short. */
   readonly signal: AbortSignal;
 }
 
-/** How many rounds to run, by how long one takes. */
-export const rounds = { instant: 10, seconds: 5, minutes: 3 } as const;
-
-function roundsIn({ isSmall, isQuick }: Bench, count: number): number {
-  if (isSmall) return 1;
-  return isQuick && count < rounds.instant ? Math.floor(count / 2) : count;
-}
-
-export function roundsText(bench: Bench, count: number): string {
-  return formatCount(roundsIn(bench, count), 'round');
-}
+export const roundsText = ({ rounds }: Bench): string => formatCount(rounds, 'round');
 
 /** Runs `kubectl etcd`. @throws {Error} with the command's output if the exit code is not in `exits` (default 0). */
 export type Plugin = (argv: readonly string[], exits?: readonly number[]) => Promise<TimedRun>;
 
 /** The built plugin behind kubectl, with the benchmark's directory as its home. */
-export function pluginOf(
-  { kubectl, directory, program = pluginProgram }: Bench & { readonly program?: string },
-  more: NodeJS.ProcessEnv,
-  through: readonly string[] = [],
-): Plugin {
-  const PATH = [dirname(program), more['PATH'] ?? process.env['PATH']].join(delimiter);
+export function pluginOf({ kubectl, directory }: Bench, more: NodeJS.ProcessEnv): Plugin {
+  const PATH = [dirname(pluginProgram), more['PATH'] ?? process.env['PATH']].join(delimiter);
   const env = { ...process.env, ...more, HOME: directory, XDG_CACHE_HOME: join(directory, 'cache'), PATH };
-  return (argv, exits = [0]) => runTimed([...through, kubectl, 'etcd', ...argv], { env, cwd: directory, exits });
+  return (argv, exits = [0]) => runTimed([kubectl, 'etcd', ...argv], { env, cwd: directory, exits });
 }
 
 type Works = Readonly<Record<string, (round: number) => Promise<unknown>>>;
 type Results<Given extends Works> = { [Name in keyof Given]: Awaited<ReturnType<Given[Name]>>[] };
 
 /** Alternates the works, so that a change in the machine's speed affects all of them equally. */
-export async function inTurns<Given extends Works>(bench: Bench, count: number, works: Given): Promise<Results<Given>> {
+export async function inTurns<Given extends Works>(bench: Bench, works: Given): Promise<Results<Given>> {
   const results = new Map(Object.keys(works).map((name): [string, unknown[]] => [name, []]));
-  for (let round = 1; round <= roundsIn(bench, count); round += 1) {
+  for (let round = 1; round <= bench.rounds; round += 1) {
     for (const [name, work] of Object.entries(works)) {
       bench.signal.throwIfAborted();
-      if (count < rounds.instant) bench.say(`${name}, round ${round}`);
+      bench.say(`${name}, round ${round}`);
       results.get(name)?.push(await work(round));
     }
   }

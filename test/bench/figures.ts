@@ -7,22 +7,26 @@ export interface Comparison {
   readonly ours: readonly number[];
   /** Empty if the standard tools can't do this. */
   readonly theirs: readonly number[];
-  /** The highest ratio that we aim for. */
-  readonly aim?: number;
 }
 
 export function comparisonTable(title: string, comparisons: readonly Comparison[], notes: readonly string[]): Table {
-  const rows = comparisons.map(({ work, ours, theirs, aim }) => {
-    if (theirs.length === 0) return [work, spread(ours), '', '', ''];
-    const ratio = (median(ours) / median(theirs)).toFixed(2);
-    const verdict = aim === undefined ? '' : `${aim}, ${Number(ratio) <= aim ? 'met' : 'missed'}`;
-    return [work, spread(ours), spread(theirs), Number(ratio) > 1 ? `**${ratio}**` : ratio, verdict];
-  });
-  return { title, columns: ['work', '`kubectl etcd`', 'the other way', 'ratio', 'aim'], rows, notes };
+  const rows = comparisons.map(({ work, ours, theirs }) =>
+    theirs.length === 0 ? [work, spread(ours), '', ''] : [work, spread(ours), spread(theirs), ratioOf(ours, theirs)],
+  );
+  return { title, columns: ['work', '`kubectl etcd`', 'the other way', 'ratio'], rows, notes };
+}
+
+/** The ratio of the medians, followed by the lowest and the highest ratio that any two rounds give. */
+function ratioOf(ours: readonly number[], theirs: readonly number[]): string {
+  const ratio = (median(ours) / median(theirs)).toFixed(2);
+  const marked = Number(ratio) > 1 ? `**${ratio}**` : ratio;
+  const best = Math.min(...ours) / Math.max(...theirs);
+  const worst = Math.max(...ours) / Math.min(...theirs);
+  return ours.length === 1 ? marked : `${marked} (${best.toFixed(2)} to ${worst.toFixed(2)})`;
 }
 
 /** Formats seconds as `MEDIAN s (LOWEST to HIGHEST)`. */
-export function spread(values: readonly number[]): string {
+function spread(values: readonly number[]): string {
   const middle = median(values);
   const [lowest, highest] = [Math.min(...values), Math.max(...values)].map((value) => value.toFixed(digitsOf(middle)));
   return values.length === 1 ? seconds(middle) : `${seconds(middle)} (${lowest} to ${highest})`;

@@ -1,13 +1,13 @@
 /**
- * Fills etcd to a given database size through its API, and empties it again. The data is either incompressible random
- * bytes or the history of a busy Kubernetes cluster. The same seed gives the same data.
+ * Fills etcd to a given database size through its API. The data is incompressible random bytes, the history of a busy
+ * Kubernetes cluster, or the objects of a large one. The same seed gives the same data.
  */
 import type { ClientHttp2Session } from 'node:http2';
 import { buffer } from 'node:stream/consumers';
 import { beginCall, openSession, waitForCallStatus } from '../../core/grpc/session.ts';
 import type { GrpcTarget } from '../../core/grpc/session.ts';
 import { readFields } from '../../core/encoding/protobuf.ts';
-import { kubernetesHistory } from './kubernetes-history.ts';
+import { kubernetesHistory, largeCluster } from './kubernetes-history.ts';
 import type { Write } from './kubernetes-writes.ts';
 import { ProtobufWriter } from './protobuf-writer.ts';
 import { SeededRandom } from './seeded-random.ts';
@@ -38,8 +38,39 @@ const randomValueBytes = 64 * 1024;
 
 /** @returns the database size that the member reports. */
 export async function fillEtcd(options: FillOptions): Promise<number> {
+  return await growTo(options, writesOf(options));
+}
+
+type Growth = Omit<FillOptions, 'filling' | 'seed'>;
+
+/**
+ * Writes the objects of a large cluster until their keys and values are half of `databaseBytes`. Then rewrites the pods
+ * until the file has that size, so the other half is history and unused space.
+ * @returns a function that grows a compacted database to the same size again, without changing the live data.
+ */
+export async function fillHalfLive(options: Growth): Promise<() => Promise<number>> {
+  const pods: Write[] = [];
+  function* objects(): Generator<Write, undefined> {
+    let liveBytes = 0;
+    for (const write of largeCluster(Infinity, keyPrefix)) {
+      if (liveBytes >= options.databaseBytes / 2 || options.signal?.aborted === true) return;
+      liveBytes += write.key.length + write.value.length;
+      if (write.key.startsWith(`${keyPrefix}/pods/`)) pods.push(write);
+      yield write;
+    }
+  }
+  function* updates(): Generator<Write, never> {
+    for (;;) yield* pods;
+  }
+  await writeAll(options.etcd, objects());
+  const grow = () => growTo(options, updates());
+  await grow();
+  return grow;
+}
+
+async function growTo(options: Growth, writes: Iterator<Write, never>): Promise<number> {
   using etcd = new RawEtcd(options.etcd);
-  const transactions = new Transactions(writesOf(options));
+  const transactions = new Transactions(writes);
   let sinceLook = lookEveryBytes;
   const running = new Set<Promise<void>>();
   for (;;) {
@@ -72,10 +103,13 @@ export async function writeAll(target: GrpcTarget, writes: Iterator<Write, undef
   await Promise.all(Array.from({ length: requestsInFlight }, send));
 }
 
-/** Deletes the filler keys and compacts, so that a defragmentation can shrink the file. */
-export async function emptyEtcd(target: GrpcTarget): Promise<void> {
+/** Discards all history, and waits until the member has finished this and any earlier compaction. */
+export async function compactEtcd(target: GrpcTarget): Promise<void> {
   using etcd = new RawEtcd(target);
-  await etcd.deleteAndCompact(keyPrefix, `${keyPrefix.slice(0, -1)}i`);
+  // etcd refuses to compact the same revision twice, so make a new one.
+  const key = `${keyPrefix}/compaction`;
+  await etcd.call('KV/Put', new ProtobufWriter().text(1, key).take());
+  await etcd.deleteAndCompact(key);
 }
 
 function* writesOf({ filling, seed = 'kubectl-etcd' }: FillOptions): Generator<Write, never> {
@@ -139,12 +173,10 @@ export class RawEtcd implements Disposable {
     return reply.subarray(envelopeBytes);
   }
 
-  /** Deletes a key, or the keys from there to `end`, and then all history. */
-  async deleteAndCompact(key: string, end = ''): Promise<void> {
-    // DeleteRangeRequest: key 1, range_end 2.
-    const revision = revisionOf(
-      await this.call('KV/DeleteRange', new ProtobufWriter().text(1, key).text(2, end).take()),
-    );
+  /** Deletes a key, and then all history. */
+  async deleteAndCompact(key: string): Promise<void> {
+    // DeleteRangeRequest: key 1.
+    const revision = revisionOf(await this.call('KV/DeleteRange', new ProtobufWriter().text(1, key).take()));
     // CompactionRequest: revision 1, physical 2.
     await this.call('KV/Compact', new ProtobufWriter().number(1, revision).number(2, 1).take());
   }

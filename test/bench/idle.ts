@@ -27,8 +27,8 @@ export async function measureIdle({ lab, isSmall, signal }: LabBench): Promise<T
     }),
   );
   return {
-    title: `An idle node (lab, ${lastingSeconds} s)`,
-    columns: ['node', 'agent', 'pod', 'together (aim: 90 MB)', 'of that, anonymous', 'of one core (aim: 0.5 %)'],
+    title: `An idle node (lab, one round of ${lastingSeconds} s)`,
+    columns: ['node', 'agent', 'pod', 'together', 'of that, anonymous', 'of one core'],
     rows,
     notes: [
       "Memory is the resident size at the end, without the pod's pause process. What isn't anonymous is program code, which the kernel may reclaim.",

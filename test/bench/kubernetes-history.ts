@@ -47,10 +47,10 @@ export function* kubernetesHistory(options: {
 }
 
 /** The objects of a large cluster, each written once. A tenant has 80 keys, and every fifth also a large Helm release. */
-export function* largeCluster(tenants: number): Generator<Write, undefined> {
+export function* largeCluster(tenants: number, prefix = '/registry'): Generator<Write, undefined> {
   const cluster = new BusyCluster(new SeededRandom('large'));
   for (let index = 0; index < tenants; index += 1) {
-    for (const { key, value } of cluster.tenant(index)) yield { key: `/registry${key}`, value };
+    for (const { key, value } of cluster.tenant(index)) yield { key: `${prefix}${key}`, value };
   }
 }
 

@@ -2,15 +2,10 @@
 import { readFile } from 'node:fs/promises';
 import type { Lab } from '../lab/cluster.ts';
 import { processesIn } from '../lab/cgroups.ts';
-import { etcdctlOnNode } from '../lab/health.ts';
 import type { GrpcTarget } from '../../core/grpc/session.ts';
 
-/** Path on the node where etcdctl saves the snapshot. */
-export const onNode = '/var/lib/kubectl-etcd-bench.db';
 /** etcdctl flag that selects the node's own member. */
 export const ownMember = '--endpoints=https://127.0.0.1:2379';
-/** Command line to run on a node. */
-export const etcdctlSave = [...etcdctlOnNode, ownMember, 'snapshot', 'save', onNode];
 
 /** Returns the first node's member, with the client certificate that the API server uses. */
 export async function labEtcd(lab: Lab): Promise<GrpcTarget> {

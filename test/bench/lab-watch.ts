@@ -28,18 +28,17 @@ export class LabWatch implements AsyncDisposable {
 
   /**
    * Waits until every API server is ready again after all had stopped.
-   * @returns when the first and the last became ready.
+   * @returns when the first became ready.
    * @throws {Failure} `timed-out`
    */
-  async untilReadyAgain(goneAtMs: number): Promise<{ readonly firstMs: number; readonly lastMs: number }> {
+  async untilReadyAgain(goneAtMs: number): Promise<number> {
     const look = () => {
       const again = readyAgain(this.#ready, goneAtMs);
       const missing = this.#nodes.map(({ name }) => name).filter((name) => !again.has(name));
       return Promise.resolve(missing.length === 0 ? (true as const) : `${missing.join(', ')} is not`);
     };
     await until('every API server to be ready again', look, { timeoutMs, intervalMs });
-    const times = [...readyAgain(this.#ready, goneAtMs).values()];
-    return { firstMs: Math.min(...times), lastMs: Math.max(...times) };
+    return Math.min(...readyAgain(this.#ready, goneAtMs).values());
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

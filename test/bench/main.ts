@@ -1,29 +1,32 @@
 /** hack/bench: measures the product against the standard tools and writes the results to RESULTS.md. */
-import { execFileSync } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
-import { cpus, tmpdir, totalmem } from 'node:os';
+import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
 import { Failure, messageOf } from '../../core/errors/failure.ts';
+import { checkout } from '../lab/where.ts';
 import type { Bench } from './bench.ts';
+import { currentOrigin, hasSameCode } from './origin.ts';
 import { measureParts, parts } from './parts.ts';
-import { readSections, renderResults, renderTable, type Table } from './results.ts';
+import { renderResults, renderTable, sectionsToKeep } from './results.ts';
+import { runTimed } from './run-timed.ts';
 
-const help = `hack/bench: measures the programs in dist/, and replaces those parts of test/bench/RESULTS.md.
+const help = `hack/bench: builds dist/, measures it, and replaces those parts of test/bench/RESULTS.md.
 
   hack/bench [PART...] [flags]     PARTs (default: all): ${parts.join(', ')}
 
-  --small            small sizes and one round, to try it; RESULTS.md is left alone
-  --quick            one round of what takes minutes, and two of what takes seconds
+  --rounds N         how often to repeat each comparison (default 3); idle, large and scale run once
+  --no-write         only print the results
+  --small            small sizes and one round, to try the benchmark itself; implies --no-write
   --megabytes N      the size of the databases (default 1000, or 100 with --small)
   --out FILE         write there instead of test/bench/RESULTS.md
-  --directory DIR    where databases go; scale needs 40 GB, choose 20 GB (default ${tmpdir()})
+  --directory DIR    where databases go; scale needs 40 GB (default ${tmpdir()})
   --kubectl PATH     the kubectl for the parts without the lab (default: the one on PATH)
 
-rescue, rescue-remote, recover, uploads and first replace any running lab with new ones of its shape, and leave none.
-everyday, idle, save, rejoin, restore, remote and rebuild use the running lab, which should be fresh, or start one.
-rebuild wipes its nodes and leaves a cluster that was rebuilt from a backup. Run the other parts with the lab down.
+The page names one commit and machine. If the product's code or the machine has changed since, its other parts are dropped.
+rescue, recover, restore, everyday and idle replace any running lab with new ones, and leave none. Run the other parts with the lab down.
+To save time, name rescue and recover in one call, which share the script's rounds. Likewise, restore, everyday and idle share a lab.
 Let nothing else run meanwhile. Ctrl-C finishes the current round and cleans up; a second one exits at once.
 `;
 
@@ -32,9 +35,10 @@ const { values: flags, positionals } = parseArgs({
   options: {
     help: { type: 'boolean', short: 'h' },
     small: { type: 'boolean', default: false },
-    quick: { type: 'boolean', default: false },
+    rounds: { type: 'string' },
+    'no-write': { type: 'boolean', default: false },
     megabytes: { type: 'string' },
-    out: { type: 'string' },
+    out: { type: 'string', default: join(import.meta.dirname, 'RESULTS.md') },
     directory: { type: 'string', default: tmpdir() },
     kubectl: { type: 'string', default: 'kubectl' },
   },
@@ -52,6 +56,7 @@ const interrupt = () => {
 for (const name of interrupts) process.on(name, interrupt);
 
 const megabytes = Number(flags.megabytes ?? (flags.small ? 100 : 1000));
+const rounds = Number(flags.rounds ?? (flags.small ? 1 : 3));
 const unknown = positionals.find((name) => !parts.includes(name));
 if (flags.help === true) process.stdout.write(help);
 else if (unknown !== undefined) {
@@ -59,6 +64,9 @@ else if (unknown !== undefined) {
   process.exitCode = 2;
 } else if (!(megabytes > 0)) {
   process.stderr.write('--megabytes must be a positive number\n');
+  process.exitCode = 2;
+} else if (!Number.isInteger(rounds) || rounds < 1) {
+  process.stderr.write('--rounds must be a positive whole number\n');
   process.exitCode = 2;
 } else {
   await run(positionals.length === 0 ? parts : positionals).catch((error: unknown) => {
@@ -69,42 +77,44 @@ else if (unknown !== undefined) {
 }
 
 async function run(wanted: readonly string[]): Promise<void> {
-  const measured = circumstances();
+  const write = flags['no-write'] || flags.small ? undefined : await openPage(flags.out);
+  // The page names a commit, so dist/ must not be left over from another one.
+  say('building');
+  await runTimed([process.execPath, 'build.ts'], { cwd: checkout });
   // Keep the name short: the directory holds Unix sockets, whose paths are limited in length.
   const parent = await mkdtemp(join(flags.directory, 'keb-'));
   const open = async (): Promise<Bench & AsyncDisposable> => {
     const directory = join(parent, 'b');
     await mkdir(directory);
-    const sizes = { isSmall: flags.small, isQuick: flags.quick, databaseBytes: megabytes * 1e6 };
+    const sizes = { isSmall: flags.small, rounds, databaseBytes: megabytes * 1e6 };
     const remove = () => rm(directory, { recursive: true });
     return { directory, kubectl: flags.kubectl, ...sizes, say, signal: stop.signal, [Symbol.asyncDispose]: remove };
   };
   try {
     // Save each part as soon as it is measured, so that an interrupt doesn't lose an hour of results.
-    await measureParts(wanted, open, (part, table) => keep(part, table, measured));
+    await measureParts(wanted, open, async (part, table) => {
+      const text = renderTable(table);
+      process.stdout.write(`${text}\n`);
+      await write?.(part, text);
+    });
   } finally {
     await rm(parent, { recursive: true, force: true });
   }
 }
 
-/** Prints a part's results and updates its section of the page. */
-async function keep(measuredPart: string, table: Table, measured: string): Promise<void> {
-  const text = renderTable(table);
-  process.stdout.write(`${text}\n`);
-  const out = flags.out ?? (flags.small ? undefined : join(import.meta.dirname, 'RESULTS.md'));
-  if (out === undefined) return;
-  const sections = readSections(existsSync(out) ? await readFile(out, 'utf8') : '').set(measuredPart, {
-    measured,
-    text,
-  });
-  const inOrder = [...sections].sort(([one], [other]) => parts.indexOf(one) - parts.indexOf(other));
-  await writeFile(out, renderResults(new Map(inOrder)));
-}
-
-function circumstances(): string {
-  const git = (...argv: string[]) => execFileSync('git', argv, { cwd: import.meta.dirname, encoding: 'utf8' }).trim();
-  const isChanged = git('status', '--porcelain', '--', ':/', ':(top,exclude)*.md') !== '';
-  const commit = `commit ${git('rev-parse', '--short=8', 'HEAD')}${isChanged ? ' with changes' : ''}`;
-  const machine = `${cpus().length} cores (${cpus()[0]?.model.trim() ?? ''}) and ${Math.round(totalmem() / 1024 ** 3)} GiB`;
-  return `${commit}, ${new Date().toISOString().slice(0, 10)}, with ${machine}`;
+/**
+ * Returns a function that replaces a part's section. Refuses or warns now, before any time is spent on measuring.
+ * @throws {Error} if the product has uncommitted changes.
+ */
+async function openPage(path: string): Promise<(part: string, text: string) => Promise<void>> {
+  const origin = currentOrigin();
+  const page = existsSync(path) ? await readFile(path, 'utf8') : '';
+  const sections = sectionsToKeep(page, origin.machine, hasSameCode);
+  if (page !== '' && sections.size === 0) {
+    say(`${path} was measured on other code or another machine: the first result will replace all of its parts`);
+  }
+  return async (part, text) => {
+    const inOrder = [...sections.set(part, text)].sort(([one], [other]) => parts.indexOf(one) - parts.indexOf(other));
+    await writeFile(path, renderResults(origin, new Map(inOrder)));
+  };
 }

@@ -23,9 +23,7 @@ afterEach(() => rmSync(folder, { recursive: true, force: true }));
 
 /** Runs a command in the test directory, leaving out the part that waits for etcd. */
 function typed(what: string): void {
-  const here = what
-    .replaceAll('/etc/kubernetes/manifests', folder)
-    .replaceAll('/root/etcd.yaml.bench', `${folder}/etcd.yaml`);
+  const here = what.replaceAll('/etc/kubernetes/manifests', folder);
   execFileSync('sh', ['-c', here.replace(/ && until [^]*$/, '')]);
 }
 const manifest = () => readFileSync(join(folder, 'etcd.yaml'), 'utf8');
@@ -36,12 +34,4 @@ test('adds --force-new-cluster right after the program name, removes it again, a
   expect(readdirSync(folder)).toEqual(['etcd.yaml']);
   typed(line.flagOut);
   expect(manifest()).toBe(kubeadms);
-});
-
-test('gives a joining member the full member list and adds the cluster state flag only once', () => {
-  const all = 'cp1=https://10.99.0.11:2380,cp2=https://10.99.0.12:2380';
-  typed(line.tellJoining(all));
-  typed(line.tellJoining(all));
-  expect(manifest()).toContain(`    - --initial-cluster=${all}\n`);
-  expect(manifest().match(/--initial-cluster-state=existing/g)).toHaveLength(1);
 });

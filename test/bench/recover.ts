@@ -2,7 +2,7 @@
 import type { Lab } from '../lab/cluster.ts';
 import { until } from '../lab/command.ts';
 import { apiServerAilment } from '../lab/health.ts';
-import { inTurns, rounds, roundsText, type Bench } from './bench.ts';
+import { inTurns, roundsText, type Bench } from './bench.ts';
 import { comparisonTable } from './figures.ts';
 import { confirmed, installAgents, onFreshLab, typed, timeoutMs, type LabBench } from './lab-bench.ts';
 import { LabWatch } from './lab-watch.ts';
@@ -13,17 +13,22 @@ import type { TimedRun } from './run-timed.ts';
 const survivor = 'cp1';
 export const lost = ['cp2', 'cp3'];
 
+export const scriptNote =
+  "The other way is a script that puts `--force-new-cluster` into etcd's manifest and takes it out again. That restarts etcd twice, " +
+  'and the API server counts only after the second restart. The script runs on the survivor, diagnoses nothing and saves no snapshot.';
+
 export async function measureRecover(bench: Bench): Promise<Table> {
-  const runs = await inTurns(bench, rounds.minutes, {
+  const runs = await inTurns(bench, {
     ours: () => onFreshLab(bench, byProduct),
     theirs: (round) => scriptSeconds(bench, round),
   });
   return comparisonTable(
-    `Recover from one survivor of three (lab, a small database, ${roundsText(bench, rounds.minutes)})`,
-    [{ work: 'from the command to a serving API server', ...runs, aim: 0.8 }],
+    `Recover from one survivor of three (lab, a small database, ${roundsText(bench)})`,
+    [{ work: 'from the command to a serving API server', ...runs }],
     [
-      "The other way is a script that puts `--force-new-cluster` into etcd's manifest and takes it out again.",
+      scriptNote,
       'Each round has a new lab. In ours, the agents were installed before the outage.',
+      'If the rescue is measured in the same run, both tables use its rounds of the script.',
     ],
   );
 }
@@ -37,7 +42,7 @@ async function byProduct(bench: LabBench): Promise<number> {
 
 const scriptRounds = new Map<number, number>();
 
-/** The script's time in this round. Several parts compare with it, and only the first one runs it. */
+/** The script's time in this round. Two parts compare with it, and only the first one runs it. */
 export async function scriptSeconds(bench: Bench, round: number): Promise<number> {
   const seconds = scriptRounds.get(round) ?? (await onFreshLab(bench, byScript));
   scriptRounds.set(round, seconds);
@@ -52,7 +57,7 @@ async function byScript(bench: LabBench): Promise<number> {
   await typed(lab, survivor, line.flagOut);
   // An earlier answer doesn't count, because removing the flag restarts etcd.
   await using watch = new LabWatch(lab.nodes.slice(0, 1));
-  return ((await watch.untilReadyAgain(begunMs)).firstMs - begunMs) / 1000;
+  return ((await watch.untilReadyAgain(begunMs)) - begunMs) / 1000;
 }
 
 /** Runs a command, and adds the seconds from its start until the survivor's API server is ready. */
@@ -60,7 +65,7 @@ export async function untilServing(lab: Lab, command: () => Promise<TimedRun>) {
   const begunMs = Date.now();
   await using watch = new LabWatch(lab.nodes.slice(0, 1));
   const run = await command();
-  return { ...run, servingSeconds: ((await watch.untilReadyAgain(begunMs)).firstMs - begunMs) / 1000 };
+  return { ...run, servingSeconds: ((await watch.untilReadyAgain(begunMs)) - begunMs) / 1000 };
 }
 
 /** Powers off two machines, and waits until the survivor's API server notices. */

@@ -1,86 +1,148 @@
-/** Compares `kubectl etcd restore` with the manual procedure, both from a file on this machine. */
+/** Compares `restore latest` from an encrypted bucket with a script that downloads and restores on every node. */
+import { rm } from 'node:fs/promises';
+import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { exitCode } from '../../core/errors/failure.ts';
 import { openFile } from '../../core/files/source.ts';
 import { measureLiveDataSize } from '../../core/keyspace/usage.ts';
+import { environmentFor, startMinio, type MinioServer } from '../integration/stores/minio-server.ts';
 import { run } from '../lab/command.ts';
-import { inTurns, rounds, roundsText } from './bench.ts';
+import { installPackages } from '../lab/packages.ts';
+import { bridge } from '../lab/where.ts';
+import { inTurns, pluginOf, roundsText } from './bench.ts';
 import { BusyCores } from './busy-cores.ts';
-import { comparisonTable, each, gigabytes, highest, median, seconds } from './figures.ts';
-import { filledSnapshot } from './filled-lab.ts';
+import { comparisonTable, each, gigabytes, highest, median, megabytes, seconds } from './figures.ts';
+import { compactEtcd, fillHalfLive, keyPrefix } from './fill.ts';
 import { confirmed, timeoutMs, type LabBench } from './lab-bench.ts';
-import { agentOf } from './lab-parts.ts';
+import { agentOf, labEtcd } from './lab-parts.ts';
 import { LabWatch } from './lab-watch.ts';
 import { usedDuring } from './peak-memory.ts';
 import { phaseIn, phasesIn } from './phases.ts';
 import type { Table } from './results.ts';
+import { runTimed } from './run-timed.ts';
 import { cleanNodes, runbookRound, type Stopped } from './runbook.ts';
 
-/** Controllers and schedulers are still busy when the API servers become ready, and would slow the next round. */
+/** Controllers, schedulers and the other members' compaction may still be busy, and would slow the next round. */
 const settleMs = 10_000;
+const [store, keyFile] = ['offsite', 'offsite.key'];
 
-/** The lab must be filled. */
+/** Fills the lab's etcd, and leaves it filled. The agents must be installed. */
 export async function measureRestore(bench: LabBench): Promise<Table> {
-  const { ours, script } = await inTurns(bench, rounds.minutes, {
-    ours: () => timed(bench, () => byProduct(bench, [filledSnapshot(bench)])),
-    script: () =>
-      timed(bench, () =>
-        runbookRound(bench, ({ name }, path) =>
-          bench.shell(`ssh root@ssh-${name} 'cat > ${path}' < ${filledSnapshot(bench)}`),
-        ),
-      ),
+  const { lab, plugin, databaseBytes, say, signal } = bench;
+  await installPackages(['zstd', 'age', 'rclone']);
+  await using cleanup = new AsyncDisposableStack();
+  const minio = cleanup.adopt(await startMinio('/dev/shm', bridge.address), (server) => server.stop());
+  const bucket = await addBucket(bench, minio);
+  say(`filling etcd with ${gigabytes(databaseBytes)}`);
+  const etcd = await labEtcd(lab);
+  const regrow = await fillHalfLive({ etcd, databaseBytes, signal });
+  await lab.untilHealthy({ timeoutMs });
+  await plugin(['snapshot', 'save', store]);
+  const backup = await describeBackup(bench, bucket);
+  say(backup);
+
+  /** A restore may shrink the database, or leave a compaction running. Neither may affect the next round. */
+  const fromSameState = async <Result extends Stopped>(restore: (name: string) => Promise<Result>) => {
+    const clusterBytes = await regrow();
+    await compactEtcd(etcd);
+    await lab.untilHealthy({ timeoutMs });
+    const [name] = await Promise.all([bucket.onlyBackup(), sleep(settleMs)]);
+    return { ...(await timed(bench, () => restore(name))), clusterBytes };
+  };
+  const { script, ours } = await inTurns(bench, {
+    script: async () => {
+      const round = await fromSameState((name) =>
+        runbookRound(bench, ({ root }, path) => bucket.download(name, join(root, path))),
+      );
+      await cleanNodes(lab);
+      return round;
+    },
+    ours: async () => {
+      const round = await fromSameState(() => byProduct(bench));
+      await plugin(['kept', 'delete', '--all', ...confirmed], [exitCode.done, exitCode.degraded]);
+      return round;
+    },
   });
-  const compare = (work: string, field: 'first' | 'last' | 'down') => ({
+
+  const compare = (work: string, field: 'first' | 'down') => ({
     work,
     ours: each(ours, field),
     theirs: each(script, field),
   });
   const middle = (field: 'copying' | 'stopping' | 'starting') => seconds(median(each(script, field)));
-  await using snapshot = await openFile(filledSnapshot(bench));
-  const livePercent = Math.round((100 * (await measureLiveDataSize(snapshot, bench.signal))) / snapshot.sizeBytes);
+  const sizes = each([...script, ...ours], 'clusterBytes');
   return comparisonTable(
-    `Restore ${gigabytes(bench.databaseBytes)} to three nodes (lab, ${roundsText(bench, rounds.minutes)})`,
+    `Restore ${gigabytes(databaseBytes)} from S3 to three nodes, compressed and encrypted (lab, ${roundsText(bench)})`,
+    [compare('from the command to the first API server', 'first'), compare('time without an API server', 'down')],
     [
-      { ...compare('time without an API server', 'down'), aim: 0.22 },
-      { ...compare('from the command to the first API server', 'first'), aim: 0.4 },
-      compare('from the command to the last API server', 'last'),
-    ],
-    [
-      'The other way is a script. On all nodes at once it copies the file over SSH, moves the manifests away, runs `etcdutl` and ' +
-        'moves them back. It checks no pages, shows no losses and takes no safety snapshot. The cluster is running when either starts.',
-      `Live keys and values are ${livePercent} % of the snapshot. We leave out its history and free pages, and the script copies them. ` +
-        'A snapshot that is mostly live is copied whole, and takes us longer.',
-      `Its phases: copy ${middle('copying')}, stop ${middle('stopping')}, restore and start ${middle('starting')}.`,
+      "We run `restore latest`. The other way is a script. For all nodes at once, it runs `rclone cat | age -d | zstd -d` onto the node's disk, " +
+        'moves the manifests away, runs `etcdutl` and moves them back. It checks no pages, shows no losses and takes no safety snapshot.',
+      `${backup}. The rest is history and unused space. The objects are stored under ${keyPrefix}, so the API servers don't load them. ` +
+        'With this much real data, API servers would take longer to start after either way.',
+      'Every round restores this backup from MinIO onto a running cluster that has the same objects, and has just been compacted. ' +
+        `Its database file is ${megabytes(Math.min(...sizes))} to ${highest(sizes)}.`,
+      `The script's phases: download ${middle('copying')}, stop ${middle('stopping')}, restore and start ${middle('starting')}.`,
       ...profileOf(ours),
     ],
   );
 }
 
+/** Creates a bucket and adds it as an encrypted store. @returns the script's access to it, with the standard tools. */
+async function addBucket(bench: LabBench, minio: MinioServer) {
+  const env = { ...bench.environment, ...environmentFor(minio, bench.directory) };
+  const shell = async (line: string) =>
+    (await runTimed(['bash', '-o', 'pipefail', '-ec', line], { env, cwd: bench.directory })).stdout.trim();
+  const recipient = await shell(`rclone mkdir :s3:bench; age-keygen -o ${keyFile}; age-keygen -y ${keyFile}`);
+  const server = ['--endpoint', minio.endpoint, '--region', minio.region, '--credentials-env'];
+  await pluginOf(bench, env)(['store', 'add', store, 's3://bench/b', ...server, '--encrypt-to', recipient]);
+  return {
+    /** @throws {Error} if there are several, because `latest` might then choose another one than the script. */
+    onlyBackup: async () => {
+      const names = await shell("rclone lsf -R --files-only :s3:bench/b --include '*.db.zst.age'");
+      if (!/^\S+$/.test(names)) throw new Error(`the bucket should have exactly one backup, but has: ${names}`);
+      return names;
+    },
+    storedBytes: async (name: string) => Number(await shell(`rclone lsf --format s :s3:bench/b/${name}`)),
+    download: (name: string, path: string) =>
+      shell(`rclone cat :s3:bench/b/${name} | age -d -i ${keyFile} | zstd -d > ${path}`),
+  };
+}
+
+/** Downloads the backup to measure how much of it is live. */
+async function describeBackup({ directory, signal }: LabBench, bucket: Awaited<ReturnType<typeof addBucket>>) {
+  const [name, file] = [await bucket.onlyBackup(), join(directory, 'backup.db')];
+  await bucket.download(name, file);
+  await using snapshot = await openFile(file);
+  const livePercent = Math.round((100 * (await measureLiveDataSize(snapshot, signal))) / snapshot.sizeBytes);
+  await rm(file);
+  const sizes = `${megabytes(snapshot.sizeBytes)}, and ${megabytes(await bucket.storedBytes(name))} in the bucket`;
+  return `The snapshot is ${sizes}. Live keys and values are ${livePercent} % of it`;
+}
+
 /** Where our time and memory went. */
-export function profileOf(ours: readonly Awaited<ReturnType<typeof byProduct>>[]): string[] {
+function profileOf(ours: readonly Awaited<ReturnType<typeof byProduct>>[]): string[] {
   const phases = [...(ours[0]?.phases.keys() ?? [])].map((name) => {
-    const middle = (field: 'took' | 'cores') => median(ours.map((round) => round.phases.get(name)?.[field] ?? NaN));
-    return `${name} ${seconds(middle('took'))} (${middle('cores').toFixed(1)})`;
+    const rounds = ours.flatMap((round) => round.phases.get(name) ?? []);
+    return `${name} ${seconds(median(each(rounds, 'took')))} (${median(each(rounds, 'cores')).toFixed(1)})`;
   });
   const cpu = (field: 'pluginSeconds' | 'agentSeconds' | 'toolSeconds') => seconds(median(each(ours, field)));
   return [
     `Our phases, and how many of the machine's cores were busy: ${phases.join(', ')}.`,
-    `CPU time: plugin ${cpu('pluginSeconds')}, the three agents ${cpu('agentSeconds')}, their \`etcdutl\` ${cpu('toolSeconds')}.`,
-    `Memory: plugin ${highest(each(ours, 'pluginBytes'))}, agent ${highest(each(ours, 'agentBytes'))} (aim: 130 MB).`,
+    `CPU time: plugin ${cpu('pluginSeconds')}, the three agents ${cpu('agentSeconds')}, the programs that they ran ${cpu('toolSeconds')}.`,
+    `Memory: plugin ${highest(each(ours, 'pluginBytes'))}, agent ${highest(each(ours, 'agentBytes'))}.`,
   ];
 }
 
-/** Adds the seconds until the API servers are ready to the result of a restore, and waits for the lab to calm down. */
-export async function timed<Result extends Stopped>(bench: LabBench, restore: () => Promise<Result>) {
-  const { lab, say } = bench;
+/** Adds the seconds until the first API server is ready to the result of a restore, and waits for a healthy lab. */
+async function timed<Result extends Stopped>({ lab, say }: LabBench, restore: () => Promise<Result>) {
   // Flush pending writes, so that they don't count against this round.
   await run(['sync']);
   const begunMs = Date.now();
   await using watch = new LabWatch(lab.nodes);
   const result = await restore();
-  const { firstMs, lastMs } = await watch.untilReadyAgain(result.goneMs);
+  const firstMs = await watch.untilReadyAgain(result.goneMs);
   const took = {
     first: (firstMs - begunMs) / 1000,
-    last: (lastMs - begunMs) / 1000,
     down: (firstMs - result.stopMs) / 1000,
     copying: (result.stopMs - begunMs) / 1000,
     stopping: (result.goneMs - result.stopMs) / 1000,
@@ -88,27 +150,25 @@ export async function timed<Result extends Stopped>(bench: LabBench, restore: ()
   };
   say(`an API server after ${seconds(took.first)}, of which ${seconds(took.down)} without one`);
   await lab.untilHealthy({ timeoutMs });
-  await Promise.all([cleanNodes(lab), bench.plugin(['kept', 'delete', '--all', ...confirmed]), sleep(settleMs)]);
   return { ...result, ...took };
 }
 
-export async function byProduct(bench: LabBench, snapshot: readonly string[]) {
-  const { lab, plugin } = bench;
+async function byProduct({ lab, plugin }: LabBench) {
   using busy = new BusyCores();
   const begunMs = Date.now();
   const { value: ran, ...ofAgents } = await usedDuring(await Promise.all(lab.nodes.map(agentOf)), () =>
-    plugin(['restore', ...snapshot, ...confirmed, '-o', 'json']),
+    plugin(['restore', 'latest', '--store', store, '--identity', keyFile, ...confirmed, '-o', 'json']),
   );
-  const begunAt = (name: string) => phaseIn(ran.stdout, name).begunMs;
-  const phases = [['reading and planning', { begunMs, endedMs: begunAt('stage') }] as const, ...phasesIn(ran.stdout)];
+  const reported = phasesIn(ran.stdout);
+  const planning = { begunMs, endedMs: Math.min(...each([...reported.values()], 'begunMs')) };
   return {
     ...ofAgents,
-    stopMs: begunAt('stop-control-plane'),
-    goneMs: begunAt('stop-etcd'),
+    stopMs: phaseIn(ran.stdout, 'stop-control-plane').begunMs,
+    goneMs: phaseIn(ran.stdout, 'stop-etcd').begunMs,
     pluginSeconds: ran.processorSeconds,
     pluginBytes: ran.peakBytes,
     phases: new Map(
-      phases.map(([name, phase]) => [
+      [['fetching and planning', planning] as const, ...reported].map(([name, phase]) => [
         name,
         { took: (phase.endedMs - phase.begunMs) / 1000, cores: busy.during(phase) },
       ]),

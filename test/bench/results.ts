@@ -1,4 +1,4 @@
-/** The page of results: a section for each part of the benchmark, and where and when each was measured. */
+/** The page of results: a section for each part of the benchmark, all measured on one commit and machine. */
 
 export interface Table {
   readonly title: string;
@@ -8,36 +8,40 @@ export interface Table {
   readonly notes: readonly string[];
 }
 
-export interface Section {
-  /** The commit, day, machine and versions, in one line. */
-  readonly measured: string;
-  readonly text: string;
+export interface Origin {
+  readonly commit: string;
+  readonly machine: string;
 }
 
-const method = `Commands are timed as people type them, \`kubectl etcd\` included. Ours and the other way alternate, and a figure is the
-median of the rounds, with the lowest and the highest in brackets. A ratio in **bold** is a comparison that we lose. Memory is a process's
-peak resident size.
+const method = `Commands are timed as people type them, \`kubectl etcd\` included. Ours and the other way alternate. A time is the
+median of the rounds, with the lowest and the highest in brackets. A ratio is our median divided by the other way's, and is **bold** if we lose.
+Its brackets run from our fastest round divided by their slowest, to our slowest divided by their fastest. If that range includes 1, neither way clearly wins.
+Memory is a process's peak resident size.
 
 The lab is a real three-node kubeadm cluster with Kubernetes 1.34 and etcd 3.5. Its nodes, the stores and the plugin all share one machine, so work that real nodes
 would do side by side adds up here. The machine is virtual and its speed varies, so trust the ratios and the spread more than the seconds.
 Databases hold generated Kubernetes objects. \`hack/bench\` writes this page.`;
 
 /** Each section starts with a marker, so that a later run can replace it. */
-export function renderResults(sections: ReadonlyMap<string, Section>): string {
-  const runs = [...Map.groupBy(sections, ([, { measured }]) => measured)];
-  const origins = runs.map(([measured, parts]) =>
-    runs.length === 1 ? `Measured on ${measured}.` : `- ${parts.map(([part]) => part).join(', ')}: ${measured}.`,
-  );
-  const parts = [...sections].map(([part, { measured, text }]) => `<!-- ${part}: ${measured} -->\n${text}`);
-  return [`# Figures\n${method}\n\n${origins.join('\n')}\n`, ...parts].join('\n');
+export function renderResults({ commit, machine }: Origin, sections: ReadonlyMap<string, string>): string {
+  const parts = [...sections].map(([part, text]) => `<!-- ${part} -->\n${text}`);
+  return [`# Figures\n${method}\n\nMeasured on commit ${commit}, with ${machine}.\n`, ...parts].join('\n');
 }
 
-/** Parses the output of `renderResults`. */
-export function readSections(page: string): Map<string, Section> {
-  const found = page.matchAll(/^<!-- ([a-z-]+): (.*) -->\n((?:(?!<!-- ).*\n)*)/gm);
-  return new Map(
-    [...found].map(([, part = '', measured = '', text = '']) => [part, { measured, text: `${text.trim()}\n` }]),
-  );
+/**
+ * Parses the output of `renderResults`.
+ * @param hasSameCode whether the product at a commit is the one that is measured now.
+ * @returns the sections that may stay beside new ones: none, if the page is from other code or another machine.
+ */
+export function sectionsToKeep(
+  page: string,
+  machine: string,
+  hasSameCode: (commit: string) => boolean,
+): Map<string, string> {
+  const [, commit = '', itsMachine] = /^Measured on commit ([0-9a-f]+), with (.*)\.$/m.exec(page) ?? [];
+  if (itsMachine !== machine || !hasSameCode(commit)) return new Map();
+  const found = page.matchAll(/^<!-- ([a-z]+) -->\n((?:(?!<!-- ).*\n)*)/gm);
+  return new Map([...found].map(([, part = '', text = '']) => [part, `${text.trim()}\n`]));
 }
 
 export function renderTable({ title, columns, rows, notes }: Table): string {

@@ -1,6 +1,6 @@
 /** Shell commands of the manual procedure for restoring etcd under kubeadm. They run as root on a node. */
 import { etcdctlOnNode } from '../lab/health.ts';
-import { onNode, ownMember } from './lab-parts.ts';
+import { ownMember } from './lab-parts.ts';
 
 /** Paths on a node. */
 export interface RunbookPlaces {
@@ -14,6 +14,7 @@ export interface RunbookPlaces {
   readonly etcdutl: string;
 }
 
+const snapshotPath = '/var/lib/kubectl-etcd-bench.db';
 const parkedPrefix = '/root/parked.bench-';
 const oldPrefix = '/var/lib/etcd.bench-';
 
@@ -23,7 +24,7 @@ export function placesFor(token: string): RunbookPlaces {
     parked: `${parkedPrefix}${token}`,
     dataDirectory: '/var/lib/etcd',
     old: `${oldPrefix}${token}`,
-    snapshot: onNode,
+    snapshot: snapshotPath,
     etcdutl: '/opt/lab/etcdutl',
   };
 }
@@ -77,4 +78,4 @@ export const takeBack = ({ old, dataDirectory }: RunbookPlaces): string =>
   `[ ! -e ${old} ] || { rm -rf ${dataDirectory} && mv ${old} ${dataDirectory}; }`;
 
 /** Deletes the leftovers of all rounds. Run this only on a healthy cluster, which no longer needs them. */
-export const clean = `rm -rf ${parkedPrefix}* ${oldPrefix}* ${onNode}`;
+export const clean = `rm -rf ${parkedPrefix}* ${oldPrefix}* ${snapshotPath}`;

@@ -10,7 +10,6 @@ import { typed, type LabBench } from './lab-bench.ts';
 import { labEtcd } from './lab-parts.ts';
 import * as line from './runbook-lines.ts';
 import type { RunbookPlaces } from './runbook-lines.ts';
-import { removeDataMount } from '../lab/operating-system.ts';
 
 export interface Stopped {
   /** Just before the first stop. */
@@ -21,6 +20,7 @@ export interface Stopped {
 
 /**
  * Copies the snapshot to all nodes and restores it there. Returns once the control plane's manifests are back.
+ * No node's data folder may be a mount point.
  * @throws {Error} that names the failed command and node, after putting the old data back.
  */
 export async function runbookRound(
@@ -29,7 +29,6 @@ export async function runbookRound(
 ): Promise<Stopped> {
   const token = `bench-${Date.now().toString(36)}`;
   const places = line.placesFor(token);
-  await onAll(lab, () => removeDataMount);
   const initialCluster = lab.nodes.map((node) => `${node.name}=${peerUrl(node)}`).join(',');
   const [addedRevisions] = await Promise.all([
     currentRevision(lab),
@@ -72,7 +71,7 @@ async function orTakenBack<Value>(lab: Lab, places: RunbookPlaces, work: () => P
   );
 }
 
-/** Deletes the leftovers of this run and of any run that was killed. */
+/** Deletes the old data and the downloaded snapshot. */
 export async function cleanNodes(lab: Lab): Promise<void> {
   await onAll(lab, () => line.clean);
 }

@@ -86,5 +86,5 @@ async function costOfIncrements({ cluster, plugin, databaseBytes, isSmall, signa
   const count = stdout.split('\n').filter((name) => name.includes('.inc')).length;
   await plugin(['schedule', 'set', 'main', '--no-increments']);
   const share = ((100 * agentSeconds) / lastingSeconds).toFixed(1);
-  return `${share} % of a core (aim: 3 %) for ${count} increments in ${lastingSeconds} s; agent ${megabytes(agentBytes)}`;
+  return `${share} % of a core for ${count} increments in ${lastingSeconds} s; agent ${megabytes(agentBytes)}`;
 }

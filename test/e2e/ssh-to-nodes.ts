@@ -10,8 +10,6 @@ import type { Stage } from './stage.ts';
 export interface SshToNodes extends AsyncDisposable {
   /** A PATH whose `ssh` knows a node such as cp1 as ssh-cp1, and by its address. */
   readonly PATH: string;
-  /** Where the sshds listen. */
-  readonly listeners: readonly { readonly host: string; readonly port: number }[];
   /** Freezes a node's sshd for good, so that logins time out, as with a machine that is off. */
   readonly freeze: (node: string) => void;
   /** Stops a node's sshd. */
@@ -55,7 +53,6 @@ exec $enter PATH=/usr/local/bin:/usr/bin:/bin HOME=/home/$USER USER=$USER \\
   await writeFile(join(bin, 'ssh'), `#!/bin/sh\nexec /usr/bin/ssh -F '${bin}/config' "$@"\n`, { mode: 0o755 });
   return {
     PATH: `${bin}:${process.env['PATH'] ?? ''}`,
-    listeners: [...servers.values()].map(({ address, port }) => ({ host: address, port })),
     freeze: (node) => {
       const server = servers.get(node);
       if (server === undefined) throw new Error(`${node} has no sshd`);

@@ -1,10 +1,12 @@
 /** Deletes a flood of objects from a real etcd. The cases build on each other (@sequence). */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
+import { createHash } from 'node:crypto';
 import { mkdtempSync, readdirSync, rmSync } from 'node:fs';
 import { MemberClient } from '../../core/etcd/member-client.ts';
 import { deleteRanges } from '../../core/member/delete-ranges.ts';
 import { createEtcd3Client, type Etcd3 } from '../../core/member/etcd3-client.ts';
-import { writeFlood } from '../bench/delete-flood.ts';
+import { RawEtcd } from '../bench/fill.ts';
+import { ProtobufWriter } from '../bench/protobuf-writer.ts';
 import { Scene } from '../faults/disasters/scene.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { done } from '../support/local/expect-code.ts';
@@ -134,3 +136,28 @@ test("deletes the older half of a flood that is large enough to be listed from t
   expect(done(await del(`${reports} --prefix`, large)).stdout).toMatch(/^Deleted 10500 keys/);
   expect(await countLeft()).toBe(0);
 }, 180_000);
+
+/**
+ * Writes custom resources, of which `oldKeys` are old. Their names are hashes, like generated names, so key order says
+ * nothing about age.
+ */
+async function writeFlood(
+  url: string,
+  { keys, oldKeys, signal }: { readonly keys: number; readonly oldKeys: number; readonly signal: AbortSignal },
+): Promise<void> {
+  using etcd = new RawEtcd({ url, credentials: {} });
+  const keysAtOnce = 125;
+  const body = new ProtobufWriter();
+  const now = `${new Date().toISOString().slice(0, -5)}Z`;
+  for (let first = 0; first < keys; first += keysAtOnce) {
+    signal.throwIfAborted();
+    for (let at = first; at < first + keysAtOnce; at += 1) {
+      const name = createHash('sha256').update(String(at)).digest('hex').slice(0, 16);
+      const metadata = { creationTimestamp: at < oldKeys ? '2020-01-01T00:00:00Z' : now, name, namespace: 'shop' };
+      const value = JSON.stringify({ apiVersion: 'example.io/v1', kind: 'Report', metadata, spec: 'x'.repeat(300) });
+      const key = `/registry/example.io/reports/shop/${name}`;
+      body.message(2, (operation) => operation.message(2, (put) => put.text(1, key).text(2, value)));
+    }
+    await etcd.call('KV/Txn', body.take());
+  }
+}

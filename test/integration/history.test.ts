@@ -1,4 +1,4 @@
-/** Tests `history` on a chain of real increments. `hack/bench history` times it on a whole day of increments. */
+/** Tests `history` on a chain of real increments. */
 import { expect } from '@jest/globals';
 import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -6,7 +6,7 @@ import { generateIdentity, identityToRecipient } from 'age-encryption';
 import type { CertificateAndKey } from '../../core/access/certificates.ts';
 import { signManifest } from '../../core/seal/sign.ts';
 import { parseManifest, writeManifest } from '../../core/snapshot/manifest.ts';
-import { writeIncrements } from '../bench/day-of-increments.ts';
+import { writeIncrements } from './write-increments.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { done } from '../support/local/expect-code.ts';
 import { startLocalCluster } from '../support/local/local-cluster.ts';

@@ -15,9 +15,9 @@ import { buildSnapshotManifest } from '../../core/snapshot/new-snapshot.ts';
 import { openStore } from '../../core/store/open-store.ts';
 import type { Store } from '../../core/store/store.ts';
 import type { LocalCluster } from '../support/local/local-cluster.ts';
-import { RawEtcd, revisionOf } from './fill.ts';
-import { kubernetesHistory } from './kubernetes-history.ts';
-import { ProtobufWriter } from './protobuf-writer.ts';
+import { RawEtcd, revisionOf } from '../bench/fill.ts';
+import { kubernetesHistory } from '../bench/kubernetes-history.ts';
+import { ProtobufWriter } from '../bench/protobuf-writer.ts';
 
 const cart = '/registry/deployments/shop/cart';
 const quiet = '/registry/deployments/shop/quiet';
