@@ -1,35 +1,26 @@
 /**
  * npm run package [-- --only linux-amd64] [--official-node]
- * Builds the release archives for all platforms, their checksums and the krew manifest, from dist/ (`npm run build`)
- * into dist/krew. A release takes Node.js from nodejs.org (`--official-node`); local builds use the copies from the
- * lock file.
+ * Builds the release archives, their checksums and the krew manifest, from dist/ (`npm run build`) into dist/krew. With
+ * `--only`, the manifest lists just that platform. A release takes Node.js from nodejs.org (`--official-node`); local
+ * builds use the copies from the lock file.
  */
 import { existsSync } from 'node:fs';
 import { mkdir, mkdtemp, readFile, rm, stat, writeFile } from 'node:fs/promises';
 import { basename, join } from 'node:path';
 import { tmpdir } from 'node:os';
 import { parseArgs } from 'node:util';
-import { parseDocument, type Document } from 'yaml';
-import * as v from 'valibot';
 import { Failure, messageOf } from '../core/errors/failure.ts';
 import { libraryFolderForArch } from '../core/files/program-files.ts';
 import { programVersion } from '../core/versions/version.ts';
 import { packNode } from '../packaging/pack-node.ts';
 import { platforms, type Platform } from '../packaging/platforms.cjs';
 import { pluginContent, writeArchive } from './archive.ts';
-import { manifestProblems } from './manifest-rules.ts';
+import { manifestFor } from './manifest.ts';
 import { nodeBinary } from './node-binary.ts';
 
 const root = join(import.meta.dirname, '..');
 const dist = join(root, 'dist');
 const output = join(dist, 'krew');
-const krewPlatforms = v.object({
-  spec: v.object({
-    platforms: v.array(
-      v.object({ selector: v.object({ matchLabels: v.object({ os: v.string(), arch: v.string() }) }) }),
-    ),
-  }),
-});
 
 interface ReleaseArchive {
   readonly platform: Platform;
@@ -74,12 +65,14 @@ async function packageAll(platformFilter: string | undefined, isOfficial: boolea
         `${archive.sha256}  ${archive.file}  ${((await stat(archive.file)).size / 1024 ** 2).toFixed(1)} MiB\n`,
       );
     }
-    // Remove stale files, so that a partial build leaves nothing that looks publishable.
+    // Remove stale files: their checksums may be those of archives that were just replaced.
     for (const name of ['etcd.yaml', 'SHA256SUMS']) await rm(join(output, name), { force: true });
+    const manifest = manifestFor(await readFile(join(root, 'krew/etcd.yaml'), 'utf8'), archives);
+    if (manifest !== undefined) await writeFile(join(output, 'etcd.yaml'), manifest);
+    // A release can't be published without this file, so a partial build omits it.
     if (selectedPlatforms.length < platforms.length) return;
     const sums = archives.map(({ sha256, file }) => `${sha256}  ${basename(file)}\n`);
     await writeFile(join(output, 'SHA256SUMS'), sums.join(''));
-    await writeFile(join(output, 'etcd.yaml'), await manifestOf(archives));
   } finally {
     await rm(scratch, { recursive: true, force: true });
   }
@@ -110,26 +103,6 @@ async function writePlatformArchive(platform: Platform, scratch: string, isOffic
   const sha256 = await writeArchive({ file, content, scratch: stagingFolder });
   await rm(stagingFolder, { recursive: true });
   return { platform, file, sha256 };
-}
-
-/** krew/etcd.yaml with the checksums filled in. @throws {Failure} `manifest-invalid` */
-async function manifestOf(archives: readonly ReleaseArchive[]): Promise<string> {
-  const manifest: Document = parseDocument(await readFile(join(root, 'krew/etcd.yaml'), 'utf8'));
-  for (const [index, { selector }] of v.parse(krewPlatforms, manifest.toJS()).spec.platforms.entries()) {
-    const { os, arch } = selector.matchLabels;
-    const archive = archives.find(({ platform }) => platform.os === os && platform.arch === arch);
-    manifest.setIn(['spec', 'platforms', index, 'sha256'], archive?.sha256);
-  }
-  const problems = manifestProblems('etcd.yaml', manifest.toJS());
-  if (problems.length > 0) {
-    throw new Failure({
-      reason: 'manifest-invalid',
-      what: 'krew would refuse krew/etcd.yaml',
-      why: problems.join('; '),
-    });
-  }
-  // Drop the header comment, which applies only to the file in the repository.
-  return manifest.toString({ lineWidth: 0 }).replace(/^(?:#.*\n)+/, '');
 }
 
 try {
