@@ -11,6 +11,7 @@ import {
   listProgramFiles,
 } from '../core/files/program-files.ts';
 import type { Platform } from '../packaging/platforms.cjs';
+import { packedNodeFiles } from '../plugin/deliver/program/node-program.ts';
 
 /** Maps each path in the archive to its source file. */
 export type ArchiveContent = Readonly<Record<string, string>>;
@@ -33,9 +34,13 @@ export async function pluginContent(sources: {
   const program = join(sources.dist, 'program');
   const isWindows = sources.os === 'windows';
   const launcher = isWindows ? join(sources.root, 'packaging/launcher.cmd') : join(sources.dist, 'kubectl-etcd');
+  const ownArchitecture = sources.os === 'linux' ? sources.arch.replace('amd64', 'x64') : undefined;
+  // The plugin sends its own Node.js to nodes of the same architecture, and needs only the digest for that.
+  const duplicate = ownArchitecture && packedNodeFiles('', `node-linux-${ownArchitecture}`).gzip;
+  const packedNodes = sources.packedNodes.filter((path) => basename(path) !== duplicate);
   const runtimeFiles = {
-    ...Object.fromEntries(sources.packedNodes.map((path) => [basename(path), path])),
-    ...(await librariesIn(program, sources)),
+    ...Object.fromEntries(packedNodes.map((path) => [basename(path), path])),
+    ...(await librariesIn(program, ownArchitecture)),
     [isWindows ? 'node.exe' : 'node']: sources.node,
   };
   return {
@@ -52,11 +57,11 @@ export async function pluginContent(sources: {
  * Returns the library files to include. In a Linux archive, the libraries for the archive's architecture go in the
  * folder where the launcher looks for them.
  */
-async function librariesIn(program: string, { os, arch }: Pick<Platform, 'os' | 'arch'>): Promise<ArchiveContent> {
+async function librariesIn(program: string, ownArchitecture: string | undefined): Promise<ArchiveContent> {
   const content: Record<string, string> = {};
   for (const architecture of ['x64', 'arm64']) {
     const folder = libraryFolderForArch(architecture);
-    const isOwn = os === 'linux' && architecture === (arch === 'amd64' ? 'x64' : arch);
+    const isOwn = architecture === ownArchitecture;
     for (const name of await readdir(join(program, folder)).catch(() => [])) {
       content[`${isOwn ? bundledLibraryFolder : folder}/${name}`] = join(program, folder, name);
     }

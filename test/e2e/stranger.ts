@@ -3,6 +3,7 @@ import { chmod, copyFile, mkdir } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { isExecutable } from '../../core/files/program-files.ts';
 import { pluginContent } from '../../krew/archive.ts';
+import { packedNodeFiles } from '../../plugin/deliver/program/node-program.ts';
 import { attempt, type CommandResult } from '../lab/command.ts';
 import { discardLab } from '../lab/down.ts';
 import type { LabShape } from '../lab/lab-shape.ts';
@@ -72,7 +73,10 @@ export async function meetStranger(shape: LabShape): Promise<Stranger> {
 /** Writes the files of the release archive, without the minute that it takes to pack them. */
 export async function unpackArchive(folder: string): Promise<void> {
   const arch = process.arch === 'arm64' ? 'arm64' : 'amd64';
-  const from = { root: checkout, dist: join(checkout, 'dist'), node: process.execPath, packedNodes: [] };
+  const [dist, nodePackage] = [join(checkout, 'dist'), `node-linux-${process.arch}`];
+  const node = join(checkout, 'node_modules', nodePackage, 'bin/node');
+  const packedNodes = Object.values(packedNodeFiles(join(dist, 'program'), nodePackage));
+  const from = { root: checkout, dist, node, packedNodes };
   for (const [name, source] of Object.entries(await pluginContent({ ...from, os: 'linux', arch }))) {
     const path = join(folder, name);
     await mkdir(dirname(path), { recursive: true });

@@ -2,6 +2,7 @@
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { appendFileSync, existsSync, mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { unpackArchive } from '../e2e/stranger.ts';
 import { until } from '../lab/command.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { done, expectCode } from '../support/local/expect-code.ts';
@@ -48,6 +49,17 @@ exec unshare --mount sh -c 'mount --bind ${varLib()} /var/lib && exec sh -c "$SS
       done(await runPlugin(['snapshot', 'verify', 'now.db'], { cwd: work }));
       expect(readdirSync(varLib())).toEqual([]);
       expect(existsSync(join(work, '.kube'))).toBe(false);
+    },
+    timeoutMs,
+  );
+
+  testAll(
+    'the Linux archive sends its own Node.js, even if it cannot write temporary files',
+    async () => {
+      await unpackArchive(join(work, 'archive'));
+      const environment = { ...node.environment, TMPDIR: join(work, 'missing') };
+      const { stderr } = done(await plugin(['doctor'], { program: join(work, 'archive/kubectl-etcd'), environment }));
+      expect(stderr).toContain('No agent is installed on n1; using a temporary one');
     },
     timeoutMs,
   );

@@ -66,7 +66,7 @@ export async function readAgentProgram(folder: string): Promise<AgentProgram> {
 }
 
 /**
- * Finds Node.js for an architecture. Tries the copy that the build compressed, then the plugin's own binary, then npm.
+ * Finds Node.js for an architecture. Tries the plugin's own binary, then the copy that the build compressed, then npm.
  * @param machine the architecture, as `uname -m` or Kubernetes names it.
  * @throws {Failure} `no-node-for-machine`.
  */
@@ -76,18 +76,19 @@ export async function resolveNodeJsBinary(
 ): Promise<NodeJsBinary> {
   const architecture = architectureByMachine[machine];
   const packageName = `node-linux-${architecture ?? machine}`;
-  const bundledPaths = process.platform === 'linux' && process.arch === architecture ? [join(folder, 'node')] : [];
+  const ownPath = join(folder, 'node');
+  const isOwn = process.platform === 'linux' && process.arch === architecture && existsSync(ownPath);
   const npmPaths = ['../../node_modules', '../../..'].map((modules) => join(folder, modules, packageName, 'bin/node'));
   const packedFiles = packedNodeFiles(folder, packageName);
-  if (existsSync(packedFiles.gzip) && existsSync(packedFiles.digest)) {
+  if (existsSync(packedFiles.digest) && (isOwn || existsSync(packedFiles.gzip))) {
     // We needn't verify the digest here, because the node checks the unpacked binary against it.
     const digest = decodeJson(digestFileSchema, await readFile(packedFiles.digest, 'utf8'), {
       what: packedFiles.digest,
     });
-    return { ...digest, path: packedFiles.gzip, isCompressed: true };
+    return { ...digest, path: isOwn ? ownPath : packedFiles.gzip, isCompressed: !isOwn };
   }
   const path =
-    [...bundledPaths, ...npmPaths].find((candidate) => existsSync(candidate)) ??
+    (isOwn ? ownPath : npmPaths.find((candidate) => existsSync(candidate))) ??
     (architecture &&
       (await downloadNodeJs({ name: packageName, ...packages[`node-linux-${architecture}`] }, await scratch())));
   if (path !== undefined) return { ...(await digestOfFile(path)), path, isCompressed: false };

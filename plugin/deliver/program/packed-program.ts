@@ -1,8 +1,6 @@
 import { createHash } from 'node:crypto';
-import { createReadStream, createWriteStream } from 'node:fs';
+import { createReadStream } from 'node:fs';
 import { stat } from 'node:fs/promises';
-import { join } from 'node:path';
-import { pipeline } from 'node:stream/promises';
 import { promisify } from 'node:util';
 import { gzip } from 'node:zlib';
 import { tarBlockPadding, tarHeaderOf, writeTar } from '../../../core/files/archive/write-tar.ts';
@@ -18,10 +16,10 @@ const maxParallelChunks = 4;
 /** We use gzip because every node has it, and because it can decompress concatenated streams. */
 const gzipAsync = promisify(gzip);
 /**
- * Favors speed over size, because the user is waiting. `chunkSize` is large because each chunk of output costs a trip
- * to the thread pool.
+ * Favors speed over size, because the user is waiting: level 3 is nearly as fast as level 1, and its output is only 5%
+ * larger than the default level's. `chunkSize` is large because each chunk of output costs a trip to the thread pool.
  */
-const fastGzipOptions = { level: 1, memLevel: 9, chunkSize: 1024 * 1024 };
+const fastGzipOptions = { level: 3, memLevel: 9, chunkSize: 1024 * 1024 };
 /**
  * The size of each write during an upload. Smaller writes add overhead here and in the API server, while larger writes
  * would delay pings on a slow link.
@@ -41,15 +39,12 @@ export class PackedProgram {
   readonly listSha256: string;
   readonly #nodeJsBinary: NodeJsBinary;
   readonly #files: readonly { readonly path: string; readonly mode: number; readonly bytes: Buffer }[];
-  readonly #getTempDirectory: () => Promise<string>;
-  #packedNodeJsPath: Promise<string> | undefined;
+  #packedNodeJs: Promise<PackedFile> | undefined;
   #packedProgramFiles: Promise<Buffer> | undefined;
   #source: PeerSource | undefined;
   #isClosed = false;
 
-  /** @param getTempDirectory returns the path of a temporary directory. */
-  constructor(program: AgentProgram, nodeJsBinary: NodeJsBinary, getTempDirectory: () => Promise<string>) {
-    this.#getTempDirectory = getTempDirectory;
+  constructor(program: AgentProgram, nodeJsBinary: NodeJsBinary) {
     const checksums = [...program.files.map(({ name, bytes }) => [sha256(bytes), name]), [nodeJsBinary.sha256, 'node']];
     const listBytes = Buffer.from(checksums.map((line) => `${line.join('  ')}\n`).join(''));
     this.name = program.name;
@@ -65,8 +60,7 @@ export class PackedProgram {
 
   /** Everything except Node.js, for a node that already has it. */
   async rest(): Promise<PackedFile> {
-    const archive = await (this.#packedProgramFiles ??= this.#packProgramFiles());
-    return { sizeBytes: archive.length, read: () => splitIntoChunks(archive) };
+    return packedFileOf([await (this.#packedProgramFiles ??= this.#packProgramFiles())]);
   }
 
   async all(): Promise<PackedFile> {
@@ -75,20 +69,14 @@ export class PackedProgram {
       gzipAsync(tarHeaderOf({ path: 'node', mode: 0o755, sizeBytes, modifiedAt })),
       gzipAsync(tarBlockPadding(sizeBytes)),
     ]);
-    const [nodeJsPath, programFiles] = await Promise.all([
-      (this.#packedNodeJsPath ??= this.#packNodeJs()),
-      this.rest(),
-    ]);
+    const [nodeJs, programFiles] = await Promise.all([(this.#packedNodeJs ??= this.#packNodeJs()), this.rest()]);
     const read = async function* () {
       yield tarHeader;
-      yield* createReadStream(nodeJsPath, { highWaterMark: uploadChunkBytes }) as AsyncIterable<Buffer>;
+      yield* nodeJs.read();
       yield padding;
       yield* programFiles.read();
     };
-    return {
-      sizeBytes: tarHeader.length + (await stat(nodeJsPath)).size + padding.length + programFiles.sizeBytes,
-      read,
-    };
+    return { sizeBytes: tarHeader.length + nodeJs.sizeBytes + padding.length + programFiles.sizeBytes, read };
   }
 
   /** The hash of the archive that `all` returns. */
@@ -111,11 +99,10 @@ export class PackedProgram {
     return (await this.#source?.use(copy)) ?? false;
   }
 
-  /** Stops sharing, and waits until no temporary file is being written, even after an interruption. */
-  async close(): Promise<void> {
+  /** Stops sharing the program between nodes. */
+  close(): void {
     this.#isClosed = true;
     this.#source?.close();
-    await this.#packedNodeJsPath?.catch(() => undefined);
   }
 
   async #packProgramFiles(): Promise<Buffer> {
@@ -129,23 +116,19 @@ export class PackedProgram {
     yield* this.#files;
   }
 
-  async #packNodeJs(): Promise<string> {
-    const { path, isCompressed, sha256 } = this.#nodeJsBinary;
-    if (isCompressed) return path;
-    const packedPath = join(await this.#getTempDirectory(), `${sha256.slice(0, 12)}.gz`);
-    await pipeline(
-      createReadStream(path, { highWaterMark: compressionChunkBytes }),
-      compressChunks,
-      createWriteStream(packedPath),
-    );
-    return packedPath;
+  async #packNodeJs(): Promise<PackedFile> {
+    const { path, isCompressed } = this.#nodeJsBinary;
+    if (isCompressed) {
+      const read = () => createReadStream(path, { highWaterMark: uploadChunkBytes });
+      return { sizeBytes: (await stat(path)).size, read };
+    }
+    // Keep the result, about 50 MB, in memory. In an outage, this machine may be a node whose disk is full.
+    const chunks = createReadStream(path, { highWaterMark: compressionChunkBytes });
+    return packedFileOf(await Array.fromAsync(compressChunks(chunks)));
   }
 }
 
-/**
- * Compresses chunks in parallel. Needed when the plugin has no precompressed Node.js, which is the case for the npm
- * package and for the copy installed on a node.
- */
+/** Compresses chunks in parallel, each into a gzip stream of its own. */
 async function* compressChunks(chunks: AsyncIterable<Buffer>): AsyncGenerator<Buffer> {
   const jobs: Promise<Buffer>[] = [];
   for await (const chunk of chunks) {
@@ -157,11 +140,16 @@ async function* compressChunks(chunks: AsyncIterable<Buffer>): AsyncGenerator<Bu
   for (const job of jobs) yield await job;
 }
 
-// oxlint-disable-next-line typescript/require-await -- callers expect an async iterable, as for a file
-async function* splitIntoChunks(bytes: Buffer): AsyncGenerator<Buffer> {
-  for (let offset = 0; offset < bytes.length; offset += uploadChunkBytes) {
-    yield bytes.subarray(offset, offset + uploadChunkBytes);
-  }
+function packedFileOf(parts: readonly Buffer[]): PackedFile {
+  // oxlint-disable-next-line typescript/require-await -- callers expect an async iterable, as for a file
+  const read = async function* () {
+    for (const part of parts) {
+      for (let offset = 0; offset < part.length; offset += uploadChunkBytes) {
+        yield part.subarray(offset, offset + uploadChunkBytes);
+      }
+    }
+  };
+  return { sizeBytes: parts.reduce((total, part) => total + part.length, 0), read };
 }
 
 function sha256(bytes: Buffer): string {

@@ -72,6 +72,6 @@ export class ProgramCache implements AsyncDisposable {
     const getTempDirectory = async () => (await (this.#tempDirectory ??= PrivateTempDirectory.create(0))).path;
     const nodeJsBinary = await resolveNodeJsBinary(machine, { folder: this.#folder, scratch: getTempDirectory });
     const files = [...this.program.files, ...(await readSharedLibraries(machine, this.#folder))];
-    return new PackedProgram({ ...this.program, files }, nodeJsBinary, getTempDirectory);
+    return new PackedProgram({ ...this.program, files }, nodeJsBinary);
   }
 }

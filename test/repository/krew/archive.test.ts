@@ -66,6 +66,21 @@ test("the plugin's list of Node.js packages for other machines matches the lock 
   }
 });
 
+test.each([
+  ['linux', 'amd64', ['node', 'node-linux-arm64.gz']],
+  ['linux', 'arm64', ['node', 'node-linux-x64.gz']],
+  ['darwin', 'arm64', ['node', 'node-linux-arm64.gz', 'node-linux-x64.gz']],
+] as const)('the archive for %s-%s holds each Node.js once, with both digests', async (os, arch, binaries) => {
+  const dist = join(directory, 'empty');
+  await mkdir(join(dist, 'program'), { recursive: true });
+  const digests = ['node-linux-arm64.json', 'node-linux-x64.json'];
+  const packedNodes = [...digests, 'node-linux-arm64.gz', 'node-linux-x64.gz'].map((name) => join('scratch', name));
+  const names = Object.keys(await pluginContent({ root: 'r', dist, node: 'n', os, arch, packedNodes }));
+  expect(names.filter((name) => name.startsWith('program/')).sort()).toEqual(
+    [...binaries, ...digests].map((name) => `program/${name}`).sort(),
+  );
+});
+
 test("an archive contains the platform's Node.js and launcher, and the files for the nodes", async () => {
   const program = join(directory, 'dist/program');
   await mkdir(join(program, 'modules'), { recursive: true });

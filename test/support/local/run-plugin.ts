@@ -14,6 +14,8 @@ export interface Ran {
 export interface RunOptions {
   readonly environment?: NodeJS.ProcessEnv;
   readonly cwd?: string;
+  /** Another copy of the plugin, to run instead of the one in dist/. */
+  readonly program?: string;
   /** A wrapper command, for example to run the plugin as another user. */
   readonly through?: readonly string[];
   /** Called with the running plugin, so that a test can signal it or change its surroundings. */
@@ -23,7 +25,7 @@ export interface RunOptions {
 /** Runs the built plugin without a terminal and collects its output. */
 export async function runPlugin(argv: readonly string[], options: RunOptions = {}): Promise<Ran> {
   const begunMs = performance.now();
-  const [program = '', ...rest] = [...(options.through ?? []), pluginProgram, ...argv];
+  const [program = '', ...rest] = [...(options.through ?? []), options.program ?? pluginProgram, ...argv];
   const child = spawn(program, rest, {
     cwd: options.cwd,
     env: { AWS_EC2_METADATA_DISABLED: 'true', ...(options.environment ?? process.env) },

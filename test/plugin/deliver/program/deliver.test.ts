@@ -150,6 +150,7 @@ describe('a Node.js that the build has packed', () => {
     const [gzip = ''] = await pack();
     nodeSays('echo v24.6.6');
     writeFileSync(gzip, gzipSync(readFileSync(join(built, 'node'))));
+    await rm(join(built, 'node'));
     await expect(send()).rejects.toMatchObject({ reason: 'program-not-delivered' });
     expect(said).toContain('it did not arrive as it was sent');
     expect(programs()).toEqual([]);
@@ -160,6 +161,34 @@ describe('a Node.js that the build has packed', () => {
     truncateSync(gzip, 1_000);
     await rm(digest);
     expect((await send()).sentAny).toBe(true);
+  });
+});
+
+describe("a Linux archive's own Node.js", () => {
+  let gzip: string;
+  beforeEach(async () => {
+    // Larger than one chunk of compression.
+    appendFileSync(join(built, 'node'), ballast.repeat(2));
+    [gzip = ''] = await packNode(join(built, 'node'), `node-linux-${process.arch}`, built);
+    await rm(gzip);
+  });
+  const isDelivered = ({ name }: Sent) =>
+    readFileSync(join(disk, name, 'node')).equals(readFileSync(join(built, 'node')));
+
+  test('arrives unchanged', async () => {
+    expect(isDelivered(await send())).toBe(true);
+  });
+
+  test('is preferred to a compressed copy that an older archive left in the folder', async () => {
+    writeFileSync(gzip, gzipSync('an older Node.js'));
+    expect(isDelivered(await send())).toBe(true);
+  });
+
+  test('is rejected by the node if it has changed since the build', async () => {
+    writeFileSync(join(built, 'node'), readFileSync(join(built, 'node'), 'utf8').replace('v24.0.0', 'v24.6.6'));
+    await expect(send()).rejects.toMatchObject({ reason: 'program-not-delivered' });
+    expect(said).toContain('it did not arrive as it was sent');
+    expect(programs()).toEqual([]);
   });
 });
 

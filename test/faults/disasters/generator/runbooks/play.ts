@@ -1,16 +1,14 @@
 /** Plays runbooks on the lab: make a mistake, follow the first step of each report, reboot, and score. */
 import { appendFileSync } from 'node:fs';
-import { copyFile, mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises';
+import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
-import { basename, join } from 'node:path';
+import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { exitCode, messageOf } from '../../../../../core/errors/failure.ts';
-import { packedNodeFiles } from '../../../../../plugin/deliver/program/node-program.ts';
 import { countRows } from '../../../../../plugin/report/text.ts';
 import { untilAgentsRemember } from '../../../../e2e/arrival.ts';
 import { labJoinFlags } from '../../../../e2e/join.ts';
 import { confirmed, unpackArchive } from '../../../../e2e/stranger.ts';
-import { checkout } from '../../../../lab/where.ts';
 import { overrideIn } from '../advice.ts';
 import { startTranscript, type Say } from '../transcript.ts';
 import { followRunbook, takeBackup, withKubelet } from './by-hand.ts';
@@ -52,10 +50,6 @@ export async function playRunbooks({ chosen, onlyList, transcripts, print, signa
   const archive = await mkdtemp(join(tmpdir(), 'kubectl-etcd-archive-'));
   await using _archive = { [Symbol.asyncDispose]: () => rm(archive, { recursive: true, force: true }) };
   await unpackArchive(archive);
-  // As in a release. Otherwise every command over SSH would compress Node.js again.
-  for (const file of Object.values(packedNodeFiles(join(checkout, 'dist/program'), `node-linux-${process.arch}`))) {
-    await copyFile(file, join(archive, 'program', basename(file)));
-  }
   const scores: Score[] = [];
   let passed = 0;
   for (const { attempt, name, title } of jobs) {
