@@ -1,5 +1,6 @@
 import { expect, test } from '@jest/globals';
 import * as v from 'valibot';
+import { emptyRegistry } from '../../../core/access/register.ts';
 import { type ControlPlaneReport, controlPlaneReport } from '../../../core/protocol/control-plane.ts';
 import { reportRemedy } from '../../../plugin/diagnosis/remedy.ts';
 import { copy, node } from '../repairs/nodes-with-data.ts';
@@ -63,6 +64,27 @@ test("blames a load balancer only if the cluster's address is silent", () => {
     'critical component-down cp1',
   );
   expect(rulesIn(onAll(controlPlaneOf({}, { endpoint })))).toEqual(['critical endpoint-down']);
+});
+
+test.each([
+  ['a fenced node', 'cp4', 'bring cp4 back'],
+  ['a node that was left out without an agent', 'cp5', 'bring cp5 back'],
+  ["that node's IP address", '10.0.0.15', 'bring cp5 back'],
+  ['a node that has rejoined', 'cp2', 'repair the load balancer'],
+  ['no node', 'front', 'repair the load balancer'],
+])("the advice fits if the cluster's silent address names %s", (_, host, advice) => {
+  const record = { operation: 'r-1', at: '2026-01-01T00:00:00Z' };
+  const formerMembers = [
+    { ...record, node: 'cp2', name: 'cp2', peerUrls: [] },
+    { ...record, node: 'cp5', name: 'cp5', peerUrls: ['https://10.0.0.15:2380'] },
+  ];
+  const register = { ...emptyRegistry, fences: [{ ...record, node: 'cp4', by: 'me' }], formerMembers };
+  const controlPlane = controlPlaneOf({}, { endpoint: { url: `https://${host}:6443`, why: 'refused' } });
+  const first = { controlPlane, access: { node: 'cp1', listening: true, register } };
+  const inspection = inspected([], { ofNodes: [first, { controlPlane }, { controlPlane }] });
+  const steps = found(inspection, 'endpoint-down').commands.join('\n');
+  expect(steps).toContain(advice);
+  expect(steps.includes('balancer')).toBe(advice.includes('balancer'));
 });
 
 test('restarts nothing on a node whose host name has changed', () => {

@@ -1,9 +1,10 @@
 /** Rules for when `kubectl` can't reach API servers that work: the load balancer, and the user's kubeconfig. */
+import { activeFences, type FenceRecord } from '../../../../core/access/register.ts';
 import { formatFailureSummary } from '../../../../core/errors/failure.ts';
 import { isUnresolved } from '../../../../core/protocol/node-data.ts';
 import { quotedCommand } from '../../../../core/text/shell.ts';
 import { hostAndPort, hostOf } from '../../../../core/network/url.ts';
-import { reachableNodes, type InspectedNode } from '../../../cluster/cluster.ts';
+import { type Cluster, reachableNodes, type InspectedNode } from '../../../cluster/cluster.ts';
 import { hasReadyApiServer } from '../../../cluster/control-plane.ts';
 import { repairStep } from '../../../repairs/repair.ts';
 import { resolveNameAdvice } from '../../clues.ts';
@@ -32,23 +33,43 @@ export const apiEndpointDownRule: Rule = (cluster) => {
   if (isNodeAddress || isExplained) return [];
   const servers = readyNodes.map(({ details }) => hostAndPort(details.apiServer?.url ?? '')).join(', ');
   const { name: node = '', controlPlane } = readyNodes[0] ?? {};
+  const leftOut = findLeftOutNodeAt(hostOf(url), cluster);
+  const redirection = `${hostAndPort(url)} leads to ${servers}`;
   const balancers = (controlPlane?.components ?? []).filter(({ role }) => role === 'load-balancer');
   return {
     severity: 'critical',
     rule: 'endpoint-down',
     what: `the API servers work, but the cluster's address ${url} does not answer`,
     where: [],
-    evidence: [why, "it is the server in the nodes' admin.conf; kubelets that use it are cut off too"],
+    evidence: [
+      why,
+      "it is the server in the nodes' admin.conf; kubelets that use it are cut off too",
+      ...(leftOut === undefined ? [] : [`it names ${leftOut.node}, which operation ${leftOut.operation} left out`]),
+    ],
     commands: [
       ...(isUnresolved({ why }) ? [resolveNameAdvice(hostOf(url), node)] : []),
-      ...balancers.map(({ name }) => ({
+      ...(leftOut === undefined ? balancers : []).map(({ name }) => ({
         note: `see why ${name} does not serve it`,
         args: ['logs', node, name, '--tail', '30'],
       })),
-      `repair the load balancer, virtual IP or DNS name, so that ${hostAndPort(url)} leads to ${servers}`,
+      leftOut === undefined
+        ? `repair the load balancer, virtual IP or DNS name, so that ${redirection}`
+        : `bring ${leftOut.node} back into the cluster; if it is gone for good, make sure that ${redirection}`,
     ],
   };
 };
+
+/** Finds the node with this name or address that an operation has left out, unless the node has rejoined since. */
+function findLeftOutNodeAt(host: string, cluster: Cluster): Pick<FenceRecord, 'node' | 'operation'> | undefined {
+  const registries = cluster.nodes.flatMap(({ access }) => access?.register ?? []);
+  const formerMembers = registries
+    .flatMap(({ formerMembers = [] }) => formerMembers)
+    .filter(({ isWithdrawn }) => isWithdrawn !== true);
+  const isAtHost = ({ node, peerUrls = [] }: { readonly node: string; readonly peerUrls?: readonly string[] }) =>
+    node === host || peerUrls.some((url) => URL.canParse(url) && hostOf(url) === host);
+  if (cluster.members.some(({ node, name, peerUrls }) => isAtHost({ node: node ?? name, peerUrls }))) return undefined;
+  return [...registries.flatMap(activeFences), ...formerMembers].find(isAtHost);
+}
 
 const adminConfPath = '/etc/kubernetes/admin.conf';
 
