@@ -3,7 +3,9 @@
  * other (@sequence).
  */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
-import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import type { ChildProcess } from 'node:child_process';
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { once } from '../../core/async/once.ts';
 import { Scene } from '../faults/disasters/scene.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { done, expectCode } from '../support/local/expect-code.ts';
@@ -66,6 +68,7 @@ test('-o json lists the remedy, and with --fix also the commands that ran', asyn
   });
   const fixed = await scene.plugin('doctor', '--fix', '-o', 'json', ...confirmed);
   expect(JSON.parse(fixed.stdout)).toMatchObject({ quorum: { state: 'kept' }, ran: [start] });
+  expect(fixed.stderr).not.toContain('repaired nothing');
   await scene.etcdctl('n1', ['put', '/after', 'x']);
 }, 60_000);
 
@@ -116,21 +119,62 @@ testAll(
   120_000,
 );
 
-testAll(
-  'with --ssh, all fixes share one login and need no access file',
-  async () => {
-    await scene.powerCut();
-    const home = scene.cluster.directory;
-    const { socketPath } = scene.cluster.member('n1');
-    const script = `echo "$SSH_CONNECTION" >>${home}/logins
+/** An sshd for n1, and an `ssh` whose login to the machine `slow` hangs until `slow-ends` holds its error. */
+const sshEnvironment = once(async () => {
+  const home = scene.cluster.directory;
+  const script = `echo "$SSH_CONNECTION" >>${home}/logins
 case $SSH_ORIGINAL_COMMAND in
-*bridge*) KUBECTL_ETCD_SOCKET=${socketPath} exec ${agentProgram} bridge ;;
+*bridge*) KUBECTL_ETCD_SOCKET=${scene.cluster.member('n1').socketPath} exec ${agentProgram} bridge ;;
 id*) echo 0 ;;
 esac`;
-    const { environment } = scene.cleanUp.use(await startSshNode(home, script));
-    const ran = await runPlugin(['doctor', '--fix', '--ssh', 'n1', ...confirmed], { environment, cwd: home });
-    expect(ran.stdout + ran.stderr).toMatch(/^Ran: kubectl etcd member start n1\n(?!  failed)/m);
-    expect(await isRunning()).toBe(true);
+  const { environment } = scene.cleanUp.use(await startSshNode(home, script));
+  const slowSsh = `#!/bin/sh
+case " $* " in *" -N "*" slow "*) ;; *) exec ${home}/ssh "$@" ;; esac
+until [ -s ${home}/slow-ends ]; do sleep 0.1; done
+cat ${home}/slow-ends >&2
+exit 255
+`;
+  mkdirSync(`${home}/bin`);
+  writeFileSync(`${home}/bin/ssh`, slowSsh, { mode: 0o755 });
+  return { ...environment, PATH: `${home}/bin:${environment['PATH'] ?? ''}` };
+});
+
+testAll.each([
+  ['changes nothing if the machine answers late', 'Permission denied (publickey).', 5, 'slow answered after all'],
+  ['changes nothing on Ctrl-C', undefined, 130, 'run this command again'],
+  ['repairs over a single login after the timeout', 'connect to host slow port 22: Connection timed out', 0, 'Ran: '],
+])(
+  'while a login hangs, doctor --fix --ssh chooses the remedy, and %s',
+  async (_, loginError, exit, words) => {
+    await scene.powerCut();
+    const home = scene.cluster.directory;
+    for (const file of ['logins', 'slow-ends']) rmSync(`${home}/${file}`, { force: true });
+    const listOperations = async () => done(await scene.plugin('operation', 'list', '-o', 'name')).stdout;
+    const operations = await listOperations();
+    const waiting = Promise.withResolvers<ChildProcess>();
+    const running = runPlugin(['doctor', '--fix', '--ssh', 'n1,slow', ...confirmed], {
+      environment: await sshEnvironment(),
+      cwd: home,
+      meanwhile: (child, output) =>
+        child.stderr?.on('data', () => {
+          if (/^Remedy: [^]*waiting for an answer from slow/m.test(output.stderr)) waiting.resolve(child);
+        }),
+    });
+    const child = await Promise.race([
+      waiting.promise,
+      running.then(({ stderr }) => Promise.reject(new Error(stderr))),
+    ]);
+    expect(await listOperations()).toBe(operations);
+    if (loginError === undefined) child.kill('SIGINT');
+    else writeFileSync(`${home}/slow-ends`, `${loginError}\n`);
+
+    const { code, stdout, stderr } = await running;
+    expect(stdout + stderr).toContain(words);
+    // Tolerate exit code 3, because a slow test disk produces a warning.
+    expect(code === 3 ? 0 : code).toBe(exit);
+    expect(await isRunning()).toBe(exit === 0);
+    expect((await listOperations()) !== operations).toBe(exit === 0);
+    expect(stdout).not.toMatch(/^ {2}failed/m);
     expect(new Set(readFileSync(`${home}/logins`, 'utf8').trim().split('\n')).size).toBe(1);
   },
   120_000,
@@ -144,5 +188,12 @@ test('member start refuses a member that is already running or has no data', asy
   await scene.cluster.loseData('n1');
   const { code, stderr } = await scene.plugin(...start.args, ...confirmed);
   expect({ code, stderr }).toEqual({ code: 5, stderr: expect.stringContaining('its data is not usable') });
+  expect(await isRunning()).toBe(false);
+}, 60_000);
+
+test('doctor --fix says so if it has no remedy for a critical problem', async () => {
+  const { stdout, stderr } = await scene.plugin('doctor', '--fix', ...confirmed);
+  expect(stdout).toContain('CRITICAL');
+  expect(stderr).toContain('--fix has repaired nothing');
   expect(await isRunning()).toBe(false);
 }, 60_000);

@@ -79,7 +79,7 @@ const maxRetries = 3;
  * @throws {Failure} if the user doesn't confirm, or interrupts.
  */
 export async function applyRemedies(fixContext: FixContext): Promise<FixResult> {
-  const { flags, terminal } = fixContext;
+  const { context, terminal } = fixContext;
 
   const seenRepairs = new Set<string>();
   const attempts: Attempt[] = [];
@@ -89,9 +89,16 @@ export async function applyRemedies(fixContext: FixContext): Promise<FixResult> 
       ...remedy,
       ...(failure && { failure: failure.message }),
     }));
-    const { diagnosis, remedy, refusals } = await whileLoginsFinish(fixContext.context, async () => {
-      const result = withUnfinishedRepairs(await diagnoseWhenSettled(fixContext, attempts.length > 0), seenRepairs);
-      return { diagnosis: result, ...(await nextRemedy(result, attempts, fixContext)) };
+    // This block changes nothing in the cluster, and starts over if a silent machine answers after all. Every change is
+    // made by `runRemedy` below, once all logins have ended.
+    const { diagnosis, remedy, refusals, objection } = await whileLoginsFinish(context, async () => {
+      const diagnosis = withUnfinishedRepairs(await diagnoseWhenSettled(fixContext, attempts.length > 0), seenRepairs);
+      const choice = { diagnosis, ...(await nextRemedy(diagnosis, attempts, fixContext)), objection: undefined };
+      const { remedy } = choice;
+      if (remedy === undefined || retries === maxRetries) return choice;
+      const objection = await catchFailure(announceRemedy({ ...choice, remedy }, attemptedRemedies, fixContext));
+      if (objection === undefined && !hasSavedSnapshot) await saveSafetySnapshot(diagnosis.inspection, fixContext);
+      return { ...choice, objection };
     });
     for (const key of diagnosis.findings.flatMap(neededRepairKeys)) seenRepairs.add(key);
     if (remedy === undefined || retries === maxRetries) {
@@ -110,31 +117,11 @@ export async function applyRemedies(fixContext: FixContext): Promise<FixResult> 
       terminal.note('Stopped, because the cluster keeps changing. Once it has settled, run this again.');
       return { diagnosis: finalDiagnosis, attemptedRemedies };
     }
-    const clusterName = diagnosis.inspection.identity.name;
-    if (flags.yes === true) {
-      await confirmDestructiveAction(flags, { terminal, cluster: clusterName, signal: fixContext.context.signal });
+    if (objection?.reason === 'would-lose-writes') {
+      const finalDiagnosis = await withoutAttemptedRemedies(diagnosis, attempts, fixContext);
+      return { diagnosis: finalDiagnosis, attemptedRemedies, dataLossRefusal: objection };
     }
-    const { what: problemDescription = '' } =
-      diagnosis.findings.find(({ remedies }) => remedies?.some((candidate) => isSameRepair(candidate, remedy))) ?? {};
-    terminal.note(
-      [
-        problemDescription,
-        ...(remedy.because?.seen ?? []).flatMap((observation) =>
-          problemDescription.includes(observation) ? [] : `  ${observation}`,
-        ),
-        ...(remedy.loses === undefined ? [] : [...refusals].map(([line, why]) => `Not possible: ${line}\n  ${why}`)),
-        `Remedy: ${formatRemedyCommand(remedy)}; it loses ${remedy.loses ?? 'no acknowledged write'}`,
-      ].join('\n'),
-    );
-    assertCanConfirm(flags, fixContext.context.terminal, clusterName);
-    if (remedy.loses !== undefined && flags.yes === true && flags.allowDataLoss !== true) {
-      return {
-        diagnosis: await withoutAttemptedRemedies(diagnosis, attempts, fixContext),
-        attemptedRemedies,
-        dataLossRefusal: dataLossFailure(remedy, failedLosslessRemedies(diagnosis, attemptedRemedies)),
-      };
-    }
-    if (!hasSavedSnapshot) await saveSafetySnapshot(diagnosis.inspection, fixContext);
+    if (objection !== undefined) throw objection;
     hasSavedSnapshot = true;
     const startMs = performance.now();
     const outcome = await runRemedy(remedy, diagnosis.inspection, fixContext);
@@ -142,6 +129,41 @@ export async function applyRemedies(fixContext: FixContext): Promise<FixResult> 
     const hasTimedOut = failure !== undefined && performance.now() - startMs > assumedTimeoutMs;
     if (outcome === 'outdated') retries += 1;
     else attempts.push({ remedy, key: attemptKey(remedy, diagnosis.inspection), failure, hasTimedOut });
+  }
+}
+
+/**
+ * Prints the problem and its remedy, and checks that the flags and the terminal allow running it.
+ * @throws {Failure} `not-confirmed`, `would-lose-writes`.
+ */
+async function announceRemedy(
+  {
+    diagnosis,
+    remedy,
+    refusals,
+  }: { readonly diagnosis: DiagnosisResult; readonly remedy: Remedy; readonly refusals: ReadonlyMap<string, string> },
+  attemptedRemedies: readonly AttemptedRemedy[],
+  { flags, context, terminal }: FixContext,
+): Promise<undefined> {
+  const clusterName = diagnosis.inspection.identity.name;
+  if (flags.yes === true) {
+    await confirmDestructiveAction(flags, { terminal, cluster: clusterName, signal: context.signal });
+  }
+  const { what: problemDescription = '' } =
+    diagnosis.findings.find(({ remedies }) => remedies?.some((candidate) => isSameRepair(candidate, remedy))) ?? {};
+  terminal.note(
+    [
+      problemDescription,
+      ...(remedy.because?.seen ?? []).flatMap((observation) =>
+        problemDescription.includes(observation) ? [] : `  ${observation}`,
+      ),
+      ...(remedy.loses === undefined ? [] : [...refusals].map(([line, why]) => `Not possible: ${line}\n  ${why}`)),
+      `Remedy: ${formatRemedyCommand(remedy)}; it loses ${remedy.loses ?? 'no acknowledged write'}`,
+    ].join('\n'),
+  );
+  assertCanConfirm(flags, context.terminal, clusterName);
+  if (remedy.loses !== undefined && flags.yes === true && flags.allowDataLoss !== true) {
+    throw dataLossFailure(remedy, failedLosslessRemedies(diagnosis, attemptedRemedies));
   }
 }
 
@@ -346,7 +368,9 @@ async function runRemedy(
   if (context.signal.aborted || outcome.reason === 'not-confirmed' || outcome.exit === exitCode.interrupted) {
     throw outcome;
   }
-  if (outcome.reason === 'cluster-changed' && outcome.exit === exitCode.refused && hasPlan) {
+  // The planner has just accepted this remedy. If it now refuses to start the member, the kubelet was probably faster.
+  const hasChanged = isOneOf(outcome.reason, 'cluster-changed', 'member-not-startable');
+  if (hasChanged && outcome.exit === exitCode.refused && hasPlan) {
     terminal.note(`${formatRemedyCommand(remedy)} was not run: ${outcome.message}`);
     return 'outdated';
   }

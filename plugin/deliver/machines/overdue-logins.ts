@@ -15,7 +15,7 @@ const marginMs = 1_000;
 
 /**
  * Runs `work`, whose connections treat machines with overdue logins as unreachable, and then waits for those logins.
- * Runs `work` again if one of the machines answers after all, so it must change nothing.
+ * Runs `work` again if one of the machines answers after all, so it must change nothing in the cluster.
  */
 export function whileLoginsFinish<Result>(context: Context, work: () => Promise<Result>): Promise<Result> {
   return OverdueLogins.forCommand(context).overlap(work, context);
@@ -84,7 +84,9 @@ async function areAllUnreachable(logins: ReadonlyMap<string, Promise<unknown>>, 
   using _progress = new Progress(context.terminal, `waiting for an answer from ${[...logins.keys()].join(', ')}`);
   const outcomes = await Promise.all(logins.values());
   context.signal.throwIfAborted();
-  return outcomes.every(isUnreachable);
+  const lateMachines = [...logins.keys()].filter((_, index) => !isUnreachable(outcomes[index]));
+  if (lateMachines.length > 0) context.terminal.note(`${lateMachines.join(', ')} answered after all; starting over.`);
+  return lateMachines.length === 0;
 }
 
 export function isUnreachable(outcome: unknown): outcome is Failure {

@@ -1,10 +1,11 @@
 /** Tests the `doctor --fix` loop with simulated remedies and inspections. */
-import { expect, test } from '@jest/globals';
+import { expect, jest, test } from '@jest/globals';
 import fc from 'fast-check';
-import { exitCode, Failure, catchFailure } from '../../../../core/errors/failure.ts';
+import { exitCode, Failure, catchFailure, refusalFailure } from '../../../../core/errors/failure.ts';
 import type { Reason } from '../../../../core/errors/reasons.ts';
 import { applyRemedies } from '../../../../plugin/commands/doctor/fix.ts';
 import type { Repairer } from '../../../../plugin/commands/doctor/repairer.ts';
+import { OverdueLogins } from '../../../../plugin/deliver/machines/overdue-logins.ts';
 import { withAdvice } from '../../../../plugin/diagnosis/finding.ts';
 import type { Remedy } from '../../../../plugin/diagnosis/remedy.ts';
 import { type Repair, repairStep } from '../../../../plugin/repairs/repair.ts';
@@ -22,6 +23,7 @@ const finding = {
   commands: [],
   advice: [],
 } as const;
+const timedOut = new Failure({ reason: 'ssh-unreachable', what: 'timed out' });
 const anyRemedy = fc.record({ isLossy: fc.boolean(), outcome: fc.constantFrom('refused', 'fails', 'succeeds') });
 
 test('doctor --fix always terminates, saves a snapshot first, never runs a refused remedy, and never loses data without permission', async () => {
@@ -80,6 +82,47 @@ test.each([
     }),
   );
   expect(outcome instanceof Failure ? outcome.reason : 'fixed').toBe(expected);
+});
+
+test.each([
+  ['runs the remedy once that login has failed', timedOut, ['save', 'login ends', 'start cp1']],
+  ['saves and chooses again if that machine answers', 'up', ['save', 'login ends', 'save', 'start cp2']],
+])('doctor --fix saves its snapshot while it waits for a login, and %s', async (_, outcome, expectedEvents) => {
+  jest.useFakeTimers();
+  using _timers = { [Symbol.dispose]: () => void jest.useRealTimers() };
+  const events: string[] = [];
+  const fix = fixing({
+    run: (repair) => {
+      events.push(repair.kind === 'start' ? `start ${repair.node}` : repair.kind);
+      return Promise.resolve(exitCode.done);
+    },
+  });
+  const logins = OverdueLogins.forCommand(fix.context);
+  logins.track('cp1', Promise.resolve('up'));
+  const slowLogin = new Promise((resolve) => void setTimeout(resolve, 14_000, outcome));
+  const logIn = logins.track(
+    'cp2',
+    slowLogin.finally(() => events.push('login ends')),
+  );
+  const inspectAndDiagnose = async () => {
+    const remedies: Remedy[] = [{ kind: 'start', node: (await logIn()) instanceof Failure ? 'cp1' : 'cp2' }];
+    return { inspection: inspected(), findings: [{ ...finding, remedies }] };
+  };
+  await Promise.all([applyRemedies({ ...fix, inspectAndDiagnose }), jest.advanceTimersByTimeAsync(20_000)]);
+  expect(events).toEqual(expectedEvents);
+  expect(fix.said().includes('cp2 answered after all')).toBe(outcome === 'up');
+});
+
+test('doctor --fix reports no failure if the kubelet starts the member first', async () => {
+  const remedies: Remedy[] = [{ kind: 'start', node: 'cp1' }];
+  const findings = [[{ ...finding, remedies }]];
+  const isRunning = refusalFailure({ reason: 'member-not-startable', what: 'its etcd is running, and answers' });
+  const fix = fixing({
+    run: ({ kind }) => (kind === 'save' ? Promise.resolve(exitCode.done) : Promise.reject(isRunning)),
+  });
+  const inspectAndDiagnose = () => Promise.resolve({ inspection: inspected(), findings: findings.shift() ?? [] });
+  expect(await applyRemedies({ ...fix, inspectAndDiagnose })).toMatchObject({ attemptedRemedies: [] });
+  expect(fix.said()).toContain('kubectl etcd member start cp1 was not run: its etcd is running');
 });
 
 test('doctor --fix says why it cannot avoid a loss, and drops a restore once the cluster has healed', async () => {
