@@ -91,9 +91,10 @@ export class AtomicFileWriter implements AsyncDisposable {
     try {
       await this.#setPermissions(options);
       if (syncs !== 'nothing') await this.#file.sync();
+      const isOvertaken = await this.#isOvertaken();
       await this.#close();
       // If this process was suspended for long, another writer may have taken the temporary name.
-      if ((await stat(partPath)).size !== this.writtenBytes) {
+      if (isOvertaken || (await stat(partPath)).size !== this.writtenBytes) {
         throw new Error(`another program has replaced ${partPath}`);
       }
       // The caller may have aborted during a long sync. In that case, the file must not get its final name.
@@ -111,6 +112,13 @@ export class AtomicFileWriter implements AsyncDisposable {
     }
     signal?.throwIfAborted();
     throw nameTakenFailure?.() ?? new Error(`${path} exists`);
+  }
+
+  /** Whether a retry has taken over the temporary name. Call it while the file is open, so its inode can't be reused. */
+  async #isOvertaken(): Promise<boolean> {
+    if (this.#options.exclusive === true) return false;
+    const own = await this.#handle.stat({ bigint: true });
+    return (await stat(this.partPath, { bigint: true })).ino !== own.ino;
   }
 
   async #setPermissions({ mode, owner }: Permissions): Promise<void> {

@@ -45,15 +45,19 @@ test('an abandoned stream leaves nothing behind', async () => {
   expect(await readdir(folder.path)).toEqual([]);
 });
 
-test("an attempt that was overtaken neither commits nor deletes the retry's file", async () => {
-  await using folder = await newFolder();
-  const paths = { path: join(folder.path, 'a'), partPath: join(folder.path, 'a.part') };
-  const first = await AtomicFileWriter.create(paths);
-  await first.write(Buffer.from('first'));
-  await using retry = await AtomicFileWriter.create(paths);
-  await expect(first.commit({ replace: true })).rejects.toThrow('another program has replaced');
-  await first[Symbol.asyncDispose]();
-  await retry.write(Buffer.from('second'));
-  await retry.commit({ replace: true });
-  expect(await readFile(paths.path, 'utf8')).toBe('second');
-});
+test.each([0, 5])(
+  "an overtaken attempt neither commits nor deletes the retry's file of %i bytes",
+  async (sizeBytes) => {
+    await using folder = await newFolder();
+    const paths = { path: join(folder.path, 'a'), partPath: join(folder.path, 'a.part') };
+    const first = await AtomicFileWriter.create(paths);
+    await first.write(Buffer.from('first'));
+    await using retry = await AtomicFileWriter.create(paths);
+    await retry.write(Buffer.from('second').subarray(0, sizeBytes));
+    await expect(first.commit({ replace: true })).rejects.toThrow('another program has replaced');
+    await first[Symbol.asyncDispose]();
+    await retry.write(Buffer.from('second').subarray(sizeBytes));
+    await retry.commit({ replace: true });
+    expect(await readFile(paths.path, 'utf8')).toBe('second');
+  },
+);
