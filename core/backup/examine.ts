@@ -18,7 +18,7 @@ import type { DatabaseContents } from '../protocol/found-backups.ts';
 import type { LiveKey } from '../protocol/key-records.ts';
 import type { Digest } from '../protocol/values.ts';
 import type { SnapshotManifest } from '../snapshot/manifest.ts';
-import { adviceForSoundPages, type VerifyOptions, verifySnapshot } from '../snapshot/verify.ts';
+import { isNoSnapshot, adviceForSoundPages, type VerifyOptions, verifySnapshot } from '../snapshot/verify.ts';
 import { contentsWithKey } from '../survey/contents.ts';
 import { readTakenTime } from '../survey/taken-time.ts';
 import { snapshotEtcdVersion } from './newer-etcd.ts';
@@ -125,7 +125,7 @@ export async function examineSnapshot(options: ExamineOptions): Promise<Snapshot
   if (!verdict.sound || summary === undefined) {
     throw refusalFailure({
       reason: 'snapshot-not-sound',
-      what: `${title} is damaged`,
+      what: `${title} is ${isNoSnapshot(verdict.problems, manifest) ? 'not an etcd snapshot' : 'damaged'}`,
       why: verdict.problems
         .slice(0, 5)
         .map(({ text }) => text)

@@ -332,3 +332,8 @@ function compareWithManifest(
       text: `the manifest says ${field} ${expected}, but it is ${actual ?? 'unknown'}`,
     }));
 }
+
+/** Whether the file is no database, and no manifest says that it used to be a snapshot. */
+export function isNoSnapshot(problems: readonly SnapshotProblem[], manifest: SnapshotManifest | undefined): boolean {
+  return manifest === undefined && problems.some(({ reason }) => reason === 'not-a-database');
+}

@@ -114,6 +114,7 @@ test('fills an empty directory whose parent is read-only, keeps the data private
 
 test.each([
   ['altered.db --data-dir new/data', 5, 'is damaged'],
+  ['/etc/os-release --data-dir new/data', 5, 'is not an etcd snapshot'],
   ['unsummed.db --data-dir new/data', 5, 'add --skip-hash-check'],
   ['cut.db --data-dir new/data --skip-hash-check', 5, 'is damaged'],
   ['replaced.db --data-dir new/data', 5, 'replaced.db.json describes another snapshot'],

@@ -69,3 +69,10 @@ test.each([
   hash.update(bytes);
   await expect(factsOf(bytes, hash.finish())).rejects.toMatchObject({ reason: 'snapshot-not-sound' });
 });
+
+test("doesn't call a file damaged that is no snapshot at all", async () => {
+  await expect(factsOf(Buffer.from('-----BEGIN CERTIFICATE-----\n'))).rejects.toMatchObject({
+    reason: 'snapshot-not-sound',
+    what: expect.stringMatching(/ is not an etcd snapshot$/),
+  });
+});

@@ -16,7 +16,7 @@ import { openFile } from '../../../../core/files/source.ts';
 import { once } from '../../../../core/async/once.ts';
 import { runBuiltInRestore } from '../../../../core/restore/built-in-restore.ts';
 import { manifestPath, readManifest } from '../../../../core/snapshot/manifest.ts';
-import { verifySnapshot } from '../../../../core/snapshot/verify.ts';
+import { isNoSnapshot, verifySnapshot } from '../../../../core/snapshot/verify.ts';
 import type { CommandInput } from '../../../connect/context.ts';
 import { Progress } from '../../../report/progress.ts';
 import { resolveLocalSnapshot, type LocalSnapshot } from '../../../snapshot-source/local-snapshot.ts';
@@ -106,6 +106,14 @@ async function checkSnapshot(
       what: `${title} is intact, but ${manifestPath(title)} describes another snapshot`,
       why: blockers[0].text,
       next: advise`${nothingTouched}; if you know who replaced the snapshot: $ rm ${manifestPath(title)}`,
+    });
+  }
+  if (isNoSnapshot(blockers, manifest)) {
+    throw refusalFailure({
+      reason: 'snapshot-not-sound',
+      what: `${title} is not an etcd snapshot`,
+      why: blockers[0]?.text,
+      next: advise`${nothingTouched}; check the file name; if it used to be a snapshot, see what it still holds: $ kubectl etcd salvage ${title} --dry-run`,
     });
   }
   if (blockers.length > 0 || summary === undefined) {
