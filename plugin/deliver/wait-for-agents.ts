@@ -1,6 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { inLines } from '../../core/errors/advice.ts';
-import { Failure } from '../../core/errors/failure.ts';
+import { catchFailure, Failure, isOneOf } from '../../core/errors/failure.ts';
+import { httpStatusOf } from '../../core/kubernetes/api-status.ts';
 import type { AgentReport } from '../../core/protocol/messages.ts';
 import { programVersion } from '../../core/versions/version.ts';
 import { fetchAgentReports } from '../cluster/ask-agent.ts';
@@ -26,7 +27,7 @@ export interface AgentRolloutStatus {
 
 /**
  * Waits until all agents respond with the new version, or there is no progress for `timeoutMs`. A kubelet may keep an
- * old pod for a minute.
+ * old pod for a minute, and the API server may be away for a while.
  */
 export async function waitForAgents(options: {
   readonly cluster: KubernetesClusterClient;
@@ -53,9 +54,20 @@ export async function waitForAgents(options: {
     if (text !== progressText) progress.wait(text);
     progressText = text;
   };
+  let wasApiServerAway = false;
   for (;;) {
-    const isRolledOut = await cluster.isRolledOut();
-    const connection = connectThroughApi(cluster, await cluster.discover());
+    const rollout = await catchFailure(readRollout(cluster));
+    if (rollout instanceof Failure) {
+      // An API server that has just restarted denies requests until it has loaded the RBAC rules.
+      const mayPass = isApiServerAway(rollout) || (wasApiServerAway && rollout.reason === 'forbidden');
+      if (!mayPass || performance.now() > deadlineMs) throw rollout;
+      wasApiServerAway = true;
+      showProgress('waiting for the API server');
+      await sleep(pollIntervalMs, undefined, { signal });
+      continue;
+    }
+    wasApiServerAway = false;
+    const { isRolledOut, connection } = rollout;
     for (const { name, agent } of connection.nodes) {
       // Forget earlier responses if the pod was replaced.
       if (podByNode.get(name) !== agent?.pod) for (const cache of [reports, firstResponseMsByNode]) cache.delete(name);
@@ -98,6 +110,21 @@ export async function waitForAgents(options: {
     }
     await sleep(pollIntervalMs, undefined, { signal });
   }
+}
+
+async function readRollout(cluster: KubernetesClusterClient) {
+  const isRolledOut = await cluster.isRolledOut();
+  return { isRolledOut, connection: connectThroughApi(cluster, await cluster.discover()) };
+}
+
+/** Whether the API server is restarting, overloaded or waiting for etcd. */
+function isApiServerAway(failure: Failure): boolean {
+  const status = httpStatusOf(failure) ?? 0;
+  return (
+    isOneOf(failure.reason, 'api-unreachable', 'api-starting', 'etcd-behind-api-silent') ||
+    status === 429 ||
+    status >= 500
+  );
 }
 
 function hasPrivateRootMount({ agent }: ClusterNodeInfo): boolean {

@@ -73,13 +73,9 @@ export async function openStage(options: { readonly installed: boolean } = { ins
     shell: async (node, line) => said(await lab.on(node, ['sh', '-c', line]), `${node}: ${line}`),
     install: () => plugin(['install', '--name', clusterName, '--yes', '--cluster-name', clusterName]),
     untilWell: async () => {
-      for (let attempt = 1; ; attempt += 1) {
-        await lab.untilHealthy({ timeoutMs: 150_000 });
-        const ran = await stage.install();
-        if (ran.code === 0) return;
-        // On a busy machine, an agent or API server may drop out during the upload. install then says to run it again.
-        if (attempt === 3) throw new Error(`the agents do not get well: ${ran.stdout}${ran.stderr}`);
-      }
+      await lab.untilHealthy({ timeoutMs: 150_000 });
+      const ran = await stage.install();
+      if (ran.code !== 0) throw new Error(`install ended with exit code ${ran.code}: ${ran.stdout}${ran.stderr}`);
     },
     close: async () => {
       for (const report of reportsAtClose) report();

@@ -94,8 +94,9 @@ export class PodProgramUploader implements AsyncDisposable {
 
   /** Never rejects: a failure is stored in the upload's state. */
   async #uploadWithRetries(node: string, upload: Upload): Promise<void> {
-    const execDeadlineMs = performance.now() + execRetryTimeoutMs;
-    for (let attempt = 1; ; attempt += 1) {
+    let execDeadlineMs = performance.now() + execRetryTimeoutMs;
+    let failedUploads = 0;
+    for (;;) {
       try {
         await this.#send(node, upload);
         upload.state = 'done';
@@ -106,9 +107,15 @@ export class PodProgramUploader implements AsyncDisposable {
           what: "cannot send the agent's program to the node",
           node,
         });
-        const isRetryable = isExecRejected(failure)
+        const isRejected = isExecRejected(failure);
+        if (!isRejected) {
+          failedUploads += 1;
+          // The upload may have broken off because the API server or the kubelet is restarting.
+          execDeadlineMs = performance.now() + execRetryTimeoutMs;
+        }
+        const isRetryable = isRejected
           ? performance.now() < execDeadlineMs
-          : failure.reason === 'program-not-delivered' && attempt < maxAttempts;
+          : failure.reason === 'program-not-delivered' && failedUploads < maxAttempts;
         if (!isRetryable || this.#signal.aborted) {
           upload.state = failure;
           return;
@@ -143,6 +150,7 @@ export class PodProgramUploader implements AsyncDisposable {
  */
 function isExecRejected({ reason, why = '' }: Failure): boolean {
   return (
-    isOneOf(reason, 'exec-refused', 'agent-gone') || /unable to upgrade connection|error dialing backend/.test(why)
+    isOneOf(reason, 'exec-refused', 'agent-gone', 'api-unreachable') ||
+    /unable to upgrade connection|error dialing backend/.test(why)
   );
 }

@@ -20,14 +20,15 @@ afterEach(() => {
   server.closeAllConnections();
 });
 
-test('retries the delivery while a kubelet restarts, until the user interrupts', async () => {
+test('retries the delivery while a kubelet or the API server restarts, until the user interrupts', async () => {
   server.on('upgrade', (request, socket, head) => {
     refused += 1;
     // The client may disconnect before reading the whole response.
     socket.on('error', () => undefined);
     // Kubernetes refuses with either of two statuses, or accepts the connection and then reports the error.
     const status = ['500 Refused', '404 Not Found'][refused - 1];
-    if (status !== undefined) socket.end(`HTTP/1.1 ${status}\r\ncontent-length: 0\r\nconnection: close\r\n\r\n`);
+    if (refused === 3) socket.destroy();
+    else if (status !== undefined) socket.end(`HTTP/1.1 ${status}\r\ncontent-length: 0\r\nconnection: close\r\n\r\n`);
     else sockets.handleUpgrade(request, socket, head, (peer) => peer.send(podIsUnknown, () => peer.close()));
   });
   server.listen(0, '127.0.0.1');
