@@ -64,7 +64,8 @@ export async function expireCertificates(
 }
 
 /**
- * Switches a machine between 10.99.0.N and 10.99.0.1N, as if it had rebooted and got a new DHCP lease.
+ * Switches a machine between 10.99.0.N and 10.99.0.1N, as if it had rebooted and got a new DHCP lease. As after a
+ * boot, its kubelet has just started.
  * @returns its new address.
  */
 export async function renumber({ shell }: Nodes, name: string, old: string): Promise<string> {
@@ -72,7 +73,7 @@ export async function renumber({ shell }: Nodes, name: string, old: string): Pro
   await shell(
     name,
     `ip address del ${old}/24 dev eth0 && ip address add ${next}/24 dev eth0 &&
-    { kill -9 $(pidof etcd kube-apiserver kubelet) || true; }`,
+    { kill -9 $(pidof etcd kube-apiserver) || true; } && systemctl try-restart kubelet`,
   );
   return next;
 }

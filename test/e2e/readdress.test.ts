@@ -91,8 +91,6 @@ testAll(
   'readdress moves the remaining nodes, even without a quorum',
   async () => {
     await move(...[...addresses.keys()].filter((name) => name !== 'cp1'));
-    // The move has killed the kubelets. readdress needs those of the control plane, but not the worker's.
-    for (const { name } of stage.lab.nodes) await stage.shell(name, 'systemctl restart kubelet');
     await stage.shell('worker1', 'systemctl stop kubelet');
     expect(done(await stage.overSsh(['readdress', '--dry-run'])).stdout).toContain("worker1: its kubelet's --node-ip");
     done(await stage.overSsh(['readdress', ...consent]));
