@@ -11,7 +11,12 @@ import {
   writeFileSync,
 } from 'node:fs';
 import { join } from 'node:path';
-import { receiveSnapshot, deletePartialFile } from '../../../agent/distributions/restore-service.ts';
+import {
+  DistributionRestoreService,
+  receiveSnapshot,
+  deletePartialFile,
+} from '../../../agent/distributions/restore-service.ts';
+import type { DetectedEtcdConfig } from '../../../agent/setups/driver.ts';
 
 const snapshot = randomBytes(300_000);
 const file = {
@@ -87,4 +92,36 @@ test('deletes only its own partial file after being killed mid-transfer', async 
   held.resolve(undefined);
   await expect(receiving).rejects.toThrow('killed');
   await deletePartialFile(stateDirectory);
+});
+
+function serviceOf(managedBy: string | undefined): DistributionRestoreService {
+  const etcd = { managedBy, source: '/etc/etcd.yaml', dataDir: '/var/lib/rancher/k3s/server/db/etcd' };
+  const detect = () => Promise.resolve({ etcd } as DetectedEtcdConfig);
+  return new DistributionRestoreService({ node: 'cp1', hostRoot: work, stateDirectory }, detect);
+}
+
+test.each([
+  [undefined, 'no installer manages'],
+  ['kops', 'does not use snapshots from this node'],
+])('refuses a snapshot, and writes nothing, if the installer is %s', async (installer, what) => {
+  await expect(serviceOf(installer).receive(file, sent(snapshot))).rejects.toMatchObject({
+    reason: 'handover-refused',
+    what: expect.stringContaining(what),
+  });
+  expect(readdirSync(work)).toEqual([]);
+});
+
+test('refuses a second snapshot only while the first is arriving', async () => {
+  const service = serviceOf('k3s');
+  const [started, cutOff] = [Promise.withResolvers<undefined>(), Promise.withResolvers<Buffer>()];
+  async function* stalled(): AsyncGenerator<Buffer, void, undefined> {
+    started.resolve(undefined);
+    yield await cutOff.promise;
+  }
+  const first = service.receive(file, stalled());
+  await Promise.race([started.promise, first]);
+  await expect(service.receive(file, sent(snapshot))).rejects.toMatchObject({ reason: 'handover-refused' });
+  cutOff.reject(new Error('the caller disconnected'));
+  await expect(first).rejects.toThrow('the caller disconnected');
+  await expect(service.receive(file, stalled())).rejects.toThrow('the caller disconnected');
 });

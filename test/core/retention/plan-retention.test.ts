@@ -1,6 +1,7 @@
 import { expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import { emptyHistory } from '../../../core/snapshot/lineage.ts';
+import { findBackupsOfReplacedKeys } from '../../../core/retention/grace.ts';
 import { planCheckedRetention, planRetention } from '../../../core/retention/plan-retention.ts';
 import type { RetentionRules } from '../../../core/retention/rules.ts';
 import { backupAt, type Backup } from '../../support/suites/backup-chains.ts';
@@ -168,6 +169,11 @@ test.each<[what: string, keys: string[][], lastMinute: number, expected: number[
 ])('%s', async (_, keys, lastMinute, expected) => {
   const all = keys.map((encryptTo, index) => backupAt(index === keys.length - 1 ? lastMinute : index, { encryptTo }));
   expect(await kept(all, { last: 1 })).toEqual(names(all.filter((_, index) => expected.includes(index))));
+});
+
+test("the newest backup's key doesn't count as replaced", () => {
+  const entry = backupAt(0, { encryptTo: ['only'] });
+  expect(findBackupsOfReplacedKeys([{ entry, timeMs: 0, orderMs: 0 }]).size).toBe(0);
 });
 
 test("an increment or an unverified backup can't be the last backup of a replaced key", async () => {

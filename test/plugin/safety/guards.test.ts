@@ -123,6 +123,7 @@ describeGuard('writesKeptByCluster', lossGuards.writesKeptByCluster, [
 const withSetAside = (state: NodeState, more: Partial<Copy>) =>
   withData(state, { setAside: [{ ...copy(1, { 2: 130 }), folder: '/old', ...more }] });
 const newAndEmpty: Copy = { ...copy(1, {}), clusterId: 'beef' };
+const remnant: Copy = { ...newAndEmpty, revision: undefined, log: undefined };
 describeGuard('writesKeptBySource', lossGuards.writesKeptBySource, [
   [
     'another member is ahead',
@@ -147,6 +148,12 @@ describeGuard('writesKeptBySource', lossGuards.writesKeptBySource, [
   ],
   ['the data from before a restore was set aside', [down(0, {}, restored), withSetAside(empty(down(1)), {})], nothing],
   ['another member has a new cluster without writes', [down(0), down(1, {}, newAndEmpty)], nothing],
+  [
+    'another member has a new cluster with one write',
+    [down(0), down(1, {}, { ...copy(1, { 2: 1 }), clusterId: 'beef', newestRevision: 2 })],
+    /only cp2 has/,
+  ],
+  ["another member's remaining files show no write", [down(0), down(1, {}, remnant)], nothing],
   ["the source's data wasn't read", [down(0, { data: undefined }), down(1)], nothing],
   ["another member's data wasn't read", [down(0), down(1, { data: undefined }, copy(1, { 2: 130 }))], nothing],
   [
