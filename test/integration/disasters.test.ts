@@ -18,7 +18,12 @@ for (const disaster of Object.values(catalogue).flat()) {
   const size = members === 1 ? 'one member' : 'three members';
   // Agents that arrive afterwards know the least, so that is the harder case. The nightly job plays every row both ways.
   if (nightly || (usual ?? needsAgents ?? agentsMatter ?? afterwards) !== undefined) {
-    declare(`${symptom} (${size})`, async () => play(disaster, 'before'), 240_000);
+    // One way is enough for the usual run.
+    (everything || needsAgents === true ? declare : test.skip)(
+      `${symptom} (${size})`,
+      async () => play(disaster, 'before'),
+      240_000,
+    );
   }
   if (needsAgents !== true) {
     declare(`${symptom} (${size}, agents installed afterwards)`, async () => play(disaster, 'afterwards'), 240_000);

@@ -7,12 +7,12 @@ import { everything, testRows } from '../support/local/tier.ts';
 testRows<[string, RegExp]>({
   concurrent: everything,
   usual: [
-    ['1 late-agents: stop n1', /ran: member start n1/],
     ['1 late-agents idle: move-data-away n1', /cluster-started-empty/],
     ['1 late-agents: wipe n1', /cluster-newer-than-nodes/],
-    ['3 late-agents: force-and-undo n1', /ran: member rejoin n1/],
   ],
   others: [
+    ['1 late-agents: stop n1', /ran: member start n1/],
+    ['3 late-agents: force-and-undo n1', /ran: member rejoin n1/],
     ['3 backup: force n2 + change-value n1 + move-data-away n2 n3 > recover', /corrupt value/],
     ['3 founded-together late-agents idle: restore-with-wrong-flags n1 n2 n3', /ran: readdress[^]*ran: member rejoin/],
     ['3: restore-with-wrong-flags n1 n2 n3', /there are 3 clusters[^]*the writes that only n\d has/],

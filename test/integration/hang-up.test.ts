@@ -42,11 +42,9 @@ describe('the agents survive a plugin killed at any moment', () => {
     runPlugin(argv, { environment: { ...cluster.environment, HOME: work }, cwd: work, ...options });
 
   testRows<[what: string, argv: (at: number) => string[]]>({
-    usual: [
-      ['snapshot save', (at: number) => ['snapshot', 'save', `${at}.db`]],
-      ['snapshot save to a node', () => ['snapshot', 'save', `node://${join(work, 'backups')}`]],
-    ],
+    usual: [['snapshot save', (at: number) => ['snapshot', 'save', `${at}.db`]]],
     others: [
+      ['snapshot save to a node', () => ['snapshot', 'save', `node://${join(work, 'backups')}`]],
       ['snapshot diff', () => ['snapshot', 'diff', 'good.db']],
       ['status', () => ['status']],
       ['doctor', () => ['doctor']],

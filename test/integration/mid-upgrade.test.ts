@@ -5,7 +5,7 @@
 import { execFileSync } from 'node:child_process';
 import { readFileSync, renameSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { afterEach, beforeEach, expect, test } from '@jest/globals';
+import { afterEach, beforeEach, expect } from '@jest/globals';
 import { until } from '../lab/command.ts';
 import { directoryOfDebianEtcd, directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { done, expectCode } from '../support/local/expect-code.ts';
@@ -49,7 +49,7 @@ beforeEach(async () => {
 }, 120_000);
 afterEach(() => scene.close());
 
-test(
+testAll(
   'restores all members, and recovers from the upgraded one; the others return once they are upgraded',
   async () => {
     const annotations = { 'cluster.x-k8s.io/cluster-name': 'prod', 'cluster.x-k8s.io/cluster-namespace': 'fleet' };

@@ -6,7 +6,7 @@ import { simulateTime } from './time.ts';
 import { nightly, testAll } from '../../support/local/tier.ts';
 
 /** The highest seed that a normal run plays, and the highest seed that `--all` plays. */
-const [usually, withAll] = [150, nightly ? 20_000 : 600];
+const [usually, withAll] = [50, nightly ? 20_000 : 600];
 
 /** `SIMULATION_SEEDS=17` plays one story and prints it, `SIMULATION_SEEDS=1-100000` plays many. */
 export const asked = /^(\d+)(?:-(\d+))?$/.exec(process.env['SIMULATION_SEEDS'] ?? '');

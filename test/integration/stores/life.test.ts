@@ -28,11 +28,11 @@ const slowUplinkBytesPerMs = 4 * 312.5;
 
 testRows<[string, StartStore, Conditions]>({
   usual: [
-    ['in a directory on the node', nodeDirectory, {}],
     ['in an S3 bucket', s3Bucket(), {}],
     ['on OpenSSH', openSsh, {}],
   ],
   others: [
+    ['in a directory on the node', nodeDirectory, {}],
     ['in a versioned S3 bucket', s3Bucket({ isVersioned: true }), {}],
     ["on rclone's SFTP server", rcloneServer, {}],
     ['in an Azure container', azureContainer, {}],

@@ -100,15 +100,19 @@ test.each(lockedNodes)('the launchers and the notices find the Node.js for $os o
   );
 });
 
-test("builds without Linux's Node.js, and doesn't pack a Mac's for the nodes", async () => {
-  for (const node of lockedNodes.filter(({ os }) => os === 'darwin')) await imitatePackage(node);
-  for (const name of await readdir(join(checkout, 'node_modules'))) {
-    if (platforms.some(({ node }) => node === name)) continue;
-    await symlink(join(checkout, 'node_modules', name), join(root, 'node_modules', name));
-  }
-  await expectWorkingBuild();
-  expect((await readdir(join(root, 'dist/program'))).filter((name) => name.startsWith('node-'))).toEqual([]);
-}, 120_000);
+testAll(
+  "builds without Linux's Node.js, and doesn't pack a Mac's for the nodes",
+  async () => {
+    for (const node of lockedNodes.filter(({ os }) => os === 'darwin')) await imitatePackage(node);
+    for (const name of await readdir(join(checkout, 'node_modules'))) {
+      if (platforms.some(({ node }) => node === name)) continue;
+      await symlink(join(checkout, 'node_modules', name), join(root, 'node_modules', name));
+    }
+    await expectWorkingBuild();
+    expect((await readdir(join(root, 'dist/program'))).filter((name) => name.startsWith('node-'))).toEqual([]);
+  },
+  120_000,
+);
 
 testAll.each(lockedNodes.filter(({ os }) => os !== 'linux'))(
   'builds after npm ci --os=$os --cpu=$cpu',

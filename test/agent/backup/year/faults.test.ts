@@ -6,6 +6,7 @@ import { expect, jest, test } from '@jest/globals';
 import { backupApi, scheduleApi } from '../../../../core/endpoints/backups.ts';
 import { storeApi } from '../../../../core/endpoints/stores.ts';
 import { judgeBackups } from '../../../../core/backup/verdict.ts';
+import { testRows } from '../../../support/local/tier.ts';
 import type { BackupState } from '../../../../core/backup/node-state.ts';
 import { parseTimeFromName } from '../../../../core/snapshot/store-names.ts';
 import { Chance } from '../../../faults/simulation/chance.ts';
@@ -386,8 +387,8 @@ async function withExternalEtcd(index: number) {
   return world;
 }
 
-test.each([0, 1, 2])(
-  'with external etcd, control-plane node %i takes every backup that has a bundle',
+testRows<[number]>({ usual: [[2]], others: [[0], [1]] })(
+  'with external etcd, control-plane node %s takes every backup that has a bundle',
   async (index) => {
     using world = await withExternalEtcd(index);
     const { production, ledger, keys } = world;
