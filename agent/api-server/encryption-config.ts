@@ -61,7 +61,7 @@ function apiServerNotFoundFailure(manifests: StaticPodManifests | undefined, nod
       manifests === undefined
         ? 'there is no static manifest directory'
         : `no static manifest in ${manifests.folder} runs kube-apiserver as its command`,
-      ...(manifests?.unreadable ?? []).map(({ message }) => message),
+      ...(manifests?.unreadable ?? []).map(({ failure }) => failure.message),
     ].join('; '),
     next: "if the API server's manifest was moved, put it back",
   });

@@ -4,7 +4,6 @@ import { Failure, messageOf } from '../../core/errors/failure.ts';
 import { parseCachedYaml } from '../../core/files/bounded-yaml.ts';
 import { decodeYaml } from '../../core/files/yaml-encoding.ts';
 import { describeIssue } from '../../core/protocol/decode.ts';
-import { warningPhrases } from '../../core/protocol/node-warnings.ts';
 import { imageBaseName, parseEtcdInvocation, type EtcdInvocation } from './command-line.ts';
 import { containerPathToHost } from './container-run.ts';
 import { unknownShellValue as unknownValue } from './shell-words.ts';
@@ -209,10 +208,5 @@ function hostPathOf(manifest: Pod, { volumeMounts }: Container, containerPath: s
 }
 
 function unreadableManifestFailure(file: string, why: string, cause?: unknown): Failure {
-  return new Failure({
-    reason: 'manifest-unreadable',
-    what: `${warningPhrases.unreadableManifest} ${file}`,
-    why,
-    cause,
-  });
+  return new Failure({ reason: 'manifest-unreadable', what: `cannot read the static manifest ${file}`, why, cause });
 }

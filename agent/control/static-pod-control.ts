@@ -13,7 +13,7 @@ import type { RuntimeContainer } from '../runtime/cri-messages.ts';
 import { ContainerRuntime } from '../runtime/cri.ts';
 import { readContainerState } from '../runtime/etcd-container.ts';
 import { findImageId } from '../runtime/image-id.ts';
-import { stoppedBySignal } from '../runtime/logs/last-error.ts';
+import { lastFailureInLog } from '../runtime/logs/last-error.ts';
 import { kubeletContainerLabels } from '../runtime/logs/pod-logs.ts';
 import { findRuntimeSocket } from '../runtime/socket.ts';
 import { restoreOriginal, editFileWithBackup } from './edit-file.ts';
@@ -319,7 +319,8 @@ export class StaticPodControl implements WorkloadControl {
   }
 
   async #notStartedFailure(): Promise<Failure> {
-    const state = await readContainerState(this.#dependencies.root, this.#pod);
+    // A shutdown signal explains how an earlier container ended, not why this start failed.
+    const state = await readContainerState(this.#dependencies.root, this.#pod, lastFailureInLog);
     const missingImage = await findMissingImage(this.#pod, this.#dependencies.root);
     return new Failure({
       reason: 'not-started',
@@ -327,10 +328,7 @@ export class StaticPodControl implements WorkloadControl {
       node: this.#dependencies.node,
       ...(missingImage === undefined
         ? {
-            // Don't report `stoppedBySignal`: it describes how an earlier container ended, not why this start failed.
-            why:
-              (state.lastError === stoppedBySignal ? undefined : state.lastError) ??
-              `the kubelet has not started it: its newest container is ${state.state}`,
+            why: state.lastError ?? `the kubelet has not started it: its newest container is ${state.state}`,
             next: advise`on the node: $ journalctl -u kubelet; then resume the operation`,
           }
         : {

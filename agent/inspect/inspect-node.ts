@@ -197,6 +197,7 @@ async function inspectEtcd(etcd: LocalEtcdAccessor, context: InspectionContext) 
     return {
       etcd: etcdConfig.etcd,
       warnings: [...etcdConfig.warnings],
+      ...(etcdConfig.typedWarnings && { typedWarnings: [...etcdConfig.typedWarnings] }),
       exposure: await findSecurityExposure(
         etcdConfig,
         locations.flatMap(({ keyFile }) => keyFile ?? []),
@@ -321,7 +322,8 @@ function summarizeManifests({ folder, pods, unreadable }: StaticPodManifests, no
       name: pod.metadata.name,
       runsEtcd: findEtcdContainer(pod, node) !== undefined,
     })),
-    unreadable: unreadable.map(({ message }) => message),
+    unreadable: unreadable.map(({ failure }) => failure.message),
+    unreadableFiles: unreadable.map(({ file }) => file),
   };
 }
 

@@ -18,7 +18,7 @@ export interface StaticPodManifests {
   readonly folder: string;
   readonly pods: readonly { readonly file: string; readonly pod: Pod }[];
   /** Files that we or the kubelet cannot read. */
-  readonly unreadable: readonly Failure[];
+  readonly unreadable: readonly { readonly file: string; readonly failure: Failure }[];
 }
 
 /**
@@ -34,7 +34,7 @@ async function readFolder(root: HostFilesystem, customFolder?: string): Promise<
   const names = await root.namesIn(folder);
   if (names === undefined) return undefined;
   const pods: { file: string; pod: Pod }[] = [];
-  const unreadable: Failure[] = [];
+  const unreadable: StaticPodManifests['unreadable'][number][] = [];
   for (const name of names.filter((name) => !name.startsWith('.')).slice(0, maxFiles)) {
     const file = posix.join(folder, name);
     try {
@@ -43,7 +43,9 @@ async function readFolder(root: HostFilesystem, customFolder?: string): Promise<
     } catch (error) {
       if (!(error instanceof Failure)) throw error;
       // Ignore directories, pipes and files that have just been deleted.
-      if (!(error instanceof NotAFileFailure) && error.reason !== 'host-file-missing') unreadable.push(error);
+      if (!(error instanceof NotAFileFailure) && error.reason !== 'host-file-missing') {
+        unreadable.push({ file, failure: error });
+      }
     }
   }
   return { folder, pods, unreadable };

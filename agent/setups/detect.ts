@@ -2,7 +2,7 @@ import { posix } from 'node:path';
 import { advise, Failure, catchFailure, wrongUsageFailure } from '../../core/errors/failure.ts';
 import { restartKubeletCommand } from '../../core/text/shell.ts';
 import type { Installer } from '../../core/protocol/messages.ts';
-import { warningPhrases } from '../../core/protocol/node-warnings.ts';
+import type { NodeWarning } from '../../core/protocol/node-warnings.ts';
 import { quotedCommand } from '../../core/text/shell.ts';
 import { isLoopback, hostAndPort } from '../../core/network/url.ts';
 import { findApiServer } from '../api-server/api-server.ts';
@@ -122,22 +122,28 @@ function configOfChoice(
   const isPod = config.etcd.host === 'static-pod';
   const separateEtcds = others.flatMap(({ config: other }) => (other instanceof Failure ? [] : [other.etcd]));
   const summaries = separateEtcds.map(({ source, name, clientUrl }) => ({ source, name, clientUrl }));
+  const typedWarnings = [
+    ...config.warnings.map((text): NodeWarning => ({ kind: 'general', text })),
+    ...(isPod ? copies : []).map(({ source }): NodeWarning => ({
+      kind: 'second-manifest',
+      text:
+        `${source} is a second manifest of etcd, and the kubelet runs every file in ${folder}, whatever its name: ` +
+        quotedCommand`mv ${source} /root/`,
+    })),
+    ...others.map(({ source, name }): NodeWarning => ({
+      kind: 'other-etcd',
+      text: `${name} is another etcd of this node (${source}), and is not touched: snapshots do not contain its data`,
+    })),
+    ...(isPod ? unreadable : []).map(({ failure }): NodeWarning => ({
+      kind: 'unreadable-manifest',
+      text: failure.message,
+    })),
+  ];
   return {
     ...config,
     etcd: { ...config.etcd, ...(summaries.length === 0 ? {} : { others: summaries }) },
-    warnings: [
-      ...config.warnings,
-      ...(isPod ? copies : []).map(
-        ({ source }) =>
-          `${source} ${warningPhrases.secondManifest}, and the kubelet runs every file in ${folder}, whatever its name: ` +
-          quotedCommand`mv ${source} /root/`,
-      ),
-      ...others.map(
-        ({ source, name }) =>
-          `${name} ${warningPhrases.otherEtcd} (${source}), and is not touched: snapshots do not contain its data`,
-      ),
-      ...(isPod ? unreadable.map(({ message }) => message) : []),
-    ],
+    warnings: typedWarnings.map(({ text }) => text),
+    typedWarnings,
   };
 }
 
@@ -158,7 +164,7 @@ function etcdNotFoundFailure({ manifests, candidates, servers }: SearchResult, n
     manifests === undefined
       ? 'there is no static manifest directory'
       : `no ${qualifier}static manifest in ${manifests.folder} runs etcd`,
-    ...(manifests?.unreadable ?? []).map(({ message }) => message),
+    ...(manifests?.unreadable ?? []).map(({ failure }) => failure.message),
     ...(otherEtcdDescriptions.length > 0 ? [] : ['there is no systemd unit etcd.service']),
   ].join('; ');
   if (!servers.every(isLoopback)) {

@@ -1,6 +1,7 @@
 import type { Readable } from 'node:stream';
 import type { Failure } from '../../core/errors/failure.ts';
 import type { EtcdProcess, EtcdSetup } from '../../core/protocol/messages.ts';
+import type { NodeWarning } from '../../core/protocol/node-warnings.ts';
 import type { LogsQuery } from '../../core/protocol/paths.ts';
 import type { EtcdOptions } from '../config-files/flags.ts';
 import type { TlsFiles } from '../config-files/options.ts';
@@ -18,6 +19,8 @@ export interface DetectedEtcdConfig {
   readonly overridden?: ReadonlyMap<string, string> | undefined;
   /** Problems for the user to fix, which don't block us. */
   readonly warnings: readonly string[];
+  /** The same warnings with their kinds. Set by the detection, not by a driver. */
+  readonly typedWarnings?: readonly NodeWarning[];
   /** Reasons why no operation may reconfigure this etcd or write its data. Reading is still allowed. */
   readonly obstacles?: readonly Failure[];
 }

@@ -135,6 +135,8 @@ export const backupChainStatus = v.object({
       since: isoTimeString,
       /** Set if the data is current, but the recovery bundle lacks Kubernetes' keys. */
       lacksKeys: v.optional(v.boolean()),
+      /** The newest backup's name, if etcd has been restored since that backup. */
+      restoredSince: v.optional(v.string()),
     }),
   ),
   /**

@@ -4,6 +4,7 @@ import { diskCauses } from '../errors/system-errors.ts';
 import { defragLeftover } from './defrag-leftovers.ts';
 import { foreignFiles } from './foreign-files.ts';
 import { failureRecord, listedMember, memberStatus, memberDataRegression, nodeFields } from './messages.ts';
+import { nodeWarning } from './node-warnings.ts';
 import { memberSettings } from './settings.ts';
 import { nonNegativeInt, hexId, isoTimeString } from './values.ts';
 
@@ -145,6 +146,8 @@ export const nodeDetails = v.object({
   answeredAt: isoTimeString,
   /** Problems on this node that the user should fix, as sentences. */
   warnings: v.array(v.string()),
+  /** The same warnings with their kinds. Read them with `decodeWarnings`. */
+  typedWarnings: v.optional(v.array(nodeWarning)),
   /** The member's settings, as `config get` shows them. Older agents omit this field. */
   settings: v.optional(memberSettings),
   exposure: v.optional(securityExposure),
@@ -204,6 +207,8 @@ export const nodeDetails = v.object({
       pods: v.array(v.object({ file: v.string(), namespace: v.string(), name: v.string(), runsEtcd: v.boolean() })),
       /** Files in the directory that aren't valid manifests. */
       unreadable: v.array(v.string()),
+      /** The paths of those files. Read them with `decodeUnreadableFiles`. */
+      unreadableFiles: v.optional(v.array(v.string())),
     }),
   ),
   apiServer: v.optional(

@@ -1,4 +1,5 @@
 import { join } from 'node:path';
+import { isDeepStrictEqual } from 'node:util';
 import { setTimeout as sleep } from 'node:timers/promises';
 import * as v from 'valibot';
 import { chooseEncoding } from '../../../core/backup/encoding.ts';
@@ -38,7 +39,14 @@ import { findPrefixes } from './find-prefixes.ts';
 import { assessBackupChain, type BackupChainInputs, type BackupChainAssessment } from './assess-chain.ts';
 import { whyLatestNeedsOtherKey } from './latest-key.ts';
 import { toLegacyFields, LineChecker, type BackupCheckContext } from './line-checks.ts';
-import { wasRestoredSince, whyNoBundle, whyNoKeys, whyOutdated } from './outdated.ts';
+import {
+  wasRestoredSince,
+  whyNoBundle,
+  whyNoKeys,
+  whyOutdated,
+  withDecodedRestore,
+  type OutdatedReason,
+} from './outdated.ts';
 import { hashOfRecipients } from './questions.ts';
 import { readRecentBackups, type RecentBackups } from './recent-backups.ts';
 
@@ -112,7 +120,8 @@ export class BackupChainChecker {
       v.pipe(v.string(), v.parseJson(), backupChainStatus),
       await this.#savedChecks.get(schedule),
     );
-    const check = this.#lastChecks.get(schedule) ?? (savedCheck.success ? savedCheck.output : undefined);
+    const check =
+      this.#lastChecks.get(schedule) ?? (savedCheck.success ? withDecodedRestore(savedCheck.output) : undefined);
     // Discard a result that is dated in the future, because it would look newer than all later results.
     return check === undefined || isInFuture(check.at, Date.now()) ? undefined : check;
   }
@@ -246,8 +255,9 @@ export class BackupChainChecker {
       assessment = await assess();
     }
     const backupWithBundle = schedule.withPki === true ? assessment.newestFull : undefined;
+    const outdated = await this.#whyOutdated(assessment, schedule, signal);
     const outdatedReason =
-      (await this.#whyOutdated(assessment, schedule, signal)) ??
+      outdated?.why ??
       (backupWithBundle && whyNoBundle(backupWithBundle, assessment.recent.bundleBytes)) ??
       whyUnrecorded;
     const missingKeys = backupWithBundle && this.#backups.needsKeys(schedule) ? whyNoKeys(backupWithBundle) : undefined;
@@ -280,7 +290,7 @@ export class BackupChainChecker {
         holdsLess: activeSizeDrop,
         storedBytes: schedule.keep.totalBytes === undefined ? undefined : assessment.storedBytes,
         gone: deletedNames.length === 0 ? undefined : deletedNames,
-        outdated: why === undefined ? missingKeysStatus : { why, since },
+        outdated: why === undefined ? missingKeysStatus : { ...outdated, why, since },
         ...toLegacyFields(questions),
       }),
     };
@@ -301,7 +311,7 @@ export class BackupChainChecker {
     assessment: BackupChainAssessment,
     { name }: ScheduleRecord,
     signal: AbortSignal,
-  ): Promise<string | undefined> {
+  ): Promise<OutdatedReason | undefined> {
     const { records } = this.#backups;
     const owner = this.#backups.owner();
     let member = await this.#backups.member();
@@ -313,12 +323,12 @@ export class BackupChainChecker {
     const hadBackups =
       owner.history.heads.some((head) => head.schedule === name && !head.isIncrement) ||
       records.all.some((run) => run.kind === 'backup' && run.schedule === name && run.result !== 'failed');
-    const previousReason = (await this.lastCheck(name))?.outdated?.why;
-    const currentState = { owner, member, hadBackups, nowMs: Date.now(), previousReason };
+    const restoredSince = (await this.lastCheck(name))?.outdated?.restoredSince;
+    const currentState = { owner, member, hadBackups, nowMs: Date.now(), restoredSince };
     const [reason, reasonWithoutMember] = [currentState, { ...currentState, member: undefined }].map((state) =>
       whyOutdated(assessment, state),
     );
-    if (reason === reasonWithoutMember) return reason;
+    if (isDeepStrictEqual(reason, reasonWithoutMember)) return reason;
     // Ignore a member that has left the cluster: its state says nothing about the cluster.
     if (await this.#backups.isOutsideCluster(signal)) return reasonWithoutMember;
     const newestBackup = assessment.links.at(-1);

@@ -1,4 +1,5 @@
 /** Decides whether a schedule's newest backup still matches the cluster. Pure. */
+import type { BackupChainStatus } from '../../../core/backup/node-state.ts';
 import { isNewerMinor, minorOf } from '../../../core/versions/etcd-versions.ts';
 import type { SnapshotOwner } from '../../../core/retention/ownership.ts';
 import { isOfEarlierTimeline } from '../../../core/snapshot/lineage.ts';
@@ -14,38 +15,48 @@ interface CurrentState {
   /** Whether the schedule has ever taken a backup. A new one waits for its first scheduled time. */
   readonly hadBackups: boolean;
   readonly nowMs: number;
-  /** The previous check's result. */
-  readonly previousReason?: string | undefined;
+  /** From the previous check's result. */
+  readonly restoredSince?: string | undefined;
 }
+
+export type OutdatedReason = Pick<NonNullable<BackupChainStatus['outdated']>, 'why' | 'restoredSince'>;
 
 export function whyOutdated(
   { links, newestFull, hasOtherKey }: Pick<BackupChainAssessment, 'links' | 'newestFull' | 'hasOtherKey'>,
-  { owner, member, hadBackups, nowMs, previousReason }: CurrentState,
-): string | undefined {
+  { owner, member, hadBackups, nowMs, restoredSince }: CurrentState,
+): OutdatedReason | undefined {
   const newestBackup = links.at(-1);
-  if (newestBackup === undefined) return hadBackups ? 'the store has none that can be restored' : undefined;
+  if (newestBackup === undefined) return hadBackups ? { why: 'the store has none that can be restored' } : undefined;
   const { name, manifest } = newestBackup;
-  if (hasOtherKey) return `the recipients have changed since ${name}`;
+  if (hasOtherKey) return { why: `the recipients have changed since ${name}` };
   if (isOfEarlierTimeline((newestFull ?? newestBackup).manifest, owner.history)) {
-    return `operation ${owner.history.timeline.operation} has replaced etcd's data since the last full backup`;
+    return { why: `operation ${owner.history.timeline.operation} has replaced etcd's data since the last full backup` };
   }
-  if (isInFuture(manifest.time, nowMs)) return `${name} is dated in the future`;
+  if (isInFuture(manifest.time, nowMs)) return { why: `${name} is dated in the future` };
   // After a clock is set back, waiting for the next scheduled time would leave a gap of more than one interval.
   if ((manifest.lineage?.number ?? Infinity) < (owner.history.setBackBefore ?? 0)) {
-    return `a clock has been set back since ${name}`;
+    return { why: `a clock has been set back since ${name}` };
   }
-  const restoredReason = `etcd has been restored since ${name}`;
+  const restored = { why: `etcd has been restored since ${name}`, restoredSince: name };
   // Keep reporting a restore once it is detected, even if the member stops answering or its revision catches up with
   // the backup's.
-  if (previousReason === restoredReason) return restoredReason;
+  if (restoredSince === name) return restored;
   if (member === undefined) return undefined;
   // Compare only the full backup's etcd version. Otherwise, during a rolling upgrade, every increment from an upgraded
   // member would trigger a full backup.
   const [fullBackup = newestBackup] = links;
   if (isNewerMinor(fullBackup.manifest.etcdVersion, member.etcdVersion)) {
-    return `${fullBackup.name} was written by etcd ${minorOf(fullBackup.manifest.etcdVersion)}, but ${minorOf(member.etcdVersion)} runs here`;
+    return {
+      why: `${fullBackup.name} was written by etcd ${minorOf(fullBackup.manifest.etcdVersion)}, but ${minorOf(member.etcdVersion)} runs here`,
+    };
   }
-  return wasRestoredSince(newestBackup, { owner, member }) ? restoredReason : undefined;
+  return wasRestoredSince(newestBackup, { owner, member }) ? restored : undefined;
+}
+
+/** Adds `restoredSince` to a check that version 0.2.0 saved, which has only the sentence. */
+export function withDecodedRestore<Check extends Pick<BackupChainStatus, 'outdated'>>(check: Check): Check {
+  const [, restoredSince] = /^etcd has been restored since (.+)$/.exec(check.outdated?.why ?? '') ?? [];
+  return restoredSince === undefined ? check : { ...check, outdated: { restoredSince, ...check.outdated } };
 }
 
 /** Whether the member holds this cluster's data, but doesn't continue the backup. */

@@ -7,11 +7,24 @@ import { quoteMessage } from '../../../core/text/redact.ts';
  * @param exitCode how etcd ended, if that is known.
  */
 export function lastErrorInLog(lines: readonly string[], exitCode?: number): string | undefined {
+  const ending = findEnding(lines, exitCode);
+  return ending?.kind === 'signal' ? 'stopped by a signal' : ending?.text;
+}
+
+/** Like `lastErrorInLog`, but undefined if etcd was told to shut down. */
+export function lastFailureInLog(lines: readonly string[], exitCode?: number): string | undefined {
+  const ending = findEnding(lines, exitCode);
+  return ending?.kind === 'error' ? ending.text : undefined;
+}
+
+type Ending = { readonly kind: 'signal' } | { readonly kind: 'error'; readonly text: string };
+
+function findEnding(lines: readonly string[], exitCode: number | undefined): Ending | undefined {
   if (wasKilled(lines, exitCode)) return undefined;
   const parsedLines = lines.map(parseLogLine);
   // Prefer a fatal line: errors also occur during normal operation, and a stack trace may follow it.
   const fatalLine = parsedLines.findLast(({ severity }) => severity === 'fatal');
-  if (fatalLine !== undefined) return shorten(fatalLine.text);
+  if (fatalLine !== undefined) return { kind: 'error', text: shorten(fatalLine.text) };
   const signalIndex = parsedLines.findLastIndex(({ text }) =>
     /received (?:signal; shutting down|(?:terminated|interrupt) signal)/.test(text),
   );
@@ -24,10 +37,10 @@ export function lastErrorInLog(lines: readonly string[], exitCode?: number): str
     const hasRunSince = parsedLines
       .slice(signalIndex)
       .some(({ text }) => startPattern.test(text) || failedUnitStartPattern.test(text));
-    return hasRunSince || !shutdownExitCodes.includes(exitCode ?? 0) ? undefined : stoppedBySignal;
+    return hasRunSince || !shutdownExitCodes.includes(exitCode ?? 0) ? undefined : { kind: 'signal' };
   }
   const errorLine = parsedLines[errorIndex];
-  return errorLine === undefined ? undefined : shorten(errorLine.text);
+  return errorLine === undefined ? undefined : { kind: 'error', text: shorten(errorLine.text) };
 }
 
 /**
@@ -53,8 +66,6 @@ function wasKilled(lines: readonly string[], exitCode: number | undefined): bool
   const exitLine = lines.findLast((line) => /\.service: Main process exited/.test(line));
   return exitCode === 137 || /status=(?:9\/KILL|137\/)/.test(exitLine ?? '');
 }
-
-export const stoppedBySignal = 'stopped by a signal';
 
 const startPattern = /^(?:Running: |etcd Version: |starting an etcd server)/;
 

@@ -1,4 +1,5 @@
 /** Rules for static pod manifests. */
+import { decodeUnreadableFiles } from '../../../core/protocol/node-warnings.ts';
 import { posix } from 'node:path';
 import type { Advice } from '../../../core/errors/advice.ts';
 import { quotedCommand } from '../../../core/text/shell.ts';
@@ -66,8 +67,8 @@ export const unreadableManifestRule: Rule = (cluster) =>
   reachableNodes(cluster).flatMap(({ name, controlPlane, details: { manifests } }): Findings =>
     // Skip the node if every unreadable file is the manifest of a control-plane component. Those are reported
     // separately.
-    (manifests?.unreadable ?? []).every((text) =>
-      controlPlane?.components.some(({ source }) => text.includes(`${source}:`)),
+    decodeUnreadableFiles(manifests ?? { unreadable: [] }).every((file) =>
+      controlPlane?.components.some(({ source }) => source === file),
     )
       ? []
       : {

@@ -3,7 +3,7 @@ import { activeNodeRecords } from '../../../core/access/register.ts';
 import { splitLines } from '../../../core/errors/advice.ts';
 import { Failure, formatFailureSummary, isOneOf } from '../../../core/errors/failure.ts';
 import { recordedAdvice } from '../../../core/protocol/failure-record.ts';
-import { isWarningOf } from '../../../core/protocol/node-warnings.ts';
+import { decodeWarnings } from '../../../core/protocol/node-warnings.ts';
 import type { Reason } from '../../../core/errors/reasons.ts';
 import { quotedCommand } from '../../../core/text/shell.ts';
 import { describeBrokenLinks } from '../../cluster/agent-links.ts';
@@ -216,12 +216,12 @@ export const unfinishedOperationRule: Rule = (cluster) => {
 
 /** Passes on the agents' warnings, except those that other rules cover. */
 export const agentWarningsRule: Rule = (cluster) =>
-  reachableNodes(cluster).flatMap(({ name, details: { warnings } }) =>
-    warnings
-      .filter((text) => !isWarningOf(text, 'secondManifest', 'unreadableManifest'))
-      .map((text) => ({
+  reachableNodes(cluster).flatMap(({ name, details }) =>
+    decodeWarnings(details)
+      .filter(({ kind }) => kind !== 'second-manifest' && kind !== 'unreadable-manifest')
+      .map(({ kind, text }) => ({
         // The warning about another etcd instance only describes the node's setup, and needs no action.
-        severity: isWarningOf(text, 'otherEtcd') ? 'info' : 'warning',
+        severity: kind === 'other-etcd' ? 'info' : 'warning',
         rule: 'agent-warning',
         what: `${name}: ${text}`,
         where: [name],

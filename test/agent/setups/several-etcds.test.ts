@@ -35,7 +35,9 @@ const unit = (port: number) =>
 
 const find = async (files: Readonly<Record<string, string>>, selector?: string) => {
   await using scratch = await scratchRoot(files);
-  const { etcd, warnings } = await (await detectEtcd({ root: scratch.root, node: 'n1', selector })).find();
+  const { etcd, typedWarnings: warnings } = await (
+    await detectEtcd({ root: scratch.root, node: 'n1', selector })
+  ).find();
   return { dataDir: etcd.dataDir, others: etcd.others?.map(({ source }) => source), warnings };
 };
 
@@ -59,7 +61,9 @@ describe('on a node with several etcds, picks the one that the API server uses',
     const { dataDir, others, warnings } = await find(files);
     expect(dataDir).toBe(expected);
     expect(others).toHaveLength(1);
-    expect(warnings).toEqual([expect.stringMatching(/is another etcd of this node .* is not touched/)]);
+    expect(warnings).toEqual([
+      { kind: 'other-etcd', text: expect.stringMatching(/is another etcd of this node .* is not touched/) },
+    ]);
   });
 });
 

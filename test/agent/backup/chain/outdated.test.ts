@@ -1,5 +1,5 @@
 import { expect, test } from '@jest/globals';
-import { whyNoBundle, whyOutdated } from '../../../../agent/backup/chain/outdated.ts';
+import { whyNoBundle, whyOutdated, withDecodedRestore } from '../../../../agent/backup/chain/outdated.ts';
 import type { MemberFacts } from '../../../../agent/backup/read-member.ts';
 import { emptyHistory } from '../../../../core/snapshot/lineage.ts';
 import type { SnapshotManifest } from '../../../../core/snapshot/manifest.ts';
@@ -41,7 +41,30 @@ test.each<[what: string, chain: Partial<SnapshotManifest>[], now: Partial<Member
     };
   });
   const judged = { links, newestFull: links[0], hasOtherKey: false };
-  expect(whyOutdated(judged, { owner: own, member: { ...member, ...now }, hadBackups: true, nowMs })).toBe(why);
+  expect(whyOutdated(judged, { owner: own, member: { ...member, ...now }, hadBackups: true, nowMs })?.why).toBe(why);
+});
+
+test('a restore stays reported after the revision has caught up, until there is a newer backup', () => {
+  const check = (name: string, revision: number, restoredSince?: string) => {
+    const backup = {
+      kind: 'snapshot' as const,
+      name,
+      sizeBytes: 4,
+      modifiedAt: new Date(nowMs),
+      manifest: manifestOf(name),
+    };
+    const state = { owner: own, member: { ...member, revision }, hadBackups: true, nowMs, restoredSince };
+    return whyOutdated({ links: [backup], newestFull: backup, hasOtherKey: false }, state)?.restoredSince;
+  };
+  expect([check('a.db', 3), check('a.db', 9, 'a.db'), check('b.db', 9, 'a.db')]).toEqual(['a.db', 'a.db', undefined]);
+});
+
+test.each([
+  ['etcd has been restored since a.db', 'a.db'],
+  ['a clock has been set back since a.db', undefined],
+])('understands a check that version 0.2.0 saved: %s', (why, restoredSince) => {
+  const outdated = { why, since: '2026-11-27T12:00:00Z' };
+  expect(withDecodedRestore({ outdated }).outdated).toEqual({ ...outdated, restoredSince });
 });
 
 test('a recovery bundle must be in the store, and complete', () => {

@@ -2,7 +2,7 @@ import { appendFile, mkdtemp, rename, rm, truncate, writeFile } from 'node:fs/pr
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
-import { lastErrorInLog } from '../../../../agent/runtime/logs/last-error.ts';
+import { lastErrorInLog, lastFailureInLog } from '../../../../agent/runtime/logs/last-error.ts';
 import { readLog } from '../../../../agent/runtime/logs/log-file.ts';
 import { containerLogDecoder, plainLogDecoder } from '../../../../agent/runtime/logs/log-lines.ts';
 
@@ -217,6 +217,8 @@ describe('finding out from the log why etcd stopped', () => {
     expect(lastErrorInLog([killed, error, exited], 1)).toBe('failed to update storage version');
     const shutdown = [zap('info', 'received signal; shutting down'), zap('error', 'http: Server closed')];
     expect(lastErrorInLog([error, ...shutdown], 0)).toBe('stopped by a signal');
+    expect(lastFailureInLog([error, ...shutdown], 0)).toBeUndefined();
+    expect(lastFailureInLog([error], 1)).toEqual(expect.any(String));
   });
 
   test('does not blame the signal that ended an earlier run', () => {
