@@ -42,6 +42,7 @@ beforeAll(async () => {
   execFileSync('chmod', ['-R', 'a+rX', work]);
   const bytes = readFileSync(join(work, 'snapshot.db'));
   writeFileSync(join(work, 'unsummed.db'), bytes.subarray(0, -32));
+  writeFileSync(join(work, 'ca.crt'), '-----BEGIN CERTIFICATE-----\n');
   writeFileSync(join(work, 'cut.db'), bytes.subarray(0, 3 * 4096));
   writeFileSync(join(work, 'altered.db'), bytes.toString('latin1').replaceAll('needle-blue', 'needle-pink'), 'latin1');
 });
@@ -114,7 +115,7 @@ test('fills an empty directory whose parent is read-only, keeps the data private
 
 test.each([
   ['altered.db --data-dir new/data', 5, 'is damaged'],
-  ['/etc/os-release --data-dir new/data', 5, 'is not an etcd snapshot'],
+  ['ca.crt --data-dir new/data', 5, 'is not an etcd snapshot'],
   ['unsummed.db --data-dir new/data', 5, 'add --skip-hash-check'],
   ['cut.db --data-dir new/data --skip-hash-check', 5, 'is damaged'],
   ['replaced.db --data-dir new/data', 5, 'replaced.db.json describes another snapshot'],
