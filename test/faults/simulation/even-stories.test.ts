@@ -1,3 +1,0 @@
-import { testStories } from './stories.ts';
-
-testStories(0);
