@@ -50,6 +50,13 @@ export function freeBuffer({ buffer, length }: Buffer): void {
   if (buffer.byteLength > smallBufferBytes && !isShared) detach(buffer);
 }
 
+/**
+ * Frees the buffer behind a chunk, if the chunk is its last slice. zlib slices its output from larger buffers, in order.
+ */
+export function freeAfterLastSlice(chunk: Buffer): void {
+  if (chunk.byteOffset + chunk.length === chunk.buffer.byteLength) freeBuffer(chunk);
+}
+
 function detach(buffer: ArrayBufferLike): void {
   try {
     if (types.isArrayBuffer(buffer)) buffer.transfer(0);

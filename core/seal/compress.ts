@@ -15,7 +15,7 @@ import {
   type ZstdDecompress,
 } from 'node:zlib';
 import { advise, Failure, messageOf, systemErrorCode } from '../errors/failure.ts';
-import { BufferRing, freeBuffer } from '../protocol/block-buffers.ts';
+import { BufferRing, freeAfterLastSlice } from '../protocol/block-buffers.ts';
 import type { ByteReader } from './byte-reader.ts';
 import { corruptEncodingFailure } from './damage.ts';
 import { isZstd } from './magic.ts';
@@ -85,14 +85,10 @@ export async function* compress(
   buffers.free();
 }
 
-/**
- * zlib slices its output from larger buffers, so free each buffer after its last slice. Otherwise V8 lets 60 MB pile
- * up.
- */
 function* yieldAndFree(chunks: readonly Buffer[]): Generator<Buffer, void, undefined> {
   for (const chunk of chunks) {
     yield chunk;
-    if (chunk.byteOffset + chunk.length === chunk.buffer.byteLength) freeBuffer(chunk);
+    freeAfterLastSlice(chunk);
   }
 }
 

@@ -5,6 +5,7 @@ import { snapshotModifiedFailure } from '../database/member-damaged.ts';
 import { SnapshotHasher } from '../database/checksum.ts';
 import { openDatabase } from '../database/open-database.ts';
 import { inMemorySource, openFile } from '../files/source.ts';
+import { freeAfterLastSlice } from '../protocol/block-buffers.ts';
 import { decryptAndDecompress, type DecryptionKeys, type FileKey } from '../seal/unseal.ts';
 import { skipIncrementalHeader, mergeSnapshotAndIncrementals } from '../snapshot/increment/join.ts';
 import type { SnapshotManifest, NamedBackup } from '../snapshot/manifest.ts';
@@ -141,7 +142,7 @@ async function decodeToFile(
 
 /**
  * Decrypts and decompresses a file, and checks its hash at the end. Don't trust the bytes until the stream ends without
- * an error.
+ * an error. Each chunk is valid until the next is requested.
  */
 export async function* decodeAndVerifyBackup(
   { name, manifest, key }: ChainLink,
@@ -156,6 +157,8 @@ export async function* decodeAndVerifyBackup(
     // Stop at the expected size. A tampered file could otherwise expand until it fills the disk.
     if (hasher.sizeBytes > manifest.sizeBytes) break;
     yield chunk;
+    // Left to V8, these buffers would cause a full garbage collection every 16 MB. A plain file's belong to the store.
+    if (decodedStream.layers().length > 0) freeAfterLastSlice(chunk);
   }
   if (hasher.finish().sha256 !== manifest.sha256) {
     throw snapshotModifiedFailure(name, 'its unpacked content does not match its manifest');
