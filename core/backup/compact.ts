@@ -99,7 +99,11 @@ export class SnapshotCompactor {
     } catch (error) {
       await rm(options.file, { force: true });
       options.signal.throwIfAborted();
-      throw asFailure(error, { reason: 'restore-failed', what: 'cannot compact the snapshot' });
+      throw asFailure(error, {
+        reason: 'restore-failed',
+        what: 'cannot compact the snapshot',
+        next: 'run the command again',
+      });
     }
   }
 
