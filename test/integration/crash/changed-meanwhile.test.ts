@@ -97,7 +97,10 @@ describe('a cluster of three', () => {
   test(
     'after another member dies, refuses to resume a half-done removal; rollback restores quorum',
     async () => {
-      const id = await scene.killPluginAt('stop', ['member', 'remove', 'n3', ...consent], 'done');
+      // The agent finishes this step by itself. A kill after the step would race with the start of the removal.
+      const earlierOperations = new Set(scene.operationsOn('n3'));
+      const id = await scene.killPluginAt('stop', ['member', 'remove', 'n3', ...consent]);
+      await scene.until('done', 'stop', earlierOperations);
       await scene.cluster.killEtcd('n2');
       expect(expectCode(await scene.plugin('operation', 'resume', id), 6).stderr).toMatch(
         /quorum would be lost|too few members are healthy for quorum/,
