@@ -71,7 +71,7 @@ describe('permissions and kubeconfig', () => {
       expect(expectCode(ran, 1).stdout).toBe('');
       expect(ran.stderr).toMatch(/error: you may not /);
       expect(ran.stderr).toMatch(/cannot (get|list|delete|patch) resource "\w+"/);
-      expect(ran.stderr).toMatch(/next .*kubectl-etcd-operator/);
+      expect(ran.stderr).toMatch(/next [^]*--clusterrole=kubectl-etcd-operator/);
     }
   }, 60_000);
 
