@@ -333,7 +333,7 @@ function compareWithManifest(
     }));
 }
 
-/** Whether the file is no database, and no manifest says that it used to be a snapshot. */
+/** Whether the file isn't a database, and no manifest says that it used to be a snapshot. */
 export function isNoSnapshot(problems: readonly SnapshotProblem[], manifest: SnapshotManifest | undefined): boolean {
   return manifest === undefined && problems.some(({ reason }) => reason === 'not-a-database');
 }

@@ -157,7 +157,7 @@ export async function* decodeAndVerifyBackup(
     // Stop at the expected size. A tampered file could otherwise expand until it fills the disk.
     if (hasher.sizeBytes > manifest.sizeBytes) break;
     yield chunk;
-    // Left to V8, these buffers would cause a full garbage collection every 16 MB. A plain file's belong to the store.
+    // Free decoded chunks, or V8 runs a full garbage collection every 16 MB. The store may reuse undecoded ones.
     if (decodedStream.layers().length > 0) freeAfterLastSlice(chunk);
   }
   if (hasher.finish().sha256 !== manifest.sha256) {

@@ -102,7 +102,7 @@ export async function checkSnapshot(snapshotRef: string, options: Options): Prom
   return { ...snapshot, warnings, compact, [Symbol.asyncDispose]: () => resources.disposeAsync() };
 }
 
-/** Does on this machine what a node does with a backup that it has fetched. */
+/** Checks a snapshot on this machine, and prepares to compact it. */
 async function examineLocalSnapshot(snapshot: LocalSnapshot, resources: AsyncDisposableStack, options: Options) {
   const { signal } = options.storeContext.context;
   const compactor = new SnapshotCompactor();

@@ -70,7 +70,7 @@ test.each([
   await expect(factsOf(bytes, hash.finish())).rejects.toMatchObject({ reason: 'snapshot-not-sound' });
 });
 
-test("doesn't call a file damaged that is no snapshot at all", async () => {
+test("doesn't report a file as damaged if it isn't a snapshot", async () => {
   await expect(factsOf(Buffer.from('-----BEGIN CERTIFICATE-----\n'))).rejects.toMatchObject({
     reason: 'snapshot-not-sound',
     what: expect.stringMatching(/ is not an etcd snapshot$/),

@@ -167,7 +167,7 @@ describe('a Node.js that the build has packed', () => {
 describe("a Linux archive's own Node.js", () => {
   let gzip: string;
   beforeEach(async () => {
-    // Larger than one chunk of compression.
+    // Large enough to be compressed in several chunks.
     appendFileSync(join(built, 'node'), ballast.repeat(2));
     [gzip = ''] = await packNode(join(built, 'node'), `node-linux-${process.arch}`, built);
     await rm(gzip);
