@@ -9,10 +9,14 @@ const slowFiles = [
   /^test\/integration\/stores\/(?!life\.)/,
   /^test\/integration\/(access|backups?|certs|enroll|fallback|from-node|sealed|snapshot-diff)\.test/,
   /^test\/integration\/(alerts|damaged-member|defrag-readers|every-kind|held-database|kubernetes-checks|other-cluster|put-back-kinds|second-cluster|set-up-backups|store-keys|two-networks|wrong-member)\.test/,
+  /^test\/integration\/(hang-up|mid-upgrade|old-etcd|etcdctl\/lines)\.test/,
   /^test\/integration\/long-run\//,
   /^test\/repository\/packaging\/windows\./,
   /^test\/core\/wal\/read-wal\./,
 ];
+
+/** Unit files that the first tier leaves to the second, because each needs a core for a long time. */
+const simulations = /^test\/(?:faults\/simulation\/|agent\/backup\/(?:year\/|simulation\.))/;
 
 /** `--all` and the release run record their progress after this many integration files. */
 const batchSize = 10;
@@ -28,6 +32,7 @@ const exclusiveFiles = [
 export const workers = availableParallelism() + 1;
 
 export const isSlow = (file: string) => slowFiles.some((pattern) => pattern.test(file));
+export const isSimulation = (file: string) => simulations.test(file);
 export const canFetchKubernetes = () => succeeds(['sh', '-c', 'command -v micromamba >/dev/null']);
 export const needsCondaForge = (file: string) =>
   /(?:local-kubernetes|fetch-helm|life-stores|minio-server)\.ts/.test(readSource(file));

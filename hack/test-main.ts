@@ -10,7 +10,15 @@ import { TestRecord } from './test-record.ts';
 import { playRelease } from './test-release.ts';
 import { succeeds, TestRun, tool } from './test-run.ts';
 import { playSample } from './test-sample.ts';
-import { batchesOf, canFetchKubernetes, isSlow, needsCondaForge, prepareIntegration, workers } from './test-files.ts';
+import {
+  batchesOf,
+  canFetchKubernetes,
+  isSimulation,
+  isSlow,
+  needsCondaForge,
+  prepareIntegration,
+  workers,
+} from './test-files.ts';
 
 /** The end-to-end tests that the second tier runs in the lab, most important first. `--all` runs every file in test/e2e. */
 const labStories = ['restore', 'from-nothing'];
@@ -21,6 +29,13 @@ const oldKubernetesStories = ['before-install', 'member-add', 'recover', 'restor
 /** Files that the sample leaves out, because they take far longer than its budget. */
 const neverSampled =
   /^test\/(?:repository\/packaging\/windows|integration\/long-run\/long-run|e2e\/(?:kubeadm-upgrade|copies|rebuild-hardened|newer-hosts|routes))\./;
+
+/** Making a lab of another shape takes about five minutes, so a run that is later than this samples no file that needs one. */
+const lastNewLabMs = 30 * 60_000;
+const needsNewLab = (file: string) =>
+  /\b(?:openWorkerStage|openRebuilding|externalSetups|externalEtcd|kubespray|ipv6|onlyEtcd|worker: true|labOf\(5)/.test(
+    readSource(file),
+  );
 
 const allFiles = () => (['story', 'unit', 'integration', 'e2e', 'vm'] as const).flatMap(filesOf);
 const isLinux = process.platform === 'linux';
@@ -38,7 +53,7 @@ async function runUnitTests(run: TestRun): Promise<void> {
   const hasEtcd = isLinux && (await succeeds([node, 'test/lab/fetch-etcd.ts', '3.5']));
   if (!hasEtcd) run.skip(filesOf('story'), 'they need Linux and an etcd (set KUBECTL_ETCD_TEST_ETCD to its folder)');
   const runsHere = (file: string) => runsOn(process.platform, file);
-  const unit = filesOf('unit');
+  const unit = filesOf('unit').filter((file) => !isSimulation(file));
   run.skip(
     unit.filter((file) => !runsHere(file)),
     'they need Linux',
@@ -46,35 +61,29 @@ async function runUnitTests(run: TestRun): Promise<void> {
   await run.tests('unit tests', [...(hasEtcd ? filesOf('story') : []), ...unit.filter(runsHere)], workers);
 }
 
-async function runIntegrationTests(run: TestRun): Promise<void> {
-  const files = filesOf('integration').filter((file) => !isSlow(file));
-  await run.tests('integration tests', await prepareIntegration(run, files), workers);
-}
-
 function checkCompatibility(run: TestRun): Promise<boolean> {
   return run.check('compatible with the last release', ['test/released/check']);
 }
 
-/** @param options.meanwhile runs while the lab starts. On a new machine that takes minutes, mostly on one core. */
+/** On a new machine this takes minutes, mostly on one core. */
+async function prepareLabs(run: TestRun): Promise<void> {
+  for (const count of ['3', '1']) await run.check(`lab of ${count} is prepared`, ['hack/lab', 'prepare', count]);
+}
+
 async function runOnLab(
   run: TestRun,
   files: readonly string[],
   {
     flags = [],
     play = (file) => run.tests(basename(file), [file], 1),
-    meanwhile,
     afterwards,
   }: {
     readonly flags?: readonly string[];
     readonly play?: (file: string) => Promise<unknown>;
-    readonly meanwhile?: typeof checkCompatibility;
     readonly afterwards?: () => Promise<void>;
   } = {},
 ): Promise<void> {
-  const [isUp] = await Promise.all([
-    run.check(['lab is up', ...flags].join(' '), ['hack/lab', 'up', ...flags]),
-    meanwhile?.(run),
-  ]);
+  const isUp = await run.check(['lab is up', ...flags].join(' '), ['hack/lab', 'up', ...flags]);
   if (isUp) for (const file of files) await play(file);
   else run.skip(files, 'the lab did not start');
   if (isUp) await afterwards?.();
@@ -88,9 +97,16 @@ async function runTimedTests(run: TestRun): Promise<void> {
 }
 
 async function runWithoutLab(run: TestRun, tier: Options['tier']): Promise<void> {
-  await Promise.all([checkSource(run), runUnitTests(run)]);
-  if (tier === 'first') run.skip(filesOf('integration'), 'left to --integration');
-  else await runIntegrationTests(run);
+  const simulations = filesOf('unit').filter(isSimulation);
+  const firstTier = Promise.all([checkSource(run), runUnitTests(run)]);
+  if (tier === 'first') {
+    await firstTier;
+    run.skip([...simulations, ...filesOf('integration')], 'left to --integration');
+    return;
+  }
+  const files = filesOf('integration').filter((file) => !isSlow(file));
+  const [runnable] = await Promise.all([prepareIntegration(run, files), firstTier]);
+  await run.tests('simulations and integration tests', [...simulations, ...runnable], workers);
 }
 
 /** Plays the files that haven't passed yet in this pass, or else those that are named. */
@@ -159,13 +175,19 @@ async function runStandardTier(run: TestRun, tier: Options['tier']): Promise<voi
   const sample = async () => {
     const hasKubernetes = await canFetchKubernetes();
     const runsHere = (file: string) => hasKubernetes || !(needsCondaForge(file) || needsRecentKubernetes(file));
-    const pool = [...remainingFiles, ...stories].filter((file) => !neverSampled.test(file) && runsHere(file));
+    const isInTime = (file: string) => run.elapsedMs < lastNewLabMs || !needsNewLab(file);
+    const pool = [...remainingFiles, ...stories].filter(
+      (file) => !neverSampled.test(file) && runsHere(file) && isInTime(file),
+    );
     const sampledFiles = await playSample(run, pool, digestOf(treeOfCommit()));
     remainingFiles = remainingFiles.filter((file) => !sampledFiles.includes(file));
   };
   if (tier === 'integration') await checkCompatibility(run);
-  if (tier === 'lab') await runOnLab(run, stories, { meanwhile: checkCompatibility, afterwards: sample });
-  else run.skip(stories, 'left to --lab');
+  if (tier === 'lab') {
+    // A running lab would take a quarter of the cores from the check.
+    await Promise.all([checkCompatibility(run), prepareLabs(run)]);
+    await runOnLab(run, stories, { afterwards: sample });
+  } else run.skip(stories, 'left to --lab');
   run.skip([...remainingFiles, ...filesOf('vm')], 'left to --all');
 }
 

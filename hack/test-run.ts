@@ -96,6 +96,10 @@ export class TestRun implements Disposable {
     return passed;
   }
 
+  get elapsedMs(): number {
+    return performance.now() - this.#startMs;
+  }
+
   get hasFailed(): boolean {
     return this.#checks.some(({ passed }) => !passed) || this.#files.some(({ failed }) => failed.length > 0);
   }

@@ -10,7 +10,7 @@ import { entering } from './machine.ts';
 import { doToNodes, isNodeVerb, namedNode } from './node-verbs.ts';
 import { printStatus } from './status.ts';
 import { currentState } from './state.ts';
-import { up } from './up.ts';
+import { prepare, up } from './up.ts';
 import { kubeconfigPath } from './where.ts';
 
 const help = `hack/lab: a real Kubernetes cluster on this machine. Needs root.
@@ -28,6 +28,7 @@ const help = `hack/lab: a real Kubernetes cluster on this machine. Needs root.
   hack/lab up --kubespray        etcd under systemd on cp1, etcd2 and etcd3, laid out like Kubespray's
   hack/lab up [COUNT] --worker [--virtual-ip]
                                  adds worker1, a pod network, kube-proxy and CoreDNS; and keepalived and haproxy
+  hack/lab prepare [COUNT] ...   only fill the cache for such a lab, which takes minutes on a new machine
   hack/lab down                  end them, leave nothing but the cache
   hack/lab status                what runs and what is wrong; exit code 3 when something is
   hack/lab on NODE COMMAND...    run a command inside a node
@@ -63,6 +64,9 @@ async function main(argv: readonly string[]): Promise<number> {
   switch (verb) {
     case 'up':
       await up(labShapeOf(rest));
+      return exitCode.done;
+    case 'prepare':
+      await prepare(labShapeOf(rest));
       return exitCode.done;
     case 'down':
       await down();

@@ -1,7 +1,7 @@
 /** `hack/lab up`: brings the lab up from any state, or explains why it can't. */
 import { readFile, rename, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { Failure, exitCode, messageOf } from '../../core/errors/failure.ts';
+import { Failure, exitCode, messageOf, refusalFailure } from '../../core/errors/failure.ts';
 import { makeDisk } from './disk.ts';
 import { takeDown } from './down.ts';
 import { setProbes } from './etcd-probes.ts';
@@ -37,6 +37,17 @@ export async function up(shape: LabShape): Promise<void> {
   await withLock({ path: machineLock, protects: 'the lab' }, () => bringUp(shape));
 }
 
+/** Does the slow part of the first `up` on a machine, and leaves no lab running. */
+export async function prepare(shape: LabShape): Promise<void> {
+  await withLock({ path: machineLock, protects: 'the lab' }, async () => {
+    await refuseAnotherLab();
+    if ((await readState()) !== undefined) {
+      throw refusalFailure({ reason: 'other-lab-up', what: 'a lab is up', next: 'hack/lab down, then prepare again' });
+    }
+    await templateOf(shape, await parts(shape));
+  });
+}
+
 async function bringUp(shape: LabShape): Promise<void> {
   await refuseAnotherLab();
   const state = await readState();
@@ -46,16 +57,8 @@ async function bringUp(shape: LabShape): Promise<void> {
     await takeDown();
   }
   const made = await parts(shape);
+  const ready = await templateOf(shape, made);
   const nodes = runningMachinesOf(shape);
-  const stacked = await readyCluster(shape, made);
-  const plain = shape.externalEtcd === undefined ? stacked : await readyExternalCluster(shape.externalEtcd, stacked);
-  if (!(await isKept(plain))) {
-    await writeState({ ...shape, phase: 'starting' });
-    await makeReadyCluster({ shape, nodes: machinesOf(shape), made });
-    await freeze(plain, machinesOf(shape));
-    await takeDown();
-  }
-  const ready = shape.worker === true ? await withWorker(plain, shape, made) : plain;
   const machines = [...nodes, ...workersOf(shape)];
   await writeState({ ...shape, phase: 'starting' });
   await raiseBridge();
@@ -72,6 +75,19 @@ async function bringUp(shape: LabShape): Promise<void> {
   await writeKubeconfig(nodes);
   await writeState({ ...shape, phase: 'ready' });
   say(`up: ${describeShape(shape)}`);
+}
+
+/** Returns the cached cluster that labs of this shape are copied from, making it the first time. No lab may be up. */
+async function templateOf(shape: LabShape, made: Parts): Promise<ReadyCluster> {
+  const stacked = await readyCluster(shape, made);
+  const plain = shape.externalEtcd === undefined ? stacked : await readyExternalCluster(shape.externalEtcd, stacked);
+  if (!(await isKept(plain))) {
+    await writeState({ ...shape, phase: 'starting' });
+    await makeReadyCluster({ shape, nodes: machinesOf(shape), made });
+    await freeze(plain, machinesOf(shape));
+    await takeDown();
+  }
+  return shape.worker === true ? await withWorker(plain, shape, made) : plain;
 }
 
 const kubectlOnFirstNode: Kubectl = (argv, options) =>
