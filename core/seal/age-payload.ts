@@ -54,6 +54,7 @@ export async function* decryptPayload(
     const nextChunk = chunk.length < chunkBytes + tagBytes ? undefined : await reader.take(chunkBytes + tagBytes);
     const isLast = nextChunk === undefined || nextChunk.length === 0;
     const plaintext = chunkCipher.decrypt(chunk, isLast);
+    freeBuffer(chunk);
     // Reject an empty chunk after the first. Otherwise a file could be extended with bytes that decrypt to nothing.
     if (plaintext.length === 0 && !isFirst) throw corruptEncodingFailure('an empty chunk follows the last age chunk');
     if (plaintext.length > 0) yield plaintext;
