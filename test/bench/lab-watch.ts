@@ -13,6 +13,8 @@ export interface Ready {
 }
 
 const intervalMs = 250;
+/** Probing three ready API servers four times a second would take a third of a core from the work that is timed. */
+const readyIntervalMs = 2_000;
 const answerTimeoutMs = 1_000;
 
 export class LabWatch implements AsyncDisposable {
@@ -51,7 +53,7 @@ export class LabWatch implements AsyncDisposable {
       const askedAtMs = Date.now();
       const cause = await apiServerAilment(node, answerTimeoutMs);
       if (cause === undefined) this.#ready.push({ node: node.name, askedAtMs, answeredAtMs: Date.now() });
-      await sleep(Math.max(0, askedAtMs + intervalMs - Date.now()));
+      await sleep(Math.max(0, askedAtMs + (cause === undefined ? readyIntervalMs : intervalMs) - Date.now()));
     }
   }
 }

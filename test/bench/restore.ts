@@ -1,7 +1,6 @@
 /** Compares `restore latest` from an encrypted bucket with a script that downloads and restores on every node. */
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
-import { setTimeout as sleep } from 'node:timers/promises';
 import { exitCode } from '../../core/errors/failure.ts';
 import { openFile } from '../../core/files/source.ts';
 import { measureLiveDataSize } from '../../core/keyspace/usage.ts';
@@ -10,7 +9,7 @@ import { run } from '../lab/command.ts';
 import { installPackages } from '../lab/packages.ts';
 import { bridge } from '../lab/where.ts';
 import { inTurns, pluginOf, roundsText } from './bench.ts';
-import { BusyCores } from './busy-cores.ts';
+import { BusyCores, untilQuiet } from './busy-cores.ts';
 import { comparisonTable, each, gigabytes, highest, median, megabytes, seconds } from './figures.ts';
 import { compactEtcd, fillHalfLive, keyPrefix } from './fill.ts';
 import { confirmed, timeoutMs, type LabBench } from './lab-bench.ts';
@@ -22,8 +21,6 @@ import type { Table } from './results.ts';
 import { runTimed } from './run-timed.ts';
 import { cleanNodes, runbookRound, type Stopped } from './runbook.ts';
 
-/** Controllers, schedulers and the other members' compaction may still be busy, and would slow the next round. */
-const settleMs = 10_000;
 const [store, keyFile] = ['offsite', 'offsite.key'];
 
 /** Fills the lab's etcd, and leaves it filled. The agents must be installed. */
@@ -46,7 +43,9 @@ export async function measureRestore(bench: LabBench): Promise<Table> {
     const clusterBytes = await regrow();
     await compactEtcd(etcd);
     await lab.untilHealthy({ timeoutMs });
-    const [name] = await Promise.all([bucket.onlyBackup(), sleep(settleMs)]);
+    const name = await bucket.onlyBackup();
+    // The other members may still be compacting.
+    await untilQuiet(timeoutMs);
     return { ...(await timed(bench, () => restore(name))), clusterBytes };
   };
   const { script, ours } = await inTurns(bench, {
