@@ -49,11 +49,10 @@ async function checkSource(run: TestRun): Promise<void> {
   await run.check('promises are observed', [node, 'hack/unobserved-promises.ts']);
 }
 
-async function runUnitTests(run: TestRun): Promise<void> {
+async function runUnitTests(run: TestRun, unit: readonly string[]): Promise<void> {
   const hasEtcd = isLinux && (await succeeds([node, 'test/lab/fetch-etcd.ts', '3.5']));
   if (!hasEtcd) run.skip(filesOf('story'), 'they need Linux and an etcd (set KUBECTL_ETCD_TEST_ETCD to its folder)');
   const runsHere = (file: string) => runsOn(process.platform, file);
-  const unit = filesOf('unit').filter((file) => !isSimulation(file));
   run.skip(
     unit.filter((file) => !runsHere(file)),
     'they need Linux',
@@ -97,16 +96,20 @@ async function runTimedTests(run: TestRun): Promise<void> {
 }
 
 async function runWithoutLab(run: TestRun, tier: Options['tier']): Promise<void> {
-  const simulations = filesOf('unit').filter(isSimulation);
-  const firstTier = Promise.all([checkSource(run), runUnitTests(run)]);
+  const unit = filesOf('unit');
   if (tier === 'first') {
-    await firstTier;
-    run.skip([...simulations, ...filesOf('integration')], 'left to --integration');
+    const quickFiles = unit.filter((file) => !isSimulation(file));
+    await Promise.all([checkSource(run), runUnitTests(run, quickFiles)]);
+    run.skip([...unit.filter(isSimulation), ...filesOf('integration')], 'left to --integration');
     return;
   }
   const files = filesOf('integration').filter((file) => !isSlow(file));
-  const [runnable] = await Promise.all([prepareIntegration(run, files), firstTier]);
-  await run.tests('simulations and integration tests', [...simulations, ...runnable], workers);
+  const [runnableFiles] = await Promise.all([
+    prepareIntegration(run, files),
+    checkSource(run),
+    runUnitTests(run, unit),
+  ]);
+  await run.tests('integration tests', runnableFiles, workers);
 }
 
 /** Plays the files that haven't passed yet in this pass, or else those that are named. */
