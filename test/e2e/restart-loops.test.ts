@@ -83,6 +83,8 @@ testAll(
     } finally {
       await shell(`cp -p /root/same ${etcd}; systemctl start kubelet`);
     }
+    // A kubelet that found the next story's edit as it starts would run both etcds, and the old one would pass the probe.
+    await expectStaysUp();
   },
   storyMs,
 );
