@@ -12,6 +12,7 @@ import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import { connectDirectly } from '../../connect/agent/direct.ts';
 import type { CommandContext } from '../../connect/context.ts';
 import type { SshLogin } from '../../connect/ssh/agent-over-ssh.ts';
+import { rememberWorkingDestination } from '../../connect/ssh/guess-destinations.ts';
 import { logInTo } from '../../deliver/machines/machines.ts';
 import { runRemoteScript } from '../../connect/ssh/send-script.ts';
 import { deployAgents, checkDeployedAgents, type DeployedAgents } from '../../deliver/deploy-agents.ts';
@@ -97,6 +98,7 @@ export async function provisionMachines(
       `${machine.name}: certificates, kubeconfigs and ${oldNode.units.length === 0 ? 'manifests' : 'units'} are in place`,
     );
   };
+  for (const machine of machines) rememberWorkingDestination(machine.name, machine.destination);
   await Promise.all(machines.map((machine) => retireTemporaryAgent(machine, context)));
   const installFlags = { name, ...(port === undefined ? {} : { port }), timeout: '120', life: '365d' };
   const deployedAgents = await deployAgents({
