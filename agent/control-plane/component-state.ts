@@ -2,6 +2,7 @@
 import { stat } from 'node:fs/promises';
 import { omitUndefined } from '../../core/encoding/defined.ts';
 import type { Component, ComponentSupervisor } from '../../core/protocol/control-plane.ts';
+import { keepPolling, pollUntil } from '../../core/time/poll.ts';
 import type { HostNode } from '../host/fs/root.ts';
 import type { HostCommandRunner } from '../host/host-commands.ts';
 import { readProcessStartTime } from '../host/proc.ts';
@@ -32,6 +33,8 @@ export interface HostWithCommandRunner extends HostNode {
 const steadyAfterMs = 5_000;
 /** The kubelet gives the old pod 30 s to stop before it starts the new one. */
 const podReplacementTimeoutMs = 45_000;
+/** The kubelet starts a container right after creating it. Until then, the container shows no sign of a restart loop. */
+const containerStartTimeoutMs = 1_500;
 
 /** Reads the state of a component's process. Here, `working` means only that the process stays up. */
 export async function processStateOf(
@@ -115,7 +118,13 @@ async function readPodState(
   findError: typeof exitReasonFromLog,
   host: HostWithCommandRunner,
 ): Promise<ProcessState> {
-  const { state, startedAt, lastError, exitCode, restarts, pid } = await readContainerState(host.root, pod, findError);
+  const { state, startedAt, lastError, exitCode, restarts, pid } = await pollUntil(
+    { timeoutMs: containerStartTimeoutMs, intervalMs: 100 },
+    async (hasTimedOut) => {
+      const container = await readContainerState(host.root, pod, findError);
+      return container.state === 'created' && !hasTimedOut() ? keepPolling : container;
+    },
+  );
   if (state === 'unknown') return { state };
   if (state === 'running') {
     const hasPendingEdit = await isEditPending({ ...pod, pid, startedMs: Date.parse(startedAt ?? '') }, host.root);

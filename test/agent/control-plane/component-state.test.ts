@@ -1,7 +1,10 @@
 import { expect, test } from '@jest/globals';
+import { join } from 'node:path';
 import { processStateOf } from '../../../agent/control-plane/component-state.ts';
 import type { ConfiguredComponent } from '../../../agent/control-plane/components.ts';
+import { runtimeSocket } from '../control/pod-host.ts';
 import { scratchRoot } from '../host/fs/scratch-root.ts';
+import { fakeRuntime } from '../runtime/fake-runtime.ts';
 
 const config = '/var/lib/kubelet/config.yaml';
 const kubelet: ConfiguredComponent = {
@@ -28,4 +31,24 @@ test.each([
     needsReload: true,
     ...expected,
   });
+});
+
+test.each([
+  ['starts a moment later, with its restarts', 2, { state: 'starting', startedAt: expect.any(String), restarts: 3 }],
+  ['never starts', Infinity, { state: 'starting' }],
+])('reports the state of a new container that %s', async (_, createdLooks, expected) => {
+  const file = '/etc/kubernetes/manifests/etcd.yaml';
+  await using scratch = await scratchRoot({ [file]: 'kind: Pod' });
+  let looks = 0;
+  await using _runtime = await fakeRuntime(join(scratch.folder, runtimeSocket), 'v1', {
+    ListContainers: { containers: [{ id: 'c', metadata: { attempt: 3 } }] },
+    ContainerStatus: () => {
+      looks += 1;
+      const running = { state: 'CONTAINER_RUNNING', startedAt: `${Date.now()}000000` };
+      return { status: looks > createdLooks ? running : { state: 'CONTAINER_CREATED' } };
+    },
+  });
+  const runsAs = { by: 'static-pod', file, namespace: 'kube-system', pod: 'etcd-cp1', container: 'etcd' } as const;
+  const host = { node: 'cp1', root: scratch.root, run: () => Promise.resolve('') };
+  expect(await processStateOf({ role: 'etcd', runsAs, definitionFiles: [file] }, host)).toEqual(expected);
 });
