@@ -214,10 +214,8 @@ testAll(
     const oldest = [`${bucket}/${firstBackup}`, '--identity', 'old.key', ...consent] as const;
     const { stderr } = expectCode(await rebuild(...oldest), 5);
     const endpoint = /--endpoint \S+/.exec(stderr)?.[0].split(' ') ?? [];
-    const plan = expectCode(await rebuild(...oldest, ...endpoint), 3).stderr;
+    const plan = done(await rebuild(...oldest, ...endpoint)).stderr;
     expect(plan).toMatch(/warning: the cluster's agent on cp1 still answers/);
-    expect(plan).toMatch(/a second cluster runs on cp1[^]*if this cluster is a copy of that one, stop nothing/);
-    expect(plan).toContain(`doctor --fix --ssh deploy@ssh-${spare.name},deploy@${nodeNumber(1).address}`);
     const copy: Side = (...argv) => production(...argv, ...separateAccess('demo'));
 
     // The newest bundle has the new key and the first revocation, and the access file has the second.

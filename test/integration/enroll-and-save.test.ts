@@ -1,4 +1,4 @@
-import { copyFileSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { copyFileSync, mkdirSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { emptyRegistry, upsertNodeRecord } from '../../core/access/register.ts';
@@ -93,11 +93,20 @@ test('refuses an SSH install that lists only new nodes if the cluster already ha
 });
 
 test("a rebuild notices the cluster's agents that still answer, unless they are on its own machines", async () => {
-  const find = (clusterUid: string, addresses: readonly string[]) =>
-    findOldNodesThatAnswer({ clusterUid, machines: [{ addresses }] }, AbortSignal.timeout(10_000), directory);
-  expect(await find('uid-1', ['10.0.0.21'])).toEqual(['cp1']);
-  expect(await find('uid-1', read(join(directory, 'prod.json')).nodes[0]?.addresses ?? [])).toEqual([]);
-  expect(await find('uid-2', ['10.0.0.21'])).toEqual([]);
+  const folder = join(directory, 'behind-nat');
+  const natAddress = '127.0.2.15';
+  const access = read(join(directory, 'prod.json'));
+  const nodes = access.nodes.map((node) => ({ ...node, addresses: [...node.addresses, natAddress] }));
+  mkdirSync(folder, { mode: 0o700 });
+  writeFileSync(join(folder, 'prod.json'), JSON.stringify({ ...access, nodes }), { mode: 0o600 });
+  const find = (clusterUid: string, address: string) => {
+    const machines = [{ address, addresses: [address, natAddress] }];
+    return findOldNodesThatAnswer({ clusterUid, machines }, AbortSignal.timeout(10_000), folder);
+  };
+  expect(await find('uid-1', '10.0.0.21')).toEqual(['cp1']);
+  expect(await find('uid-1', nodes[0]?.addresses[0] ?? '')).toEqual([]);
+  expect(await find('uid-2', '10.0.0.21')).toEqual([]);
+  rmSync(folder, { recursive: true });
 });
 
 test('an SSH install on some nodes keeps the others enrolled', async () => {

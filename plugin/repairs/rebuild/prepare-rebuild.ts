@@ -287,18 +287,23 @@ export async function findOldNodesThatAnswer(
   {
     clusterUid,
     machines,
-  }: { readonly clusterUid: string | undefined; readonly machines: readonly Pick<Machine, 'addresses'>[] },
+  }: { readonly clusterUid: string | undefined; readonly machines: readonly Pick<Machine, 'address' | 'addresses'>[] },
   signal: AbortSignal,
   directory = accessDirectory(),
 ): Promise<string[]> {
   if (clusterUid === undefined) return [];
+  // Different machines can share an address, such as that of a NAT interface or of Docker's bridge. So only the address
+  // that the cluster will use identifies a new machine, and its other addresses merely aren't dialed.
+  const isNewMachine = (addresses: readonly string[]) => machines.some(({ address }) => addresses.includes(address));
   const newAddresses = new Set(machines.flatMap(({ addresses }) => addresses));
   const { files } = await loadAccessFiles(directory);
   const connectionAttempts = files
     .filter(({ access }) => access.cluster.uid === clusterUid)
     .flatMap(({ access }) =>
       access.nodes
-        .filter(({ addresses }) => !addresses.some((address) => newAddresses.has(address)))
+        .filter(({ addresses }) => !isNewMachine(addresses))
+        .map((node) => ({ ...node, addresses: node.addresses.filter((address) => !newAddresses.has(address)) }))
+        .filter(({ addresses }) => addresses.length > 0)
         .map(async (node) => {
           const socket = await catchFailure(dialAddress(node, access, signal));
           // Count an agent that rejects an expired or revoked access file, because it has still proven its identity.
