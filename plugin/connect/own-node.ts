@@ -46,11 +46,14 @@ export async function isApiServerOfLocalCluster(apiServer: ApiServerRecord, regi
   return (await resolveHost(host)).some((address) => clusterAddresses.has(address));
 }
 
-/** Whether an access file is for this node's installation, but lists none of the node's current addresses. */
+/**
+ * Whether an access file is for this node's installation, but the node has lost its first address in that file. The other
+ * addresses prove nothing: a clone can have the same one behind NAT, and the file would lead it to the original.
+ */
 export function hasMovedSince({ state }: LocalNode, access: Pick<NetworkAccessFile, 'authority' | 'nodes'>): boolean {
   const nodeEntry = access.nodes.find(({ name }) => name === state.node);
   if (nodeEntry === undefined || !isSameAuthority(state.authority?.certificate, access.authority)) return false;
-  return !ownAddresses().some((address) => nodeEntry.addresses.includes(address));
+  return !ownAddresses().includes(nodeEntry.addresses[0] ?? '');
 }
 
 function ownAddresses(): string[] {

@@ -292,8 +292,8 @@ export async function findOldNodesThatAnswer(
   directory = accessDirectory(),
 ): Promise<string[]> {
   if (clusterUid === undefined) return [];
-  // Different machines can share an address, such as that of a NAT interface or of Docker's bridge. So only the address
-  // that the cluster will use identifies a new machine, and its other addresses merely aren't dialed.
+  // Different machines can share an address, such as that of a NAT interface. So a new machine is recognized only by the
+  // address that the cluster will use. Its other addresses aren't dialed.
   const isNewMachine = (addresses: readonly string[]) => machines.some(({ address }) => addresses.includes(address));
   const newAddresses = new Set(machines.flatMap(({ addresses }) => addresses));
   const { files } = await loadAccessFiles(directory);
