@@ -19,6 +19,7 @@ export type Story = {
 const localStories: readonly Story[] = [
   { claim: 'the demo rescues three corrupt databases', command: ['hack/demo.sh'] },
   { claim: 'the image has the same code as the plugin', command: ['hack/image-check'] },
+  { claim: 'the backups of every released version can be restored', command: ['test/released/check'] },
   { claim: 'a year of backups costs no more than a month', file: 'test/agent/backup/year/year.test.ts' },
   { claim: 'on RKE2 it diagnoses, backs up and prints the repair steps', file: 'test/integration/handover.test.ts' },
 ];

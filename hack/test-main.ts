@@ -3,7 +3,14 @@ import { rmSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { basename, delimiter, dirname, join } from 'node:path';
 import { listOf } from '../test/support/environment/passed-cases.ts';
-import { checkout, filesOf, needsRecentKubernetes, readSource, runsOn } from '../test/support/environment/projects.ts';
+import {
+  checkout,
+  filesOf,
+  needsRecentKubernetes,
+  projectOf,
+  readSource,
+  runsOn,
+} from '../test/support/environment/projects.ts';
 import { digestOf, treeOfCommit, git } from './test-inputs.ts';
 import { readOptions, shareOf, usage, type Options } from './test-options.ts';
 import { TestRecord } from './test-record.ts';
@@ -30,21 +37,31 @@ const oldKubernetesStories = ['before-install', 'member-add', 'recover', 'restor
 const neverSampled =
   /^test\/(?:repository\/packaging\/windows|integration\/long-run\/long-run|e2e\/(?:kubeadm-upgrade|copies|rebuild-hardened|newer-hosts|routes))\./;
 
-/** Making a lab of another shape takes about five minutes, so a run that is later than this samples no file that needs one. */
-const lastNewLabMs = 30 * 60_000;
+/** The sample leaves out the files that would make the run end after this time. */
+const deadlineMs = 38 * 60_000;
 const needsNewLab = (file: string) =>
   /\b(?:openWorkerStage|openRebuilding|externalSetups|externalEtcd|kubespray|ipv6|onlyEtcd|worker: true|labOf\(5)/.test(
     readSource(file),
   );
+
+/** One case on the lab can take five minutes, and a lab of another shape takes five more. */
+function longestSampleMs(file: string): number {
+  if (projectOf(file) !== 'e2e') return 0;
+  return (needsNewLab(file) ? 10 : 5) * 60_000;
+}
 
 const allFiles = () => (['story', 'unit', 'integration', 'e2e', 'vm'] as const).flatMap(filesOf);
 const isLinux = process.platform === 'linux';
 const node = process.execPath;
 const cores = availableParallelism();
 
-async function checkSource(run: TestRun): Promise<void> {
+async function checkFormatAndTypes(run: TestRun): Promise<void> {
   await run.check('format', tool('oxfmt/bin/oxfmt', '--check'));
   await run.check('types', tool('@typescript/native/bin/tsc', '-p', '.'));
+}
+
+async function checkSource(run: TestRun): Promise<void> {
+  await checkFormatAndTypes(run);
   await run.check('lint', tool('oxlint/bin/oxlint'));
   await run.check('promises are observed', [node, 'hack/unobserved-promises.ts']);
 }
@@ -60,8 +77,8 @@ async function runUnitTests(run: TestRun, unit: readonly string[]): Promise<void
   await run.tests('unit tests', [...(hasEtcd ? filesOf('story') : []), ...unit.filter(runsHere)], workers);
 }
 
-function checkCompatibility(run: TestRun): Promise<boolean> {
-  return run.check('compatible with the last release', ['test/released/check']);
+function checkCompatibility(run: TestRun, ...flags: readonly string[]): Promise<boolean> {
+  return run.check('compatible with the released versions', ['test/released/check', ...flags]);
 }
 
 /** On a new machine this takes minutes, mostly on one core. */
@@ -99,7 +116,7 @@ async function runWithoutLab(run: TestRun, tier: Options['tier']): Promise<void>
   const unit = filesOf('unit');
   if (tier === 'first') {
     const quickFiles = unit.filter((file) => !isSimulation(file));
-    await Promise.all([checkSource(run), runUnitTests(run, quickFiles)]);
+    await Promise.all([checkFormatAndTypes(run), runUnitTests(run, quickFiles)]);
     run.skip([...unit.filter(isSimulation), ...filesOf('integration')], 'left to --integration');
     return;
   }
@@ -178,17 +195,17 @@ async function runStandardTier(run: TestRun, tier: Options['tier']): Promise<voi
   const sample = async () => {
     const hasKubernetes = await canFetchKubernetes();
     const runsHere = (file: string) => hasKubernetes || !(needsCondaForge(file) || needsRecentKubernetes(file));
-    const isInTime = (file: string) => run.elapsedMs < lastNewLabMs || !needsNewLab(file);
+    const isInTime = (file: string) => longestSampleMs(file) <= Math.max(0, deadlineMs - run.elapsedMs);
     const pool = [...remainingFiles, ...stories].filter(
       (file) => !neverSampled.test(file) && runsHere(file) && isInTime(file),
     );
     const sampledFiles = await playSample(run, pool, digestOf(treeOfCommit()));
     remainingFiles = remainingFiles.filter((file) => !sampledFiles.includes(file));
   };
-  if (tier === 'integration') await checkCompatibility(run);
+  if (tier === 'integration') await checkCompatibility(run, '--quick');
   if (tier === 'lab') {
     // A running lab would take a quarter of the cores from the check.
-    await Promise.all([checkCompatibility(run), prepareLabs(run)]);
+    await Promise.all([checkCompatibility(run, '--quick'), prepareLabs(run)]);
     await runOnLab(run, stories, { afterwards: sample });
   } else run.skip(stories, 'left to --lab');
   run.skip([...remainingFiles, ...filesOf('vm')], 'left to --all');

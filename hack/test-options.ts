@@ -2,9 +2,9 @@ import { parseArgs } from 'node:util';
 import { messageOf } from '../core/errors/failure.ts';
 
 export const usage = `usage: hack/test.sh [ROOM | --integration | --lab | --release | --all [--part N/M | FILE...] | --timed] [--again] [--coverage]
-  (nothing)      types, lint, format, the unit tests, and one story on real etcds; needs no root
+  (nothing)      types, format, the unit tests, and one story on real etcds; needs no root
   ROOM           only the tests of one room, such as status or plugin/commands/status
-  --integration  adds the simulations, the tests that start processes, and the compatibility check; needs root on Debian 12
+  --integration  adds lint, the simulations, the tests that start processes, and the compatibility check; needs root on Debian 12
   --lab          adds those and the most important stories on a real Kubernetes cluster, and a sample of the slow files
   --release      one story for each claim of the README, and every integration file that --lab doesn't run in full;
                  continues where an earlier run of the same code stopped

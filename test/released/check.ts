@@ -4,17 +4,19 @@
  */
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { parseArgs } from 'node:util';
 import { checkout } from './cluster.ts';
 import { runAll } from './runs.ts';
 import { sourceSurface } from './surface.ts';
 
+const { quick } = parseArgs({ options: { quick: { type: 'boolean', default: false } } }).values;
 const program = join(checkout, 'dist/kubectl-etcd');
 if (!existsSync(program)) {
   process.stderr.write(`${program} is not there: npm run build\n`);
   process.exit(2);
 }
 const offered = await sourceSurface();
-const { lines, breaks } = await runAll();
+const { lines, breaks } = await runAll({ isQuick: quick });
 for (const line of lines) offered.add(line);
 
 const printed = /^(.*) -o json: /;

@@ -33,7 +33,15 @@ export interface Found {
   readonly breaks: readonly string[];
 }
 
-export async function runAll(): Promise<Found> {
+interface Scope {
+  /** The commands that need no samples run only with the newest version, because once is enough. */
+  readonly isNewest: boolean;
+  /** Whether the backups are restored, besides being opened and compared with what etcd had. */
+  readonly shouldRestore: boolean;
+}
+
+/** @param isQuick whether to restore the backups of only the oldest and the newest version. */
+export async function runAll({ isQuick = false } = {}): Promise<Found> {
   const lines = new Set<string>();
   const breaks: string[] = [];
   // Sort by age, because some versions are named after their commit.
@@ -44,8 +52,10 @@ export async function runAll(): Promise<Found> {
     const cluster = await Cluster.open();
     const stop = () => void cluster.close().then(() => process.exit(130));
     for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.once(signal, stop);
+    const isNewest = version === versions.at(-1);
+    const shouldRestore = !isQuick || isNewest || version === versions[0];
     try {
-      await checkVersion(new Trial(cluster, version, lines, breaks), version === versions.at(-1));
+      await checkVersion(new Trial(cluster, version, lines, breaks), { isNewest, shouldRestore });
     } catch (error) {
       breaks.push(`${version}: ${messageOf(error).trim().split('\n', 1).join()}`);
     } finally {
@@ -56,11 +66,7 @@ export async function runAll(): Promise<Found> {
   return { lines, breaks };
 }
 
-/**
- * @param isNewest whether this is the newest version. The commands that need no samples run only then, because once is
- * enough.
- */
-async function checkVersion(trial: Trial, isNewest: boolean): Promise<void> {
+async function checkVersion(trial: Trial, scope: Scope): Promise<void> {
   const sample = join(samples, trial.version);
   for (const name of readdirSync(sample)) if (!/^n\d$/.test(name)) copyPrivately(join(sample, name), join(root, name));
   if (has('kept-from-starting.txt')) await dataGone(trial, sample);
@@ -82,21 +88,23 @@ async function checkVersion(trial: Trial, isNewest: boolean): Promise<void> {
     if (has('control-plane')) await checkControlPlane(trial);
     if (has('declaration')) await followDeclaration(trial);
   };
-  const both = await Promise.allSettled([files(), checkCluster(trial, isNewest)]);
+  const both = await Promise.allSettled([files(), checkCluster(trial, scope)]);
   for (const result of both) if (result.status === 'rejected') throw result.reason;
 }
 
-async function checkCluster(trial: Trial, isNewest: boolean): Promise<void> {
+async function checkCluster(trial: Trial, { isNewest, shouldRestore }: Scope): Promise<void> {
   await trial.cluster.untilServing(...nodes);
   await agentState(trial);
   if (has('job.json')) await coordination(trial);
   if (has('forked-store')) await checkHistory(trial);
   await resumeOpenOperation(trial);
   if (has('declaration')) await recognizeRestoredDeclaration(trial);
-  await restoreSealed(trial);
-  if (has('moments.json')) await restoreChains(trial);
+  if (shouldRestore) {
+    await restoreSealed(trial);
+    if (has('moments.json')) await restoreChains(trial);
+    if (has('old-values')) await oldValues(trial);
+  }
   if (has('changes.json')) await searchChains(trial);
-  if (has('old-values')) await oldValues(trial);
   if (has('access-backup.json')) await roles(trial);
   if (has('indexed.json')) await decryptOnNode(trial);
   if (!isNewest) return;

@@ -27,11 +27,9 @@ interface Conditions {
 const slowUplinkBytesPerMs = 4 * 312.5;
 
 testRows<[string, StartStore, Conditions]>({
-  usual: [
-    ['in an S3 bucket', s3Bucket(), {}],
-    ['on OpenSSH', openSsh, {}],
-  ],
+  usual: [['in an S3 bucket', s3Bucket(), {}]],
   others: [
+    ['on OpenSSH', openSsh, {}],
     ['in a directory on the node', nodeDirectory, {}],
     ['in a versioned S3 bucket', s3Bucket({ isVersioned: true }), {}],
     ["on rclone's SFTP server", rcloneServer, {}],
