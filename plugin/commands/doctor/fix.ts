@@ -83,6 +83,7 @@ export async function applyRemedies(fixContext: FixContext): Promise<FixResult> 
 
   const seenRepairs = new Set<string>();
   const attempts: Attempt[] = [];
+  const outagesSinceRemedy = new Set<string>();
   let hasSavedSnapshot = false;
   for (let retries = 0; ;) {
     const attemptedRemedies = attempts.map(({ remedy, failure }) => ({
@@ -101,6 +102,13 @@ export async function applyRemedies(fixContext: FixContext): Promise<FixResult> 
       return { ...choice, objection };
     });
     for (const key of diagnosis.findings.flatMap(neededRepairKeys)) seenRepairs.add(key);
+    // A remedy brings the components back one after another, so what is down may have changed during the planning. Give
+    // up only once the same outage has been seen twice.
+    const outage = outageKey(diagnosis);
+    const mayBeRecovering = outage !== '' && attempts.some(({ failure }) => failure === undefined);
+    if (remedy === undefined && mayBeRecovering && !outagesSinceRemedy.has(outage)) {
+      if (outagesSinceRemedy.add(outage).size <= maxRetries) continue;
+    }
     if (remedy === undefined || retries === maxRetries) {
       const finalDiagnosis = await withoutAttemptedRemedies(diagnosis, attempts, fixContext);
       // Keep going if a remedy that was just refused is accepted now. Refusals can be brief, for example while a
@@ -123,6 +131,7 @@ export async function applyRemedies(fixContext: FixContext): Promise<FixResult> 
     }
     if (objection !== undefined) throw objection;
     hasSavedSnapshot = true;
+    outagesSinceRemedy.clear();
     const startMs = performance.now();
     const outcome = await runRemedy(remedy, diagnosis.inspection, fixContext);
     const failure = outcome instanceof Failure ? outcome : undefined;
@@ -130,6 +139,14 @@ export async function applyRemedies(fixContext: FixContext): Promise<FixResult> 
     if (outcome === 'outdated') retries += 1;
     else attempts.push({ remedy, key: attemptKey(remedy, diagnosis.inspection), failure, hasTimedOut });
   }
+}
+
+/** Identifies the critical findings, and those about a component. Empty if there are none. */
+function outageKey({ findings }: DiagnosisResult): string {
+  return findings
+    .filter(({ severity, component }) => severity === 'critical' || (severity !== 'info' && component !== undefined))
+    .map(({ rule, where, component = '' }) => `${rule} ${where.join()} ${component}`)
+    .join('\n');
 }
 
 /**

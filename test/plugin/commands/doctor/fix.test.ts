@@ -125,6 +125,28 @@ test('doctor --fix reports no failure if the kubelet starts the member first', a
   expect(fix.said()).toContain('kubectl etcd member start cp1 was not run: its etcd is running');
 });
 
+test.each([
+  ['repairs what is left once they have started', ['runtime', 'server', 'scheduler'], ['runtime', 'scheduler'], 4],
+  ['gives up on an outage that it has seen twice', ['runtime', 'server', 'server', 'scheduler'], ['runtime'], 3],
+  ['gives up if the outage never settles', ['runtime', 'a', 'b', 'c', 'd', 'scheduler'], ['runtime'], 5],
+  ['looks only once if it has repaired nothing', ['server', 'scheduler'], [], 1],
+])('while components start, doctor --fix %s', async (_, brokenComponents, expectedRepairs, expectedLooks) => {
+  const failure = refusalFailure({ reason: 'not-repairable', what: 'it is still starting' });
+  const isRepairable = (repair: Repair) => 'component' in repair && /runtime|scheduler/.test(repair.component);
+  let looks = 0;
+  const { attemptedRemedies } = await applyRemedies({
+    ...fixing({ ask: (repair) => Promise.resolve(isRepairable(repair) ? { effects: [] } : { failure }) }),
+    inspectAndDiagnose: () => {
+      const component = brokenComponents[looks++];
+      if (component === undefined) return Promise.resolve({ inspection: inspected(), findings: [] });
+      const remedies: Remedy[] = [{ kind: 'config-repair', node: 'cp1', component }];
+      return Promise.resolve({ inspection: inspected(), findings: [{ ...finding, component, remedies }] });
+    },
+  });
+  expect(attemptedRemedies).toMatchObject(expectedRepairs.map((component) => ({ component })));
+  expect(looks).toBe(expectedLooks);
+});
+
 test('doctor --fix says why it cannot avoid a loss, and drops a restore once the cluster has healed', async () => {
   const remedies: Remedy[] = [
     { kind: 'recover', because },
