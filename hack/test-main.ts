@@ -37,8 +37,8 @@ const oldKubernetesStories = ['before-install', 'member-add', 'recover', 'restor
 const neverSampled =
   /^test\/(?:repository\/packaging\/windows|integration\/long-run\/long-run|e2e\/(?:kubeadm-upgrade|copies|rebuild-hardened|newer-hosts|routes))\./;
 
-/** The sample leaves out the files that would make the run end after this time. */
-const deadlineMs = 38 * 60_000;
+/** The sample leaves out a lab file that could end after this time. */
+const deadlineMs = 37 * 60_000;
 const needsNewLab = (file: string) =>
   /\b(?:openWorkerStage|openRebuilding|externalSetups|externalEtcd|kubespray|ipv6|onlyEtcd|worker: true|labOf\(5)/.test(
     readSource(file),

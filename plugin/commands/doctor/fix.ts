@@ -70,7 +70,7 @@ interface Attempt {
  * out again.
  */
 const assumedTimeoutMs = scaledDelayMs(60_000);
-/** How many times to start over because the cluster changed while a remedy was being planned or started. */
+/** How many times to start over because the cluster has changed, or may have. */
 const maxRetries = 3;
 
 /**
@@ -92,7 +92,7 @@ export async function applyRemedies(fixContext: FixContext): Promise<FixResult> 
     }));
     // This block changes nothing in the cluster, and starts over if a silent machine answers after all. Every change is
     // made by `runRemedy` below, once all logins have ended.
-    const { diagnosis, remedy, refusals, objection } = await whileLoginsFinish(context, async () => {
+    const { diagnosis, remedy, refusals, hasStopped, objection } = await whileLoginsFinish(context, async () => {
       const diagnosis = withUnfinishedRepairs(await diagnoseWhenSettled(fixContext, attempts.length > 0), seenRepairs);
       const choice = { diagnosis, ...(await nextRemedy(diagnosis, attempts, fixContext)), objection: undefined };
       const { remedy } = choice;
@@ -102,11 +102,11 @@ export async function applyRemedies(fixContext: FixContext): Promise<FixResult> 
       return { ...choice, objection };
     });
     for (const key of diagnosis.findings.flatMap(neededRepairKeys)) seenRepairs.add(key);
-    // A remedy brings the components back one after another, so what is down may have changed during the planning. Give
-    // up only once the same outage has been seen twice.
+    // A repaired component brings the others back one after another, so what is down may have changed during the
+    // planning. Give up only once the same outage has been seen twice.
     const outage = outageKey(diagnosis);
-    const mayBeRecovering = outage !== '' && attempts.some(({ failure }) => failure === undefined);
-    if (remedy === undefined && mayBeRecovering && !outagesSinceRemedy.has(outage)) {
+    const mayBeRecovering = outage !== '' && hasJustRepairedComponent(attempts);
+    if (remedy === undefined && hasStopped !== true && mayBeRecovering && !outagesSinceRemedy.has(outage)) {
       if (outagesSinceRemedy.add(outage).size <= maxRetries) continue;
     }
     if (remedy === undefined || retries === maxRetries) {
@@ -139,6 +139,11 @@ export async function applyRemedies(fixContext: FixContext): Promise<FixResult> 
     if (outcome === 'outdated') retries += 1;
     else attempts.push({ remedy, key: attemptKey(remedy, diagnosis.inspection), failure, hasTimedOut });
   }
+}
+
+function hasJustRepairedComponent(attempts: readonly Attempt[]): boolean {
+  const attempt = attempts.at(-1);
+  return attempt?.remedy.kind === 'config-repair' && attempt.failure === undefined;
 }
 
 /** Identifies the critical findings, and those about a component. Empty if there are none. */
@@ -287,14 +292,14 @@ function attemptKey(remedy: Remedy, { nodes }: Cluster): string {
 }
 
 /**
- * @returns the best remedy that its planner accepts, and why the better ones were refused. No remedy if a better one
- * failed only because an agent was late.
+ * @returns the best remedy that its planner accepts, and why the better ones were refused. If a better one failed only
+ * because an agent was late, there is no remedy, and `hasStopped` is set.
  */
 async function nextRemedy(
   { findings, inspection }: DiagnosisResult,
   attempts: readonly Attempt[],
   { repairer, terminal }: FixContext,
-): Promise<{ readonly remedy?: Remedy; readonly refusals: ReadonlyMap<string, string> }> {
+): Promise<{ readonly remedy?: Remedy; readonly refusals: ReadonlyMap<string, string>; readonly hasStopped?: true }> {
   const nonRetryableAttempts = attempts.filter(({ failure, hasTimedOut }) => failure === undefined || hasTimedOut);
   const triedKeys = new Set([...nonRetryableAttempts, ...attemptsSinceLastSuccess(attempts)].map(({ key }) => key));
   // Renew certificates early only if this run has attempted no repair. A renewal would restart members, and the exit
@@ -327,7 +332,7 @@ async function nextRemedy(
     const better = unanswered.find(({ remedy }) => mayLoseMoreThan(bestRemedy, remedy));
     if (better !== undefined) {
       terminal.noteOnce(`Stopped: ${describeUncheckedRemedy(better.remedy, better.failure?.message ?? '')}`);
-      return { refusals };
+      return { refusals, hasStopped: true };
     }
     if (acceptedRemedies.has(bestRemedy)) return { remedy: bestRemedy, refusals };
     triedKeys.add(attemptKey(bestRemedy, inspection));

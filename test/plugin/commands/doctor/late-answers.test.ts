@@ -64,6 +64,17 @@ describe('a salvage and a restore that loses more', () => {
     expect((await fix({ ask: failingSalvage(failure, times) })).kinds).toEqual(kinds);
   });
 
+  test("--fix doesn't look again after it has stopped, even if it has just repaired a component", async () => {
+    const kubeletRepair = findingWith({ kind: 'config-repair', node: 'cp1', component: 'kubelet' });
+    const looks = [[kubeletRepair], findings];
+    const { attemptedRemedies } = await applyRemedies({
+      ...fixing({ ask: failingSalvage(late, Infinity) }, { allowDataLoss: true }),
+      // Without the late agent, a later diagnosis proposes only the restore.
+      inspectAndDiagnose: () => Promise.resolve({ inspection, findings: looks.shift() ?? findings.slice(1) }),
+    });
+    expect(attemptedRemedies.map(({ kind }) => kind)).toEqual(['config-repair']);
+  });
+
   test("--fix doesn't go on to the restore if an agent is late during the salvage", async () => {
     const run: Repairer['run'] = ({ kind }) =>
       kind === 'salvage' ? Promise.reject(late) : Promise.resolve(exitCode.done);
