@@ -65,6 +65,8 @@ export async function playRelease(run: TestRun): Promise<void> {
   const record = new TestRecord('.test-release.json', commit);
   if (!(await run.check('etcd is fetched', [process.execPath, 'test/lab/fetch-etcd.ts']))) return;
   if (!(await run.check('Kubernetes is fetched', [process.execPath, 'test/lab/fetch-kubernetes.ts']))) return;
+  if (!(await run.check('lab is down', ['hack/lab', 'down']))) return;
+  const fileKeys = await playIntegrationFiles(run, record, tree);
   const lab = new SharedLab(run);
   for (const story of stories) {
     const [key, startMs] = [keyOf(story, tree), performance.now()];
@@ -72,7 +74,6 @@ export async function playRelease(run: TestRun): Promise<void> {
     else record.add(key, { passed: await play(run, story, lab), seconds: (performance.now() - startMs) / 1000 });
   }
   await lab.use(undefined);
-  const fileKeys = await playIntegrationFiles(run, record, tree);
   const keys = stories.map((story) => keyOf(story, tree));
   process.stdout.write(`commit ${commit}: ${record.summary(keys, 'stories')}\n`);
   process.stdout.write(`commit ${commit}: ${record.summary(fileKeys, 'integration files')}\n`);
