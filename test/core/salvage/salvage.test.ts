@@ -59,7 +59,7 @@ describeEach(['3.4', '3.5'], ['3.5'])('salvaging etcd %s', (version) => {
     const backup = worked.older.at(-1) ?? Buffer.alloc(0);
     const [full, increment] = [join(scratch, 'full'), join(scratch, 'increment')];
     const { revision } = await readSummary(inMemorySource('backup', backup));
-    const later = await Database.open(inMemorySource('db', worked.database));
+    const later = await Database.open(inMemorySource('snapshot', worked.recent));
     await writeFile(full, backup);
     await writeFile(increment, (await createIncrementalBackupStream(later, revision)).bytes);
     await using joined = await mergeSnapshotAndIncrementals([full, increment]);

@@ -51,6 +51,8 @@ export interface Worked {
   readonly database: Buffer;
   /** Copies of the database from earlier in the workload, oldest first. */
   readonly older: readonly Buffer[];
+  /** A snapshot from after the last compaction. It ends at a fixed request, while `database` ends at its last commit. */
+  readonly recent: Buffer;
   readonly segments: ReadonlyMap<string, Buffer>;
   readonly truth: Awaited<ReturnType<typeof contentOf>>;
 }
@@ -68,23 +70,28 @@ export async function work(version: EtcdVersion, seed: number, scratch: string, 
   await using stack = new AsyncDisposableStack();
   const etcd = stack.use(await started(version, data, `http://127.0.0.1:${await freePort()}`));
   const next = requests(seeded(seed));
+  const takeSnapshot = () => {
+    etcd.ctl('snapshot', 'save', join(data, 'snapshot.db'));
+    return readFileSync(join(data, 'snapshot.db'));
+  };
+  let recent = Buffer.alloc(0);
   let revision = 1;
   for (let step = 1; step <= steps; step++) {
     const [path, body, onRevision] = next(revision);
     const reply = await call(etcd, path, body);
     if (Number(reply.header?.revision ?? 0) > revision) onRevision?.(revision + 1);
     revision = Math.max(revision, Number(reply.header?.revision ?? 0));
+    if (step === Math.round(0.9 * steps)) recent = takeSnapshot();
     if (step % (steps / 4) !== 0 || step === steps) continue;
     await call(etcd, 'kv/compaction', { revision: revision - 40, physical: true });
-    etcd.ctl('snapshot', 'save', join(data, 'older.db'));
-    older.push(readFileSync(join(data, 'older.db')));
+    older.push(takeSnapshot());
   }
   const truth = await contentOf(etcd);
   await stack.disposeAsync();
   const file = readFileSync(join(data, 'member/snap/db'));
   // bbolt preallocates many megabytes of zeros.
   const database = file.subarray(0, ((await readMetaPages(inMemorySource('db', file))).current?.pageCount ?? 0) * 4096);
-  return { database, older, truth, segments: segmentsOf(join(data, 'member/wal')) };
+  return { database, older, recent, truth, segments: segmentsOf(join(data, 'member/wal')) };
 }
 
 /**
