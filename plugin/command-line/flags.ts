@@ -251,7 +251,7 @@ export const ageIdentityFlag = {
 } as const;
 
 export const sourceStoreFlag = {
-  '--store <store>': 'Store that holds the snapshot: its name or URL; default: the only one',
+  '--store <store>': 'Store that holds the snapshot: its name or URL; default: for latest, the only one',
 } as const;
 
 export const allowUnsignedFlag = {

@@ -25,6 +25,9 @@ export type SnapshotLocation =
   | NodeLocation
   | { readonly kind: 'stored'; readonly storeLocation: StoreLocation; readonly name: string; readonly entry?: string };
 
+/** For a name from `snapshot list`, which without `--store` means a local file. */
+export const storeFlagAdvice = advise`if the backup is in a store, add --store NAME; list the stores: $ kubectl etcd store list`;
+
 /** Whether the argument has a slash or, on Windows, a backslash. */
 export function hasPathSeparator(text: string): boolean {
   return text.includes('/') || text.includes(sep);

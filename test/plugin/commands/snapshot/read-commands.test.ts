@@ -68,6 +68,8 @@ describe('kubectl etcd snapshot', () => {
       ],
       [['get', kubernetes, 'pod', 'none'], 1, /has no pod "none" in namespace default/],
       [['keys', etcd35, '--revision', '29'], 1, /no longer holds revision 29[\s\S]*--revision 30/],
+      [['status', 'prod-20270103T002354Z.db.zst.age'], 1, /no such file in the current folder\n.* add --store NAME/],
+      [['status', 'prod-20270103T002440Z.inc.zst.age'], 5, /is not in file:.*\n.* add --store NAME/],
       [['status', import.meta.filename], 1, /is not a bbolt database\n +why +it looks like text/],
     ],
     others: [
