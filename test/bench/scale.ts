@@ -31,7 +31,8 @@ export async function measureScale(bench: Bench): Promise<Table> {
     rows: [...(columns.at(-1)?.keys() ?? [])].map((work) => [work, ...columns.map((cells) => cells.get(work) ?? '')]),
     notes: [
       "Each cell has the time, the plugin's memory and the agent's. The database was just compacted, and every key is live; there are about 250,000 in a gigabyte.",
-      '`history` must fetch the full backup here, because the object is gone from etcd and the log is left out. ' +
+      '`history` must search the full backup here, because the object is gone from etcd and the log is left out. ' +
+        "The backup's index says which parts to unpack. " +
         'The agent is not restarted between the rows, so its figure includes what earlier ones left.',
     ],
   };
