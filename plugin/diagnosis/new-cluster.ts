@@ -36,7 +36,7 @@ export function clusterRecreationRemedies(cluster: Cluster, options: NewClusterO
     remedies.push(...valueCorrectionRemedies(survivor, dataLoss, options));
     const outcome = { keepsRevision: raft.revision, ...omitUndefined({ loses: dataLoss }) };
     if (backupAheadOfSurvivor(cluster) === undefined) remedies.push({ kind: 'recover', ...options, ...outcome });
-    // A database above its quota can't be recovered as it is, but a restore compacts it.
+    // A database at its quota can't be recovered as it is, but a restore compacts it.
     if (survivor.nodeState.status?.errors.some((error) => error.includes('NOSPACE')) === true) {
       remedies.push({ kind: 'recover', method: 'restore', ...options, ...outcome });
     }

@@ -170,12 +170,15 @@ async function checkQuota(
 ): Promise<Failure[]> {
   const { quotaBytes, dataDir, configFile, environmentFile, source } = etcd;
   const sizeBytes = await sizeOfDatabase(database, dataDir, context).catch(() => undefined);
-  if (sizeBytes === undefined || sizeBytes < quotaBytes) return [];
-  const suggestedQuotaBytes = 2 ** Math.ceil(Math.log2(1.25 * sizeBytes));
+  // A recovery writes to the database and may compact it. etcd stops accepting writes just below its quota, so a full
+  // database would otherwise pass here, and fail the test write after everything has been stopped.
+  const growthBytes = database === 'own' ? compactionBytes : 0;
+  if (sizeBytes === undefined || sizeBytes + growthBytes < quotaBytes) return [];
+  const suggestedQuotaBytes = 2 ** Math.ceil(Math.log2(1.25 * (sizeBytes + growthBytes)));
   return [
     refusalFailure({
       reason: 'quota-too-small',
-      what: "the database is larger than this member's quota, so the cluster would refuse all writes",
+      what: `the database is ${sizeBytes < quotaBytes ? 'about to exceed' : 'larger than'} this member's quota, so the cluster would refuse all writes`,
       node: context.node,
       why: `the database is ${formatSize(sizeBytes)}, and the quota is ${formatSize(quotaBytes)}`,
       next: `on ${context.node}: set quota-backend-bytes to ${suggestedQuotaBytes} in ${configFile ?? environmentFile ?? source}`,
