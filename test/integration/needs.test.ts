@@ -248,20 +248,20 @@ describe('recover', () => {
     expect(ran.stdout).toMatch(/then bring back n2\n[^]*n3.*listens on 203.0.113.77/);
   });
 
-  // Last, because it recovers the cluster.
+  // Last, because it recovers the cluster, which then runs with the new quota.
   test('refuses a database that is just below its quota, and succeeds with the advised quota', async () => {
     const [{ Status: status }] = JSON.parse(etcdctl(['endpoint', 'status', '-w', 'json'])) as [
       { Status: { dbSize: number } },
     ];
     for (const name of ['n2', 'n3']) await cluster.powerOff(name);
     const recover = ['recover', '--dead', 'n2,n3', ...confirmed];
-    using _tight = reconfigured('n1', { 'quota-backend-bytes': String(status.dbSize + 64 * 1024) });
+    reconfigured('n1', { 'quota-backend-bytes': String(status.dbSize + 64 * 1024) });
     const refusal = await plugin(...recover);
     expectCode(refusal, 5);
     expect(refusal.stderr).toContain("about to exceed this member's quota");
 
     const [, advisedQuota = ''] = /set quota-backend-bytes to (\d+)/.exec(refusal.stderr) ?? [];
-    using _advised = reconfigured('n1', { 'quota-backend-bytes': advisedQuota });
+    reconfigured('n1', { 'quota-backend-bytes': advisedQuota });
     await plugin(...recover);
     expect(etcdctl(['put', '/after', 'x'])).toBe('OK\n');
   }, 120_000);
