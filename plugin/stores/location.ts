@@ -25,7 +25,7 @@ export type SnapshotLocation =
   | NodeLocation
   | { readonly kind: 'stored'; readonly storeLocation: StoreLocation; readonly name: string; readonly entry?: string };
 
-/** For a name from `snapshot list`, which without `--store` means a local file. */
+/** Users paste names from `snapshot list`, but without `--store` a name is taken as a local file. */
 export const storeFlagAdvice = advise`if the backup is in a store, add --store NAME; list the stores: $ kubectl etcd store list`;
 
 /** Whether the argument has a slash or, on Windows, a backslash. */

@@ -248,7 +248,7 @@ describe('recover', () => {
     expect(ran.stdout).toMatch(/then bring back n2\n[^]*n3.*listens on 203.0.113.77/);
   });
 
-  // Last, because it recovers the cluster, which then runs with the new quota.
+  // Must run last, because it leaves a one-member cluster with a different quota.
   test('refuses a database that is just below its quota, and succeeds with the advised quota', async () => {
     const [{ Status: status }] = JSON.parse(etcdctl(['endpoint', 'status', '-w', 'json'])) as [
       { Status: { dbSize: number } },

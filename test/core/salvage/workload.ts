@@ -51,7 +51,7 @@ export interface Worked {
   readonly database: Buffer;
   /** Copies of the database from earlier in the workload, oldest first. */
   readonly older: readonly Buffer[];
-  /** A snapshot from after the last compaction. It ends at a fixed request, while `database` ends at its last commit. */
+  /** A snapshot taken after the last compaction. Unlike `database`, its contents don't depend on when etcd commits. */
   readonly recent: Buffer;
   readonly segments: ReadonlyMap<string, Buffer>;
   readonly truth: Awaited<ReturnType<typeof contentOf>>;
