@@ -69,7 +69,12 @@ export class LocalKubernetes implements AsyncDisposable {
       '--service-account-issuer=https://kubernetes.default.svc',
       ...flags,
     ]);
-    await eventually(() => this.kubectl('get', 'namespace', 'default'), 120_000).catch((cause: unknown) => {
+    // The API server answers before it has created its priority classes and roles. /readyz waits for those.
+    const checkReady = async () => {
+      await this.kubectl('get', '--raw', '/readyz');
+      await this.kubectl('get', 'namespace', 'default');
+    };
+    await eventually(checkReady, 120_000).catch((cause: unknown) => {
       throw new Error(readFileSync(file('kube-apiserver.log'), 'utf8').slice(-2000), { cause });
     });
   }
