@@ -72,7 +72,6 @@ beforeAll(async () => {
     `--client-ca-file=${join(directory, 'clients.crt')}`,
     '--authorization-mode=Node,RBAC',
   );
-  await eventually(() => kubectl('get --raw /readyz'));
   url = await kubectl('config view -o=jsonpath={.clusters[0].cluster.server}');
   mkdirSync(join(directory, 'etc/kubernetes/manifests'), { recursive: true });
   for (const name of trusted) write(`etc/kubernetes/${name}.conf`, kubeconfigOf(name));
