@@ -16,7 +16,7 @@ import { type Failure, isOneOf } from '../../../core/errors/failure.ts';
 import { type Cluster, reachableNode, unreachableNodesNotMarkedDead } from '../../cluster/cluster.ts';
 import { withAdvice, type ReportedFinding, type Finding } from '../../diagnosis/finding.ts';
 import { sortByDataLoss, formatRemedyCommand, type Remedy } from '../../diagnosis/remedy.ts';
-import { weighRemedy } from '../../diagnosis/weigh-remedy.ts';
+import { recreatesCluster, weighRemedy } from '../../diagnosis/weigh-remedy.ts';
 import { justifiedBy, isDrastic } from '../../repairs/justification.ts';
 import {
   needsNoConfirmation,
@@ -51,7 +51,7 @@ export async function askPlanner(repair: Repair, cluster: Cluster, repairer: Rep
  * Whether the failure only means that an agent was late, although it answered the inspection. That says nothing about
  * whether the repair is possible.
  */
-export function isUnanswered(failure: Failure | undefined, cluster: Cluster): boolean {
+function isUnanswered(failure: Failure | undefined, cluster: Cluster): boolean {
   if (failure === undefined) return false;
   const { node, reason, cause } = failure;
   const hasAnswered =
@@ -62,15 +62,44 @@ export function isUnanswered(failure: Failure | undefined, cluster: Cluster): bo
 }
 
 /** Whether `remedy` may lose data that `other` would keep. */
-export function mayLoseMoreThan(remedy: Remedy, other: Remedy): boolean {
+function mayLoseMoreThan(remedy: Remedy, other: Remedy): boolean {
   if (remedy.loses === undefined) return false;
   return other.loses === undefined || (remedy.keepsRevision ?? 0) <= (other.keepsRevision ?? Infinity);
 }
 
+/** A remedy that was planned or run, and its failure if it had one. */
+export interface RemedyOutcome {
+  readonly remedy: Remedy;
+  readonly failure: Failure | undefined;
+}
+
+/**
+ * Explains why `candidate` must wait for a remedy that keeps more data, and whose failure doesn't rule it out: an agent
+ * was late, or the data only needs a larger quota. Undefined if the candidate may run.
+ */
+export function whyWithheld(
+  candidate: Remedy,
+  outcomes: readonly RemedyOutcome[],
+  cluster: Cluster,
+): string | undefined {
+  const better = outcomes.filter(({ remedy }) => mayLoseMoreThan(candidate, remedy));
+  const unchecked = better.find(({ failure }) => isUnanswered(failure, cluster));
+  if (unchecked !== undefined) return describeUncheckedRemedy(unchecked);
+  // Only a backup waits for the quota. The other remedies keep the members' data, and may compact it until it fits.
+  if (candidate.kind !== 'restore') return undefined;
+  const tooLarge = better.find(
+    ({ remedy, failure }) => failure?.reason === 'quota-too-small' && recreatesCluster(remedy, cluster),
+  );
+  return (
+    tooLarge &&
+    `${formatRemedyCommand(tooLarge.remedy)} needs a larger quota; raise it before you restore a backup, which may lose more`
+  );
+}
+
 /**
  * Keeps the remedies and steps that their planners accept, and records what data each remedy loses. A refused remedy or
- * step is replaced by the refusal's reason and advice. If a remedy couldn't be checked, its step stays, and no remedy
- * that may lose more is kept.
+ * step is replaced by the refusal's reason and advice. If a remedy couldn't be checked, only its step stays. The same
+ * goes for a remedy that must wait for a better one (see `whyWithheld`).
  * @param isForCaller if true, also reports refusals caused by this user's permissions or access, to explain why `--fix`
  * didn't act.
  */
@@ -100,29 +129,29 @@ export async function checkRemedies(
   const answers = new Map(await Promise.all(pendingAnswers));
   const answerTo = (repair: Repair): PlannerAnswer => answers.get(formatRemedyCommand(repair)) ?? {};
   const isUnchecked = (repair: Repair) => isUnanswered(answerTo(repair).failure, cluster);
-  const uncheckedRemedies = runnableRemedies(findings).filter(isUnchecked);
+  const outcomeOf = (remedy: Remedy) => ({ remedy, failure: answerTo(remedy).failure });
+  const outcomes = runnableRemedies(findings).map(outcomeOf);
+  const objectionTo = (remedy: Remedy) =>
+    whyWithheld(remedy, outcomes, cluster) ??
+    (isUnchecked(remedy) ? describeUncheckedRemedy(outcomeOf(remedy)) : undefined);
   return findings.map((finding) => {
     const checkedFinding = applyPlannerAnswers(finding, cluster, (repair) =>
       isUnchecked(repair) ? {} : answerTo(repair),
     );
     const { remedies = [], evidence, cautions = [] } = checkedFinding;
-    const isWithheld = (remedy: Remedy) =>
-      isUnchecked(remedy) || uncheckedRemedies.some((other) => mayLoseMoreThan(remedy, other));
-    if (!remedies.some(isWithheld)) return checkedFinding;
-    const notes = uncheckedRemedies
-      .slice(0, 1)
-      .map((remedy) => describeUncheckedRemedy(remedy, answerTo(remedy).failure?.message ?? ''));
+    const [note] = remedies.flatMap((remedy) => objectionTo(remedy) ?? []);
+    if (note === undefined) return checkedFinding;
     return {
       ...checkedFinding,
-      evidence: [...evidence, ...notes],
-      cautions: [...cautions, ...notes],
-      remedies: remedies.filter((remedy) => !isWithheld(remedy)),
+      evidence: [...evidence, note],
+      cautions: [...cautions, note],
+      remedies: remedies.filter((remedy) => objectionTo(remedy) === undefined),
     };
   });
 }
 
-export function describeUncheckedRemedy(remedy: Remedy, why: string): string {
-  return `could not check ${formatRemedyCommand(remedy)} (${joinWithSemicolons(why)}); try again before any repair that loses more`;
+function describeUncheckedRemedy({ remedy, failure }: RemedyOutcome): string {
+  return `could not check ${formatRemedyCommand(remedy)} (${joinWithSemicolons(failure?.message ?? '')}); try again before any repair that loses more`;
 }
 
 function applyPlannerAnswers(

@@ -26,9 +26,8 @@ import {
   askPlanner,
   checkRemedies,
   type DiagnosisResult,
-  describeUncheckedRemedy,
-  isUnanswered,
-  mayLoseMoreThan,
+  type RemedyOutcome,
+  whyWithheld,
 } from './check-remedies.ts';
 import { assertStillBest, diagnoseWhenSettled } from './diagnose-again.ts';
 import { earlyRenewals, assertRenewalStillAllowed, postponedRenewalNote } from './early-renewal.ts';
@@ -292,8 +291,8 @@ function attemptKey(remedy: Remedy, { nodes }: Cluster): string {
 }
 
 /**
- * @returns the best remedy that its planner accepts, and why the better ones were refused. If a better one failed only
- * because an agent was late, there is no remedy, and `hasStopped` is set.
+ * @returns the best remedy that its planner accepts, and why the better ones were refused. If it must wait for a
+ * better one (see `whyWithheld`), there is no remedy, and `hasStopped` is set.
  */
 async function nextRemedy(
   { findings, inspection }: DiagnosisResult,
@@ -313,9 +312,8 @@ async function nextRemedy(
   const operationRemedies = proposedRemedies.filter(continuesOperation);
 
   const refusals = new Map<string, string>();
-  const unanswered: Pick<Attempt, 'remedy' | 'failure'>[] = attemptsSinceLastSuccess(attempts).filter(
-    ({ remedy, failure }) =>
-      isUnanswered(failure, inspection) && proposedRemedies.some((proposed) => isSameRepair(proposed, remedy)),
+  const outcomes: RemedyOutcome[] = attemptsSinceLastSuccess(attempts).filter(({ remedy }) =>
+    proposedRemedies.some((proposed) => isSameRepair(proposed, remedy)),
   );
   let candidates = (
     operationRemedies.length > 0 ? [...componentRepairs, ...operationRemedies] : proposedRemedies
@@ -329,15 +327,15 @@ async function nextRemedy(
       ),
     );
     if (bestRemedy === undefined) return { refusals };
-    const better = unanswered.find(({ remedy }) => mayLoseMoreThan(bestRemedy, remedy));
-    if (better !== undefined) {
-      terminal.noteOnce(`Stopped: ${describeUncheckedRemedy(better.remedy, better.failure?.message ?? '')}`);
+    const objection = whyWithheld(bestRemedy, outcomes, inspection);
+    if (objection !== undefined) {
+      terminal.noteOnce(`Stopped: ${objection}`);
       return { refusals, hasStopped: true };
     }
     if (acceptedRemedies.has(bestRemedy)) return { remedy: bestRemedy, refusals };
     triedKeys.add(attemptKey(bestRemedy, inspection));
     const { failure, effects } = await askPlanner(bestRemedy, inspection, repairer);
-    if (isUnanswered(failure, inspection)) unanswered.push({ remedy: bestRemedy, failure });
+    outcomes.push({ remedy: bestRemedy, failure });
     const assessedRemedy = weighRemedy(bestRemedy, effects, inspection);
     if (assessedRemedy === undefined) continue;
     if (failure === undefined) acceptedRemedies.add(assessedRemedy);

@@ -1,4 +1,4 @@
-/** A late answer means "unknown": it neither rules out a repair, nor shows that the cluster has changed. */
+/** A late answer or a small quota does not rule out a repair. Nor does a late answer show that the cluster has changed. */
 import { describe, expect, test } from '@jest/globals';
 import { describeRevision } from '../../../../core/cluster-view/compare-data.ts';
 import { exitCode, Failure } from '../../../../core/errors/failure.ts';
@@ -82,6 +82,36 @@ describe('a salvage and a restore that loses more', () => {
       kinds: ['salvage'],
       said: expect.stringContaining('Stopped: could not check'),
     });
+  });
+});
+
+describe('a recovery that needs a larger quota', () => {
+  const inspection = inspectionOf([0, 1, 2].map((at) => node(at, 'damaged', copy(at, { 2: 25 }))));
+  const failure = new Failure({ reason: 'quota-too-small', node: 'cp1', what: 'the database is too large' });
+  const recover = { kind: 'recover', because, loses: 'the last writes', keepsRevision: 20 } as const;
+  const backupAt = (keepsRevision: number): Remedy => ({
+    kind: 'restore',
+    snapshot: 'latest',
+    because,
+    loses: 'later writes',
+    keepsRevision,
+  });
+  const ask: Repairer['ask'] = (repair, cluster) =>
+    repair.kind === 'recover' && repair.method === undefined ? Promise.resolve({ failure }) : accepts(repair, cluster);
+
+  test.each<[string, Remedy, string[]]>([
+    ['holds back an older backup', backupAt(9), []],
+    ["doesn't hold back a newer backup", backupAt(30), ['restore']],
+    ["doesn't hold back a recovery that compacts", { ...recover, method: 'restore' as const }, ['recover']],
+  ])('%s', async (_, other, kinds) => {
+    const findings = [findingWith(recover, other)];
+    const [checked] = await checkRemedies(findings, inspection, fixing({ ask }));
+    expect(checked?.remedies?.map(({ kind }) => kind)).toEqual(kinds);
+    const { attemptedRemedies } = await applyRemedies({
+      ...fixing({ ask }, { allowDataLoss: true }),
+      inspectAndDiagnose: () => Promise.resolve({ inspection, findings }),
+    });
+    expect(attemptedRemedies.map(({ kind }) => kind)).toEqual(kinds);
   });
 });
 
