@@ -23,6 +23,7 @@ import { failureToRecord } from '../../../core/protocol/failure-record.ts';
 import { PinnedDatabaseReader } from '../../../core/etcd/pinned-database.ts';
 import { MemberClient } from '../../../core/etcd/member-client.ts';
 import { createPeerMemberClient } from '../../../core/etcd/other-member.ts';
+import { environmentVariableOf } from '../../config-files/edit-manifest.ts';
 import { findDefragLeftovers } from '../../host/defrag-leftovers.ts';
 import { readFilesystemStats } from '../../host/fs/disk.ts';
 import { isFolder, pathSizeBytes } from '../../host/fs/paths.ts';
@@ -175,13 +176,16 @@ async function checkQuota(
   const growthBytes = database === 'own' ? compactionBytes : 0;
   if (sizeBytes === undefined || sizeBytes + growthBytes < quotaBytes) return [];
   const suggestedQuotaBytes = 2 ** Math.ceil(Math.log2(1.25 * (sizeBytes + growthBytes)));
+  const flag = 'quota-backend-bytes';
+  const setting = configFile === undefined && environmentFile !== undefined ? environmentVariableOf(flag) : flag;
   return [
     refusalFailure({
       reason: 'quota-too-small',
       what: `the database is ${sizeBytes < quotaBytes ? 'about to exceed' : 'larger than'} this member's quota, so the cluster would refuse all writes`,
       node: context.node,
       why: `the database is ${formatSize(sizeBytes)}, and the quota is ${formatSize(quotaBytes)}`,
-      next: `on ${context.node}: set quota-backend-bytes to ${suggestedQuotaBytes} in ${configFile ?? environmentFile ?? source}`,
+      // Members that join later receive the same database, and one full member blocks the writes of all.
+      next: `on ${context.node}: set ${setting} to ${suggestedQuotaBytes} in ${configFile ?? environmentFile ?? source}, and do the same on the other members`,
     }),
   ];
 }

@@ -32,14 +32,14 @@ function manifest(spec: object): string {
 
 const unitFile = { '/etc/systemd/system/etcd.service': `[Service]\nExecStart=/usr/bin/etcd ${lost.join(' ')}\n` };
 
-/** The reasons of the unmet needs. @param shown the output of `systemctl show`. */
-async function unmet(need: NodeRequirement, files: Readonly<Record<string, string>>, shown = ''): Promise<string[]> {
+/** @param shown the output of `systemctl show`. */
+async function check(need: NodeRequirement, files: Readonly<Record<string, string>>, shown = '') {
   await using host = await scratchRoot(files);
   await mkdir(join(host.folder, 'data'), { mode: 0o700 });
   await mkdir(join(host.folder, 'proc/1/ns'), { recursive: true });
   await symlink('/proc/self/ns/net', join(host.folder, 'proc/1/ns/net'));
   const none = () => Promise.reject(new Error('etcd does not run'));
-  const reply = await checkNodeRequirements(
+  return await checkNodeRequirements(
     { purpose: 'the test', needs: [need] },
     {
       root: host.root,
@@ -51,6 +51,11 @@ async function unmet(need: NodeRequirement, files: Readonly<Record<string, strin
       signal: new AbortController().signal,
     },
   );
+}
+
+/** The reasons of the unmet needs, and the warnings. */
+async function unmet(...args: Parameters<typeof check>): Promise<string[]> {
+  const reply = await check(...args);
   return [...reply.unmet.map(({ reason }) => reason), ...reply.warnings];
 }
 
@@ -119,6 +124,28 @@ test.each<[string, string, string[]]>([
   ['passes if /proc/meminfo has no MemAvailable', 'MemFree:   1 kB\n', []],
 ])('the memory check %s', async (_, meminfo, expected) => {
   expect(await unmet({ need: 'memory' }, { '/proc/meminfo': meminfo })).toEqual(expected);
+});
+
+describe('the advice for a quota that is too small', () => {
+  const unitWithEnvironment = {
+    '/etc/systemd/system/etcd.service': '[Service]\nEnvironmentFile=/etc/etcd.env\nExecStart=/usr/bin/etcd\n',
+    '/etc/etcd.env': 'ETCD_NAME=cp1\nETCD_DATA_DIR=/data\nETCD_INITIAL_CLUSTER=cp1=http://192.0.2.77:2380\n',
+  };
+  test.each<[string, PlannedEtcdConfig, Record<string, string>, string, string]>([
+    ['names the flag for a manifest', pod, { [file]: manifest({}) }, 'quota-backend-bytes', file],
+    [
+      'names the variable for an environment file',
+      unit,
+      unitWithEnvironment,
+      'ETCD_QUOTA_BACKEND_BYTES',
+      '/etc/etcd.env',
+    ],
+  ])('%s', async (_, etcd, files, setting, path) => {
+    const reply = await check({ need: 'quota', etcd, database: { bytes: 3 * 1024 ** 3 } }, files);
+    expect(reply.unmet.map(({ next }) => next)).toEqual([
+      `on cp1: set ${setting} to 4294967296 in ${path}, and do the same on the other members`,
+    ]);
+  });
 });
 
 test('lists the addresses that etcd listens on, applying defaults and skipping host names and Unix sockets', () => {
