@@ -43,9 +43,14 @@ testRows<[string, RegExp]>({
     ['3 late-agents: stop n1 + reset-disk n2 n3; cut-database n1 n2 n3', /the writes that only n1 has/],
     ['3 late-agents: stop n1 + reset-disk n2 n3; stop n2 n3', /ran: recover \(loses/],
     ['3 late-agents: change-value n2 n3', /ran: member rejoin n1 \(loses the data in which/],
+    // In these two, the corrupt member's log breaks the tie. The way to its rejoin depends on who leads.
     [
       '3 late-agents: change-value n1 + zero-meta-pages n3',
-      /^(?![^]*ran: member rejoin n[23])[^]*corrupt value in the database on n1[^]*ran: member rejoin n1/,
+      /^(?![^]*(?:which member is right|member rejoin n2))[^]*corrupt value in the database on n1[^]*(?:ran:|\$ kubectl etcd) member rejoin n1/,
+    ],
+    [
+      '3 late-agents: change-value n2; zero-page n1',
+      /^(?![^]*(?:which member is right|member rejoin n3))[^]*corrupt value in the database on n2[^]*(?:ran:|\$ kubectl etcd) member rejoin n2/,
     ],
     [
       '3 late-agents: reset-disk n1 n2 n3; stop n1 + reset-disk n2 n3 + cut-database n1; stop n1; stop n1',
@@ -70,7 +75,6 @@ testRows<[string, RegExp]>({
     ['3 late-agents: restore-alone n1 n2 n3; stop n1 n2 n3', /^(?![^]*did not form)[^]*recover --node/],
     ['3 late-agents: power-off n1 n2; restore-alone n3', /warning initial-cluster-stale/],
     ['3: force-and-undo n1; zero-meta-pages n2 n3', /^(?![^]*ran: member start n1)/],
-    ['3 late-agents: change-value n2; zero-page n1', /unknown which member is right/],
     ['3: change-value n1; zero-page n2 n3', /ran: salvage --node n1 --restore --exact \(loses nothing/],
     ['3 late-agents: change-value n1 + zero-page n2 n3', /altered records corrected from the log: 1/],
     ['3: change-value n1; fill-quota n1 n2 n3 + restore-with-wrong-flags n3', /^(?![^]*member remove)/],
@@ -89,8 +93,13 @@ testRows<[string, RegExp]>({
     ['3 late-agents idle: force-and-undo n1 + start-anew n2 n3', /^(?![^]*would be left out)/],
     ['3 backup: wipe n1 n2 n3', /restore \S+ --store disk/],
     ['3: change-value n2; remove-member n1', /only the data of n3/],
+    // n2 counts as the cluster. If n3 was restored later than n2, the user may still want n3's data.
     [
       '3 founded-together late-agents idle etcd-3.4: force-and-undo n1 + change-value n2 + restore-alone n1 n2 n3',
+      /restored only on n3[^]*member rejoin n3 --drop-cluster[^]*\$ kubectl etcd restore n3-/,
+    ],
+    [
+      '3 founded-together late-agents idle etcd-3.4: force-and-undo n1 + change-value n2 + restore-alone n1 n3 n2',
       /\$ kubectl etcd member .* --drop-cluster/,
     ],
     [
