@@ -43,7 +43,7 @@ testRows<[string, RegExp]>({
     ['3 late-agents: stop n1 + reset-disk n2 n3; cut-database n1 n2 n3', /the writes that only n1 has/],
     ['3 late-agents: stop n1 + reset-disk n2 n3; stop n2 n3', /ran: recover \(loses/],
     ['3 late-agents: change-value n2 n3', /ran: member rejoin n1 \(loses the data in which/],
-    // In these two, the corrupt member's log breaks the tie. The way to its rejoin depends on who leads.
+    // In the next two, the member's own log proves it corrupt. The steps before its rejoin depend on which member leads.
     [
       '3 late-agents: change-value n1 + zero-meta-pages n3',
       /^(?![^]*(?:which member is right|member rejoin n2))[^]*corrupt value in the database on n1[^]*(?:ran:|\$ kubectl etcd) member rejoin n1/,
@@ -93,7 +93,7 @@ testRows<[string, RegExp]>({
     ['3 late-agents idle: force-and-undo n1 + start-anew n2 n3', /^(?![^]*would be left out)/],
     ['3 backup: wipe n1 n2 n3', /restore \S+ --store disk/],
     ['3: change-value n2; remove-member n1', /only the data of n3/],
-    // n2 counts as the cluster. If n3 was restored later than n2, the user may still want n3's data.
+    // doctor treats n2 as the main cluster, so it offers n3's data only if n3 was restored after n2.
     [
       '3 founded-together late-agents idle etcd-3.4: force-and-undo n1 + change-value n2 + restore-alone n1 n2 n3',
       /restored only on n3[^]*member rejoin n3 --drop-cluster[^]*\$ kubectl etcd restore n3-/,
