@@ -36,7 +36,9 @@ async function createNode() {
     await write('init.yaml', `${configuration}---\n${stringify({ ...init, patches })}`);
     const patchFlags = patchFolder !== undefined && minor < 22 ? [`--experimental-patches=${patchFolder}`] : [];
     const args = ['init', 'phase', 'etcd', 'local', '--config=/init.yaml', `--rootfs=${root.path}`, ...patchFlags];
-    execFileSync(join(binaries.nodeLayer, 'usr/local/bin/kubeadm'), args, { stdio: 'pipe' });
+    const kubeadm = join(binaries.nodeLayer, 'usr/local/bin/kubeadm');
+    // In a PID namespace of its own, or the agents of other test files would see kubeadm at work on their node.
+    execFileSync('unshare', ['--pid', '--fork', kubeadm, ...args], { stdio: 'pipe' });
     const { spec } = parse(await readFile(join(root.path, 'etc/kubernetes/manifests/etcd.yaml'), 'utf8')) as {
       spec: { containers: [{ command: string[] }]; volumes: { name: string; hostPath: { path: string } }[] };
     };

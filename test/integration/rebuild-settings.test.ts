@@ -29,14 +29,11 @@ testAll(
     const machine = newMachine(1);
     await using root = await mkdtempDisposable('/tmp/kubeadm-');
     await writeFile(join(root.path, 'kubeadm.yaml'), kubeadmConfiguration(new MachineSettings(machine, target)));
+    const kubeadm = join(binaries.nodeLayer, 'usr/local/bin/kubeadm');
     for (const phase of ['certs etcd-ca', 'certs etcd-server', 'etcd local', 'control-plane all']) {
-      execFileSync(join(binaries.nodeLayer, 'usr/local/bin/kubeadm'), [
-        'init',
-        'phase',
-        ...phase.split(' '),
-        '--config=/kubeadm.yaml',
-        `--rootfs=${root.path}`,
-      ]);
+      const args = ['init', 'phase', ...phase.split(' '), '--config=/kubeadm.yaml', `--rootfs=${root.path}`];
+      // In a PID namespace of its own, or the agents of other test files would see kubeadm at work on their node.
+      execFileSync('unshare', ['--pid', '--fork', kubeadm, ...args]);
     }
     const read = (path: string) => readFile(join(root.path, 'etc/kubernetes', path), 'utf8');
     expect(new X509Certificate(await read('pki/etcd/server.crt')).subjectAltName).toContain('172.20.0.51');
