@@ -37,7 +37,7 @@ async function createNode() {
     const patchFlags = patchFolder !== undefined && minor < 22 ? [`--experimental-patches=${patchFolder}`] : [];
     const args = ['init', 'phase', 'etcd', 'local', '--config=/init.yaml', `--rootfs=${root.path}`, ...patchFlags];
     const kubeadm = join(binaries.nodeLayer, 'usr/local/bin/kubeadm');
-    // In a PID namespace of its own, or the agents of other test files would see kubeadm at work on their node.
+    // Give kubeadm its own PID namespace. Otherwise, agents in other tests would see it and refuse to act.
     execFileSync('unshare', ['--pid', '--fork', kubeadm, ...args], { stdio: 'pipe' });
     const { spec } = parse(await readFile(join(root.path, 'etc/kubernetes/manifests/etcd.yaml'), 'utf8')) as {
       spec: { containers: [{ command: string[] }]; volumes: { name: string; hostPath: { path: string } }[] };

@@ -32,7 +32,7 @@ testAll(
     const kubeadm = join(binaries.nodeLayer, 'usr/local/bin/kubeadm');
     for (const phase of ['certs etcd-ca', 'certs etcd-server', 'etcd local', 'control-plane all']) {
       const args = ['init', 'phase', ...phase.split(' '), '--config=/kubeadm.yaml', `--rootfs=${root.path}`];
-      // In a PID namespace of its own, or the agents of other test files would see kubeadm at work on their node.
+      // Give kubeadm its own PID namespace. Otherwise, agents in other tests would see it and refuse to act.
       execFileSync('unshare', ['--pid', '--fork', kubeadm, ...args]);
     }
     const read = (path: string) => readFile(join(root.path, 'etc/kubernetes', path), 'utf8');
