@@ -175,7 +175,10 @@ async function confirmAndRun(
   await connection.toInstall?.install();
   await proposal.reinspect?.();
   const exit = await runOperation({ ...proposal, ...runContext, plan: proposal.reviewedPlan });
-  const kubeconfigAdvice = await adviceForDeadKubeconfig(...deadAndRemaining(proposal), runContext);
+  const kubeconfigAdvice = await adviceForDeadKubeconfig(...deadAndRemaining(proposal), {
+    ...runContext,
+    localAccess: connection.localAccess,
+  });
   if (kubeconfigAdvice !== undefined) terminal.note(kubeconfigAdvice);
   return (await proposal.afterSuccess?.(runContext, exit)) ?? exit;
 }

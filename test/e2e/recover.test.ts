@@ -1,4 +1,6 @@
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
+import { copyFile } from 'node:fs/promises';
+import { join } from 'node:path';
 import { pausedEtcd, poweredOff, untilEtcd } from './injuries.ts';
 import { consent, recoverCaseMs as caseMs, Recovering } from './recovering.ts';
 import { done, expectCode } from '../support/local/expect-code.ts';
@@ -55,6 +57,36 @@ describe('recover', () => {
         const rejoined = done(await recovering.plugin('member', 'rejoin', node, ...consent));
         expect(rejoined.stderr).not.toContain('could not be checked');
       }
+      await recovering.expectWhole();
+    },
+    caseMs,
+  );
+
+  test(
+    "rejoins without --access after the kubeconfig's node is lost and the kubeconfig is changed as advised",
+    async () => {
+      const { stage } = recovering;
+      const kubeconfig = join(stage.work, 'kubeconfig');
+      await copyFile(stage.lab.kubeconfig, kubeconfig);
+      const plugin = (...argv: string[]) => stage.plugin([...argv, '--kubeconfig', kubeconfig, ...consent]);
+      await using off = await poweredOff(stage, 'cp1', 'cp3');
+      await recovering.untilNoQuorum();
+      const { stderr } = done(await plugin('recover', '--dead', 'cp1,cp3'));
+      const diagnosis = await stage.plugin(['doctor', '-o', 'wide', '--kubeconfig', kubeconfig]);
+      const advice = /--kubeconfig \S+ config set-cluster \S+ --server \S+/.exec(stderr)?.[0] ?? '';
+      expect(advice).toContain('https://10.99.0.12:6443');
+      await stage.kubectl(...advice.split(' '));
+      const save = /access save .*/.exec(stderr)?.[0] ?? '';
+      expect(save).toContain(stage.accessFile);
+      expect(diagnosis.stdout).toContain(save);
+      done(await stage.plugin(save.split(' ')));
+
+      await off.undo();
+      for (const node of ['cp1', 'cp3']) {
+        await recovering.untilFenced(node);
+        await untilEtcd(stage, node, 'gone');
+      }
+      for (const node of ['cp1', 'cp3']) done(await plugin('member', 'rejoin', node));
       await recovering.expectWhole();
     },
     caseMs,
