@@ -20,6 +20,11 @@ run() { # COMMAND...: shows a line as a person would type it, and runs it
 
 if [ "$(uname)" != Linux ]; then echo "error: the demo needs Linux, because the agents run only there" >&2; exit 1; fi
 
+if [ $lab = yes ] && [ -z "${KUBECTL_ETCD_DEMO_CLOSED-}" ]; then
+  hack/setup.sh
+  KUBECTL_ETCD_DEMO_CLOSED=yes exec hack/closed-network hack/demo.sh "$@"
+fi
+
 work=$(mktemp -d /tmp/kubectl-etcd-demo.XXXXXX)
 ours=() lab_ours=no
 finish() {
@@ -106,6 +111,7 @@ if [ $lab = yes ]; then way=KUBECONFIG=$KUBECONFIG end="$root/hack/lab down"
 else way=KUBECTL_ETCD_ACCESS=$KUBECTL_ETCD_ACCESS end="kill ${ours[0]}"; fi
 if [ $keep = yes ]; then
   say "$took; the cluster keeps running. To stop it: $end; rm -r $work"
+  [ $lab = no ] || echo "$root/hack/closed-network bash"
   echo "export PATH=$root/dist:\$PATH $way"
   echo "kubectl etcd status"
 elif [ -t 0 ] && [ -t 1 ]; then

@@ -28,7 +28,7 @@ import {
 } from './test-files.ts';
 
 /** The end-to-end tests that the second tier runs in the lab, most important first. `--all` runs every file in test/e2e. */
-const labStories = ['restore', 'from-nothing'];
+const labStories = ['closed-network', 'restore', 'from-nothing'];
 
 /** The stories that `--all` repeats on Kubernetes 1.20, whose kubelet, joins, Jobs and stored objects differ the most. */
 const oldKubernetesStories = ['before-install', 'member-add', 'recover', 'restore', 'undelete'];

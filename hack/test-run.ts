@@ -39,6 +39,10 @@ export function filesToRetry(results: readonly Pick<FileResult, 'file' | 'failed
   return results.filter(({ file, failed }) => failed.length > 0 && projectOf(file) === 'e2e').map(({ file }) => file);
 }
 
+/** The first tier's files are left out, because they also run without root and on other systems. */
+const needsClosedNetwork = (file: string) =>
+  process.platform === 'linux' && !['unit', 'story'].includes(projectOf(file));
+
 /** Narrows a run to some of a file's cases. */
 interface Cases {
   /** Parts of titles. Each must match a case that passes. */
@@ -143,6 +147,7 @@ export class TestRun implements Disposable {
       Object.assign(env, { KUBECTL_ETCD_TEST_ALL: 'yes', [sampleVariable]: JSON.stringify(sample) });
     }
     if (passedIn !== undefined) env[passedCasesVariable] = passedIn;
+    if (files.some(needsClosedNetwork)) command.unshift('hack/closed-network');
     const succeeded = await succeeds([...command, '--runTestsByPath', ...files], env);
     if (existsSync(coverage)) this.#coverage.push(JSON.parse(readFileSync(coverage, 'utf8')) as Coverage);
     return fileResults({

@@ -1,6 +1,7 @@
 /** The reasons of the lab and the packaging tools, which users never see. */
 export type ToolReason =
   | 'another-lab'
+  | 'open-network'
   | 'binaries-missing'
   | 'boot-failed'
   | 'command-failed'

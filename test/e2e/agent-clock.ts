@@ -1,18 +1,14 @@
 /** Fakes clocks with Debian's libfaketime, which affects every clock that a program reads, including OpenSSL's. */
 import { existsSync, globSync } from 'node:fs';
-import { run } from '../lab/command.ts';
+import { installPackages } from '../lab/packages.ts';
 import type { Stage } from './stage.ts';
 
 const onNode = '/var/lib/libfaketime.so';
 const dropIn = '/run/systemd/system/kubectl-etcd-agent.service.d';
 
 export async function fakeTimeLibrary(): Promise<string> {
-  const find = () => globSync('/usr/lib/*/faketime/libfaketimeMT.so.1').find((path) => existsSync(path));
-  if (find() === undefined) {
-    const quietly = ['-q', '-y', '-o', 'DPkg::Lock::Timeout=120', '--no-install-recommends'];
-    await run(['apt-get', 'install', ...quietly, 'faketime']);
-  }
-  const found = find();
+  await installPackages(['faketime']);
+  const found = globSync('/usr/lib/*/faketime/libfaketimeMT.so.1').find((path) => existsSync(path));
   if (found === undefined) throw new Error('Debian has no libfaketime here');
   return found;
 }

@@ -17,7 +17,7 @@ import { programReceiverCommand, uploadProgram } from '../../plugin/deliver/prog
 import { ProgramCache } from '../../plugin/deliver/program/program-cache.ts';
 import { cached } from '../lab/cache.ts';
 import { attempt, run } from '../lab/command.ts';
-import { installPackages } from '../lab/packages.ts';
+import { installFromCondaForge, installPackages } from '../lab/packages.ts';
 import { checkout } from '../lab/where.ts';
 import { testAll } from '../support/local/tier.ts';
 
@@ -31,8 +31,7 @@ async function addOldGlibc(root: string): Promise<void> {
     name: 'sysroot-2.17',
     what: 'glibc 2.17',
     async make({ directory }) {
-      const from = ['-c', 'conda-forge', '--override-channels', 'sysroot_linux-64=2.17'];
-      await run(['micromamba', 'create', '-q', '-y', '-p', join(directory, 'conda'), ...from]);
+      await installFromCondaForge(join(directory, 'conda'), ['sysroot_linux-64=2.17']);
     },
   });
   const lib64 = join(sysroot, 'conda/x86_64-conda-linux-gnu/sysroot/lib64');

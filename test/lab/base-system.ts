@@ -2,6 +2,7 @@
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { cached, fingerprint } from './cache.ts';
+import { downloading } from './closed-network.ts';
 import { run } from './command.ts';
 import { mirrorOf } from './packages.ts';
 import { nodeSuite } from './where.ts';
@@ -32,10 +33,10 @@ export async function baseSystem(): Promise<string> {
     async make({ directory, cgroup }) {
       const include = `--include=${packages.join(',')}`;
       const logFile = `${directory}.log`;
-      await run(['debootstrap', '--variant=minbase', include, nodeSuite, directory, await mirrorOf(nodeSuite)], {
-        logFile,
-        cgroup,
-      });
+      await run(
+        downloading(['debootstrap', '--variant=minbase', include, nodeSuite, directory, await mirrorOf(nodeSuite)]),
+        { logFile, cgroup },
+      );
       for (const unit of unwanted) {
         await rm(join(directory, 'etc/systemd/system', unit), { recursive: true, force: true });
       }

@@ -1,6 +1,7 @@
 /** The lab for end-to-end tests: `const lab = await useLab()`, then `lab.kubectl([...])`, `lab.on('cp1', [...])`. */
 import { dirname } from 'node:path';
 import { Failure } from '../../core/errors/failure.ts';
+import { refuseOpenNetwork } from './closed-network.ts';
 import { attempt } from './command.ts';
 import type { CommandOptions, CommandResult } from './command.ts';
 import { versionOfEtcd } from './etcd-packages.ts';
@@ -50,6 +51,7 @@ export interface Lab {
  * @throws {Failure} `no-lab`, or `lab-not-healthy` so that no test starts on a lab that another one broke.
  */
 export async function useLab(): Promise<Lab> {
+  await refuseOpenNetwork();
   const state = await readState();
   if (state?.phase !== 'ready') {
     throw new Failure({ reason: 'no-lab', what: 'there is no lab on this machine', next: 'hack/lab up' });

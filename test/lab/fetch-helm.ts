@@ -2,7 +2,7 @@
 import { rename, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { cached } from './cache.ts';
-import { run } from './command.ts';
+import { installFromCondaForge } from './packages.ts';
 
 const version = '4.2.0';
 
@@ -13,8 +13,7 @@ export async function helmProgram(): Promise<string> {
     what: `Helm ${version}`,
     make: async ({ directory }) => {
       const work = join(directory, 'download');
-      const from = ['-c', 'conda-forge', '--override-channels', `kubernetes-helm=${version}`];
-      await run(['micromamba', 'create', '-q', '-y', '-p', work, ...from]);
+      await installFromCondaForge(work, [`kubernetes-helm=${version}`]);
       await rename(join(work, 'bin/helm'), join(directory, 'helm'));
       await rm(work, { recursive: true });
     },

@@ -8,7 +8,7 @@ import { Failure } from '../../core/errors/failure.ts';
 import { cached } from './cache.ts';
 import type { Workshop } from './cache.ts';
 import { attempt, run } from './command.ts';
-import { downloadSource, installPackages } from './packages.ts';
+import { downloadSource, installFromCondaForge, installPackages } from './packages.ts';
 import { cacheDirectory, nodeSuite } from './where.ts';
 
 const debianVersion = 'v1.20.2';
@@ -83,7 +83,7 @@ async function hasMicromamba(): Promise<boolean> {
 async function download(version: string, { directory }: Workshop): Promise<void> {
   const work = join(directory, 'download');
   const packages = ['server', 'client'].map((name) => `kubernetes-${name}=${version.slice(1)}`);
-  await run(['micromamba', 'create', '-q', '-y', '-p', work, '-c', 'conda-forge', '--override-channels', ...packages]);
+  await installFromCondaForge(work, packages);
   await collectAll(join(work, 'bin'), directory);
   await rm(work, { recursive: true });
 }

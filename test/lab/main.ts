@@ -41,6 +41,10 @@ const help = `hack/lab: a real Kubernetes cluster on this machine. Needs root.
   hack/lab unplug NODE...        lose all its packets, both ways; its own link stays up
   hack/lab plug NODE...          plug it in again
 
+The lab's network has no way in or out. To reach the nodes with kubectl or the plugin, enter it:
+
+  hack/closed-network bash
+
 More in test/lab/README.md.
 `;
 

@@ -1,5 +1,5 @@
 /**
- * The lab's network: a bridge on the host, and one network namespace per node, connected by a veth pair (its "cable").
+ * The lab's network: a bridge in the closed network, and one network namespace per node, connected by a veth pair (its "cable").
  */
 import { existsSync } from 'node:fs';
 import { rm, writeFile } from 'node:fs/promises';
@@ -8,8 +8,8 @@ import { join } from 'node:path';
 import { array, looseObject, optional, string } from 'valibot';
 import { decodeJson } from '../../core/protocol/decode.ts';
 import { Failure, exitCode } from '../../core/errors/failure.ts';
+import { refuseOpenNetwork } from './closed-network.ts';
 import { attempt, run, until } from './command.ts';
-import { installPackages } from './packages.ts';
 import { bridge, labDirectory, mark } from './where.ts';
 import type { Node } from './where.ts';
 
@@ -27,11 +27,10 @@ export async function bridgeOwner(): Promise<'nobody' | 'us' | { readonly other:
 
 /**
  * @throws {Failure} `another-lab` if the bridge is not ours. Its addresses are fixed, so a network namespace can
- * have only one lab.
+ * have only one lab. `open-network` outside of the closed network.
  */
 export async function refuseAnotherLab(): Promise<void> {
-  // `up` and `down` begin with this check, so on a new machine nothing has installed `ip` yet.
-  await installPackages(['iproute2']);
+  await refuseOpenNetwork();
   const owner = await bridgeOwner();
   if (typeof owner === 'string') return;
   throw new Failure({
@@ -59,7 +58,6 @@ export async function raiseBridge(): Promise<void> {
   // unplugged.
   await run(['ip', 'link', 'set', bridge.name, 'type', 'bridge', 'forward_delay', '0']);
   await run(['ip', 'link', 'set', bridge.name, 'up']);
-  await keepInLab(natAddress.ipv4, '10.99.0.254');
 }
 
 export async function lowerBridge(): Promise<void> {
@@ -68,14 +66,6 @@ export async function lowerBridge(): Promise<void> {
 }
 
 const natAddress = { ipv4: '10.0.2.15', ipv6: 'fd00:2::15' };
-
-/**
- * The plugin on the host may try every address of a node. Sends this one to a gateway on the bridge that doesn't exist,
- * so that nothing leaves the machine. The route goes with the bridge.
- */
-async function keepInLab(address: string, gateway: string): Promise<void> {
-  await run(['ip', 'route', 'replace', address, 'via', gateway, 'dev', bridge.name]);
-}
 
 /**
  * As under Vagrant, a node's first interface has the default route, and the same address on every node. Both ends of its
@@ -98,10 +88,7 @@ export async function connectNode(node: Node): Promise<void> {
   for (const words of natInterface(isIpv6)) await run([...inside, ...words.split(' ')]);
   await run(['ip', 'link', 'add', node.link, 'type', 'veth', 'peer', 'name', 'eth0', 'netns', node.networkNamespace]);
   await run(['ip', 'link', 'set', node.link, 'alias', ours, 'master', bridge.name, 'up']);
-  if (isIpv6) {
-    await run(['ip', 'addr', 'replace', `${bridge.ipv6Address}/64`, 'nodad', 'dev', bridge.name]);
-    await keepInLab(natAddress.ipv6, 'fd99::fe');
-  }
+  if (isIpv6) await run(['ip', 'addr', 'replace', `${bridge.ipv6Address}/64`, 'nodad', 'dev', bridge.name]);
   const address = isIpv6 ? [`${node.address}/64`, 'nodad'] : [`${node.address}/${bridge.prefixLength}`];
   await run([...inside, 'addr', 'add', ...address, 'dev', 'eth0']);
   await run([...inside, 'link', 'set', 'eth0', 'up']);

@@ -1,8 +1,9 @@
-/** Installs Debian packages on this machine, or unpacks them from another release, using the machine's own mirror. */
+/** Installs or unpacks packages from Debian, through the machine's own mirror, and from conda-forge. */
 import { mkdir, mkdtemp, readFile, readdir, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { Failure } from '../../core/errors/failure.ts';
+import { downloading } from './closed-network.ts';
 import { attempt, run } from './command.ts';
 import { say } from './progress.ts';
 
@@ -30,7 +31,7 @@ export async function installPackages(packages: readonly string[]): Promise<void
   const missing = packages.filter((name) => !installed.has(name));
   if (missing.length === 0) return;
   say(`installing ${missing.join(', ')}`);
-  const install = [
+  const install = downloading([
     'apt-get',
     '-q',
     '-y',
@@ -38,12 +39,19 @@ export async function installPackages(packages: readonly string[]): Promise<void
     'install',
     '--no-install-recommends',
     ...missing,
-  ];
+  ]);
   const env = { DEBIAN_FRONTEND: 'noninteractive' };
   if ((await attempt(install, { env })).code === 0) return;
   // The package lists may be missing or outdated.
-  await run(['apt-get', '-q', '-oDPkg::Lock::Timeout=300', 'update']);
+  await run(downloading(['apt-get', '-q', '-oDPkg::Lock::Timeout=300', 'update']));
   await run(install, { env });
+}
+
+/** Creates a conda-forge environment in a directory. Needs micromamba. */
+export async function installFromCondaForge(into: string, packages: readonly string[]): Promise<void> {
+  await run(
+    downloading(['micromamba', 'create', '-qy', '-p', into, '-c', 'conda-forge', '--override-channels', ...packages]),
+  );
 }
 
 /** Returns the mirror that this machine's apt uses for a release, as `http://HOST/debian/`. */
@@ -106,7 +114,13 @@ async function withApt(
     await writeFile(join(directory, 'etc/sources.list'), list);
     const where = { 'Dir::State': 'state', 'Dir::Cache': 'cache', 'Dir::Etc': 'etc' };
     const settings = Object.entries(where).map(([name, path]) => `-o${name}=${join(directory, path)}`);
-    const apt = ['apt-get', '-q', ...settings, '-oDir::State::status=/dev/null', '-oAPT::Sandbox::User=root'];
+    const apt = downloading([
+      'apt-get',
+      '-q',
+      ...settings,
+      '-oDir::State::status=/dev/null',
+      '-oAPT::Sandbox::User=root',
+    ]);
     await run([...apt, 'update']);
     await use(apt, directory);
   } finally {
@@ -117,3 +131,5 @@ async function withApt(
 async function hostSuite(): Promise<string> {
   return /^VERSION_CODENAME=(.*)$/m.exec(await readFile('/etc/os-release', 'utf8'))?.[1] ?? '';
 }
+
+if (import.meta.main) await installPackages(process.argv.slice(2));

@@ -74,7 +74,7 @@ async function bringUp(shape: LabShape): Promise<void> {
   if (shape.worker === true) await untilWorkloadsWork(kubectlOnFirstNode);
   await writeKubeconfig(nodes);
   await writeState({ ...shape, phase: 'ready' });
-  say(`up: ${describeShape(shape)}`);
+  say(`up: ${describeShape(shape)}; to reach the nodes, put hack/closed-network in front of a command`);
 }
 
 /** Returns the cached cluster that labs of this shape are copied from, making it the first time. No lab may be up. */

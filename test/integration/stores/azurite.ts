@@ -8,6 +8,7 @@ import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { cached } from '../../lab/cache.ts';
+import { downloading } from '../../lab/closed-network.ts';
 import { run } from '../../lab/command.ts';
 import { end } from './service.ts';
 import { freePorts } from '../../support/local/free-ports.ts';
@@ -34,7 +35,7 @@ export async function startAzurite(): Promise<Azurite> {
       const manifest = { private: true, dependencies: { azurite: version }, overrides };
       await writeFile(join(directory, 'package.json'), JSON.stringify(manifest));
       const quiet = ['--no-audit', '--no-fund', '--loglevel=error'];
-      await run(['npm', 'install', '--ignore-scripts', '--omit=optional', ...quiet], { cwd: directory });
+      await run(downloading(['npm', 'install', '--ignore-scripts', '--omit=optional', ...quiet]), { cwd: directory });
     },
   });
   const directory = await mkdtemp(join(tmpdir(), 'azurite-'));

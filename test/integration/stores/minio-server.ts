@@ -6,7 +6,7 @@ import { spawn } from 'node:child_process';
 import { mkdtemp, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { cached } from '../../lab/cache.ts';
-import { run } from '../../lab/command.ts';
+import { installFromCondaForge } from '../../lab/packages.ts';
 import { answers, end } from './service.ts';
 import { freePorts } from '../../support/local/free-ports.ts';
 
@@ -26,8 +26,7 @@ export async function startMinio(parent: string, address = '127.0.0.1'): Promise
     name: `minio-${version}`,
     what: `MinIO ${version}`,
     make: async ({ directory }) => {
-      const from = ['-c', 'conda-forge', '--override-channels', `minio-server=${version}`];
-      await run(['micromamba', 'create', '-q', '-y', '-p', join(directory, 'minio'), ...from]);
+      await installFromCondaForge(join(directory, 'minio'), [`minio-server=${version}`]);
     },
   });
   const directory = await mkdtemp(join(parent, 'minio-'));

@@ -7,7 +7,7 @@ import { attempt, run } from '../command.ts';
 import { copySeed } from '../containerd-seed.ts';
 import { writeImageArchive } from '../image-archive.ts';
 import type { ImageEntry } from '../image-archive.ts';
-import { unpackPackages } from '../packages.ts';
+import { installFromCondaForge, unpackPackages } from '../packages.ts';
 import type { Parts } from '../parts.ts';
 import { nodeSuite } from '../where.ts';
 
@@ -48,7 +48,7 @@ async function download(version: string): Promise<string> {
       await unpackPackages({ suite: nodeSuite, packages, into: directory });
       const conda = join(directory, 'conda');
       const wanted = [`kubernetes-server=${version.slice(1)}`, `coredns=${coreDnsTag.slice(1)}`];
-      await run(['micromamba', 'create', '-qy', '-p', conda, '-c', 'conda-forge', '--override-channels', ...wanted]);
+      await installFromCondaForge(conda, wanted);
       for (const name of ['kube-proxy', 'coredns']) {
         await copyFile(join(conda, 'bin', name), join(directory, 'usr/sbin', name));
       }

@@ -13,6 +13,7 @@ import { installedNodes, platforms } from '../../../packaging/platforms.cjs';
 import { thirdPartyNotices } from '../../../packaging/third-party-notices.ts';
 import { checkout } from '../../support/environment/projects.ts';
 import { testAll } from '../../support/local/tier.ts';
+import { downloading } from '../../lab/closed-network.ts';
 
 interface LockedPackage {
   readonly os?: string;
@@ -118,7 +119,8 @@ testAll.each(lockedNodes.filter(({ os }) => os !== 'linux'))(
   'builds after npm ci --os=$os --cpu=$cpu',
   async (node) => {
     await copy('package.json', 'package-lock.json', '.npmrc');
-    await run('npm', ['ci', `--os=${node.os}`, `--cpu=${node.cpu}`, '--prefer-offline', '--no-audit']);
+    const [program = '', ...argv] = downloading(['npm', 'ci', `--os=${node.os}`, `--cpu=${node.cpu}`]);
+    await run(program, [...argv, '--prefer-offline', '--no-audit']);
     await replaceBinary(node);
     await expectWorkingBuild({
       ESBUILD_BINARY_PATH: join(checkout, `node_modules/@esbuild/linux-${process.arch}/bin/esbuild`),

@@ -2,6 +2,7 @@
 import { mkdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { cached } from '../../lab/cache.ts';
+import { downloading } from '../../lab/closed-network.ts';
 import { attempt, run, type CommandResult } from '../../lab/command.ts';
 import { installPackages, mirrorOf } from '../../lab/packages.ts';
 import { nodeSuite } from '../../lab/where.ts';
@@ -16,7 +17,7 @@ export async function wineSystem(): Promise<string> {
       const logFile = `${directory}.log`;
       const mirror = await mirrorOf(nodeSuite);
       const options = ['--variant=minbase', '--include=wine,wine64'];
-      await run(['debootstrap', ...options, 'trixie', directory, mirror], { logFile, cgroup });
+      await run(downloading(['debootstrap', ...options, 'trixie', directory, mirror]), { logFile, cgroup });
       await rm(join(directory, 'var/cache/apt/archives'), { recursive: true, force: true });
       await mkdir(join(directory, 'work'));
       await rm(logFile);

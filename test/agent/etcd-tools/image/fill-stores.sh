@@ -4,7 +4,8 @@
 set -euo pipefail
 cd "${1:?usage: fill-stores.sh FOLDER}"
 if [ "${2:-}" != isolated ]; then
-  apt-get -qq download podman conmon crun libsubid4 libgpgme11 docker.io containerd runc
+  ${KUBECTL_ETCD_DOWNLOAD_NETWORK:+nsenter --net=$KUBECTL_ETCD_DOWNLOAD_NETWORK} \
+    apt-get -qq download podman conmon crun libsubid4 libgpgme11 docker.io containerd runc
   for package in *.deb; do dpkg -x "$package" programs; done
   # The daemons get no network, can't change the machine's directories, and end with this script.
   exec unshare --net --mount --pid --fork --kill-child --mount-proc bash "$0" "$PWD" isolated
