@@ -139,7 +139,7 @@ async function loadEncodingDefinitions({
   } catch (error) {
     signal.throwIfAborted();
     if (!(error instanceof Failure)) throw error;
-    const file = await resolveAccessFile(flags.access, flags, environment).catch(() => undefined);
+    const file = await resolveAccessFile(flags.access, flags, { environment, signal }).catch(() => undefined);
     return { stores: decodeStores(file?.access.stores ?? []), schedules: [], isCurrent: false };
   }
 }

@@ -1,6 +1,6 @@
 import { mayHaveEtcdMachines } from '../../core/cluster-view/etcd-machines.ts';
 import { agentApi } from '../../core/endpoints/agent.ts';
-import { loadAccessFiles, findAccessFile } from './agent/access-directory.ts';
+import { loadAccessFileOf } from './agent/access-directory.ts';
 import { askAnyAgent } from './agent/ask-agents.ts';
 import { connectDirectly } from './agent/direct.ts';
 import { preferDirectConnection, type ClusterNodeInfo, type ClusterConnection } from './agent/connection.ts';
@@ -14,8 +14,8 @@ export async function withExternalEtcdNodes(
   connection: ClusterConnection,
   signal: AbortSignal,
 ): Promise<ClusterConnection> {
-  if (connection.route !== 'api-server' || connection.apiServer === undefined) return connection;
-  const accessFile = findAccessFile(connection.apiServer, (await loadAccessFiles()).files);
+  if (connection.route !== 'api-server') return connection;
+  const accessFile = await loadAccessFileOf(connection);
   const isExternal = ({ name }: Pick<ClusterNodeInfo, 'name'>) => !connection.nodes.some((node) => node.name === name);
   if (accessFile?.access.nodes.some(isExternal) !== true || hasExpired(accessFile.access)) return connection;
   const report = await askAnyAgent(preferDirectConnection(connection), agentApi.report.request(), signal).catch(

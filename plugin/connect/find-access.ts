@@ -1,7 +1,7 @@
 import { advise, Failure, wrongUsageFailure } from '../../core/errors/failure.ts';
 import { accessDirectory, loadAccessFiles, findAccessFile, type LoadedAccessFile } from './agent/access-directory.ts';
 import { readAccessFile } from './agent/access-file.ts';
-import type { ConnectionFlags } from './context.ts';
+import type { CommandContext, ConnectionFlags } from './context.ts';
 import { hasEndpointFlag } from './endpoints/selection.ts';
 import { apiServerOf } from './kubeconfig/api-server.ts';
 
@@ -13,7 +13,7 @@ import { apiServerOf } from './kubeconfig/api-server.ts';
 export async function resolveAccessFile(
   path: string | undefined,
   flags: ConnectionFlags,
-  environment: NodeJS.ProcessEnv,
+  { environment, signal }: Pick<CommandContext, 'environment' | 'signal'>,
 ): Promise<LoadedAccessFile> {
   // The access files on this machine may be for other clusters, whose keys must not sign or judge this one's backups.
   if (hasEndpointFlag(flags)) {
@@ -32,15 +32,20 @@ export async function resolveAccessFile(
   const { tryLoadKubeConfig, requireSingleAccessFile } = await import('./kubeconfig/without-kubeconfig.ts');
   const config = tryLoadKubeConfig(flags, { environment });
   if (config instanceof Failure) return await requireSingleAccessFile(config);
-  const { url, ...caFields } = apiServerOf(config);
+  const apiServer = apiServerOf(config);
   const { files, failures } = await loadAccessFiles();
-  const accessFile = findAccessFile({ url, ...caFields }, files);
-  if (accessFile !== undefined) return accessFile;
+  const listingFile = findAccessFile(apiServer, files);
+  if (listingFile !== undefined) return listingFile;
+  const { recognizeServer, unconfirmedFileHint } = await import('./recognize-server.ts');
+  const confirmedFile = await recognizeServer(config, files, signal);
+  if (confirmedFile !== undefined) return confirmedFile;
   const [firstFailure] = failures;
   if (firstFailure !== undefined) throw firstFailure;
   throw wrongUsageFailure({
     reason: 'no-access-file',
-    what: `no access file in ${accessDirectory()} is for API server ${url}`,
-    next: advise`to create one: $ kubectl etcd access save; to show one stored elsewhere: $ kubectl etcd access show FILE`,
+    what: `no access file in ${accessDirectory()} is for API server ${apiServer.url}`,
+    next:
+      unconfirmedFileHint(apiServer, files) ??
+      advise`if the API server answers and agents are installed, get an access file:\n$ kubectl etcd access save\nif you have one elsewhere, add --access FILE`,
   });
 }

@@ -3,7 +3,7 @@ import { activeNodeRecords } from '../../core/access/register.ts';
 import { mayHaveEtcdMachines } from '../../core/cluster-view/etcd-machines.ts';
 import { accessApi } from '../../core/endpoints/access.ts';
 import { agentApi } from '../../core/endpoints/agent.ts';
-import { advise, Failure, catchFailure, refusalFailure } from '../../core/errors/failure.ts';
+import { Failure, catchFailure, refusalFailure } from '../../core/errors/failure.ts';
 import { connectByAccessFile } from './agent/access-file.ts';
 import { askAnyAgent } from './agent/ask-agents.ts';
 import { nodesWithAgent, openSession, type ClusterConnection, type ClusterNodeInfo } from './agent/connection.ts';
@@ -71,14 +71,14 @@ async function connectToAgentPorts(flags: ClusterAccessFlags, context: CommandCo
     return connectFromNode(localNode, signal);
   }
   try {
-    return await connectDirectly({ ...(await resolveAccessFile(undefined, flags, environment)), signal });
+    return await connectDirectly({ ...(await resolveAccessFile(undefined, flags, context)), signal });
   } catch (error) {
     if (!(error instanceof Failure) || error.reason !== 'no-access-file') throw error;
     throw refusalFailure({
       reason: 'no-way-past-api-server',
       what: 'this command interrupts the API server, and the nodes cannot be reached without it',
       why: error.what,
-      next: advise`if the API server answers and agents are installed, get an access file:\n$ kubectl etcd access save`,
+      next: error.advice,
       cause: error,
     });
   }

@@ -1,6 +1,5 @@
-import { setTimeout as sleep } from 'node:timers/promises';
 import { activeNodeRecords, type ApiServerRecord } from '../../core/access/register.ts';
-import { inLines } from '../../core/errors/advice.ts';
+import { inLines, type Message } from '../../core/errors/advice.ts';
 import { advise, Failure, catchFailure } from '../../core/errors/failure.ts';
 import { once } from '../../core/async/once.ts';
 import { quotedCommand } from '../../core/text/shell.ts';
@@ -19,16 +18,12 @@ import { withEnrolledName } from './enrolled-name.ts';
 import { isCertificateExpiredFailure, isNoResponseFailure } from './kubeconfig/api-failure.ts';
 import { apiServerOf } from './kubeconfig/api-server.ts';
 import type { KubeConfig } from './kubeconfig/client-node.ts';
-import { KubernetesClusterClient, type DiscoveredCluster } from './kubeconfig/cluster.ts';
+import { KubernetesClusterClient } from './kubeconfig/cluster.ts';
 import { failureAsHint, tryLoadKubeConfig, requireSingleAccessFile } from './kubeconfig/without-kubeconfig.ts';
 import { hasMovedSince, isApiServerOfLocalCluster, inspectLocalNode, type LocalNodeLookup } from './own-node.ts';
+import { recognizeServer, unconfirmedFileHint } from './recognize-server.ts';
 import { preconnectToAgents } from './skip-exec.ts';
-import { connectThroughApi } from './through-api-server.ts';
-
-/** How long to wait for the API server when a fallback exists. Without a fallback, the normal timeout applies. */
-const apiTimeoutMs = 2_000;
-/** After this long, start the fallback in parallel, since detecting dead nodes takes time too. */
-const fallbackDelayMs = 800;
+import { connectThroughApi, discoverWithTimeout } from './through-api-server.ts';
 
 /**
  * Connects to the agents of the kubeconfig's cluster through the API server. If the server doesn't answer, has lost
@@ -46,16 +41,19 @@ export async function connectToKubeconfigCluster(
   if (config instanceof Failure) return await connectWithoutKubeconfig(config, context);
   const apiServer = apiServerOf(config);
   const accessFiles = await loadAccessFiles();
-  const savedFile = findAccessFile(apiServer, accessFiles.files);
+  const localNodeLookup = await inspectLocalNode(environment, signal);
+  const nodeOfCluster = once(() => localNodeOfCluster(localNodeLookup, apiServer));
+  const savedFile =
+    findAccessFile(apiServer, accessFiles.files) ??
+    ((await nodeOfCluster()) === undefined ? await recognizeServer(config, accessFiles.files, signal) : undefined);
   const expiryFailure = savedFile !== undefined && hasExpired(savedFile.access) ? expiredFailure(savedFile) : undefined;
   const localAccess = savedFile && localAccessOf(savedFile);
-  const localNodeLookup = await inspectLocalNode(environment, signal);
   const hasMoved =
     savedFile !== undefined &&
     localNodeLookup.localNode !== undefined &&
     hasMovedSince(localNodeLookup.localNode, savedFile.access);
   const accessFile = expiryFailure === undefined && !hasMoved ? savedFile : undefined;
-  const localNodeFallback = accessFile === undefined ? await localNodeOfCluster(localNodeLookup, apiServer) : undefined;
+  const localNodeFallback = accessFile === undefined ? await nodeOfCluster() : undefined;
   const localNode = hasMoved ? localNodeLookup.localNode : localNodeFallback;
   const apiController = new AbortController();
   const fallbackController = new AbortController();
@@ -124,11 +122,11 @@ export async function connectToKubeconfigCluster(
     if (localNode !== undefined) {
       return { ...(await connectThroughLocalNode(localNode, problemText, context)), apiServer, localAccess };
     }
-    throw withFallbackHints(
-      error,
-      expiryFailure === undefined ? accessFiles.failures : [expiryFailure],
-      localNodeLookup,
-    );
+    const fileHints =
+      expiryFailure === undefined
+        ? [unconfirmedFileHint(apiServer, accessFiles.files) ?? [], accessFiles.failures.map(failureAsHint)].flat()
+        : [failureAsHint(expiryFailure)];
+    throw withFallbackHints(error, fileHints, localNodeLookup);
   }
 }
 
@@ -204,36 +202,6 @@ async function connectThroughLocalNode(
   return connection;
 }
 
-/**
- * Discovers the cluster through the API server.
- * @param startFallback called once the API server has been silent for a while; must be idempotent.
- */
-async function discoverWithTimeout(
-  clusterClient: KubernetesClusterClient,
-  startFallback: (() => Promise<unknown>) | undefined,
-): Promise<DiscoveredCluster> {
-  const timerController = new AbortController();
-  const { signal } = timerController;
-  const timeout = (async () => {
-    await clusterClient.firstRequest;
-    await sleep(fallbackDelayMs, undefined, { signal });
-    startFallback?.().catch(() => undefined);
-    await sleep(apiTimeoutMs - fallbackDelayMs, undefined, { signal });
-    throw new Failure({
-      reason: 'api-unreachable',
-      what: `API server ${clusterClient.server} does not answer`,
-      why: `no answer within ${apiTimeoutMs / 1000} s`,
-    });
-  })();
-  // Avoid an unhandled rejection once the race is over.
-  timeout.catch(() => undefined);
-  try {
-    return await Promise.race([clusterClient.discover(), timeout]);
-  } finally {
-    timerController.abort();
-  }
-}
-
 /** Falls back to a direct connection when exec fails: a node's kubelet may be down while its agent is healthy. */
 function openOrBypassKubelet(
   apiConnection: ClusterConnection,
@@ -267,13 +235,13 @@ function openOrBypassKubelet(
 
 function withFallbackHints(
   failure: Failure,
-  fileFailures: readonly Failure[],
+  fileHints: readonly Message[],
   { localNode, problem }: LocalNodeLookup,
 ): Failure {
   const { reason, what, why, node, advice: originalAdvice, exit } = failure;
   const hint =
-    fileFailures.length > 0
-      ? inLines(fileFailures.map(failureAsHint))
+    fileHints.length > 0
+      ? inLines(fileHints)
       : advise`no access file in ${accessDirectory()} is for this API server\nif you have one elsewhere, add --access FILE\nto create one while the API server answers:\n$ kubectl etcd access save`;
   const localNodeHint =
     localNode === undefined

@@ -37,13 +37,10 @@ export async function inspectLocalNode(environment: NodeJS.ProcessEnv, signal: A
 export async function isApiServerOfLocalCluster(apiServer: ApiServerRecord, registry: AgentRegistry): Promise<boolean> {
   const knownServers = registry.cluster?.apiServers ?? [];
   if (knownServers.some((server) => isSameApiServer(server, apiServer))) return true;
-  const { url } = apiServer;
-  if (!URL.canParse(url) || !knownServers.some((server) => hasSameCa(server, apiServer))) return false;
-  const host = hostOf(url);
-  const nodes = activeNodeRecords(registry);
-  if (host === 'localhost' || nodes.some(({ name }) => name === host)) return true;
-  const clusterAddresses = new Set([...nodes.flatMap(({ addresses }) => addresses), ...ownAddresses()]);
-  return (await resolveHost(host)).some((address) => clusterAddresses.has(address));
+  if (!knownServers.some((server) => hasSameCa(server, apiServer))) return false;
+  const nodeAddresses = activeNodeRecords(registry).flatMap(({ name, addresses }) => [name, ...addresses]);
+  const clusterAddresses = new Set(['localhost', ...nodeAddresses, ...ownAddresses()]);
+  return (await addressesOfServer(apiServer.url)).some((address) => clusterAddresses.has(address));
 }
 
 /**
@@ -60,8 +57,11 @@ function ownAddresses(): string[] {
   return Object.values(networkInterfaces()).flatMap((addresses = []) => addresses.map(({ address }) => address));
 }
 
-/** Resolves a host name. Returns no addresses if the lookup is slow, as it is when DNS is down too. */
-async function resolveHost(host: string): Promise<string[]> {
-  const addresses = lookup(host, { all: true }).then((results) => results.map(({ address }) => address));
-  return Promise.race([addresses, sleep(dnsTimeoutMs, [], { ref: false })]).catch(() => []);
+/** A server's host, and what it resolves to. Doesn't wait for a slow lookup, because DNS may be down too. */
+export async function addressesOfServer(url: string): Promise<string[]> {
+  if (!URL.canParse(url)) return [];
+  const host = hostOf(url);
+  const lookedUp = lookup(host, { all: true }).then((results) => results.map(({ address }) => address));
+  const addresses = await Promise.race([lookedUp, sleep(dnsTimeoutMs, [], { ref: false })]).catch(() => []);
+  return [...new Set([...addresses, host])];
 }

@@ -1,7 +1,7 @@
 import { stat } from 'node:fs/promises';
 import { isSameAuthority } from '../../core/access/read-certificate.ts';
 import { advise, Failure, catchFailure } from '../../core/errors/failure.ts';
-import { loadAccessFiles, findAccessFile } from './agent/access-directory.ts';
+import { loadAccessFileOf } from './agent/access-directory.ts';
 import { readAccessFile } from './agent/access-file.ts';
 import { withConnectionReuse } from './agent/idle-connections.ts';
 import type { ClusterNodeInfo, ClusterConnection } from './agent/connection.ts';
@@ -46,8 +46,9 @@ export async function tunnelClosedPorts(
   };
 }
 
-async function loadAccessFileFor({ access, apiServer }: ClusterConnection) {
-  if (access === undefined) return apiServer && findAccessFile(apiServer, (await loadAccessFiles()).files)?.access;
+async function loadAccessFileFor(connection: ClusterConnection) {
+  const { access } = connection;
+  if (access === undefined) return (await loadAccessFileOf(connection))?.access;
   // Re-read the access file only if it is a regular file. If it is a pipe, we have already consumed it.
   return (await stat(access.path)).isFile() ? await readAccessFile(access.path) : undefined;
 }

@@ -4,14 +4,7 @@ import { advise, Failure } from '../../core/errors/failure.ts';
 import { quotedCommand } from '../../core/text/shell.ts';
 import { hostOf, isLoopback } from '../../core/network/url.ts';
 import type { ClusterNodeInfo } from '../connect/agent/connection.ts';
-import { stepAfterServerChange, type LocalAccess } from '../connect/agent/local-access.ts';
 import type { CommandContext, ConnectionFlags } from '../connect/context.ts';
-
-interface AdviceInput {
-  readonly flags: ConnectionFlags;
-  readonly context: Pick<CommandContext, 'environment'>;
-  readonly localAccess?: LocalAccess | undefined;
-}
 
 /**
  * @param serverUrls the API servers of the nodes that remain.
@@ -20,7 +13,7 @@ interface AdviceInput {
 export async function adviceForDeadKubeconfig(
   deadNodes: readonly Pick<ClusterNodeInfo, 'name' | 'addresses'>[],
   serverUrls: readonly string[],
-  { flags, context, localAccess }: AdviceInput,
+  { flags, context }: { readonly flags: ConnectionFlags; readonly context: Pick<CommandContext, 'environment'> },
 ): Promise<Message | undefined> {
   if (deadNodes.length === 0) return undefined;
   const { loadKubeConfig } = await import('../connect/kubeconfig/connection.ts');
@@ -32,10 +25,7 @@ export async function adviceForDeadKubeconfig(
     const url = serverUrls.find((candidate) => !isLoopback(candidate)) ?? 'https://ADDRESS:6443';
     const fileFlag = flags.kubeconfig === undefined ? [] : ['--kubeconfig', flags.kubeconfig];
     const command = quotedCommand`kubectl ${[...fileFlag, 'config', 'set-cluster', cluster.name]} --server ${url}`;
-    const warning = advise`warning: your kubeconfig points to ${deadNode.name}, which was left out; to use a node that remains: $ ${command}`;
-    if (localAccess === undefined) return warning;
-    const { note, args } = stepAfterServerChange(localAccess);
-    return advise`${warning}\nthen ${note}: $ kubectl etcd ${args}`;
+    return advise`warning: your kubeconfig points to ${deadNode.name}, which was left out; to use a node that remains: $ ${command}`;
   } catch (error) {
     // The cluster was reached without a kubeconfig.
     if (error instanceof Failure) return undefined;

@@ -175,10 +175,7 @@ async function confirmAndRun(
   await connection.toInstall?.install();
   await proposal.reinspect?.();
   const exit = await runOperation({ ...proposal, ...runContext, plan: proposal.reviewedPlan });
-  const kubeconfigAdvice = await adviceForDeadKubeconfig(...deadAndRemaining(proposal), {
-    ...runContext,
-    localAccess: connection.localAccess,
-  });
+  const kubeconfigAdvice = await adviceForDeadKubeconfig(...deadAndRemaining(proposal), runContext);
   if (kubeconfigAdvice !== undefined) terminal.note(kubeconfigAdvice);
   return (await proposal.afterSuccess?.(runContext, exit)) ?? exit;
 }

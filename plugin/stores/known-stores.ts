@@ -41,7 +41,7 @@ export async function loadKnownStores(options: {
   } catch (error) {
     signal.throwIfAborted();
     if (!(error instanceof Failure)) throw error;
-    const accessFile = await resolveAccessFile(flags.access, flags, environment).catch(() => undefined);
+    const accessFile = await resolveAccessFile(flags.access, flags, { environment, signal }).catch(() => undefined);
     const fileStores = parseDefinitions(accessFile?.access.stores ?? []);
     if (accessFile === undefined || fileStores.length === 0) throw error;
     return { stores: fileStores, fallback: { file: accessFile.path, why: error }, isInAccessFile: true };

@@ -1,9 +1,14 @@
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
-import { copyFile } from 'node:fs/promises';
+import { once } from 'node:events';
+import { copyFile, readFile } from 'node:fs/promises';
+import { connect, createServer } from 'node:net';
 import { join } from 'node:path';
+import { pipeline } from 'node:stream';
+import type { NetworkAccessFile } from '../../plugin/connect/agent/access-file-format.ts';
 import { pausedEtcd, poweredOff, untilEtcd } from './injuries.ts';
 import { consent, recoverCaseMs as caseMs, Recovering } from './recovering.ts';
 import { done, expectCode } from '../support/local/expect-code.ts';
+import { freePort } from '../support/local/free-ports.ts';
 
 describe('recover', () => {
   let recovering: Recovering;
@@ -69,17 +74,14 @@ describe('recover', () => {
       const kubeconfig = join(stage.work, 'kubeconfig');
       await copyFile(stage.lab.kubeconfig, kubeconfig);
       const plugin = (...argv: string[]) => stage.plugin([...argv, '--kubeconfig', kubeconfig, ...consent]);
+      const readAccess = async () => JSON.parse(await readFile(stage.accessFile, 'utf8')) as NetworkAccessFile;
+      const { certificate } = await readAccess();
       await using off = await poweredOff(stage, 'cp1', 'cp3');
       await recovering.untilNoQuorum();
       const { stderr } = done(await plugin('recover', '--dead', 'cp1,cp3'));
-      const diagnosis = await stage.plugin(['doctor', '-o', 'wide', '--kubeconfig', kubeconfig]);
       const advice = /--kubeconfig \S+ config set-cluster \S+ --server \S+/.exec(stderr)?.[0] ?? '';
       expect(advice).toContain('https://10.99.0.12:6443');
       await stage.kubectl(...advice.split(' '));
-      const save = /access save .*/.exec(stderr)?.[0] ?? '';
-      expect(save).toContain(stage.accessFile);
-      expect(diagnosis.stdout).toContain(save);
-      done(await stage.plugin(save.split(' ')));
 
       await off.undo();
       for (const node of ['cp1', 'cp3']) {
@@ -88,6 +90,18 @@ describe('recover', () => {
       }
       for (const node of ['cp1', 'cp3']) done(await plugin('member', 'rejoin', node));
       await recovering.expectWhole();
+      expect(await readAccess()).toMatchObject({ certificate, confirmedNodeUrls: ['https://10.99.0.12:6443'] });
+
+      // A load balancer's address is no node's, so only an exec can show whose it is.
+      const balancer = createServer((client) => pipeline(client, connect(6443, '10.99.0.12'), client, () => undefined));
+      using _close = { [Symbol.dispose]: () => void balancer.close() };
+      const port = await freePort();
+      await once(balancer.listen(port, '127.0.0.1'), 'listening');
+      const balanced = advice.replace(/https:\S+/, `https://127.0.0.1:${port} --tls-server-name kubernetes`);
+      await stage.kubectl(...balanced.split(' '));
+      expect(done(await stage.plugin(['access', 'show', '--kubeconfig', kubeconfig])).stdout).toContain(
+        stage.accessFile,
+      );
     },
     caseMs,
   );

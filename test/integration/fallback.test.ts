@@ -136,6 +136,18 @@ test('ignores an access file for the same address but another CA, and suggests a
   expectCode(ran, 1);
 }, 20_000);
 
+test("finds the access file after the kubeconfig's server has changed to a node, but not to another machine", async () => {
+  const port = await freePort();
+  const kubeconfig = await situation(port);
+  const setServer = (server: string) =>
+    writeFileSync(kubeconfig, readFileSync(kubeconfig, 'utf8').replace(/https:[^"]+/, server));
+  setServer(`https://127.9.9.9:${port}`);
+  const { stderr } = expectCode(await status(kubeconfig), 1);
+  expect(stderr).toMatch(/local\.json has this cluster's CA, but[^]*add --access/);
+  setServer(`https://localhost:${port}`);
+  expect(expectCode(await status(kubeconfig), 0).stdout).toContain('MEMBERS 3 of 3 healthy');
+}, 20_000);
+
 test.each<[string, (file: string, text: string) => void, RegExp]>([
   ['others can read it', (file) => chmodSync(file, 0o644), /other users can read[^]*chmod 600 \S*local\.json/],
   ['it is truncated', (file, text) => writeFileSync(file, text.slice(0, 900)), /local\.json: it is truncated/],

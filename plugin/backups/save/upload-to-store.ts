@@ -73,7 +73,7 @@ export async function loadSigningCredentials({
 }: StoreContext): Promise<CertificateAndKey | undefined> {
   const { environment, signal } = context;
   try {
-    const { access } = await resolveAccessFile(flags.access, flags, environment);
+    const { access } = await resolveAccessFile(flags.access, flags, { environment, signal });
     // Sign only with an unexpired admin access file. Other roles' signatures aren't trusted, so that the backup role
     // can't forge a snapshot. A signature made with an expired file would count as forged.
     if (isValidAdmin(access)) return { certificate: access.certificate, key: access.key };

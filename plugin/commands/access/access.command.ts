@@ -69,7 +69,7 @@ const show = defineCommand({
   run: async ({ flags, context }, { file }) => {
     const { runAccessShow } = await import('./run-show.ts');
     const { resolveAccessFile } = await import('../../connect/find-access.ts');
-    const findAccessFile = () => resolveAccessFile(file ?? flags.access, flags, context.environment);
+    const findAccessFile = () => resolveAccessFile(file ?? flags.access, flags, context);
     return await runAccessShow({ find: findAccessFile, flags, context });
   },
 });

@@ -5,12 +5,7 @@ import { inLines, type Message } from '../../../core/errors/advice.ts';
 import { retainedDataApi } from '../../../core/endpoints/operations.ts';
 import { storeApi } from '../../../core/endpoints/stores.ts';
 import { advise, catchFailure, Failure } from '../../../core/errors/failure.ts';
-import {
-  accessDirectory,
-  findAccessFile,
-  keyFileExtension,
-  loadAccessFiles,
-} from '../../connect/agent/access-directory.ts';
+import { accessDirectory, keyFileExtension, loadAccessFileOf } from '../../connect/agent/access-directory.ts';
 import { askAnyAgent, askEachAgent } from '../../connect/agent/ask-agents.ts';
 import { nodesWithAgent, type ClusterConnection } from '../../connect/agent/connection.ts';
 import type { NamespaceContents } from './namespace.ts';
@@ -49,8 +44,8 @@ export async function askWhatStays(
 }
 
 /** The access file and the backups' key that `install` wrote on this machine. */
-export async function findLocalFiles({ apiServer, cluster }: ClusterConnection): Promise<string[]> {
-  const accessFile = apiServer && findAccessFile(apiServer, (await loadAccessFiles()).files);
+export async function findLocalFiles({ apiServer, localAccess, cluster }: ClusterConnection): Promise<string[]> {
+  const accessFile = await loadAccessFileOf({ apiServer, localAccess });
   const keyFile = join(accessDirectory(), `${cluster.name}${keyFileExtension}`);
   return [...(accessFile === undefined ? [] : [accessFile.path]), ...(existsSync(keyFile) ? [keyFile] : [])];
 }

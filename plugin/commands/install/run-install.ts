@@ -5,7 +5,7 @@ import { exitCode, Failure, type ExitCode, catchFailure, advise } from '../../..
 import { programVersion } from '../../../core/versions/version.ts';
 import { fetchBackupStates } from '../../cluster/backup-states.ts';
 import { isAgentReport } from '../../cluster/inspect-cluster.ts';
-import { loadAccessFiles, findAccessFile, hasSameCa } from '../../connect/agent/access-directory.ts';
+import { loadAccessFiles, findAccessFile, filesWithCaOf } from '../../connect/agent/access-directory.ts';
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
 import { nodesWithAgent, type ClusterNodeInfo, type ClusterConnection } from '../../connect/agent/connection.ts';
 import { withSshFallback, connectToCluster } from '../../connect/connect.ts';
@@ -443,10 +443,7 @@ async function fetchInstalledBuilds(
  */
 async function findNameInAccessFiles(apiServer: ApiServerRecord, uid: string | undefined): Promise<string | undefined> {
   const { files } = await loadAccessFiles();
-  const fileWithSameCa = files.find(({ access }) =>
-    access.cluster.apiServers.some((server) => hasSameCa(server, apiServer)),
-  );
-  const cluster = (findAccessFile(apiServer, files) ?? fileWithSameCa)?.access.cluster;
+  const cluster = (findAccessFile(apiServer, files) ?? filesWithCaOf(apiServer, files)[0])?.access.cluster;
   return cluster?.uid === undefined || cluster.uid === uid ? cluster?.name : undefined;
 }
 

@@ -81,14 +81,43 @@ function unreadableDirectoryFailure(directory: string, cause: unknown): Failure 
   });
 }
 
-/** Finds the access file for an API server. If several match, returns the one that expires last. */
+/**
+ * Finds the access file that lists this API server. If several do, returns the one that expires last. For other
+ * addresses, see `recognizeServer`.
+ */
 export function findAccessFile(
   apiServer: ApiServerRecord,
   files: readonly LoadedAccessFile[],
 ): LoadedAccessFile | undefined {
+  return filesWithServer(files, (server) => isSameApiServer(server, apiServer))[0];
+}
+
+/** Reads the file that was found when connecting, or else the one that lists the connection's API server. */
+export async function loadAccessFileOf(
+  connection: {
+    readonly apiServer?: ApiServerRecord | undefined;
+    readonly localAccess?: { readonly path: string } | undefined;
+  },
+  directory = accessDirectory(),
+): Promise<LoadedAccessFile | undefined> {
+  const { apiServer, localAccess } = connection;
+  if (apiServer === undefined) return undefined;
+  const { files } = await loadAccessFiles(directory);
+  return files.find(({ path }) => path === localAccess?.path) ?? findAccessFile(apiServer, files);
+}
+
+/** The files of this API server's cluster and of its copies, beginning with the one that expires last. */
+export function filesWithCaOf(apiServer: ApiServerRecord, files: readonly LoadedAccessFile[]): LoadedAccessFile[] {
+  return filesWithServer(files, (server) => hasSameCa(server, apiServer));
+}
+
+function filesWithServer(
+  files: readonly LoadedAccessFile[],
+  matches: (server: ApiServerRecord) => boolean,
+): LoadedAccessFile[] {
   return files
-    .filter(({ access }) => access.cluster.apiServers.some((knownServer) => isSameApiServer(knownServer, apiServer)))
-    .sort((a, b) => Date.parse(b.access.expiresAt) - Date.parse(a.access.expiresAt))[0];
+    .filter(({ access }) => access.cluster.apiServers.some(matches))
+    .sort((a, b) => Date.parse(b.access.expiresAt) - Date.parse(a.access.expiresAt));
 }
 
 /** True if the URLs match, and the CAs match too when both are known. */

@@ -34,6 +34,11 @@ export const networkAccessFileSchema = v.object({
     v.array(v.object({ name: nodeName, addresses: v.array(v.string()), port })),
     v.minLength(1, 'it lists no nodes'),
   ),
+  /**
+   * The URLs of API servers on these nodes, which the plugin has learned since the file was issued. They are kept apart
+   * from `cluster.apiServers`, because they must be checked at every use.
+   */
+  confirmedNodeUrls: v.optional(v.array(v.string())),
   /** For each node whose port is closed to this machine, the SSH destination that `install --ssh` used. */
   ssh: v.optional(v.record(v.string(), v.string())),
   /**

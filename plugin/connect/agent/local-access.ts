@@ -70,17 +70,6 @@ export function renewalAdvice(file: LocalAccess): Message {
   return advise`renew it with this cluster's kubeconfig, or on a control-plane node: $ kubectl etcd ${renewalArgs} --access ${file.path}; or without the API server: $ kubectl etcd ${renewalArgs} --ssh root@NODE`;
 }
 
-/**
- * The step that must follow any advice to change the kubeconfig's server, because access files are looked up by that URL.
- * Matching them by node address instead would be unsafe: a copy of the cluster may run on one of its former nodes.
- */
-export function stepAfterServerChange(file: LocalAccess): { readonly note: string; readonly args: readonly string[] } {
-  return {
-    note: 'renew your access file for the new address',
-    args: [...renewalArguments(file), '--access', file.path],
-  };
-}
-
 /** Carries the old file's SSH logins and revocations over to the new file. The agents may have lost those revocations. */
 export function asSuccessorOf(oldFile: NetworkAccessFile | undefined, newFile: NetworkAccessFile): NetworkAccessFile {
   if (oldFile === undefined || !isSameAuthority(oldFile.authority, newFile.authority)) return newFile;

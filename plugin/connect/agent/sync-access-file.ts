@@ -1,5 +1,6 @@
 import { lstat, readFile } from 'node:fs/promises';
-import type { RevocationRecord, StoreOrScheduleRecord } from '../../../core/access/register.ts';
+import { isDeepStrictEqual } from 'node:util';
+import type { ApiServerRecord, RevocationRecord, StoreOrScheduleRecord } from '../../../core/access/register.ts';
 import type { NetworkAccessFile } from './access-file-format.ts';
 import type { AgentAddress } from './dial-address.ts';
 import { isCurrentUser } from './file-owner.ts';
@@ -20,22 +21,29 @@ export async function syncAccessFile(
     readonly agentAddresses: readonly AgentAddress[];
     readonly stores?: readonly StoreOrScheduleRecord[] | undefined;
     readonly revocations?: readonly RevocationRecord[];
+    /** An API server to add. */
+    readonly apiServer?: ApiServerRecord;
+    readonly confirmedNodeUrls?: string[];
   },
 ): Promise<boolean> {
   const nodes = mergeReportedNodes(access.nodes, update.agentAddresses);
   const knownSerials = new Set(access.revocations?.map(({ serial }) => serial));
   const newRevocations = (update.revocations ?? []).filter(({ serial }) => !knownSerials.has(serial));
-  if (nodes === undefined && update.stores === undefined && newRevocations.length === 0) return true;
+  const { apiServer, confirmedNodeUrls } = update;
+  const updatedAccess = {
+    ...access,
+    cluster: { ...access.cluster, apiServers: access.cluster.apiServers.concat(apiServer ?? []) },
+    nodes: [...(nodes ?? access.nodes)],
+    ...(confirmedNodeUrls === undefined ? {} : { confirmedNodeUrls }),
+    ...(update.stores === undefined ? {} : { stores: [...update.stores] }),
+    ...(newRevocations.length === 0 ? {} : { revocations: [...(access.revocations ?? []), ...newRevocations] }),
+  };
+  if (update.stores === undefined && isDeepStrictEqual(updatedAccess, access)) return true;
   try {
     const { uid, mode, isFile } = await readFileInfo(path);
     if (!isFile || !isCurrentUser(uid) || (mode & 0o200) === 0) return false;
     if (!(await readFile(path, 'utf8')).includes(JSON.stringify(access.certificate))) return false;
-    await replaceAccessFile(path, {
-      ...access,
-      nodes: [...(nodes ?? access.nodes)],
-      ...(update.stores === undefined ? {} : { stores: [...update.stores] }),
-      ...(newRevocations.length === 0 ? {} : { revocations: [...(access.revocations ?? []), ...newRevocations] }),
-    });
+    await replaceAccessFile(path, updatedAccess);
     return true;
   } catch {
     // Ignore errors such as a read-only home directory or a full disk. The next command retries the update.

@@ -1,6 +1,6 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { RevocationRecord, StoreOrScheduleRecord } from '../../../core/access/register.ts';
-import { accessDirectory, loadAccessFiles, findAccessFile, type LoadedAccessFile } from './access-directory.ts';
+import { accessDirectory, loadAccessFileOf, type LoadedAccessFile } from './access-directory.ts';
 import { readAccessFile } from './access-file.ts';
 import { syncAccessFile } from './sync-access-file.ts';
 import type { ClusterConnection } from './connection.ts';
@@ -11,7 +11,7 @@ import type { ClusterConnection } from './connection.ts';
  * @returns whether an up-to-date file exists.
  */
 export async function syncAccessFileStores(
-  connection: Pick<ClusterConnection, 'access' | 'apiServer' | 'cluster'>,
+  connection: Pick<ClusterConnection, 'access' | 'apiServer' | 'localAccess' | 'cluster'>,
   stores: readonly StoreOrScheduleRecord[],
   directory = accessDirectory(),
 ): Promise<boolean> {
@@ -32,15 +32,19 @@ export async function rememberRevocations(
 
 /** Reads the cluster's access file from disk again, because this or another command may have changed it. */
 async function reloadAccessFile(
-  { access, apiServer, cluster }: Pick<ClusterConnection, 'access' | 'apiServer' | 'cluster'>,
+  {
+    access,
+    apiServer,
+    localAccess,
+    cluster,
+  }: Pick<ClusterConnection, 'access' | 'apiServer' | 'localAccess' | 'cluster'>,
   directory: string,
 ): Promise<LoadedAccessFile | undefined> {
   if (access !== undefined) {
     const content = await readAccessFile(access.path);
     return 'authority' in content ? { path: access.path, access: content } : undefined;
   }
-  if (apiServer === undefined) return undefined;
-  const file = findAccessFile(apiServer, (await loadAccessFiles(directory)).files);
+  const file = await loadAccessFileOf({ apiServer, localAccess }, directory);
   // Compare the UIDs too, because two clusters can have the same URL through a tunnel. Otherwise we could write this
   // cluster's stores into the other cluster's file.
   const [uid, fileUid] = [cluster.uid, file?.access.cluster.uid];

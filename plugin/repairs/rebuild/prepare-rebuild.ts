@@ -247,7 +247,7 @@ async function readCurrentAgentSettings(
   if (readBundledRegister(files) === undefined) return undefined;
   const { signal, environment } = storeContext.context;
   const explicitFile = await catchFailure(
-    resolveAccessFile(storeContext.flags.access, storeContext.flags, environment),
+    resolveAccessFile(storeContext.flags.access, storeContext.flags, { environment, signal }),
   );
   const accessFiles = [...(await loadAccessFiles()).files, ...(explicitFile instanceof Failure ? [] : [explicitFile])];
   const sources = {

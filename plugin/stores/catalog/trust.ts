@@ -50,7 +50,7 @@ export async function createSignatureChecker(storeContext: StoreContext): Promis
 
 export async function loadTrustAnchors({ flags, context, open }: StoreContext): Promise<TrustAnchors> {
   const { environment, signal } = context;
-  const accessFile = await resolveAccessFile(flags.access, flags, environment).catch(() => undefined);
+  const accessFile = await resolveAccessFile(flags.access, flags, { environment, signal }).catch(() => undefined);
   const isExpired = accessFile !== undefined && hasExpired(accessFile.access);
   const fileRevocations = (accessFile?.access.revocations ?? []).map(({ serial }) => serial);
   try {

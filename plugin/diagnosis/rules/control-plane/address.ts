@@ -6,7 +6,6 @@ import { quotedCommand } from '../../../../core/text/shell.ts';
 import { hostAndPort, hostOf } from '../../../../core/network/url.ts';
 import { type Cluster, reachableNodes, type InspectedNode } from '../../../cluster/cluster.ts';
 import { hasReadyApiServer } from '../../../cluster/control-plane.ts';
-import { stepAfterServerChange } from '../../../connect/agent/local-access.ts';
 import { repairStep } from '../../../repairs/repair.ts';
 import { resolveNameAdvice } from '../../clues.ts';
 import type { Rule } from '../../finding.ts';
@@ -84,7 +83,7 @@ function hasWorkingAdminConf({ controlPlane, kubernetes }: InspectedNode): boole
   );
 }
 
-export const kubeconfigMisdirectedRule: Rule = ({ ownKubeconfig: kubeconfig, nodes, expiredLogin, localAccess }) => {
+export const kubeconfigMisdirectedRule: Rule = ({ ownKubeconfig: kubeconfig, nodes, expiredLogin }) => {
   if (kubeconfig === undefined || kubeconfig.trouble === 'none') return [];
   if (kubeconfig.trouble === 'missing') {
     return {
@@ -135,7 +134,6 @@ export const kubeconfigMisdirectedRule: Rule = ({ ownKubeconfig: kubeconfig, nod
             ...(isDownForNodesToo ? { when: 'until that address works again' } : {}),
             run: quotedCommand`kubectl ${[...(file === undefined ? [] : ['--kubeconfig', file]), 'config', 'set-cluster', cluster]} --server ${workingServer}`,
           },
-      ...(workingServer === undefined || localAccess === undefined ? [] : [stepAfterServerChange(localAccess)]),
     ],
   };
 };
