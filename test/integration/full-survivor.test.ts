@@ -42,7 +42,7 @@ testAll(
 
       const fix = 'doctor --fix --dead n2,n3 --allow-data-loss --yes --cluster-name local';
       const stopped = expectCode(await plugin(fix), 4);
-      expect(stopped.stderr).toMatch(/Stopped: .* needs a larger quota/);
+      expect(stopped.stderr).toMatch(/Stopped: .* is not possible yet .* set quota-backend-bytes/);
       setQuota(/set quota-backend-bytes to (\d+)/.exec(stopped.stdout)?.[1] ?? '');
       // The two missing members remain as warnings.
       expectCode(await plugin(fix), 3);

@@ -10,21 +10,24 @@ import {
   stepsOf,
   joinAdvice,
   adviceText,
+  withCondition,
 } from '../../../core/errors/advice.ts';
 import { isUnreachable } from '../../../core/coordination/agents.ts';
-import { type Failure, isOneOf } from '../../../core/errors/failure.ts';
+import { exitCode, type Failure, isOneOf } from '../../../core/errors/failure.ts';
 import { type Cluster, reachableNode, unreachableNodesNotMarkedDead } from '../../cluster/cluster.ts';
 import { withAdvice, type ReportedFinding, type Finding } from '../../diagnosis/finding.ts';
-import { sortByDataLoss, formatRemedyCommand, type Remedy } from '../../diagnosis/remedy.ts';
+import { sortByDataLoss, formatRemedyCommand, isSameRepair, type Remedy } from '../../diagnosis/remedy.ts';
 import { recreatesCluster, weighRemedy } from '../../diagnosis/weigh-remedy.ts';
 import { justifiedBy, isDrastic } from '../../repairs/justification.ts';
 import {
   needsNoConfirmation,
   type Repair,
   repairArguments,
+  repairStep,
   type RepairStep,
   type JustifiedRepair,
 } from '../../repairs/repair.ts';
+import { rulesOutCopy } from '../../repairs/unusable-data.ts';
 import type { PlannerAnswer, Repairer } from './repairer.ts';
 
 /**
@@ -61,45 +64,58 @@ function isUnanswered(failure: Failure | undefined, cluster: Cluster): boolean {
   return hasAnswered && (reason === 'node-not-reached' || [failure, cause].some(isUnreachable));
 }
 
-/** Whether `remedy` may lose data that `other` would keep. */
-function mayLoseMoreThan(remedy: Remedy, other: Remedy): boolean {
-  if (remedy.loses === undefined) return false;
-  return other.loses === undefined || (remedy.keepsRevision ?? 0) <= (other.keepsRevision ?? Infinity);
-}
-
 /** A remedy that was planned or run, and its failure if it had one. */
 export interface RemedyOutcome {
   readonly remedy: Remedy;
   readonly failure: Failure | undefined;
+  /** Set if the remedy was run, and not only planned. */
+  readonly wasRun?: boolean;
 }
 
 /**
- * Explains why `candidate` must wait for a remedy that keeps more data, and whose failure doesn't rule it out: an agent
- * was late, or the data only needs a larger quota. Undefined if the candidate may run.
+ * Explains why `candidate` must wait for a remedy that may keep more data, and whose failure doesn't rule it out: an
+ * agent was late, or the refusal can be cured. Undefined if the candidate may run.
+ * @param outcomes in the order in which the remedies were proposed.
  */
 export function whyWithheld(
   candidate: Remedy,
   outcomes: readonly RemedyOutcome[],
   cluster: Cluster,
 ): string | undefined {
-  const better = outcomes.filter(({ remedy }) => mayLoseMoreThan(candidate, remedy));
+  if (candidate.loses === undefined) return undefined;
+  const remedies = outcomes.map(({ remedy }) => (isSameRepair(remedy, candidate) ? candidate : remedy));
+  const ranking = sortByDataLoss([...remedies, candidate]);
+  const better = outcomes.filter(({ remedy }) => ranking.slice(0, ranking.indexOf(candidate)).includes(remedy));
   const unchecked = better.find(({ failure }) => isUnanswered(failure, cluster));
   if (unchecked !== undefined) return describeUncheckedRemedy(unchecked);
-  // Only a backup waits for the quota. The other remedies keep the members' data, and may compact it until it fits.
-  if (candidate.kind !== 'restore') return undefined;
-  const tooLarge = better.find(
-    ({ remedy, failure }) => failure?.reason === 'quota-too-small' && recreatesCluster(remedy, cluster),
-  );
+  if (!recreatesCluster(candidate, cluster)) return undefined;
+  for (const { remedy, failure, wasRun } of better) {
+    if (failure === undefined || !recreatesCluster(remedy, cluster) || usesSameCopy(remedy, candidate)) continue;
+    // A repair that was accepted and then failed has had its chance.
+    if (rulesOutCopy(failure) || (wasRun === true && failure.exit !== exitCode.refused)) continue;
+    const cure = failure.steps.filter(({ role }) => role !== 'untouched').map(adviceText);
+    return joinWithSemicolons(
+      [
+        `${formatRemedyCommand(remedy)} may lose less, but is not possible yet (${failure.message})`,
+        'fix that before any repair that loses more',
+        ...cure,
+      ].join('\n'),
+    );
+  }
+  return undefined;
+}
+
+/** Whether the remedies are two methods for the same data, such as a recovery with and without compaction. */
+function usesSameCopy(first: Remedy, second: Remedy): boolean {
   return (
-    tooLarge &&
-    `${formatRemedyCommand(tooLarge.remedy)} needs a larger quota; raise it before you restore a backup, which may lose more`
+    first.kind === second.kind && first.keepsRevision !== undefined && first.keepsRevision === second.keepsRevision
   );
 }
 
 /**
  * Keeps the remedies and steps that their planners accept, and records what data each remedy loses. A refused remedy or
- * step is replaced by the refusal's reason and advice. If a remedy couldn't be checked, only its step stays. The same
- * goes for a remedy that must wait for a better one (see `whyWithheld`).
+ * step is replaced by the refusal's reason and advice. If a remedy couldn't be checked, only its step stays. A remedy
+ * that must wait for a better one (see `whyWithheld`) stays only as the last resort.
  * @param isForCaller if true, also reports refusals caused by this user's permissions or access, to explain why `--fix`
  * didn't act.
  */
@@ -138,15 +154,22 @@ export async function checkRemedies(
     const checkedFinding = applyPlannerAnswers(finding, cluster, (repair) =>
       isUnchecked(repair) ? {} : answerTo(repair),
     );
-    const { remedies = [], evidence, cautions = [] } = checkedFinding;
+    const { remedies = [], evidence, cautions = [], advice } = checkedFinding;
     const [note] = remedies.flatMap((remedy) => objectionTo(remedy) ?? []);
     if (note === undefined) return checkedFinding;
-    return {
+    const lastResorts = remedies.filter((remedy) => whyWithheld(remedy, outcomes, cluster) !== undefined);
+    const heldFinding = {
       ...checkedFinding,
       evidence: [...evidence, note],
       cautions: [...cautions, note],
       remedies: remedies.filter((remedy) => objectionTo(remedy) === undefined),
     };
+    return withAdvice(heldFinding, [
+      ...advice.filter(({ repair }) => !lastResorts.some((remedy) => repair && isSameRepair(repair, remedy))),
+      ...lastResorts.map((remedy) =>
+        withCondition(`only if that cannot be fixed, and you accept losing ${remedy.loses ?? ''}`, repairStep(remedy)),
+      ),
+    ]);
   });
 }
 

@@ -312,9 +312,9 @@ async function nextRemedy(
   const operationRemedies = proposedRemedies.filter(continuesOperation);
 
   const refusals = new Map<string, string>();
-  const outcomes: RemedyOutcome[] = attemptsSinceLastSuccess(attempts).filter(({ remedy }) =>
-    proposedRemedies.some((proposed) => isSameRepair(proposed, remedy)),
-  );
+  const outcomes: RemedyOutcome[] = attemptsSinceLastSuccess(attempts)
+    .filter(({ remedy }) => proposedRemedies.some((proposed) => isSameRepair(proposed, remedy)))
+    .map((attempt) => ({ ...attempt, wasRun: true }));
   let candidates = (
     operationRemedies.length > 0 ? [...componentRepairs, ...operationRemedies] : proposedRemedies
   ).filter((remedy) => findSharedFailure(remedy, attempts, inspection) === undefined);

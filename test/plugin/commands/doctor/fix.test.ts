@@ -211,7 +211,9 @@ test.each([
     { kind: 'recover', because },
     { kind: 'restore', because, snapshot: 'latest', loses: 'a day' },
   ];
-  const failure = new Failure({ reason: 'disk-full', what: 'the disk is full' });
+  const failure = isRefused
+    ? new Failure({ reason: 'no-survivor', what: 'no member has usable data' })
+    : new Failure({ reason: 'disk-full', what: 'the disk is full' });
   const { dataLossRefusal } = await applyRemedies({
     ...fixing({
       ask: async (repair, cluster) => (isRefused && repair.kind === 'recover' ? { failure } : accepts(repair, cluster)),

@@ -1,13 +1,14 @@
-/** A late answer or a small quota does not rule out a repair. Nor does a late answer show that the cluster has changed. */
+/** A late answer or a curable refusal does not rule out a repair. Nor does a late answer show that the cluster has changed. */
 import { describe, expect, test } from '@jest/globals';
 import { describeRevision } from '../../../../core/cluster-view/compare-data.ts';
-import { exitCode, Failure } from '../../../../core/errors/failure.ts';
+import { exitCode, Failure, refusalFailure } from '../../../../core/errors/failure.ts';
+import type { Reason } from '../../../../core/errors/reasons.ts';
 import { type Cluster, clusterOf } from '../../../../plugin/cluster/cluster.ts';
 import { checkRemedies } from '../../../../plugin/commands/doctor/check-remedies.ts';
 import { applyRemedies } from '../../../../plugin/commands/doctor/fix.ts';
 import type { Repairer } from '../../../../plugin/commands/doctor/repairer.ts';
 import { withAdvice } from '../../../../plugin/diagnosis/finding.ts';
-import type { Remedy } from '../../../../plugin/diagnosis/remedy.ts';
+import { formatRemedyCommand, type Remedy } from '../../../../plugin/diagnosis/remedy.ts';
 import { repairStep } from '../../../../plugin/repairs/repair.ts';
 import { because } from '../../diagnosis/weighed.ts';
 import { copy, inspectionOf, node } from '../../repairs/nodes-with-data.ts';
@@ -35,7 +36,7 @@ describe('a salvage and a restore that loses more', () => {
   ];
   const late = new Failure({ reason: 'agent-silent', node: 'cp1', what: 'the agent does not answer within 15 s' });
   const notReached = new Failure({ reason: 'node-not-reached', node: 'cp1', what: 'its agent does not answer' });
-  const refusal = new Failure({ reason: 'no-room', node: 'cp1', what: 'the disk is full' });
+  const refusal = new Failure({ reason: 'salvage-inexact', what: 'the salvage is not exact' });
   const failingSalvage = (failure: Failure, times: number): Repairer['ask'] => {
     let count = 0;
     return (repair, cluster) =>
@@ -54,7 +55,7 @@ describe('a salvage and a restore that loses more', () => {
     ['one late answer', late, 1, ['salvage', 'restore']],
     ['only late answers', late, Infinity, []],
     ['a refusal that is due to a late answer', notReached, Infinity, []],
-    ['a real refusal', refusal, Infinity, ['restore']],
+    ['a refusal that is due to the data', refusal, Infinity, ['restore']],
   ])('after %s about the salvage', async (_, failure, times, kinds) => {
     const checked = await checkRemedies(findings, inspection, fixing({ ask: failingSalvage(failure, times) }));
     expect(checked.flatMap(({ remedies = [] }) => remedies.map(({ kind }) => kind))).toEqual(kinds);
@@ -85,10 +86,10 @@ describe('a salvage and a restore that loses more', () => {
   });
 });
 
-describe('a recovery that needs a larger quota', () => {
+describe('a refusal of the best copy', () => {
   const inspection = inspectionOf([0, 1, 2].map((at) => node(at, 'damaged', copy(at, { 2: 25 }))));
-  const failure = new Failure({ reason: 'quota-too-small', node: 'cp1', what: 'the database is too large' });
   const recover = { kind: 'recover', because, loses: 'the last writes', keepsRevision: 20 } as const;
+  const salvage = { kind: 'salvage', node: 'cp2', exact: true, because, keepsRevision: 21 } as const;
   const backupAt = (keepsRevision: number): Remedy => ({
     kind: 'restore',
     snapshot: 'latest',
@@ -96,22 +97,69 @@ describe('a recovery that needs a larger quota', () => {
     loses: 'later writes',
     keepsRevision,
   });
-  const ask: Repairer['ask'] = (repair, cluster) =>
-    repair.kind === 'recover' && repair.method === undefined ? Promise.resolve({ failure }) : accepts(repair, cluster);
-
-  test.each<[string, Remedy, string[]]>([
-    ['holds back an older backup', backupAt(9), []],
-    ["doesn't hold back a newer backup", backupAt(30), ['restore']],
-    ["doesn't hold back a recovery that compacts", { ...recover, method: 'restore' as const }, ['recover']],
-  ])('%s', async (_, other, kinds) => {
-    const findings = [findingWith(recover, other)];
-    const [checked] = await checkRemedies(findings, inspection, fixing({ ask }));
-    expect(checked?.remedies?.map(({ kind }) => kind)).toEqual(kinds);
+  const failureFor = (reason: Reason) =>
+    refusalFailure({ reason, node: 'cp1', what: 'it is refused', next: 'cure it' });
+  const refusing = (refused: Remedy, reason: Reason): Partial<Repairer> => ({
+    ask: (repair, cluster) =>
+      formatRemedyCommand(repair) === formatRemedyCommand(refused)
+        ? Promise.resolve({ failure: failureFor(reason) })
+        : accepts(repair, cluster),
+  });
+  const fix = async (repairer: Partial<Repairer>, ...remedies: Remedy[]) => {
+    const findings = [findingWith(...remedies)];
     const { attemptedRemedies } = await applyRemedies({
-      ...fixing({ ask }, { allowDataLoss: true }),
+      ...fixing(repairer, { allowDataLoss: true }),
       inspectAndDiagnose: () => Promise.resolve({ inspection, findings }),
     });
-    expect(attemptedRemedies.map(({ kind }) => kind)).toEqual(kinds);
+    return attemptedRemedies.map(({ kind }) => kind);
+  };
+
+  test.each<[Reason, string, Remedy, Remedy, string[]]>([
+    ['quota-too-small', 'holds back an older backup', recover, backupAt(9), []],
+    ['quota-too-small', 'holds back a recovery from an older member', salvage, recover, []],
+    ['no-room', 'holds back an older backup', salvage, backupAt(9), []],
+    ['seal-identity-needed', 'holds back a recovery from an older member', backupAt(30), recover, []],
+    ['quota-too-small', "doesn't hold back a newer backup", recover, backupAt(30), ['restore']],
+    [
+      'quota-too-small',
+      "doesn't hold back a recovery that compacts",
+      recover,
+      { ...recover, method: 'restore' as const },
+      ['recover'],
+    ],
+    ['salvage-inexact', "doesn't hold back a recovery", salvage, recover, ['recover']],
+    ['snapshot-damaged', "doesn't hold back a recovery", backupAt(30), recover, ['recover']],
+    [
+      'no-room',
+      "doesn't hold back other repairs",
+      salvage,
+      { kind: 'remove', member: 'cp3', because, loses: 'its data' },
+      ['remove'],
+    ],
+  ])('for %s %s', async (reason, _, refused, other, kinds) => {
+    const repairer = refusing(refused, reason);
+    const [checked] = await checkRemedies([findingWith(refused, other)], inspection, fixing(repairer));
+    expect(checked?.remedies?.map(({ kind }) => kind)).toEqual(kinds);
+    expect(await fix(repairer, refused, other)).toEqual(kinds);
+  });
+
+  test('names the cure first, and leaves the other copy as the last resort', async () => {
+    const given = fixing(refusing(salvage, 'quota-too-small'));
+    const [checked] = await checkRemedies([findingWith(recover, salvage)], inspection, given);
+    expect(checked?.cautions).toEqual([expect.stringMatching(/^kubectl etcd salvage .* may lose less.*; cure it$/)]);
+    expect(checked?.commands).toEqual([
+      'cure it',
+      'only if that cannot be fixed, and you accept losing the last writes: kubectl etcd recover',
+    ]);
+  });
+
+  test.each([
+    ['is refused at the last moment', failureFor('no-room'), ['salvage']],
+    ['has run and failed', new Failure({ reason: 'not-started', what: 'etcd exits' }), ['salvage', 'recover']],
+  ])('that %s', async (_, failure, kinds) => {
+    const run: Repairer['run'] = ({ kind }) =>
+      kind === 'salvage' ? Promise.reject(failure) : Promise.resolve(exitCode.done);
+    expect((await fix({ run }, salvage, recover)).slice(0, 2)).toEqual(kinds);
   });
 });
 
