@@ -440,6 +440,7 @@ async function inspectDataCopy(
       appliedTerm: summary?.term,
       lastEntry: walSummary?.lastEntry,
       log: walSummary?.outline,
+      firstRanAt: walSummary?.firstRanAt,
     }),
     ...omitUndefined({ writtenAt: databaseStats?.mtime.toISOString() }),
   };

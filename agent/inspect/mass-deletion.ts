@@ -1,4 +1,4 @@
-/** Searches etcd's history for a request that deleted all objects of a kind that a cluster can't do without. */
+/** Searches etcd's history for requests that deleted all objects of a kind that a cluster can't do without. */
 import { KeyValueParser } from '../../core/database/key-value.ts';
 import { omitUndefined } from '../../core/encoding/defined.ts';
 import type { MemberClient } from '../../core/etcd/member-client.ts';
@@ -10,12 +10,24 @@ const prefix = '/registry/';
 const requestTimeoutMs = 1_500;
 /** How often to step back to an older key, before assuming that a kind was never emptied. */
 const maxStepsBack = 20;
+/**
+ * Batches that are at most this far apart belong to one deletion. etcd records no times; a quiet control plane takes
+ * many minutes for this many writes. Must be a power of two.
+ */
+const maxGapRevisions = 4_096;
+/** After this long, we report the earliest batch found so far, so that the inspection doesn't time out. */
+const batchSearchTimeoutMs = 6_000;
+
+interface VitalKind {
+  readonly folder: string;
+  readonly searched?: string;
+}
 
 /**
  * The vital kinds, by their folders in etcd. We search only kube-system's share of a namespaced kind, which keeps each
  * request cheap in a large cluster, and ignores the cleanup of any other namespace.
  */
-const vitalKinds: readonly { readonly folder: string; readonly searched?: string }[] = [
+const vitalKinds: readonly VitalKind[] = [
   ...[
     'namespaces',
     'minions',
@@ -32,38 +44,107 @@ const vitalKinds: readonly { readonly folder: string; readonly searched?: string
 
 type HistoryReader = Pick<MemberClient, 'keys' | 'hasRevision' | 'status'>;
 
+/** The revisions that etcd can still read. */
+interface History {
+  readonly oldest: number;
+  readonly newest: number;
+}
+
 /**
  * Kubernetes deletes one object per revision, so its own deletions are never reported, however many there are.
- * @returns the earliest deletion whose objects are still missing, if the state before it hasn't been compacted yet.
+ * @returns the earliest deletion whose objects are still missing, as far as etcd's history still shows it.
  * @throws {GrpcError} also if etcd compacts its history during the search.
  */
 export async function findMassDeletion(client: HistoryReader): Promise<MassDeletion | undefined> {
+  const deadlineMs = performance.now() + batchSearchTimeoutMs;
   const newest = (await client.status(requestTimeoutMs)).header.revision;
   const oldest = await firstRevisionWhere((revision) => client.hasRevision(revision, requestTimeoutMs), 0, newest);
-  const countAt = async (folder: string, revision: number) => (await readFirstKey(client, folder, revision)).count;
-  const results = await Promise.all(
-    vitalKinds.map(async ({ folder, searched = folder }) => {
-      const revision = await findEmptyingRevision(client, `${searched}/`, { oldest, newest });
-      if (revision === undefined || (await countAt(`${folder}/`, revision)) > 0) return [];
-      const countBefore = await countAt(`${folder}/`, revision - 1);
-      return countBefore > 1 && (await countAt(`${folder}/`, newest)) < countBefore ? { folder, revision } : [];
-    }),
-  );
-  const deletions = results.flat();
-  if (deletions.length === 0) return undefined;
-  const revision = Math.min(...deletions.map((deletion) => deletion.revision));
-  const namespaceQuery = { ...rangeForKeyOrPrefix(kubeSystemKey, false), limit: 1, values: true };
-  const [keysBefore, keysNow, { kvs }] = await Promise.all([
-    countAt('', revision - 1),
-    countAt('', newest),
-    client.keys({ ...namespaceQuery, revision: revision - 1 }, requestTimeoutMs),
+  const losses = (await Promise.all(vitalKinds.map((kind) => findLoss(client, kind, { oldest, newest })))).flat();
+  if (losses.length === 0) return undefined;
+
+  // Earlier batches may have deleted any kind. Events don't count, because many expire at once with their shared lease.
+  const countEvents = keyCounter(client, `${prefix}events/`);
+  const countKeys = keyCounter(client, prefix);
+  const countObjects = async (revision: number) => (await countKeys(revision)) - (await countEvents(revision));
+  let revision = Math.min(...losses.map((loss) => loss.revision));
+  let unseenBefore: number | undefined;
+  for (;;) {
+    const earlierBatch = await findBatchBefore(revision, countObjects, oldest);
+    if (earlierBatch === undefined) break;
+    revision = earlierBatch;
+    if (performance.now() > deadlineMs) {
+      unseenBefore = revision - 1;
+      break;
+    }
+  }
+  if (oldest > 1 && revision - oldest <= maxGapRevisions) unseenBefore ??= oldest;
+
+  const before = { revision: revision - 1, limit: 1, values: true };
+  const [keysBefore, keysNow, eventsBefore, allKeys, { kvs }] = await Promise.all([
+    countKeys(revision - 1),
+    countKeys(newest),
+    countEvents(revision - 1),
+    client.keys({ ...rangeForKeyOrPrefix('', true), ...before }, requestTimeoutMs),
+    client.keys({ ...rangeForKeyOrPrefix(kubeSystemKey, false), ...before }, requestTimeoutMs),
   ]);
   return {
     revision,
-    folders: deletions.map(({ folder }) => folder),
+    folders: losses.map(({ folder }) => folder),
     keysBefore,
     keysNow,
+    ...(losses.some((loss) => loss.revision !== revision || !loss.isAtOnce) && { isInBatches: true }),
+    ...(unseenBefore !== undefined && { unseen: { before: unseenBefore, lastingKeys: allKeys.count - eventsBefore } }),
     ...omitUndefined({ uid: kvs[0] && findClusterOrigin(kvs[0])?.uid }),
+  };
+}
+
+/** Finds a batch that deleted objects of this kind, if they have all been deleted, or most and all of kube-system's. */
+async function findLoss(client: HistoryReader, { folder, searched = folder }: VitalKind, history: History) {
+  const emptiedAt = await findEmptyingRevision(client, `${searched}/`, history);
+  if (emptiedAt === undefined) return [];
+  const countAt = keyCounter(client, `${prefix}${folder}/`);
+  const isEmptied = (await countAt(emptiedAt)) === 0;
+  const isBatch = (await countAt(emptiedAt - 1)) - (await countAt(emptiedAt)) > 1;
+  if (!isEmptied && !isBatch) return [];
+  // The last request may have found only a single object left.
+  const revision = (await findBatchBefore(emptiedAt, countAt, history.oldest)) ?? (isBatch ? emptiedAt : undefined);
+  if (revision === undefined) return [];
+  // If other namespaces still had objects, later batches must have deleted most of them.
+  const isMissing = (await countAt(history.newest)) * (isEmptied ? 1 : 2) < (await countAt(revision - 1));
+  return isMissing ? [{ folder, revision, isAtOnce: isEmptied && revision === emptiedAt }] : [];
+}
+
+/**
+ * Finds a revision that deleted several keys, at most `maxGapRevisions` before `revision`. Prefers the earliest of many,
+ * so that a few calls reach the first. Compares only counts, because a watch would make etcd load its whole history.
+ */
+async function findBatchBefore(revision: number, countAt: KeyCounter, oldest: number): Promise<number | undefined> {
+  const dropBetween = async (from: number, to: number) => (await countAt(from)) - (await countAt(to));
+  const last = revision - 1;
+  // Spans get shorter towards the end, where new keys would otherwise hide a batch from the counts.
+  for (let distance = maxGapRevisions; distance >= 1; distance /= 2) {
+    let [from, to] = [Math.max(oldest, last - distance), last - Math.floor(distance / 2)];
+    while (to - from > 1 && Math.abs(await dropBetween(from, to)) > 1) {
+      const middle = Math.floor((from + to) / 2);
+      const [early, late] = [await dropBetween(from, middle), await dropBetween(middle, to)];
+      // Follow the larger drop. If there is none, follow the larger rise, which may conceal one.
+      if (Math.max(early, late) > 1 ? early >= late : early < late) to = middle;
+      else from = middle;
+    }
+    if (to - from === 1 && (await dropBetween(from, to)) > 1) return to;
+  }
+  return undefined;
+}
+
+type KeyCounter = (revision: number) => Promise<number>;
+
+function keyCounter(client: HistoryReader, keyPrefix: string): KeyCounter {
+  const counts = new Map<number, number>();
+  return async (revision) => {
+    const query = { ...rangeForKeyOrPrefix(keyPrefix, true), revision, limit: 1, values: false };
+    const count = counts.get(revision) ?? (await client.keys(query, requestTimeoutMs)).count;
+    counts.set(revision, count);
+    return count;
   };
 }
 
@@ -71,7 +152,7 @@ export async function findMassDeletion(client: HistoryReader): Promise<MassDelet
 async function findEmptyingRevision(
   client: HistoryReader,
   folder: string,
-  { oldest, newest }: { readonly oldest: number; readonly newest: number },
+  { oldest, newest }: History,
 ): Promise<number | undefined> {
   const isEmptyAt = async (revision: number) => (await readFirstKey(client, folder, revision)).count === 0;
   // The folder can't have been empty since its first key was created, so skip to the revision before that.

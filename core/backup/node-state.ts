@@ -27,6 +27,8 @@ export const runRecord = v.object({
   sizeBytes: v.optional(nonNegativeInt),
   storedBytes: v.optional(nonNegativeInt),
   revision: v.optional(nonNegativeInt),
+  /** How many of the backup's keys have no lease. Absent for increments, and from older agents. */
+  unleasedKeys: v.optional(nonNegativeInt),
   /** The backup's number in the cluster's history. */
   number: v.optional(nonNegativeInt),
   /** How the stored file was verified. */

@@ -193,26 +193,27 @@ function hasSameMembers(first: MemberDataCopy, second: MemberDataCopy): boolean 
 }
 
 /**
- * Whether `copy` belongs to a cluster that was started empty, while `olderCopy` has an earlier cluster's data at a
- * higher revision. Revisions alone don't tell which cluster is older, because a new cluster that keeps running
- * eventually overtakes the old one.
+ * Whether `copy` belongs to a cluster that was started empty, while `olderCopy` has an earlier cluster's data. Dates
+ * decide, because a new cluster that keeps running overtakes the old one's revision. Only if the dates are unknown do we
+ * take the lower revision for the newer cluster.
  */
 export function isFromNewerCluster(copy: MemberDataCopy, olderCopy: MemberDataCopy): boolean {
-  const isOtherCluster = !mayShareRaftHistory(copy, olderCopy) || isEmptyCopy(copy);
   const hasSameUid = copy.uid !== undefined && copy.uid === olderCopy.uid;
-  if (!logStartsFromEmptyCluster(copy) || !isOtherCluster || hasSameUid || wasFoundedAfter(olderCopy, copy)) {
-    return false;
-  }
-  return olderCopy.newestRevision > copy.newestRevision;
+  if (!logStartsFromEmptyCluster(copy) || hasSameUid || olderCopy.newestRevision <= 1) return false;
+  if (isEmptyCopy(copy)) return true;
+  if (mayShareRaftHistory(copy, olderCopy) || wasFoundedAfter(olderCopy, copy)) return false;
+  return wasFoundedAfter(copy, olderCopy) || olderCopy.newestRevision > copy.newestRevision;
 }
 
 /** Whether the cluster of `copy` was founded after the other one. False if the order is unknown. */
 export function wasFoundedAfter(copy: MemberDataCopy, other: MemberDataCopy): boolean {
-  // If `copy` has no kube-system namespace to date it by, use its write time. An API server that was already running
-  // writes to a new, empty etcd without creating kube-system.
+  const isAfter = (time = '', otherTime = '') => Date.parse(time) > Date.parse(otherTime);
   const hasNoNamespace = copy.uid === undefined && logStartsFromEmptyCluster(copy) && !mayShareRaftHistory(copy, other);
-  const foundedAt = hasNoNamespace ? copy.writtenAt : copy.createdAt;
-  return Date.parse(foundedAt ?? '') > Date.parse(other.createdAt ?? '');
+  if (!hasNoNamespace) return isAfter(copy.createdAt, other.createdAt);
+  // Without a kube-system namespace, `copy` counts as later than a Kubernetes cluster that it has run beside. An API
+  // server that was already running writes to a new, empty etcd without creating kube-system.
+  if (other.createdAt !== undefined) return isAfter(copy.writtenAt, other.createdAt);
+  return isAfter(copy.firstRanAt, other.firstRanAt ?? other.writtenAt);
 }
 
 /**

@@ -101,8 +101,10 @@ export function findUnreplicatedWrites(
     logStartsFromEmptyCluster(copy) && logStartsFromEmptyCluster(newestCopy) && copy.uid === newestCopy.uid;
   const isMissing = mayShareRaftHistory(copy, newestCopy)
     ? isProvenMissing || keptCopies.some(logStartsEarlyEnough)
-    : index > 0 && !isFromNewerCluster(copy, newestCopy) && !mayBeRebootstrapped;
-  const isAhead = newestRevision > newestCopy.newestRevision || (!ranAlone && isMissing);
+    : index > 0 && !mayBeRebootstrapped;
+  const isAhead =
+    isFromNewerCluster(newestCopy, copy) ||
+    (!isFromNewerCluster(copy, newestCopy) && (newestRevision > newestCopy.newestRevision || (!ranAlone && isMissing)));
   return {
     copy,
     isAhead,

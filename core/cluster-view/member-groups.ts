@@ -2,7 +2,7 @@
 import type { MemberStatus } from '../protocol/messages.ts';
 import type { MemberDataCopy } from '../protocol/node-data.ts';
 import { quorumSize } from './majority.ts';
-import { mayShareRaftHistory } from './compare-data.ts';
+import { isFromNewerCluster, mayShareRaftHistory } from './compare-data.ts';
 import { nodeOfMember } from './node-of-member.ts';
 import type { KnownMember, Membership, NodeObservation } from './observation.ts';
 
@@ -106,6 +106,11 @@ function isSameCluster(a: MembershipClaim, b: MembershipClaim): boolean {
 
 export function votersOf({ members }: Pick<MemberGroup, 'members'>): readonly KnownMember[] {
   return members.filter(({ learner }) => learner !== true);
+}
+
+/** Whether the group started empty, while the other has an earlier cluster's data. False if the disks weren't read. */
+export function isNewerGroup({ copies }: MemberGroup, other: MemberGroup): boolean {
+  return copies.length > 0 && copies.every((copy) => other.copies.some((older) => isFromNewerCluster(copy, older)));
 }
 
 export function hasMajority(group: MemberGroup): boolean {

@@ -5,8 +5,8 @@
 import type { Failure } from '../errors/failure.ts';
 import type { NodeState } from '../operation/messages.ts';
 import { quorumSize } from './majority.ts';
-import { isDataSubset, isFromNewerCluster } from './compare-data.ts';
-import { memberGroupsOf, type MemberGroup, hasMajority } from './member-groups.ts';
+import { isDataSubset } from './compare-data.ts';
+import { memberGroupsOf, type MemberGroup, hasMajority, isNewerGroup } from './member-groups.ts';
 import { findCloneSourceNode } from './node-of-member.ts';
 import type { NodeObservation } from './observation.ts';
 import { buildQuorumView, type QuorumView, type QuorumState } from './quorum.ts';
@@ -175,9 +175,7 @@ function candidatesByData(groups: readonly MemberGroup[]): MemberGroup[] {
   const containsDataOf = (group: MemberGroup, subset: MemberGroup) =>
     subset.copies.every((copy) => group.copies.some((keptCopy) => isDataSubset(copy, keptCopy)));
   const yieldsTo = (group: MemberGroup, other: MemberGroup) => {
-    if (group.copies.every((copy) => other.copies.some((olderCopy) => isFromNewerCluster(copy, olderCopy)))) {
-      return true;
-    }
+    if (isNewerGroup(group, other)) return true;
     if (!containsDataOf(other, group)) return false;
     if (containsDataOf(group, other)) return rankedGroups.indexOf(other) < rankedGroups.indexOf(group);
     // A group that has a majority doesn't yield to newer data in a group without one. Someone has restored or forced

@@ -75,6 +75,8 @@ const dataCopy = v.object({
    * created this cluster with new IDs and a new log.
    */
   recoveredFrom: v.optional(memberFolder),
+  /** When the cluster first ran, if the log goes back to its empty start. Older agents omit this field. */
+  firstRanAt: v.optional(v.string()),
   /** Set for an unused folder that nobody has moved or copied since etcd last wrote to it. */
   isLeftInPlace: v.optional(v.boolean()),
 });
@@ -120,9 +122,17 @@ export function describeDetachedData({ folder }: DetachedData, dataDir = 'its da
     : `runs on ${folder.replace(/\/member$/, '')}, but its next start uses ${dataDir}${folder.endsWith('/member') ? '' : '/member'}`;
 }
 
-/** A request that deleted all objects of a vital kind. etcd's history still has the state before it. */
+/** The requests that deleted the objects of a vital kind. etcd's history still has the state before them. */
 const massDeletion = v.object({
+  /** The revision of the first request. Older agents report the one that emptied a folder. */
   revision: nonNegativeInt,
+  /** Set unless a single request emptied all `folders`. */
+  isInBatches: v.optional(v.boolean()),
+  /**
+   * Set if there may have been batches before the revision `before`, usually because the history is compacted there.
+   * `lastingKeys` counts etcd's keys just before `revision`, except for events, to compare them with a backup's.
+   */
+  unseen: v.optional(v.object({ before: nonNegativeInt, lastingKeys: nonNegativeInt })),
   /** The emptied folders below the API server's prefix, such as `secrets`. Later requests may have emptied some. */
   folders: v.array(v.string()),
   /** How many keys Kubernetes had just before the deletion, and how many it has now. */

@@ -1,7 +1,7 @@
 /** Summarizes the writes in a write-ahead log, so that two members can be compared without transferring their data. */
 import { crc32 } from 'node:zlib';
 import { omitUndefined } from '../encoding/defined.ts';
-import { tryDecodeProtobuf } from '../encoding/protobuf.ts';
+import { tryDecodeProtobuf, WireReader } from '../encoding/protobuf.ts';
 import type { WalSummary, TermStart } from '../protocol/node-data.ts';
 import { scanRecordHeaders } from './scan-record-headers.ts';
 import type { WalFolder } from './read-wal.ts';
@@ -25,6 +25,8 @@ export interface WalOverview {
   readonly unappliedCount: number;
   /** The members that --force-new-cluster has removed. Up to etcd 3.5.21, the database may still list them. */
   readonly forcedOut: readonly string[];
+  /** When the etcd started that made the cluster's first request. Undefined if the log doesn't go back that far. */
+  readonly firstRanAt: string | undefined;
 }
 
 /** Three segments are about 200 MB, which can be read in a second or two. */
@@ -69,7 +71,7 @@ class WalSummarizer {
   #firstIndex: number | undefined;
   #origin: WalSummary['origin'];
   #isUnbrokenFromFirstEntry = false;
-  #firstRequest: { readonly index: number; readonly checksum: number } | undefined;
+  #firstRequest: { readonly index: number; readonly checksum: number; readonly at: string | undefined } | undefined;
   #forcedRemovalIndex: number | undefined;
   #commitIndex = 0;
   #writeCount = 0;
@@ -109,6 +111,7 @@ class WalSummarizer {
       outline,
       unappliedCount: this.#unappliedCount,
       forcedOut: this.#forciblyRemovedIds,
+      firstRanAt: this.#firstRequest?.at,
     };
   }
 
@@ -138,7 +141,9 @@ class WalSummarizer {
       this.#forcedRemovalIndex = index;
     }
     if (!isRequest || data.length === 0) return;
-    if (this.#isUnbrokenFromFirstEntry) this.#firstRequest ??= { index, checksum: requestChecksum(data) };
+    if (this.#isUnbrokenFromFirstEntry) {
+      this.#firstRequest ??= { index, checksum: requestChecksum(data), at: readStartTime(data) };
+    }
     if (writeTags.has(data[0] ?? 0)) this.#uncommittedWrites.push(this.#lastEntry);
   }
 
@@ -175,6 +180,25 @@ const requestIdBytes = 32;
 
 export function requestChecksum(request: Uint8Array): number {
   return crc32(request.subarray(0, requestIdBytes));
+}
+
+const [requestIdTag, headerTag] = [0x08n, 0x322n];
+const idClockPeriodMs = 2 ** 40;
+
+/**
+ * Reads when the etcd that made a request was started. A request's ID has two bytes of the member's ID, then the lowest
+ * five bytes of that time in milliseconds, and then a counter (etcd's pkg/idutil).
+ */
+function readStartTime(request: Uint8Array): string | undefined {
+  return tryDecodeProtobuf(() => {
+    const reader = new WireReader(request);
+    let tag = reader.varint();
+    // Up to etcd 3.5, a member announces itself with a request that has no header. Otherwise, skip the header's length.
+    if (tag === headerTag) [, tag] = [reader.varint(), reader.varint()];
+    if (tag !== requestIdTag) return undefined;
+    const timeMs = Number(BigInt.asUintN(40, reader.varint() >> 8n));
+    return new Date(timeMs + Math.round((Date.now() - timeMs) / idClockPeriodMs) * idClockPeriodMs).toISOString();
+  });
 }
 
 /** Records the start of each term. Skips a term whose first entry was purged, damaged or replaced by a raft snapshot. */

@@ -294,13 +294,14 @@ function countBySeverity(findings: readonly Finding[]): Pick<Diagnosis, 'critica
 
 /**
  * Whether the nodes are worth searching for backups: no member has usable data, or the cluster may have started empty.
- * The search also tells who can write to an abandoned data directory.
+ * The search also tells who can write to an abandoned data directory, and what etcd's history lacks after a deletion.
  */
 export function needsBackupSearch(cluster: Cluster): boolean {
   return (
     hasNoUsableData(cluster) ||
     areAllNodesReset(cluster) ||
     findDataOfNewCluster(cluster) !== undefined ||
-    copiesFrom('folder', cluster).length > 0
+    copiesFrom('folder', cluster).length > 0 ||
+    copiesFrom('history', cluster).some(({ deletion }) => deletion.unseen !== undefined)
   );
 }

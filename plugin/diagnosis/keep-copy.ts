@@ -2,33 +2,26 @@
  * Builds the commands that recreate the cluster from one chosen copy of the data, regardless of what is running now.
  * Pure.
  */
-import { posix } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import type { Advice } from '../../core/errors/advice.ts';
-import {
-  isFromNewerCluster,
-  logStartsFromEmptyCluster,
-  mayShareRaftHistory,
-  wasFoundedAfter,
-} from '../../core/cluster-view/compare-data.ts';
+import { mayShareRaftHistory } from '../../core/cluster-view/compare-data.ts';
 import {
   dataOfServingMembers,
   findUnreplicatedWrites,
   listMemberDataCopies,
   findNodeObservation,
 } from '../../core/cluster-view/hazards.ts';
-import { hasMajority, type NodeDataCopy } from '../../core/cluster-view/member-groups.ts';
+import { hasMajority, isNewerGroup, type NodeDataCopy } from '../../core/cluster-view/member-groups.ts';
 import { memberGroupOfNode } from '../../core/cluster-view/view.ts';
 import { formatNodeFileUrl } from '../../core/protocol/found-backups.ts';
-import { type MassDeletion, type MemberDataCopy, defaultDataDir } from '../../core/protocol/node-data.ts';
+import type { MassDeletion, MemberDataCopy } from '../../core/protocol/node-data.ts';
 import { quotedCommand } from '../../core/text/shell.ts';
-import { type Cluster, type ReachableNode } from '../cluster/cluster.ts';
+import type { Cluster } from '../cluster/cluster.ts';
 import { chooseSurvivor } from '../cluster/survivors/choose-survivor.ts';
 import type { Justification, MemberLoss } from '../repairs/justification.ts';
 import { formatFileTimestamp } from '../report/units.ts';
-import { unfencedNodeStates, backupAheadOf } from './new-cluster.ts';
+import { unfencedNodeStates } from './new-cluster.ts';
 import { repairStep, type JustifiedRepair } from '../repairs/repair.ts';
-import { lacksDataMount } from './rules/control-plane/broken-components.ts';
 
 /** The `member` folders that somebody has moved aside, newest data first. */
 export function findMovedMemberDirectories({ nodes }: Cluster): NodeDataCopy[] {
@@ -113,46 +106,6 @@ export function markUnusedAdvice(copies: readonly NodeDataCopy[], when: string):
   }));
 }
 
-/**
- * An old data folder counts as left behind only if etcd started on the empty folder within this time of the old
- * folder's last write.
- */
-const maxGapMs = 12 * 3_600_000;
-
-/** Finds the member's data in its former folder, if etcd's configuration was changed to point at an empty folder. */
-export function findDataLeftBehind(
-  { name, data, details, controlPlane }: ReachableNode,
-  cluster: Cluster,
-): MemberDataCopy | undefined {
-  if (data === undefined || data.missingMount !== undefined || details.fencedBy !== undefined) return undefined;
-  // A pod that doesn't mount etcd's data has its own finding, with more precise steps.
-  if (controlPlane?.components.some(lacksDataMount) === true) return undefined;
-  const dataDir = details.etcd?.dataDir ?? '';
-  const wasDataDir = (folder: string) =>
-    folder !== dataDir && (folder === defaultDataDir || dataDir.startsWith(folder));
-  const otherRespondingMembers = cluster.members.filter(({ node, status }) => node !== name && status !== undefined);
-  // Estimates when etcd first ran without its data: at the edit, or later if the new folder was wiped afterwards.
-  const emptiedMs = Date.parse(data.own?.createdAt ?? data.folderChangedAt ?? details.answeredAt);
-  const wasJustInUse = ({ writtenAt = '' }: MemberDataCopy) =>
-    writtenAt > (data.setUpAt ?? '') && emptiedMs - Date.parse(writtenAt) < maxGapMs;
-  // Check that the copy is up to date, because an earlier cluster or a manual restore may have left a stale folder in
-  // the same place.
-  const isCurrent = (copy: MemberDataCopy) =>
-    wasJustInUse(copy) &&
-    backupAheadOf(copy, cluster) === undefined &&
-    copy.newestRevision >= (details.setBack?.had.revision ?? 0) &&
-    (otherRespondingMembers.length === 0 || cluster.members.some(({ id }) => id === copy.memberId));
-  const { own: currentCopy } = data;
-  const wasReplaced = (copy: MemberDataCopy) =>
-    currentCopy === undefined ||
-    isFromNewerCluster(currentCopy, copy) ||
-    (logStartsFromEmptyCluster(currentCopy) && wasFoundedAfter(currentCopy, copy));
-  return data.setAside
-    .filter(({ folder }) => posix.basename(folder) === 'member' && wasDataDir(posix.dirname(folder)))
-    .filter(({ revision, log }) => revision !== undefined && log !== undefined)
-    .find((copy) => isCurrent(copy) && wasReplaced(copy));
-}
-
 export function keepCopyAdvice(
   copy: NodeDataCopy,
   cluster: Cluster,
@@ -186,12 +139,14 @@ export function repairsFromDataCopy(
   const states = unfencedNodeStates(cluster);
   const [survivor] = chooseSurvivor(states, node).candidates;
   const canStart = states.some((state) => state.node === node && state.raft !== undefined);
+  // A quorum doesn't stand in the way if it started empty. `recover` can't take over another cluster's identity, though.
+  const isReplaced = view.cluster !== undefined && group !== undefined && isNewerGroup(view.cluster, group);
   if (
     canStart &&
     survivor !== undefined &&
     group?.holders.includes(survivor.node) === true &&
     !hasMajority(group) &&
-    quorum !== 'kept'
+    (quorum !== 'kept' || (isReplaced && flags.differentCluster === undefined))
   ) {
     return [{ kind: 'recover', node: survivor.node, dead: deadNodes, because: justification }];
   }

@@ -123,24 +123,29 @@ function isAfterClusterCreation(time: string | undefined, newCopy: NodeDataCopy)
   return Date.parse(time ?? '') > Date.parse(newCopy.createdAt ?? '') + stopGraceMs;
 }
 
-/** Whether the new cluster replaced the data in an unused folder. */
-function wasReplacedBy(newCopy: NodeDataCopy, copy: NodeDataCopy): boolean {
+/**
+ * Whether the new cluster replaced the data in an unused folder. Being older isn't enough, because the folder may be left
+ * from an experiment. It must have been this cluster's, or in use until then, or have seen more writes.
+ */
+function wasReplacedBy(newCopy: NodeDataCopy, copy: NodeDataCopy, { identity }: Cluster): boolean {
   // Older agents don't report when the folder's cluster was created, so use its last write to tell whether it may be
   // younger than the new cluster.
   const mayBeLater =
     copy.createdAt === undefined && logStartsFromEmptyCluster(copy) && isAfterClusterCreation(copy.writtenAt, newCopy);
   if (mayBeLater || wasFoundedAfter(copy, newCopy)) return false;
-  if (isFromNewerCluster(newCopy, copy)) return true;
-  // Compare times instead of revisions, because the new cluster's revision soon overtakes that of a small old cluster.
+  const isOlder = isFromNewerCluster(newCopy, copy);
+  if (isOlder && copy.newestRevision > newCopy.newestRevision) return true;
+  if (isMarkedUnused(copy)) return false;
   const gapMs = Math.abs(Date.parse(newCopy.createdAt ?? '') - Date.parse(copy.writtenAt ?? ''));
-  return !isMarkedUnused(copy) && (copy.uid ?? newCopy.uid) !== newCopy.uid && gapMs < sameRepairWindowMs;
+  const isOurs = copy.uid !== undefined && copy.uid === identity.uid;
+  return (isOlder && isOurs) || ((copy.uid ?? newCopy.uid) !== newCopy.uid && gapMs < sameRepairWindowMs);
 }
 
 function evidenceFromCopies(newCopy: NodeDataCopy, cluster: Cluster): PreviousClusterEvidence[] {
   const memberCopies = listMemberDataCopies(cluster.view).filter((copy) => isFromNewerCluster(newCopy, copy));
   const copies = [
     ...memberCopies,
-    ...findMovedMemberDirectories(cluster).filter((copy) => wasReplacedBy(newCopy, copy)),
+    ...findMovedMemberDirectories(cluster).filter((copy) => wasReplacedBy(newCopy, copy, cluster)),
   ];
   return copies.map((copy) => {
     const isPrivate = memberCopies.includes(copy) || isPrivateFolder(copy, cluster);
@@ -150,7 +155,10 @@ function evidenceFromCopies(newCopy: NodeDataCopy, cluster: Cluster): PreviousCl
       recovery: {
         revision: copy.newestRevision,
         isRestored: isUnusedRestore(copy),
-        isInterim: logStartsFromEmptyCluster(copy) && copies.some((other) => wasReplacedBy(copy, other)),
+        isInterim: copies.some(
+          (other) =>
+            isFromNewerCluster(copy, other) || (logStartsFromEmptyCluster(copy) && wasReplacedBy(copy, other, cluster)),
+        ),
         isEstimate: copy.newestRevision !== copy.revision,
         repairs: repairsFromDataCopy(copy, cluster, justifyReplacingEmptyCluster(newCopy)),
         isTrusted,
@@ -165,8 +173,10 @@ function evidenceFromBackups(newCopy: NodeDataCopy, cluster: Cluster): PreviousC
     dead: cluster.deadNodes,
     because: justifyReplacingEmptyCluster(newCopy),
   } as const;
+  const predatesCluster = (time: string) => Date.parse(time) < Date.parse(newCopy.createdAt ?? '');
   const storeEvidence = [newestVerifiedRestorePoint(cluster.nodes.flatMap(({ backups }) => backups ?? [])) ?? []]
     .flat()
+    .filter(({ time, revision }) => revision > newCopy.newestRevision || predatesCluster(time))
     .map(({ name, store, time, revision }) => ({
       text: `the backup of ${time} in ${store} is at revision ${revision}`,
       recovery: { revision, repairs: [{ ...baseRepair, snapshot: name, store }], isTrusted: true },
@@ -192,8 +202,8 @@ function evidenceFromBackups(newCopy: NodeDataCopy, cluster: Cluster): PreviousC
     // Ignore a backup taken after the running cluster was created. It may, for example, be of an empty cluster that ran
     // here while the data path was wrong.
     if (hasSameCa && isAfterClusterCreation(best.identity.takenAt, newCopy)) return [];
-    const predatesCluster = (best.identity.takenAt ?? best.modifiedAt) < (newCopy.createdAt ?? '');
-    if (revision <= newCopy.newestRevision && !(hasSameCa && predatesCluster)) return [];
+    const isOlder = hasSameCa && predatesCluster(best.identity.takenAt ?? best.modifiedAt);
+    if (revision <= newCopy.newestRevision && !isOlder) return [];
     return {
       text: [
         `${path} on ${node} is a backup of ${hasSameCa ? 'the old' : 'another'} cluster, at revision ${revision}`,
@@ -210,7 +220,7 @@ function evidenceFromBackups(newCopy: NodeDataCopy, cluster: Cluster): PreviousC
       },
     };
   });
-  return [...storeEvidence.filter(({ recovery }) => recovery.revision > newCopy.newestRevision), ...nodeEvidence];
+  return [...storeEvidence, ...nodeEvidence];
 }
 
 function evidenceFromNodes(newCopy: NodeDataCopy, cluster: Cluster): PreviousClusterEvidence[] {

@@ -7,8 +7,8 @@ import { type ReachableNode, type Cluster } from '../cluster/cluster.ts';
 import { componentDisplayName } from '../cluster/control-plane.ts';
 import { repairStep } from '../repairs/repair.ts';
 import { hasDamagedData } from '../repairs/unusable-data.ts';
+import { copiesFrom } from './copies.ts';
 import { describeSlowDisk } from './disk-trouble.ts';
-import { findDataLeftBehind } from './keep-copy.ts';
 import { hintFromLog, isConfigRejectedByEtcd, wouldExitAgain } from './log-hints.ts';
 import {
   findBrokenEtcdDependency,
@@ -51,7 +51,7 @@ export function diagnoseDownMember(node: ReachableNode, cluster: Cluster): DownM
   if (data?.missingMount !== undefined && data.own === undefined) {
     return toUnstartableMember({ cause: 'unmounted', text: `nothing is mounted at ${data.missingMount}` });
   }
-  const unusedCopy = findDataLeftBehind(node, cluster);
+  const unusedCopy = copiesFrom('former-folder', cluster).find(({ copy }) => copy.node === name)?.copy;
   if (unusedCopy !== undefined) {
     return toUnstartableMember({ cause: 'unmounted', text: `etcd does not use its data in ${unusedCopy.folder}` });
   }

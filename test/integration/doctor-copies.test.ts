@@ -6,12 +6,13 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { Scene } from '../faults/disasters/scene.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { base64, callEtcd } from '../support/local/call-etcd.ts';
-import { expectCode } from '../support/local/expect-code.ts';
+import { done, expectCode } from '../support/local/expect-code.ts';
 import { startLocalCluster, type LocalCluster } from '../support/local/local-cluster.ts';
 import { testAll } from '../support/local/tier.ts';
 
 const caseMs = 180_000;
-const fix = ['doctor', '--fix', '--yes', '--cluster-name', 'local'];
+const confirmed = ['--yes', '--cluster-name', 'local'];
+const fix = ['doctor', '--fix', ...confirmed];
 let work: string;
 let cluster: LocalCluster;
 let scene: Scene;
@@ -26,6 +27,23 @@ async function put(...names: readonly string[]): Promise<void> {
   for (const name of names) await call('kv/put', { key: base64(`/registry/${name}`), value: base64('{}') });
 }
 
+async function compact(): Promise<void> {
+  await call('kv/compaction', { revision: (await call('kv/range', under('none'))).header.revision });
+}
+
+/** Replaces the secrets and their history. The 200 in kube-system come after the other 5,000. */
+async function putManySecrets(): Promise<void> {
+  await remove('secrets');
+  for (let batch = 0; batch < 52; batch += 1) {
+    const folder = `/registry/secrets/${batch < 50 ? 'apps' : 'kube-system'}`;
+    const success = Array.from({ length: 100 }, (_, index) => ({
+      request_put: { key: base64(`${folder}/${batch}-${index}`), value: base64('{}') },
+    }));
+    await call('kv/txn', { success });
+  }
+  await compact();
+}
+
 async function dataFindings(): Promise<string[]> {
   const { stdout } = await scene.plugin('doctor', '-o', 'json');
   const { findings } = JSON.parse(stdout) as { findings: { severity: string; rule: string; what: string }[] };
@@ -37,7 +55,7 @@ async function dataFindings(): Promise<string[]> {
 beforeAll(async () => {
   work = mkdtempSync('/tmp/kec-');
   const etcdDirectory = await directoryOfEtcd('3.5');
-  cluster = await startLocalCluster({ directory: join(work, 'c'), etcdDirectory, members: 1 });
+  cluster = await startLocalCluster({ directory: join(work, 'c'), etcdDirectory, members: 1, tls: true });
   scene = new Scene(cluster, etcdDirectory);
   await scene.write(5);
   await put('secrets/kube-system/a', 'secrets/shop/b', 'secrets/shop/c', 'events/shop/a', 'events/shop/b');
@@ -62,7 +80,8 @@ test(
 test(
   'names a mass deletion, even after objects of that kind were created again',
   async () => {
-    await call('kv/compaction', { revision: 3 });
+    // Otherwise the emptied namespace would count as the first batch.
+    await compact();
     const revision = await remove('secrets');
     await put('secrets/kube-system/new');
     expect(await dataFindings()).toEqual([`all secrets were deleted directly in etcd, at revision ${revision}`]);
@@ -119,6 +138,39 @@ testAll(
     await scene.plugin(...fix, '--allow-data-loss');
     expect(await count('configmaps/shop')).toBe(20);
     expect(await dataFindings()).toEqual([]);
+  },
+  caseMs,
+);
+
+testAll(
+  'undoes all batches of a deletion',
+  async () => {
+    await putManySecrets();
+    done(await scene.plugin('del', '/registry/secrets/', '--prefix', '--allow-dangerous', ...confirmed));
+    expect(await dataFindings()).toEqual([
+      expect.stringContaining('secrets were deleted directly in etcd, in batches'),
+    ]);
+    await scene.plugin(...fix, '--allow-data-loss');
+    expect(await count('secrets')).toBe(5_200);
+  },
+  caseMs,
+);
+
+testAll(
+  'names the backup that has the batches from before the last compaction',
+  async () => {
+    await putManySecrets();
+    await scene.backUp();
+    await remove('secrets/apps');
+    await put('leases/kube-system/a');
+    await compact();
+    await remove('secrets');
+    const { stdout } = expectCode(await scene.plugin(...fix, '--allow-data-loss'), 1);
+    expect(stdout).toMatch(/about (499\d|5000) keys were already missing .* the backup \S+ in disk has them/);
+    expect(await count('secrets')).toBe(0);
+    const [, restore = ''] = /kubectl etcd (restore .*)/.exec(stdout) ?? [];
+    done(await scene.plugin(...restore.split(' '), ...confirmed));
+    expect(await count('secrets')).toBe(5_200);
   },
   caseMs,
 );

@@ -1,6 +1,8 @@
 /** Chooses the member to recover the cluster from, or explains why there is none. Pure. */
 import { inLines, type Message } from '../../../core/errors/advice.ts';
-import { clusterViewFromStates, memberGroupOfNode } from '../../../core/cluster-view/view.ts';
+import { mayShareRaftHistory } from '../../../core/cluster-view/compare-data.ts';
+import { isNewerGroup, type MemberGroup } from '../../../core/cluster-view/member-groups.ts';
+import { type ClusterView, clusterViewFromStates, memberGroupOfNode } from '../../../core/cluster-view/view.ts';
 import { advise, refusalFailure, type Failure } from '../../../core/errors/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
@@ -67,12 +69,38 @@ function candidatesOfOneCluster(
 ): SurvivorCandidate[] {
   if (allCandidates.every(({ nodeState }) => nodeState.data !== undefined)) {
     const view = clusterViewFromStates(nodeStates.filter(({ data }) => data !== undefined));
-    const group = requestedCandidate === undefined ? view.cluster : memberGroupOfNode(requestedCandidate.node, view);
+    const group =
+      requestedCandidate === undefined
+        ? originalGroup(view, allCandidates)
+        : memberGroupOfNode(requestedCandidate.node, view);
     return allCandidates.filter(({ node }) => group?.holders.includes(node));
   }
   // Older agents don't report enough to compare histories, so compare cluster IDs instead.
   const clusterId = requestedCandidate?.raft.clusterId ?? largestClusterId(allCandidates);
   return allCandidates.filter(({ raft }) => raft.clusterId === clusterId);
+}
+
+/**
+ * The group with the cluster's original data. Members that started empty may have formed a majority, and so count as
+ * the cluster, but a recovery must not build on them. Undefined if it is unclear which group has that data.
+ */
+function originalGroup(view: ClusterView, candidates: readonly SurvivorCandidate[]): MemberGroup | undefined {
+  const { cluster } = view;
+  if (cluster === undefined) return undefined;
+  const olderGroups = [...view.others, ...view.stopped].filter(
+    (group) => isNewerGroup(cluster, group) && candidates.some(({ node }) => group.holders.includes(node)),
+  );
+  if (olderGroups.length === 0) return cluster;
+  const oldestGroups = olderGroups.filter((group) => !olderGroups.some((other) => isNewerGroup(group, other)));
+  return oldestGroups.length === 1 ? oldestGroups[0] : undefined;
+}
+
+/**
+ * Whether the nodes' data is known to come from separately founded clusters. Members that started empty may have the old
+ * IDs, but their quorum, log and revision say nothing about the old cluster.
+ */
+export function haveOtherHistories({ data }: NodeState, { data: otherData }: NodeState): boolean {
+  return data?.own !== undefined && otherData?.own !== undefined && !mayShareRaftHistory(data.own, otherData.own);
 }
 
 /**

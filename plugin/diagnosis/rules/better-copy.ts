@@ -22,22 +22,44 @@ export const keysDeletedRule: Rule = (cluster) => {
   const [best] = copiesFrom('history', cluster);
   const [repair] = best?.recovery?.repairs ?? [];
   if (best === undefined || repair?.kind !== 'salvage') return [];
-  const { revision, folders } = best.deletion;
+  const { deletion, fullerBackup } = best;
+  const { revision, folders, isInBatches, unseen } = deletion;
   const kinds = folders.map((folder) => kindNames[folder] ?? folder);
-  const namedKinds = [...kinds.slice(0, maxNamedKinds), ...(kinds.length > maxNamedKinds ? ['more'] : [])];
+  const namedKinds = new Intl.ListFormat('en-GB').format([
+    ...kinds.slice(0, maxNamedKinds),
+    ...(kinds.length > maxNamedKinds ? ['more'] : []),
+  ]);
   const file = `deleted-${formatFileTimestamp(new Date(cluster.nowMs))}.db`;
   const loses = `everything written since revision ${revision - 1}`;
+  const goBackStep = repairStep({ ...repair, source: file });
   const deadline = 'the next compaction erases that history, usually within 5 to 10 minutes';
+  const blindSpot = unseen && `any deletions up to revision ${unseen.before} are not included`;
+  const evidence = [best.text, fullerBackup?.text ?? blindSpot ?? [], deadline].flat();
   return {
     severity: 'critical',
     rule: 'keys-deleted',
-    what: `all ${new Intl.ListFormat('en-GB').format(namedKinds)} were deleted directly in etcd, at revision ${revision}`,
+    what:
+      isInBatches === true
+        ? `${namedKinds} were deleted directly in etcd, in batches from revision ${revision} on`
+        : `all ${namedKinds} were deleted directly in etcd, at revision ${revision}`,
     where: cluster.respondingNodes.map(({ name }) => name),
-    evidence: [best.text, deadline],
-    cautions: [best.text, deadline],
+    evidence,
+    cautions: evidence,
     commands: [
       { note: 'save the history now', ...repairStep({ kind: 'save', node: repair.node ?? '', file }) },
-      { note: `go back to just before the deletion, which loses ${loses}`, ...repairStep({ ...repair, source: file }) },
+      ...(fullerBackup === undefined
+        ? [{ note: `go back to just before the deletion, which loses ${loses}`, ...goBackStep }]
+        : [
+            {
+              note: `restore the backup, which loses everything written since ${fullerBackup.time}`,
+              ...repairStep(fullerBackup.repair),
+            },
+            {
+              when: "or, if you don't need the keys that only the backup has",
+              note: `go back in the history, which loses ${loses}`,
+              ...goBackStep,
+            },
+          ]),
       { when: 'if the deletion was on purpose', note: 'do nothing; this finding ends with the next compaction' },
     ],
     remedies: remedyFrom('history', loses, cluster),

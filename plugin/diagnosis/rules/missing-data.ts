@@ -12,7 +12,13 @@ import { formatNodeFileUrl } from '../../../core/protocol/found-backups.ts';
 import type { MemberDataRegression } from '../../../core/protocol/messages.ts';
 import type { MemberDataCopy } from '../../../core/protocol/node-data.ts';
 import { quotedCommand } from '../../../core/text/shell.ts';
-import { type ReachableNode, snapshotSourceNodes, reachableNodes, factFailure } from '../../cluster/cluster.ts';
+import {
+  type ReachableNode,
+  snapshotSourceNodes,
+  reachableNode,
+  reachableNodes,
+  factFailure,
+} from '../../cluster/cluster.ts';
 import { justifiedBy } from '../../repairs/justification.ts';
 import { repairStep } from '../../repairs/repair.ts';
 import { copiesFrom, remedyFrom } from '../copies.ts';
@@ -22,7 +28,6 @@ import { safetySnapshotAdvice } from '../first-steps.ts';
 import {
   keepCopyAdvice,
   findMovedMemberDirectories,
-  findDataLeftBehind,
   isMarkedUnused,
   isUnusedRestore,
   markUnusedAdvice,
@@ -102,14 +107,11 @@ export const mountMissingRule: Rule = (cluster) => {
  * restore, because undoing the edit brings back all the old data.
  */
 export const dataElsewhereRule: Rule = (cluster) =>
-  reachableNodes(cluster).flatMap((node): Findings => {
-    const {
-      name: nodeName,
-      data,
-      details: { etcd },
-    } = node;
-    const copy = findDataLeftBehind(node, cluster);
-    if (copy === undefined || etcd === undefined) return [];
+  copiesFrom('former-folder', cluster).flatMap(({ copy, text }): Findings => {
+    const { node: nodeName } = copy;
+    const { data, details } = reachableNode(cluster, nodeName) ?? {};
+    const etcd = details?.etcd;
+    if (etcd === undefined) return [];
     const folder = posix.dirname(copy.folder);
     return {
       severity: 'critical',
@@ -117,7 +119,7 @@ export const dataElsewhereRule: Rule = (cluster) =>
       what: `etcd on ${nodeName} is configured to use ${etcd.dataDir}, but its data is in ${folder}`,
       where: [nodeName],
       evidence: [
-        `${folder} is at ${describeRevision(copy)}, last written ${copy.writtenAt?.slice(0, 19) ?? ''}Z`,
+        text,
         `${etcd.dataDir} has ${data?.own === undefined ? 'no data' : `a new cluster, at ${describeRevision(data.own)}`}`,
       ],
       commands: [

@@ -11,6 +11,7 @@ import {
 import { agentCan, type NodeState } from '../../../core/operation/messages.ts';
 import type { Phase, NodeAssumption, Plan, Step } from '../../../core/operation/plan.ts';
 import { isEtcd } from '../../../core/operation/workload.ts';
+import { haveOtherHistories } from '../../cluster/survivors/choose-survivor.ts';
 import { hasAllCommittedEntries, lastCommittedEntry, lastRaftLogEntry } from '../../cluster/survivors/rank.ts';
 import { nodeAtUrls } from '../../connect/ssh/guess-destinations.ts';
 import { withPreconditions, nodeUnchangedAssumptions, deadNodeAssumptions } from '../../operation/assumptions.ts';
@@ -127,6 +128,7 @@ function phaseAssumptions(phase: string, input: RecoverPlanInput, nodes: readonl
 export function noQuorumAssumptions({ survivor, others }: RecoveryInput): NodeAssumption[] {
   const assumption = { that: 'no-quorum', memberId: survivor.raft.memberId } as const;
   return [survivor, ...others]
+    .filter(({ nodeState }) => !haveOtherHistories(nodeState, survivor.nodeState))
     .map(({ name }) => name)
     .sort()
     .map((node) => ({ node, assumes: assumption }));
@@ -137,7 +139,9 @@ export function noQuorumAssumptions({ survivor, others }: RecoveryInput): NodeAs
  * Undefined (no limit) if the node is ahead of the survivor or serves another cluster, because the user has then agreed
  * to lose its extra data.
  */
-function newestAllowedLogEntry({ raft, status }: NodeState, survivor: RecoverPlanInput['survivor']) {
+function newestAllowedLogEntry(nodeState: NodeState, survivor: RecoverPlanInput['survivor']) {
+  const { raft, status } = nodeState;
+  if (haveOtherHistories(nodeState, survivor.nodeState)) return undefined;
   if (raft?.clusterId !== survivor.raft.clusterId || !hasAllCommittedEntries(survivor.raft, raft)) return undefined;
   const [nodeEntry, survivorEntry] = [lastRaftLogEntry(raft), lastRaftLogEntry(survivor.raft)];
   if (nodeEntry.term <= survivorEntry.term) return survivorEntry;

@@ -9,7 +9,7 @@ import type { FormerMember } from '../../../core/protocol/former-members.ts';
 import type { MemberWithStatus } from '../../../core/protocol/messages.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { NodeAddresses } from '../../cluster/member-nodes.ts';
-import { chooseSurvivor, type SurvivorCandidate } from '../../cluster/survivors/choose-survivor.ts';
+import { chooseSurvivor, haveOtherHistories, type SurvivorCandidate } from '../../cluster/survivors/choose-survivor.ts';
 import { newerSnapshotRefusals, type KnownSnapshot, safetySnapshots } from '../../cluster/survivors/newer-snapshot.ts';
 import { dataBeingWrittenRefusals } from '../../cluster/survivors/unreadable-data.ts';
 import type { PresumedDeadNode } from '../../operation/assumptions.ts';
@@ -102,6 +102,7 @@ export function checkRecoverable(
   // Report all obstacles together.
   const refusals = [
     ...quorumExistsRefusals(survivor, cluster),
+    ...(request.from === undefined ? otherClusterRefusals(survivor, cluster) : []),
     ...roles.refusals,
     ...selection.refusals.filter(
       ({ node, reason }) => reason !== 'left-out-node-answers' || !configRefusals.has(node ?? ''),
@@ -158,11 +159,15 @@ function listExcludedNodes(
 /** Refuses while a quorum exists, since a recovery would gain nothing and could lose data. */
 export function quorumExistsRefusals(survivor: SurvivorCandidate | undefined, cluster: Cluster): Failure[] {
   const { nodeStates, view } = cluster;
-  const liveMembers = reportedPeers(cluster);
   const authRefusal = etcdAuthRefusal(nodeStates);
   if (authRefusal !== undefined) return [authRefusal];
   if (survivor === undefined) return [];
   const group = memberGroupOfNode(survivor.node, view) ?? groupByClusterId(survivor, nodeStates);
+  // A member that answers for a cluster that started empty has no vote in the survivor's, even under the same ID.
+  const foreignIds = nodeStates
+    .filter((state) => !group.holders.includes(state.node) && haveOtherHistories(state, survivor.nodeState))
+    .flatMap(({ raft }) => raft?.memberId ?? []);
+  const liveMembers = reportedPeers(cluster).filter(({ id }) => !foreignIds.includes(id));
   const idsDroppingWrites = nodeStates.flatMap(({ raft, data }) =>
     data?.writes === 'dropped' ? (raft?.memberId ?? []) : [],
   );
@@ -188,6 +193,24 @@ export function quorumExistsRefusals(survivor: SurvivorCandidate | undefined, cl
         missingVoters.length === 0
           ? advise`$ kubectl etcd status`
           : advise`bring back what is missing (${missingVoters.join(', ')}); to see how: $ kubectl etcd doctor`,
+    }),
+  ];
+}
+
+/**
+ * Refuses to go back to an earlier cluster's data unasked, if the agents were installed for the newer cluster. That
+ * cluster may be new on purpose.
+ */
+function otherClusterRefusals(survivor: SurvivorCandidate | undefined, { view, identity }: Cluster): Failure[] {
+  const { holders = [], copies = [] } = view.cluster ?? {};
+  if (survivor === undefined || holders.includes(survivor.node)) return [];
+  if (!copies.some(({ uid }) => uid !== undefined && uid === identity.uid)) return [];
+  return [
+    refusalFailure({
+      reason: 'clusters-differ',
+      what: `${survivor.node} has the data of an older cluster than ${holders.join(', ')}, and it is unclear which to use`,
+      why: 'the newer cluster started empty, but the agents were installed for it',
+      next: advise`to see how to keep either: $ kubectl etcd doctor`,
     }),
   ];
 }

@@ -1,6 +1,6 @@
 /** Chooses how far to raise a recovered cluster's revisions. Pure. */
 import type { NodeState } from '../../../core/operation/messages.ts';
-import type { SurvivorCandidate } from '../../cluster/survivors/choose-survivor.ts';
+import { haveOtherHistories, type SurvivorCandidate } from '../../cluster/survivors/choose-survivor.ts';
 import { hasAllCommittedEntries } from '../../cluster/survivors/rank.ts';
 import { computeSafeRevisionBump } from '../restore/bump.ts';
 
@@ -25,8 +25,9 @@ export function chooseRecoveryRevisionBump(
   nowMs: number,
 ): RevisionBump {
   const voters = (nodeState.members ?? []).filter(({ id, learner }) => learner !== true && id !== raft.memberId);
+  const peerStates = nodeStates.filter((state) => !haveOtherHistories(state, nodeState));
   const voterStates = voters.map(({ id, name }) => {
-    const voterRaft = nodeStates.find(
+    const voterRaft = peerStates.find(
       (state) => state.raft?.memberId === id && state.raft.clusterId === raft.clusterId,
     )?.raft;
     return { name: name || id, voterRaft };

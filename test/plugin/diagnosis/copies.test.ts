@@ -2,8 +2,9 @@
 import { describe, expect, test } from '@jest/globals';
 import type { NodeData } from '../../../core/protocol/node-data.ts';
 import { rankCopies } from '../../../plugin/diagnosis/copies.ts';
+import { checkRecoverable } from '../../../plugin/repairs/recover/refusals.ts';
 import { controlPlaneOf } from '../repairs/config-repair/control-planes.ts';
-import { copy, inspectionOf, node, type Copy } from '../repairs/nodes-with-data.ts';
+import { copy, inspectionOf, node, remediesFor, type Copy } from '../repairs/nodes-with-data.ts';
 import { found, inDays, rulesIn } from './inspections.ts';
 
 const uid = '91fe22b0';
@@ -108,6 +109,61 @@ test.each([
   expect(rankCopies(cluster)).toEqual([]);
 });
 
+describe('an empty cluster on two members that has overtaken the third', () => {
+  const withNamespaces = [
+    { uid, createdAt: inDays(-9) },
+    { uid: 'new', createdAt: inDays(-0.1) },
+  ] as const;
+  const withoutNamespaces = [{ firstRanAt: inDays(-9) }, { firstRanAt: inDays(-0.1) }] as const;
+
+  function nodesOf(how: Parameters<typeof node>[1], [oldOrigin, newOrigin]: readonly Partial<Copy>[]) {
+    const founded = (own: Copy, firstRequest: number) => ({ ...own, log: own.log && { ...own.log, firstRequest } });
+    return [
+      ...[0, 1].map((at) => node(at, how, founded({ ...copy(at, { 2: 900 }), ...newOrigin }, 8))),
+      node(2, 'stopped', founded({ ...copy(2, { 2: 100 }), ...oldOrigin }, 7)),
+    ];
+  }
+
+  test.each([
+    ['serves', 'with', withNamespaces, 'recover --node cp3'],
+    ['serves', 'without', withoutNamespaces, 'recover --node cp3'],
+    // The members may still elect a leader, so doctor waits.
+    ['leaderless', 'with', withNamespaces, ''],
+    ['stopped', 'with', withNamespaces, 'recover'],
+    ['stopped', 'without', withoutNamespaces, 'recover'],
+  ] as const)('%s, %s kube-system', (how, _, origins, command) => {
+    const nodes = nodesOf(how, origins);
+    expect(
+      remediesFor(nodes)
+        .map(({ args }) => args.join(' '))
+        .join(),
+    ).toBe(command);
+    const { survivor, revisionBump } = checkRecoverable({ from: undefined, dead: [] }, inspectionOf(nodes));
+    expect(survivor.name).toBe('cp3');
+    expect(revisionBump.why).toContain('the data on cp1, cp2 is unknown');
+  });
+
+  test('is left to the user if the agents were installed for it', () => {
+    const nodes = nodesOf('serves', [
+      { ...withNamespaces[0], uid: 'earlier' },
+      { ...withNamespaces[1], uid },
+    ]);
+    expect(remediesFor(nodes)).toEqual([]);
+    expect(found(inspectionOf(nodes), 'cluster-started-empty').commands[0]).toContain('salvage --node cp3 --restore');
+    expect(() => checkRecoverable({ from: undefined, dead: [] }, inspectionOf(nodes))).toThrow('unclear which to use');
+  });
+
+  test('is not ahead of the real cluster if that still serves', () => {
+    const [oldOrigin, newOrigin] = withNamespaces;
+    const nodes = [
+      ...[0, 1].map((at) => node(at, 'serves', { ...copy(at, { 2: 100 }), ...oldOrigin })),
+      node(2, 'stopped', { ...copy(2, { 2: 900 }), ...newOrigin }),
+    ];
+    expect(rankCopies(inspectionOf(nodes))).toEqual([]);
+    expect(remediesFor(nodes).map(({ args }) => args.slice(0, 3).join(' '))).toEqual(['member rejoin cp3']);
+  });
+});
+
 describe('a mass deletion', () => {
   const deletion = {
     revision: 130,
@@ -152,6 +208,34 @@ describe('a mass deletion', () => {
     const { causedBy, commands } = found({ ...cluster, nodes }, 'component-unstable');
     expect(causedBy?.rule).toBe(cause);
     expect(commands.join().includes('correct the probe')).toBe(cause === undefined);
+  });
+
+  const backupWith = (revision: number, objects: number, clusterUid = uid) => ({
+    kind: 'file' as const,
+    path: `/var/backups/${revision}.db`,
+    sizeBytes: 1,
+    modifiedAt: inDays(revision / 1_000 - 1),
+    verdict: { state: 'intact' as const, revision, objects, clusterUid },
+    isOpenToOthers: false,
+  });
+
+  test.each([
+    ['has the earlier batches', [backupWith(90, 5_300)], true],
+    ['is only a little larger', [backupWith(90, 320)], false],
+    ['is from another cluster', [backupWith(90, 5_300, 'another')], false],
+    ['is within the history', [backupWith(125, 5_300)], false],
+    ['is from before the cluster shrank', [backupWith(50, 5_300), backupWith(90, 300)], false],
+  ])('that may have begun before the last compaction, with a backup that %s', (_, backups, isNamed) => {
+    const cluster = clusterWith({ deletion: { ...deletion, unseen: { before: 120, lastingKeys: 300 } } });
+    const foundBackups = { nodes: [{ node: 'cp1', backups }], clusterUids: [uid] };
+    const { cautions, commands, remedies } = found({ ...cluster, foundBackups }, 'keys-deleted');
+    expect(cautions).toContain(
+      isNamed
+        ? 'about 5000 keys were already missing by then; the backup node://cp1/var/backups/90.db has them'
+        : 'any deletions up to revision 120 are not included',
+    );
+    expect(commands[1]?.includes('restore node://cp1/var/backups/90.db')).toBe(isNamed);
+    expect(remedies).toHaveLength(isNamed ? 0 : 1);
   });
 
   test('has no remedy if another copy loses less', () => {
