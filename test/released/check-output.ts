@@ -1,9 +1,11 @@
 /** Runs the commands that need no samples, to see which fields they print. */
-import { readdirSync } from 'node:fs';
+import { once } from 'node:events';
+import { readdirSync, renameSync } from 'node:fs';
+import { createServer } from 'node:net';
 import { join } from 'node:path';
-import { nodes, metricsUrl, consent } from './cluster.ts';
+import { nodes, metricsUrl, consent, addressOf, folderOf, ports } from './cluster.ts';
 import { fieldsOf } from './compare.ts';
-import { root, until } from './processes.ts';
+import { killMarked, root, until } from './processes.ts';
 import { each } from './trial.ts';
 import type { Trial } from './trial.ts';
 
@@ -70,6 +72,22 @@ export async function otherCommands(trial: Trial): Promise<void> {
 export async function withHungAgent(trial: Trial): Promise<void> {
   using _frozen = trial.cluster.freezeAgent('n3');
   await trial.json('status', [], { codes: [0, 3] });
+}
+
+/** `doctor` prints `run` only for a step that isn't one of our commands, such as moving a folder back. */
+export async function withMovedData(trial: Trial): Promise<void> {
+  const data = join(folderOf('n3'), 'data');
+  renameSync(data, `${data}.moved`);
+  await trial.json('doctor', [], { codes: [1] });
+  renameSync(`${data}.moved`, data);
+}
+
+/** `doctor` prints `refusals` only if a planner refuses a remedy. This leaves etcd on n3 stopped. */
+export async function withTakenPort(trial: Trial): Promise<void> {
+  await killMarked((text) => text.includes(`--data-dir=${folderOf('n3')}/`));
+  await using squatter = createServer((socket) => socket.destroy());
+  await once(squatter.listen(ports.peer, addressOf('n3')), 'listening');
+  await trial.json('doctor', [], { codes: [1] });
 }
 
 export async function withoutQuorum(trial: Trial): Promise<void> {

@@ -24,7 +24,7 @@ import type { Ran } from './processes.ts';
 
 export const checkout = join(import.meta.dirname, '../..');
 export const nodes = ['n1', 'n2', 'n3'] as const;
-const ports = { client: 12379, peer: 12380, agent: 12378, metrics: 12382 } as const;
+export const ports = { client: 12379, peer: 12380, agent: 12378, metrics: 12382 } as const;
 
 export const addressOf = (node: string): string => `127.83.0.${node.slice(1)}`;
 const urlOf = (node: string, port: 'client' | 'peer') => `https://${addressOf(node)}:${ports[port]}`;
@@ -32,6 +32,17 @@ export const folderOf = (node: string): string => join(root, node);
 export const metricsUrl = (node: string): string => `http://${addressOf(node)}:${ports.metrics}/metrics`;
 
 export const consent = ['--yes', '--cluster-name', 'demo'];
+
+/** The flags with which etcdctl, or the plugin without an agent, reaches a node's etcd. */
+export function endpointFlags(node: string): string[] {
+  const pki = join(folderOf(node), 'pki');
+  return [
+    `--endpoints=${urlOf(node, 'client')}`,
+    `--cacert=${pki}/ca.crt`,
+    `--cert=${pki}/healthcheck-client.crt`,
+    `--key=${pki}/healthcheck-client.key`,
+  ];
+}
 
 /** A node's etcd.json: how to start its etcd. */
 export interface Description {
@@ -98,18 +109,9 @@ export class Cluster {
 
   /** Runs etcdctl, as an independent source of truth. */
   async etcdctl(node: string, ...words: readonly string[]): Promise<string> {
-    const pki = (name: string) => join(folderOf(node), 'pki', name);
-    const tls = [
-      '--cacert',
-      pki('ca.crt'),
-      '--cert',
-      pki('healthcheck-client.crt'),
-      '--key',
-      pki('healthcheck-client.key'),
-    ];
     const { code, stdout, stderr } = await run(
       join(root, 'bin/etcdctl'),
-      ['--endpoints', urlOf(node, 'client'), ...tls, '--command-timeout=10s', ...words],
+      [...endpointFlags(node), '--command-timeout=10s', ...words],
       this.environment,
     );
     if (code !== 0) throw new Error(`etcdctl ${words.join(' ')}: ${stderr}`);

@@ -5,7 +5,7 @@ import { once } from 'node:events';
 import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import { join } from 'node:path';
-import { nodes, folderOf, consent } from './cluster.ts';
+import { nodes, folderOf, consent, endpointFlags } from './cluster.ts';
 import { cluster, plugin } from './make-cluster.ts';
 import { root, until } from './processes.ts';
 
@@ -69,6 +69,7 @@ export async function snapshots(recipient: string): Promise<void> {
   mkdirSync(join(root, 'store'));
   writeFileSync(join(root, 'contents.json'), `${JSON.stringify(await cluster.contents('n1'), null, 1)}\n`);
   await plugin(['snapshot', 'save', 'files/plain.db']);
+  await plugin(['snapshot', 'save', 'files/from-endpoint.db', ...endpointFlags('n1')]);
   const seal = ['--encrypt-to', recipient];
   for (const how of [
     ['--compress', 'none'],

@@ -19,7 +19,7 @@ import { followDeclaration, recognizeRestoredDeclaration } from './check-declara
 import { checkFiles } from './check-files.ts';
 import { checkAcceptances, checkHistory } from './check-history.ts';
 import { decryptOnNode, searchIndex } from './check-index.ts';
-import { otherCommands, withHungAgent, withoutQuorum } from './check-output.ts';
+import { otherCommands, withHungAgent, withMovedData, withoutQuorum, withTakenPort } from './check-output.ts';
 import { runScripts } from './check-scripts.ts';
 import { nodes, folderOf, Cluster, copyPrivately, readJson } from './cluster.ts';
 import { root } from './processes.ts';
@@ -111,5 +111,7 @@ async function checkCluster(trial: Trial, { isNewest, shouldRestore }: Scope): P
   await otherCommands(trial);
   await runScripts(trial);
   await withHungAgent(trial);
+  await withMovedData(trial);
+  await withTakenPort(trial);
   await withoutQuorum(trial);
 }
