@@ -48,6 +48,7 @@ export async function waitForApiServerReady(
         next: advise`on the node: $ crictl ps -a --name kube-apiserver; read the newest container's log: $ crictl logs ID; then resume the operation`,
       });
     }
+    progress(`waiting for the API server: ${extractFailedHealthChecks(response.body)}`);
     return keepPolling;
   });
 }

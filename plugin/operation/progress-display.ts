@@ -3,12 +3,14 @@ import type { OperationProgressEvent, RunDirection } from '../../core/operation/
 import type { Phase, Plan } from '../../core/operation/plan.ts';
 import type { Terminal } from '../report/terminal.ts';
 import { formatDuration, formatPercent, formatSize, formatTime } from '../report/units.ts';
+import { WaitReminder } from '../report/wait-reminder.ts';
 
 const redrawIntervalMs = 100;
 const logIntervalMs = 5_000;
 
 /**
- * Shows an operation's progress: a live list of nodes on a terminal, otherwise a line when each phase begins and ends.
+ * Shows an operation's progress: a live list of nodes on a terminal, otherwise a line when each phase begins and ends,
+ * and a line every ten seconds for each node that is still at work.
  */
 export class OperationProgressDisplay implements Disposable {
   readonly #terminal: Terminal;
@@ -18,6 +20,7 @@ export class OperationProgressDisplay implements Disposable {
   #phase: Phase | undefined;
   #isUndoing = false;
   #phaseStartMs = 0;
+  #reminder: WaitReminder | undefined;
   readonly #statusByNode = new Map<string, string>();
   readonly #signal: AbortSignal;
   readonly #onInterrupt: () => void;
@@ -66,6 +69,7 @@ export class OperationProgressDisplay implements Disposable {
     this.#phase = phase;
     this.#isUndoing = direction === 'undo';
     this.#phaseStartMs = performance.now();
+    this.#reminder = new WaitReminder(this.#terminal);
     this.#statusByNode.clear();
     this.#loggedByNode.clear();
     const nodes = [...new Set(phase.steps.map(({ node }) => node))];
@@ -124,14 +128,18 @@ export class OperationProgressDisplay implements Disposable {
     if (this.#phase === undefined) return;
     const elapsed = formatDuration(performance.now() - this.#phaseStartMs);
     const nodeColumnWidth = Math.max(...[...this.#statusByNode.keys()].map((node) => node.length));
-    const [firstLine = '', ...otherLines] = [...this.#statusByNode].map(
-      ([node, text]) => `${node.padEnd(nodeColumnWidth)}  ${text}`,
-    );
+    const lineOf = ([node, text]: readonly [string, string]) =>
+      this.#terminal.isLive ? `${node.padEnd(nodeColumnWidth)}  ${text}` : `${node}: ${text}`;
+    const [firstLine = '', ...otherLines] = [...this.#statusByNode].map(lineOf);
     const title = `${this.#title(this.#phase)}   `.padEnd(this.#phaseColumnWidth);
     this.#terminal.showLive([
       `  ${title}${firstLine}   ${elapsed}`,
       ...otherLines.map((line) => `  ${' '.repeat(title.length)}${line}`),
     ]);
+    // A node is also `done` between two steps, until the next one reports, so name the phase if no node says more.
+    const busyLines = [...this.#statusByNode].filter(([, text]) => !['done', 'waiting'].includes(text)).map(lineOf);
+    const phaseLines = this.#terminal.isLive ? [] : [`${this.#title(this.#phase)}: ${this.#phase.what}`];
+    this.#reminder?.remind(busyLines.length > 0 ? busyLines : phaseLines);
   }
 }
 

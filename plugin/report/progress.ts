@@ -1,6 +1,6 @@
 /**
  * Shows progress during slow work. On a terminal: a spinner or a bar below all other output, redrawn at most ten times
- * a second. Otherwise: a timestamped line when the state changes, and every ten seconds during a transfer.
+ * a second. Otherwise: a timestamped line when the state changes, and every ten seconds while it lasts.
  * We don't use ora, cli-progress or log-update: each covers only half of this, they write to the stream directly
  * instead of through `Terminal`, and they print nothing useful without a terminal.
  */
@@ -8,17 +8,16 @@ import { glyphs } from './glyphs.ts';
 import type { Terminal } from './terminal.ts';
 import { toSingleLine } from './text.ts';
 import { formatRate, formatPercent, formatSize, formatTime, formatTimeLeft } from './units.ts';
+import { WaitReminder } from './wait-reminder.ts';
 
 /** Work that ends within this time shows nothing, to avoid flicker. */
 const displayDelayMs = 500;
 const redrawMs = 100;
-/** Without a terminal, the interval between lines about one transfer. */
-const lineIntervalMs = 10_000;
 /** Without a terminal, a wait is printed once it has lasted this long. */
 const longWaitMs = 2_000;
 const barColumns = 36;
 
-type Display = Pick<Terminal, 'isLive' | 'showLive' | 'note'>;
+type Display = Pick<Terminal, 'isLive' | 'showLive' | 'isShowing' | 'isAsking' | 'note'>;
 
 /**
  * The wait messages already printed on each display. A command may wait for the same thing many times, but prints the
@@ -40,16 +39,17 @@ export class Progress implements Disposable {
   readonly #terminal: Display;
   readonly #startedMs = performance.now();
   readonly #timer: NodeJS.Timeout;
+  readonly #reminder: WaitReminder;
   #text: string;
   #textSinceMs = performance.now();
   #isAnnounced = false;
   #transfer: Transfer | undefined;
-  #lastLineMs = performance.now();
   #frame = 0;
 
   /** @param text the activity, such as `asking 3 nodes`. It appears after half a second. */
   constructor(terminal: Display, text: string) {
     this.#terminal = terminal;
+    this.#reminder = new WaitReminder(terminal);
     this.#text = toSingleLine(text);
     this.#timer = setInterval(() => this.#tick(), redrawMs);
     // The display must not keep the process alive.
@@ -99,16 +99,14 @@ export class Progress implements Disposable {
     this.#transfer?.rate.add(nowMs, this.#transfer.doneBytes);
     if (this.#terminal.isLive) {
       if (nowMs - this.#startedMs >= displayDelayMs) this.#draw();
-      return;
-    }
-    if (!this.#isAnnounced && nowMs - this.#textSinceMs >= longWaitMs) {
+    } else if (!this.#isAnnounced && nowMs - this.#textSinceMs >= longWaitMs) {
       this.#isAnnounced = true;
       const printedTexts = printedWaits.get(this.#terminal) ?? new Set();
       if (!printedTexts.has(this.#text)) this.#writeLine(this.#text);
       printedWaits.set(this.#terminal, printedTexts.add(this.#text));
-    } else if (this.#transfer !== undefined && nowMs - this.#lastLineMs >= lineIntervalMs) {
-      this.#writeLine(`${this.#text}: ${formatTransferStats(this.#transfer).join(', ')}`);
     }
+    const stats = this.#transfer === undefined || this.#terminal.isLive ? [] : formatTransferStats(this.#transfer);
+    this.#reminder.remind([stats.length === 0 ? this.#text : `${this.#text}: ${stats.join(', ')}`]);
   }
 
   #draw(): void {
@@ -124,7 +122,7 @@ export class Progress implements Disposable {
   }
 
   #writeLine(text: string): void {
-    this.#lastLineMs = performance.now();
+    this.#reminder.postpone();
     this.#terminal.note(`${formatTime(new Date())} ${text}`);
   }
 }

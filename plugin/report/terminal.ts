@@ -250,6 +250,11 @@ export class Terminal {
     if (text !== '') this.#stderr.write(text);
   }
 
+  /** Whether the live region shows all of this text. */
+  isShowing(text: string): boolean {
+    return this.#drawnLines.some((line) => line.includes(text));
+  }
+
   /**
    * Waits until all results are written. Await this before the process ends.
    * @throws {Failure} `results-not-written` if writing failed (a full disk, say), but not if the reader has gone.

@@ -1,5 +1,5 @@
 import { Deadline } from '../../../core/time/deadline.ts';
-import { advise, Failure } from '../../../core/errors/failure.ts';
+import { advise, Failure, messageOf } from '../../../core/errors/failure.ts';
 import { requestText } from '../../../core/network/http.ts';
 import { isOperationIdOfKind } from '../../../core/operation/kinds.ts';
 import type { ApiServerEndpoint, StepOfKind } from '../../../core/operation/plan.ts';
@@ -185,9 +185,12 @@ async function waitForHttp(url: string, { signal, progress }: StepContext): Prom
   await pollUntil({ timeoutMs: serveTimeoutMs, intervalMs: pollIntervalMs, signal }, async (hasTimedOut) => {
     if (hasTimedOut()) return undefined;
     using deadline = new Deadline(requestTimeoutMs, signal);
-    if ((await requestText(url, { agent: false, signal: deadline.signal }).catch(() => undefined)) !== undefined) {
+    try {
+      await requestText(url, { agent: false, signal: deadline.signal });
       return undefined;
+    } catch (error) {
+      progress(`waiting for etcd to serve: ${deadline.hasPassed ? `no answer at ${url}` : messageOf(error)}`);
+      return keepPolling;
     }
-    return keepPolling;
   });
 }

@@ -105,22 +105,32 @@ test('without a terminal, prints a timestamped line per state, and one every ten
   expect(written.stderr).toBe(
     [
       '2026-11-21T10:15:01Z saving from cp2 (follower)',
-      '2026-11-21T10:15:11Z saving from cp2 (follower): 33 %, 100 MiB of 300 MiB, 10.0 MiB/s, 20 s left',
-      '2026-11-21T10:15:21Z saving from cp2 (follower): 66 %, 200 MiB of 300 MiB, 10.0 MiB/s, 10 s left',
+      '2026-11-21T10:15:11Z saving from cp2 (follower): 33 %, 100 MiB of 300 MiB, 10.0 MiB/s, 20 s left (11.0 s)',
+      '2026-11-21T10:15:21Z saving from cp2 (follower): 66 %, 200 MiB of 300 MiB, 10.0 MiB/s, 10 s left (21.0 s)',
       '2026-11-21T10:15:26Z verifying',
       '',
     ].join('\n'),
   );
 });
 
-test('without a terminal, prints only one line during a long wait', () => {
+test('without a terminal, prints a wait after two seconds, and then every ten', () => {
   const { terminal, written } = openScreen();
   using progress = new Progress(terminal, 'asking 3 nodes');
   jest.advanceTimersByTime(1_900);
   expect(written.stderr).toBe('');
   jest.advanceTimersByTime(20_000);
-  expect(written.stderr).toBe('2026-11-21T10:15:02Z asking 3 nodes\n');
+  expect(written.stderr).toBe('2026-11-21T10:15:02Z asking 3 nodes\n2026-11-21T10:15:12Z asking 3 nodes (12.0 s)\n');
   progress.end();
+});
+
+test('without a terminal, prints a wait whose error changes all the time', () => {
+  const { terminal, written } = openScreen();
+  using progress = new Progress(terminal, 'waiting');
+  for (let attempt = 1; attempt <= 11; attempt += 1) {
+    progress.wait(`waiting: error ${attempt}`);
+    jest.advanceTimersByTime(1_000);
+  }
+  expect(written.stderr).toBe('2026-11-21T10:15:10Z waiting: error 10 (10.0 s)\n');
 });
 
 test("the rate reflects a stall within seconds, and doesn't depend on the update frequency", () => {
