@@ -2,16 +2,17 @@
  * The final checks of a restore, a recovery and a drill. All three use the same checks, so a drill fails whenever a
  * real restore would.
  */
-import { messageOf, type Failure } from '../../core/errors/failure.ts';
+import { Failure } from '../../core/errors/failure.ts';
 import type { StepOfKind } from '../../core/operation/plan.ts';
 import { keepPolling, pollUntil } from '../../core/time/poll.ts';
 import type { KeySpaceHash } from '../../core/protocol/inspection.ts';
 import { GrpcError, grpcStatus } from '../../core/grpc/session.ts';
 import type { MemberClient } from '../../core/etcd/member-client.ts';
+import { problemOfError, waitForMembers, withMemberName, type MemberProblem } from '../../core/etcd/member-wait.ts';
 
 interface Member {
   readonly name: string;
-  readonly connect: () => MemberClient;
+  readonly connect: () => MemberClient | Promise<MemberClient>;
 }
 
 export interface RestoredClusterCheck extends Pick<StepOfKind<'check'>, 'identity' | 'revisionAtLeast' | 'liveKeys'> {
@@ -58,7 +59,7 @@ export async function checkRestoredCluster(check: RestoredClusterCheck): Promise
   // Count keys at the snapshot's revision, because expiring leases may have deleted some since. If that revision has
   // been compacted (say, when resuming hours later), skip the count and rely on the matching hashes.
   if (firstHash.compactRevision > revisionAtLeast) return { ...firstHash, keys: undefined };
-  using client = check.connectOwn();
+  using client = await check.connectOwn();
   const keyCount = await client.countKeys(revisionAtLeast, timeoutMs);
   if (liveKeys !== undefined && keyCount !== liveKeys) {
     throw createFailure({
@@ -75,35 +76,26 @@ export function describeHash({ hash, compactRevision }: Pick<RestoredContent, 'h
 }
 
 async function waitUntilHealthy(check: RestoredClusterCheck): Promise<void> {
-  const pollOptions = {
-    timeoutMs: healthyTimeoutMs + extraTimeoutMs(check),
-    intervalMs: pollIntervalMs,
-    signal: check.signal,
-  };
-  await pollUntil(pollOptions, async (hasTimedOut) => {
-    const problems = await Promise.all(check.members.map((member) => findProblem(check, member)));
-    const firstProblem = problems.find((problem) => problem !== undefined);
-    if (firstProblem === undefined) return undefined;
-    if (firstProblem.final || hasTimedOut()) {
-      throw check.fail({
-        reason: 'members-not-healthy',
-        what: 'the members of the restored cluster are not as planned',
-        why: firstProblem.text,
-      });
-    }
-    check.progress(`waiting for the members: ${firstProblem.text}`);
-    return keepPolling;
+  const why = await waitForMembers(
+    { ...check, subject: 'the members', timeoutMs: healthyTimeoutMs + extraTimeoutMs(check) },
+    () =>
+      Promise.all(check.members.map(async (member) => withMemberName(member.name, await findProblem(check, member)))),
+  );
+  if (why === undefined) return;
+  throw check.fail({
+    reason: 'members-not-healthy',
+    what: 'the members of the restored cluster are not as planned',
+    why,
   });
 }
 
-/** @returns the member's problem, if any; `final` means that waiting won't fix it. */
 async function findProblem(
   { identity, revisionAtLeast }: RestoredClusterCheck,
   { name, connect }: Member,
-): Promise<{ readonly text: string; readonly final: boolean } | undefined> {
-  const toProblem = (text: string, isPermanent = false) => ({ text: `${name} ${text}`, final: isPermanent });
+): Promise<MemberProblem | undefined> {
+  const toProblem = (text: string, isFinal = false) => ({ text, isFinal });
   try {
-    using client = connect();
+    using client = await connect();
     const [status, memberList, readCheck] = await Promise.all([
       client.status(requestTimeoutMs),
       client.members(requestTimeoutMs),
@@ -122,13 +114,15 @@ async function findProblem(
       return toProblem(`has the members ${actualIds.join(', ')}, not ${expectedIds.join(', ')}`, true);
     }
     if (status.leader === '0') return toProblem('has no leader yet');
+    if ('refused' in readCheck) return toProblem(`refuses reads: ${readCheck.unconfirmed}`, true);
     if (!('revision' in readCheck)) return toProblem(`does not confirm reads yet: ${readCheck.unconfirmed}`);
     if (readCheck.revision < revisionAtLeast) {
       return toProblem(`is at revision ${readCheck.revision}, below ${revisionAtLeast}`, true);
     }
     return undefined;
   } catch (error) {
-    return toProblem(`does not answer yet: ${messageOf(error)}`);
+    if (error instanceof Failure) throw error;
+    return problemOfError(error);
   }
 }
 
@@ -137,7 +131,7 @@ async function hashMembers({ members, signal }: RestoredClusterCheck, timeoutMs:
   const askAll = <Reply>(ask: (client: MemberClient) => Promise<Reply>) =>
     Promise.all(
       members.map(async ({ name, connect }) => {
-        using client = connect();
+        using client = await connect();
         return { name, ...(await ask(client)) };
       }),
     );

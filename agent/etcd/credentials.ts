@@ -21,6 +21,25 @@ const clientAuthOid = '1.3.6.1.5.5.7.3.2';
 const anyUsageOid = '2.5.29.37.0';
 
 /**
+ * The credentials for this node's member. If it uses plain HTTP, they are only needed for other members, so missing ones
+ * aren't an error.
+ * @throws {Failure} those of `chooseCredentials`.
+ */
+export async function credentialsFor(
+  clientUrl: string,
+  tls: TlsFiles | undefined,
+  root: HostFilesystem,
+): Promise<TlsCredentials> {
+  if (tls === undefined) return {};
+  const credentials = chooseCredentials({ root, tls, clientUrl });
+  if (clientUrl.startsWith('https:')) return await credentials;
+  return await credentials.catch((error: unknown) => {
+    if (error instanceof Failure) return {};
+    throw error;
+  });
+}
+
+/**
  * Chooses a client certificate for etcd: the first pair that is readable, has a matching key, is currently valid,
  * allows client use and was issued by the CA that etcd trusts. The health check's pair comes first, since kubeadm
  * creates it for clients that read, as we do. Also validates the server's certificate and the CA, because nothing can
@@ -135,13 +154,14 @@ async function readServerCaBundle(
   );
 }
 
-/** A DNS name from the certificate to verify against. Undefined if the certificate is valid for `hostname`. */
+/** A name or address from the certificate to verify against. Undefined if the certificate is valid for `hostname`. */
 function serverNameFor(serverCertificate: X509Certificate, hostname: string): string | undefined {
   const address = hostname.replace(/^\[|\]$/g, '');
   const match = /^[\d.]+$|:/.test(address) ? serverCertificate.checkIP(address) : serverCertificate.checkHost(address);
   if (match !== undefined) return undefined;
-  const names = [...(serverCertificate.subjectAltName ?? '').matchAll(/DNS:([^,\s"*]+)/g)].map((match) => match[1]);
-  return names[0];
+  const names = serverCertificate.subjectAltName ?? '';
+  const name = /DNS:([^,\s"]+)/.exec(names)?.[1]?.replace('*', 'etcd');
+  return name ?? /IP Address:([^,\s]+)/.exec(names)?.[1];
 }
 
 async function readPem(root: HostFilesystem, file: string): Promise<Buffer> {

@@ -3,6 +3,7 @@ import { text } from 'node:stream/consumers';
 import * as v from 'valibot';
 import { omitUndefined } from '../../core/encoding/defined.ts';
 import { agentApi } from '../../core/endpoints/agent.ts';
+import { memberApi } from '../../core/endpoints/members.ts';
 import { operationApi } from '../../core/endpoints/operations.ts';
 import { readReply } from '../../core/endpoints/read-reply.ts';
 import { messageOf } from '../../core/errors/failure.ts';
@@ -10,6 +11,7 @@ import { isScheduledDefrag } from '../../core/operation/defrag.ts';
 import { replacesClusterData } from '../../core/operation/kinds.ts';
 import type { ConfigurationDraft, MemberHostState } from '../../core/operation/member-host.ts';
 import { type StoredOperation, type NodeState, agentCapabilities } from '../../core/operation/messages.ts';
+import type { RelayReply, RelayRequest } from '../../core/operation/member-requests.ts';
 import type { PreflightReply, PreflightRequest } from '../../core/operation/needs.ts';
 import { stagedManifestsFolder } from '../../core/operation/paths.ts';
 import { type Phase, type Plan, allSteps } from '../../core/operation/plan.ts';
@@ -20,6 +22,8 @@ import { readBlocks } from '../../core/protocol/block-reader.ts';
 import { decodeJson } from '../../core/protocol/decode.ts';
 import { SerialQueue } from '../../core/async/serial-queue.ts';
 import { createWorkloadControl } from '../control/control.ts';
+import { relayToOwnMember } from '../etcd/own-connection.ts';
+import { createMemberReach, type MemberNetwork } from '../etcd/reach-member.ts';
 import { databasePatch } from '../etcd-tools/patch.ts';
 import type { Hold } from '../../core/etcd/admission.ts';
 import { HostFilesystem } from '../host/fs/root.ts';
@@ -32,7 +36,13 @@ import {
 } from '../inspect/cluster-identifiers.ts';
 import { findDetachedData } from '../inspect/detached-data.ts';
 import { etcdEvenIfHeld } from '../inspect/held-etcd.ts';
-import { findEtcdSetup, inspectNodeState, type NodeStateDependencies } from '../inspect/inspect-for-operation.ts';
+import {
+  findEtcdIncludingStopped,
+  findEtcdSetup,
+  inspectNodeState,
+  readManifestsIncludingStopped,
+  type NodeStateDependencies,
+} from '../inspect/inspect-for-operation.ts';
 import { inspectMemberHost } from '../inspect/inspect-member-host.ts';
 import { checkNodeRequirements } from '../inspect/needs/check-needs.ts';
 import { OfflineSnapshotter } from '../inspect/stopped-snapshot.ts';
@@ -53,7 +63,7 @@ import type { NodeOperationContext, OperationDependencies } from './node-operati
 import { StepRunner } from './runner.ts';
 import { UploadForwarder } from './sharing.ts';
 import { restartFailedEtcdUnit } from './restart-failed-unit.ts';
-import type { StepContext } from './steps/step.ts';
+import type { ConnectedStepContext } from './steps/step.ts';
 import { OperationStore } from './store.ts';
 import { assertPlanAssumptionsHold, PhaseVerificationCache } from './verify.ts';
 import { listDisabledStaticPods, listHeldPods, explainMissingEtcd } from './workloads-set-aside.ts';
@@ -237,7 +247,21 @@ export class NodeOperationService implements NodeOperationContext {
     const { stateDirectory, processDirectory, hostRoot } = this.dependencies.configuration;
     const run = createHostCommandRunner(hostRoot);
     const etcd = this.#etcdOf(request);
-    return await checkNodeRequirements(request, { node, root, stateDirectory, processDirectory, run, etcd, signal });
+    const networkOf = (nodes: readonly string[]) => this.#networkOf({ ...request, nodes });
+    return await checkNodeRequirements(request, {
+      node,
+      root,
+      stateDirectory,
+      processDirectory,
+      run,
+      etcd,
+      networkOf,
+      signal,
+    });
+  }
+
+  async relay(request: RelayRequest): Promise<RelayReply> {
+    return await relayToOwnMember(request, this.#networkOf({ ...request, nodes: [] }));
   }
 
   /** Runs the background tasks until `signal` aborts. Never throws. */
@@ -268,6 +292,7 @@ export class NodeOperationService implements NodeOperationContext {
       signal: new AbortController().signal,
       fencedBy: this.fenceEnforcer.fence?.operation,
       etcd: () => this.#etcdOf(plan).endpoint(),
+      reach: createMemberReach(this.#networkOf(plan)),
       hasTouched: operationStateOf(plan, new Map([[node, journal]])).touched,
       deadMembers: this.#deadMembers,
       isStrangerAt: (url) => this.#strangers.isAt(url, this.#etcdOf(plan), this),
@@ -280,7 +305,27 @@ export class NodeOperationService implements NodeOperationContext {
     return address === undefined ? etcd : (etcd.select?.(address) ?? etcd);
   }
 
-  #createStepContext(plan: Plan, progress: StepContext['progress']): StepContext {
+  #networkOf(plan: Pick<Plan, 'etcd'> & Pick<MemberNetwork, 'nodes'>): MemberNetwork {
+    const { node, root } = this;
+    const findStopped = async (error: unknown) => {
+      if (plan.etcd !== undefined) throw error;
+      const dependencies = this.#nodeStateDependencies();
+      const manifests = await readManifestsIncludingStopped(dependencies, await dependencies.stoppedWorkloads());
+      return await findEtcdIncludingStopped(manifests, dependencies);
+    };
+    return {
+      node,
+      root,
+      nodes: plan.nodes,
+      find: () => this.#etcdOf(plan).find().catch(findStopped),
+      askAgent: (peer, body, signal) => {
+        const request = memberApi.relay.request({ body: { ...body, etcd: plan.etcd } });
+        return readReply(request, this.dependencies.requestPeer(peer, request, signal), { node: peer });
+      },
+    };
+  }
+
+  #createStepContext(plan: Plan, progress: ConnectedStepContext['progress']): ConnectedStepContext {
     const { configuration, requestPeer, fences, recordCluster } = this.dependencies;
     const { id: operation } = plan;
     const etcd = this.#etcdOf(plan);
@@ -302,6 +347,7 @@ export class NodeOperationService implements NodeOperationContext {
       receivedFiles: this.receivedFiles,
       folder: this.store.folderOf(operation),
       etcd: () => etcd.endpoint(),
+      reach: createMemberReach(this.#networkOf(plan)),
       etcdProcess: () => etcd.process(),
       isEtcdDetached: async () => (await findDetachedEtcd(etcd, this.root)) !== undefined,
       etcdOptions: async () => (await etcd.find()).activeOptions,

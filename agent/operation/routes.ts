@@ -55,6 +55,8 @@ export function operationRoutes(
 
     route(operationApi.preflight, async (request) => await operations.checkNeeds(await request.json(), request.signal)),
 
+    route(memberApi.relay, async (request) => await operations.relay(await request.json())),
+
     route(memberApi.findAddresses, async (request) => {
       const { addresses } = await request.json();
       return await findFilesWithAddresses(addresses, await nodeState(), operations);

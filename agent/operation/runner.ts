@@ -6,7 +6,7 @@ import type { NodeStep, Plan } from '../../core/operation/plan.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import { SerialQueue } from '../../core/async/serial-queue.ts';
 import { toExecutableStep } from './steps/drivers.ts';
-import type { StepContext } from './steps/step.ts';
+import type { ConnectedStepContext } from './steps/step.ts';
 import { alreadyClosedRefusal, type OperationStore } from './store.ts';
 
 type Direction = 'do' | 'undo';
@@ -17,7 +17,7 @@ type Direction = 'do' | 'undo';
  */
 export class StepRunner {
   readonly #store: OperationStore;
-  readonly #contextFor: (plan: Plan, progress: StepContext['progress']) => StepContext;
+  readonly #contextFor: (plan: Plan, progress: ConnectedStepContext['progress']) => ConnectedStepContext;
   readonly #node: string;
   readonly #beforeStep: (operation: StoredOperation, step: NodeStep) => Promise<void>;
   /** The running step and the queued ones, keyed by direction, operation and step. */
@@ -28,7 +28,7 @@ export class StepRunner {
   constructor(dependencies: {
     readonly node: string;
     readonly store: OperationStore;
-    readonly contextFor: (plan: Plan, progress: StepContext['progress']) => StepContext;
+    readonly contextFor: (plan: Plan, progress: ConnectedStepContext['progress']) => ConnectedStepContext;
     /** Called right before a step runs. @throws {Failure} if the step must not run. */
     readonly beforeStep?: (operation: StoredOperation, step: NodeStep) => Promise<void>;
   }) {
@@ -155,8 +155,10 @@ class StepEventBroadcast implements AsyncIterable<StepEvent> {
 
   progress(event: ProgressEvent): void {
     // Throttle progress events. A transfer emits hundreds per second, and each is relayed through the coordinator to
-    // the plugin.
-    const isIntermediateUpdate = event.text === this.#latestProgress?.text && event.doneBytes !== event.totalBytes;
+    // the plugin. A wait repeats its text after every poll.
+    const isSameText = event.text === this.#latestProgress?.text;
+    if (isSameText && event.doneBytes === undefined && this.#latestProgress?.doneBytes === undefined) return;
+    const isIntermediateUpdate = isSameText && event.doneBytes !== event.totalBytes;
     if (isIntermediateUpdate && performance.now() - this.#latestProgressAtMs < progressIntervalMs) return;
     this.#latestProgressAtMs = performance.now();
     this.#latestProgress = event;

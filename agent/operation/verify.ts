@@ -17,7 +17,7 @@ import { readRaftLogPosition } from '../inspect/inspect-raft.ts';
 import { type DeadMemberMonitor, probeTimeoutMs } from './dead-member-monitor.ts';
 import { listMembersWithRetry } from './steps/membership.ts';
 import { waitUntilMembersServe } from './steps/settle.ts';
-import type { StepContext } from './steps/step.ts';
+import type { ConnectedStepContext } from './steps/step.ts';
 
 const requestTimeoutMs = 1_500;
 /** Long enough for an election. A voter that is unavailable for longer counts as down. */
@@ -29,7 +29,10 @@ const servingTimeoutMs = 20_000;
 const readableTimeoutMs = 8_000;
 const pollIntervalMs = 500;
 
-export interface PlanAssumptionContext extends Pick<StepContext, 'node' | 'root' | 'etcd' | 'signal'> {
+export interface PlanAssumptionContext extends Pick<
+  ConnectedStepContext,
+  'node' | 'root' | 'etcd' | 'reach' | 'signal'
+> {
   /**
    * Whether this operation has begun to stop or move anything on this node. If so, the configuration and the fence
    * aren't checked, because the operation itself may have changed them.

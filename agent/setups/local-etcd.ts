@@ -8,14 +8,12 @@ import type { EtcdProcess, MembersReply } from '../../core/protocol/messages.ts'
 import type { LogsQuery } from '../../core/protocol/paths.ts';
 import { sortLoopbackLast, isLoopback } from '../../core/network/url.ts';
 import { findApiServer } from '../api-server/api-server.ts';
-import type { TlsFiles } from '../config-files/options.ts';
 import type { AgentConfiguration } from '../configuration.ts';
 import { MemberAdmission } from '../../core/etcd/admission.ts';
-import { chooseCredentials } from '../etcd/credentials.ts';
+import { credentialsFor } from '../etcd/credentials.ts';
 import { inspectMembers } from '../../core/etcd/inspect-member.ts';
 import { openLiveKeyStream, type LiveKeyStream } from '../../core/etcd/live-keys.ts';
 import { type MemberEndpoint, isReadConfirmedByQuorum, MemberClient } from '../../core/etcd/member-client.ts';
-import type { TlsCredentials } from '../../core/grpc/session.ts';
 import { DatabaseDamageMarker } from '../host/damage-mark.ts';
 import { HostFilesystem, type HostNode } from '../host/fs/root.ts';
 import { openScratchFile } from '../../core/files/unlinked-file.ts';
@@ -77,7 +75,7 @@ export function createLocalEtcdAccessor(
       return {
         url,
         isShared: isCached,
-        credentials: tls === undefined ? {} : await credentialsFor(url, tls, root),
+        credentials: await credentialsFor(url, tls, root),
         findDatabase: () => databasePathIn(etcd.dataDir),
         findUnlinked: () => findUnlinkedDatabase(baseAccessor, root),
         quotaBytes: etcd.quotaBytes,
@@ -102,18 +100,6 @@ export function createLocalEtcdAccessor(
 /** The value for `--etcd`: the file name of the unit or manifest. */
 function etcdFlagOf({ source }: { readonly source: string }): string {
   return posix.basename(source);
-}
-
-/**
- * If the local member uses plain HTTP, credentials are only needed for other members, so missing ones aren't an error.
- */
-async function credentialsFor(clientUrl: string, tls: TlsFiles, root: HostFilesystem): Promise<TlsCredentials> {
-  const credentials = chooseCredentials({ root, tls, clientUrl });
-  if (clientUrl.startsWith('https:')) return await credentials;
-  return await credentials.catch((error: unknown) => {
-    if (error instanceof Failure) return {};
-    throw error;
-  });
 }
 
 /**

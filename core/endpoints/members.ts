@@ -1,7 +1,7 @@
 /** Changes to a member's role, and what is needed to add or move a member. */
 import { addressesReply, addressesRequest } from '../operation/address-moves.ts';
 import { memberHostReply, memberHostRequest, memberTemplate, memberTemplateRequest } from '../operation/member-host.ts';
-import { memberChangeReply, memberRequest } from '../operation/member-requests.ts';
+import { memberChangeReply, memberRequest, relayReply, relayRequest } from '../operation/member-requests.ts';
 import { defineEndpoint } from './endpoint.ts';
 
 export const memberApi = {
@@ -21,6 +21,15 @@ export const memberApi = {
     isStateless: true,
     body: memberRequest,
     reply: memberChangeReply,
+  }),
+  /** Passes one call to this node's member, for an agent that can't use the member's advertised URL. */
+  relay: defineEndpoint({
+    method: 'POST',
+    path: '/v1/member/relay',
+    role: 'admin',
+    isStateless: true,
+    body: relayRequest,
+    reply: relayReply,
   }),
   /** Reports which prerequisites for running a member this node already has. */
   host: defineEndpoint({

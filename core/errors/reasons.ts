@@ -63,7 +63,7 @@ export const reasons = [
   'not-repairable', 'not-started', 'not-stopped', 'not-the-best-survivor', 'not-writable', 'nothing-before',
   'nothing-to-resume', 'nothing-to-salvage', 'operation-closed', 'operation-differs', 'operation-half-way',
   'operation-open', 'operation-unreadable', 'port-taken', 'quorum-exists', 'quota-too-small', 'restore-failed',
-  'revision-bump-impossible', 'revision-not-bumped', 'runtime-without-pods', 'salvage-inexact',
+  'result-not-checkable', 'revision-bump-impossible', 'revision-not-bumped', 'runtime-without-pods', 'salvage-inexact',
   'snapshot-cluster-unknown', 'snapshot-newer', 'snapshot-not-sound', 'snapshot-of-newer-etcd',
   'snapshot-undecryptable', 'snapshot-wants-user', 'step-running', 'stopped-half-way', 'taken-over', 'tools-not-kept',
   'unit-not-controlled', 'unknown-operation', 'unknown-phase', 'versions-differ', 'wal-damaged', 'wal-missing',

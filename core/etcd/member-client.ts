@@ -3,6 +3,7 @@ import { decode } from '../protocol/decode.ts';
 import { GrpcError, grpcStatus, type GrpcTarget } from '../grpc/session.ts';
 import { UnaryGrpcClient } from '../grpc/unary.ts';
 import type { MemberAdmission } from './admission.ts';
+import { isFinalError } from './member-wait.ts';
 import {
   alarmReply,
   etcdProtoDefinitions,
@@ -67,7 +68,8 @@ export interface UnlinkedDatabase {
 /** The result of a linearizable read: the revision it saw, or why there was none. */
 export type LinearizableReadResult =
   | { readonly revision: number; readonly tookMs: number }
-  | { readonly unconfirmed: string }
+  /** `isFinal` is set if waiting can't cure the error. */
+  | { readonly unconfirmed: string; readonly isFinal?: true }
   /**
    * etcd refused the read because authentication is on. Raft has still confirmed the read, but we don't learn the
    * revision. `refused` is etcd's message.
@@ -164,7 +166,7 @@ export class MemberClient implements Disposable {
         const tookMs = Math.round(performance.now() - startMs);
         return { unconfirmed: `etcd requires a user: ${error.message}`, refused: error.message, tookMs };
       }
-      return { unconfirmed: error.message };
+      return { unconfirmed: error.message, ...(isFinalError(error) && { isFinal: true }) };
     }
   }
 

@@ -1,7 +1,8 @@
 /** Clients for other nodes' members, at their client URLs. */
 import { omitUndefined } from '../encoding/defined.ts';
-import { messageOf } from '../errors/failure.ts';
+import { Failure } from '../errors/failure.ts';
 import { isReadConfirmedByQuorum, MemberClient, type MemberEndpoint } from './member-client.ts';
+import { problemOfError, type MemberProblem } from './member-wait.ts';
 
 const requestTimeoutMs = 2_000;
 
@@ -19,18 +20,34 @@ export function createPeerMemberClient(url: string, ownEndpoint: MemberEndpoint)
   return new MemberClient(peerMemberEndpoint(url, ownEndpoint));
 }
 
-/**
- * Checks that a member responds, has a leader, and can serve a linearizable read.
- * @param expected the member that should answer. Another one may, for example at a loopback URL or after a move.
- * @returns the problem, if any, as a clause to follow the member's name.
- */
+/** The member that should answer. Another one may, for example at a loopback URL or after a move. */
+interface ExpectedMember {
+  readonly id?: string | undefined;
+  readonly name?: string;
+}
+
+/** The text of `findServingProblem`, for the member at `url`. */
 export async function whyNotServing(
   url: string,
   ownEndpoint: MemberEndpoint,
-  { id, name }: { readonly id?: string | undefined; readonly name?: string } = {},
+  expected: ExpectedMember,
 ): Promise<string | undefined> {
+  return (await findServingProblem(() => peerMemberEndpoint(url, ownEndpoint), expected))?.text;
+}
+
+/**
+ * Checks that a member responds, has a leader, and can serve a linearizable read.
+ * @returns the problem, if any, as a clause to follow the member's name.
+ * @throws {Failure} those of `reach`.
+ */
+export async function findServingProblem(
+  reach: () => MemberEndpoint | Promise<MemberEndpoint>,
+  { id, name }: ExpectedMember = {},
+): Promise<MemberProblem | undefined> {
+  const notYet = (text: string) => ({ text, isFinal: false });
   try {
-    using client = createPeerMemberClient(url, ownEndpoint);
+    const endpoint = await reach();
+    using client = new MemberClient(endpoint);
     const [status, readCheck, memberList] = await Promise.all([
       client.status(requestTimeoutMs),
       client.confirmRead(requestTimeoutMs),
@@ -42,11 +59,13 @@ export async function whyNotServing(
         ? (memberList?.members ?? []).flatMap((member) => (member.name === name ? member.id : []))
         : [id];
     if (expectedIds.length > 0 && !expectedIds.includes(status.header.memberId)) {
-      return `does not answer at ${url}: member ${status.header.memberId} answers there instead`;
+      return notYet(`does not answer at ${endpoint.url}: member ${status.header.memberId} answers there instead`);
     }
-    if (status.leader === '0') return 'has no leader yet';
-    return isReadConfirmedByQuorum(readCheck) ? undefined : `does not confirm reads yet: ${readCheck.unconfirmed}`;
+    if (status.leader === '0') return notYet('has no leader yet');
+    if (isReadConfirmedByQuorum(readCheck)) return undefined;
+    return notYet(`does not confirm reads yet: ${readCheck.unconfirmed}`);
   } catch (error) {
-    return `does not answer yet: ${messageOf(error)}`;
+    if (error instanceof Failure) throw error;
+    return problemOfError(error);
   }
 }

@@ -4,9 +4,9 @@
  * and then stays silent, as a stopped etcd does. It also needs three times the CPU for a long stream of small messages.
  */
 import { clientTlsContext } from '../network/tls-context.ts';
-import { connect as connectSocket } from 'node:net';
+import { connect as connectSocket, isIP } from 'node:net';
+import { checkServerIdentity, type PeerCertificate } from 'node:tls';
 import { connect, constants, type ClientHttp2Session, type ClientHttp2Stream } from 'node:http2';
-import { omitUndefined } from '../encoding/defined.ts';
 import { messageOf } from '../errors/failure.ts';
 
 /** The client's certificate and key, and the CA for the server, in PEM. All absent for plain HTTP and unix sockets. */
@@ -15,24 +15,23 @@ export interface TlsCredentials {
   readonly certificate?: Buffer;
   readonly key?: Buffer;
   /**
-   * The name to verify the server's certificate against, if the certificate isn't valid for the address we connect to.
+   * The name or IP address to verify the server's certificate against, if the certificate isn't valid for the address
+   * we connect to.
    */
   readonly serverName?: string;
   /** Accepts any server certificate. Set only by --insecure-skip-tls-verify. */
   readonly skipsVerification?: boolean;
 }
 
-export function tlsOptionsOf({
-  ca,
-  certificate: cert,
-  key,
-  serverName: servername,
-  skipsVerification,
-}: TlsCredentials) {
+export function tlsOptionsOf({ ca, certificate: cert, key, serverName, skipsVerification }: TlsCredentials) {
   return {
     secureContext: clientTlsContext({ ca, cert, key, allowPartialTrustChain: true }),
     rejectUnauthorized: skipsVerification !== true,
-    ...omitUndefined({ servername }),
+    ...(serverName !== undefined && {
+      checkServerIdentity: (_: string, certificate: PeerCertificate) => checkServerIdentity(serverName, certificate),
+      // TLS doesn't allow an IP address as the server's name.
+      ...(isIP(serverName) === 0 && { servername: serverName }),
+    }),
   };
 }
 
@@ -58,6 +57,8 @@ export interface GrpcTarget {
   /** Lets unary calls use a connection that was opened a moment ago. Only for inspections. */
   readonly isShared?: boolean | undefined;
   readonly dialer?: Dialer | undefined;
+  /** Carries unary calls in place of a connection to `url`. Rejects with a GrpcError. */
+  readonly relay?: (path: string, message: Uint8Array, timeoutMs: number) => Promise<Buffer>;
 }
 
 /** The gRPC status codes that we distinguish. */

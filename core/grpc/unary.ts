@@ -23,10 +23,21 @@ export class UnaryGrpcClient implements Disposable {
   /** Calls once, and waits at most `timeoutMs`. @returns the undecoded reply. @throws {GrpcError}. */
   async call(service: string, method: string, request: object, timeoutMs: number): Promise<unknown> {
     const definition = this.#findMethod(service, method);
-    const { dialer } = this.#target;
+    const reply = await this.send(definition.path, definition.requestSerialize(request), timeoutMs);
+    try {
+      return definition.responseDeserialize(reply);
+    } catch (error) {
+      throw new GrpcError(grpcStatus.unavailable, messageOf(error), error);
+    }
+  }
+
+  /** Like `call`, with messages that are already encoded. */
+  async send(path: string, message: Uint8Array, timeoutMs: number): Promise<Buffer> {
+    const { dialer, relay } = this.#target;
+    if (relay !== undefined) return await relay(path, message, timeoutMs);
     const headers = dialer && (await dialer.headers());
     const session = dialer === undefined ? this.#openSession() : await dialer.shared();
-    const stream = beginCall(session, definition.path, definition.requestSerialize(request), headers);
+    const stream = beginCall(session, path, message, headers);
     const limitMs = Math.min(timeoutMs, dialer?.maxCallMs ?? Infinity);
     const timer = setTimeout(() => stream.destroy(noAnswerError(limitMs)), limitMs);
     try {
@@ -34,7 +45,7 @@ export class UnaryGrpcClient implements Disposable {
       const pendingStatus = waitForCallStatus(stream);
       const [reply, callError] = [await readReply(stream), await pendingStatus];
       if (callError !== undefined) throw callError;
-      return definition.responseDeserialize(reply);
+      return reply;
     } catch (error) {
       if (error instanceof GrpcError) throw error;
       throw new GrpcError(grpcStatus.unavailable, messageOf(error), error);

@@ -63,7 +63,8 @@ export async function defragmentMember(
   try {
     await Promise.race([
       client.defragment(defragmentTimeoutMs),
-      ...(isOwn ? [] : [rejectWhenUnreachable(member, probeController.signal)]),
+      // A relaying agent is pinged, so its loss ends the call.
+      ...(isOwn || member.relay !== undefined ? [] : [rejectWhenUnreachable(member, probeController.signal)]),
     ]);
   } catch (error) {
     throw await context.describeFailure(error);

@@ -47,7 +47,8 @@ export async function createEtcd3Client({ url, credentials, dialer }: MemberEndp
 
 /** Makes etcd3 trust the same servers as our own client. Its options cover neither a partial chain nor skipping the check. */
 function tlsChannelOptions(url: string, credentials: TlsCredentials): ClientOptions {
-  const { secureContext, rejectUnauthorized, servername = hostOf(url) } = tlsOptionsOf(credentials);
+  const { secureContext, rejectUnauthorized } = tlsOptionsOf(credentials);
+  const servername = credentials.serverName ?? hostOf(url);
   const channelCredentials = ChannelCredentials.createFromSecureContext(secureContext, {
     rejectUnauthorized,
     checkServerIdentity: (_, certificate) => checkServerIdentity(servername, certificate),

@@ -1,6 +1,7 @@
 /** What each kind of step needs on a node. Pure. See agent/operation/steps/DESIGN.md. */
 import { posix } from 'node:path';
 import { omitUndefined } from '../encoding/defined.ts';
+import { connectionNeeds } from './connections-of.ts';
 import { operationKinds } from './kinds.ts';
 import type { NodeRequirement, PreflightRequest, PlannedEtcdConfig } from './needs.ts';
 import type { DataDirectories } from './locations.ts';
@@ -28,11 +29,16 @@ export function preflightRequestFor(
 ): PreflightRequest {
   const stepsForNode = (steps: readonly NodeStep[]) =>
     steps.filter((step) => step.node === node || affectsAllMembers(step.does)).map(({ does }) => does);
-  const nodeSteps = { plannedSteps: stepsForNode(allSteps(plan)), pending: stepsForNode(pendingSteps) };
+  const nodeSteps = {
+    plannedSteps: stepsForNode(allSteps(plan)),
+    pending: stepsForNode(pendingSteps),
+    nodes: plan.nodes,
+  };
   const needs: NodeRequirement[] = [
     { need: 'writable' },
     { need: 'space', bytes: journalBytes },
     ...nodeSteps.pending.flatMap((step) => needsOfStep(step, nodeSteps)),
+    ...connectionNeeds(plan, node, pendingSteps),
   ];
   // Space requirements add up; every other need is checked once.
   const distinctNeeds = new Map(
@@ -54,6 +60,8 @@ function affectsAllMembers({ kind }: Step): boolean {
 interface NodeSteps {
   readonly plannedSteps: readonly Step[];
   readonly pending: readonly Step[];
+  /** All nodes of the plan. */
+  readonly nodes: string[];
 }
 
 const noNeeds = () => [];
@@ -83,7 +91,8 @@ const needsByKind: {
   'fetch-authority': ({ authorities }) => authorities.flatMap(newPairNeeds),
   'replace-addresses': ({ files }) => files.map((file) => ({ need: 'replaceable', file })),
   'put-back-files': ({ files }) => files.flatMap(({ path }) => newFileNeeds({ file: path })),
-  // These steps only talk to etcd, an API server or systemd, or write a few bytes to the agent's state.
+  // These steps only talk to etcd, an API server or systemd, or write a few bytes to the agent's state. Their
+  // connections to etcd are in connections-of.ts.
   fence: noNeeds,
   'own-data': noNeeds,
   'lift-fence': noNeeds,
@@ -175,13 +184,14 @@ function startNeeds(
     return [
       ...manifestMoveNeeds(workload),
       ...(editedConfig === undefined ? [] : [{ need: 'replaceable', file: editedConfig.file } as const]),
-      ...(isEtcd ? startEtcdNeeds({ workload, ...omitUndefined({ draft, moves }) }, nodeSteps.plannedSteps) : []),
+      ...(isEtcd ? startEtcdNeeds({ workload, ...omitUndefined({ draft, moves }) }, nodeSteps) : []),
     ];
   });
 }
 
-function startEtcdNeeds(etcd: PlannedEtcdConfig, plannedSteps: readonly Step[]): NodeRequirement[] {
-  const database = resultingDatabase(plannedSteps);
+function startEtcdNeeds(etcd: PlannedEtcdConfig, nodeSteps: NodeSteps): NodeRequirement[] {
+  const { plannedSteps } = nodeSteps;
+  const database = resultingDatabase(nodeSteps);
   const dataState = findStep(plannedSteps, 'set-aside') === undefined ? 'existing' : 'empty';
   return [
     { need: 'listeners', etcd },
@@ -194,10 +204,10 @@ function startEtcdNeeds(etcd: PlannedEtcdConfig, plannedSteps: readonly Step[]):
 }
 
 /** The database that must fit in etcd's quota; undefined if the operation doesn't change the data. */
-function resultingDatabase(plannedSteps: readonly Step[]) {
+function resultingDatabase({ plannedSteps, nodes }: NodeSteps) {
   if (findStep(plannedSteps, 'force-new-cluster') !== undefined) return 'own';
   const catchUpStep = findStep(plannedSteps, 'catch-up');
-  if (catchUpStep !== undefined) return { url: catchUpStep.ahead.url };
+  if (catchUpStep !== undefined) return { ...catchUpStep.ahead, nodes };
   if (findStep(plannedSteps, 'build') === undefined) return undefined;
   const defragmentStep = findStep(plannedSteps, 'defragment');
   return { bytes: defragmentStep === undefined ? snapshotBytes(plannedSteps) : (defragmentStep.liveBytes ?? 0) };

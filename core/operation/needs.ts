@@ -6,6 +6,7 @@ import * as v from 'valibot';
 import { failureRecord } from '../protocol/messages.ts';
 import { nonNegativeInt, absolutePath, shortText } from '../protocol/values.ts';
 import { addressMappings } from './address-moves.ts';
+import { memberAddress } from './member-requests.ts';
 import { configurationText } from './steps.ts';
 import { workload } from './workload.ts';
 
@@ -72,12 +73,29 @@ const ownershipNeed = v.object({
 
 /**
  * Requires that etcd's quota exceeds the size of the database that etcd will hold. `database` gives that size in bytes,
- * or says which database to measure: this node's (`own`), or the database of the member at `url`.
+ * or says which database to measure: this node's (`own`), or the database of the member `name` at `url`, to
+ * which the agents on `nodes` may relay.
  */
 const quotaNeed = v.object({
   need: v.literal('quota'),
   etcd: plannedEtcdConfig,
-  database: v.union([v.object({ bytes: nonNegativeInt }), v.literal('own'), v.object({ url: v.string() })]),
+  database: v.union([
+    v.object({ bytes: nonNegativeInt }),
+    v.literal('own'),
+    v.object({ url: v.string(), name: v.optional(v.string()), nodes: v.optional(v.array(shortText)) }),
+  ]),
+});
+
+/** Requires that the node can query these members, or will be able to once they run. See connections-of.ts. */
+const connectionsNeed = v.object({
+  need: v.literal('connections'),
+  /** Whether it must reach its own member at the local URL. */
+  own: v.boolean(),
+  members: v.array(memberAddress),
+  /** The nodes whose agents may relay to their members. */
+  nodes: v.array(shortText),
+  /** Whether etcd is restarted on other data first, so that the users in today's data don't matter. */
+  getsNewData: v.boolean(),
 });
 
 const nodeRequirement = v.variant('need', [
@@ -91,6 +109,7 @@ const nodeRequirement = v.variant('need', [
   listenersNeed,
   ownershipNeed,
   quotaNeed,
+  connectionsNeed,
 ]);
 export type NodeRequirement = v.InferOutput<typeof nodeRequirement>;
 export type RequirementOfKind<Name extends NodeRequirement['need']> = Extract<NodeRequirement, { need: Name }>;

@@ -5,14 +5,14 @@
 import { omitUndefined } from '../../core/encoding/defined.ts';
 import { askMember } from '../../core/etcd/inspect-member.ts';
 import type { MemberEndpoint } from '../../core/etcd/member-client.ts';
-import { whyNotServing } from '../../core/etcd/other-member.ts';
+import { waitForMembers, withMemberName } from '../../core/etcd/member-wait.ts';
+import { findServingProblem } from '../../core/etcd/other-member.ts';
 import { memberNotRespondingFailure } from '../../core/etcd/silent-member.ts';
 import { advise, Failure, messageOf, nothingTouched, refusalFailure } from '../../core/errors/failure.ts';
 import { defragmentMember } from '../../core/member/defragment.ts';
 import { clearAlarms, compactAllHistory } from '../../core/member/free-space.ts';
 import type { DefragResult, JournalRecord } from '../../core/operation/journal.ts';
 import { allSteps, type NodeStep, type Plan } from '../../core/operation/plan.ts';
-import { keepPolling, pollUntil } from '../../core/time/poll.ts';
 import { scaledDelayMs } from '../../core/time/time-scale.ts';
 import type { GivenEndpoint } from '../connect/agent/connection.ts';
 import { abortable } from '../connect/agent/dial-address.ts';
@@ -21,7 +21,6 @@ import { needsNodeFailure } from '../connect/endpoints/selection.ts';
 import { Progress } from '../report/progress.ts';
 
 const settleTimeoutMs = scaledDelayMs(90_000);
-const pollIntervalMs = 150;
 
 interface StepContext {
   /** The members of the plan, by node. */
@@ -110,23 +109,19 @@ async function runStep({ node, does }: NodeStep, context: StepContext): Promise<
 
 /** Waits until every voter that has answered serves reads. @throws {Failure} `members-not-healthy`. */
 async function waitUntilVotersServe({ voters, progress, signal }: StepContext): Promise<void> {
-  await pollUntil({ timeoutMs: settleTimeoutMs, intervalMs: pollIntervalMs, signal }, async (hasTimedOut) => {
-    const problems = await Promise.all(
-      voters.map(async ({ node, member }) => {
-        const why = await whyNotServing(member.url, member, { id: member.given?.memberId });
-        return why === undefined ? [] : `${node} ${why}`;
-      }),
-    );
-    const why = problems.flat().join('; ');
-    if (why === '') return undefined;
-    progress(`waiting for the members: ${why}`);
-    if (!hasTimedOut()) return keepPolling;
-    throw new Failure({
-      reason: 'members-not-healthy',
-      what: `the members are not all ready within ${settleTimeoutMs / 1000} s`,
-      why,
-      next: advise`run the command again once they are healthy: $ kubectl etcd status`,
-    });
+  const why = await waitForMembers({ subject: 'the members', timeoutMs: settleTimeoutMs, progress, signal }, () =>
+    Promise.all(
+      voters.map(async ({ node, member }) =>
+        withMemberName(node, await findServingProblem(() => member, { id: member.given?.memberId })),
+      ),
+    ),
+  );
+  if (why === undefined) return;
+  throw new Failure({
+    reason: 'members-not-healthy',
+    what: 'the members are not all ready',
+    why,
+    next: advise`run the command again once they are healthy: $ kubectl etcd status`,
   });
 }
 

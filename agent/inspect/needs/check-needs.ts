@@ -22,8 +22,8 @@ import { describeLeftover, leftoverRemovalCommand } from '../../../core/protocol
 import { failureToRecord } from '../../../core/protocol/failure-record.ts';
 import { PinnedDatabaseReader } from '../../../core/etcd/pinned-database.ts';
 import { MemberClient } from '../../../core/etcd/member-client.ts';
-import { createPeerMemberClient } from '../../../core/etcd/other-member.ts';
 import { environmentVariableOf } from '../../config-files/edit-manifest.ts';
+import { createMemberReach, rehearseConnections } from '../../etcd/reach-member.ts';
 import { findDefragLeftovers } from '../../host/defrag-leftovers.ts';
 import { readFilesystemStats } from '../../host/fs/disk.ts';
 import { isFolder, pathSizeBytes } from '../../host/fs/paths.ts';
@@ -112,6 +112,8 @@ async function checkRequirement(
     }
     case 'quota':
       return await checkQuota(requirement.database, await startConfigOf(requirement.etcd), context);
+    case 'connections':
+      return await rehearseConnections(requirement, context.networkOf(requirement.nodes));
   }
 }
 
@@ -171,9 +173,10 @@ async function checkQuota(
 ): Promise<Failure[]> {
   const { quotaBytes, dataDir, configFile, environmentFile, source } = etcd;
   const sizeBytes = await sizeOfDatabase(database, dataDir, context).catch(() => undefined);
-  // A recovery writes to the database and may compact it. etcd stops accepting writes just below its quota, so a full
-  // database would otherwise pass here, and fail the test write after everything has been stopped.
-  const growthBytes = database === 'own' ? compactionBytes : 0;
+  // A restore or recovery writes to the database and may compact it. etcd stops accepting writes just below its quota, so
+  // a full database would otherwise pass here, and fail the test write after everything has been stopped. A member that
+  // joins only copies what the others already hold.
+  const growthBytes = database !== 'own' && 'url' in database ? 0 : compactionBytes;
   if (sizeBytes === undefined || sizeBytes + growthBytes < quotaBytes) return [];
   const suggestedQuotaBytes = 2 ** Math.ceil(Math.log2(1.25 * (sizeBytes + growthBytes)));
   const flag = 'quota-backend-bytes';
@@ -201,7 +204,9 @@ async function sizeOfDatabase(
     );
   }
   if ('bytes' in database) return database.bytes;
-  using client = createPeerMemberClient(database.url, await context.etcd.endpoint());
+  const { url, name = '', nodes = [] } = database;
+  const reach = createMemberReach(context.networkOf(nodes));
+  using client = new MemberClient(await reach({ name, url }));
   const { dbSize, errors } = await client.status(requestTimeoutMs);
   // Skip the quota check if NOSPACE is already raised. Adding the member can't make things worse, and it may have to
   // rejoin before `defrag` can run.

@@ -1,5 +1,6 @@
 import type { ControlDependencies } from '../../control/workload-control.ts';
 import type { MemberEndpoint } from '../../../core/etcd/member-client.ts';
+import type { MemberNetwork } from '../../etcd/reach-member.ts';
 import type { DetectedEtcdConfig } from '../../setups/driver.ts';
 
 /** The node whose needs are checked. */
@@ -10,5 +11,7 @@ export interface NodePreflightContext extends ControlDependencies {
     readonly find: () => Promise<Pick<DetectedEtcdConfig, 'etcd'>>;
     readonly endpoint: () => Promise<MemberEndpoint>;
   };
+  /** How the steps reach members, if the agents on these nodes may relay. */
+  readonly networkOf: (nodes: readonly string[]) => MemberNetwork;
   readonly signal: AbortSignal;
 }

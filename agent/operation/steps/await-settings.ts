@@ -1,9 +1,9 @@
 import { Failure } from '../../../core/errors/failure.ts';
 import type { EtcdFlags } from '../../../core/operation/plan.ts';
-import { keepPolling, pollUntil } from '../../../core/time/poll.ts';
 import { scaledDelayMs } from '../../../core/time/time-scale.ts';
-import { whyNotServing } from '../../../core/etcd/other-member.ts';
-import type { StepDriverWithoutUndo, StepContext, StepDriver } from './step.ts';
+import { waitForMembers, withMemberName } from '../../../core/etcd/member-wait.ts';
+import { findServingProblem } from '../../../core/etcd/other-member.ts';
+import type { ConnectedStepContext, StepDriverWithoutUndo, StepContext, StepDriver } from './step.ts';
 import { abortOnCrashLoop, watchedEtcd } from './watch-exits.ts';
 
 /** A long timeout, because etcd may have to load an 8 GiB database before it can serve requests. */
@@ -13,7 +13,6 @@ const serveTimeoutMs = 300_000;
  * previous run.
  */
 const maxDownMs = scaledDelayMs(8_000);
-const pollIntervalMs = 150;
 
 /**
  * Waits until this node's etcd serves again, and checks that it has the new settings. Fails sooner than `settle` if
@@ -29,15 +28,10 @@ export const waitForEtcdSettingsStep: StepDriverWithoutUndo<'await-settings'> = 
   },
 };
 
-async function whyNotRestarted({ etcd, progress, signal }: StepContext): Promise<string | undefined> {
-  return await pollUntil({ timeoutMs: serveTimeoutMs, intervalMs: pollIntervalMs, signal }, async (hasTimedOut) => {
-    const endpoint = await etcd();
-    const why = await whyNotServing(endpoint.url, endpoint);
-    if (why === undefined) return undefined;
-    if (hasTimedOut()) return `after ${serveTimeoutMs / 1000} s, it ${why}`;
-    progress(`waiting for etcd: it ${why}`);
-    return keepPolling;
-  });
+async function whyNotRestarted(context: ConnectedStepContext): Promise<string | undefined> {
+  return await waitForMembers({ ...context, subject: 'etcd', timeoutMs: serveTimeoutMs }, async () => [
+    withMemberName('it', await findServingProblem(context.etcd)),
+  ]);
 }
 
 /** Describes the first flag that lacks its new value, if any. A setting elsewhere may override the edited file. */

@@ -2,7 +2,6 @@ import { advise, Failure, messageOf } from '../../../core/errors/failure.ts';
 import { sendApiServerRequest } from '../../api-server/send-request.ts';
 import { checkRestoredCluster, describeHash } from '../../etcd/check-restored.ts';
 import { MemberClient } from '../../../core/etcd/member-client.ts';
-import { createPeerMemberClient } from '../../../core/etcd/other-member.ts';
 import type { StepDriverWithoutUndo, StepContext } from './step.ts';
 
 const resumeOrRollBackAdvice = advise`find the cause: $ kubectl etcd logs NODE; then: $ kubectl etcd operation resume; or roll back, which is safe because no API server has seen the new data`;
@@ -12,14 +11,13 @@ const rollBackAdvice = advise`no API server has seen the new data, so you can ro
 export const checkClusterStep: StepDriverWithoutUndo<'check'> = {
   apply: async (step, context) => {
     const { node, signal, progress } = context;
-    const ownEndpoint = await context.etcd();
     const content = await checkRestoredCluster({
       ...step,
-      members: step.endpoints.map(({ name, url }) => ({
-        name,
-        connect: () => createPeerMemberClient(url, ownEndpoint),
+      members: step.endpoints.map((member) => ({
+        name: member.name,
+        connect: async () => new MemberClient(await context.reach(member)),
       })),
-      connectOwn: () => new MemberClient(ownEndpoint),
+      connectOwn: async () => new MemberClient(await context.etcd()),
       scanTimeoutMs: 60_000,
       fail: (problem) =>
         new Failure({

@@ -3,7 +3,6 @@ import { omitUndefined } from '../../../core/encoding/defined.ts';
 import { advise, Failure, messageOf } from '../../../core/errors/failure.ts';
 import type { DefragResult } from '../../../core/operation/journal.ts';
 import { describeLeftover, leftoverRemovalCommand } from '../../../core/protocol/defrag-leftovers.ts';
-import { peerMemberEndpoint } from '../../../core/etcd/other-member.ts';
 import { findDefragTempFiles } from '../../host/defrag-leftovers.ts';
 import type { StepDriverWithoutUndo, StepContext } from './step.ts';
 import { defragmentMember } from '../../../core/member/defragment.ts';
@@ -19,7 +18,7 @@ export const defragmentStep: StepDriverWithoutUndo<'defragment'> = {
       const isOwn = name === setup.name;
       const access = isOwn
         ? { member: ownEndpoint, metricsUrl: setup.metricsUrl }
-        : { member: peerMemberEndpoint(url, ownEndpoint) };
+        : { member: await context.reach({ name, url }) };
       const sizes = await defragmentMember(
         { name, isOwn, ...access },
         {

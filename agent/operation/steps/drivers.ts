@@ -1,4 +1,4 @@
-import type { Step, StepKind, StepOfKind } from '../../../core/operation/plan.ts';
+import type { Step, StepKind } from '../../../core/operation/plan.ts';
 import { waitForEtcdSettingsStep, writeDraftConfigStep } from './await-settings.ts';
 import { buildDataDirStep } from './build.ts';
 import { apiServerWriteTestStep, checkClusterStep } from './check.ts';
@@ -25,7 +25,7 @@ import { safetySnapshotStep } from './safeguard.ts';
 import { moveOldMemberDataStep } from './set-aside.ts';
 import { needsOwnMember, waitForMembersStep } from './settle.ts';
 import { applyFinalMemberListStep, startComponentStep, startWorkloadsStep, stopWorkloadsStep } from './start.ts';
-import type { StepDriverWithoutUndo, StepContext, StepDriver } from './step.ts';
+import type { ConnectedStepContext, StepDriverWithoutUndo, StepDriver } from './step.ts';
 import {
   updateConfigMapAddressesStep,
   publishRenewedCaStep,
@@ -83,12 +83,13 @@ const drivers: { readonly [Kind in StepKind]: StepDriver<Kind> | StepDriverWitho
 
 /** A step with its driver. */
 export interface ExecutableStep {
-  readonly apply: (context: StepContext) => Promise<unknown>;
-  readonly undo: (context: StepContext) => Promise<void>;
+  readonly apply: (context: ConnectedStepContext) => Promise<unknown>;
+  readonly undo: (context: ConnectedStepContext) => Promise<void>;
 }
 
-export function toExecutableStep<Kind extends StepKind>(step: StepOfKind<Kind> & Step): ExecutableStep {
+export function toExecutableStep(step: Step): ExecutableStep {
   // The table maps each kind to its own driver, but the compiler can't track that through a union.
-  const driver = drivers[step.kind] as StepDriverWithoutUndo<Kind> & Partial<StepDriver<Kind>>;
+  type Run = (step: Step, context: ConnectedStepContext) => Promise<void>;
+  const driver = drivers[step.kind] as { readonly apply: Run; readonly undo?: Run };
   return { apply: (context) => driver.apply(step, context), undo: async (context) => driver.undo?.(step, context) };
 }

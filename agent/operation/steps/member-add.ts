@@ -5,11 +5,18 @@ import * as v from 'valibot';
 import { advise, refusalFailure, Failure } from '../../../core/errors/failure.ts';
 import type { MemberIdentity } from '../../../core/operation/identity.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
-import { keepPolling, pollUntil } from '../../../core/time/poll.ts';
 import { decodeJson } from '../../../core/protocol/decode.ts';
-import { MemberClient, type MemberEndpoint } from '../../../core/etcd/member-client.ts';
-import type { ListedMember } from '../../../core/etcd/messages.ts';
-import { whyNotServing, createPeerMemberClient } from '../../../core/etcd/other-member.ts';
+import { MemberClient } from '../../../core/etcd/member-client.ts';
+import type { ListedMember, StatusReply } from '../../../core/etcd/messages.ts';
+import {
+  createFinalProblemTimer,
+  describeProblems,
+  problemOfError,
+  waitForMembers,
+  withMemberName,
+  type MemberProblem,
+} from '../../../core/etcd/member-wait.ts';
+import { findServingProblem } from '../../../core/etcd/other-member.ts';
 import { GrpcError } from '../../../core/grpc/session.ts';
 import { writeDurably } from '../../../core/files/durable.ts';
 import { pathExists } from '../../host/fs/paths.ts';
@@ -21,7 +28,7 @@ import {
   findMemberByPeerUrls,
 } from './membership.ts';
 import { listDirectory } from './move-data.ts';
-import type { StepContext, StepDriver, StepDriverWithoutUndo } from './step.ts';
+import type { ConnectedStepContext, StepDriver, StepDriverWithoutUndo } from './step.ts';
 import { abortOnCrashLoop, watchedEtcd } from './watch-exits.ts';
 
 /**
@@ -67,7 +74,7 @@ export const memberAddStep: StepDriver<'member-add'> = {
  */
 export async function removeAddedMember(
   { name, peerUrls }: { readonly name: string; readonly peerUrls: readonly string[] },
-  context: StepContext,
+  context: ConnectedStepContext,
 ): Promise<void> {
   const priorIds = await readPriorMemberIds(peerUrls, context);
   if (priorIds === undefined) return;
@@ -84,14 +91,17 @@ export async function removeAddedMember(
 async function savePriorMemberIds(
   ids: readonly string[],
   peerUrls: readonly string[],
-  context: StepContext,
+  context: ConnectedStepContext,
 ): Promise<void> {
   const path = priorMemberIdsPath(peerUrls, context);
   // Write atomically: with a partial file, undo couldn't identify the added member and would leave it in place.
   if (!(await pathExists(path))) await writeDurably(path, JSON.stringify(ids));
 }
 
-async function readPriorMemberIds(peerUrls: readonly string[], context: StepContext): Promise<string[] | undefined> {
+async function readPriorMemberIds(
+  peerUrls: readonly string[],
+  context: ConnectedStepContext,
+): Promise<string[] | undefined> {
   const path = priorMemberIdsPath(peerUrls, context);
   return (await pathExists(path))
     ? decodeJson(priorMemberIdsSchema, await readFile(path, 'utf8'), { what: path })
@@ -99,7 +109,7 @@ async function readPriorMemberIds(peerUrls: readonly string[], context: StepCont
 }
 
 /** The path of the saved member IDs. There is one file per added member, since an operation may add several. */
-function priorMemberIdsPath(peerUrls: readonly string[], { folder }: StepContext): string {
+function priorMemberIdsPath(peerUrls: readonly string[], { folder }: ConnectedStepContext): string {
   return join(folder, `before-${Buffer.from(peerUrls.join()).toString('hex').slice(-40)}.json`);
 }
 
@@ -114,7 +124,6 @@ function peerUrlTakenFailure(owner: string, peerUrls: readonly string[], node: s
 }
 
 const promoteTimeoutMs = 60_000;
-const pollIntervalMs = 150;
 
 /** Promotes a learner, and waits until it confirms reads. Retries while etcd says that it is not in sync. */
 export const memberPromoteStep: StepDriver<'member-promote'> = {
@@ -140,36 +149,34 @@ export const memberPromoteStep: StepDriver<'member-promote'> = {
   undo: async (step, context) => removeAddedMember(step, context),
 };
 
-async function waitUntilVoting(id: string, name: string, client: MemberClient, context: StepContext): Promise<void> {
-  const ownEndpoint = await context.etcd();
-  const pollOptions = { timeoutMs: promoteTimeoutMs, intervalMs: pollIntervalMs, signal: context.signal };
-  await pollUntil(pollOptions, async (hasTimedOut) => {
+async function waitUntilVoting(
+  id: string,
+  name: string,
+  client: MemberClient,
+  context: ConnectedStepContext,
+): Promise<void> {
+  const why = await waitForMembers({ ...context, subject: name, timeoutMs: promoteTimeoutMs }, async () => {
     const member = (await listMembersWithRetry(client, context)).find((candidate) => candidate.id === id);
     if (member === undefined) throw memberGoneFailure(name, context.node);
-    const why = await whyNotVoting(member, ownEndpoint);
-    if (why === undefined) return undefined;
-    if (hasTimedOut()) {
-      throw new Failure({
-        reason: 'member-not-well',
-        what: `${name} is now a voting member, but does not serve consistent reads`,
-        node: context.node,
-        why: `it ${why}`,
-        next: advise`$ kubectl etcd logs ${name}; then resume the operation`,
-      });
-    }
-    context.progress(`waiting for ${name}: it ${why}`);
-    return keepPolling;
+    return [withMemberName('it', await findVotingProblem(member, context))];
+  });
+  if (why === undefined) return;
+  throw new Failure({
+    reason: 'member-not-well',
+    what: `${name} is now a voting member, but does not serve consistent reads`,
+    node: context.node,
+    why,
+    next: advise`$ kubectl etcd logs ${name}; then resume the operation`,
   });
 }
 
-async function whyNotVoting(
-  { id, learner, clientUrls }: ListedMember,
-  ownEndpoint: MemberEndpoint,
-): Promise<string | undefined> {
-  if (learner) return 'is still listed as a learner';
-  const [url] = clientUrls;
-  if (url === undefined) return 'has not published its client URLs';
-  return await whyNotServing(url, ownEndpoint, { id });
+async function findVotingProblem(
+  { id, name, learner, clientUrls: [url] }: ListedMember,
+  { reach }: ConnectedStepContext,
+): Promise<MemberProblem | undefined> {
+  if (learner) return { text: 'is still listed as a learner', isFinal: false };
+  if (url === undefined) return { text: 'has not published its client URLs', isFinal: false };
+  return await findServingProblem(() => reach({ name, url }), { id });
 }
 
 function memberGoneFailure(name: string, node: string): Failure {
@@ -188,7 +195,7 @@ export const memberUpdateStep: StepDriver<'member-update'> = {
   undo: async ({ member, before }, context) => updatePeerUrls({ ...member, peerUrls: before }, context),
 };
 
-async function updatePeerUrls({ id, name, peerUrls }: MemberIdentity, context: StepContext): Promise<void> {
+async function updatePeerUrls({ id, name, peerUrls }: MemberIdentity, context: ConnectedStepContext): Promise<void> {
   await changeMembership(
     {
       what: `changing the peer URL of ${name} to ${peerUrls.join(', ')}`,
@@ -204,6 +211,7 @@ const catchUpPollMs = 200;
 /** How long a static pod may be down. This allows for the kubelet's crash back-off, which can exceed a minute. */
 const maxPodDownMs = 90_000;
 const stalledAfterMs = 600_000;
+const quietForMs = 5_000;
 
 /**
  * Waits until this node's etcd has caught up with another member. While a new member is still receiving the database,
@@ -221,37 +229,37 @@ export const waitForMemberCatchUpStep: StepDriverWithoutUndo<'catch-up'> = {
   },
 };
 
-async function waitUntilCaughtUp(step: StepOfKind<'catch-up'>, context: StepContext) {
+async function waitUntilCaughtUp(step: StepOfKind<'catch-up'>, context: ConnectedStepContext) {
   const { node, signal, progress } = context;
   const startMs = performance.now();
   let lastProgressMs = startMs;
   let lastProgressMarker = '';
+  const hasLasted = createFinalProblemTimer();
   for (;;) {
-    const peerStatus = await fetchMemberStatus(context, step.ahead.url);
-    const ownStatus = await fetchMemberStatus(context);
-    if (
-      ownStatus !== undefined &&
-      peerStatus !== undefined &&
-      ownStatus.raftAppliedIndex >= peerStatus.raftAppliedIndex
-    ) {
-      return { revision: ownStatus.header.revision, tookMs: Math.round(performance.now() - startMs) };
+    const peer = await fetchMemberStatus(step.ahead.name, () => context.reach(step.ahead));
+    const own = await fetchMemberStatus('it', context.etcd);
+    if (own.status && peer.status && own.status.raftAppliedIndex >= peer.status.raftAppliedIndex) {
+      return { revision: own.status.header.revision, tookMs: Math.round(performance.now() - startMs) };
     }
+    const problems = [peer.problem, own.problem].filter((problem) => problem !== undefined);
+    if (hasLasted(problems)) throw notInSyncFailure(step, node, describeProblems(problems));
     const nowMs = performance.now();
-    const receivedBytes = ownStatus === undefined ? await measureReceivedBytes(step, context) : ownStatus.dbSize;
-    const progressMarker = `${ownStatus?.raftAppliedIndex ?? 0} ${receivedBytes}`;
+    const receivedBytes = own.status?.dbSize ?? (await measureReceivedBytes(step, context));
+    const progressMarker = `${own.status?.raftAppliedIndex ?? 0} ${receivedBytes}`;
     if (progressMarker !== lastProgressMarker) lastProgressMs = nowMs;
     lastProgressMarker = progressMarker;
     if (nowMs - lastProgressMs > stalledAfterMs) {
       throw notInSyncFailure(step, node, `no progress for ${stalledAfterMs / 60_000} min`);
     }
-    if (ownStatus === undefined || peerStatus === undefined) {
-      const isRunning = ownStatus !== undefined || (await context.etcdProcess()).state === 'running';
-      progress(
-        isRunning ? 'copying the data from the others' : 'waiting for etcd to start',
-        receivedBytes,
-        step.sizeBytes,
-      );
-    } else progress(`catching up: ${ownStatus.raftAppliedIndex} of ${peerStatus.raftAppliedIndex} entries`);
+    if (own.status && peer.status) {
+      progress(`catching up: ${own.status.raftAppliedIndex} of ${peer.status.raftAppliedIndex} entries`);
+    } else {
+      const isRunning = own.status !== undefined || (await context.etcdProcess()).state === 'running';
+      const activity = isRunning ? 'copying the data from the others' : 'waiting for etcd to start';
+      // A member doesn't answer while it copies, which is worth saying only if nothing arrives.
+      const isStalled = nowMs - lastProgressMs > quietForMs;
+      progress(isStalled ? `${activity}: ${describeProblems(problems)}` : activity, receivedBytes, step.sizeBytes);
+    }
     await sleep(catchUpPollMs, undefined, { signal });
   }
 }
@@ -266,15 +274,16 @@ function notInSyncFailure({ ahead }: StepOfKind<'catch-up'>, node: string, why: 
   });
 }
 
-/** The status of the local member, or of the member at `url`. Undefined if the member doesn't respond. */
-async function fetchMemberStatus(context: StepContext, url?: string) {
+async function fetchMemberStatus(
+  name: string,
+  reach: ConnectedStepContext['etcd'],
+): Promise<{ readonly status?: StatusReply; readonly problem?: MemberProblem | undefined }> {
   try {
-    const ownEndpoint = await context.etcd();
-    using client = url === undefined ? new MemberClient(ownEndpoint) : createPeerMemberClient(url, ownEndpoint);
-    return await client.status(requestTimeoutMs);
+    using client = new MemberClient(await reach());
+    return { status: await client.status(requestTimeoutMs) };
   } catch (error) {
     if (!(error instanceof GrpcError)) throw error;
-    return undefined;
+    return { problem: withMemberName(name, problemOfError(error)) };
   }
 }
 
@@ -284,7 +293,7 @@ async function fetchMemberStatus(context: StepContext, url?: string) {
  */
 async function measureReceivedBytes(
   { places, sizeBytes }: StepOfKind<'catch-up'>,
-  { root }: StepContext,
+  { root }: ConnectedStepContext,
 ): Promise<number> {
   const folder = await root.localPath(`${places.dataDir}/member/snap`);
   const sizes = await Promise.all(

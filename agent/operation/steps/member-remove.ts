@@ -3,10 +3,9 @@ import { keepPolling, pollUntil } from '../../../core/time/poll.ts';
 import { keepsQuorum } from '../../../core/cluster-view/majority.ts';
 import { MemberClient } from '../../../core/etcd/member-client.ts';
 import type { ListedMember } from '../../../core/etcd/messages.ts';
-import { createPeerMemberClient } from '../../../core/etcd/other-member.ts';
 import { GrpcError } from '../../../core/grpc/session.ts';
 import { memberRequestTimeoutMs, membershipChangeTimeoutMs, changeMembership, listMembers } from './membership.ts';
-import type { StepDriverWithoutUndo, StepContext } from './step.ts';
+import type { StepDriverWithoutUndo, ConnectedStepContext } from './step.ts';
 
 const leaderTransferTimeoutMs = 15_000;
 /** The same timeout that the `check` step allows a newly started cluster. */
@@ -49,7 +48,7 @@ async function disarmAlarmsOf(id: string, context: Context): Promise<void> {
   }
 }
 
-type Context = Pick<StepContext, 'node' | 'etcd' | 'signal' | 'progress'>;
+type Context = Pick<ConnectedStepContext, 'node' | 'etcd' | 'reach' | 'signal' | 'progress'>;
 
 /**
  * @returns whether the member existed.
@@ -116,7 +115,7 @@ async function moveLeaderAway(leavingMember: ListedMember, client: MemberClient,
         next: advise`$ kubectl etcd status; then resume the operation`,
       });
     }
-    context.progress(`moving leadership away from ${leavingMember.name}`);
+    context.progress(`moving leadership away from ${leavingMember.name}${lastError && `: ${lastError}`}`);
     if (leader === leavingMember.id) {
       try {
         const successor = await findMostAdvanced(
@@ -161,5 +160,5 @@ async function fetchHealthyStatus(member: ListedMember, context: Context) {
 async function createClientFor({ clientUrls, name, id }: ListedMember, context: Context): Promise<MemberClient> {
   const [url] = clientUrls;
   if (url === undefined) throw new GrpcError(0, `${name || id} was never started`);
-  return createPeerMemberClient(url, await context.etcd());
+  return new MemberClient(await context.reach({ name, url }));
 }

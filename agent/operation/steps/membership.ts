@@ -6,9 +6,11 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { advise, Failure } from '../../../core/errors/failure.ts';
 import { keepPolling, pollUntil } from '../../../core/time/poll.ts';
 import { isReadConfirmedByQuorum, MemberClient } from '../../../core/etcd/member-client.ts';
+import { ClassifiedError, isFinalError } from '../../../core/etcd/member-wait.ts';
 import type { ListedMember } from '../../../core/etcd/messages.ts';
+import { memberNotRespondingFailure } from '../../../core/etcd/silent-member.ts';
 import { GrpcError } from '../../../core/grpc/session.ts';
-import type { StepContext } from './step.ts';
+import type { ConnectedStepContext } from './step.ts';
 
 export const memberRequestTimeoutMs = 2_000;
 /** Longer than the 7 s after which etcd itself times out a proposal. */
@@ -18,16 +20,22 @@ const retryIntervalMs = 300;
 /** An election usually takes a second or two, but sometimes needs several rounds. */
 const electionTimeoutMs = 20_000;
 
-/** The member list, confirmed by a quorum. @throws {Failure} `no-quorum`. */
-export async function listMembers(client: MemberClient, { node }: Pick<StepContext, 'node'>): Promise<ListedMember[]> {
+/** The member list, confirmed by a quorum. @throws {Failure} `no-quorum`, or another if waiting is useless. */
+export async function listMembers(
+  client: MemberClient,
+  { node }: Pick<ConnectedStepContext, 'node'>,
+): Promise<ListedMember[]> {
   try {
     // A lagging member returns a stale list (3.4 answers from local state), so first confirm with a quorum read that it
     // is current.
     const readResult = await client.confirmRead(membershipChangeTimeoutMs);
-    if (!isReadConfirmedByQuorum(readResult)) throw new GrpcError(0, readResult.unconfirmed);
+    if (!isReadConfirmedByQuorum(readResult)) {
+      throw new ClassifiedError(0, { text: readResult.unconfirmed, isFinal: readResult.isFinal === true });
+    }
     return (await client.confirmedMembers(membershipChangeTimeoutMs)).members;
   } catch (error) {
     if (!(error instanceof GrpcError)) throw error;
+    if (isFinalError(error)) throw memberNotRespondingFailure(error, node);
     throw new Failure({
       reason: 'no-quorum',
       what: 'too few members are healthy for quorum',
@@ -45,7 +53,7 @@ export async function listMembers(client: MemberClient, { node }: Pick<StepConte
  */
 export async function listMembersWithRetry(
   client: MemberClient,
-  context: Pick<StepContext, 'node' | 'signal' | 'progress'>,
+  context: Pick<ConnectedStepContext, 'node' | 'signal' | 'progress'>,
 ): Promise<ListedMember[]> {
   const pollOptions = { timeoutMs: electionTimeoutMs, intervalMs: retryIntervalMs, signal: context.signal };
   return await pollUntil(pollOptions, async (hasTimedOut) => {
@@ -80,7 +88,7 @@ export async function changeMembership(
     readonly send: (client: MemberClient) => Promise<unknown>;
     readonly isDone: (members: readonly ListedMember[]) => boolean;
   },
-  context: Pick<StepContext, 'node' | 'etcd' | 'signal' | 'progress'>,
+  context: Pick<ConnectedStepContext, 'node' | 'etcd' | 'signal' | 'progress'>,
 ): Promise<void> {
   const { what, send, isDone } = options;
   const { node, signal, progress } = context;
@@ -118,7 +126,7 @@ async function awaitChange(
   client: MemberClient,
   isDone: (members: readonly ListedMember[]) => boolean,
   { error, what }: { readonly error: GrpcError; readonly what: string },
-  context: Pick<StepContext, 'node' | 'signal' | 'progress'>,
+  context: Pick<ConnectedStepContext, 'node' | 'signal' | 'progress'>,
 ): Promise<void> {
   const deadlineMs = performance.now() + membershipChangeTimeoutMs;
   do {

@@ -12,7 +12,7 @@ import { copyEtcdFolder } from '../../data-dir/copy-member.ts';
 import { openSnapshot } from '../../../core/etcd/snapshot.ts';
 import { AtomicFileWriter, syncAndRename } from '../../../core/files/durable.ts';
 import { pathExists } from '../../host/fs/paths.ts';
-import type { StepContext, StepDriver } from './step.ts';
+import type { ConnectedStepContext, StepContext, StepDriver } from './step.ts';
 
 /**
  * Saves the current data before anything changes: a snapshot of this member, or a copy of its files if it doesn't
@@ -41,7 +41,7 @@ export const safetySnapshotStep: StepDriver<'safeguard'> = {
 
 async function saveFromMember(
   { file }: StepOfKind<'safeguard'>,
-  { etcd, node, folder, signal, progress }: StepContext,
+  { etcd, node, folder, signal, progress }: ConnectedStepContext,
 ) {
   const hasher = new SnapshotHasher();
   const { source, bytes, end, verdict } = await openSnapshot(await etcd(), node, signal, {

@@ -1,11 +1,17 @@
 import { advise, Failure } from '../../../core/errors/failure.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
 import { keepPolling, pollUntil } from '../../../core/time/poll.ts';
-import { connectionCauseOf } from '../../../core/errors/system-errors.ts';
 import { scaledDelayMs } from '../../../core/time/time-scale.ts';
 import { isReadConfirmedByQuorum, MemberClient, type MemberEndpoint } from '../../../core/etcd/member-client.ts';
-import { createPeerMemberClient, whyNotServing } from '../../../core/etcd/other-member.ts';
-import type { StepContext, StepDriver } from './step.ts';
+import {
+  createFinalProblemTimer,
+  describeProblems,
+  waitForMembers,
+  withMemberName,
+  type MemberProblem,
+} from '../../../core/etcd/member-wait.ts';
+import { findServingProblem } from '../../../core/etcd/other-member.ts';
+import type { ConnectedStepContext, StepDriver } from './step.ts';
 
 const settleTimeoutMs = 90_000;
 /**
@@ -30,7 +36,7 @@ export const waitForMembersStep: StepDriver<'settle'> = {
     if (why === undefined) return undefined;
     throw new Failure({
       reason: 'members-not-healthy',
-      what: `the members are not all ready within ${settleTimeoutMs / 1000} s`,
+      what: 'the members are not all ready',
       node: context.node,
       why,
       next: advise`see how to bring them back: $ kubectl etcd doctor`,
@@ -61,7 +67,7 @@ export const waitForMembersStep: StepDriver<'settle'> = {
 /** Whether the step can't succeed without this node's member. */
 export async function needsOwnMember(
   { endpoints, quorum }: StepOfKind<'settle'>,
-  { findEtcd }: StepContext,
+  { findEtcd }: Pick<ConnectedStepContext, 'findEtcd'>,
 ): Promise<boolean> {
   const { name } = await findEtcd();
   const isOptionalForQuorum =
@@ -77,28 +83,32 @@ export async function needsOwnMember(
 async function waitForQuorum(
   endpoints: StepOfKind<'settle'>['endpoints'],
   { size, including }: NonNullable<StepOfKind<'settle'>['quorum']>,
-  { etcd, node, progress, signal }: StepContext,
+  { reach, node, progress, signal }: ConnectedStepContext,
 ): Promise<{ readonly warning: string } | undefined> {
+  const isQuorumWithout = (members: readonly { readonly name: string }[]) =>
+    endpoints.length - members.length >= size && !members.some(({ name }) => including.includes(name));
+  const hasLasted = createFinalProblemTimer();
   let quorumSinceMs: number | undefined;
   return await pollUntil({ timeoutMs: settleTimeoutMs, intervalMs: pollIntervalMs, signal }, async (hasTimedOut) => {
-    const unhealthyMembers = await findUnhealthyMembers(endpoints, await etcd());
+    const unhealthyMembers = await findUnhealthyMembers(endpoints, reach);
     if (unhealthyMembers.length === 0) return undefined;
-    const why = unhealthyMembers.map((member) => `${member.name} ${member.why}`).join('; ');
-    const hasQuorum =
-      endpoints.length - unhealthyMembers.length >= size &&
-      !unhealthyMembers.some(({ name }) => including.includes(name));
+    const why = describeProblems(unhealthyMembers);
+    const hasQuorum = isQuorumWithout(unhealthyMembers);
     quorumSinceMs = hasQuorum ? (quorumSinceMs ?? performance.now()) : undefined;
+    // Waiting is useless if no quorum is left without the lost members, or if only they are missing.
+    const lostMembers = unhealthyMembers.filter(({ isFinal }) => isFinal);
+    const isDecided = !isQuorumWithout(lostMembers) || lostMembers.length === unhealthyMembers.length;
     const isWaitOver =
-      hasTimedOut() || (quorumSinceMs !== undefined && performance.now() - quorumSinceMs > remainingMembersTimeoutMs);
+      hasLasted(isDecided ? lostMembers : []) ||
+      hasTimedOut() ||
+      (quorumSinceMs !== undefined && performance.now() - quorumSinceMs > remainingMembersTimeoutMs);
     if (isWaitOver && hasQuorum && !unhealthyMembers.some(({ isServing }) => isServing)) {
       return { warning: `quorum is back, but ${why}; to repair the rest: kubectl etcd doctor` };
     }
     if (isWaitOver) {
       throw new Failure({
         reason: 'members-not-healthy',
-        what: hasQuorum
-          ? 'two clusters may be accepting writes'
-          : `too few members are ready within ${settleTimeoutMs / 1000} s`,
+        what: hasQuorum ? 'two clusters may be accepting writes' : 'too few members are ready',
         node,
         why,
         next: advise`see how to bring them back: $ kubectl etcd doctor`,
@@ -110,66 +120,58 @@ async function waitForQuorum(
 }
 
 /** The members that don't serve, or that aren't in the largest group of serving members with the same member list. */
-async function findUnhealthyMembers(endpoints: StepOfKind<'settle'>['endpoints'], ownEndpoint: MemberEndpoint) {
+async function findUnhealthyMembers(
+  endpoints: StepOfKind<'settle'>['endpoints'],
+  reach: ConnectedStepContext['reach'],
+) {
   const probes = await Promise.all(
-    endpoints.map(async ({ name, url }) => {
-      const why = await whyNotServing(url, ownEndpoint, { name });
-      const ids = why === undefined ? await listMemberIds(createPeerMemberClient(url, ownEndpoint)) : undefined;
-      return {
-        name,
-        isServing: why === undefined,
-        why: why ?? (ids === undefined ? 'does not list its members' : undefined),
-        list: ids?.join(),
-      };
+    endpoints.map(async (member) => {
+      const { name } = member;
+      const problem = await findServingProblem(() => reach(member), { name });
+      const ids = problem === undefined ? await listMemberIds(() => reach(member)) : undefined;
+      return { name, problem, list: ids?.join() };
     }),
   );
   const groups = Map.groupBy(
-    probes.filter(({ why }) => why === undefined),
+    probes.filter(({ list }) => list !== undefined),
     ({ list }) => list,
   );
   const [largestGroup = []] = [...groups.values()].sort((a, b) => b.length - a.length);
   return probes
     .filter((probe) => !largestGroup.includes(probe))
-    .map(({ name, isServing, why = 'has a different member list: it may have its own cluster' }) => ({
-      name,
-      isServing,
-      why,
-    }));
+    .map(({ name, problem, list }) => {
+      const listText =
+        list === undefined ? 'does not list its members' : 'has a different member list: it may have its own cluster';
+      const { text, isFinal } = problem ?? { text: listText, isFinal: false };
+      return { name, isServing: problem === undefined, text: `${name} ${text}`, isFinal };
+    });
 }
 
 /** Whether this node's member fails to confirm a read for several seconds. */
-export async function isOwnMemberOut({ etcd, signal }: Pick<StepContext, 'etcd' | 'signal'>): Promise<boolean> {
+export async function isOwnMemberOut({
+  etcd,
+  signal,
+}: Pick<ConnectedStepContext, 'etcd' | 'signal'>): Promise<boolean> {
   return await pollUntil({ timeoutMs: ownMemberTimeoutMs, intervalMs: pollIntervalMs, signal }, async (hasTimedOut) => {
     using client = new MemberClient(await etcd());
-    if (await client.confirmRead(requestTimeoutMs).then(isReadConfirmedByQuorum, hasWrongName)) return false;
+    if (isReadConfirmedByQuorum(await client.confirmRead(requestTimeoutMs))) return false;
     return hasTimedOut() ? true : keepPolling;
   });
 }
 
-/** A member whose certificate lacks our address is up. Counting it as out would skip the check of its API server. */
-function hasWrongName(error: unknown): boolean {
-  return error instanceof Error && connectionCauseOf(error.cause) === 'tls-wrong-name';
-}
-
-/** @returns undefined as soon as all members serve; on timeout, which member doesn't and why. */
+/** @returns undefined as soon as all members serve; otherwise, which members don't and why. */
 export async function waitUntilMembersServe(
   endpoints: StepOfKind<'settle'>['endpoints'],
-  context: Pick<StepContext, 'etcd' | 'progress' | 'signal'>,
+  context: Pick<ConnectedStepContext, 'etcd' | 'reach' | 'progress' | 'signal'>,
   timeoutMs: number,
 ): Promise<string | undefined> {
-  const pollOptions = { timeoutMs, intervalMs: pollIntervalMs, signal: context.signal };
-  return await pollUntil(pollOptions, async (hasTimedOut) => {
-    const ownEndpoint = await context.etcd();
-    const reasons = await Promise.all(
-      endpoints.map(async ({ name, url }) => ({ name, why: await whyNotServing(url, ownEndpoint, { name }) })),
+  return await waitForMembers({ ...context, subject: 'the members', timeoutMs }, async () => {
+    const problems = await Promise.all(
+      endpoints.map(async (member) =>
+        withMemberName(member.name, await findServingProblem(() => context.reach(member), { name: member.name })),
+      ),
     );
-    const unhealthyMember =
-      reasons.find(({ why }) => why !== undefined) ?? (await findDivergentMember(endpoints, ownEndpoint));
-    if (unhealthyMember === undefined) return undefined;
-    const why = `${unhealthyMember.name} ${unhealthyMember.why ?? ''}`;
-    if (hasTimedOut()) return why;
-    context.progress(`waiting for the members: ${why}`);
-    return keepPolling;
+    return problems.some(Boolean) ? problems : [await findDivergentMember(endpoints, context)];
   });
 }
 
@@ -179,30 +181,27 @@ export async function waitUntilMembersServe(
  */
 async function findDivergentMember(
   endpoints: StepOfKind<'settle'>['endpoints'],
-  ownEndpoint: MemberEndpoint,
-): Promise<{ readonly name: string; readonly why: string } | undefined> {
+  { etcd, reach }: Pick<ConnectedStepContext, 'etcd' | 'reach'>,
+): Promise<MemberProblem | undefined> {
   const memberLists = await Promise.all([
-    ...endpoints.map(async ({ name, url }) => ({
-      name,
-      ids: await listMemberIds(createPeerMemberClient(url, ownEndpoint)),
-    })),
+    ...endpoints.map(async (member) => ({ name: member.name, ids: await listMemberIds(() => reach(member)) })),
     // Include the local member, which may be the one that was stopped.
-    listMemberIds(new MemberClient(ownEndpoint)).then((ids) => ({ name: 'the member on this node', ids })),
+    listMemberIds(etcd).then((ids) => ({ name: 'the member on this node', ids })),
   ]);
   const knownLists = memberLists.flatMap(({ name, ids }) => (ids === undefined ? [] : [{ name, ids }]));
   const longestList = knownLists.toSorted((a, b) => b.ids.length - a.ids.length)[0];
   const divergentList = knownLists.find(({ ids }) => ids.join() !== longestList?.ids.join());
   if (longestList === undefined || divergentList === undefined) return undefined;
   return {
-    name: divergentList.name,
-    why: `has a different member list from ${longestList.name}: it may have its own cluster`,
+    text: `${divergentList.name} has a different member list from ${longestList.name}: it may have its own cluster`,
+    isFinal: false,
   };
 }
 
-async function listMemberIds(client: MemberClient): Promise<string[] | undefined> {
-  using ownedClient = client;
+async function listMemberIds(reach: () => Promise<MemberEndpoint>): Promise<string[] | undefined> {
   try {
-    return (await ownedClient.members(requestTimeoutMs)).members.map(({ id }) => id).sort();
+    using client = new MemberClient(await reach());
+    return (await client.members(requestTimeoutMs)).members.map(({ id }) => id).sort();
   } catch {
     return undefined;
   }

@@ -1,17 +1,19 @@
 import type { CertificateAndKey } from '../../../core/access/sign-certificate.ts';
+import type { ConnectingStepKind } from '../../../core/operation/connections-of.ts';
 import type { KeyPairReply, KeyPairRequest } from '../../../core/operation/member-host.ts';
 import type { DataDirectories, Step, StepKind, StepOfKind } from '../../../core/operation/plan.ts';
 import type { Workload } from '../../../core/operation/workload.ts';
 import type { EtcdProcess, EtcdSetup } from '../../../core/protocol/messages.ts';
 import type { FencedNodeRegistry } from '../../access/fences.ts';
 import type { WorkloadControl } from '../../control/workload-control.ts';
+import type { ReachMember } from '../../etcd/reach-member.ts';
 import type { DatabasePatch } from '../../etcd-tools/patch.ts';
 import type { MemberEndpoint } from '../../../core/etcd/member-client.ts';
 import type { HostNode } from '../../host/fs/root.ts';
 import type { HostCommandRunner } from '../../host/host-commands.ts';
 import type { ReceivedFileHashes } from '../received-file-hashes.ts';
 
-/** Everything available to a step while it runs on its node. */
+/** What is available to every step while it runs on its node. */
 export interface StepContext extends HostNode {
   /** The operation's ID, which distinguishes its files on disk from those of other operations. */
   readonly operation: string;
@@ -22,8 +24,6 @@ export interface StepContext extends HostNode {
   readonly stateDirectory: string;
   /** Runs a command on the host. */
   readonly run: HostCommandRunner;
-  /** How to connect to this node's etcd, as currently configured. @throws {Failure} */
-  readonly etcd: () => Promise<MemberEndpoint>;
   /** The state of the etcd process, and why it isn't running. */
   readonly etcdProcess: () => Promise<EtcdProcess>;
   /** Reads etcd's configuration. @throws {Failure} */
@@ -65,15 +65,25 @@ export interface StepContext extends HostNode {
   readonly signal: AbortSignal;
 }
 
+export interface ConnectedStepContext extends StepContext {
+  /** How to connect to this node's etcd, as currently configured. @throws {Failure} */
+  readonly etcd: () => Promise<MemberEndpoint>;
+  /** How to connect to any member. */
+  readonly reach: ReachMember;
+}
+
+/** Only a step that declares its connections, for the preflight to try, gets the means to connect. */
+export type StepContextOf<Kind extends StepKind> = Kind extends ConnectingStepKind ? ConnectedStepContext : StepContext;
+
 /**
  * One kind of step. `apply` and `undo` can be retried after a crash at any point, because they read their state from
  * the node.
  */
 export interface StepDriver<Kind extends StepKind> {
   /** Does the remaining work, if any. @returns the result for the report and for later steps. */
-  readonly apply: (step: StepOfKind<Kind>, context: StepContext) => Promise<unknown>;
+  readonly apply: (step: StepOfKind<Kind>, context: StepContextOf<Kind>) => Promise<unknown>;
   /** Restores the state before `apply`, even if `apply` stopped halfway. */
-  readonly undo: (step: StepOfKind<Kind>, context: StepContext) => Promise<void>;
+  readonly undo: (step: StepOfKind<Kind>, context: StepContextOf<Kind>) => Promise<void>;
 }
 
 /** A step with nothing to undo. */

@@ -178,8 +178,8 @@ function versionGapRefusals(nodes: readonly RestorableNode[]): Failure[] {
 }
 
 /**
- * Refuses members that advertise the same client URL, such as etcd's default, localhost. The check after the restore
- * uses these URLs, so each node would reach only itself, and the check would fail while everything is down.
+ * Refuses members that advertise the same client URL, such as etcd's default, localhost. An agent that can't
+ * ask the other agents checks the restore at these URLs, so it would reach only its own member while everything is down.
  */
 function addressRefusals(nodes: readonly RestorableNode[]): Failure[] {
   const urls = nodes.map(({ etcd }) => hostAndPort(etcd.advertisedClientUrls[0] ?? etcd.clientUrl));

@@ -9,7 +9,7 @@ import { ProcessControl } from '../../../agent/control/process-control.ts';
 import { findLockHolderPid } from '../../../agent/host/fs/lock-holder.ts';
 import { HostFilesystem } from '../../../agent/host/fs/root.ts';
 import { safetySnapshotStep } from '../../../agent/operation/steps/safeguard.ts';
-import type { StepContext } from '../../../agent/operation/steps/step.ts';
+import type { ConnectedStepContext } from '../../../agent/operation/steps/step.ts';
 import type { EtcdProcessSpec } from '../../../agent/setups/process.ts';
 import { openFile } from '../../../core/files/source.ts';
 import { verifySnapshot } from '../../../core/snapshot/verify.ts';
@@ -83,7 +83,7 @@ test('starts etcd, saves a snapshot, stops it, and restarts it with its data', a
     progress: () => undefined,
     signal: options.signal,
     etcd: () => Promise.resolve({ url: clientUrl, credentials: {} }),
-  } as Partial<StepContext> as StepContext;
+  } as Partial<ConnectedStepContext> as ConnectedStepContext;
   const places = { dataDir: join(work, 'data'), besideData: join(work, 'beside') };
   const step = { kind: 'safeguard', file: 'before.db', places } as const;
   expect(await safetySnapshotStep.apply(step, context)).toMatchObject({ file: 'before.db', revision: 2 });

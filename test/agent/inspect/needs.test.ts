@@ -48,6 +48,9 @@ async function check(need: NodeRequirement, files: Readonly<Record<string, strin
       processDirectory: undefined,
       run: () => Promise.resolve(shown),
       etcd: { find: none, endpoint: none },
+      networkOf: () => {
+        throw new Error('there is no network');
+      },
       signal: new AbortController().signal,
     },
   );
@@ -124,6 +127,14 @@ test.each<[string, string, string[]]>([
   ['passes if /proc/meminfo has no MemAvailable', 'MemFree:   1 kB\n', []],
 ])('the memory check %s', async (_, meminfo, expected) => {
   expect(await unmet({ need: 'memory' }, { '/proc/meminfo': meminfo })).toEqual(expected);
+});
+
+test.each([
+  ['just fits in the quota', 1024, ['quota-too-small']],
+  ['leaves room for the first writes', 3 * 1024 ** 2, []],
+])('the quota check for a snapshot that %s', async (_, roomBytes, expected) => {
+  const database = { bytes: 2 * 1024 ** 3 - roomBytes };
+  expect(await unmet({ need: 'quota', etcd: pod, database }, { [file]: manifest({}) })).toEqual(expected);
 });
 
 describe('the advice for a quota that is too small', () => {

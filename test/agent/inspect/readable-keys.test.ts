@@ -41,6 +41,9 @@ async function refusals({ keyMode, folderMode = 0o755, etcdIs, hasAcl = false, u
       processDirectory: undefined,
       run: (argv) => Promise.resolve(outputs[argv.slice(0, 2).join(' ')] ?? ''),
       etcd: { find: none, endpoint: none },
+      networkOf: () => {
+        throw new Error('there is no network');
+      },
       signal: new AbortController().signal,
     },
   );

@@ -8,7 +8,7 @@ import { join, resolve } from 'node:path';
 import { setImmediate as turn } from 'node:timers/promises';
 import { ReceivedFileHashes } from '../../../agent/operation/received-file-hashes.ts';
 import { StepRunner } from '../../../agent/operation/runner.ts';
-import type { StepContext } from '../../../agent/operation/steps/step.ts';
+import type { ConnectedStepContext } from '../../../agent/operation/steps/step.ts';
 import { OperationStore } from '../../../agent/operation/store.ts';
 import { Failure } from '../../../core/errors/failure.ts';
 import type { StepEvent } from '../../../core/operation/messages.ts';
@@ -56,7 +56,7 @@ function runnerOf(): StepRunner {
           fetched.push({ file, answer: (failure) => (failure === undefined ? answer(undefined) : reject(failure)) });
           return pieces(promise);
         },
-      }) as Partial<StepContext> as StepContext,
+      }) as Partial<ConnectedStepContext> as ConnectedStepContext,
   });
 }
 

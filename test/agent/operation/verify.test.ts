@@ -17,6 +17,7 @@ import { anyMemberId, type AssumptionOfKind, type PlanAssumption } from '../../.
 import { writeSnapshot } from '../../core/snapshot/fixtures/bbolt-writer.ts';
 import { freePort } from '../../support/local/free-ports.ts';
 import { realEtcd, startEtcd, type RunningEtcd } from '../etcd-tools/real-etcd.ts';
+import { reachWithoutAgents } from '../../support/local/reach.ts';
 
 let root: string;
 let listening: Server;
@@ -65,6 +66,7 @@ const looking = (more: Partial<PlanAssumptionContext> = {}): PlanAssumptionConte
   root: new HostFilesystem(root),
   signal: new AbortController().signal,
   etcd: failing('etcd-not-found'),
+  reach: reachWithoutAgents(),
   hasTouched: false,
   fencedBy: undefined,
   askAgent: failing('agent-unreachable'),

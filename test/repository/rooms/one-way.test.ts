@@ -41,3 +41,10 @@ test('files are renamed and synced only by core/files/durable.ts, apart from the
   const found = files.filter((file) => renames.test(read(file)) || syncs.test(read(file)));
   expect(found.sort()).toEqual(Object.keys(ownRenamesAndSyncs));
 });
+
+test("steps reach other members only through their context, which the preflight's rehearsal uses too", () => {
+  const steps = files.filter((file) => file.startsWith('agent/operation/steps/'));
+  expect(steps.length).toBeGreaterThan(10);
+  const ownWays = /peerMemberEndpoint|createPeerMemberClient|whyNotServing|createMemberReach|ownEndpointOf/;
+  expect(steps.filter((file) => ownWays.test(read(file)))).toEqual([]);
+});

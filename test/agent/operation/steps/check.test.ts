@@ -4,9 +4,10 @@ import { once } from 'node:events';
 import { createServer, type AddressInfo } from 'node:net';
 import { MemberClient } from '../../../../core/etcd/member-client.ts';
 import { checkClusterStep } from '../../../../agent/operation/steps/check.ts';
-import type { StepContext } from '../../../../agent/operation/steps/step.ts';
+import type { ConnectedStepContext } from '../../../../agent/operation/steps/step.ts';
 import type { StepOfKind } from '../../../../core/operation/steps.ts';
 import { names, ThreeEtcds } from './three-etcds.ts';
+import { reachWithoutAgents } from '../../../support/local/reach.ts';
 
 const written = 10;
 let cluster: ThreeEtcds;
@@ -21,7 +22,8 @@ const context = {
   signal: new AbortController().signal,
   progress: () => undefined,
   etcd: () => Promise.resolve({ url: cluster.place('n1').clientUrl, credentials: {} }),
-} as unknown as StepContext;
+  reach: reachWithoutAgents(),
+} as unknown as ConnectedStepContext;
 
 function identity(): StepOfKind<'check'>['identity'] {
   const { clusterId, members } = cluster.members('n1');

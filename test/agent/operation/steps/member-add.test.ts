@@ -4,7 +4,7 @@ import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, watch, write
 import { join } from 'node:path';
 import { afterEach, beforeEach, expect, test } from '@jest/globals';
 import { memberAddStep } from '../../../../agent/operation/steps/member-add.ts';
-import type { StepContext } from '../../../../agent/operation/steps/step.ts';
+import type { ConnectedStepContext } from '../../../../agent/operation/steps/step.ts';
 import type { StepOfKind } from '../../../../core/operation/steps.ts';
 import { freePort } from '../../../support/local/free-ports.ts';
 import { realEtcd, startEtcd, type RunningEtcd } from '../../etcd-tools/real-etcd.ts';
@@ -40,7 +40,7 @@ test('adds a member and removes it on undo, saving the previous member list atom
     signal: new AbortController().signal,
     progress: () => undefined,
     etcd: () => Promise.resolve({ url: etcd.clientUrl, credentials: {} }),
-  } as unknown as StepContext;
+  } as unknown as ConnectedStepContext;
   const note = `before-${Buffer.from(step.peerUrls.join()).toString('hex')}.json`;
   writeFileSync(join(folder, `.${note}.part`), '["half');
   const members = () => etcd.ctl('member', 'list').trim().split('\n').length;

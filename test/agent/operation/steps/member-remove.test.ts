@@ -2,8 +2,9 @@
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { disarmAlarmsStep } from '../../../../agent/operation/steps/disarm.ts';
 import { memberRemoveStep, removeMember } from '../../../../agent/operation/steps/member-remove.ts';
-import type { StepContext } from '../../../../agent/operation/steps/step.ts';
+import type { ConnectedStepContext } from '../../../../agent/operation/steps/step.ts';
 import { type Name, names, ThreeEtcds } from './three-etcds.ts';
+import { reachWithoutAgents } from '../../../support/local/reach.ts';
 
 let cluster: ThreeEtcds;
 beforeAll(async () => {
@@ -11,9 +12,16 @@ beforeAll(async () => {
 }, 60_000);
 afterAll(() => cluster[Symbol.asyncDispose]());
 
-function contextOn(node: Name, more: Partial<StepContext> = {}): StepContext {
+function contextOn(node: Name, more: Partial<ConnectedStepContext> = {}): ConnectedStepContext {
   const etcd = () => Promise.resolve({ url: cluster.place(node).clientUrl, credentials: {} });
-  return { node, signal: new AbortController().signal, progress: () => undefined, etcd, ...more } as StepContext;
+  return {
+    node,
+    signal: new AbortController().signal,
+    progress: () => undefined,
+    etcd,
+    reach: reachWithoutAgents(),
+    ...more,
+  } as ConnectedStepContext;
 }
 
 test('refuses to remove a healthy member while another one is down', async () => {

@@ -8,7 +8,7 @@ import { copyFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { HostFilesystem } from '../../../../agent/host/fs/root.ts';
 import { toExecutableStep } from '../../../../agent/operation/steps/drivers.ts';
-import type { StepContext } from '../../../../agent/operation/steps/step.ts';
+import type { ConnectedStepContext } from '../../../../agent/operation/steps/step.ts';
 import { createCertificateAuthority } from '../../../../core/access/certificates.ts';
 import type { EndpointAddress } from '../../../../core/endpoints/endpoint.ts';
 import { keyApi } from '../../../../core/endpoints/keys.ts';
@@ -26,6 +26,7 @@ import { readSource } from '../../../support/environment/projects.ts';
 import { freePort } from '../../../support/local/free-ports.ts';
 import { handlerOf } from '../../../support/local/raw-endpoints.ts';
 import { realEtcd, startEtcd, type RunningEtcd } from '../../etcd-tools/real-etcd.ts';
+import { reachWithoutAgents } from '../../../support/local/reach.ts';
 
 const work = mkdtempSync('/tmp/kepre-');
 const at = (path: string) => join(work, path);
@@ -67,7 +68,7 @@ afterAll(async () => {
 const requests: unknown[] = [];
 const record = (request: unknown) => Promise.resolve(String(requests.push(request)));
 
-function contextWith(more: Partial<StepContext> = {}): StepContext {
+function contextWith(more: Partial<ConnectedStepContext> = {}): ConnectedStepContext {
   const parts = {
     node: 'n1',
     operation: 'r-2345',
@@ -79,10 +80,11 @@ function contextWith(more: Partial<StepContext> = {}): StepContext {
     run: record,
     control: (workload: unknown) => ({ stop: () => record(workload) }),
     etcd: () => Promise.resolve(endpoint),
+    reach: reachWithoutAgents(),
     etcdProcess: () => Promise.resolve({ state: 'running' }),
     findEtcd: () => Promise.resolve({ name: 'n1' }),
   };
-  return { ...parts, ...more } as unknown as StepContext;
+  return { ...parts, ...more } as unknown as ConnectedStepContext;
 }
 
 /** Everything that a refused step must leave as it was. */
@@ -100,7 +102,7 @@ interface Refusal<Kind extends StepKind> {
   readonly step: () => Omit<StepOfKind<Kind>, 'kind'>;
   readonly reason: Reason;
   readonly way?: 'undo';
-  readonly context?: Partial<StepContext>;
+  readonly context?: Partial<ConnectedStepContext>;
   /** Set if the step first waits for the precondition. The test skips that wait. */
   readonly waits?: true;
 }

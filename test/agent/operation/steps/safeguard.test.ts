@@ -3,7 +3,7 @@ import { afterAll, beforeEach, describe, expect, test } from '@jest/globals';
 import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { HostFilesystem } from '../../../../agent/host/fs/root.ts';
-import type { StepContext } from '../../../../agent/operation/steps/step.ts';
+import type { ConnectedStepContext } from '../../../../agent/operation/steps/step.ts';
 import { Failure } from '../../../../core/errors/failure.ts';
 import { Killed, stoppable } from './stoppable-files.ts';
 
@@ -39,7 +39,7 @@ const context = () =>
     progress: () => undefined,
     signal: new AbortController().signal,
     etcd: () => Promise.reject(new Failure({ reason: 'etcd-silent', what: 'etcd does not answer', node: 'n1' })),
-  }) as Partial<StepContext> as StepContext;
+  }) as Partial<ConnectedStepContext> as ConnectedStepContext;
 
 const stepWith = (where: typeof places | typeof withWal) =>
   ({ kind: 'safeguard', file: 'before.db', places: where }) as const;

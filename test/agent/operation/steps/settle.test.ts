@@ -6,11 +6,12 @@ import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { isOwnMemberOut, waitForMembersStep } from '../../../../agent/operation/steps/settle.ts';
 import { startWorkloadsStep } from '../../../../agent/operation/steps/start.ts';
-import type { StepContext } from '../../../../agent/operation/steps/step.ts';
+import type { ConnectedStepContext } from '../../../../agent/operation/steps/step.ts';
 import type { StepOfKind } from '../../../../core/operation/steps.ts';
 import { scaledDelayMs } from '../../../../core/time/time-scale.ts';
 import { testAll } from '../../../support/local/tier.ts';
 import { names, ThreeEtcds } from './three-etcds.ts';
+import { reachWithoutAgents } from '../../../support/local/reach.ts';
 
 let cluster: ThreeEtcds;
 beforeAll(async () => {
@@ -25,7 +26,8 @@ const context = () =>
     signal: new AbortController().signal,
     progress: (text: string) => waiting.push(text),
     etcd: () => Promise.resolve({ url: cluster.place('n1').clientUrl, credentials: {} }),
-  }) as unknown as StepContext;
+    reach: reachWithoutAgents(),
+  }) as unknown as ConnectedStepContext;
 const step = (more: Partial<StepOfKind<'settle'>> = {}): StepOfKind<'settle'> => ({
   kind: 'settle',
   endpoints: names.map((name) => ({ name, url: cluster.place(name).clientUrl })),

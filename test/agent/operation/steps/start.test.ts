@@ -12,7 +12,7 @@ import { expect, jest, test } from '@jest/globals';
 import { StaticPodControl } from '../../../../agent/control/static-pod-control.ts';
 import { SystemdControl } from '../../../../agent/control/systemd-control.ts';
 import { startWorkloadsStep, stopWorkloadsStep } from '../../../../agent/operation/steps/start.ts';
-import type { StepContext } from '../../../../agent/operation/steps/step.ts';
+import type { ConnectedStepContext } from '../../../../agent/operation/steps/step.ts';
 import type { StepOfKind } from '../../../../core/operation/steps.ts';
 import type { Workload } from '../../../../core/operation/workload.ts';
 import { scratchRoot } from '../../host/fs/scratch-root.ts';
@@ -42,7 +42,7 @@ test("changes --etcd-servers in the API server's unit and undoes the change, eve
     operation: 'm-2345',
     ...parts,
     control: (workload: Workload) => new SystemdControl(workload as Extract<Workload, { by: 'systemd' }>, parts),
-  } as unknown as StepContext;
+  } as unknown as ConnectedStepContext;
   const stop: StepOfKind<'stop'> = { kind: 'stop', workloads: [workload], graceSeconds: 2, startsAgain: true };
   const start: StepOfKind<'start'> = { kind: 'start', workloads: [workload], etcdServers: { from, to } };
   const said = () => readFile(join(host.folder, file), 'utf8');
@@ -65,7 +65,10 @@ test('waits until etcd responds, not just until its port is open', async () => {
   const listener = createListener((socket) => (isServing ? server.emit('connection', socket) : undefined));
   let isServing = false;
   await once(listener.listen(0, '127.0.0.1'), 'listening');
-  const context = { signal: new AbortController().signal, progress: () => undefined } as unknown as StepContext;
+  const context = {
+    signal: new AbortController().signal,
+    progress: () => undefined,
+  } as unknown as ConnectedStepContext;
   const servesAt = `http://127.0.0.1:${(listener.address() as AddressInfo).port}`;
   let isDone = false;
   const started = startWorkloadsStep
@@ -103,7 +106,7 @@ test.each([
     control,
     signal: new AbortController().signal,
     progress: () => undefined,
-  } as unknown as StepContext;
+  } as unknown as ConnectedStepContext;
   let nowMs = 0;
   const clock = jest.spyOn(performance, 'now').mockImplementation(() => (nowMs += 50_000));
   const [{ status }] = await Promise.allSettled([
@@ -124,7 +127,7 @@ test.each([
     node: 'cp1',
     isEtcdDetached: () => Promise.resolve(isDetached),
     control: () => ({ stop: () => events.push('stopped') }),
-  } as unknown as StepContext;
+  } as unknown as ConnectedStepContext;
   const workloads = [{ by: 'process', component: 'etcd' } as Workload];
   await stopWorkloadsStep
     .apply({ kind: 'stop', workloads, graceSeconds: 1, startsAgain }, context)

@@ -2,7 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, test } from '@jest/globals';
 import { GrpcError } from '../../../../core/grpc/session.ts';
 import { waitForMemberCatchUpStep } from '../../../../agent/operation/steps/member-add.ts';
-import type { StepContext } from '../../../../agent/operation/steps/step.ts';
+import type { ConnectedStepContext } from '../../../../agent/operation/steps/step.ts';
 import { abortOnCrashLoop, watchedEtcd } from '../../../../agent/operation/steps/watch-exits.ts';
 import { lastErrorOfUnit } from '../../../../agent/runtime/logs/last-error.ts';
 import type { StepOfKind } from '../../../../core/operation/plan.ts';
@@ -58,10 +58,11 @@ function failedUnit(error: string, shown: string[], signal = new AbortController
     signal,
     progress: (text: string) => shown.push(text),
     etcd: () => Promise.reject(new GrpcError(14, 'connection refused')),
+    reach: () => Promise.reject(new GrpcError(14, 'connection refused')),
     etcdProcess: () => Promise.resolve({ state: 'exited' }),
     findEtcd: () => Promise.resolve({ host: 'systemd', source: '/etc/systemd/system/etcd.service' }),
     run: () => Promise.resolve(journal.map((line) => `1.5 etcd2 etcd[7]: ${line}\n`).join('')),
-  } as unknown as StepContext;
+  } as unknown as ConnectedStepContext;
 }
 
 test.concurrent("a wait fails with the error in a unit's journal once etcd has been down too long", async () => {

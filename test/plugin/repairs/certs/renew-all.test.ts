@@ -11,7 +11,7 @@ import { findApiServer } from '../../../../agent/api-server/api-server.ts';
 import { controlPlaneCertificates } from '../../../../agent/api-server/control-plane-certificates.ts';
 import { HostFilesystem } from '../../../../agent/host/fs/root.ts';
 import { toExecutableStep } from '../../../../agent/operation/steps/drivers.ts';
-import type { StepContext } from '../../../../agent/operation/steps/step.ts';
+import type { ConnectedStepContext } from '../../../../agent/operation/steps/step.ts';
 import { readManifests } from '../../../../agent/runtime/manifest-directory.ts';
 import { renewSelfSigned } from '../../../../core/access/sign-certificate.ts';
 import { extendCaValidity } from '../../../../core/certificates/authority.ts';
@@ -79,7 +79,9 @@ async function runFileSteps(plan: Plan, way: 'apply' | 'undo'): Promise<void> {
   const context = { root: new HostFilesystem(root), node: 'cp1', operation: plan.id, progress: () => undefined };
   const steps = allSteps(plan).filter(({ does }) => /^(stage|issue|exchange)-/.test(does.kind));
   for (const { does } of way === 'apply' ? steps : steps.toReversed()) {
-    for (let round = 0; round < 2; round += 1) await toExecutableStep(does)[way](context as unknown as StepContext);
+    for (let round = 0; round < 2; round += 1) {
+      await toExecutableStep(does)[way](context as unknown as ConnectedStepContext);
+    }
   }
 }
 
