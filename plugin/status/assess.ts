@@ -52,6 +52,8 @@ export interface RelayedReports extends DataLossReports, Pick<StatusDocument, 'n
   readonly reply: MembersReply | Failure;
   /** Set if members have applied the same log but hold different data. */
   readonly revisionMismatch?: RevisionMismatch | undefined;
+  /** The nodes whose API server an open operation keeps stopped; `unknown` if no node could say. */
+  readonly stoppedApiServers?: readonly string[] | 'unknown' | undefined;
   /** The builds of the agents that answered. */
   readonly agentBuilds?: ReadonlyMap<string, string> | undefined;
   /** Absent if access was not inspected. */
@@ -153,11 +155,12 @@ function summarizeStatus(members: readonly MemberRow[], context: StatusContext):
 
 /** Whether the cluster is degraded even if every listed member is healthy. */
 function hasClusterFault(context: StatusContext, hasMissingVoter: boolean): boolean {
-  const { reply, agentReports, revisionMismatch, backups, runningFormerMembers = [] } = context;
+  const { reply, agentReports, revisionMismatch, backups, runningFormerMembers = [], stoppedApiServers = [] } = context;
   // After an interrupted recovery or join, all listed members may be healthy even though some voters are still missing.
   const hasUnfinishedJoin = hasMissingVoter && openOperationProblems(reply, agentReports).length > 0;
   const hasBadData = revisionMismatch !== undefined || damagedDatabaseProblems(backups).length > 0;
-  return hasUnfinishedJoin || hasBadData || runningFormerMembers.length > 0;
+  const mayLackApiServer = stoppedApiServers === 'unknown' || stoppedApiServers.length > 0;
+  return hasUnfinishedJoin || hasBadData || runningFormerMembers.length > 0 || mayLackApiServer;
 }
 
 function usesExternalEtcd(node: string, { reply, agentReports }: StatusContext): boolean {
@@ -189,7 +192,7 @@ function listProblems(summary: StatusSummary, rows: readonly MemberRow[], contex
   return [
     ...findNoAgentRunningProblems(nodes.map(({ unread }) => unread.report)),
     ...formerMemberProblems(runningFormerMembers),
-    ...openOperationProblems(reply, agentReports),
+    ...openOperationProblems(reply, agentReports, context.stoppedApiServers),
     ...(ambiguousView === undefined ? [] : ambiguousClusterProblems(ambiguousView)),
     ...dataMismatchProblems(context.revisionMismatch, summary.members),
     ...findProblems(

@@ -7,7 +7,7 @@ import type { DirectAccessSummary, Problem } from '../diagnosis/access.ts';
 
 /**
  * Describes etcd only. Missing or outdated agents are listed as problems but don't affect health, because the cluster
- * works without them.
+ * works without them. An operation that keeps an API server stopped makes the cluster `degraded`.
  * - `quorum-lost`: no answering member can write.
  * - `divided`: the members form several clusters, and it is unclear which is the right one.
  * - `unknown`: no member returned the member list and the agents' reports don't prove quorum loss; or a member lists

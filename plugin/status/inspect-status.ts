@@ -2,6 +2,7 @@ import { Deadline } from '../../core/time/deadline.ts';
 import { accessApi } from '../../core/endpoints/access.ts';
 import { backupApi } from '../../core/endpoints/backups.ts';
 import { forwardedToAll, forwardedTo } from '../../core/endpoints/forwarding.ts';
+import { inspectionApi } from '../../core/endpoints/inspection.ts';
 import { versionWithoutBuild } from '../../core/versions/version.ts';
 import { type Cluster, withAnswers } from '../cluster/cluster.ts';
 import type { RelayedReports } from './assess.ts';
@@ -11,7 +12,13 @@ import type { BackupState } from '../../core/backup/node-state.ts';
 import { findRevisionMismatch, mayDataDiffer, type RevisionMismatch } from '../../core/cluster-view/same-data.ts';
 import { Failure, asFailure } from '../../core/errors/failure.ts';
 import type { AgentReport, MembersReply } from '../../core/protocol/messages.ts';
-import { fetchAccessState, fetchMembers, fetchAgentReports, memberListTimeoutMs } from '../cluster/ask-agent.ts';
+import {
+  fetchAccessState,
+  fetchMembers,
+  fetchAgentReports,
+  memberListTimeoutMs,
+  queryNodeAgent,
+} from '../cluster/ask-agent.ts';
 import { queryOtherAgentsIfNeeded, memberListOf } from '../cluster/inspect-cluster.ts';
 import { mapMembersToNodes } from '../cluster/member-nodes.ts';
 import type { AgentSession } from '../connect/agent/agent-session.ts';
@@ -70,9 +77,10 @@ export async function inspectStatus(
   const nodesToQuery = nodesWithAgent(connection).filter(
     ({ name }) => knownReports.get(name) === undefined && !memberAnswersOn(name, memberList, connection.nodes),
   );
-  const [extraReports, revisionMismatch] = await Promise.all([
+  const [extraReports, revisionMismatch, stoppedApiServers] = await Promise.all([
     fetchAgentReports(connection, nodesToQuery, signal),
     confirmRevisionMismatch(connection, memberList, signal),
+    (memberList.openOperation ?? reply.openOperation) && findStoppedApiServers(connection, signal),
   ]);
   const cluster = withAnswers(inspection, (name) => ({ report: extraReports.get(name) }));
   const agentBuilds = agentBuildsByNode([[node, access], ...peers, ...knownReports, ...extraReports]);
@@ -83,9 +91,27 @@ export async function inspectStatus(
     agentBuilds,
     reply: memberList,
     revisionMismatch,
+    stoppedApiServers,
     backups,
     notChecked,
   };
+}
+
+/** The nodes that report that an open operation keeps their API server stopped. */
+async function findStoppedApiServers(
+  connection: ClusterConnection,
+  signal: AbortSignal,
+): Promise<string[] | 'unknown'> {
+  const answers = await Promise.all(
+    nodesWithAgent(connection).map((node) =>
+      queryNodeAgent(connection, node, signal, (session, requestSignal) =>
+        session.ask(inspectionApi.details.request(), { timeoutMs: memberListTimeoutMs, signal: requestSignal }),
+      ),
+    ),
+  );
+  const details = answers.flatMap((answer) => (answer instanceof Failure ? [] : answer));
+  if (details.length === 0) return 'unknown';
+  return details.flatMap(({ node, openOperation }) => (openOperation?.hasStoppedApiServer === true ? node : [])).sort();
 }
 
 function agentBuildsByNode(

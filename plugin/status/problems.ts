@@ -257,15 +257,20 @@ function nameOf({ name, id }: MemberRow): string {
 export function openOperationProblems(
   reply: MembersReply | Failure,
   reports: ReadonlyMap<string, AgentReport>,
+  stoppedApiServers: readonly string[] | 'unknown' = [],
 ): Problem[] {
   const sources = [reply instanceof Failure ? undefined : reply, ...reports.values()];
   const operationsById = new Map<string, UnfinishedOperation>();
   for (const operation of sources.map((source) => source?.openOperation)) {
     if (operation !== undefined) operationsById.set(operation.id, operation);
   }
+  const effect =
+    stoppedApiServers === 'unknown' || stoppedApiServers.length === 0
+      ? 'which may be why something is stopped'
+      : `and keeps the API server on ${stoppedApiServers.join(', ')} stopped`;
   return [...operationsById.values()].map(({ id, title, by }) => ({
     node: null,
-    what: `operation ${id} is not finished (${title}, by ${by}), which may be why something is stopped`,
+    what: `operation ${id} is not finished (${title}, by ${by}), ${effect}`,
     next: advise`$ kubectl etcd operation show ${id}`,
   }));
 }
