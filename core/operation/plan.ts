@@ -136,6 +136,11 @@ export function allSteps({ phases }: Plan): NodeStep[] {
   return phases.flatMap(({ steps }) => steps);
 }
 
+/** Whether the step waits for a file from the plugin. */
+export function isUpload({ does }: NodeStep): boolean {
+  return does.kind === 'receive' && does.from === undefined;
+}
+
 /** Whether no node had a member when the operation was planned, so that there is nothing to roll back to. */
 export function hadNoData(plan: Plan): boolean {
   const exchangeSteps = allSteps(plan).flatMap(({ does }) => (does.kind === 'exchange' ? [does] : []));

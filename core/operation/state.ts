@@ -62,14 +62,34 @@ export function stepsInEffect({ plan, journal }: OperationOnNode, node: string):
   return allSteps(plan).flatMap(({ id, does }) => (['done', 'failed'].includes(steps.get(id) ?? '') ? does : []));
 }
 
-/** The components that the operation has stopped on this node, and has not started again. */
-export function componentsKeptStopped(operation: OperationOnNode, node: string): string[] {
-  const stoppedComponents = new Set<string>();
-  for (const step of stepsInEffect(operation, node)) {
-    if (step.kind === 'stop') for (const { component } of step.workloads) stoppedComponents.add(component);
-    else if (step.kind === 'start') for (const { component } of step.workloads) stoppedComponents.delete(component);
+/** A component that an operation has stopped, or has failed to start. */
+export interface DownComponent {
+  readonly node: string;
+  readonly component: string;
+  /** The step that left the component down. Only a stop that is `done` proves that the component doesn't run. */
+  readonly step: { readonly kind: 'stop' | 'start'; readonly state: StepState };
+}
+
+/** What the operation has left down, in the order in which it was stopped. */
+export function componentsDown(plan: Plan, states: ReadonlyMap<string, StepState>): DownComponent[] {
+  const down = new Map<string, DownComponent>();
+  for (const { id, node, does } of allSteps(plan)) {
+    if (does.kind !== 'stop' && does.kind !== 'start') continue;
+    const step = { kind: does.kind, state: states.get(id) ?? 'open' };
+    const leavesDown = step.kind === 'stop' ? !['open', 'undone'].includes(step.state) : step.state === 'failed';
+    for (const { component } of does.workloads) {
+      if (leavesDown) down.set(`${node} ${component}`, { node, component, step });
+      else if (step.kind === 'start' && step.state === 'done') down.delete(`${node} ${component}`);
+    }
   }
-  return [...stoppedComponents];
+  return [...down.values()];
+}
+
+/** The components that the operation has stopped on this node, and has not tried to start again. */
+export function componentsKeptStopped({ plan, journal }: OperationOnNode, node: string): string[] {
+  return componentsDown(plan, operationStateOf(plan, new Map([[node, journal]])).steps)
+    .filter(({ step }) => step.kind === 'stop' && ['done', 'failed'].includes(step.state))
+    .map(({ component }) => component);
 }
 
 /** The steps that fail when a component doesn't come up. */

@@ -3,11 +3,11 @@
  * the work.
  */
 import { Argument, type Command, type Option } from 'commander';
-import type { ExitCode } from '../../core/errors/failure.ts';
+import { exitCode, type ExitCode, Failure } from '../../core/errors/failure.ts';
 import type { CommandContext, CommandInput } from '../connect/context.ts';
 import { assertNoOtherRoute, hasEndpointFlag } from '../connect/endpoints/selection.ts';
 import type { PodUse } from '../deliver/pods/before-install.ts';
-import type { runRepair as runLoadedRepair } from '../operation/run-repair.ts';
+import type { RepairFlags, runRepair as runLoadedRepair } from '../operation/run-repair.ts';
 import type { RunningCommand } from '../report/running-command.ts';
 import { addFlag } from './add-flag.ts';
 import { withForbiddenExitCode, type ExitCodeDescriptions } from './exits.ts';
@@ -15,6 +15,7 @@ import {
   connectionFlags,
   endpointFlags,
   flagDetailsOf,
+  rollbackOnFailureFlag,
   sshNodesFlag,
   clusterAccessFlags,
   type FlagSpec,
@@ -48,7 +49,12 @@ interface CommandSpec<Flags, Arguments> extends CommandHelp {
    * Set if the command works with --endpoints, where there is no node. Lists the flags that need the node even so.
    */
   readonly withoutNode?: true | { readonly except: readonly string[] };
+  /** A command that can exit with `resumable` runs an operation, and so gets --rollback-on-failure. */
   readonly exits: ExitCodeDescriptions;
+  /** Set if the command runs an operation only with this flag. */
+  readonly operatesWith?: keyof FlagValues<Flags> & string;
+  /** Set for the command that is the rollback. */
+  readonly isRollback?: true;
   /** How the command reaches the cluster, which also selects its connection flags. */
   readonly connect?: ConnectMode | 'api-server' | 'none';
   /**
@@ -138,6 +144,9 @@ export function defineCommand<const Flags, const Arguments>(
         );
       }
       for (const [term, spec] of Object.entries<FlagSpec>(definition.flags ?? {})) addFlag(command, term, spec);
+      if (exits.resumable !== undefined && definition.isRollback !== true) {
+        for (const [term, spec] of Object.entries(rollbackOnFailureFlag)) addFlag(command, term, spec);
+      }
       // Add the standard --ssh flag, unless the command defines its own. A few commands use --ssh to name a machine to
       // add or remove.
       const connectsBySsh = connectsToAgents && !command.options.some(({ long }) => long === '--ssh');
@@ -164,10 +173,39 @@ export function defineCommand<const Flags, const Arguments>(
           context,
         };
         context.terminal.runningCommand = describeRunningCommand(command, machines.length > 0);
-        await context.run(() => withCluster(openOptions, (open) => run({ flags, context, open, isDefault }, operands)));
+        const runWith = (commandContext: CommandContext) =>
+          withCluster(openOptions, (open) => run({ flags, context: commandContext, open, isDefault }, operands));
+        const { operatesWith } = definition;
+        const runsOperation =
+          exits.resumable !== undefined &&
+          (operatesWith === undefined || command.getOptionValue(operatesWith) === true);
+        await context.run(() =>
+          runsOperation ? withOperationFlags(command.opts(), context, runWith) : runWith(context),
+        );
       });
     },
   };
+}
+
+/** Runs a command that may run an operation. With `-o json` or `yaml`, it prints a result even if it fails. */
+async function withOperationFlags(
+  flags: FlagValues<typeof rollbackOnFailureFlag> & Pick<RepairFlags, 'yes' | 'output' | 'dryRun'>,
+  context: CommandContext,
+  run: (context: CommandContext) => Promise<ExitCode>,
+): Promise<ExitCode> {
+  const { output, yes, dryRun, rollbackOnFailure } = flags;
+  const withoutFlag = yes === true ? undefined : 'ask';
+  try {
+    return await run({ ...context, onFailure: rollbackOnFailure === true ? 'roll-back' : withoutFlag });
+  } catch (error) {
+    // Ctrl-C may surface as any error of the call that it aborted.
+    const failure: unknown = error instanceof Failure ? error : context.signal.reason;
+    const needsResult = dryRun !== true && !context.terminal.hasPrinted && (output === 'json' || output === 'yaml');
+    if (needsResult && failure instanceof Failure && failure.exit !== exitCode.usage) {
+      (await import('../operation/report.ts')).printFailureDocument(failure, output, context.terminal);
+    }
+    throw error;
+  }
 }
 
 /** The options on the command line, with their aliases. */

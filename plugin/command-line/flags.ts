@@ -208,6 +208,11 @@ export const overwriteFlag = {
   '--overwrite': { text: 'Overwrite an existing file', aliases: ['--force'], field: 'force' },
 } as const;
 
+/** Every command that runs an operation gets this flag from `defineCommand`. */
+export const rollbackOnFailureFlag = {
+  '--rollback-on-failure': 'If the operation fails or is interrupted half-way, roll it back if that is possible',
+} as const;
+
 export const dryRunFlag = { '--dry-run': 'Show the plan and exit' } as const;
 
 /** @param formats as shown in the help, such as `json or yaml`. */

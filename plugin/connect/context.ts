@@ -28,6 +28,8 @@ export interface CommandContext {
   readonly signal: AbortSignal;
   /** Resources that must outlast a single connection, such as temporary agents. Released before the program exits. */
   readonly resources?: AsyncDisposableStack;
+  /** What to do if an operation stops half-way and can be rolled back. Default: leave it open. */
+  readonly onFailure?: 'roll-back' | 'ask' | undefined;
   /** Runs a command's action and records its exit code. */
   readonly run: (action: () => Promise<ExitCode>) => Promise<void>;
 }

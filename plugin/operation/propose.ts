@@ -98,8 +98,8 @@ export interface OperationDraft extends DraftOutput, Pick<ExecuteOperationOption
   readonly reinspect?: (() => Promise<unknown>) | undefined;
   /** Makes a new plan for the cluster's current state, to show the user what has changed. */
   readonly replan?: (() => Promise<Draft>) | undefined;
-  /** Runs if the operation fails, for example to roll it back. @returns the failure to end with. */
-  readonly afterFailure?: (failure: Failure, runContext: RunContext) => Promise<Failure>;
+  /** Whether to roll back without asking after this failure of a step. */
+  readonly rollsBackAfter?: (failure: Failure) => boolean;
   /** Runs after the operation has finished, and decides the exit code. */
   readonly afterSuccess?: (runContext: RunContext, exit: ExitCode) => Promise<ExitCode>;
 }

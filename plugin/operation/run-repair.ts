@@ -23,6 +23,7 @@ import {
   type RepairSources,
 } from './propose.ts';
 import { adviceForDeadKubeconfig } from './dead-kubeconfig.ts';
+import { OperationFailure } from './report.ts';
 import { runOperation } from './run-operation.ts';
 
 export interface RepairFlags extends ConfirmationFlags, ClusterAccessFlags, DoubtFlags {
@@ -45,7 +46,10 @@ export async function runRepair<Request>(
   request: Request,
   input: CommandInput<RepairFlags> & Conditions,
 ): Promise<ExitCode> {
-  const { flags, context } = input;
+  const { flags } = input;
+  // `doctor --fix` looks for the next remedy itself, which may be a rollback.
+  const skipsOffer = input.consent?.isAutomatic === true && input.context.onFailure === 'ask';
+  const context = skipsOffer ? { ...input.context, onFailure: undefined } : input.context;
   const { terminal, signal, environment } = context;
   const format = parseOutputFormat(flags.output, ['wide', 'json', 'yaml']);
   const isWide = format === 'wide';
@@ -97,7 +101,7 @@ export async function runRepair<Request>(
       if (isUntouched && proposal.replan !== undefined) {
         showNewPlan(terminal, proposal, await requestProposal(defineRepair(proposal.replan), runContext));
       }
-      throw (await proposal.afterFailure?.(error, runContext)) ?? error;
+      throw error;
     }
   }
 }
@@ -121,6 +125,7 @@ async function withInterruptAdvice<Result>(
   try {
     return await work;
   } catch (error) {
+    if (error instanceof OperationFailure) throw error;
     if (error instanceof Failure && error.exit === exitCode.resumable) throw error;
     const cause = [error, signal.reason as unknown]
       .filter((candidate) => candidate instanceof Failure)

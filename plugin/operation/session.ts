@@ -80,7 +80,7 @@ export async function openOperationOnAgents(
     const stillOpenNodes = confirmedNodes.filter((node) => closeFailures.has(node));
     if (stillOpenNodes.length === 0 || !(error instanceof Failure)) throw error;
     const { reason, what, node, why, exit, advice } = error;
-    const closeAdvice = advise`${plan.id} could not be closed on ${stillOpenNodes.join(', ')}, and blocks other operations; close it: $ kubectl etcd operation rollback ${plan.id}`;
+    const closeAdvice = advise`${plan.id} could not be closed on ${stillOpenNodes.join(', ')}, and blocks other operations; once the agent there answers, close it: $ kubectl etcd operation rollback ${plan.id}`;
     throw new Failure({
       reason,
       what,
@@ -222,20 +222,4 @@ export async function sendFile(options: FileUpload & { readonly bytes: AsyncIter
   // Drain the response. Its body is empty, and ends once the agent has stored the whole file.
   const chunks = reply.bytes[Symbol.asyncIterator]();
   while ((await chunks.next()).done !== true);
-}
-
-/** Each node's record of one operation. */
-export async function fetchOperationRecords(
-  connection: ClusterConnection,
-  id: string,
-  signal: AbortSignal,
-): Promise<{ readonly records: Map<string, StoredOperation>; readonly unreached: Map<string, Failure> }> {
-  const records = new Map<string, StoredOperation>();
-  const unreachableNodes = new Map<string, Failure>();
-  for (const [node, reply] of await fetchOperation(connection, id, signal)) {
-    const [record] = reply instanceof Failure ? [] : reply;
-    if (reply instanceof Failure) unreachableNodes.set(node, reply);
-    else if (record !== undefined) records.set(node, record);
-  }
-  return { records, unreached: unreachableNodes };
 }

@@ -1,6 +1,5 @@
 /**
- * Renders errors for the user. As in kubectl, they are text even with `-o json`, and standard output holds only
- * results.
+ * Renders errors for the user. As in kubectl, they are text on standard error, even with `-o json`.
  */
 import { splitLines, type Message } from '../../core/errors/advice.ts';
 import { advise, Failure, messageOf, systemErrorCode } from '../../core/errors/failure.ts';

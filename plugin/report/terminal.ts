@@ -79,6 +79,7 @@ export class Terminal {
   #liveLines: readonly string[] = [];
   #isLivePaused = false;
   #hasShownCommand = false;
+  #hasPrinted = false;
   #drawnLines: readonly string[] = [];
 
   constructor(options: TerminalOptions) {
@@ -125,6 +126,11 @@ export class Terminal {
     return this.#hasShownCommand;
   }
 
+  /** Whether `print` has written a result. */
+  get hasPrinted(): boolean {
+    return this.#hasPrinted;
+  }
+
   /** Whether `takeScreen` is usable: the input and standard output are both terminals. */
   get canTakeScreen(): boolean {
     return this.isTerminal && this.input.isTTY === true;
@@ -149,6 +155,7 @@ export class Terminal {
   print(result: string | Uint8Array): void {
     if (this.#stdoutClosed.signal.aborted) return;
     const isText = typeof result === 'string';
+    this.#hasPrinted ||= result.length > 0;
     this.#hasShownCommand ||= isText && result.includes('kubectl etcd');
     const output =
       isText || this.isTerminal

@@ -2,6 +2,7 @@
  * A lab node dies permanently during a restore, and the others continue without it. The lab is recreated afterwards.
  */
 import { afterAll, beforeAll, describe, expect } from '@jest/globals';
+import { printedWay } from '../support/local/printed-ways.ts';
 import { everything, testAll } from '../support/local/tier.ts';
 import { expectStopped, discardLabOf } from './injuries.ts';
 import { restoreCaseMs as caseMs, Restoring, say } from './restoring.ts';
@@ -35,7 +36,7 @@ describe('a node that dies during a restore', () => {
       const refused = await stage.plugin(['operation', 'resume', id]);
       expect(refused).toMatchObject({ code: 5 });
       expect(refused.stderr).toContain(`--dead ${dead}`);
-      const ran = await stage.plugin(['operation', 'resume', id, '--dead', dead, '-o', 'json']);
+      const ran = await stage.plugin([...printedWay(stopped.stderr, 'resume without'), '-o', 'json']);
       done(ran);
       say('gone on without cp3', ran);
       await restoring.expectServed();

@@ -75,7 +75,7 @@ describe('a restore', () => {
       const ran = await restoring.whenBegun('exchange.cp3.exchange', () => stage.lab.happens('unplug', 'cp3'));
       await stage.lab.happens('plug', 'cp3');
       expectCode(ran, 6);
-      await restoring.expectRestored(await stage.plugin(['operation', 'resume', await restoring.openOperation()]));
+      await restoring.expectRestored(await restoring.resumed(ran));
     },
     caseMs,
   );
@@ -87,8 +87,8 @@ describe('a restore', () => {
       await restoring.writeLater();
       const ran = await restoring.whenBegun(step, () => stage.lab.happens('power-cut', node));
       await stage.lab.happens('boot', node);
-      expectCode(ran, 6);
-      await restoring.expectRestored(await restoring.resumed());
+      expect(expectCode(ran, 6).stderr).toMatch(/down now: the API server[^]*no answer from cp\d[^]*stays down/);
+      await restoring.expectRestored(await restoring.resumed(ran));
     },
     caseMs,
   );

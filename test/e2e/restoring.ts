@@ -3,6 +3,7 @@ import { expect } from '@jest/globals';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { pluginCoordinates } from '../support/local/plugin-coordinates.ts';
+import { printedWay } from '../support/local/printed-ways.ts';
 import type { Ran } from '../support/local/run-plugin.ts';
 import { clusterName, openStage, type Stage } from './stage.ts';
 import { done, expectCode } from '../support/local/expect-code.ts';
@@ -135,14 +136,16 @@ export class Restoring {
     }
   }
 
-  /** Resumes the open operation from another directory, retrying until a freshly booted node responds. */
-  async resumed(): Promise<Ran> {
+  /**
+   * Resumes from another directory, retrying until a freshly booted node responds.
+   * @param stopped the restore whose printed command to run, unless it was killed.
+   */
+  async resumed(stopped?: Ran): Promise<Ran> {
     for (let attempt = 1; ; attempt += 1) {
-      const id = await this.openOperation();
-      const ran = await this.stage.plugin(
-        ['operation', 'resume', id, '--access', this.stage.accessFile, '-o', 'json'],
-        { cwd: '/' },
-      );
+      const argv = stopped
+        ? printedWay(stopped.stderr, 'resume')
+        : ['operation', 'resume', await this.openOperation(), '--access', this.stage.accessFile];
+      const ran = await this.stage.plugin([...argv, '-o', 'json'], { cwd: '/' });
       if (ran.code === 0 || attempt === 12) return ran;
       await sleep(5_000);
     }

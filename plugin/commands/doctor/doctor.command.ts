@@ -15,6 +15,7 @@ export const doctor = defineCommand({
       'kubectl etcd doctor -o json | jq \'.findings[] | select(.severity != "info")\'',
   },
   anyRole: true,
+  operatesWith: 'fix',
   pods: ({ fix }: DoctorFlags) => (fix === true ? 'none' : 'all'),
   exits: {
     done: 'no problems found; there may be notes',

@@ -1,5 +1,5 @@
 import { defineGroup, defineCommand } from '../../command-line/command.ts';
-import { consentFlags, outputFlag, deadNodesFlag } from '../../command-line/flags.ts';
+import { consentFlags, dryRunFlag, outputFlag, deadNodesFlag } from '../../command-line/flags.ts';
 
 const operationArgument = { '<id>': 'Operation, as shown by "operation list"' } as const;
 
@@ -30,7 +30,7 @@ const resumeCommand = defineCommand({
   name: 'resume',
   summary: 'Resume an interrupted operation',
   details:
-    "Continues with the steps that are not done. If a node has finished the operation meanwhile, prints its result. If a restore stopped more than ten minutes ago and etcd still runs, asks for the cluster's name first, because everything written since is lost.",
+    "Continues with the steps that are not done. If a node has finished the operation meanwhile, prints its result. Asks for the cluster's name first if writes could be lost that you didn't agree to lose: if the operation had not stopped anything yet, or if a restore stopped more than ten minutes ago and etcd still runs.",
   arguments: operationArgument,
   connect: 'operation',
   flags: {
@@ -55,15 +55,17 @@ const rollbackCommand = defineCommand({
   name: 'rollback',
   summary: 'Roll back an operation',
   details:
-    'Puts data and manifests back as they were. Possible until an API server has started on the new data. After that, restore the snapshot that was taken before the operation.',
+    'Shows what it will undo, and then puts data and manifests back as they were. Possible until an API server has started on the new data. After that, restore the snapshot that was taken before the operation.',
   arguments: operationArgument,
   connect: 'operation',
   flags: {
-    '--dry-run': 'Only check that this is possible',
+    ...dryRunFlag,
     ...consentFlags,
     ...deadNodesFlag('Roll back without these nodes, which are powered off for good'),
     '--force': 'Roll back even if that loses writes, or takes the cluster down again',
+    ...outputFlag('json or yaml'),
   },
+  isRollback: true,
   examples: { 'Put everything back as it was': 'kubectl etcd operation rollback r-7kq2m' },
   exits: {
     done: 'rolled back, now or earlier',

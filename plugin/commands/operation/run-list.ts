@@ -1,13 +1,12 @@
 import { exitCode, type ExitCode } from '../../../core/errors/failure.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
+import { describeOpenOperation, operationToJsonOutput } from '../../operation/report.ts';
 import {
   connectAndReadOperation,
-  operationToJsonOutput,
   describeFencedNode,
   fetchMergedOperations,
   listFences,
-  nextStepLines,
   describeOperationState,
   type MergedOperation,
 } from '../../operation/resume/find-operation.ts';
@@ -20,7 +19,7 @@ import { formatAge } from '../../report/units.ts';
 export async function runList({ context, open, flags }: CommandInput): Promise<ExitCode> {
   const { terminal } = context;
   const format = parseOutputFormat(flags.output, ['json', 'yaml', 'name']);
-  const { operations, fences } = await fetchOperationsAndFences(context, open);
+  const { operations, fences, connection } = await fetchOperationsAndFences(context, open);
   if (format === 'json' || format === 'yaml') {
     terminal.print(
       formatValue(
@@ -51,7 +50,9 @@ export async function runList({ context, open, flags }: CommandInput): Promise<E
       { widthColumns: terminal.widthColumns, paint: terminal.paint },
     );
     terminal.print(joinWithNewlines(lines));
-    for (const operation of operations.filter((operation) => operation.open)) terminal.note(nextStepLines(operation));
+    for (const operation of operations.filter((operation) => operation.open)) {
+      terminal.note(await describeOpenOperation(operation, connection, context.signal));
+    }
   }
   if (format === 'table') for (const fence of fences) terminal.note(describeFencedNode(fence));
   return exitCode.done;
@@ -59,12 +60,12 @@ export async function runList({ context, open, flags }: CommandInput): Promise<E
 
 async function fetchOperationsAndFences(context: CommandContext, open: () => Promise<ClusterConnection>) {
   const { signal } = context;
-  const { result } = await connectAndReadOperation(context, open, async (connection) => {
+  const { result, connection } = await connectAndReadOperation(context, open, async (connection) => {
     const [operations, fences] = await Promise.all([
       fetchMergedOperations(connection, signal),
       listFences(connection, signal),
     ]);
     return { operations, fences };
   });
-  return { operations: result.operations, fences: result.fences };
+  return { ...result, connection };
 }

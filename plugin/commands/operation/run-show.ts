@@ -1,12 +1,11 @@
 import type { Message } from '../../../core/errors/advice.ts';
 import { advise, exitCode, type ExitCode } from '../../../core/errors/failure.ts';
 import type { StepState } from '../../../core/operation/state.ts';
+import { describeOpenOperation, operationToJsonOutput } from '../../operation/report.ts';
 import {
-  operationToJsonOutput,
   describeFencedNode,
   findOperation,
   listFences,
-  nextStepLines,
   phaseTimes,
   describeOperationState,
   type MergedOperation,
@@ -40,7 +39,7 @@ export async function runShow(options: OperationCommandInput): Promise<ExitCode>
     return exitCode.done;
   }
   terminal.printAdvice(renderOperation(operation));
-  if (operation.open) terminal.note(nextStepLines(operation));
+  if (operation.open) terminal.note(await describeOpenOperation(operation, connection, signal));
   for (const fence of fences) terminal.note(describeFencedNode(fence));
   return exitCode.done;
 }

@@ -70,6 +70,9 @@ async function executeRebuild(
     }
     if (!isResumed) await restoreData(connection, rebuild, { context, format });
   } catch (error) {
+    // The advised commands must reach these machines, and not the cluster in the kubeconfig.
+    const sshFlag = ['--ssh', rebuild.machines.map(({ destination }) => destination).join()] as const;
+    terminal.runningCommand &&= { ...terminal.runningCommand, connection: [sshFlag] };
     if (signal.aborted) terminal.note('The machines stay set up. To continue, run the same command again.');
     // If an object couldn't be updated, finish setting up the workers anyway. The update may have been rejected by a
     // webhook that needs those workers.

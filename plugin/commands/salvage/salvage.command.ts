@@ -10,6 +10,7 @@ Without SOURCE, fetches the files from the nodes, and fills gaps from the newest
   arguments: { '[source]': 'A copied data directory, a tar of one, or a damaged snapshot' },
   connect: 'operation',
   flags: salvageFlags,
+  operatesWith: 'restore',
   examples: {
     'See what can be saved': 'kubectl etcd salvage --dry-run',
     'Bring back a single node after a power cut': 'kubectl etcd salvage --restore',

@@ -35,6 +35,15 @@ export function respondingCandidates(
 }
 
 /**
+ * The node that coordinates the operation now. A coordinator that comes back from a power cut picks up its job again,
+ * and only then learns from the other nodes that it was replaced, so we compare the terms.
+ */
+export function currentCoordinator(candidates: CoordinatorCandidates) {
+  const responders = respondingCandidates(candidates);
+  return responders.find(({ coordinates, term }) => coordinates && responders.every((other) => other.term <= term));
+}
+
+/**
  * Picks the node that will coordinate the operation, or says why the plugin must coordinate instead.
  * @throws {Failure} `no-way-past-api-server` if the plugin can't coordinate either, because the operation would cut its
  * connection.
@@ -70,9 +79,9 @@ export async function assertCanStopCoordinator(
   const isThroughApiServer =
     connection.apiServer !== undefined && (connection.access ?? connection.fromNode ?? connection.ssh) === undefined;
   if (connection.hasOnlyApiServer !== true && !isThroughApiServer) return;
-  const activeCoordinator = respondingCandidates(
+  const activeCoordinator = currentCoordinator(
     await fetchCoordinatorCandidates(connection, { ...plan, peers: [] }, signal),
-  ).find(({ coordinates: runningJob }) => runningJob !== undefined);
+  );
   if (activeCoordinator === undefined) return;
   throw refusalFailure({
     reason: 'no-way-past-api-server',

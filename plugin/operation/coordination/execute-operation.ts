@@ -1,6 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type * as v from 'valibot';
-import { inLines } from '../../../core/errors/advice.ts';
 import { isUnreachable } from '../../../core/coordination/agents.ts';
 import {
   coordinateOperation,
@@ -11,14 +10,7 @@ import {
 import { claimOperationOnNodes } from '../../../core/coordination/requests.ts';
 import type { AgentRequest } from '../../../core/endpoints/endpoint.ts';
 import { coordinatorApi } from '../../../core/endpoints/operations.ts';
-import {
-  advise,
-  exitCode,
-  Failure,
-  catchFailure,
-  formatFailureSummary,
-  isOneOf,
-} from '../../../core/errors/failure.ts';
+import { exitCode, Failure, catchFailure, formatFailureSummary, isOneOf } from '../../../core/errors/failure.ts';
 import {
   type CoordinatorCandidate,
   type CoordinatorJob,
@@ -27,20 +19,25 @@ import {
   type OperationGoal,
   type OperationResult,
 } from '../../../core/operation/coordinator-messages.ts';
-import { allSteps, type NodeStep, type Plan } from '../../../core/operation/plan.ts';
+import { allSteps, isUpload, type Plan } from '../../../core/operation/plan.ts';
 import { operationStateOf, type StepState } from '../../../core/operation/state.ts';
 import { truncatedResponseFailure, parseJsonLines } from '../../../core/protocol/json-lines.ts';
 import { scaledDelayMs } from '../../../core/time/time-scale.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import { type ClusterConnection, getNodeByName, openSession } from '../../connect/agent/connection.ts';
-import { runOnNodeAdvice } from '../../connect/container-nodes.ts';
 import type { CommandContext } from '../../connect/context.ts';
 import type { Terminal } from '../../report/terminal.ts';
 import { buildPreflightRequests, assertPreflightPasses } from '../preflight.ts';
-import { agentConnectionsOf, fetchOperationRecords } from '../session.ts';
+import { fetchOwnOperation } from '../resume/merged-operation.ts';
+import { agentConnectionsOf } from '../session.ts';
 import { assertDeadNodesUnreachable } from '../dead-nodes.ts';
 import { OperationProgressDisplay, isHungUp } from '../progress-display.ts';
-import { respondingCandidates, fetchCoordinatorCandidates, chooseCoordinator } from './candidates.ts';
+import {
+  currentCoordinator,
+  respondingCandidates,
+  fetchCoordinatorCandidates,
+  chooseCoordinator,
+} from './candidates.ts';
 import { mustFinish } from './only-api-server.ts';
 import { AgentConnectionRelay } from './relay.ts';
 
@@ -66,18 +63,25 @@ interface Task {
 /**
  * Runs an operation until it is done or rolled back, as `task.goal` says. A node coordinates the operation if possible;
  * otherwise this plugin does.
+ * @returns how it ended for this command: `replaced` if it may be running without us.
+ * @throws {Failure} if it could not begin.
  */
 export async function executeOperation(options: ExecuteOperationOptions, task: Task): Promise<OperationResult> {
+  const result = await catchFailure(coordinateOrWatch(options, task));
+  if (!(result instanceof Failure)) return result;
+  if (!isOneOf(result.reason, 'not-followed', 'taken-over')) throw result;
+  return { end: 'replaced', failure: failureRecordOf(result) };
+}
+
+async function coordinateOrWatch(options: ExecuteOperationOptions, task: Task): Promise<OperationResult> {
   const { connection, plan, context } = options;
   const { terminal, signal } = context;
   const { goal, nodes } = task;
   const candidates = await fetchCoordinatorCandidates(connection, { id: plan.id, nodes }, signal);
   const responders = respondingCandidates(candidates);
-  const activeCoordinator =
-    options.coordinator ??
-    responders.find(
-      ({ coordinates: runningJob }) => runningJob?.goal === goal && runningJob.version === (plan.version ?? 0),
-    )?.node;
+  const current = currentCoordinator(candidates);
+  const hasSameJob = current?.coordinates?.goal === goal && current.coordinates.version === (plan.version ?? 0);
+  const activeCoordinator = options.coordinator ?? (hasSameJob ? current.node : undefined);
   const choice = activeCoordinator === undefined ? chooseCoordinator(candidates, options) : { node: activeCoordinator };
   // Create the display before opening the operation, so that the user also gets feedback for a Ctrl-C during the
   // opening.
@@ -188,10 +192,6 @@ function phasesForPlugin({ plan, prepareStep }: ExecuteOperationOptions): Plan['
   return plan.phases.slice(0, plan.phases.findLastIndex(({ steps }) => steps.some(isUpload)) + 1);
 }
 
-function isUpload({ does }: NodeStep): boolean {
-  return does.kind === 'receive' && does.from === undefined;
-}
-
 async function takeOver(coordinatorContext: CoordinatorContext): Promise<OperationResult> {
   const { plan } = coordinatorContext;
   const { journals, objection } = await claimOperationOnNodes(coordinatorContext.agents, coordinatorContext);
@@ -216,12 +216,7 @@ async function readResultFromJournals(
   { plan, goal, nodes }: CoordinatorContext,
   lostResult: CoordinatorLostResult,
 ): Promise<OperationResult> {
-  const { records } = await fetchOperationRecords(connection, plan.id, new AbortController().signal);
-  const {
-    closed: outcomeByNode,
-    phase,
-    served,
-  } = operationStateOf(plan, new Map([...records].map(([node, { journal }]) => [node, journal])));
+  const { closed: outcomeByNode, phase, served } = (await fetchOwnOperation(connection, plan)).state;
   const failure = failureRecordOf(lostResult.failure);
   const isClosedAs = (outcome: OperationGoal) => nodes.every((node) => outcomeByNode.get(node) === outcome);
   if (isClosedAs(goal)) return { end: 'finished' };
@@ -414,16 +409,11 @@ class CoordinatorWatcher {
   }
 
   #notFollowedFailure(why: string): Failure {
-    const { connection, plan, node, goal } = this.#options;
+    const { plan, node } = this.#options;
     return new Failure({
       reason: 'not-followed',
       what: `this command no longer watches operation ${plan.id}, but has not stopped it. The agent on ${node} continues the operation if it can`,
       why,
-      next: inLines([
-        advise`check the operation's progress:\n$ kubectl etcd operation show ${plan.id}`,
-        advise`or ${runOnNodeAdvice(connection, ['operation', 'show', plan.id])}`,
-        advise`wait for its result: $ kubectl etcd operation ${goal === 'done' ? 'resume' : 'rollback'} ${plan.id}`,
-      ]),
       exit: exitCode.resumable,
     });
   }

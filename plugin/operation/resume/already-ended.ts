@@ -3,11 +3,8 @@
  * connection exits with code 6 while a node finishes the work, so the next command may find nothing left to do. That
  * command must still report the operation's outcome.
  */
-import type { Message } from '../../../core/errors/advice.ts';
 import { advise, exitCode, refusalFailure, formatFailureSummary, type ExitCode } from '../../../core/errors/failure.ts';
 import type { OperationOutcome } from '../../../core/operation/journal.ts';
-import { allSteps, type Plan } from '../../../core/operation/plan.ts';
-import type { StepState } from '../../../core/operation/state.ts';
 import type { OutputFormat } from '../../report/output.ts';
 import type { Terminal } from '../../report/terminal.ts';
 import { formatTime } from '../../report/units.ts';
@@ -60,63 +57,10 @@ export function describeEarlierRollback(operation: MergedOperation, deadNodes: r
       next: advise`once its agent answers: ${rollbackCommand}`,
     });
   }
-  return `Rolled back ${plan.id} already, at ${formatCloseTime(operation)}; this command has changed nothing.\n`;
-}
-
-export function reportAlreadyRolledBack(
-  operation: MergedOperation,
-  deadNodes: readonly string[],
-  terminal: Terminal,
-): ExitCode {
-  const { plan, state, unreached: unreachableNodes } = operation;
-  const rollbackCommand = advise`$ kubectl etcd operation rollback ${plan.id}`;
-  terminal.print(describeEarlierRollback(operation, deadNodes));
-  for (const node of nodesLeftStopped(plan, state.steps)) terminal.note(leftStoppedNote(plan, node));
-  for (const node of unreachableNodes.keys()) {
-    terminal.note(
-      advise`${node} may have the new data, and may still have ${plan.id} open. When it is back: ${rollbackCommand}`,
-    );
-  }
-  return exitCode.done;
+  return `Rolled back ${plan.id} already, at ${formatCloseTime(operation)}; this command has changed nothing.`;
 }
 
 function formatCloseTime({ journals }: MergedOperation): string {
   const closeRecords = [...journals.values()].flat().filter(({ event }) => event === 'closed');
   return formatTime(new Date(Math.max(...closeRecords.map(({ at }) => Date.parse(at)))));
-}
-
-/**
- * Nodes that a rollback leaves stopped, because their planner found it unsafe to start etcd there. Pure.
- * @param states the step states before the rollback.
- */
-export function nodesLeftStopped(plan: Plan, states: ReadonlyMap<string, StepState>): string[] {
-  const steps = allSteps(plan);
-  const alreadyStoppedNodes = new Set(
-    steps.flatMap(({ node, does: { kind } }) =>
-      kind === 'lift-fence' || kind === 'draft-configuration' ? [node] : [],
-    ),
-  );
-  const stoppedNodes = steps.flatMap(({ id, node, does }) =>
-    does.kind === 'stop' && !does.startsAgain && (states.get(id) ?? 'open') !== 'open' ? [node] : [],
-  );
-  return [...new Set(stoppedNodes)].filter((node) => !alreadyStoppedNodes.has(node)).sort();
-}
-
-/** Tells the user why a node of `nodesLeftStopped` stays stopped, and how to bring it back. */
-export function leftStoppedNote(plan: Plan, node: string): Message {
-  const nodeSteps = allSteps(plan).flatMap((step) => (step.node === node ? [step.does] : []));
-  const hadNoData = nodeSteps.some((step) => 'hadMember' in step && !step.hadMember);
-  // If the plan removes --force-new-cluster, the node had that flag. A join (which has a `set-aside` step) is the
-  // exception, because it removes the flag whether or not it is set.
-  const hadForceNewCluster =
-    nodeSteps.every(({ kind }) => kind !== 'set-aside') &&
-    nodeSteps.some((step) => step.kind === 'start' && step.etcdFlags?.['force-new-cluster'] === null);
-  if (!hadForceNewCluster && !hadNoData) {
-    return advise`etcd on ${node} stays stopped: starting it could split the cluster or overwrite writes. To see what to do: $ kubectl etcd doctor`;
-  }
-  const next = advise`If the others have a quorum: $ kubectl etcd member rejoin ${node}; if not: $ kubectl etcd doctor --fix`;
-  if (hadNoData) {
-    return advise`${node} had no data before ${plan.id}, so nothing was started there, and its manifests stay outside the kubelet's folder. ${next}`;
-  }
-  return advise`etcd on ${node} stays stopped: it has --force-new-cluster, and would expel the other members. To start it without that flag: $ kubectl etcd member start ${node}`;
 }

@@ -19,7 +19,7 @@ import { formatCount } from '../../report/format-count.ts';
 import { Progress } from '../../report/progress.ts';
 import { type DescribedFence, describeFences } from '../fences.ts';
 import type { RepairSources } from '../propose.ts';
-import { fetchMergedOperation, describeOperationState, type MergedOperation } from './merged-operation.ts';
+import { fetchMergedOperation, type MergedOperation } from './merged-operation.ts';
 
 export { fetchMergedOperations, describeOperationState, type MergedOperation } from './merged-operation.ts';
 export { phaseTimes } from '../times.ts';
@@ -66,8 +66,8 @@ export function assertOperationOpen({ plan, open: isOpen, state }: MergedOperati
 }
 
 /**
- * Whether the operation has, or may have, stopped anything. An operation that has only made preparations isn't worth
- * resuming, because the cluster has changed since then.
+ * Whether the operation has, or may have, stopped anything. An operation that has only made preparations is better
+ * planned again, because the cluster may have changed since then.
  */
 export function isPastPreparation({ plan, state }: Pick<MergedOperation, 'plan' | 'state'>): boolean {
   // A rollback in progress counts as past preparation, unless the operation was withdrawn. A withdrawal happens before
@@ -128,42 +128,6 @@ export function assertNodesReachable(
       ].filter(Boolean),
     ),
   });
-}
-
-/** Converts an operation to the object that `-o json` prints. */
-export function operationToJsonOutput(operation: MergedOperation) {
-  const { plan, state, open: isOpen, unreached, nodesWithoutRecord } = operation;
-  return {
-    id: plan.id,
-    title: plan.title,
-    ...(plan.isRebuild === true && { isRebuild: true }),
-    state: describeOperationState(operation),
-    open: isOpen,
-    startedAt: plan.createdAt,
-    by: plan.by,
-    nodes: plan.nodes,
-    phase: state.phase?.name ?? null,
-    coordinator: operation.coordinator ?? null,
-    canResume:
-      isOpen && !state.undoing && (isPastPreparation(operation) || safetySnapshotRevision(operation) !== undefined),
-    canRollBack: isOpen && !state.served,
-    notReached: [...unreached.keys()],
-    notTakenUp: nodesWithoutRecord,
-  };
-}
-
-/** The commands that resume or roll back an open operation. */
-export function nextStepLines({ plan, state, coordinator }: MergedOperation): Message {
-  const { id } = plan;
-  if (coordinator !== undefined && !state.undoing) {
-    return advise`${id}   follow it: $ kubectl etcd operation resume ${id}`;
-  }
-  if (!isPastPreparation({ plan, state })) {
-    return advise`${id}   nothing was stopped; discard it: $ kubectl etcd operation rollback ${id}`;
-  }
-  const resumeAdvice = state.undoing ? '' : advise`resume it: $ kubectl etcd operation resume ${id}`;
-  const rollbackAdvice = state.served ? '' : advise`undo it: $ kubectl etcd operation rollback ${id}`;
-  return advise`${id}   ${joinAdvice([resumeAdvice, rollbackAdvice].filter(Boolean), '     ')}`;
 }
 
 /** Lists the nodes that must not run etcd, according to the first agent that answers. Empty if none answers. */

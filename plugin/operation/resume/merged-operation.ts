@@ -37,11 +37,31 @@ export async function fetchMergedOperations(
   return mergeRecordsByOperation(await fetchAllOperations(connection, signal));
 }
 
+/**
+ * Reads the journals of an operation that this command has been running. Works after Ctrl-C, and even if no node
+ * answers.
+ * @param skippedNodes nodes that are known to be off. They count as unreached.
+ */
+export async function fetchOwnOperation(
+  connection: ClusterConnection,
+  plan: Plan,
+  skippedNodes: readonly string[] = [],
+): Promise<MergedOperation> {
+  // The nodes that the plan leaves out may be dead, so we must not wait for them.
+  const nodes = connection.nodes.filter(({ name }) => plan.nodes.includes(name) && !skippedNodes.includes(name));
+  const replies = await fetchOperation({ ...connection, nodes }, plan.id, new AbortController().signal);
+  const [operation] = mergeRecordsByOperation(replies, plan);
+  if (operation === undefined) throw new Error(`the plan of ${plan.id} got lost`);
+  return operation;
+}
+
+/** @param knownPlan a plan that is included even if no node reports it. */
 function mergeRecordsByOperation(
   replies: ReadonlyMap<string, readonly StoredOperation[] | Failure>,
+  knownPlan?: Plan,
 ): MergedOperation[] {
   const failures = new Map<string, Failure>();
-  const newestPlans = new Map<string, Plan>();
+  const newestPlans = new Map<string, Plan>(knownPlan && [[knownPlan.id, knownPlan]]);
   const plans = new Map<string, Map<string, Plan>>();
   const journals = new Map<string, Map<string, readonly JournalRecord[]>>();
   const openNodesById = new Map<string, Set<string>>();
@@ -62,7 +82,7 @@ function mergeRecordsByOperation(
     }
   }
   const [firstFailure] = failures.values();
-  if (firstFailure !== undefined && failures.size === replies.size) throw firstFailure;
+  if (knownPlan === undefined && firstFailure !== undefined && failures.size === replies.size) throw firstFailure;
   return [...newestPlans.values()]
     .sort((a, b) => (a.createdAt < b.createdAt ? 1 : -1))
     .map((plan) => {

@@ -3,8 +3,8 @@ import type { CommandContext } from '../../connect/context.ts';
 import type { ConfirmationFlags } from '../../report/ask.ts';
 import { isPastPreparation } from './find-operation.ts';
 import { fetchMergedOperation } from './merged-operation.ts';
+import { rollBack } from './roll-back.ts';
 import { runResume } from './run-resume.ts';
-import { runRollback } from './run-rollback.ts';
 
 /**
  * Resumes the open operation when an interrupted command is run again.
@@ -22,13 +22,14 @@ export async function resumeOpenOperation(
     readonly context: CommandContext;
   },
 ): Promise<boolean> {
-  const input = { id, flags, context, open: () => Promise.resolve(connection) };
   const operation = await fetchMergedOperation(connection, id, context.signal);
   if (isPastPreparation(operation)) {
-    await runResume(input);
+    await runResume({ id, flags, context, open: () => Promise.resolve(connection) });
     return true;
   }
   // Discard the prepared operation, which may have been planned with different arguments.
-  await runRollback(input);
+  const { summary, failure } = await rollBack(operation, { connection, context, dead: flags.dead ?? [], force: false });
+  if (failure !== undefined) throw failure;
+  context.terminal.note(summary);
   return false;
 }

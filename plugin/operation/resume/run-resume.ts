@@ -1,6 +1,5 @@
 import { inLines, type Message } from '../../../core/errors/advice.ts';
 import {
-  advise,
   refusalFailure,
   catchFailure,
   exitCode,
@@ -8,11 +7,10 @@ import {
   Failure,
   formatFailureSummary,
 } from '../../../core/errors/failure.ts';
-import { allSteps, type Plan } from '../../../core/operation/plan.ts';
-import { isEtcd } from '../../../core/operation/workload.ts';
+import type { Plan } from '../../../core/operation/plan.ts';
 import { confirmDestructiveAction } from '../../report/ask.ts';
-import { formatAge } from '../../report/units.ts';
 import { assumeReviewed } from '../../safety/review.ts';
+import { currentCoordinator, fetchCoordinatorCandidates } from '../coordination/candidates.ts';
 import { type ActionDraft, defineRepair, type RunContext, type RepairSources } from '../propose.ts';
 import { runOperation } from '../run-operation.ts';
 import { type RepairFlags, runRepairOfOperation } from '../run-repair.ts';
@@ -36,6 +34,7 @@ import {
   nodesNeededToResume,
 } from './merged-operation.ts';
 import { assertSafeToContinue } from './safe-to-continue.ts';
+import { assertCanResume, lostConsentWarning, nothingToResumeRefusal } from './ways.ts';
 import { planWithoutDeadNodes, deadNodeAdvice } from './without-dead.ts';
 
 interface ResumeRequest {
@@ -63,7 +62,10 @@ async function draftResume({ id, dead: deadNodes = [] }: ResumeRequest, sources:
     };
   }
   assertOperationOpen(operation);
-  const { coordinator } = operation;
+  const answeringNodes = { id, nodes: [...operation.journals.keys()], peers: [] };
+  const coordinator =
+    operation.coordinator &&
+    currentCoordinator(await fetchCoordinatorCandidates(connection, answeringNodes, signal))?.node;
   const baseRunOptions = { connection, plan: assumeReviewed(operation.plan), states: operation.state.steps };
   if (coordinator !== undefined && !operation.state.undoing && deadNodes.length === 0) {
     return {
@@ -89,22 +91,13 @@ async function draftResume({ id, dead: deadNodes = [] }: ResumeRequest, sources:
     neededNodes,
     adviceIfLost: (nodes) => adviceForLostNodes(operation.plan, nodes),
   });
-  if (operation.state.undoing) {
-    throw refusalFailure({
-      reason: 'being-rolled-back',
-      what: `operation ${id} is being rolled back`,
-      next: advise`continue the rollback: $ kubectl etcd operation rollback ${id}`,
-    });
-  }
-  // A plan that was only prepared is stale if the cluster has changed since.
+  assertCanResume(operation, deadNodes);
+  // A plan that was only prepared may be stale, unless nothing was written since. Only the user can accept that risk.
   const isOnlyPrepared = !isPastPreparation(operation);
-  if (isOnlyPrepared && !(await isSafetySnapshotCurrent(connection, operation, signal))) {
+  const isUnchanged = isOnlyPrepared && (await isSafetySnapshotCurrent(connection, operation, signal));
+  if (isOnlyPrepared && !isUnchanged && sources.consent.isStrict === true) {
     throw nothingToResumeRefusal(operation.plan, deadNodes);
   }
-  const abandonedNodes = [...operation.state.closed]
-    .filter(([, outcome]) => outcome === 'abandoned')
-    .map(([node]) => node);
-  if (abandonedNodes.length > 0) throw abandonedRefusal(operation.plan, abandonedNodes);
   const survivors = { ...connection, nodes: connection.nodes.filter(({ name }) => !deadNodes.includes(name)) };
   const accessStates = deadNodes.length === 0 ? [] : await fetchAccessStates(survivors, signal);
   const cutOffNodes = deadNodes.filter((node) => !canFenceReach(node, accessStates));
@@ -123,7 +116,7 @@ async function draftResume({ id, dead: deadNodes = [] }: ResumeRequest, sources:
     );
   }
   await assertSafeToContinue(connection, operation, signal);
-  const warning = isOnlyPrepared ? undefined : lostWritesWarning(operation, plan);
+  const warning = isUnchanged ? undefined : lostConsentWarning(operation, deadNodes);
   if (warning !== undefined) notes.push(warning);
   const run = async ({ context, format, flags }: RunContext) => {
     const { terminal } = context;
@@ -143,7 +136,7 @@ async function draftResume({ id, dead: deadNodes = [] }: ResumeRequest, sources:
       plan: assumeReviewed(plan),
       context,
       format,
-      beforeStopping: isOnlyPrepared ? assertUnchanged : undefined,
+      beforeStopping: isUnchanged ? assertUnchanged : undefined,
       nodesToClose: plan.nodes.filter((node) => !skippedNodes.includes(node)),
       nodesToOpen: operation.nodesWithoutRecord.filter((node) => plan.nodes.includes(node)),
     });
@@ -151,53 +144,11 @@ async function draftResume({ id, dead: deadNodes = [] }: ResumeRequest, sources:
   return { ...baseDraft, document: plan, notes, run };
 }
 
-/**
- * How long a confirmation stays valid. The user agreed to lose any writes made until etcd stops, but expected etcd to
- * stop within seconds.
- */
-const consentValidMs = 10 * 60_000;
-
-/**
- * @returns a warning if etcd may have accepted writes for longer than `consentValidMs`. Applies only to restores, since
- * a recovery requires that no cluster is serving.
- */
-function lostWritesWarning({ journals, state }: MergedOperation, plan: Plan): Message | undefined {
-  const stopSteps = allSteps(plan).filter(({ does }) => does.kind === 'stop' && does.workloads.some(isEtcd));
-  if (plan.kind !== 'restore' || stopSteps.every(({ id }) => state.steps.get(id) === 'done')) return undefined;
-  const lastRecordMs = Math.max(...[...journals.values()].flat().map(({ at }) => Date.parse(at)));
-  const idleMs = Date.now() - lastRecordMs;
-  if (idleMs < consentValidMs) return undefined;
-  return inLines([
-    `${plan.id} stopped ${formatAge(idleMs)} ago, before all of etcd was stopped: anything written since then will be lost.`,
-    advise`To see a new plan first: $ kubectl etcd operation rollback ${plan.id}; then run the same restore again.`,
-  ]);
-}
-
-/** The refusal to resume an outdated plan that has stopped nothing yet. Planning again loses nothing. */
-function nothingToResumeRefusal({ id, title }: Plan, deadNodes: readonly string[]): Failure {
-  const deadFlag = deadNodes.length === 0 ? '' : ` --dead ${deadNodes.join(',')}`;
-  return refusalFailure({
-    reason: 'nothing-to-resume',
-    what: `operation ${id} had not stopped anything yet, so there is nothing to resume`,
-    why: `${title} was planned earlier, and the cluster may have changed since`,
-    next: advise`discard it: $ ${`kubectl etcd operation rollback ${id}${deadFlag}`}; then run the command again for a new plan`,
-  });
-}
-
 function clusterWrittenRefusal(): Failure {
   return refusalFailure({
     reason: 'cluster-changed',
     what: 'the cluster was written to after this restore was prepared',
     next: 'run the command again: it makes a new plan',
-  });
-}
-
-/** The refusal for an operation that was abandoned on some nodes: resuming it on the rest would split the cluster. */
-function abandonedRefusal({ id }: Plan, nodes: readonly string[]): Failure {
-  return refusalFailure({
-    reason: 'operation-closed',
-    what: `operation ${id} was abandoned on ${nodes.join(', ')}, but is open on other nodes`,
-    next: advise`undo it on those nodes: $ kubectl etcd operation rollback ${id}; or abandon it there too: $ kubectl etcd operation abandon ${id}`,
   });
 }
 

@@ -1,18 +1,8 @@
-import { exitCode, Failure, advise } from '../../../core/errors/failure.ts';
-import { operationStateOf } from '../../../core/operation/state.ts';
 import type { Reason } from '../../../core/errors/reasons.ts';
 import { healthFacts, inspect } from '../../cluster/inspect.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import { renderPhaseTable } from '../../operation/plan-parts.ts';
-import {
-  type Propose,
-  defineRepair,
-  type RepairSources,
-  type Draft,
-  type RunContext,
-} from '../../operation/propose.ts';
-import { rollBackAndCloseOperation, type RunOperationOptions } from '../../operation/run-operation.ts';
-import { fetchOperationRecords, startRollback } from '../../operation/session.ts';
+import { type Propose, defineRepair, type RepairSources, type Draft } from '../../operation/propose.ts';
 import { renderTable } from '../../report/table.ts';
 import { joinWithNewlines } from '../../report/text.ts';
 import { connectToInspect, newPlanOrigin, nothingToDo } from '../drafts.ts';
@@ -38,40 +28,15 @@ async function draftConfigSet(request: ConfigSetRequest, sources: RepairSources)
   const configPlan = planConfigChange({ ...newPlanOrigin('config-set', connection), ...cluster, changes });
   const { plan } = configPlan;
   if (plan.phases.length === 0) return nothingToDo('Nothing to do: all members have these settings.\n');
-  const afterFailure = async (failure: Failure, runContext: RunContext) => {
-    const { exit, cause } = failure;
-    const hasRestartFailed =
-      exit === exitCode.resumable && cause instanceof Failure && restartFailureReasons.has(cause.reason);
-    return hasRestartFailed ? await rollBack({ ...runContext, connection, plan }, cause) : failure;
-  };
   return {
     is: 'operation',
     connection,
     plan,
     cluster,
     lines: formatConfigPlan(configPlan, changes, connection),
-    afterFailure,
+    // Rolling back without asking is safe because, unlike other operations, this one changes no data.
+    rollsBackAfter: ({ reason }) => restartFailureReasons.has(reason),
   };
-}
-
-/** Rolls back without asking. That is safe because, unlike other operations, this one changes no data. */
-async function rollBack(options: RunOperationOptions, cause: Failure): Promise<Failure> {
-  const { connection, plan, context } = options;
-  const { terminal, signal } = context;
-  terminal.note(`${cause.message}\nRolling back to the old settings.`);
-  await startRollback(connection, plan, { nodes: plan.nodes, by: plan.by, force: false, signal });
-  const { records, unreached: unreachableNodes } = await fetchOperationRecords(connection, plan.id, signal);
-  const { reason, what, node, why } = cause;
-  // Don't roll back while a node is unreachable. Without its journal, its steps would look as if they had never
-  // started, and the node would keep the new settings.
-  if (unreachableNodes.size > 0) {
-    const next = advise`once ${[...unreachableNodes.keys()].join(', ')} answers: $ kubectl etcd operation rollback ${plan.id}`;
-    return new Failure({ reason, what, node, why, next, exit: exitCode.resumable, cause });
-  }
-  const { steps } = operationStateOf(plan, new Map([...records].map(([name, { journal }]) => [name, journal])));
-  await rollBackAndCloseOperation({ ...options, states: steps }, 'rolled-back');
-  const next = advise`${plan.id} was rolled back, and all members have their old settings; to check them: $ kubectl etcd status`;
-  return new Failure({ reason, what, node, why, next, cause });
 }
 
 function formatConfigPlan(

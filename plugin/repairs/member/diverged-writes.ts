@@ -1,10 +1,10 @@
 /** Finds writes that a fenced node has on disk and the recovered cluster lacks. */
-import { advise, refusalFailure } from '../../../core/errors/failure.ts';
+import { advise, refusalFailure, Failure } from '../../../core/errors/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { allSteps, type Plan } from '../../../core/operation/plan.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import type { RepairSources } from '../../operation/propose.ts';
-import { fetchOperationRecords } from '../../operation/session.ts';
+import { fetchOperation } from '../../operation/session.ts';
 
 /**
  * Warns about writes that a node accepted while cut off from the cluster, before a recovery fenced it. Those writes are
@@ -17,8 +17,8 @@ export async function checkDivergedWrites(
   { consent, signal }: Pick<RepairSources, 'consent' | 'signal'>,
 ): Promise<string[]> {
   if (nodeState?.fencedBy === undefined) return [];
-  const { records } = await fetchOperationRecords(connection, nodeState.fencedBy, signal);
-  const [fencingOperation] = records.values();
+  const replies = await fetchOperation(connection, nodeState.fencedBy, signal);
+  const [fencingOperation] = [...replies.values()].flatMap((reply) => (reply instanceof Failure ? [] : reply));
   if (consent.isStrict === true && consent.allowDataLoss !== true) {
     assertFencedDataIsKept(nodeState, fencingOperation?.plan);
   }

@@ -13,7 +13,6 @@ import {
   type Draft,
   type RunContext,
 } from '../../operation/propose.ts';
-import { runRollback } from '../../operation/resume/run-rollback.ts';
 import { joinWithNewlines } from '../../report/text.ts';
 import { connectToInspect, newPlanOrigin } from '../drafts.ts';
 import { planStart } from './plan-start.ts';
@@ -55,15 +54,9 @@ async function draftStart({ node, dead = [] }: StartRequest, sources: RepairSour
   };
   // If etcd doesn't start, roll back only for `doctor --fix`, where the open operation would block the next repair. A
   // user can instead fix the cause and resume.
-  const afterFailure = async (failure: Failure, { context, flags }: RunContext) => {
-    const didNotStart =
-      failure.cause instanceof Failure && isOneOf(failure.cause.reason, 'settings-rejected', 'not-started');
-    if (didNotStart && sources.consent.isAutomatic === true) {
-      await runRollback({ id: plan.id, flags, context, open: sources.open });
-    }
-    return failure;
-  };
-  return { is: 'operation', connection, plan, cluster, lines, afterSuccess, afterFailure };
+  const rollsBackAfter = ({ reason }: Failure) =>
+    sources.consent.isAutomatic === true && isOneOf(reason, 'settings-rejected', 'not-started');
+  return { is: 'operation', connection, plan, cluster, lines, afterSuccess, rollsBackAfter };
 }
 
 /** Without a quorum the member can't respond, so it counts as started if it is still running after this long. */

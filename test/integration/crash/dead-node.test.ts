@@ -5,6 +5,7 @@
 import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { pluginCoordinates } from '../../support/local/plugin-coordinates.ts';
+import { printedWay } from '../../support/local/printed-ways.ts';
 import { consent, Scene } from './scene.ts';
 import { expectCode } from '../../support/local/expect-code.ts';
 import { testAll, testEach } from '../../support/local/tier.ts';
@@ -97,6 +98,47 @@ describe('resuming without the dead node', () => {
       );
       expectCode(await scene.plugin('operation', 'resume', id), 0);
       await expectRestoredOn('n1', 'n2');
+    },
+    120_000,
+  );
+});
+
+describe('when the coordinator loses power just as stopping begins', () => {
+  /** @returns the last lines of the restore, and the node that is off. */
+  async function loseCoordinator(): Promise<{ readonly stderr: string; readonly lost: string }> {
+    let lost = '';
+    const ran = await scene.during(['restore', snapshot, ...consent], (child, output) => {
+      void scene.until('done', 'prepare.n1.build').then(async () => {
+        lost = /(n\d) coordinates/.exec(output.stderr)?.[1] ?? '';
+        await scene.cluster.powerOff(lost);
+        while (!output.stderr.includes('it takes over') && child.exitCode === null) await sleep(50);
+        const isPrepared = (name: string) =>
+          scene
+            .journalOf(name, scene.operationsOn(name)[0] ?? '')
+            .some((record) => record.event === 'done' && record.step.endsWith('.rehearse'));
+        while (!living(lost).every(isPrepared) && child.exitCode === null) await sleep(50);
+        // Don't wait 40 s for the node.
+        child.kill('SIGINT');
+      });
+    });
+    // The safety snapshot is now out of date, as it always is in a cluster that serves Kubernetes.
+    scene.etcdctl(living(lost)[0] ?? '', 'put', '/meanwhile', 'x');
+    return { stderr: expectCode(ran, 6).stderr, lost };
+  }
+  const living = (lost: string) => scene.names.filter((name) => name !== lost);
+
+  testEach(['resume', 'rollback', 'resume without', 'rollback without'] as const, ['resume without'])(
+    'the printed command works: %s',
+    async (way) => {
+      const { stderr, lost } = await loseCoordinator();
+      const nodes = way.endsWith('without') ? living(lost) : scene.names;
+      if (nodes.includes(lost)) {
+        await scene.cluster.restartAgent(lost);
+        await scene.cluster.restartEtcd(lost);
+      }
+      expectCode(await scene.plugin(...printedWay(stderr, way)), 0);
+      if (way.startsWith('resume')) await expectRestoredOn(...nodes);
+      else for (const name of nodes) expect(scene.keysOn(name)).toEqual(['/kept', '/later', '/meanwhile']);
     },
     120_000,
   );

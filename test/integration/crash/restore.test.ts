@@ -3,9 +3,12 @@
  * snapshot or the previous data, and nothing is lost.
  */
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
+import type { ChildProcess } from 'node:child_process';
 import { globSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { done } from '../../support/local/expect-code.ts';
+import { done, expectCode } from '../../support/local/expect-code.ts';
+import { printedWay } from '../../support/local/printed-ways.ts';
+import { runAtTerminal } from '../../support/local/run-at-terminal.ts';
 import type { Ran } from '../../support/local/run-plugin.ts';
 import { testAll, testEach } from '../../support/local/tier.ts';
 import { writeKeys } from './write-keys.ts';
@@ -120,7 +123,7 @@ describe('an interrupted restore', () => {
   );
 
   testAll(
-    "resumes a restore that hadn't stopped anything yet only if nothing has been written since",
+    "resumes a restore that hadn't stopped anything yet without a confirmation only if nothing has been written since",
     async () => {
       const later = writeLater();
       const id = await restoreKilledAt('prepare.n1.build');
@@ -129,7 +132,10 @@ describe('an interrupted restore', () => {
       const second = await restoreKilledAt('prepare.n1.build');
       const last = writeLater();
       const refused = await plugin('operation', 'resume', second);
-      expect(refused).toMatchObject({ code: 5, stderr: expect.stringContaining('there is nothing to resume') });
+      expect(refused).toMatchObject({
+        code: 5,
+        stderr: expect.stringContaining('anything written since then will be lost'),
+      });
       await expectAsBefore(await plugin('operation', 'rollback', second), last);
     },
     90_000,
@@ -153,6 +159,73 @@ describe('an interrupted restore', () => {
     },
     90_000,
   );
+
+  /** Starts a restore that a node coordinates, and calls `fault` with the plugin's process when `step` begins. */
+  async function restoreUntil(step: string, fault: (child: ChildProcess) => unknown, ...flags: string[]) {
+    const begun = scene.until('begun', step, new Set(scene.operationsOn('n1')));
+    const ran = await scene.during(
+      ['restore', snapshot, ...consent, '-o', 'json', ...flags],
+      (child) => void begun.then(() => fault(child)),
+    );
+    return { ...ran, result: JSON.parse(ran.stdout) as unknown };
+  }
+  const pressCtrlC = (child: ChildProcess) => child.kill('SIGINT');
+
+  testEach(['resume', 'rollback'] as const, ['rollback'])(
+    'says what is down after Ctrl-C, and the printed %s works',
+    async (way) => {
+      const later = writeLater();
+      const ran = await restoreUntil('stop-etcd', pressCtrlC);
+      expect(expectCode(ran, 6).stderr).toMatch(/down now: etcd on n1, n2, n3\n.*stays down/);
+      const down = names.map((node) => ({ node, component: 'etcd' }));
+      expect(ran.result).toMatchObject({ outcome: 'stopped', error: { reason: 'interrupted' }, down });
+      const next = await plugin(...printedWay(ran.stderr, way));
+      if (way === 'rollback') expect(next.stderr).toMatch(/n1 n2 n3 +start etcd as before/);
+      await (way === 'resume' ? expectRestored : expectAsBefore)(next, later);
+    },
+    90_000,
+  );
+
+  test('rolls back after Ctrl-C with --rollback-on-failure', async () => {
+    const later = writeLater();
+    const ran = await restoreUntil('stop-etcd', pressCtrlC, '--rollback-on-failure');
+    expect(ran).toMatchObject({ code: 130, result: { outcome: 'rolled-back' } });
+    await expectAsBefore(await plugin('operation', 'list'), later);
+  }, 90_000);
+
+  testAll(
+    'offers a rollback after Ctrl-C at a terminal',
+    async () => {
+      const later = writeLater();
+      const known = new Set(scene.operationsOn('n1'));
+      const types = [
+        { when: /to continue/, type: 'local\n' },
+        {
+          when: /coordinates/,
+          meanwhile: () => scene.until('begun', 'stop-etcd', known).then(() => undefined),
+          type: '\x03',
+        },
+        { when: /start etcd as before[^]*to roll back now/, type: 'local\n' },
+      ];
+      const ran = await runAtTerminal(['restore', snapshot], {
+        environment: scene.cluster.environment,
+        cwd: scene.work,
+        types,
+      });
+      expect(ran).toMatchObject({ code: 130, screen: expect.stringContaining('was rolled back') });
+      await expectAsBefore(await plugin('operation', 'list'), later);
+    },
+    90_000,
+  );
+
+  test('prints a result with -o json if it is refused', async () => {
+    const { stdout } = expectCode(await plugin('restore', snapshot, '-o', 'json'), 5);
+    expect(JSON.parse(stdout)).toMatchObject({
+      operation: null,
+      outcome: 'refused',
+      error: { reason: 'not-confirmed' },
+    });
+  }, 60_000);
 
   /** Starts a restore that a node coordinates, and kills the plugin when `step` begins. */
   async function leaveAt(step: string, meanwhile?: () => Promise<void>): Promise<string> {

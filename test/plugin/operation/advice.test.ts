@@ -1,13 +1,11 @@
 /** What the user is told when an operation doesn't reach its end. */
 import { expect, test } from '@jest/globals';
 import { controlPlaneApi } from '../../../core/endpoints/control-plane.ts';
-import { advise, exitCode, Failure } from '../../../core/errors/failure.ts';
+import { exitCode, Failure } from '../../../core/errors/failure.ts';
 import type { NodeStep } from '../../../core/operation/plan.ts';
-import { failureToRecord } from '../../../core/protocol/failure-record.ts';
 import { checkApiServerSettings } from '../../../plugin/operation/preflight.ts';
 import { runResume } from '../../../plugin/operation/resume/run-resume.ts';
 import { runRollback } from '../../../plugin/operation/resume/run-rollback.ts';
-import { operationResultFailure } from '../../../plugin/operation/run-operation.ts';
 import { stubRoute } from '../../support/local/raw-endpoints.ts';
 import { componentOf } from '../repairs/config-repair/control-planes.ts';
 import { signal, agents, journals, parts, plan, run, takeUpAll } from './gated-agents.ts';
@@ -37,17 +35,6 @@ test('names a node from which the operation could not be withdrawn, with a comma
   await agents.startOne('n1');
   expect(await runRollback(parts(plan.id))).toBe(0);
   expect(await agents.store('n1').open()).toBeUndefined();
-});
-
-test.each([
-  ['done', undefined, /^find the cause: kubectl etcd doctor\nonce the cause is fixed, resume it: .*\nundo it: /],
-  ['rolled-back', undefined, /^find the cause: kubectl etcd doctor\nonce the cause is fixed, undo it: /],
-  ['done', advise`to retry: $ kubectl etcd operation resume`, /^to retry: kubectl etcd operation resume r-2222\n/],
-] as const)('completes the advice of a step that fails on the way to %s: %s', (goal, next, expected) => {
-  const failure = failureToRecord(new Failure({ reason: 'not-started', what: 'etcd exits', next }), 'n1');
-  expect(operationResultFailure(plan, goal, { end: 'stopped', phase: 'b', failure, served: false })?.next).toMatch(
-    expected,
-  );
 });
 
 test('warns of an API server that rejects its settings, but not of one that only lacks etcd or is held back', async () => {

@@ -6,7 +6,7 @@ import { readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterEach, beforeEach, expect, test } from '@jest/globals';
 import { Failure } from '../../../core/errors/failure.ts';
-import { operationResultFailure, runOperation } from '../../../plugin/operation/run-operation.ts';
+import { runOperation } from '../../../plugin/operation/run-operation.ts';
 import { closeOperationOnAgents, openOperationOnAgents } from '../../../plugin/operation/session.ts';
 import { assumeReviewed } from '../../../plugin/safety/review.ts';
 import { confirmed, runAgainst } from '../commands/operation/run-against.ts';
@@ -65,7 +65,9 @@ test('reports the original failure even if the operation cannot be withdrawn fro
     reason: 'stream-damaged',
     node: 'n1',
     exit: 6,
-    next: expect.stringMatching(/^nothing was stopped; .*n2.*\n.*operation rollback r-2222/) as unknown,
+    next: expect.stringMatching(
+      /^nothing was stopped; .*n2.*\nonce n2 is back, .*operation rollback r-2222/m,
+    ) as unknown,
   });
   expect(await runAgainst(agents, 'operation', 'rollback', plan.id, ...confirmed)).toMatchObject({ code: 0 });
   expect(await endings()).toEqual(['closed withdrawn', 'closed withdrawn', 'closed withdrawn']);
@@ -89,19 +91,14 @@ test('withdraws the operation from the other nodes if a node stops answering dur
   await expect(ended).rejects.toMatchObject({
     node: 'n2',
     exit: 6,
-    next: expect.stringMatching(/^nothing was stopped; .*n2.*\n.*operation rollback r-2222/) as unknown,
+    next: expect.stringMatching(
+      /^nothing was stopped; .*n2.*\nonce n2 is back, .*operation rollback r-2222/m,
+    ) as unknown,
   });
   expect(await endings()).toEqual(['closed withdrawn', 'begun a.n2', 'closed withdrawn']);
   await agents.startOne('n2');
   expect(await runAgainst(agents, 'operation', 'rollback', plan.id)).toMatchObject({ code: 0 });
   expect(await endings()).toEqual(['closed withdrawn', 'closed withdrawn', 'closed withdrawn']);
-});
-
-test('advises resuming, not running the command again, after a lost connection', () => {
-  const failure = new Failure({ reason: 'link-lost', what: 'lost', node: 'n1', next: 'run the command again' });
-  expect(operationResultFailure(plan, 'done', { end: 'stopped', phase: 'b', failure, served: false })?.next).toMatch(
-    /^resume it: kubectl etcd operation resume r-2222\n/,
-  );
 });
 
 test('keeps the safety snapshot when abandoning, but deletes it if it is incomplete', async () => {

@@ -7,11 +7,12 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { describe, expect, jest, test } from '@jest/globals';
 import type { Phase, Plan, Step } from '../../../core/operation/plan.ts';
 import { runAbandon } from '../../../plugin/commands/operation/run-abandon.ts';
+import { executeOperation } from '../../../plugin/operation/coordination/execute-operation.ts';
 import { fetchMergedOperation } from '../../../plugin/operation/resume/merged-operation.ts';
 import { runResume } from '../../../plugin/operation/resume/run-resume.ts';
 import { runRollback } from '../../../plugin/operation/resume/run-rollback.ts';
-import { rollBackAndCloseOperation } from '../../../plugin/operation/run-operation.ts';
 import { closeOperationOnAgents, openOperationOnAgents, startRollback } from '../../../plugin/operation/session.ts';
+import { planOf } from '../../core/operation/plans.ts';
 import {
   signal,
   plan,
@@ -58,7 +59,7 @@ describe('running an operation', () => {
     expect((await journals())[1]).toBe('begun a.n2, begun a.n2, done a.n2, begun b.n2, done b.n2, closed done');
   });
 
-  test('stops waiting for a silent agent on Ctrl-C, and says how to resume without it', async () => {
+  test('stops waiting for a silent agent on Ctrl-C, and says how to resume', async () => {
     shutGate('n2 b');
     const interrupted = new AbortController();
     const ended = run(plan, interrupted.signal);
@@ -70,7 +71,7 @@ describe('running an operation', () => {
     await expect(ended).rejects.toMatchObject({
       exit: 6,
       node: 'n2',
-      next: expect.stringContaining('kubectl etcd operation resume r-2222 --dead n2') as unknown,
+      next: expect.stringContaining('once n2 is back, resume it: kubectl etcd operation resume r-2222') as unknown,
     });
     // This timeout is shorter than the 40 s wait for a lost agent, so the test fails if Ctrl-C doesn't end that wait.
   }, 35_000);
@@ -258,16 +259,15 @@ describe('an operation that stopped half-way', () => {
     const { state } = await fetchMergedOperation(await agents.connection(), plan.id, signal);
     // The plugin dies after undoing one phase.
     const [, , c] = plan.phases;
-    await rollBackAndCloseOperation(
+    await executeOperation(
       {
         connection: await agents.connection(),
         context: agents.context(),
-        format: 'table',
         states: state.steps,
         plan: { ...plan, phases: c === undefined ? [] : [c] },
       },
-      'rolled-back',
-    ).catch(() => undefined);
+      { goal: 'rolled-back', nodes: plan.nodes },
+    );
     await expect(runResume(parts(plan.id))).rejects.toMatchObject({ reason: 'being-rolled-back', exit: 5 });
     expect(await runRollback(parts(plan.id))).toBe(0);
     for (const journal of await journals()) {
@@ -311,15 +311,23 @@ describe('an operation that stopped half-way', () => {
     expect(await runResume(parts(plan.id))).toBe(0);
   });
 
-  test("can't be resumed if nothing was stopped yet, and is discarded by rollback without a prompt", async () => {
+  test('if nothing was stopped yet, is resumed only by a user who confirms, and is discarded without a prompt', async () => {
     await takeUpAll(plan);
-    await expect(runResume(parts(plan.id))).rejects.toMatchObject({
+    await expect(runResume({ ...parts(plan.id), flags: {} })).rejects.toMatchObject({ reason: 'not-confirmed' });
+    expect(agents.screen.written.stderr).toContain('anything written since then will be lost');
+    const asDoctor = { ...parts(plan.id), consent: { isStrict: true } };
+    await expect(runResume(asDoctor)).rejects.toMatchObject({
       reason: 'nothing-to-resume',
       exit: 5,
       next: expect.stringContaining(`discard it: kubectl etcd operation rollback ${plan.id}`) as unknown,
     });
     expect(await runRollback({ ...parts(plan.id), flags: {} })).toBe(0);
     for (const journal of await journals()) expect(journal).toBe('turned back, closed withdrawn');
+  });
+
+  test("can't be resumed if the snapshot was never uploaded", async () => {
+    await takeUpAll({ ...planOf('stage: n1', 'stop!: n1'), id: plan.id });
+    await expect(runResume(parts(plan.id))).rejects.toMatchObject({ reason: 'nothing-to-resume', exit: 5 });
   });
 
   test('refuses to close with an outcome that contradicts the journal', async () => {

@@ -3,7 +3,7 @@ import { describe, expect, test } from '@jest/globals';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { allSteps, type Plan } from '../../../core/operation/plan.ts';
 import type { Workload } from '../../../core/operation/workload.ts';
-import { leftStoppedNote, nodesLeftStopped } from '../../../plugin/operation/resume/already-ended.ts';
+import { leftStoppedNote, nodesLeftStopped } from '../../../plugin/operation/resume/roll-back.ts';
 import { planRecover } from '../../../plugin/repairs/recover/plan-recover.ts';
 import { checkRecoverable } from '../../../plugin/repairs/recover/refusals.ts';
 import { planRestore } from '../../../plugin/repairs/restore/plan-restore.ts';

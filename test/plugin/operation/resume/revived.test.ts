@@ -1,7 +1,7 @@
 import { expect, test } from '@jest/globals';
 import { catchFailure } from '../../../../core/errors/failure.ts';
 import { operationStateOf } from '../../../../core/operation/state.ts';
-import { assertRollbackKeepsQuorum } from '../../../../plugin/operation/resume/run-rollback.ts';
+import { assertRollbackKeepsQuorum } from '../../../../plugin/operation/resume/ways.ts';
 import { planRestore } from '../../../../plugin/repairs/restore/plan-restore.ts';
 import { clusterWith } from '../../cluster/clusters.ts';
 import { leftOver, raftOf } from '../../repairs/recover/facts.ts';

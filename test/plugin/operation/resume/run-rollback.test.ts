@@ -10,6 +10,7 @@ const up = ['cp1', 'cp2', 'cp3'].map((node) =>
 let answers: (typeof up)[] = [];
 const inspect = () => Promise.resolve(clusterWith({ nodeStates: answers.shift() ?? up, unreachableNodes: new Map() }));
 jest.unstable_mockModule('../../../../plugin/cluster/inspect.ts', () => ({
+  busyAgentTimeoutMs: 0,
   inspect,
   inspectNodesAndEtcdData: inspect,
 }));

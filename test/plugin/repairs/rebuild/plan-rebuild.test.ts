@@ -1,8 +1,6 @@
 import { expect, test } from '@jest/globals';
 import * as v from 'valibot';
-import { allSteps, plan as planSchema } from '../../../../core/operation/plan.ts';
-import { failureToRecord } from '../../../../core/protocol/failure-record.ts';
-import { operationResultFailure } from '../../../../plugin/operation/run-operation.ts';
+import { allSteps, hadNoData, plan as planSchema } from '../../../../core/operation/plan.ts';
 import { planRebuild } from '../../../../plugin/repairs/rebuild/plan-rebuild.ts';
 import { factsOf, nodeStateOf, without } from '../restore/facts.ts';
 
@@ -74,12 +72,8 @@ test("writes each machine's etcd manifest before the rehearsal, where the start 
   expect(steps[0]).toEqual({ kind: 'draft-configuration', workload: etcd, text: 'manifest of new2' });
 });
 
-test('offers no rollback when it stops, because there is nothing to roll back to', () => {
-  const failure = failureToRecord(new Error('no image'), 'cp1');
-  const ending = { end: 'stopped', phase: 'start-etcd', served: false, failure } as const;
-  const { next } = operationResultFailure(planRebuild(facts), 'done', ending) ?? {};
-  expect(next).toContain('operation resume');
-  expect(next).not.toContain('rollback');
+test('has nothing to roll back to', () => {
+  expect(hadNoData(planRebuild(facts))).toBe(true);
 });
 
 test('stops the empty etcd on machines that an earlier version has set up', () => {
