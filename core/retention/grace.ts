@@ -11,6 +11,7 @@ import {
   type ListedBackup,
 } from '../snapshot/lineage.ts';
 import { takenMs } from '../snapshot/lines.ts';
+import type { BackupLineage } from '../snapshot/manifest.ts';
 
 const graceMs = 7 * 86_400_000;
 /** After this many weeks in a row with a restore, restores count as routine. */
@@ -59,36 +60,52 @@ function findBackupsTooOldForGrace(
   // Adopted backups get their week, however old they are.
   const weekOldNumber = numbered.find((backup) => ageInWeeks(backup) >= 1)?.entry.manifest.lineage?.number ?? 0;
   if (answers.some(({ id, number }) => isAdoptionId(id) && number > weekOldNumber)) return new Set();
-  const timelines = Map.groupBy(numbered, ({ entry }) => entry.manifest.lineage?.timeline);
-  // The oldest timeline's first backup doesn't show a restore.
-  const restoreAges = [...timelines.values()].slice(0, -1).flatMap((backups) => backups.slice(-1).map(ageInWeeks));
+  const lineages = numbered.map(({ entry }) => entry.manifest.lineage);
+  const restoreAges = numbered
+    .filter((_, index) => followsDecision(lineages[index], lineages[index + 1]))
+    .map(ageInWeeks);
   const isRoutine = Array.from({ length: routineWeeks }).every((_, week) => restoreAges.includes(week));
   return new Set(ownBackups.flatMap((backup) => (isRoutine && ageInWeeks(backup) >= routineWeeks ? backup.entry : [])));
 }
 
 /**
+ * Whether a week of grace began between two backups. A restore with another tool starts no timeline, and older agents
+ * record only the timeline.
+ */
+function followsDecision(backup: BackupLineage | undefined, previous: BackupLineage | undefined): boolean {
+  if (backup === undefined || previous === undefined) return false;
+  return backup.timeline > previous.timeline || (backup.decidedAfter ?? 0) >= previous.number;
+}
+
+/**
  * After a change of key, nobody may be able to open the new backups: only the owner can tell whether the recipient is
- * right. So the last full backup of the earlier key stays until it is a week old.
+ * right. So the last full backup of the earlier key stays for a week, counted from the next full backup. That one stays
+ * too, or the week would begin again with each backup that replaces it.
  * @param ownBackups newest first.
+ * @param isExpired whether the rules would delete a backup.
  * @returns why each of those backups stays.
  */
 export function findBackupsOfReplacedKeys(
   ownBackups: readonly DatedBackup<ListedBackup>[],
+  isExpired: (backup: ListedBackup) => boolean,
 ): ReadonlyMap<ListedBackup, string> {
   const reasons = new Map<ListedBackup, string>();
   const newerRecipients = new Set<string>();
-  for (const { entry, timeMs } of ownBackups) {
-    const { verified, increment, stored } = entry.manifest;
-    if (verified === undefined || increment !== undefined) continue;
-    const recipients = stored?.encryptTo ?? [];
-    const endMs = timeMs + graceMs;
+  const fullBackups = ownBackups.filter(
+    ({ entry: { manifest } }) => manifest.verified !== undefined && manifest.increment === undefined,
+  );
+  for (const [index, { entry, timeMs }] of fullBackups.entries()) {
+    const recipients = entry.manifest.stored?.encryptTo ?? [];
     // An unencrypted backup needs no key, and must not outlast the rules.
-    if (recipients.length === 0 || endMs <= (ownBackups[0]?.timeMs ?? 0)) break;
-    if (newerRecipients.size > 0 && !recipients.some((recipient) => newerRecipients.has(recipient))) {
-      reasons.set(
-        entry,
-        `it is the last one with an earlier key, so it stays until ${new Date(endMs).toISOString().slice(0, 10)}`,
-      );
+    if (recipients.length === 0) break;
+    const next = fullBackups[index - 1];
+    if (next !== undefined && isExpired(entry) && !recipients.some((recipient) => newerRecipients.has(recipient))) {
+      // A clock that was behind must not shorten the week.
+      const endMs = Math.max(timeMs, next.timeMs) + graceMs;
+      if (endMs <= (ownBackups[0]?.timeMs ?? 0)) break;
+      const until = `so it stays until ${new Date(endMs).toISOString().slice(0, 10)}`;
+      reasons.set(entry, `it is the last one with an earlier key, ${until}`);
+      if (!reasons.has(next.entry)) reasons.set(next.entry, `it dates a change of key, ${until}`);
     }
     for (const recipient of recipients) newerRecipients.add(recipient);
   }

@@ -73,10 +73,9 @@ export async function planRetention<Entry extends CatalogSnapshot>(
   const foreignReasons = await findForeignBackups(scheduleEntries, owner, signal);
   const ownBackups = sortByHistory(scheduleEntries.filter((entry) => !foreignReasons.has(entry)));
   const whyInGrace = findBackupsInGrace(ownBackups, owner.history);
-  const replacedKeyReasons = findBackupsOfReplacedKeys(ownBackups);
   const protectedBy = (copies: readonly Entry[]) => {
     const whyShared = findSharedBackups(ownBackups, copies);
-    return (backup: Entry) => whyInGrace(backup) ?? whyShared(backup.manifest) ?? replacedKeyReasons.get(backup);
+    return (backup: Entry) => whyInGrace(backup) ?? whyShared(backup.manifest);
   };
   const cloneBackups = [...foreignReasons].flatMap(([entry, { kind }]) => (kind === 'clone' ? [entry] : []));
   const plan = planExcludingForeign(foreignReasons, scheduleEntries, protectedBy(cloneBackups), options);
@@ -179,8 +178,11 @@ function planExcludingForeign<Entry extends CatalogSnapshot>(
     because: ['another backup has the same scheduled time'],
   }));
   const removals = [...decisions.remove, ...incrementDecisions.remove, ...duplicateDecisions];
+  const expiredEntries = new Set<ListedBackup>(removals.map(({ snapshot }) => snapshot.entry));
+  const replacedKeyReasons = findBackupsOfReplacedKeys(datedBackups, (backup) => expiredEntries.has(backup));
+  const whyStays = (backup: Entry) => whyProtected(backup) ?? replacedKeyReasons.get(backup);
   const protectedDecisions = removals.flatMap(({ snapshot }) => {
-    const why = whyProtected(snapshot.entry);
+    const why = whyStays(snapshot.entry);
     return why === undefined ? [] : [{ snapshot, because: [why] }];
   });
   const keepDecisions = [...decisions.keep, ...incrementDecisions.keep, ...protectedDecisions];
@@ -188,7 +190,7 @@ function planExcludingForeign<Entry extends CatalogSnapshot>(
   return {
     warning: describeSizeExcess(keptBytes, rules),
     keep: [...keepDecisions, ...foreignDecisions].sort(newerFirst),
-    remove: removals.filter(({ snapshot }) => whyProtected(snapshot.entry) === undefined).sort(newerFirst),
+    remove: removals.filter(({ snapshot }) => whyStays(snapshot.entry) === undefined).sort(newerFirst),
   };
 }
 

@@ -170,10 +170,16 @@ export function nextBackupNumber({ writers }: Pick<BackupHistory, 'writers'>): n
  */
 export function recordedInManifest({
   rebuilt,
+  decided,
   beganAt,
   answers,
-}: BackupHistory): Pick<BackupLineage, 'rebuiltAt' | 'beganAt' | 'accepted'> {
-  return omitUndefined({ rebuiltAt: rebuilt?.at, beganAt, accepted: answers?.map(({ id }) => id) });
+}: BackupHistory): Pick<BackupLineage, 'rebuiltAt' | 'decidedAfter' | 'beganAt' | 'accepted'> {
+  return omitUndefined({
+    rebuiltAt: rebuilt?.at,
+    decidedAfter: decided?.number,
+    beganAt,
+    accepted: answers?.map(({ id }) => id),
+  });
 }
 
 /** The writers that go into a manifest. */

@@ -43,6 +43,8 @@ const backupLineage = v.object({
   after: v.optional(v.string()),
   /** When the cluster was last rebuilt. */
   rebuiltAt: v.optional(v.string()),
+  /** The last backup number before the latest restore, recovery or adoption, even one with another tool. */
+  decidedAfter: v.optional(nonNegativeInt),
   /** When the history's first backup was taken. Absent if an older agent took that backup. */
   beganAt: v.optional(v.string()),
   /** The IDs of the owner's answers: see answers.ts. */

@@ -159,8 +159,8 @@ test('backups marked as extra never cause another backup to be deleted', async (
 });
 
 test.each<[what: string, keys: string[][], lastMinute: number, expected: number[]]>([
-  ['keeps the last backup of a replaced key', [['old'], ['old'], ['new'], ['new']], 3, [1, 3]],
-  ['deletes the last backup of a replaced key after a week', [['old'], ['old'], ['new'], ['new']], 7 * 1440 + 1, [3]],
+  ['keeps the last backup of a replaced key, and the next', [['old'], ['old'], ['new'], ['new']], 3, [1, 2, 3]],
+  ['deletes the last backup of a replaced key after a week', [['old'], ['old'], ['new'], ['new']], 7 * 1440 + 2, [3]],
   ['keeps the last backup of each replaced key', [['old'], ['wrong'], ['new']], 2, [0, 1, 2]],
   ['keeps nothing more when a spare key is withdrawn', [['old', 'spare'], ['old']], 1, [1]],
   ['keeps nothing more when a spare key is added', [['old'], ['old', 'spare']], 1, [1]],
@@ -171,9 +171,29 @@ test.each<[what: string, keys: string[][], lastMinute: number, expected: number[
   expect(await kept(all, { last: 1 })).toEqual(names(all.filter((_, index) => expected.includes(index))));
 });
 
+test.each<[rules: RetentionRules, changeDay: number]>([
+  [{ last: 1 }, 1],
+  [{ last: 1 }, 7],
+  [{ last: 3 }, 30],
+])(
+  'with %j, a key that changes %i days after its last backup keeps that backup for a week',
+  async (rules, changeDay) => {
+    const old = backupAt(0, { encryptTo: ['old'] });
+    let stored = [old];
+    for (let day = 0; day <= 8; day += 1) {
+      const all = [...stored, backupAt((changeDay + day) * 1440, { encryptTo: ['new'] })];
+      const keptNames = await kept(all, rules);
+      stored = all.filter(({ name }) => keptNames.includes(name));
+      if (day < 7) expect(stored).toContain(old);
+    }
+    expect(stored).toHaveLength(rules.last ?? 0);
+    expect(stored).not.toContain(old);
+  },
+);
+
 test("the newest backup's key doesn't count as replaced", () => {
   const entry = backupAt(0, { encryptTo: ['only'] });
-  expect(findBackupsOfReplacedKeys([{ entry, timeMs: 0, orderMs: 0 }]).size).toBe(0);
+  expect(findBackupsOfReplacedKeys([{ entry, timeMs: 0, orderMs: 0 }], () => true).size).toBe(0);
 });
 
 test("an increment or an unverified backup can't be the last backup of a replaced key", async () => {

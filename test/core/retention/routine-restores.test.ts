@@ -10,6 +10,8 @@ interface Events {
   readonly adoptionDay?: number;
   /** Backups before this day were written by a version that didn't number them. */
   readonly upgradeDay?: number;
+  /** A restore with another tool starts no timeline. */
+  readonly isByHand?: true;
 }
 
 test.each<Case>([
@@ -21,14 +23,16 @@ test.each<Case>([
   ['in only three of the last four weeks', (day) => day >= days - 21, days, {}],
   ['twice, weeks apart', (day) => day === 20 || day === days - 1, days, {}],
   ['in the three weeks since an upgrade', (day) => day >= days - 21, days, { upgradeDay: days - 25 }],
-])('a cluster that is restored %s', async (_, isRestoredOn, keptCount, { adoptionDay, upgradeDay = 0 }) => {
+  ['every fifth day with etcdutl', (day) => day % 5 === 0, 28, { isByHand: true }],
+  ['with etcdutl in only three of the last four weeks', (day) => day >= days - 21, days, { isByHand: true }],
+])('a cluster that is restored %s', async (_, isRestoredOn, keptCount, { adoptionDay, upgradeDay = 0, isByHand }) => {
   const owner = new WritingCluster();
   const store: NumberedBackup[] = [];
   for (let day = 0; day < days; day += 1) {
     if (isRestoredOn(day)) {
       owner.history = mergeHistories(owner.history, {
         ...decisionNow(owner.history, startMs + day * 24 * hourMs),
-        timeline: { number: owner.history.timeline.number + 1 },
+        timeline: { number: owner.history.timeline.number + (isByHand ? 0 : 1) },
       });
     }
     if (day === adoptionDay) owner.history.answers = [{ id: `ours-${'0'.repeat(20)}`, number: day + 1 }];

@@ -286,6 +286,24 @@ test.each(['restore', 'restoreByHand', 'rebuild'])('the backups from before a %s
   expect(world.judge.violations).toEqual([]);
 });
 
+test('backups expire on a cluster that is restored with etcdutl every few days', async () => {
+  using world = await dailyBackups(1, { keep: { last: 1 } });
+  const { production, time } = world;
+  const before = storedNames(world);
+  for (let round = 0; round < 7; round += 1) {
+    const facts = { id: `restore ${round}`, uid: firstData.uid, etcdClusterId: firstData.etcdClusterId };
+    production.data = new EtcdData(facts, { timeMs: time.nowMs, revision: 9, raftIndex: 5 });
+    world.ledger.onDecision(production, { isByHand: true });
+    await world.afterEvent();
+    await world.pass(hourMs);
+    // The lower revision counts as a loss, which the owner accepts.
+    await recover(world);
+    await world.pass(4 * dayMs);
+  }
+  expect(world.judge.violations).toEqual([]);
+  expect(storedNames(world)).not.toContain(before[0]);
+});
+
 /** Switches production off over a scheduled time, and restores it meanwhile. All agents then start at the same moment. */
 async function restoreOverTick(world: World): Promise<void> {
   const { production, time } = world;

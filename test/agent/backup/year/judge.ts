@@ -209,6 +209,11 @@ export class Judge {
     const fullBackups = judged.filter((backup) => ledger.isStored(backup) && backup.content.from === undefined);
     const isLastOfEarlierKey = (backup: Backup) =>
       keyOf(backup) !== '' && fullBackups.findLast((other) => keyOf(other) === keyOf(backup)) === backup;
+    const datesChangeOfKey = (backup: Backup | undefined) => {
+      const previous = backup && fullBackups[fullBackups.indexOf(backup) - 1];
+      if (backup === undefined || previous === undefined || !isLastOfEarlierKey(previous)) return false;
+      return (judged.at(-1)?.takenMs ?? 0) - storedMs(backup) <= graceMs;
+    };
     let isDelayed = false;
     for (const backup of judged) {
       if (!ledger.isStored(backup) || backup.content.from !== undefined || kept.has(backup)) continue;
@@ -221,8 +226,8 @@ export class Judge {
           sinceNoticedMs <= graceMs ? 'kept for the week of grace' : 'excused: a fast clock dated the decision',
         );
         isDelayed = true;
-      } else if (isLastOfEarlierKey(backup) && (judged.at(-1)?.takenMs ?? 0) - storedMs(backup) <= graceMs) {
-        this.count('kept as the last backup of an earlier key');
+      } else if ([backup, fullBackups[fullBackups.indexOf(backup) + 1]].some(datesChangeOfKey)) {
+        this.count('kept for the week after a change of key');
         isDelayed = true;
       } else if (recent.some((candidate) => !history.includes(candidate) && candidate.ancestors.includes(backup))) {
         this.count('excused: another copy may still need it');
