@@ -43,15 +43,20 @@ const rejoinAsAdvised = ({ where: nodeNames, advice }: ReportedFinding) =>
       : [],
   );
 
+const moveLeaderAsAdvised = ({ advice }: ReportedFinding) =>
+  advice.flatMap(({ repair }) => (repair?.kind === 'move-leader' ? repair : []));
+
 /**
  * Proposes a rejoin for members that differ from the majority. That needs consent, because the majority may be wrong:
  * two members may have been restored from an old snapshot, or one may have copied the other's damage.
  */
-const rejoinOutvoted: Proposer = (finding) =>
-  rejoinAsAdvised(finding).map((remedy) => ({
+const rejoinOutvoted: Proposer = (finding) => [
+  ...moveLeaderAsAdvised(finding),
+  ...rejoinAsAdvised(finding).map((remedy) => ({
     ...remedy,
     loses: `the data in which ${remedy.node} differs from the others`,
-  }));
+  })),
+];
 
 /**
  * Proposes a plain rejoin for a fenced node, and then a rejoin that allows data loss. The planner may refuse the plain
@@ -101,7 +106,7 @@ const proposers: Partial<Record<RuleName, Proposer>> = {
     ...rejoinAsAdvised(finding),
     ...removeDeadMembers(finding, cluster, deadNodes),
   ],
-  'member-damaged': (finding, cluster) => [...rejoinAsAdvised(finding), ...moveLeaderAway(finding, cluster)],
+  'member-damaged': (finding) => [...moveLeaderAsAdvised(finding), ...rejoinAsAdvised(finding)],
   'member-stays-behind': rejoinAsAdvised,
   'hashes-differ': rejoinOutvoted,
   'revisions-differ': rejoinOutvoted,
@@ -200,20 +205,6 @@ function startRemedies(nodeNames: readonly string[], cluster: Cluster): Remedy[]
         (b.data?.own?.newestRevision ?? 0) - (a.data?.own?.newestRevision ?? 0),
     )
     .map(({ name }) => ({ kind: 'start', node: name }));
-}
-
-/**
- * Proposes moving leadership from a damaged leader to a healthy member. No member may join while the leader is damaged,
- * and the leader itself can't rejoin while another member is damaged or down.
- */
-function moveLeaderAway({ where: nodeNames }: Finding, cluster: Cluster): Remedy[] {
-  const { respondingNodes, voters } = cluster;
-  const leader = respondingNodes.find(({ details: { member } }) => member?.status.leader === member?.memberId);
-  const healthyNodes = respondingNodes.filter(
-    ({ backups, details }) => backups?.damage === undefined && details.member?.status.readMs !== undefined,
-  );
-  if (!nodeNames.includes(leader?.name ?? '') || healthyNodes.length >= voters - 1) return [];
-  return healthyNodes.slice(0, 1).map(({ name }) => ({ kind: 'move-leader', node: name }));
 }
 
 function isRunning({ details }: ReachableNode): boolean {

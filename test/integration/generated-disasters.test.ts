@@ -46,11 +46,11 @@ testRows<[string, RegExp]>({
     // In the next two, the member's own log proves it corrupt. The steps before its rejoin depend on which member leads.
     [
       '3 late-agents: change-value n1 + zero-meta-pages n3',
-      /^(?![^]*(?:which member is right|member rejoin n2))[^]*corrupt value in the database on n1[^]*(?:ran:|\$ kubectl etcd) member rejoin n1/,
+      /^(?![^]*(?:which member is right|member rejoin n2))[^]*corrupt value in the database on n1[^]*ran: member rejoin n1/,
     ],
     [
       '3 late-agents: change-value n2; zero-page n1',
-      /^(?![^]*(?:which member is right|member rejoin n3))[^]*corrupt value in the database on n2[^]*(?:ran:|\$ kubectl etcd) member rejoin n2/,
+      /^(?![^]*(?:which member is right|member rejoin n3))[^]*corrupt value in the database on n2[^]*ran: member rejoin n2/,
     ],
     [
       '3 late-agents: reset-disk n1 n2 n3; stop n1 + reset-disk n2 n3 + cut-database n1; stop n1; stop n1',

@@ -11,6 +11,7 @@ import type { Finding, Findings, Rule } from '../finding.ts';
 import { safetySnapshotAdvice } from '../first-steps.ts';
 import { keepCopyAdvice } from '../keep-copy.ts';
 import type { RuleName } from '../parts.ts';
+import type { Remedy } from '../remedy.ts';
 
 export const dataHashMismatchRule = (cluster: Cluster): readonly Finding[] =>
   findHashDifferences(cluster).flatMap((difference) => differenceFinding('hashes-differ', difference, cluster));
@@ -28,6 +29,27 @@ export function wouldCopyDoubtfulData(node: string, cluster: Cluster): boolean {
   return [dataHashMismatchRule(cluster), revisionsDifferRule(cluster)]
     .flat()
     .some(({ where }) => where.includes(leader) && !where.includes(node));
+}
+
+/**
+ * Moves the leadership to a sound member, if a suspect leads and can't simply rejoin. Its rejoin needs all the other
+ * members, and none of those may rejoin first, because a new member copies the leader's database.
+ */
+function moveLeaderFrom(suspects: readonly string[], { respondingNodes, voters }: Cluster): Remedy[] {
+  const leader = respondingNodes.find(({ details: { member } }) => member?.status.leader === member?.memberId);
+  const soundVoters = respondingNodes.filter(
+    ({ name, backups, data, details: { member } }) =>
+      !suspects.includes(name) &&
+      (backups?.damage ?? data?.own?.alteredCount) === undefined &&
+      member?.status.readMs !== undefined &&
+      !member.status.learner,
+  );
+  if (!suspects.includes(leader?.name ?? '') || soundVoters.length >= voters - 1) return [];
+  return soundVoters.slice(0, 1).map(({ name }) => ({ kind: 'move-leader', node: name }));
+}
+
+function moveLeaderStep(move: Remedy): Advice {
+  return { note: 'let a sound member lead, so that the others can copy its data', ...repairStep(move) };
 }
 
 function differenceFinding(rule: RuleName, { values, evidence, revision }: DataDifference, cluster: Cluster): Findings {
@@ -60,7 +82,10 @@ function differenceFinding(rule: RuleName, { values, evidence, revision }: DataD
       // Advise a rejoin only if at least half of the members have the trusted data. A rejoin copies the leader's data,
       // which is unsafe if most members are wrong.
       ...(hasMajority && largestGroup.length >= outliers.length
-        ? outliers.map((node) => repairStep({ kind: 'rejoin', node, because: justification }))
+        ? [
+            ...moveLeaderFrom(outliers, cluster).map(moveLeaderStep),
+            ...outliers.map((node) => repairStep({ kind: 'rejoin', node, because: justification })),
+          ]
         : [
             ...otherGroups.map(([other]) =>
               compareValuesAdvice(largestGroup[0]?.name ?? '', other?.name ?? '', revision, cluster),
@@ -158,8 +183,9 @@ function planCorrection(
   const rejoin = { kind: 'rejoin', node, because: justification } as const;
   const salvageStep = repairStep({ kind: 'salvage', node, because: justification });
   if (voters > 1 && (quorum !== 'kept' || !isCopiedToOthers(node, cluster))) {
+    const moves = moveLeaderFrom([node], cluster);
     return quorum === 'kept'
-      ? { commands: [repairStep(rejoin)], remedies: [rejoin] }
+      ? { commands: [...moves.map(moveLeaderStep), repairStep(rejoin)], remedies: [...moves, rejoin] }
       : { commands: ['repair the quorum as shown below; salvage corrects such values, but recover keeps them'] };
   }
   if (quorum !== 'kept') {
@@ -238,6 +264,7 @@ export const memberDamagedRule: Rule = (cluster) =>
         ? [
             ...safetySnapshotAdvice(intactNodes.slice(0, 1)),
             checkDiskStep,
+            ...moveLeaderFrom([name], cluster).map(moveLeaderStep),
             repairStep({ kind: 'rejoin', node: name, because: justification }),
           ]
         : [

@@ -2,9 +2,11 @@
 import { expect, test } from '@jest/globals';
 import { clusterOf } from '../../../plugin/cluster/cluster.ts';
 import { withEarlierCorruption } from '../../../plugin/commands/doctor/run-doctor.ts';
-import { sortByDataLoss } from '../../../plugin/diagnosis/remedy.ts';
+import { formatRemedyCommand, sortByDataLoss } from '../../../plugin/diagnosis/remedy.ts';
 import { copy, inspectionOf, members, node, remediesFor, type Node } from '../repairs/nodes-with-data.ts';
+import { diagnose } from './checked.ts';
 import { found, member, rulesIn } from './inspections.ts';
+import { withWeighedRemedies } from './weighed.ts';
 
 type How = Parameters<typeof node>[1];
 const sound = (at: number, how: How) => node(at, how, copy(at, { 2: 100 }));
@@ -101,4 +103,28 @@ test.each([
   });
   const { where, commands } = found(clusterOf({ ...inspection, nodes }), 'hashes-differ');
   expect([where.join(), commands.join().includes('member rejoin')]).toEqual([suspects, rejoins]);
+});
+
+test.each([
+  ['moves the leadership first if it leads, and another member is down', 0, 'damaged', 'member move-leader cp2'],
+  ['rejoins the member that is down first if a sound member leads', 1, 'damaged', 'member rejoin cp3'],
+  ['only rejoins it if it leads, and all others serve', 0, 'serves', 'member rejoin cp1'],
+] as const)('for a member with corrupt values, doctor %s', (_, at, third, expected) => {
+  const nodes = [sound(0, 'serves'), sound(1, 'serves'), sound(2, third)];
+  nodes[at] = node(at, 'serves', { ...copy(at, { 2: 100 }), alteredCount: 1, servesAlteredValues: true });
+  const inspection = inspectionOf(nodes);
+  const cluster = clusterOf({
+    ...inspection,
+    nodes: inspection.nodes.map((node, index) =>
+      node.details?.member === undefined
+        ? node
+        : { ...node, hash: { hash: index === at ? 7 : 8, revision: 90, compactRevision: -1 } },
+    ),
+  });
+  const findings = diagnose(cluster).diagnosis.findings.map((finding) => withWeighedRemedies(finding, cluster));
+  // The planner refuses to take a member out while the quorum needs it.
+  const isPossible = (command: string) => third === 'serves' || !command.includes(`rejoin cp${at + 1}`);
+  const remedies = findings.flatMap(({ remedies = [] }) => remedies.map(formatRemedyCommand)).filter(isPossible);
+  expect([...new Set(remedies)]).toEqual([`kubectl etcd ${expected}`]);
+  expect(findings.flatMap(({ commands }) => commands).join('\n')).toContain(expected);
 });
