@@ -13,14 +13,31 @@ import { findSystemdUnitFile, readSystemdService } from '../runtime/service.ts';
 import type { DetectedEtcdConfig } from '../setups/driver.ts';
 import { isAddressMissing, parseEtcdListeners } from './needs/listeners.ts';
 
+/** Checks which of the addresses in etcd's flags, and in these members' peer URLs, this machine has. */
+export async function checkAddresses(
+  { etcd, activeOptions = new Map() }: Pick<DetectedEtcdConfig, 'etcd' | 'activeOptions'>,
+  members: readonly { readonly peerUrls: readonly string[] }[],
+): Promise<NonNullable<NodeDetails['addresses']>> {
+  // Ignore the listen addresses of an etcd in a container, which may have its own network.
+  const listeners = etcd.host === 'container' ? [] : parseEtcdListeners(activeOptions);
+  const urls = [...etcd.peerUrls, ...etcd.advertisedClientUrls, ...members.flatMap(({ peerUrls }) => peerUrls)];
+  const hosts = [...urls.filter((url) => URL.canParse(url)).map(hostOf), ...listeners.map(({ address }) => address)];
+  const [own, missing]: [string[], string[]] = [[], []];
+  for (const host of new Set(hosts)) if (isIP(host) > 0) ((await isAddressMissing(host)) ? missing : own).push(host);
+  const unusableListeners = listeners
+    .filter(({ address }) => missing.includes(address))
+    .map(({ option, address }) => ({ flag: option, address }));
+  return { own, missing, unusableListeners };
+}
+
 /** The addresses that etcd advertises and this machine lacks. Undefined if there are none. */
-export async function findStaleAdvertisedAddresses({
-  etcd,
-  activeOptions = new Map(),
-}: Pick<DetectedEtcdConfig, 'etcd' | 'activeOptions'>): Promise<NodeDetails['lostAddresses']> {
+export async function findStaleAdvertisedAddresses(
+  etcdConfig: Pick<DetectedEtcdConfig, 'etcd' | 'activeOptions'>,
+): Promise<NodeDetails['lostAddresses']> {
+  const { etcd } = etcdConfig;
+  const { missing, unusableListeners } = await checkAddresses(etcdConfig, []);
   const configuredAddresses = [...new Set([...etcd.peerUrls, ...etcd.advertisedClientUrls].map(hostOf))];
-  const missingAddresses: string[] = [];
-  for (const address of configuredAddresses) if (await isAddressMissing(address)) missingAddresses.push(address);
+  const missingAddresses = configuredAddresses.filter((address) => missing.includes(address));
   if (missingAddresses.length === 0) return undefined;
   const peerUrls = (etcd.initial?.cluster ?? '').split(',').map((entry) => entry.slice(entry.indexOf('=') + 1));
   const peerAddresses = peerUrls.flatMap((url) => (URL.canParse(url) && isIP(hostOf(url)) > 0 ? [hostOf(url)] : []));
@@ -29,12 +46,10 @@ export async function findStaleAdvertisedAddresses({
   const ownAddresses =
     etcd.host === 'process' ? [] : await findAddressesForEtcd([...peerAddresses, ...missingAddresses]);
   const unusedAddresses = ownAddresses.filter((address) => !configuredAddresses.includes(address));
-  // Ignore the listen addresses of an etcd in a container, which may have its own network.
-  const listeners = etcd.host === 'container' ? [] : parseEtcdListeners(activeOptions);
   return {
     missing: missingAddresses,
     unused: unusedAddresses,
-    isListenedOn: listeners.some(({ address }) => missingAddresses.includes(address)),
+    isListenedOn: unusableListeners.some(({ address }) => missingAddresses.includes(address)),
   };
 }
 

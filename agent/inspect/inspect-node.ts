@@ -34,7 +34,7 @@ import type { HostNode, HostFilesystem } from '../host/fs/root.ts';
 import { readManifests, type StaticPodManifests } from '../runtime/manifest-directory.ts';
 import type { DetectedEtcdConfig } from '../setups/driver.ts';
 import type { LocalEtcdAccessor } from '../setups/local-etcd.ts';
-import { findStaleAdvertisedAddresses } from './addresses.ts';
+import { checkAddresses, findStaleAdvertisedAddresses } from './addresses.ts';
 import { inspectApiServer } from './api-server.ts';
 import { findBareMachine } from '../setups/bare-machine.ts';
 import { findSecurityExposure } from './exposure.ts';
@@ -217,6 +217,7 @@ async function inspectEtcd(etcd: LocalEtcdAccessor, context: InspectionContext) 
         diskFault,
         storedPeerUrls,
       }),
+      addresses: await checkAddresses(etcdConfig, members ?? []),
       ...omitUndefined({ lostAddresses: await findStaleAdvertisedAddresses(etcdConfig) }),
       ...metrics,
     };

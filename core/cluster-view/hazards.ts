@@ -209,7 +209,7 @@ export function staleAdvertisedUrls(node: string, view: ClusterView): readonly s
  * Whether a listener may serve a URL. A host name matches any listener on the same port, because we can't resolve names
  * here.
  */
-function listenerCovers(listener: string, url: string): boolean {
+export function listenerCovers(listener: string, url: string): boolean {
   const [listenerUrl, targetUrl] = [URL.parse(listener), URL.parse(url)];
   if (listenerUrl === null || listenerUrl.port !== targetUrl?.port) return false;
   return (

@@ -169,6 +169,15 @@ export const nodeDetails = v.object({
       isListenedOn: v.optional(v.boolean()),
     }),
   ),
+  /** Which of the IP addresses in etcd's flags and its member list the machine has. Older agents omit this field. */
+  addresses: v.optional(
+    v.object({
+      own: v.array(v.string()),
+      missing: v.array(v.string()),
+      /** The flags that tell etcd to listen on a missing address. etcd exits if there is one. */
+      unusableListeners: v.array(v.object({ flag: v.string(), address: v.string() })),
+    }),
+  ),
   /** Another process that holds the database lock. etcd runs but doesn't respond until that process exits. */
   lockedBy: v.optional(v.object({ pid: nonNegativeInt, command: v.string(), file: v.string() })),
   disk: v.optional(

@@ -22,6 +22,7 @@ import { objectionsTo } from '../safety/review.ts';
 import { nodesWithBlockingDisk } from './disk-trouble.ts';
 import { type ReportedFinding, withAdvice, type Finding } from './finding.ts';
 import type { RuleName } from './parts.ts';
+import { withConditionIfOversized } from './repair-sizes.ts';
 import { storedConfigCommand } from './rules/control-plane/steps.ts';
 import { joinFlags, needsChoiceOfData, joinEffects } from './weigh-remedy.ts';
 
@@ -43,6 +44,7 @@ export function adaptAdviceToCluster(findings: readonly Finding[], cluster: Clus
           if (index > originalSteps.findIndex(isRenewal)) return [];
           return step.when === otherwise ? asAlternative(renewalAdvice.steps) : renewalAdvice.steps;
         })
+        .map((step) => withConditionIfOversized(step, cluster))
         .flatMap((step) =>
           installer === undefined ? withKubeadmConfiguration(step, cluster) : adaptAdviceToInstaller(installer, step),
         )

@@ -9,7 +9,12 @@ import { withEvidence } from './evidence.ts';
 import { sortBySeverity, exitCodeOf, type Finding, type Rule, type ReportedFinding } from './finding.ts';
 import { withoutInvalid } from './invalid-findings.ts';
 import { findDataOfNewCluster, unrelatedBackupRule } from './older-cluster.ts';
-import { addressesUnrecordedRule, addressLostRule, memberListOutdatedRule } from './rules/addresses.ts';
+import {
+  addressesUnrecordedRule,
+  addressLostRule,
+  addressWrongRule,
+  memberListOutdatedRule,
+} from './rules/addresses.ts';
 import { agentVersionMismatchRule, backupsUnsearchedRule, notInstalledRule } from './rules/agent-builds.ts';
 import { backupProblemsRule, noRecentSnapshotRule, pkiNotSavedRule } from './rules/backups.ts';
 import { keysDeletedRule, staleFolderRule } from './rules/better-copy.ts';
@@ -157,6 +162,7 @@ const rules: readonly Rule[] = [
   memberAheadOfClusterRule,
   writesDroppedRule,
   corruptValuesRule,
+  addressWrongRule,
   addressLostRule,
   memberListOutdatedRule,
   addressesUnrecordedRule,

@@ -31,6 +31,7 @@ import {
 } from './cause-conditions.ts';
 import { describeSlowDisk, diskTroubleInMessage } from './disk-trouble.ts';
 import { componentDownRules, etcdDownRules, noQuorumRules, type RuleName } from './parts.ts';
+import { canRegainQuorum } from './quorum-evidence.ts';
 import { hasNoReadyApiServer } from './rules/control-plane/broken-components.ts';
 import { clientsRejecting } from './rules/kubernetes/server-names.ts';
 import { expelledNodes } from './rules/manifests.ts';
@@ -72,7 +73,7 @@ const apparentDataLossRules: RuleName[] = [
   'restore-refused',
   'agent-warning',
 ];
-const addressChangeRules: RuleName[] = ['address-lost', 'member-list-outdated'];
+const addressChangeRules: RuleName[] = ['address-wrong', 'address-lost', 'member-list-outdated'];
 const badCertificateRules = (['authority', 'certificate'] as const).flatMap((kind) =>
   (['expired', 'not-yet-valid', 'missing', 'unreadable', 'key', 'authority', 'names'] as const).map(
     (problem) => `${kind}-${problem}` as const,
@@ -220,7 +221,7 @@ export const explanations: readonly Explanation[] = [
   { causes: ['fenced'], effects: ['member-down'], applies: (pair) => isDownFor(pair, 'fenced') },
   { causes: ['operation-open'], effects: ['member-down'], applies: (pair) => isDownFor(pair, 'operation') },
   { causes: ['etcd-wants-user'], effects: etcdDownRules, applies: (pair) => isDownFor(pair, 'wants-user') },
-  { causes: ['address-lost'], effects: ['member-cut-off'], applies: isCertain },
+  { causes: ['address-wrong', 'address-lost'], effects: ['member-cut-off'], applies: isCertain },
   {
     causes: ['learner', 'node-without-member', 'node-reset', 'fenced'],
     effects: ['even-number'],
@@ -251,7 +252,9 @@ export const explanations: readonly Explanation[] = [
   {
     causes: addressChangeRules,
     effects: [...noQuorumRules, 'peers-unreachable'],
-    applies: isCertain,
+    // If the other members could form a quorum, its loss has another cause.
+    applies: (pair) =>
+      isCertain(pair) && (pair.effect.rule === 'peers-unreachable' || !canRegainQuorum(pair.cluster, pair.cause.where)),
     isClusterWide: true,
     misleading: 'advice',
   },

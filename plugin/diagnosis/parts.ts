@@ -38,7 +38,7 @@ export const rulesByPart = {
     'defrag-leftover',
   ],
   clock: ['clocks-differ'],
-  network: ['address-lost', 'member-list-outdated', 'peers-unreachable', 'member-cut-off'],
+  network: ['address-wrong', 'address-lost', 'member-list-outdated', 'peers-unreachable', 'member-cut-off'],
   certificates: [
     ...certificateProblemKinds.flatMap((kind) => [`authority-${kind}`, `certificate-${kind}`] as const),
     'shared-keys-lost',

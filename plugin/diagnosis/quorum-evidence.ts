@@ -96,9 +96,10 @@ export function apiServerEvidenceLines(cluster: Cluster): string[] {
 /**
  * Whether restarting the members that still have their data would safely restore quorum. False if those members lack
  * writes that another node has, or if they would form a second cluster beside one that is already serving.
+ * @param without nodes that can't take part.
  */
-export function canRegainQuorum(cluster: Cluster): boolean {
-  const returningNodes = returningVoters(cluster);
+export function canRegainQuorum(cluster: Cluster, without: readonly string[] = []): boolean {
+  const returningNodes = returningVoters(cluster).filter((node) => !without.includes(node));
   return returningNodes.length >= cluster.quorumSize && whyReturnLosesWrites(returningNodes, cluster) === undefined;
 }
 

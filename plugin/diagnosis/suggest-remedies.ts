@@ -18,6 +18,7 @@ import { clusterRecreationRemedies } from './new-cluster.ts';
 import type { RuleName } from './parts.ts';
 import { canRegainQuorum, justifyNewCluster } from './quorum-evidence.ts';
 import type { Remedy } from './remedy.ts';
+import { unlessOversized } from './repair-sizes.ts';
 import { repairStep } from '../repairs/repair.ts';
 import { remediesFromBackups } from './rules/found-backups.ts';
 import { dataHashMismatchRule } from './rules/same-data.ts';
@@ -140,6 +141,7 @@ export function withRemedies(finding: ReportedFinding, cluster: Cluster): Report
   if (installer !== undefined || cluster.etcd !== undefined) return { ...finding, remedies: [] };
   const remedies = finding.remedies ?? proposers[finding.rule]?.(finding, cluster, cluster.deadNodes ?? []) ?? [];
   const candidates = remedies
+    .flatMap((remedy) => unlessOversized(remedy, cluster))
     .filter((remedy) => nodesWithBlockingDisk(repairStep(remedy), cluster).length === 0)
     .filter(
       (remedy) =>

@@ -5,6 +5,7 @@ import { unreachablePeerUrls, findNodeObservation, whyUnsafeToStart } from '../.
 import type { ClusterView } from '../../core/cluster-view/view.ts';
 import { type ReachableNode, type Cluster } from '../cluster/cluster.ts';
 import { componentDisplayName } from '../cluster/control-plane.ts';
+import { findWrongAddresses } from '../repairs/readdress/address-evidence.ts';
 import { repairStep } from '../repairs/repair.ts';
 import { hasDamagedData } from '../repairs/unusable-data.ts';
 import { copiesFrom } from './copies.ts';
@@ -15,7 +16,13 @@ import {
   describeComponentState,
   lacksDataMount,
 } from './rules/control-plane/broken-components.ts';
-import { stoppedMemberRepairAdvice, diagnoseStoppedMember, type StopCause, type StoppedMember } from './why-stopped.ts';
+import {
+  canRestartWithData,
+  stoppedMemberRepairAdvice,
+  diagnoseStoppedMember,
+  type StopCause,
+  type StoppedMember,
+} from './why-stopped.ts';
 
 export interface DownMember extends StoppedMember {
   /** The fix for this node, assuming that the cluster has quorum. */
@@ -59,6 +66,16 @@ export function diagnoseDownMember(node: ReachableNode, cluster: Cluster): DownM
   // A reset node and a broken dependency are reported by other findings, which include the repair steps.
   if (node.controlPlane?.wasReset === true) return { cause, text: 'the node was reset', repairs: [], mayStart: false };
   if (details.bare !== undefined) return { cause, text, repairs: [], mayStart: false };
+  // Check this before comparing the data with the cluster's. Under another member's name, it would look like a copy.
+  const wrongAddresses = findWrongAddresses(node, cluster)?.wrong;
+  if (wrongAddresses !== undefined && canRestartWithData(cause) && findDataFault(node) === undefined) {
+    return {
+      cause: 'stopped',
+      text: `etcd cannot listen on ${wrongAddresses.join(', ')}`,
+      repairs: [],
+      mayStart: false,
+    };
+  }
   const dependency = findBrokenEtcdDependency(node, cluster);
   const hasUnusableData = (findDataFault(node) ?? findClusterMismatch(node, cluster)) !== undefined;
   if (dependency !== undefined && (!hasUnusableData || lacksDataMount(dependency))) {

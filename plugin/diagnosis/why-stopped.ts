@@ -12,6 +12,7 @@ import { diskCauseTexts } from '../../core/errors/system-advice.ts';
 import { isOutOfSpace } from '../../core/errors/system-errors.ts';
 import { findRejectedHost } from '../cluster/certificate-problems.ts';
 import { type DataFault, justifiedBy, type Justification } from '../repairs/justification.ts';
+import { isStrayAddress } from '../repairs/readdress/address-evidence.ts';
 import { repairStep } from '../repairs/repair.ts';
 import { formatCount } from '../report/format-count.ts';
 import { diskTroubleAdvice, findDiskTrouble } from './disk-trouble.ts';
@@ -97,7 +98,7 @@ export function diagnoseStoppedMember(details: NodeDetails): StoppedMember | und
     };
   }
   const peerCertificate = certificates.find(({ role }) => role === 'etcd-peer');
-  const [uncoveredAddress] = peerCertificate?.facts?.notCovered ?? [];
+  const uncoveredAddress = peerCertificate?.facts?.notCovered?.find((host) => !isStrayAddress(details, host));
   if (isRunning && lockedBy === undefined && peerCertificate !== undefined && uncoveredAddress !== undefined) {
     return {
       cause: 'certificates',

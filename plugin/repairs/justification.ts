@@ -37,7 +37,8 @@ export interface JustificationByCommand {
   readonly del: 'object-unreadable' | 'quota-full';
 }
 
-type JustificationKind = JustificationByCommand[keyof JustificationByCommand];
+/** `address-gone` justifies `readdress`. It comes from repair-sizes.ts, because it concerns every node that would move. */
+type JustificationKind = JustificationByCommand[keyof JustificationByCommand] | 'address-gone';
 
 export interface Justification<Kind extends JustificationKind = JustificationKind> {
   readonly kind: Kind;

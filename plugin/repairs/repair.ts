@@ -45,7 +45,7 @@ export type Repair = Readonly<
 
 type WithJustification<Variant> = Variant extends { readonly kind: infer Kind extends keyof JustificationByCommand }
   ? Variant & { readonly because: Justification<JustificationByCommand[Kind]> }
-  : Variant & { readonly because?: undefined };
+  : Variant & { readonly because?: Justification<'address-gone'> };
 
 /**
  * A repair that we may recommend. If it discards data or changes the membership, it must carry the evidence that

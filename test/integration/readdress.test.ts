@@ -50,6 +50,11 @@ function clusterOf(members: number) {
       const file = join(cluster.member(name).directory, 'etcd.json');
       await writeFile(file, (await readFile(file, 'utf8')).replaceAll(`//${from}:`, `//${to}:`));
     },
+    /** Lists the only member at another address, as if the machine had had that address so far. */
+    listAt: async (host: string) => {
+      const [id = '', , , url = ''] = (await etcdctl('n1', '127.0.0.1', 'member', 'list')).split(', ');
+      await etcdctl('n1', '127.0.0.1', 'member', 'update', id, `--peer-urls=${url.replace('127.0.0.1', host)}`);
+    },
     /** Asserts that each member serves the data at the given address, and has that address in the member list. */
     expectAt: async (...hosts: string[]) => {
       for (const [at, host] of hosts.entries()) {
@@ -63,7 +68,7 @@ function clusterOf(members: number) {
 }
 
 describe('a single member', () => {
-  const { plugin, reconfigure, expectAt } = clusterOf(1);
+  const { plugin, reconfigure, listAt, expectAt } = clusterOf(1);
 
   test(
     'refuses an address that the machine does not have, and an invalid address',
@@ -78,8 +83,24 @@ describe('a single member', () => {
   );
 
   test(
+    'a mistyped address is no move: readdress refuses, and doctor --fix corrects the flags',
+    async () => {
+      await reconfigure('n1', '127.0.0.1', lost);
+      const refused = await plugin('readdress', ...consent);
+      expect([refused.code, refused.stderr]).toEqual([5, expect.stringContaining('config repair n1 etcd')]);
+      const { ran } = JSON.parse((await plugin('doctor', '--fix', '-o', 'json', ...consent)).stdout) as {
+        ran: unknown;
+      };
+      expect(ran).toEqual([{ args: ['config', 'repair', 'n1', 'etcd'] }]);
+      await expectAt('127.0.0.1');
+    },
+    caseMs,
+  );
+
+  test(
     'doctor reports the lost address, recover refuses, and readdress repairs the member',
     async () => {
+      await listAt(lost);
       await reconfigure('n1', '127.0.0.1', lost);
       expect((await plugin('doctor')).stdout).toContain(`n1 lacks ${lost}`);
       const refused = await plugin('recover', ...consent);

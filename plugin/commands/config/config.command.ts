@@ -21,7 +21,7 @@ const repair = defineCommand({
   name: 'repair',
   summary: 'Undo the change that broke a control-plane component',
   details:
-    'Puts back the files with which the component last worked, keeps your edit, and starts the component. Also returns a moved manifest, starts a stopped kubelet or container runtime, and ends a back-off.\n\nNever goes back across a change of version, encryption, keys, members or data directory. Needs no quorum and no API server.',
+    "Puts back the files with which the component last worked, keeps your edit, and starts the component. Also returns a moved manifest, starts a stopped kubelet or container runtime, ends a back-off, and corrects a wrong address in etcd's flags.\n\nNever goes back across a change of version, encryption, keys, members or data directory. Needs no quorum and no API server.",
   arguments: {
     '<node>': 'Node to repair',
     '[component]': 'Such as kubelet, etcd or kube-apiserver; default: the first broken one',

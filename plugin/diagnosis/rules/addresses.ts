@@ -1,15 +1,56 @@
-/** Rules for machines whose addresses have changed. */
-import { withCondition } from '../../../core/errors/advice.ts';
-import { staleAdvertisedUrls, whyUnsafeToStart } from '../../../core/cluster-view/hazards.ts';
+/** Rules for machines whose addresses have changed, and for configurations that only look like that. */
+import { type AdviceStep, withCondition } from '../../../core/errors/advice.ts';
+import { listenerCovers, whyUnsafeToStart } from '../../../core/cluster-view/hazards.ts';
 import { isClusterAmbiguous } from '../../../core/cluster-view/view.ts';
-import { reachableNodes, type ReachableNode } from '../../cluster/cluster.ts';
-import { hasAddressChanged, isSameUrls, proposeAddressChange, desiredPeerUrls } from '../../repairs/readdress/moves.ts';
+import { reachableNodes } from '../../cluster/cluster.ts';
+import { correctByHandStep, whyNotCorrectable } from '../../repairs/config-repair/correct-addresses.ts';
+import {
+  findProofOfMove,
+  findWrongAddresses,
+  isStrayAddress,
+  outdatedPeerUrls,
+} from '../../repairs/readdress/address-evidence.ts';
+import { hasAddressChanged, proposeAddressChange } from '../../repairs/readdress/moves.ts';
 import type { Rule } from '../finding.ts';
 import { repairStep } from '../../repairs/repair.ts';
+import { manualRevertSteps } from './control-plane/steps.ts';
+
+/** Reports a mistyped address, or another node's configuration, on a machine that hasn't moved. */
+export const addressWrongRule: Rule = (cluster) => {
+  const faults = reachableNodes(cluster).flatMap((node) => {
+    const fault = findWrongAddresses(node, cluster);
+    if (fault === undefined) return [];
+    const component = node.controlPlane?.components.find(({ role }) => role === 'etcd');
+    const repair = { kind: 'config-repair', node: node.name, component: component?.name ?? 'etcd' } as const;
+    return { ...fault, component, repair, obstacle: whyNotCorrectable(fault, node) };
+  });
+  if (faults.length === 0) return [];
+  const nodeNames = faults.map(({ node }) => node);
+  const [original, ...others] = new Set(faults.map(({ copy }) => copy?.of));
+  return {
+    severity: 'critical',
+    rule: 'address-wrong',
+    what: `etcd on ${nodeNames.join(', ')} cannot start: its configuration ${
+      original !== undefined && others.length === 0 ? `has ${original}'s address` : 'has a wrong address'
+    }`,
+    where: nodeNames,
+    evidence: faults.flatMap(({ node, seen, obstacle }) =>
+      obstacle === undefined ? seen : [...seen, `--fix does not edit the file on ${node}: ${obstacle}`],
+    ),
+    commands: faults.flatMap((fault) =>
+      fault.obstacle === undefined
+        ? [repairStep(fault.repair)]
+        : [correctByHandStep(fault), ...(fault.component ? manualRevertSteps(fault.node, fault.component) : [])],
+    ),
+    remedies: faults.flatMap(({ repair, obstacle }) => (obstacle === undefined ? repair : [])),
+  };
+};
 
 /** Reports nodes where etcd is configured for an address that none of the machine's interfaces has. */
 export const addressLostRule: Rule = (cluster) => {
-  const movedNodes = reachableNodes(cluster).filter(({ details }) => hasAddressChanged(details));
+  const movedNodes = reachableNodes(cluster).filter(
+    (node) => hasAddressChanged(node.details) && findWrongAddresses(node, cluster) === undefined,
+  );
   if (movedNodes.length === 0) return [];
   const nodeNames = movedNodes.map(({ name }) => name);
   const allDetails = movedNodes.map(({ details }) => details);
@@ -32,9 +73,34 @@ export const addressLostRule: Rule = (cluster) => {
     ...(isCertain && movedNodes.every(({ details }) => proposeAddressChange(details, allDetails) !== undefined)
       ? { remedies: [repair] }
       : {}),
-    commands: [isCertain ? command : withCondition('unless NAT forwards that address to the machine', command)],
+    commands: [
+      ...movedNodes
+        .filter((node) => findProofOfMove(node, cluster) === undefined)
+        .flatMap(({ name, details }) => {
+          const strayAddresses = details.lostAddresses?.missing.filter((host) => isStrayAddress(details, host)) ?? [];
+          return strayAddresses.length === 0 ? [] : correctTypoStep(name, strayAddresses);
+        }),
+      isCertain ? command : withCondition('unless NAT forwards that address to the machine', command),
+    ],
   };
 };
+
+export function restorePeerUrlsStep(node: string, listedUrls: readonly string[]): AdviceStep {
+  return {
+    intent: 'edit-etcd-flags',
+    on: node,
+    note: `set --initial-advertise-peer-urls to ${listedUrls.join(',')}, make etcd listen there, and restart it`,
+  };
+}
+
+export function correctTypoStep(node: string, addresses: readonly string[]): AdviceStep {
+  return {
+    intent: 'edit-etcd-flags',
+    when: 'if it is a mistake',
+    on: node,
+    note: `correct ${addresses.join(', ')} in etcd's flags`,
+  };
+}
 
 /**
  * The stored member list has outdated addresses. Members use that list to find each other, so changing the flags is not
@@ -44,26 +110,43 @@ export const memberListOutdatedRule: Rule = (cluster) => {
   // If there is a quorum, `peer-urls-differ` reports this instead, using the member list from the running members.
   const { quorum, view } = cluster;
   if (quorum === 'kept' || isClusterAmbiguous(view)) return [];
-  const outdatedNodes = reachableNodes(cluster).filter(
-    ({ name, details: { etcd, storedPeerUrls } }: ReachableNode) =>
-      staleAdvertisedUrls(name, view) === undefined &&
-      whyUnsafeToStart(name, view) === undefined &&
-      etcd !== undefined &&
-      storedPeerUrls !== undefined &&
-      !isSameUrls(desiredPeerUrls(etcd, storedPeerUrls), storedPeerUrls),
-  );
+  const outdatedNodes = reachableNodes(cluster).flatMap((node) => {
+    const listedUrls = outdatedPeerUrls(node, cluster);
+    if (listedUrls === undefined || whyUnsafeToStart(node.name, view) !== undefined) return [];
+    if (findWrongAddresses(node, cluster) !== undefined) return [];
+    const hasMoved = findProofOfMove(node, cluster) !== undefined;
+    // A member that listens where it is listed can be found, whatever it advertises.
+    const isFound = listedUrls.some((url) =>
+      node.data?.listenPeerUrls.some((listener) => listenerCovers(listener, url)),
+    );
+    return isFound && !hasMoved ? [] : { ...node, listedUrls, hasMoved };
+  });
   if (outdatedNodes.length === 0) return [];
   const nodeNames = outdatedNodes.map(({ name }) => name);
+  const unmovedNodes = outdatedNodes.filter(({ hasMoved }) => !hasMoved);
   return {
     severity: 'critical',
     rule: 'member-list-outdated',
-    what: `the members cannot find ${nodeNames.join(', ')}: the member list in etcd's data still has the old addresses`,
+    what:
+      unmovedNodes.length === 0
+        ? `the members cannot find ${nodeNames.join(', ')}: the member list in etcd's data still has the old addresses`
+        : `the peer URLs of ${nodeNames.join(', ')} differ between etcd's member list and its configuration`,
     where: nodeNames,
-    evidence: outdatedNodes.map(
-      ({ name, details: { etcd, storedPeerUrls = [] } }) =>
-        `${name}: ${storedPeerUrls.join(', ')} in the data, ${etcd?.peerUrls.join(', ') ?? ''} in the configuration`,
-    ),
-    commands: [repairStep({ kind: 'readdress' })],
+    evidence: [
+      ...outdatedNodes.map(
+        ({ name, listedUrls, details: { etcd } }) =>
+          `${name}: ${listedUrls.join(', ')} in the data, ${etcd?.peerUrls.join(', ') ?? ''} in the configuration`,
+      ),
+      ...(unmovedNodes.length === 0
+        ? []
+        : [
+            `nothing shows that ${unmovedNodes.map(({ name }) => name).join(', ')} has moved, so the flags may be wrong`,
+          ]),
+    ],
+    commands: [
+      ...unmovedNodes.map(({ name, listedUrls }) => restorePeerUrlsStep(name, listedUrls)),
+      repairStep({ kind: 'readdress' }),
+    ],
     remedies: [{ kind: 'readdress' }],
   };
 };

@@ -19,13 +19,17 @@ import { isFixedByRenewal } from '../../cluster/renew-command.ts';
 import { findLostKeys, planKeyCopy, withCopiedKeys } from '../../repairs/certs/lost-keys.ts';
 import { chooseRenewalScopes, wouldChooseSide } from '../../repairs/certs/renew-advice.ts';
 import { justifiedBy } from '../../repairs/justification.ts';
+import { findWrongAddresses, isStrayAddress } from '../../repairs/readdress/address-evidence.ts';
 import { formatTime } from '../../report/units.ts';
 import type { Rule, Severity, Findings } from '../finding.ts';
 import { repairStep } from '../../repairs/repair.ts';
+import { correctTypoStep } from './addresses.ts';
 
 interface NodeCertificateProblem extends CertificateProblem {
   readonly node: string;
   readonly report: CertificateReport;
+  /** Set if the certificate lacks only addresses that the machine doesn't have either. */
+  readonly strayAddresses?: readonly string[];
 }
 
 /**
@@ -59,11 +63,15 @@ export const certificateTroublesRule: Rule = (cluster) => {
       );
       if (problems.length === 0) return [];
       const nodeNames = [...new Set(problems.map(({ node }) => node))];
-      const isRenewable = problems.some(({ report }) => isFixedByRenewal(report.role, trouble));
+      // A new certificate doesn't cure a mistyped address.
+      const mayBeTypo = problems.every(({ strayAddresses }) => strayAddresses !== undefined);
+      const isRenewable = !mayBeTypo && problems.some(({ report }) => isFixedByRenewal(report.role, trouble));
       // A missing name is harmless if the members still have a leader, and the API server isn't locked out. They may
       // never check the names, for example behind a proxy, so a renewal is then only preventive.
       const isHarmless =
-        trouble === 'soon' || (trouble === 'names' && problems.every((problem) => worksWithoutName(problem, cluster)));
+        trouble === 'soon' ||
+        mayBeTypo ||
+        (trouble === 'names' && problems.every((problem) => worksWithoutName(problem, cluster)));
       const severityIfUsed = trouble === 'names' && !isHarmless ? 'critical' : severity;
       const formatProblem = ({ node, report, text }: (typeof problems)[number]) => `${node}: ${report.file} ${text}`;
       const maxFilesPerNode = Math.max(3, Math.floor(maxFilesShown / nodeNames.length));
@@ -186,11 +194,20 @@ function worksWithoutName({ node, report }: NodeCertificateProblem, cluster: Clu
  */
 function listCertificateProblems(cluster: Cluster): NodeCertificateProblem[] {
   const nodes = reachableNodes(cluster).map((node) => withCopiedKeys(node, cluster, true));
-  return nodes.flatMap(({ name, details }) =>
-    allCertificates(details).flatMap((report) =>
-      certificateProblems(report, cluster.nowMs).map((problem) => ({ node: name, report, ...problem })),
-    ),
-  );
+  return nodes.flatMap((node) => {
+    const { name, details } = node;
+    const wrongAddresses = findWrongAddresses(node, cluster)?.wrong ?? [];
+    return allCertificates(details).flatMap((report) =>
+      certificateProblems(report, cluster.nowMs).flatMap((problem): NodeCertificateProblem | [] => {
+        const hosts = problem.trouble === 'names' ? (report.facts?.notCovered ?? []) : [];
+        const isOnly = (matches: (host: string) => boolean) => hosts.length > 0 && hosts.every(matches);
+        // The certificate is right, and `addressWrongRule` reports the configuration.
+        if (isOnly((host) => wrongAddresses.includes(host))) return [];
+        const isStray = isOnly((host) => isStrayAddress(details, host));
+        return { node: name, report, ...problem, ...(isStray && { strayAddresses: hosts }) };
+      }),
+    );
+  });
 }
 
 function certificateAdvice(
@@ -209,6 +226,12 @@ function certificateAdvice(
     );
   }
   if (problemKind === 'not-yet-valid') return clockAdvice(unfencedNodes, cluster);
+  if (problems.every(({ strayAddresses }) => strayAddresses !== undefined)) {
+    return [...Map.groupBy(problems, ({ node }) => node)].flatMap(([node, group]) => [
+      correctTypoStep(node, [...new Set(group.flatMap(({ strayAddresses = [] }) => strayAddresses))]),
+      { when: 'if NAT forwards it to the machine', ...repairStep({ kind: 'renew', only: node }) },
+    ]);
+  }
   // A renewal would keep the wrong key usages, so these certificates must be recreated. First move all the bad files
   // aside, then renew once on each node.
   if (problemKind === 'usage') {

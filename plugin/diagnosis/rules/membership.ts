@@ -6,10 +6,12 @@ import { correctSettingAdvice, rejectedSettingError } from '../../../core/protoc
 import { hostAndPort, hostOf, isLoopback } from '../../../core/network/url.ts';
 import { reachableNodes, memberDisplayName, type ReachableNode, type Cluster } from '../../cluster/cluster.ts';
 import { justifiedBy } from '../../repairs/justification.ts';
+import { findProofOfMove } from '../../repairs/readdress/address-evidence.ts';
 import { repairStep } from '../../repairs/repair.ts';
 import type { Rule, Findings } from '../finding.ts';
 import { findPreviousClusterEvidence } from '../older-cluster.ts';
 import { checkUnknownPeersAdvice, unknownPeersOf } from '../unknown-peers.ts';
+import { restorePeerUrlsStep } from './addresses.ts';
 import { wasRemoved } from './control-plane/broken-components.ts';
 
 /**
@@ -115,12 +117,14 @@ export const nodeWithoutMemberRule: Rule = (cluster) => {
 
 /** Compares a member's listed peer URLs with those in its manifest. */
 export const peerUrlMismatchRule: Rule = (cluster) => {
-  return cluster.respondingNodes.flatMap(({ name, details: { etcd, member } }): Findings => {
+  return cluster.respondingNodes.flatMap((node): Findings => {
+    const [{ name }, { etcd, member }] = [node, node.details];
     const listedMember = cluster.members.find(({ id }) => id === member?.memberId);
     if (etcd === undefined || listedMember === undefined) return [];
     const configuredUrls = etcd.peerUrls.toSorted().join(', ');
     const listedUrls = listedMember.peerUrls.toSorted().join(', ');
     if (configuredUrls === listedUrls || staleAdvertisedUrls(name, cluster.view) !== undefined) return [];
+    const hasSameHosts = listedMember.peerUrls.every((url) => etcd.peerUrls.map(hostOf).includes(hostOf(url)));
     return {
       severity: 'warning',
       rule: 'peer-urls-differ',
@@ -129,6 +133,9 @@ export const peerUrlMismatchRule: Rule = (cluster) => {
       evidence: [`listed: ${listedUrls}`, `${etcd.source}: ${configuredUrls}`],
       commands: [
         ...(listensAsAdvertised(name, cluster.view) ? [] : [{ args: ['logs', name] }]),
+        ...(findProofOfMove(node, cluster) !== undefined || hasSameHosts
+          ? []
+          : [restorePeerUrlsStep(name, listedMember.peerUrls)]),
         repairStep({ kind: 'readdress' }),
       ],
       remedies: listensAsAdvertised(name, cluster.view) ? [{ kind: 'readdress' }] : [],

@@ -1,4 +1,5 @@
 /** Rules for members that answer, but don't stay in sync with the others. */
+import { isIP } from 'node:net';
 import { unreachablePeerUrls, findNodeObservation, staleAdvertisedUrls } from '../../../core/cluster-view/hazards.ts';
 import { parseAlarm } from '../../../core/protocol/alarm-text.ts';
 import { isUnresolved } from '../../../core/protocol/node-data.ts';
@@ -179,6 +180,8 @@ export const peersUnreachableRule: Rule = (cluster) => {
   if (targets.length === 0) return [];
   const nodeNames = targets.map(([node]) => node);
   const unresolvedLinks = links.filter(({ probe }) => isUnresolved(probe));
+  // A name that resolves may still lead to another machine, for example because of a stale line in /etc/hosts.
+  const namedLinks = links.filter(({ probe }) => !isUnresolved(probe) && isIP(hostOf(probe.url)) === 0);
   const blockedTargets = targets.filter(([node]) =>
     links.some((link) => link.to === node && !unresolvedLinks.includes(link)),
   );
@@ -195,6 +198,11 @@ export const peersUnreachableRule: Rule = (cluster) => {
       .sort(),
     commands: [
       ...unresolvedLinks.map(({ from, probe }) => resolveNameAdvice(hostOf(probe.url), from)),
+      ...namedLinks.map(({ from, to, probe }) => ({
+        on: from,
+        note: `check that DNS or /etc/hosts gives the address of ${to}`,
+        run: quotedCommand`getent hosts ${hostOf(probe.url)}`,
+      })),
       ...blockedTargets.map(([node, { url }]) => {
         const isListening = findNodeObservation(node, view)?.data?.peers.every(
           (peer) => peer.url !== url || peer.result !== 'closed',
@@ -206,7 +214,7 @@ export const peersUnreachableRule: Rule = (cluster) => {
               note: `open TCP port ${URL.parse(url)?.port ?? ''} to and from the other members, in the host's firewall and any in between`,
             };
       }),
-      ...(unresolvedLinks.length === 0
+      ...(unresolvedLinks.length + namedLinks.length === 0
         ? []
         : ['if you edit /etc/hosts, restart etcd on that node: a container keeps its own copy of the file']),
     ],

@@ -34,6 +34,7 @@ import { Progress } from '../../report/progress.ts';
 import { joinWithNewlines, toSingleLine } from '../../report/text.ts';
 import { openOperationRefusals } from '../../safety/refusals.ts';
 import { nothingToDo, newPlanOrigin } from '../drafts.ts';
+import { draftAddressCorrection } from './correct-addresses.ts';
 import { describeFailureCauses, describeConfigChanges } from './explain.ts';
 import { planRepair, needsRestart, hasOnlyOutdatedCache } from './plan-repair.ts';
 
@@ -59,6 +60,10 @@ async function draftConfigRepair(request: ConfigRepairRequest, sources: RepairSo
   const { targetState } = inspection;
   const [openOperationRefusal] = openOperationRefusals(targetState);
   if (openOperationRefusal !== undefined && report.stalledOperation === undefined) throw openOperationRefusal;
+  if (mayNeedAddressCorrection(report, componentName) && targetState.status === undefined) {
+    const correction = await draftAddressCorrection(connection, { ...inspection, report }, signal);
+    if (correction !== undefined) return correction;
+  }
   const hasEtcd = targetState.noEtcd?.reason === 'etcd-external' || (targetState.status?.leader ?? '0') !== '0';
   const component = chooseComponent(report, { node, componentName, hasEtcd });
   if (component === undefined) {
@@ -92,6 +97,16 @@ async function draftConfigRepair(request: ConfigRepairRequest, sources: RepairSo
     return exitCode.done;
   };
   return { is: 'operation', connection, plan, cluster: inspection, lines, afterSuccess };
+}
+
+/** False if the request is for another component, or if etcd's last working files can simply be put back. */
+function mayNeedAddressCorrection(report: ControlPlaneReport, componentName: string | undefined): boolean {
+  const etcd = report.components.find(({ role }) => role === 'etcd');
+  const isForEtcd =
+    componentName === undefined
+      ? firstBrokenComponents(report, false).every((component) => component === etcd)
+      : componentName === 'etcd' || componentName === etcd?.name;
+  return isForEtcd && etcd?.earlier?.barriers.length !== 0;
 }
 
 function describeAction(component: Component): string {

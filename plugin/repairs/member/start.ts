@@ -66,7 +66,7 @@ const minUptimeMs = 4_000;
  * Checks that etcd keeps running. This isn't a step of the operation, because a failure would leave the operation open
  * and block the next repair.
  */
-async function assertStaysUp(connection: ClusterConnection, node: string, signal: AbortSignal): Promise<void> {
+export async function assertStaysUp(connection: ClusterConnection, node: string, signal: AbortSignal): Promise<void> {
   await pollUntil({ timeoutMs: minUptimeMs, intervalMs: 200, signal }, async (hasTimedOut) => {
     if (hasTimedOut()) return undefined;
     const request = inspectionApi.details.request();

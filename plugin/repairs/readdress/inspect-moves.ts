@@ -32,6 +32,7 @@ import { listsRemovedMembers } from '../recover/method.ts';
 import { checkRecoverable } from '../recover/refusals.ts';
 import { toRestorableNode, type RestorableNode } from '../restore/restorable-node.ts';
 import { hasUnusableData } from '../unusable-data.ts';
+import { findWrongAddresses, type WrongAddresses } from './address-evidence.ts';
 import { findMemberOfNode, memberUpdateSteps } from './rolling-readdress.ts';
 import { completedReaddressPlans, resolveAddressChange, type NodeAddressChange } from './moves.ts';
 import { planNodeReaddress, type NodeReaddressPlan } from './node-change.ts';
@@ -175,6 +176,11 @@ function resolveRequestedMoves({ newAddresses, dead }: MoveRequest, survey: Memb
         }),
       );
     }
+  }
+  for (const inspectedNode of survey.inspection.nodes.filter(({ name }) => !newAddresses.has(name))) {
+    const { details } = nodes.find(({ node }) => node.name === inspectedNode.name) ?? {};
+    const fault = details && findWrongAddresses({ ...inspectedNode, details }, survey.inspection);
+    if (fault !== undefined) refusals.push(notMovedRefusal(fault));
   }
   const allDetails = nodes.map(({ details }) => details);
   const resolutions = nodes.flatMap(
@@ -370,6 +376,16 @@ function notReachedRefusal(node: string, { what, why }: Failure): Failure {
     what,
     why,
     next: advise`switch ${node} on if it is off; if it has moved, name all moved machines in --ssh root@ADDRESS,..., or run this on the node; if it is gone for good, add --dead ${node}`,
+  });
+}
+
+function notMovedRefusal({ node, seen }: WrongAddresses): Failure {
+  return refusalFailure({
+    reason: 'address-unclear',
+    node,
+    what: "the machine has not moved, but etcd's configuration has a wrong address",
+    why: seen.join('\n'),
+    next: advise`correct the configuration: $ kubectl etcd config repair ${node} etcd`,
   });
 }
 

@@ -126,7 +126,12 @@ function keyPairToIssue(
  */
 export function addressReplacementSteps(
   operationId: string,
-  { node, moves, files, replacements }: NodeReaddressPlan,
+  {
+    node,
+    moves,
+    files,
+    replacements,
+  }: Pick<NodeReaddressPlan, 'moves' | 'files' | 'replacements'> & { readonly node: Pick<RestorableNode, 'nodeState'> },
 ): Step[] {
   const workloads = workloadsWithStashPaths(operationId, node.nodeState);
   const currentPaths = files.map(({ path }) => {

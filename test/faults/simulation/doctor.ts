@@ -16,6 +16,7 @@ import type { World } from './world.ts';
 
 // The simulated machines keep their addresses, and have no certificates.
 standIn<typeof addresses>('../../../agent/inspect/addresses.ts', {
+  checkAddresses: () => Promise.resolve({ own: [], missing: [], unusableListeners: [] }),
   findStaleAdvertisedAddresses: () => Promise.resolve(undefined),
 });
 standIn<typeof certificates>('../../../agent/api-server/control-plane-certificates.ts', {

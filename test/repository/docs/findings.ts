@@ -84,6 +84,8 @@ export const findingsByTopic: Record<string, Record<string, string>> = {
     'node-without-member': 'A control-plane node has no etcd member.',
     'peer-urls-differ':
       "A member's configured peer URLs don't match the member list, or the address that etcd listens on.",
+    'address-wrong':
+      "etcd can't start, because its configuration has a mistyped address or is another node's. The machine hasn't moved.",
     'address-lost': "etcd is configured for an IP address that the machine doesn't have.",
     'member-list-outdated': "The members can't find each other, because the member list still has old addresses.",
     'addresses-unrecorded':

@@ -26,6 +26,7 @@ import {
 } from '../../../repairs/config-repair/explain.ts';
 import { describeLastLines } from '../../../repairs/config-repair/explain-history.ts';
 import { whyNotRepairable } from '../../../repairs/config-repair/plan-repair.ts';
+import { findWrongAddresses } from '../../../repairs/readdress/address-evidence.ts';
 import { hasDamagedData } from '../../../repairs/unusable-data.ts';
 import { failedDependencies } from '../../clues.ts';
 import type { Finding, Findings, Rule } from '../../finding.ts';
@@ -34,7 +35,7 @@ import { partOfRole } from '../../parts.ts';
 import { componentRepairAdvice, componentRepair } from './steps.ts';
 
 /**
- * Lists the node's broken components. Omits failures caused by a lost address, bad certificates or damaged data,
+ * Lists the node's broken components. Omits failures caused by a lost or wrong address, bad certificates or damaged data,
  * because other rules report those.
  */
 export function findBrokenComponents(node: ReachableNode, cluster: Cluster): Component[] {
@@ -72,6 +73,7 @@ function hasOtherCause(component: Component, node: ReachableNode, cluster: Clust
   // If another process has locked etcd's data, the lock is the cause. etcd would keep waiting for it, however much time
   // its probe allowed.
   if (role === 'etcd' && details.lockedBy !== undefined) return true;
+  if (role === 'etcd' && findWrongAddresses(node, cluster) !== undefined) return true;
   const expiredCertificates = allCertificates(details).filter(
     (certificate) =>
       !certificate.role.endsWith('admin.conf') &&

@@ -105,7 +105,7 @@ function moveManifestBackSteps(node: string, { role, earlier, source }: Componen
   return [{ when, on: node, run: quotedCommand`mv ${earlier.movedTo} ${source}` }];
 }
 
-function manualRevertSteps(node: string, { earlier }: Component): Advice[] {
+export function manualRevertSteps(node: string, { earlier }: Component): Advice[] {
   const when =
     earlier?.barriers.includes('unproven') === true
       ? 'if the copy is the version that ran last'
