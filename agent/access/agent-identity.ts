@@ -14,6 +14,7 @@ import { isSameAuthority, readCertificate, type Role } from '../../core/access/r
 import {
   emptyRegistry,
   mergeAndPruneRegistries,
+  activeNodeRecords,
   activeStoresOrSchedules,
   agentRegistry as registerSchema,
   upsertNodeRecord,
@@ -178,9 +179,15 @@ export class AgentIdentity {
         });
       }
       const isCaReplaced = currentCertificate !== undefined && !isSameAuthority(currentCertificate, certificate);
-      const mergedRegistry = isCaReplaced
-        ? clearRevocationsIfFull(this.#mergeAndValidate(register))
-        : this.#mergeAndValidate(register);
+      // A reinstalled node raises its record's version, even if its addresses are the same. That tells a plugin that
+      // what it remembers about this node's fences is out of date.
+      const earlierRecord = activeNodeRecords(register).find(({ name }) => name === this.node);
+      const newRegistry = this.#mergeAndValidate(
+        currentCertificate === undefined && earlierRecord !== undefined
+          ? upsertNodeRecord(register, earlierRecord)
+          : register,
+      );
+      const mergedRegistry = isCaReplaced ? clearRevocationsIfFull(newRegistry) : newRegistry;
       await this.#store.writeAll({ certificate, key }, mergedRegistry);
       this.#setState({ authority: { certificate, key }, register: mergedRegistry });
     });

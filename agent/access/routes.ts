@@ -91,6 +91,11 @@ export function accessRoutes(dependencies: AccessDependencies, ownRoutes: Routes
       return request.caller.by === 'network' ? access.register : redactRegistry(access.register);
     }),
 
+    route(accessApi.addFences, async (request) => {
+      await access.merge({ ...emptyRegistry, ...(await request.json()) });
+      return {};
+    }),
+
     route(accessApi.addAddresses, async (request) => {
       const addressChanges = await request.json();
       if (!access.isEnrolled) return {};

@@ -46,6 +46,14 @@ export const accessApi = {
     body: agentRegistry,
     reply: agentRegistry,
   }),
+  /** Hands the agent the fences that it has missed. Unlike `mergeRegister`, this works with an access file. */
+  addFences: defineEndpoint({
+    method: 'POST',
+    path: '/v1/access/fences',
+    role: 'admin',
+    body: v.pick(agentRegistry, ['fences', 'formerMembers']),
+    reply: emptyMessage,
+  }),
   issueCertificate: defineEndpoint({
     method: 'POST',
     path: '/v1/access/certificates',

@@ -56,3 +56,15 @@ test.each<[died: string, prepare: () => void, isNew: boolean]>([
   await (await opened()).adopt({ ...third, register: emptyRegistry, replaces: now });
   expect((await opened()).authority()).toEqual(third);
 });
+
+test('a reinstalled agent raises the version of its node, but a new CA alone does not', async () => {
+  const withNode = { ...register, nodes: [{ name: 'cp1', version: 1, addresses: ['10.0.0.11'], port: 2378 }] };
+  const access = await opened();
+  await access.adopt({ ...after, register: withNode, replaces });
+  expect(access.register.nodes).toEqual(withNode.nodes);
+
+  rmSync(directory, { recursive: true });
+  const reinstalled = await opened();
+  await reinstalled.adopt({ ...after, register: withNode });
+  expect(reinstalled.register.nodes).toEqual([{ ...withNode.nodes[0], version: 2 }]);
+});
