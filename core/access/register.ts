@@ -301,7 +301,7 @@ export function mergeAndPruneRegistries(a: AgentRegistry, b: AgentRegistry, nowM
 }
 
 /** The nodes that have not left. */
-export function activeNodeRecords({ nodes }: AgentRegistry): NodeRecord[] {
+export function activeNodeRecords({ nodes }: Pick<AgentRegistry, 'nodes'>): NodeRecord[] {
   return nodes.filter(({ removed }) => removed !== true);
 }
 
@@ -378,7 +378,7 @@ function pickEarlier(a: RevocationRecord, b: RevocationRecord): RevocationRecord
   return a.revokedAt < b.revokedAt ? a : b;
 }
 
-function fenceKey({ node, operation }: Pick<FenceRecord, 'node' | 'operation'>): string {
+export function fenceKey({ node, operation }: Pick<FenceRecord, 'node' | 'operation'>): string {
   return `${node} ${operation}`;
 }
 

@@ -50,7 +50,8 @@ export const reasons = [
   // Restoring and operations
   'address-missing', 'address-not-certified', 'address-unclear', 'addresses-swapped', 'all-nodes-needed',
   'already-served', 'api-server-not-ready', 'being-rolled-back', 'cannot-fence', 'cannot-move', 'certificate-came-back',
-  'certificate-not-issued', 'certificate-not-written', 'client-urls-shared', 'cluster-changed', 'clusters-differ',
+  'certificate-not-issued', 'certificate-not-written', 'client-urls-shared', 'cluster-abandoned',
+  'cluster-changed', 'clusters-differ',
   'coordinator-lost', 'data-came-back', 'data-detached', 'data-in-use', 'data-lost', 'data-owner-not-set', 'database-stale',
   'dead-node-answers', 'different-cluster', 'disk-not-mounted', 'etcd-too-old', 'etcd-version-unknown', 'fence-lifted',
   'file-not-sent',

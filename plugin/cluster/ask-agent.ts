@@ -9,6 +9,8 @@ import { isAuthErrorText, authRequiredDetails } from '../../core/protocol/auth-r
 import type { AgentSession } from '../connect/agent/agent-session.ts';
 import { withAgentSession } from '../connect/agent/first-answer.ts';
 import type { ClusterNodeInfo, ClusterConnection } from '../connect/agent/connection.ts';
+import { findMissedFence } from './fence-memory.ts';
+import { AbandonedClusterFailure } from './missed-fences.ts';
 
 /**
  * The agent may wait twice, for 1.5 s each time, for a member that does not respond. This timeout covers both waits.
@@ -20,13 +22,17 @@ const reportTimeoutMs = 3_000;
 /**
  * Gets the member list from an agent.
  * @throws {Failure} the request's failures; `etcd-wants-user` if etcd lists its members but requires authentication for
- * their status. Returning that list would make the members look unresponsive.
+ * their status. Returning that list would make the members look unresponsive. `cluster-abandoned` if the node has missed
+ * its fence, so that no caller takes its member for one of the cluster's.
  */
 export async function fetchMembers(session: AgentSession, signal: AbortSignal): Promise<MembersReply> {
-  const reply = await session.ask(agentApi.members.request({ query: { allowRemote: true } }), {
+  const pendingReply = session.ask(agentApi.members.request({ query: { allowRemote: true } }), {
     timeoutMs: memberListTimeoutMs,
     signal,
   });
+  const [reply, missedFence] = await Promise.all([pendingReply, findMissedFence(session, signal, pendingReply)]);
+  signal.throwIfAborted();
+  if (missedFence !== undefined) throw new AbandonedClusterFailure([missedFence]);
   const { error = '' } = reply.members.find(({ id }) => id === reply.memberId) ?? {};
   if (isAuthErrorText(error) && reply.members.every(({ status }) => status === undefined)) {
     throw new Failure(authRequiredDetails(error, session.node));

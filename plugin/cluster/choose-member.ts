@@ -6,7 +6,7 @@ import { backupApi } from '../../core/endpoints/backups.ts';
 import { advise, exitCode, Failure, refusalFailure } from '../../core/errors/failure.ts';
 import type { MemberWithStatus, MembersReply } from '../../core/protocol/messages.ts';
 import type { AgentSession } from '../connect/agent/agent-session.ts';
-import { openFirstRespondingSession } from '../connect/agent/first-answer.ts';
+import { openFirstRespondingSession, withAgentSession } from '../connect/agent/first-answer.ts';
 import {
   getNodeByName,
   openSession,
@@ -15,8 +15,10 @@ import {
   type ClusterConnection,
 } from '../connect/agent/connection.ts';
 import { queryNodeAgent, fetchMembers, memberListTimeoutMs } from './ask-agent.ts';
+import { findMissedFence } from './fence-memory.ts';
 import { isMemberListConclusive, inspectCluster, memberListOf } from './inspect-cluster.ts';
 import { mapMembersToNodes } from './member-nodes.ts';
+import { abandonedClusterFailure, describeAbandonedCluster } from './missed-fences.ts';
 
 /** Timeout for checking that the chosen member belongs to the cluster, so that slow members don't hold up the save. */
 const membershipCheckTimeoutMs = 5_000;
@@ -39,7 +41,7 @@ export async function resolveSnapshotSourceNode(
   if (nodeName !== undefined) return getNodeByName(connection, nodeName);
   const cluster = await inspectCluster(preferDirectConnection(connection), signal);
   const memberList = memberListOf(cluster);
-  if (memberList === undefined) throw unclearClusterFailure(cluster.view);
+  if (memberList === undefined) throw abandonedClusterFailure(cluster) ?? unclearClusterFailure(cluster.view);
   const pkiNode = withPki
     ? ((await findApiServerNode(connection, memberList, excludedNodes, signal)) ??
       (await findMemberWithKeys(connection, memberList, excludedNodes, signal)))
@@ -127,14 +129,14 @@ export async function whyMemberOutsideCluster(
   signal: AbortSignal,
 ): Promise<string | undefined> {
   using deadline = new Deadline(membershipCheckTimeoutMs, signal);
-  try {
-    return whyOutsideCluster(
-      (await inspectCluster(preferDirectConnection(connection), deadline.signal, node)).view,
-      node.name,
-    );
-  } catch {
-    return undefined;
-  }
+  const directConnection = preferDirectConnection(connection);
+  // Ask about the fence separately, because the inspection may use up its time waiting for the surviving nodes.
+  const [missedFence, cluster] = await Promise.all([
+    withAgentSession(directConnection, node, signal, findMissedFence).catch(() => undefined),
+    inspectCluster(directConnection, deadline.signal, node).catch(() => undefined),
+  ]);
+  if (missedFence !== undefined) return describeAbandonedCluster([missedFence]);
+  return cluster && whyOutsideCluster(cluster.view, node.name);
 }
 
 /**

@@ -27,6 +27,7 @@ import { programBuild } from '../../core/versions/version.ts';
 import { type ClusterConnection, type ClusterNodeInfo, shouldAgentsBeEnrolled } from '../connect/agent/connection.ts';
 import type { BrokenLink } from './agent-links.ts';
 import type { InspectedWorker } from './inspect-workers.ts';
+import { AbandonedClusterFailure, type MissedFence, missedFencesOf, nodesAwaitingFence } from './missed-fences.ts';
 import { holdsMember, recognize, strangers } from './strangers.ts';
 
 /**
@@ -50,6 +51,8 @@ export type InspectedNode = { readonly [Name in Exclude<FactName, 'state'>]?: Fa
   readonly hash?: KeySpaceHash | undefined;
   /** The agent's build. Older agents report only their version. Absent if unknown. */
   readonly agentVersion?: string | undefined;
+  /** Set if this machine remembers a fence of the node, which its agent has never heard of. */
+  readonly missedFence?: MissedFence | undefined;
 };
 
 /** A node whose agent answered. */
@@ -208,8 +211,13 @@ export function clusterOf<Input extends InspectionResults>(readings: Input): Inp
     nodes.flatMap((node) => observationOf(node, deadNodes) ?? []),
     nodes,
   );
+  const statesWithFences = nodes.flatMap(({ state, missedFence }) =>
+    state === undefined ? [] : { ...state, fencedBy: state.fencedBy ?? missedFence?.fence.operation },
+  );
   const view =
-    observations.length > 0 ? buildClusterView(observations) : clusterViewFromStates(nodeStates, unreachableNodes);
+    observations.length > 0
+      ? buildClusterView(observations)
+      : clusterViewFromStates(statesWithFences, unreachableNodes);
   return {
     ...readings,
     nodeStates,
@@ -245,7 +253,9 @@ export function withAnswers(cluster: Cluster, answersOf: (node: string) => FactA
     const answers = Object.entries(omitUndefined(answersOf(node.name) ?? {}));
     const facts = Object.fromEntries(answers.filter(([, answer]) => !(answer instanceof Failure)));
     const unread = Object.fromEntries(answers.filter(([, answer]) => answer instanceof Failure));
-    return { ...node, ...facts, unread: { ...node.unread, ...unread } };
+    const { missedFences: [missedFence = node.missedFence] = [] } =
+      Object.values(unread).find((failure) => failure instanceof AbandonedClusterFailure) ?? {};
+    return { ...node, ...facts, ...omitUndefined({ missedFence }), unread: { ...node.unread, ...unread } };
   });
   return clusterOf({ ...cluster, nodes });
 }
@@ -391,8 +401,8 @@ function quickObservationOf({
 }
 
 /**
- * Marks the nodes that any agent knows to be fenced, so that they are ignored when deciding which members form the
- * cluster. Otherwise a lone survivor might not be recognized as the cluster while the old machines are unreachable, and
+ * Marks the nodes that this machine or any agent knows to be fenced, so that they are ignored when deciding which
+ * members form the cluster. Otherwise a lone survivor might not be recognized as the cluster while the old machines are unreachable, and
  * would be outnumbered once they are back.
  */
 function markFencedNodes(observations: readonly NodeObservation[], nodes: readonly InspectedNode[]): NodeObservation[] {
@@ -403,35 +413,16 @@ function markFencedNodes(observations: readonly NodeObservation[], nodes: readon
     ...strangers({ nodes }).map(({ name }) => name),
   ]);
   const fencedNodes = new Set(registries.flatMap(activeFences).map(({ node }) => node));
-  return observations.map((observation) =>
-    returnedNodes.has(observation.node) || (fencedNodes.has(observation.node) && observation.etcd.state !== 'answering')
-      ? { ...observation, etcd: { state: 'left-out' } }
-      : observation,
-  );
-}
-
-/**
- * The nodes whose member was left out by an operation, but which don't know yet that they are fenced. Uses only the
- * registries and member lists, so callers don't have to wait for a probe of the former members' addresses.
- */
-export function nodesAwaitingFence({ nodes }: Pick<Cluster, 'nodes'>): string[] {
-  const formerMemberIds = nodes.flatMap(({ access, memberList, state }) => {
-    const currentMembers = memberList?.members ?? state?.members ?? [];
-    if (access === undefined || currentMembers.length === 0) return [];
-    const fencedNodes = new Set(activeFences(access.register).map(({ node }) => node));
-    return (access.register.formerMembers ?? [])
-      .filter(
-        ({ id, node, isWithdrawn }) =>
-          isWithdrawn !== true && fencedNodes.has(node) && currentMembers.every((member) => member.id !== id),
-      )
-      .flatMap(({ id }) => id ?? []);
+  const abandonedIds = new Set(missedFencesOf({ nodes }).map(({ member }) => member.id));
+  return observations.map((observation) => {
+    const { node, etcd, isRemote } = observation;
+    if (returnedNodes.has(node) || (fencedNodes.has(node) && etcd.state !== 'answering')) {
+      return { ...observation, etcd: { state: 'left-out' } };
+    }
+    // A node without a member may be connected to the abandoned cluster.
+    const isSecondHand = isRemote === true && etcd.state === 'answering' && abandonedIds.has(etcd.memberId);
+    return isSecondHand ? { ...observation, etcd: { state: 'elsewhere' } } : observation;
   });
-  return nodes
-    .filter(
-      ({ details, state, memberList }) => (details ?? state)?.fencedBy === undefined && memberList?.isRemote !== true,
-    )
-    .filter(({ memberList, state }) => formerMemberIds.includes(memberList?.memberId ?? state?.raft?.memberId ?? ''))
-    .map(({ name }) => name);
 }
 
 /** A former member that is running again, or could start at any time because its machine is on. */
@@ -443,8 +434,8 @@ export interface ReturnedMember extends WatchedMember {
 }
 
 /**
- * Finds former members that have come back. Relies on the reports of the cluster's agents rather than on a majority,
- * because the former members may outnumber the current ones.
+ * Finds former members that have come back. Relies on the reports of the cluster's agents and on the remembered fences
+ * rather than on a majority, because the former members may outnumber the current ones.
  */
 export function returnedMembers(cluster: Pick<Cluster, 'nodes'>): ReturnedMember[] {
   const candidates = cluster.nodes.flatMap((watcher) =>
@@ -474,9 +465,12 @@ export function returnedMembers(cluster: Pick<Cluster, 'nodes'>): ReturnedMember
   const unlistedCandidates = candidates.filter(
     ({ id, machine }) => !listedIds.has(id ?? machine?.details.member?.memberId ?? ''),
   );
-  return [...Map.groupBy(unlistedCandidates, ({ node }) => node).values()].flatMap(
-    (group) => group.find(({ answer }) => answer !== undefined) ?? group.slice(0, 1),
+  const rememberedMembers = reachableNodes(cluster).flatMap((machine) =>
+    machine.missedFence === undefined ? [] : { ...machine.missedFence.member, machine },
   );
+  return [
+    ...Map.groupBy<string, ReturnedMember>([...unlistedCandidates, ...rememberedMembers], ({ node }) => node).values(),
+  ].flatMap((group) => group.find(({ answer }) => answer !== undefined) ?? group.slice(0, 1));
 }
 
 /** At this share of its quota, a database is about to raise the NOSPACE alarm. */

@@ -26,6 +26,8 @@ import {
   emptyClusterOf,
   type ClockOffset,
 } from './cluster.ts';
+import { abandonedClusterFailure } from './missed-fences.ts';
+import { findMissedFence } from './fence-memory.ts';
 import { laggingMembers } from './lag.ts';
 import { dataBeingWrittenRefusals } from './survivors/unreadable-data.ts';
 
@@ -58,6 +60,8 @@ export interface InspectOptions extends FetchOptions {
   readonly cachedCluster?: Cluster | undefined;
   /** Leaves `state` unread, instead of failing, if the caller's role may not ask for it. */
   readonly isForAnyRole?: boolean;
+  /** Returns `state` even if only an abandoned cluster answers. Implied by `isForAnyRole`, which is for reports. */
+  readonly allowsAbandoned?: boolean;
 }
 
 /** Response timeout for a connected agent on a busy machine. */
@@ -86,7 +90,8 @@ export function quickConnectMs(connection: ClusterConnection): number {
 /**
  * Reads the requested facts from all nodes, and changes nothing. If a node doesn't answer, its facts are marked as
  * unread.
- * @throws {Failure} `unknown-etcd`; `role-forbids`, because a planner would mistake the missing state for an outage.
+ * @throws {Failure} `unknown-etcd`; `role-forbids`, because a planner would mistake the missing state for an outage;
+ * `cluster-abandoned`, because a planner would repair the wrong cluster.
  */
 export async function inspect(
   connection: ClusterConnection,
@@ -120,15 +125,25 @@ export async function inspect(
     return { ...node, ...clearedFacts, ...values, unread: { ...node.unread, ...clearedFacts, ...unread } };
   };
 
+  const missedFenceOf = async ({ name }: InspectedNode) => {
+    const earlierCluster = baseCluster ?? cachedCluster;
+    if (earlierCluster !== undefined) return earlierCluster.nodes.find((node) => node.name === name)?.missedFence;
+    return await getSession(name).then(
+      (session) => findMissedFence(session, signal),
+      () => undefined,
+    );
+  };
+
   const inspectedNodes = await Promise.all(
-    (baseCluster ?? emptyClusterOf(connection)).nodes.map((node) => {
+    (baseCluster ?? emptyClusterOf(connection)).nodes.map(async (node) => {
       const names = factNamesFor(node);
-      if (cachedCluster === undefined) return readFacts(node, names);
-      const cachedNode = reuseFacts(node, names, cachedCluster);
-      return readFacts(
-        cachedNode,
-        names.filter((name) => (cachedNode[name] ?? cachedNode.unread[name]) === undefined),
-      );
+      const cachedNode = cachedCluster && reuseFacts(node, names, cachedCluster);
+      const missingNames = names.filter((name) => (cachedNode?.[name] ?? cachedNode?.unread[name]) === undefined);
+      const [readNode, missedFence] = await Promise.all([
+        readFacts(cachedNode ?? node, missingNames),
+        missedFenceOf(node),
+      ]);
+      return missedFence === undefined ? readNode : { ...readNode, missedFence };
     }),
   );
   signal.throwIfAborted();
@@ -150,11 +165,15 @@ export async function inspect(
       : (baseCluster ?? cachedCluster)?.laterMemberList,
   ]);
   signal.throwIfAborted();
-  return clusterOf({
+  const cluster = clusterOf({
     ...(baseCluster ?? emptyClusterOf(connection)),
     nodes: nodes.map((node) => withDerivedFields(withHash(node, hashes?.get(node.name)), connection)),
     laterMemberList,
   });
+  const isForPlanner = commonFacts.includes('state') && (options.allowsAbandoned ?? options.isForAnyRole) !== true;
+  const abandonedFailure = isForPlanner ? abandonedClusterFailure(cluster) : undefined;
+  if (abandonedFailure !== undefined) throw abandonedFailure;
+  return cluster;
 }
 
 type SessionProvider = (node: string) => Promise<AgentSession>;
@@ -229,18 +248,21 @@ export function etcdProcessOf({ report }: Pick<InspectedNode, 'report'> = {}): E
 
 /**
  * Fails if no member answers, since nothing can then be said about alarms or data.
- * @throws {Failure} `etcd-silent`, `etcd-wants-user`.
+ * @throws {Failure} `etcd-silent`, `etcd-wants-user`, `cluster-abandoned`.
  */
 export function assertAnyMemberAnswers(cluster: Cluster): void {
   if (cluster.respondingNodes.some(({ details }) => details.member !== undefined)) return;
   for (const { name, details } of reachableNodes(cluster)) {
     if (details.silent?.reason === 'etcd-wants-user') throw failureFromRecord(details.silent, name);
   }
-  throw new Failure({
-    reason: 'etcd-silent',
-    what: 'no member of the cluster answers',
-    next: advise`$ kubectl etcd doctor`,
-  });
+  throw (
+    abandonedClusterFailure(cluster) ??
+    new Failure({
+      reason: 'etcd-silent',
+      what: 'no member of the cluster answers',
+      next: advise`$ kubectl etcd doctor`,
+    })
+  );
 }
 
 /**

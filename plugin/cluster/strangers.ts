@@ -42,7 +42,7 @@ export function recognize(machine: NodeFacts, member: WatchedMember, watcher: No
   return recognizeFormerMember({ ...clusterMarksOf(machine), hasSameName }, ourMarks);
 }
 
-function clusterMarksOf({ details, data }: NodeFacts): ClusterMarks {
+export function clusterMarksOf({ details, data }: Pick<NodeFacts, 'details' | 'data'>): ClusterMarks {
   const facts = details?.certificates.find(({ role }) => role === 'etcd-ca')?.facts;
   const authorities = [...(facts?.fingerprints ?? []), ...(facts?.identity === undefined ? [] : [facts.identity])];
   return { clusterUid: data?.own?.uid, authorities };

@@ -5,6 +5,7 @@ import { factNames, facts, type FactName } from '../../core/facts/facts.ts';
 import { isOneOf } from '../../core/errors/failure.ts';
 import type { KubernetesHealth, NodeCheckName } from '../../core/protocol/kubernetes-health.ts';
 import { reachableNodes, type Cluster } from '../cluster/cluster.ts';
+import { abandonedClusterFailure } from '../cluster/missed-fences.ts';
 import { sortBySeverity, type Finding } from './finding.ts';
 import { isRule, partOf, type RuleName, rulesAbout } from './parts.ts';
 import { isControlPlaneHealthy } from './rules/control-plane/broken-components.ts';
@@ -200,7 +201,7 @@ export function listChecks(cluster: Cluster, findings: readonly Finding[]): Chec
     if (failingFinding !== undefined) {
       return { name, subject, state: isWaived ? 'not-checked' : 'failed', why: failingFinding.what };
     }
-    const uncheckedReason = whyUnchecked(cluster);
+    const uncheckedReason = abandonedClusterFailure(cluster)?.what ?? whyUnchecked(cluster);
     const lacksApiServer = fact === 'kubernetes' && healthReports(cluster).length === 0;
     return uncheckedReason === undefined
       ? { name, subject, state: 'passed' }

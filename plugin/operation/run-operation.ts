@@ -1,5 +1,6 @@
 import { inLines } from '../../core/errors/advice.ts';
 import { catchFailure, exitCode, type ExitCode, Failure } from '../../core/errors/failure.ts';
+import { rememberFencesOf } from '../cluster/fence-memory.ts';
 import type { CommandContext } from '../connect/context.ts';
 import { askLine } from '../report/ask.ts';
 import { renderFailure } from '../report/failure.ts';
@@ -47,6 +48,7 @@ export async function runOperation(options: RunOperationOptions & { readonly pla
   const report = (operation: MergedOperation) => reportUnfinished({ operation, goal: 'done', result }, options);
   const operation = await fetchOwnOperation(connection, plan);
   if (result.end === 'finished') printReport({ plan, journals: operation.journals, terminal, format, elapsedMs });
+  if (result.end === 'finished') await rememberFencesOf(plan, connection);
   const { failure, canRollBackNow } = await report(operation);
   if (failure === undefined) return exitCode.done;
   if (!canRollBackNow) throw failure;

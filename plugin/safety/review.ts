@@ -1,7 +1,8 @@
 /** The one review that every plan passes before it runs. Pure. */
 import { advise, refusalFailure, nothingTouched, offeredFlags } from '../../core/errors/failure.ts';
 import type { Plan } from '../../core/operation/plan.ts';
-import { type Cluster, nodesAwaitingFence, partialStates } from '../cluster/cluster.ts';
+import { type Cluster, partialStates } from '../cluster/cluster.ts';
+import { nodesAwaitingFence } from '../cluster/missed-fences.ts';
 import { clockNotAhead } from './clock-guard.ts';
 import { clusterReachable, leaderUndamaged, peersNotForced, writesApplied } from './copy-guards.ts';
 import { type Effect, type EffectKind, effectsOf } from './effects.ts';

@@ -13,6 +13,7 @@ import { describeRunningFormerMembers, type WatchedMember } from '../../core/pro
 import type { AgentReport, MembersReply } from '../../core/protocol/messages.ts';
 import { compareBuilds } from '../../core/versions/version.ts';
 import type { Cluster, InspectedNode } from '../cluster/cluster.ts';
+import { abandonedClusterFailure, missedFencesOf } from '../cluster/missed-fences.ts';
 import { mapMembersToNodes } from '../cluster/member-nodes.ts';
 import {
   findDirectAccessProblems,
@@ -33,6 +34,7 @@ import {
   type BackupsSummary,
 } from './document.ts';
 import { rowsFromAgentReports, memberRows, type MemberContext } from './member-rows.ts';
+import { abandonedClusterProblems, assessAbandonedCluster } from './abandoned.ts';
 import {
   otherBuildProblems,
   dataMismatchProblems,
@@ -79,6 +81,7 @@ export function assessStatus(cluster: Cluster & RelayedReports): StatusAssessmen
   const context = createStatusContext(cluster);
   const rows = listMemberRows(context);
   const summary = summarizeStatus(withAgentFindings(rows, context), context);
+  if (abandonedClusterFailure(cluster) !== undefined) return assessAbandonedCluster(summary, cluster);
   const problems = listProblems(summary, rows, context);
   const document = { ...summary, ...(notChecked.length > 0 && { notChecked }), problems };
   // If health is unknown because the request failed, use that failure's exit code.
@@ -160,7 +163,8 @@ function hasClusterFault(context: StatusContext, hasMissingVoter: boolean): bool
   const hasUnfinishedJoin = hasMissingVoter && openOperationProblems(reply, agentReports).length > 0;
   const hasBadData = revisionMismatch !== undefined || damagedDatabaseProblems(backups).length > 0;
   const mayLackApiServer = stoppedApiServers === 'unknown' || stoppedApiServers.length > 0;
-  return hasUnfinishedJoin || hasBadData || runningFormerMembers.length > 0 || mayLackApiServer;
+  const hasOldMembers = runningFormerMembers.length > 0 || missedFencesOf(context).length > 0;
+  return hasUnfinishedJoin || hasBadData || hasOldMembers || mayLackApiServer;
 }
 
 function usesExternalEtcd(node: string, { reply, agentReports }: StatusContext): boolean {
@@ -192,6 +196,7 @@ function listProblems(summary: StatusSummary, rows: readonly MemberRow[], contex
   return [
     ...findNoAgentRunningProblems(nodes.map(({ unread }) => unread.report)),
     ...formerMemberProblems(runningFormerMembers),
+    ...abandonedClusterProblems(context),
     ...openOperationProblems(reply, agentReports, context.stoppedApiServers),
     ...(ambiguousView === undefined ? [] : ambiguousClusterProblems(ambiguousView)),
     ...dataMismatchProblems(context.revisionMismatch, summary.members),

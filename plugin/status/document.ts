@@ -10,11 +10,12 @@ import type { DirectAccessSummary, Problem } from '../diagnosis/access.ts';
  * works without them. An operation that keeps an API server stopped makes the cluster `degraded`.
  * - `quorum-lost`: no answering member can write.
  * - `divided`: the members form several clusters, and it is unclear which is the right one.
+ * - `abandoned`: the only members in sight were left out by an operation, and have missed their fence.
  * - `unknown`: no member returned the member list and the agents' reports don't prove quorum loss; or a member lists
  *   only itself and nothing is known about the other nodes; or the members in --endpoints show no quorum, and the others
  *   may have one.
  */
-export type Health = 'healthy' | 'degraded' | 'quorum-lost' | 'divided' | 'unknown';
+export type Health = 'healthy' | 'degraded' | 'quorum-lost' | 'divided' | 'abandoned' | 'unknown';
 
 export interface StatusDocument {
   readonly health: Health;
@@ -147,7 +148,7 @@ export interface NodeRow {
   readonly agent: NodeAgent | null;
 }
 
-/** 0 healthy, 3 degraded, 4 quorum lost, 1 divided or unknown. */
+/** 0 healthy, 3 degraded, 4 quorum lost, 1 divided, abandoned or unknown. */
 export function exitCodeOfHealth(health: Health): ExitCode {
   switch (health) {
     case 'healthy':
@@ -157,6 +158,7 @@ export function exitCodeOfHealth(health: Health): ExitCode {
     case 'quorum-lost':
       return exitCode.quorumLost;
     case 'divided':
+    case 'abandoned':
     case 'unknown':
       return exitCode.failed;
   }

@@ -21,6 +21,7 @@ import {
 } from '../cluster/ask-agent.ts';
 import { queryOtherAgentsIfNeeded, memberListOf } from '../cluster/inspect-cluster.ts';
 import { mapMembersToNodes } from '../cluster/member-nodes.ts';
+import { AbandonedClusterFailure } from '../cluster/missed-fences.ts';
 import type { AgentSession } from '../connect/agent/agent-session.ts';
 import { queryFirstRespondingAgent, withAgentSession, waitAtMost } from '../connect/agent/first-answer.ts';
 import {
@@ -50,7 +51,9 @@ export async function inspectStatus(
 ): Promise<Cluster & RelayedReports> {
   const firstReply = await queryPreferredAgent(connection, signal).catch((error: unknown) => {
     signal.throwIfAborted();
-    return asFailure(error, { reason: 'no-member-answers', what: 'no agent can list the members' });
+    const details = { reason: 'no-member-answers', what: 'no agent can list the members' } as const;
+    // This failure stands in for every node's answer below, but only some nodes belong to an abandoned cluster.
+    return error instanceof AbandonedClusterFailure ? new Failure(details) : asFailure(error, details);
   });
   const directAccess = {
     state: undefined,

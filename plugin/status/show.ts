@@ -213,6 +213,7 @@ function headline(
     .join(' AND ');
   const backupSuffix = `${backupText(backups, paint)}${skippedText && `   ${paint('yellow', `${skippedText} NOT CHECKED`)}`}`;
   if (apiServerView !== undefined) return `${clusterLabel}   MEMBERS UNKNOWN   NO AGENTS YET`;
+  if (health === 'abandoned') return `${clusterLabel}   ${paint('red', 'ONLY AN ABANDONED CLUSTER ANSWERS')}`;
   if (quorum === null) {
     return `${clusterLabel}   ${paint('red', health === 'divided' ? 'DIVIDED INTO SEVERAL CLUSTERS' : 'MEMBERS UNKNOWN')}${backupSuffix}`;
   }

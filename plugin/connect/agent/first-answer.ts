@@ -1,5 +1,5 @@
 /** Queries the agents, and uses the first response. */
-import { advise, Failure } from '../../../core/errors/failure.ts';
+import { advise, Failure, isOneOf } from '../../../core/errors/failure.ts';
 import type { AgentSession } from './agent-session.ts';
 import { nodesWithAgent, openSession, type ClusterNodeInfo, type ClusterConnection } from './connection.ts';
 
@@ -60,9 +60,11 @@ export async function openFirstRespondingSession<Answer>(
   }
 }
 
-/** Prefers an authentication failure: it applies to the whole cluster, so it explains more than one dead node. */
+/** Prefers a failure that applies to a whole cluster, because it explains more than one dead node. */
 function pickBestFailure(failures: readonly unknown[]): unknown {
-  return failures.find((failure) => failure instanceof Failure && failure.reason === 'etcd-wants-user') ?? failures[0];
+  const isAboutCluster = (failure: unknown) =>
+    failure instanceof Failure && isOneOf(failure.reason, 'etcd-wants-user', 'cluster-abandoned');
+  return failures.find(isAboutCluster) ?? failures[0];
 }
 
 export async function withAgentSession<Answer>(

@@ -4,9 +4,16 @@ import type { Advice } from '../../../core/errors/advice.ts';
 import { describeRunningFormerMembers } from '../../../core/protocol/former-members.ts';
 import { hostOf } from '../../../core/network/url.ts';
 import { type Cluster, type ReturnedMember, returnedMembers } from '../../cluster/cluster.ts';
+import {
+  abandonedClusterFailure,
+  missedFencesOf,
+  describeAbandonedCluster,
+  survivorAdvice,
+} from '../../cluster/missed-fences.ts';
 import { strangers } from '../../cluster/strangers.ts';
 import { guessSshDestinations } from '../../connect/ssh/guess-destinations.ts';
 import { describeStranger, strangerAdvice } from '../../operation/fences.ts';
+import { justifiedBy } from '../../repairs/justification.ts';
 import { repairStep } from '../../repairs/repair.ts';
 import type { Finding, Rule } from '../finding.ts';
 
@@ -25,13 +32,17 @@ export const formerMemberRule: Rule = (cluster) => {
   const doubts = members.flatMap(({ machine, doubt }) =>
     doubt === undefined ? [] : `${machine?.name} may belong to another cluster: ${doubt}`,
   );
+  const missedFences = missedFencesOf(cluster);
+  const isOnlyCluster = abandonedClusterFailure(cluster) !== undefined;
+  const because = justifiedBy('machine-silent', 'no member of the current cluster answers');
+  const unfencedText =
+    missedFences.length > 0
+      ? describeAbandonedCluster(missedFences)
+      : `nothing keeps the old etcd on ${nodeNames.join(', ')} stopped, although the cluster has gone on without it`;
   return {
     severity: 'critical',
     rule: 'former-member',
-    what:
-      runningMembers.length > 0
-        ? describeRunningFormerMembers(runningMembers)
-        : `nothing keeps the old etcd on ${nodeNames.join(', ')} stopped, although the cluster has gone on without it`,
+    what: runningMembers.length > 0 ? describeRunningFormerMembers(runningMembers) : unfencedText,
     where: nodeNames,
     evidence: [
       ...members.map(({ node, operation, answer }) => {
@@ -56,11 +67,17 @@ export const formerMemberRule: Rule = (cluster) => {
         members.filter(({ machine }) => machine === undefined),
         cluster,
       ),
+      ...(isOnlyCluster ? survivorAdvice(missedFences).map((step) => ({ ...step, because })) : []),
     ],
     // Don't fence automatically if the old members may be the only working cluster, the original of a clone, or
-    // someone else's. The user has to make that decision.
+    // someone else's. The user has to make that decision, and has made it for a node that has only missed its fence.
     remedies:
-      isAnyReachable && !mayBeOriginal && doubts.length === 0 && cluster.quorum === 'kept' ? [{ kind: 'fence' }] : [],
+      isAnyReachable &&
+      !mayBeOriginal &&
+      doubts.length === 0 &&
+      (cluster.quorum === 'kept' || members.every(({ machine }) => machine?.missedFence !== undefined))
+        ? [{ kind: 'fence' }]
+        : [],
   };
 };
 
@@ -104,6 +121,8 @@ function unreachableMemberAdvice(unreachableMembers: readonly ReturnedMember[], 
 
 /** Whether the finding is only about machines that must be stopped. Repairing those would revive the old cluster. */
 export function isAboutFormerMembers({ where }: Finding, cluster: Cluster): boolean {
+  // If no other cluster answers, even the findings about the cluster as a whole describe the abandoned one.
+  if (abandonedClusterFailure(cluster) !== undefined) return true;
   if (where.length === 0) return false;
   const names = returnedMembers(cluster).map(({ node, machine }) => machine?.name ?? node);
   return where.every((name) => names.includes(name) && cluster.members.every(({ node }) => node !== name));

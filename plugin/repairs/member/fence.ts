@@ -3,7 +3,7 @@
  * an agent and a fence, and can be repeated at any point.
  */
 import { emptyRegistry } from '../../../core/access/register.ts';
-import { inLines, type Message } from '../../../core/errors/advice.ts';
+import { inLines, joinAdvice, type Message } from '../../../core/errors/advice.ts';
 import { KeyDiffCounter, type KeyDiffSummary } from '../../../core/compare/difference.ts';
 import { openDatabase } from '../../../core/database/open-database.ts';
 import { accessApi } from '../../../core/endpoints/access.ts';
@@ -22,13 +22,15 @@ import { describeRunningFormerMembers } from '../../../core/protocol/former-memb
 import { saveSnapshot } from '../../backups/save/save.ts';
 import { type Cluster, reachableNode, type ReturnedMember, returnedMembers } from '../../cluster/cluster.ts';
 import { inspect } from '../../cluster/inspect.ts';
+import { abandonedClusterFailure, missedFencesOf, survivorAdvice } from '../../cluster/missed-fences.ts';
 import { strangers } from '../../cluster/strangers.ts';
 import { inspectUntilDataReadable } from '../../cluster/survivors/unreadable-data.ts';
 import { describeKeys } from '../../compare/data-loss-lines.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
-import { askEachAgent } from '../../connect/agent/ask-agents.ts';
+import { askAgent, askEachNode } from '../../connect/agent/ask-agents.ts';
 import { type ClusterConnection, getNodeByName } from '../../connect/agent/connection.ts';
 import { detectEtcdInstaller } from '../../distributions/servers.ts';
+import { guessSshDestinations } from '../../connect/ssh/guess-destinations.ts';
 import { lockOutRefusal } from '../../operation/coordination/only-api-server.ts';
 import { describeStranger, strangerAdvice } from '../../operation/fences.ts';
 import {
@@ -105,7 +107,7 @@ async function draftFence(_: object, sources: RepairSources): Promise<Draft> {
     const writes = await saveAndFindOldWrites(targets, { connection, progress, signal });
     progress.end();
     if (format === 'json' || format === 'yaml') terminal.print(formatValue({ ...document, writes }, format));
-    else terminal.printAdvice(formatReport(document.nodes, writes));
+    else terminal.printAdvice(formatReport(document.nodes, writes, cluster));
     if (unreachableMembers.length > 0) {
       terminal.note(`warning: not reached, and not stopped: ${document.unreached.join(', ')}`);
     }
@@ -120,11 +122,10 @@ async function inspectFormerMembers(
   connection: ClusterConnection,
   options: Pick<RepairSources, 'signal' | 'cachedCluster'>,
 ): Promise<Cluster> {
-  const cluster = await inspect(
-    connection,
-    ['details', 'memberList', 'access', 'state', 'data', 'formerMembers'],
-    options,
-  );
+  const cluster = await inspect(connection, ['details', 'memberList', 'access', 'state', 'data', 'formerMembers'], {
+    ...options,
+    allowsAbandoned: true,
+  });
   const failures = cluster.nodes.map(({ unread }) => unread.formerMembers);
   const [firstFailure] = failures;
   if (firstFailure !== undefined && !failures.includes(undefined)) throw firstFailure;
@@ -225,7 +226,9 @@ async function stopMembers(
     signal,
   }: { readonly connection: ClusterConnection; readonly cluster: Cluster; readonly signal: AbortSignal },
 ): Promise<void> {
-  const existingFences = cluster.nodes.flatMap(({ access }) => access?.register.fences ?? []);
+  const missedRecords = missedFencesOf(cluster).map(({ records }) => records);
+  const missedFences = missedRecords.flatMap(({ fences = [] }) => fences);
+  const existingFences = [...missedFences, ...cluster.nodes.flatMap(({ access }) => access?.register.fences ?? [])];
   const origin = { at: new Date().toISOString(), by: defaultAccessFileOwner() };
   const fences = targets.map(
     ({ node, operation }) =>
@@ -236,10 +239,22 @@ async function stopMembers(
       },
   );
   const targetConnection = restrictToNodes(nodeNamesOf(targets), connection);
-  // Ignore errors, because an agent accepts this request only over SSH. An agent that we reach on its network port
-  // learns of its fence from the other agents instead.
-  const request = accessApi.mergeRegister.request({ body: { ...emptyRegistry, fences } });
-  await askEachAgent(targetConnection, request, signal);
+  const body = {
+    fences: [...fences, ...missedFences],
+    formerMembers: missedRecords.flatMap(({ formerMembers = [] }) => formerMembers),
+  };
+  const replies = await askEachNode(targetConnection, signal, (node) =>
+    askAgent(connection, node, accessApi.addFences.request({ body }), signal).catch((error: unknown) => {
+      if (!(error instanceof Failure) || error.reason !== 'unknown-request') throw error;
+      const request = accessApi.mergeRegister.request({ body: { ...emptyRegistry, ...body } });
+      return askAgent(connection, node, request, signal);
+    }),
+  );
+  // An agent that we couldn't tell may still learn of its fence from another agent, unless none has it.
+  const failures = [...replies.values()].filter((reply) => reply instanceof Failure);
+  if (failures.length === replies.size && abandonedClusterFailure(cluster) !== undefined) {
+    for (const failure of failures) throw explainUndeliveredFence(failure, targetConnection);
+  }
   await pollUntil({ timeoutMs: stopTimeoutMs, intervalMs: 1_000, signal }, async (hasTimedOut) => {
     const { nodes } = await inspect(targetConnection, ['details', 'report'], { signal });
     const runningNode = nodes.find(
@@ -254,6 +269,16 @@ async function stopMembers(
       why: runningNode.unread.details?.what ?? runningNode.report?.keptStopped?.what,
       next: advise`switch the machine off; or look there: $ journalctl -u kubectl-etcd-agent`,
     });
+  });
+}
+
+function explainUndeliveredFence(failure: Failure, { nodes }: ClusterConnection): Failure {
+  if (failure.reason !== 'socket-only') return failure;
+  return refusalFailure({
+    reason: 'cannot-fence',
+    node: failure.node,
+    what: 'this agent is too old to accept a fence from an access file',
+    next: advise`$ kubectl etcd member fence --ssh ${guessSshDestinations(nodes)}; or switch the machines off`,
   });
 }
 
@@ -332,7 +357,7 @@ async function keysChangedAfter(revision: number, file: string, signal: AbortSig
   return counter.finish();
 }
 
-function formatReport(nodes: readonly string[], writes: readonly OldWrites[]): Message {
+function formatReport(nodes: readonly string[], writes: readonly OldWrites[], cluster: Cluster): Message {
   const lines = writes.flatMap((write): Message[] => {
     if ('unread' in write) return [`What was written on ${write.node} is unknown: ${write.unread}`];
     const { node, file, revision, keptRevision, changed } = write;
@@ -346,9 +371,13 @@ function formatReport(nodes: readonly string[], writes: readonly OldWrites[]): M
       advise`  To compare, including deletions: $ kubectl etcd snapshot diff ${file}`,
     ];
   });
+  const [file] = writes.flatMap((write) => ('file' in write ? write.file : []));
   return inLines([
     `Fenced ${nodes.join(', ')}: etcd and the control plane are stopped there, and the data is kept.`,
     ...lines,
+    ...(abandonedClusterFailure(cluster) === undefined
+      ? []
+      : [advise`Nothing serves now. Next, ${joinAdvice(survivorAdvice(missedFencesOf(cluster), file), '; ')}`]),
     ...nodes.map((node) => advise`To bring ${node} back: $ kubectl etcd member rejoin ${node}`),
     '',
   ]);

@@ -355,7 +355,7 @@ test('keeps the quorum figures consistent for any combination of member states',
       expect((quorum.needed - 1) * 2).toBeLessThanOrEqual(quorum.members);
       expect(quorum.healthy).toBeLessThanOrEqual(quorum.voting);
       expect(quorum.canLose).toBeLessThanOrEqual(Math.max(0, quorum.voting - quorum.needed));
-      expect(exit).toBe({ healthy: 0, degraded: 3, 'quorum-lost': 4, divided: 1, unknown: 1 }[health]);
+      expect(exit).toBe({ healthy: 0, degraded: 3, 'quorum-lost': 4, divided: 1, abandoned: 1, unknown: 1 }[health]);
       expect(health === 'healthy').toBe(
         kinds.every((kind) => ['leader', 'follower', 'learner'].includes(kind)) && health !== 'quorum-lost',
       );

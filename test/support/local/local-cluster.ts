@@ -184,7 +184,8 @@ export class LocalCluster implements AsyncDisposable {
 
   /** An environment in which the plugin reaches these agents without Kubernetes. */
   get environment(): NodeJS.ProcessEnv {
-    return { ...process.env, KUBECTL_ETCD_ACCESS: this.accessFile };
+    // The plugin remembers fences in the home folder.
+    return { ...process.env, HOME: join(this.directory, 'home'), KUBECTL_ETCD_ACCESS: this.accessFile };
   }
 
   member(name: string): LocalMember {
