@@ -364,7 +364,7 @@ export class BackupService {
       store,
       outside: spec.outside,
       etcd: await localOrRemoteMemberEndpoint(this.dependencies.etcd),
-      pkiRoot: spec.withPki === true ? this.dependencies.operations.root : undefined,
+      bundleSource: spec.withPki === true ? this.dependencies.operations : undefined,
       owner: this.owner(options.cluster),
       // Pass the history only if the agent is enrolled. Without a CA, the agents can't exchange their histories.
       history: credentials && this.history,

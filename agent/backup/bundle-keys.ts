@@ -3,11 +3,11 @@
  * of them.
  */
 import type { ScheduleRecord } from '../../core/backup/schedule.ts';
-import { whyKeysAreMissing } from '../../core/bundle/missing-items.ts';
+import { whyBundleIsIncomplete, whyKeysAreMissing } from '../../core/bundle/missing-items.ts';
 import type { BackupHistory } from '../../core/snapshot/lineage.ts';
 import { scaledDelayMs } from '../../core/time/time-scale.ts';
 import type { HostNode } from '../host/fs/root.ts';
-import { collectRecoveryBundleFiles } from './collect-bundle.ts';
+import { bytesByPath, collectRecoveryBundleFiles } from './collect-bundle.ts';
 import type { PeerBackupState } from './peer-states.ts';
 
 /**
@@ -19,6 +19,8 @@ const maxWaitMs = scaledDelayMs(6 * 60_000);
 export class BundleKeys {
   /** Whether a bundle from this node would lack Kubernetes' keys, as of the last `refresh`. */
   areMissing = false;
+  /** Whether a bundle from this node would be complete, as of the last `refresh`. */
+  isComplete = true;
   readonly #host: HostNode;
   /** For each schedule, since when this node has wanted to take the backup that follows number `after`. */
   readonly #waits = new Map<string, { readonly after: number; readonly sinceMs: number }>();
@@ -29,14 +31,15 @@ export class BundleKeys {
 
   /** Collects the files as a backup would. Throws only the signal's reason. */
   async refresh(signal: AbortSignal): Promise<void> {
-    const files = new Map<string, Buffer>();
     try {
-      for await (const { path, bytes } of collectRecoveryBundleFiles({ ...this.#host, signal })) files.set(path, bytes);
+      const files = bytesByPath(await Array.fromAsync(collectRecoveryBundleFiles({ ...this.#host, signal })));
       this.areMissing = whyKeysAreMissing(files) !== undefined;
+      this.isComplete = !this.areMissing && whyBundleIsIncomplete(files) === undefined;
     } catch {
       signal.throwIfAborted();
       // The backup would fail here, and would report why.
       this.areMissing = true;
+      this.isComplete = false;
     }
   }
 

@@ -5,13 +5,17 @@
 import { createHash } from 'node:crypto';
 import { stat } from 'node:fs/promises';
 import { posix } from 'node:path';
+import { isDeepStrictEqual } from 'node:util';
 import type { BundleFile } from '../../core/bundle/bundle.ts';
 import { bundleIndexPath, type BundleEntry, type BundledSystemdUnit } from '../../core/bundle/contents.ts';
-import { accessStateFolder } from '../../core/bundle/missing-items.ts';
+import { accessStateFolder, findRebuildBlockers, type BundleFiles } from '../../core/bundle/missing-items.ts';
 import { listAdmissionConfigPaths, filePathsInFlagValue } from '../../core/bundle/other-files.ts';
 import { advise, Failure, messageOf } from '../../core/errors/failure.ts';
+import type { Hold } from '../../core/etcd/admission.ts';
 import { systemdNoStartDropIn } from '../../core/operation/workload.ts';
 import type { Digest } from '../../core/protocol/values.ts';
+import { keepPolling, pollUntil } from '../../core/time/poll.ts';
+import { scaledDelayMs } from '../../core/time/time-scale.ts';
 import { findFlags } from '../config-files/flags.ts';
 import { containersOf } from '../config-files/static-manifest.ts';
 import {
@@ -50,6 +54,47 @@ const standardFiles = [
 
 const maxFileBytes = 1024 * 1024;
 const maxBundleBytes = 64 * 1024 * 1024;
+
+/** Long enough for `certs renew` to restart one node's control plane. The schedule replaces a bundle that is still incomplete. */
+const maxOperationWaitMs = scaledDelayMs(90_000);
+const maxRereads = 5;
+
+export interface BundleSource {
+  readonly root: HostFilesystem;
+  readonly openOperation: () => Promise<string | undefined>;
+  readonly holds: () => Promise<readonly Hold[]>;
+}
+
+/**
+ * Collects the files at a moment when nothing is changing them: two reads in a row agree, and no operation has moved any
+ * aside. If no such moment comes, returns the last read, because an incomplete bundle is better than no backup.
+ * @throws {Failure} `bundle-incomplete`.
+ */
+export async function collectSettledBundle(
+  source: BundleSource,
+  node: string,
+  signal: AbortSignal,
+): Promise<readonly BundleFile[]> {
+  const read = () => Array.fromAsync(collectRecoveryBundleFiles({ root: source.root, node, signal }));
+  const isStepRunning = async () => (await source.holds()).some(({ on }) => on === 'member');
+  const polling = { timeoutMs: maxOperationWaitMs, intervalMs: scaledDelayMs(1_000), signal };
+  let rereadCount = 0;
+  return await pollUntil(polling, async (hasTimedOut) => {
+    if (hasTimedOut()) return await read();
+    if (await isStepRunning()) return keepPolling;
+    const [earlierFiles, files] = [await read(), await read()];
+    // Between two steps, an operation may have left the manifests aside.
+    const isOpen = (await source.openOperation()) !== undefined;
+    if (isOpen && findRebuildBlockers(bytesByPath(files)).length > 0) return keepPolling;
+    // Leave out the index, which comes last and has the time.
+    const hasChanged = !isDeepStrictEqual(earlierFiles.slice(0, -1), files.slice(0, -1));
+    return hasChanged && (rereadCount += 1) <= maxRereads ? keepPolling : files;
+  });
+}
+
+export function bytesByPath(files: readonly BundleFile[]): BundleFiles {
+  return new Map(files.map(({ path, bytes }) => [path, bytes]));
+}
 
 /**
  * Yields each file once, reading it lazily. Unreadable or oversized files are listed in the contents file. A missing

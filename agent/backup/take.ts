@@ -4,8 +4,8 @@ import type { BackupEvent } from '../../core/backup/messages.ts';
 import { publishSnapshot, type PublishedSnapshot } from '../../core/backup/publish.ts';
 import { verifyByReadingBack } from '../../core/backup/read-back.ts';
 import { ensureReadme } from '../../core/backup/readme.ts';
-import { encodeBundle, type BundleFile } from '../../core/bundle/bundle.ts';
-import { missingFromBundle, whyKeysAreMissing } from '../../core/bundle/missing-items.ts';
+import { encodeBundle } from '../../core/bundle/bundle.ts';
+import { missingFromBundle, whyBundleIsIncomplete, whyKeysAreMissing } from '../../core/bundle/missing-items.ts';
 import { damageFromError } from '../../core/database/check-pages.ts';
 import { SnapshotHasher, type FileHashes } from '../../core/database/checksum.ts';
 import { memberDamagedFailure } from '../../core/database/member-damaged.ts';
@@ -30,8 +30,7 @@ import type { Store } from '../../core/store/store.ts';
 import { MemberClient, type MemberEndpoint } from '../../core/etcd/member-client.ts';
 import { openSnapshot, type SnapshotStream, type SnapshotOptions } from '../../core/etcd/snapshot.ts';
 import type { PersistentCache } from '../host/fs/persistent-cache.ts';
-import type { HostFilesystem } from '../host/fs/root.ts';
-import { collectRecoveryBundleFiles } from './collect-bundle.ts';
+import { bytesByPath, collectSettledBundle, type BundleSource } from './collect-bundle.ts';
 import { detectSnapshotShrinkage, findEarlierSnapshots, type KnownBackups } from './earlier-backups.ts';
 import { seriesOf, type BackupHistoryKeeper, type PendingBackup } from './history.ts';
 import { fileInUseKey } from './node-stores.ts';
@@ -48,7 +47,7 @@ export interface TakeBackupOptions {
   /** Why the member may not belong to the cluster. */
   readonly outside?: string | undefined;
   /** If set, a recovery bundle of this host's files is stored with the snapshot. */
-  readonly pkiRoot?: HostFilesystem | undefined;
+  readonly bundleSource?: BundleSource | undefined;
   /** Identifies this cluster's earlier snapshots, which the new one is compared with. */
   readonly owner: SnapshotOwner;
   readonly knownBackups: KnownBackups;
@@ -183,7 +182,7 @@ async function completeManifest(
     readonly comparison: Comparison | undefined;
     readonly pendingBackup: PendingBackup | undefined;
   },
-  { node, etcd, store, history, seal, schedule, pkiRoot: root, signal }: TakeBackupOptions,
+  { node, etcd, store, history, seal, schedule, bundleSource: source, signal }: TakeBackupOptions,
 ): Promise<Pick<BackupResult, 'manifest' | 'lacks'>> {
   const { startedAt, comparison, pendingBackup } = run;
   const keyCount = comparison && (await countKeys(etcd, manifest.revision));
@@ -195,7 +194,8 @@ async function completeManifest(
   // would otherwise notice it.
   if (schedule === undefined && hasLaterCopy) await history?.recordLaterData();
   const bundleResult =
-    root && (await writeRecoveryBundle({ store, name, encryptTo: seal.encryptTo, at: startedAt, root, node, signal }));
+    source &&
+    (await writeRecoveryBundle({ store, name, encryptTo: seal.encryptTo, at: startedAt, source, node, signal }));
   const lineage = await pendingBackup?.assignNumber();
   const fields = omitUndefined({ schedule, bundle: bundleResult?.bundle, holdsLess: shrinkage, lineage });
   return { manifest: { ...manifestWithCount, ...fields }, lacks: bundleResult?.lacks };
@@ -344,36 +344,25 @@ export async function writeRecoveryBundle(options: {
   readonly name: string;
   readonly encryptTo: readonly string[];
   readonly at: Date;
-  readonly root: HostFilesystem;
+  readonly source: BundleSource;
   readonly node: string;
   readonly signal: AbortSignal;
 }): Promise<{ readonly bundle: NonNullable<SnapshotManifest['bundle']>; readonly lacks: readonly string[] }> {
-  const { store, encryptTo, at, root, node, signal } = options;
+  const { store, encryptTo, at, source, node, signal } = options;
   const name = recoveryBundleFileName(options.name);
-  const files = new Map<string, Buffer>();
-  const encryptedBundle = encodeBundle(collectFiles(files, collectRecoveryBundleFiles({ root, node, signal })), {
-    encryptTo,
-    at,
-  });
+  const collectedFiles = await collectSettledBundle(source, node, signal);
+  const encryptedBundle = encodeBundle(collectedFiles, { encryptTo, at });
   await store.write(name, encryptedBundle.bytes, {}, signal);
   try {
     const { stored } = encryptedBundle.end();
     await verifyByReadingBack({ store, name, expected: stored, alteredReason: 'backup-altered', signal });
-    const bundle = { name, ...stored, ...omitUndefined({ whyNoKeys: whyKeysAreMissing(files) }) };
+    const files = bytesByPath(collectedFiles);
+    const whyNoKeys = whyKeysAreMissing(files);
+    const whyIncomplete = whyNoKeys === undefined ? whyBundleIsIncomplete(files) : undefined;
+    const bundle = { name, ...stored, ...omitUndefined({ whyNoKeys, whyIncomplete }) };
     return { bundle, lacks: missingFromBundle(files) };
   } catch (error) {
     await store.delete(name, AbortSignal.timeout(10_000)).catch(() => undefined);
     throw error;
-  }
-}
-
-/** Passes the files through, and also keeps them in `filesByPath`. They total only a few hundred KiB. */
-async function* collectFiles(
-  filesByPath: Map<string, Buffer>,
-  files: AsyncIterable<BundleFile>,
-): AsyncGenerator<BundleFile, void, undefined> {
-  for await (const file of files) {
-    filesByPath.set(file.path, file.bytes);
-    yield file;
   }
 }

@@ -137,6 +137,8 @@ export const backupChainStatus = v.object({
       since: isoTimeString,
       /** Set if the data is current, but the recovery bundle lacks Kubernetes' keys. */
       lacksKeys: v.optional(v.boolean()),
+      /** Set if the data is current, but `rebuild` would refuse the recovery bundle. */
+      isIncomplete: v.optional(v.boolean()),
       /** The newest backup's name, if etcd has been restored since that backup. */
       restoredSince: v.optional(v.string()),
     }),

@@ -12,7 +12,7 @@ import {
   type ScheduleAssessment,
 } from './assess.ts';
 import { heldBackAfterBackups, heldBackRenewals } from './held-back.ts';
-import type { BackupState, RestorePoint, RunRecord } from './node-state.ts';
+import type { BackupChainStatus, BackupState, RestorePoint, RunRecord } from './node-state.ts';
 import { questionAboutShrink, questionsAboutLines } from './questions.ts';
 import { currentChecks } from './restorable.ts';
 
@@ -362,9 +362,7 @@ function storeProblems(
   if (outdated !== undefined && broken.length === 0) {
     problems.push({
       kind: 'backup-outdated',
-      ...(outdated.lacksKeys === true
-        ? missingKeysText(name)
-        : { what: `schedule ${name} has no backup of the cluster as it is now`, next: [runNowStep(name)] }),
+      ...outdatedText(name, outdated),
       evidence: [outdated.why],
       isSettling: isNew(outdated.since),
     });
@@ -389,7 +387,23 @@ function storeProblems(
   return [...problems, ...questionsAboutLines({ name, store }, allChecks, states)];
 }
 
-function missingKeysText(schedule: string): Pick<ScheduleProblem, 'what' | 'next'> {
+function outdatedText(
+  schedule: string,
+  { lacksKeys, isIncomplete }: NonNullable<BackupChainStatus['outdated']>,
+): Pick<ScheduleProblem, 'what' | 'next'> {
+  if (isIncomplete === true) {
+    return {
+      what: `the cluster could not be rebuilt from the newest recovery bundle of schedule ${schedule}`,
+      next: [
+        { note: 'put the missing file back on that node, or finish the repair that has moved it' },
+        runNowStep(schedule),
+        { when: 'if you back up those files another way', args: ['schedule', 'set', schedule, '--no-with-pki'] },
+      ],
+    };
+  }
+  if (lacksKeys !== true) {
+    return { what: `schedule ${schedule} has no backup of the cluster as it is now`, next: [runNowStep(schedule)] };
+  }
   return {
     what: `the newest recovery bundle of schedule ${schedule} lacks Kubernetes' keys`,
     next: [

@@ -20,7 +20,7 @@ export interface BundleFile {
  * @throws {Failure} `bundle-not-encrypted` without a recipient; `bad-recipient` when the result is read.
  */
 export function encodeBundle(
-  files: AsyncIterable<BundleFile>,
+  files: AsyncIterable<BundleFile> | Iterable<BundleFile>,
   { encryptTo, at }: { readonly encryptTo: readonly string[]; readonly at: Date },
 ): EncodedBackupStream {
   if (encryptTo.length === 0) {
@@ -35,7 +35,9 @@ export function encodeBundle(
 }
 
 /** Makes paths relative, so that `tar -x` in an empty directory gives the same result as `extract`. */
-async function* withRelativePaths(files: AsyncIterable<BundleFile>): AsyncGenerator<FileToArchive, void, undefined> {
+async function* withRelativePaths(
+  files: AsyncIterable<BundleFile> | Iterable<BundleFile>,
+): AsyncGenerator<FileToArchive, void, undefined> {
   for await (const { path, mode, bytes } of files) yield { path: path.replace(/^\/+/, ''), mode, bytes };
 }
 

@@ -62,14 +62,28 @@ export function missingFromBundle(files: BundleFiles, now = new Date()): readonl
   ];
 }
 
-/** The items of `missingFromBundle` that make a rebuild impossible, whichever machines are used. */
-export function findRebuildBlockers(files: BundleFiles, now = new Date()): readonly string[] {
+/** The parts of a control plane that its owner keeps on other machines. */
+interface ExternalParts {
+  readonly etcd?: boolean;
+  readonly caKeys?: boolean;
+}
+
+/**
+ * The items of `missingFromBundle` that make a rebuild impossible, whichever machines are used.
+ * @param external leaves these parts out of the check.
+ */
+export function findRebuildBlockers(
+  files: BundleFiles,
+  now = new Date(),
+  external: ExternalParts = {},
+): readonly string[] {
   const apiServerFiles = filesInComponentFlags('kube-apiserver', files);
   if (apiServerFiles === undefined) {
     return [`there is neither ${manifestFolder}/kube-apiserver.yaml nor kube-apiserver.service`];
   }
   return [
     ...components
+      .filter((component) => component !== 'etcd' || external.etcd !== true)
       .filter(
         (component) =>
           findStaticPodManifest(component, files) === undefined &&
@@ -77,11 +91,25 @@ export function findRebuildBlockers(files: BundleFiles, now = new Date()): reado
       )
       .map((component) => `there is no static manifest of ${component}, and no unit`),
     ...(readBundleIndex(files).units.length === 0
-      ? missingKubeadmFiles(apiServerFiles, files, now)
+      ? missingKubeadmFiles(apiServerFiles, files, { now, external })
       : missingUnitFiles(files)),
     ...missingAdmissionFiles(apiServerFiles.get('admission-control-config-file'), files),
     ...missingMountedFiles(files),
   ];
+}
+
+/**
+ * Why `rebuild` would refuse this bundle. Leaves out what no backup of this node could change: an external etcd, an
+ * external CA, or an installer that `rebuild` doesn't support. Such a cluster could clear the verdict only by no longer
+ * saving its keys.
+ */
+export function whyBundleIsIncomplete(files: BundleFiles, now = new Date()): string | undefined {
+  // Go by files that stay in place during a repair, which may move every manifest aside.
+  const hasUnit = findBundledSystemdUnit('kube-apiserver', files) !== undefined;
+  if (!hasUnit && !files.has('/etc/kubernetes/controller-manager.conf')) return undefined;
+  const hasLocalEtcd = [...files.keys()].some((path) => path.endsWith('/etcd/peer.crt'));
+  const [blocker, ...others] = findRebuildBlockers(files, now, { etcd: !hasLocalEtcd, caKeys: true });
+  return others.length === 0 ? blocker : `${blocker} (and ${others.length} more)`;
 }
 
 /**
@@ -131,7 +159,11 @@ function missingCaKeys(files: BundleFiles): string[] {
     );
 }
 
-function missingKubeadmFiles(apiServerFiles: ReadonlyMap<string, string>, files: BundleFiles, now: Date): string[] {
+function missingKubeadmFiles(
+  apiServerFiles: ReadonlyMap<string, string>,
+  files: BundleFiles,
+  { now, external }: { readonly now: Date; readonly external: ExternalParts },
+): string[] {
   const pkiDir = posix.dirname(apiServerFiles.get('client-ca-file') ?? '/etc/kubernetes/pki/ca.crt');
   const serviceAccountKeyPaths = [
     apiServerFiles.get('service-account-signing-key-file') ?? posix.join(pkiDir, 'sa.key'),
@@ -143,7 +175,10 @@ function missingKubeadmFiles(apiServerFiles: ReadonlyMap<string, string>, files:
     ...kubeadmIssuedFiles(pkiDir),
   ]);
   return [
-    ...caBaseNames.flatMap((name) => authorityProblems(posix.join(pkiDir, name), files, now)),
+    ...caBaseNames
+      .filter((name) => name !== 'etcd/ca' || external.etcd !== true)
+      .filter((name) => external.caKeys !== true || files.has(posix.join(pkiDir, `${name}.key`)))
+      .flatMap((name) => authorityProblems(posix.join(pkiDir, name), files, now)),
     ...serviceAccountKeyPaths
       .filter((path) => !files.has(path))
       .map((path) => `${path} is missing: tokens of service accounts would no longer be valid`),

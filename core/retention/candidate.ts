@@ -24,6 +24,8 @@ export interface RetentionCandidate {
   readonly confirmed: boolean;
   /** How much data the snapshot holds. */
   readonly contentStats: SnapshotContentStats;
+  /** Undefined if the snapshot has no recovery bundle. */
+  readonly isBundleComplete?: boolean | undefined;
   /** The timeline number, which increases with each restore, recovery or rebuild. */
   readonly timeline?: number | undefined;
   /**

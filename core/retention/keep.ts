@@ -86,6 +86,9 @@ function findSafeguards(newestFirst: readonly RetentionCandidate[]): ReadonlyMap
   // older data.
   const [newest, newestConfirmed] = [bestSnapshots[0], bestSnapshots.find(({ confirmed }) => confirmed)];
   const safeguards = new Map<RetentionCandidate, string>();
+  const newestComplete =
+    newest?.isBundleComplete === false ? bestSnapshots.find(({ isBundleComplete }) => isBundleComplete) : undefined;
+  if (newestComplete !== undefined) safeguards.set(newestComplete, 'the newest with a complete recovery bundle');
   if (newestConfirmed !== undefined) safeguards.set(newestConfirmed, 'the newest known to have every write');
   if (newest !== undefined) safeguards.set(newest, newestReason);
   return safeguards;

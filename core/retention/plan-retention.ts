@@ -325,6 +325,7 @@ function toCandidate<Entry extends CatalogSnapshot>({
     verified: manifest.verified !== undefined,
     confirmed: isQuorumConfirmed(manifest),
     contentStats: manifest,
+    isBundleComplete: manifest.bundle && (manifest.bundle.whyNoKeys ?? manifest.bundle.whyIncomplete) === undefined,
     timeline: manifest.lineage?.timeline,
     schedule: manifest.schedule,
   };

@@ -161,6 +161,8 @@ const manifestFieldsSchema = v.object({
       sha256,
       /** Why the bundle lacks Kubernetes' keys, if it does. Older versions don't record this. */
       whyNoKeys: v.optional(v.string()),
+      /** Why `rebuild` would refuse the bundle although it has those keys. Older versions don't record this. */
+      whyIncomplete: v.optional(v.string()),
     }),
   ),
   /** The schedule and the tick (RFC 3339, UTC) that the backup was taken for. */

@@ -42,7 +42,8 @@ import { toLegacyFields, LineChecker, type BackupCheckContext } from './line-che
 import {
   wasRestoredSince,
   whyNoBundle,
-  whyNoKeys,
+  bundleDefectOf,
+  type BundleDefect,
   whyOutdated,
   withDecodedRestore,
   type OutdatedReason,
@@ -72,8 +73,8 @@ interface ScheduleAssessment extends BackupChainAssessment {
 export interface CheckResult extends ScheduleAssessment {
   /** Whether the newest backup is dated in the future. */
   readonly isInFuture: boolean;
-  /** Why the newest recovery bundle lacks Kubernetes' keys. Only a node that has them can take a better backup. */
-  readonly whyNoKeys: string | undefined;
+  /** What the newest recovery bundle lacks. Only a node that has it can take a better backup. */
+  readonly bundleDefect: BundleDefect | undefined;
 }
 
 /**
@@ -260,7 +261,8 @@ export class BackupChainChecker {
       outdated?.why ??
       (backupWithBundle && whyNoBundle(backupWithBundle, assessment.recent.bundleBytes)) ??
       whyUnrecorded;
-    const missingKeys = backupWithBundle && this.#backups.needsKeys(schedule) ? whyNoKeys(backupWithBundle) : undefined;
+    const bundleDefect =
+      backupWithBundle && this.#backups.needsKeys(schedule) ? bundleDefectOf(backupWithBundle) : undefined;
     const schedules = this.#backups.schedules.filter(
       (other) => other.store === schedule.store && other.paused !== true,
     );
@@ -270,7 +272,6 @@ export class BackupChainChecker {
       outdatedReason ?? (await whyLatestNeedsOtherKey({ store, definition, schedules, history, node, signal }));
     const previousCheck = this.#lastChecks.get(schedule.name);
     const since = previousCheck?.outdated?.since ?? checkedAt;
-    const missingKeysStatus = missingKeys === undefined ? undefined : { why: missingKeys, since, lacksKeys: true };
     const deletedNames = await this.#findDeletedLargerSnapshots(store, schedule, signal);
     const sizeDrop = assessment.links[0]?.manifest.holdsLess;
     const activeSizeDrop = sizeDrop && (await readNamedSnapshot(store, sizeDrop.than, signal)) && sizeDrop;
@@ -290,7 +291,7 @@ export class BackupChainChecker {
         holdsLess: activeSizeDrop,
         storedBytes: schedule.keep.totalBytes === undefined ? undefined : assessment.storedBytes,
         gone: deletedNames.length === 0 ? undefined : deletedNames,
-        outdated: why === undefined ? missingKeysStatus : { ...outdated, why, since },
+        outdated: why === undefined ? bundleDefect && { ...bundleDefect, since } : { ...outdated, why, since },
         ...toLegacyFields(questions),
       }),
     };
@@ -302,7 +303,7 @@ export class BackupChainChecker {
     return {
       ...assessment,
       needsFull: assessment.needsFull ?? outdatedReason,
-      whyNoKeys: missingKeys,
+      bundleDefect,
       isInFuture: isInFuture(newestBackup?.manifest.time ?? 0, Date.now()),
     };
   }

@@ -70,9 +70,21 @@ export function wasRestoredSince(
   return member.etcdClusterId !== manifest.cluster.etcdClusterId || member.revision < manifest.revision;
 }
 
-/** Why this full backup's recovery bundle lacks Kubernetes' keys. */
-export function whyNoKeys({ manifest: { bundle, node } }: NamedBackup): string | undefined {
-  return bundle?.whyNoKeys && `${bundle.name} was saved on ${node}, and ${bundle.whyNoKeys}`;
+export interface BundleDefect {
+  readonly why: string;
+  /** Set if the bundle lacks Kubernetes' keys. */
+  readonly lacksKeys?: true;
+  /** Set if it has those keys, but `rebuild` would refuse it. */
+  readonly isIncomplete?: true;
+}
+
+/** What the node found wrong with this full backup's recovery bundle when it saved the bundle. */
+export function bundleDefectOf({ manifest: { bundle, node } }: NamedBackup): BundleDefect | undefined {
+  const saved = `${bundle?.name} was saved on ${node}, and`;
+  if (bundle?.whyNoKeys !== undefined) return { why: `${saved} ${bundle.whyNoKeys}`, lacksKeys: true };
+  return bundle?.whyIncomplete === undefined
+    ? undefined
+    : { why: `${saved} ${bundle.whyIncomplete}`, isIncomplete: true };
 }
 
 /**

@@ -24,6 +24,13 @@ export function warnIfSnapshotUnconfirmed(terminal: Terminal, manifest: Snapshot
       ].join('\n'),
     );
   }
+  const bundleDefect = manifest.bundle?.whyNoKeys ?? manifest.bundle?.whyIncomplete;
+  // An etcd without Kubernetes has no UID, and needs none of those files.
+  if (bundleDefect !== undefined && manifest.cluster.uid !== undefined) {
+    terminal.note(
+      `warning: the cluster could not be rebuilt from the recovery bundle of ${node}\n  why   ${bundleDefect}`,
+    );
+  }
   if (!('unconfirmed' in confirmation)) return;
   terminal.note(
     [

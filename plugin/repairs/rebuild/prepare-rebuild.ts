@@ -227,7 +227,7 @@ function assertBackupComplete({ snapshot, files, blockingItems, derived }: Rebui
   const next =
     files.size === 0
       ? advise`set up a control plane of the old version with your installer; then restore onto it: $ kubectl etcd restore ${snapshot.file} --ssh USER@NODE`
-      : `supply each missing file with --supply PATH=FILE, or a copy of /etc/kubernetes with --pki`;
+      : `supply each missing file with --supply PATH=FILE, or a copy of /etc/kubernetes with --pki, or choose an earlier backup`;
   throw refusalFailure({
     reason: 'backup-incomplete',
     what: `the cluster cannot be rebuilt from ${snapshot.file}`,

@@ -1,17 +1,22 @@
-import { mkdtemp, readdir, readFile, rm, writeFile } from 'node:fs/promises';
+import { mkdir, mkdtemp, readdir, readFile, rename, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, test } from '@jest/globals';
 import { generateIdentity, identityToRecipient } from 'age-encryption';
+import { bytesByPath, type BundleSource } from '../../../agent/backup/collect-bundle.ts';
 import { writeRecoveryBundle } from '../../../agent/backup/take.ts';
 import { deleteSnapshot } from '../../../agent/backup/retain.ts';
 import { readBundle } from '../../../core/bundle/bundle.ts';
+import { findRebuildBlockers } from '../../../core/bundle/missing-items.ts';
+import type { Hold } from '../../../core/etcd/admission.ts';
 import { DirectoryStore } from '../../../core/store/directory/directory-store.ts';
+import { bundleFiles } from '../../core/bundle/bundle-files.ts';
 import { scratchRoot } from '../host/fs/scratch-root.ts';
 
 const node = { '/etc/kubernetes/pki/ca.crt': 'certificate', '/etc/kubernetes/pki/ca.key': 'the key of the cluster' };
 const name = 'prod-20261121T101502Z.db.zst.age';
 const signal = new AbortController().signal;
+const noOperation = { openOperation: () => Promise.resolve(undefined), holds: () => Promise.resolve([]) };
 
 async function* pieces(path: string): AsyncGenerator<Buffer> {
   yield await readFile(path);
@@ -29,7 +34,7 @@ test('stores a recovery bundle that the age key alone can open, and deletes it w
     name,
     encryptTo,
     at: new Date(),
-    root: scratch.root,
+    source: { root: scratch.root, ...noOperation },
     node: 'cp1',
     signal,
   });
@@ -55,8 +60,82 @@ test.each([
   const directory = await mkdtemp(join(tmpdir(), 'bundle-'));
   const store = await DirectoryStore.open({ url: 'file://s', directory, locality: 'shared' });
   const encryptTo = recipients ?? [await identityToRecipient(await generateIdentity())];
-  const kept = writeRecoveryBundle({ store, name, encryptTo, at: new Date(), root: scratch.root, node: 'cp1', signal });
+  const kept = writeRecoveryBundle({
+    store,
+    name,
+    encryptTo,
+    at: new Date(),
+    source: { root: scratch.root, ...noOperation },
+    node: 'cp1',
+    signal,
+  });
   await expect(kept).rejects.toMatchObject({ reason });
   expect(await readdir(directory)).toEqual([]);
   await rm(directory, { recursive: true });
+});
+
+const manifests = '/etc/kubernetes/manifests';
+
+/** Saves a kubeadm node's bundle while `disturb` changes the node, and checks the stored bundle as `rebuild` does. */
+async function saveDisturbed(disturb: (root: BundleSource['root']) => Promise<Partial<BundleSource>>) {
+  await using scratch = await scratchRoot(
+    Object.fromEntries([...bundleFiles()].map(([path, bytes]) => [path, bytes.toString()])),
+  );
+  const directory = await scratch.root.localPath('/store');
+  await mkdir(directory);
+  const store = await DirectoryStore.open({ url: 'file://s', directory, locality: 'shared' });
+  const identity = await generateIdentity();
+  const encryptTo = [await identityToRecipient(identity)];
+  const source = { root: scratch.root, ...noOperation, ...(await disturb(scratch.root)) };
+  const { bundle } = await writeRecoveryBundle({ store, name, encryptTo, at: new Date(), source, node: 'cp1', signal });
+  const files = await Array.fromAsync(readBundle(pieces(join(directory, bundle.name)), { identities: [identity] }));
+  return { whyIncomplete: bundle.whyIncomplete, blockers: findRebuildBlockers(bytesByPath(files)) };
+}
+
+const move = async (root: BundleSource['root'], from: string, to: string) =>
+  await rename(await root.localPath(from), await root.localPath(to));
+
+test.each<[string, Hold[]]>([
+  ['a step is running', [{ on: 'member', why: 'operation c-1 is running here' }]],
+  ['it is between two steps', []],
+])('waits for an operation to put the manifests back, while %s', async (_, firstHolds) => {
+  const saved = await saveDisturbed(async (root) => {
+    await move(root, manifests, '/aside');
+    let lookCount = 0;
+    const holds = async () => {
+      if ((lookCount += 1) === 1) return firstHolds;
+      await move(root, '/aside', manifests);
+      return [];
+    };
+    return { holds, openOperation: () => Promise.resolve(firstHolds.length === 0 ? 'c-1' : undefined) };
+  });
+  expect(saved).toEqual({ whyIncomplete: undefined, blockers: [] });
+});
+
+test('reads the files again if another program replaces a CA between its certificate and its key', async () => {
+  const saved = await saveDisturbed((root) => {
+    const newFiles = bundleFiles();
+    const readFileOfHost = root.readFile.bind(root);
+    let keyReadCount = 0;
+    root.readFile = async (path, maxBytes) => {
+      if (path === '/etc/kubernetes/pki/ca.key' && (keyReadCount += 1) <= 2) {
+        const files = keyReadCount === 1 ? newFiles : bundleFiles();
+        for (const file of [path, path.replace('.key', '.crt')]) {
+          await writeFile(await root.localPath(file), files.get(file) ?? '');
+        }
+      }
+      return await readFileOfHost(path, maxBytes);
+    };
+    return Promise.resolve({});
+  });
+  expect(saved).toEqual({ whyIncomplete: undefined, blockers: [] });
+});
+
+test('saves an incomplete bundle at once if no operation is open, and records why rebuild would refuse it', async () => {
+  const { whyIncomplete, blockers } = await saveDisturbed(async (root) => {
+    await move(root, manifests, '/aside');
+    return {};
+  });
+  expect(whyIncomplete).toContain('kube-apiserver.yaml');
+  expect(blockers).toEqual([whyIncomplete]);
 });

@@ -54,6 +54,8 @@ const texts: Readonly<Record<string, string>> = {
     'listen-client-urls=https://127.0.0.1:2379,https://10.99.0.11:2379',
     'listen-peer-urls=https://10.99.0.11:2380',
   ]),
+  '/etc/kubernetes/controller-manager.conf': 'issued',
+  [`${pki}/etcd/peer.crt`]: 'issued',
   '/srv/enc/config.yaml': 'kind: EncryptionConfiguration',
   '/var/lib/kubectl-etcd/access/register.json': '{"nodes":[],"certificates":[],"revocations":[]}',
   [`${pki}/apiserver.crt`]: 'issued',

@@ -1,5 +1,5 @@
 import { expect, test } from '@jest/globals';
-import { missingFromBundle, whyKeysAreMissing } from '../../../core/bundle/missing-items.ts';
+import { missingFromBundle, whyBundleIsIncomplete, whyKeysAreMissing } from '../../../core/bundle/missing-items.ts';
 import { bundleFiles } from './bundle-files.ts';
 
 const now = new Date();
@@ -66,6 +66,22 @@ test.each<[what: string, removed: RegExp, why: string | undefined]>([
   ['the encryption configuration', /enc\/config/, '/srv/enc/config.yaml could not be read'],
 ])("says whether a bundle that lacks %s has Kubernetes' keys", (_what, removed, why) => {
   expect(whyKeysAreMissing(new Map([...bundleFiles()].filter(([path]) => !removed.test(path))))).toBe(why);
+});
+
+test.each<[what: string, removed: RegExp, why: string | undefined]>([
+  ['nothing', /^$/, undefined],
+  ['a local etcd', /etcd/, undefined],
+  ['the key of an external CA', /pki\/ca\.key/, undefined],
+  ["kubeadm's files, because another installer made the cluster", /manifests|\.conf$/, undefined],
+  ["the manifest of the node's etcd", /etcd\.yaml/, 'there is no static manifest of etcd, and no unit'],
+  [
+    'two manifests',
+    /kube-(?:sch|con)/,
+    'there is no static manifest of kube-controller-manager, and no unit (and 1 more)',
+  ],
+  ["a CA's certificate", /pki\/ca\.crt/, '/etc/kubernetes/pki/ca.crt is missing, the certificate of a CA'],
+])('says whether a bundle that lacks %s is incomplete', (_what, removed, why) => {
+  expect(whyBundleIsIncomplete(new Map([...bundleFiles()].filter(([path]) => !removed.test(path))))).toBe(why);
 });
 
 test('reports an expired CA', () => {

@@ -213,6 +213,22 @@ test("another cluster's newer backup doesn't end the week in which a replaced ke
   expect((await judge(all, { last: 1 })).remove).toEqual([]);
 });
 
+test.each<[what: string, bundles: (object | undefined)[], expected: number[]]>([
+  ['the last complete bundle, while newer ones are incomplete', [{}, {}, { whyIncomplete: 'why' }], [1, 2]],
+  [
+    'the last complete bundle, while newer ones lack the keys',
+    [{}, { whyNoKeys: 'why' }, { whyNoKeys: 'why' }],
+    [0, 2],
+  ],
+  ['no older bundle once the newest is complete', [{}, { whyIncomplete: 'why' }, {}], [2]],
+  ['no bundle once the schedule has stopped saving them', [{}, { whyIncomplete: 'why' }, undefined], [2]],
+])('keeps %s', async (_, bundles, expected) => {
+  const all = bundles.map((bundle, minute) =>
+    backupAt(minute, { more: { bundle: bundle && { name: 'bundle', sizeBytes: 1, sha256: '', ...bundle } } }),
+  );
+  expect(await kept(all, { last: 1 })).toEqual(names(all.filter((_, index) => expected.includes(index))));
+});
+
 test("applies the rules to backups whose manifests don't say how they are stored", async () => {
   const all = [0, 1].map((minute) => backupAt(minute, { more: { stored: undefined } }));
   expect(await kept(all, { last: 1 })).toEqual(names(all.slice(1)));

@@ -30,7 +30,7 @@ const backupFindings: Record<BackupProblemKind, string> = {
   'backup-chain-broken': "The newest backup can't be restored, because one of its files is missing or damaged.",
   'backup-store-unreadable': 'No node can list the store, so it is unknown whether the backups are still there.',
   'backup-outdated':
-    "No backup matches the cluster as it is now, for example after a restore or a change of encryption keys. Or the newest recovery bundle lacks Kubernetes' keys.",
+    'No backup matches the cluster as it is now, for example after a restore or a change of encryption keys. Or the newest recovery bundle is incomplete.',
   'backup-holds-less': 'The newest backup has far less data than an earlier one.',
   'backup-other-writer':
     'A copy of the cluster or another cluster writes to the same store, or it is unknown who wrote a recent backup.',

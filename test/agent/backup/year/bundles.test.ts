@@ -1,0 +1,48 @@
+/** The verdict about the recovery bundles of a kubeadm node. */
+import { mkdirSync, renameSync, writeFileSync } from 'node:fs';
+import * as files from 'node:fs/promises';
+import { dirname, join } from 'node:path';
+import { expect, jest, test } from '@jest/globals';
+import { bundleFiles } from '../../../core/bundle/bundle-files.ts';
+import { quickDisk } from './quick-disk.ts';
+import { dayMs, hourMs } from './simulated-time.ts';
+
+jest.unstable_mockModule('node:fs/promises', () => ({ ...files, ...quickDisk }));
+const { makeKeys } = await import('./play.ts');
+const worlds = await import('./world.ts');
+
+test('the verdict is red while rebuild would refuse the bundle, and the agents replace it once they can', async () => {
+  const [storeKey] = await makeKeys();
+  using world = new worlds.World(
+    await makeKeys(),
+    { cron: '0 0 * * *', keep: { last: 1 }, storeKey, withPki: true },
+    1,
+  );
+  const { production, ledger, judge } = world;
+  const storedNames = () => ledger.backups.filter(ledger.isStored).map(({ name }) => name);
+  const pathOf = (file: string) => join(production.machines[0]?.stateDirectory ?? '', 'root', file);
+  for (const [file, bytes] of bundleFiles()) {
+    mkdirSync(dirname(pathOf(file)), { recursive: true });
+    writeFileSync(pathOf(file), bytes);
+  }
+  await world.install();
+  await world.pass(1.5 * dayMs);
+  expect(judge.verdict?.verdict).toBe('restorable');
+  const complete = storedNames();
+  const count = ledger.backups.length;
+
+  const manifest = pathOf('/etc/kubernetes/manifests/kube-scheduler.yaml');
+  renameSync(manifest, pathOf('/aside'));
+  await world.pass(dayMs);
+  expect(judge.verdict).toMatchObject({
+    verdict: 'at-risk',
+    problems: [{ evidence: [expect.stringContaining('no static manifest of kube-scheduler')] }],
+  });
+  expect(ledger.backups).toHaveLength(count + 1);
+  expect(storedNames()).toEqual(expect.arrayContaining(complete));
+
+  renameSync(pathOf('/aside'), manifest);
+  await world.afterEvent();
+  await world.pass(hourMs);
+  expect(judge.verdict?.verdict).toBe('restorable');
+});
