@@ -14,6 +14,7 @@ import type { AgentReport, MembersReply } from '../../core/protocol/messages.ts'
 import { compareBuilds } from '../../core/versions/version.ts';
 import type { Cluster, InspectedNode } from '../cluster/cluster.ts';
 import { abandonedClusterFailure, missedFencesOf } from '../cluster/missed-fences.ts';
+import { installerWarning } from '../cluster/left-out.ts';
 import { mapMembersToNodes } from '../cluster/member-nodes.ts';
 import {
   findDirectAccessProblems,
@@ -383,7 +384,16 @@ export function fencedNodeProblems(
   const registeredProblems =
     state === undefined
       ? []
-      : registeredFences(state, states, memberNodes).map((fence) => fenceProblem(fence, reports.get(fence.fence.node)));
+      : registeredFences(state, states, memberNodes)
+          .map((fence) => fenceProblem(fence, reports.get(fence.fence.node)))
+          .map((problem, index, problems) =>
+            index < problems.length - 1
+              ? problem
+              : {
+                  ...problem,
+                  what: `${problem.what}; ${installerWarning(problems.flatMap(({ node }) => node ?? []))}`,
+                },
+          );
   const reportedProblems = [...reports].flatMap(([node, { keptStopped }]) =>
     keptStopped === undefined || registeredProblems.some((problem) => problem.node === node)
       ? []

@@ -45,7 +45,10 @@ testAll(
       expect(stopped.stderr).toMatch(/Stopped: .* is not possible yet .* set quota-backend-bytes/);
       setQuota(/set quota-backend-bytes to (\d+)/.exec(stopped.stdout)?.[1] ?? '');
       // The two missing members remain as warnings.
-      expectCode(await plugin(fix), 3);
+      const recovered = expectCode(await plugin(fix), 3);
+      expect(recovered.stdout + recovered.stderr).toMatch(/don't run the installer.* until n2, n3 have rejoined/);
+      expect((await plugin('status')).stdout).toMatch(/don't run the installer.* until n2, n3 have rejoined/);
+      expect((await plugin('doctor')).stdout).toMatch(/don't run the installer.* until n2 has rejoined/);
       expect(etcdctl('get /late/ --prefix --keys-only').match(/late/g)).toHaveLength(4);
       expect(etcdctl('put /after x')).toBe('OK\n');
     } finally {

@@ -1,4 +1,5 @@
 /** Rules for what recovery depends on: agents, enrolment, fences and operations. */
+import { activeFences } from '../../../core/access/register.ts';
 import { activeNodeRecords } from '../../../core/access/register.ts';
 import { splitLines } from '../../../core/errors/advice.ts';
 import { Failure, formatFailureSummary, isOneOf } from '../../../core/errors/failure.ts';
@@ -8,6 +9,7 @@ import type { Reason } from '../../../core/errors/reasons.ts';
 import { quotedCommand } from '../../../core/text/shell.ts';
 import { describeBrokenLinks } from '../../cluster/agent-links.ts';
 import { reachableNode, reachableNodes, type Cluster } from '../../cluster/cluster.ts';
+import { installerWarning } from '../../cluster/left-out.ts';
 import { hasReadyApiServer } from '../../cluster/control-plane.ts';
 import { isAgentMissing } from '../../connect/agent/link-failure.ts';
 import { detectEtcdInstaller } from '../../distributions/servers.ts';
@@ -44,9 +46,12 @@ export const agentUnavailableRule: Rule = (cluster) => {
   return cluster.nodes.flatMap(({ name, unread: { details: failure } }): Findings => {
     // If etcd is down too, the member or quorum finding covers the node.
     if (failure === undefined || isDown(name) || cluster.main === undefined) return [];
-    const unfencedFinding = unenforcedFenceFinding(name, cluster);
-    if (unfencedFinding !== undefined) return unfencedFinding;
-    return unavailableAgentFinding(name, failure, cluster);
+    const finding = unenforcedFenceFinding(name, cluster) ?? unavailableAgentFinding(name, failure, cluster);
+    const fences = cluster.nodes.flatMap(({ access }) => activeFences(access?.register ?? {}));
+    const isLeftOut = fences.some(({ node }) => node === name) && cluster.members.every(({ node }) => node !== name);
+    if (!isLeftOut) return finding;
+    const warning = installerWarning([name]);
+    return { ...finding, evidence: [...finding.evidence, warning], cautions: [warning] };
   });
 };
 
@@ -165,7 +170,8 @@ export const fencedRule: Rule = (cluster) => {
       ? `${name} is fenced, but its agent has not yet seen etcd and the API server stop`
       : `${name} is fenced: its agent keeps etcd and the API server stopped`,
     where: [name],
-    evidence: [`operation ${fencedBy} left this node out, so it still has the old data`],
+    evidence: [`operation ${fencedBy} left this node out, so it still has the old data`, installerWarning([name])],
+    cautions: [installerWarning([name])],
     commands: [
       { args: ['operation', 'show', fencedBy] },
       repairStep({

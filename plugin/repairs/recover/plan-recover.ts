@@ -11,6 +11,7 @@ import {
 import { agentCan, type NodeState } from '../../../core/operation/messages.ts';
 import type { Phase, NodeAssumption, Plan, Step } from '../../../core/operation/plan.ts';
 import { isEtcd } from '../../../core/operation/workload.ts';
+import { installerWarning } from '../../cluster/left-out.ts';
 import { haveOtherHistories } from '../../cluster/survivors/choose-survivor.ts';
 import { hasAllCommittedEntries, lastCommittedEntry, lastRaftLogEntry } from '../../cluster/survivors/rank.ts';
 import { nodeAtUrls } from '../../connect/ssh/guess-destinations.ts';
@@ -270,7 +271,9 @@ function rejoinPhases(input: RecoverPlanInput): Phase[] {
 
 function recoveryFollowUps(input: RecoverPlanInput): NonNullable<Plan['aftermath']> {
   const { id, survivor, leftOut, blockedNodes, agentlessMembers = [] } = input;
+  const missingNodes = [...leftOut.map(({ node }) => node), ...agentlessMembers, ...blockedNodes.keys()];
   return [
+    ...(missingNodes.length === 0 ? [] : [{ what: installerWarning(missingNodes) }]),
     ...leftOut.map((excludedNode) =>
       leftOutFollowUp(excludedNode, nodeAtUrls(survivor.name, survivor.etcd.peerUrls), input),
     ),
