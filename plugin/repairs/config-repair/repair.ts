@@ -178,7 +178,8 @@ async function waitUntilWorking(
     context: { terminal, signal },
   }: { readonly connection: ClusterConnection; readonly node: string; readonly context: CommandContext },
 ): Promise<void> {
-  using _ = new Progress(terminal, `waiting for ${componentDisplayName(repairedComponent)}`);
+  const waitText = `waiting for ${componentDisplayName(repairedComponent)}`;
+  using progress = new Progress(terminal, waitText);
   const startMs = performance.now();
   await pollUntil({ timeoutMs: recoveryTimeoutMs, intervalMs: 1_000, signal }, async (hasTimedOut) => {
     const report = await fetchControlPlaneReport(connection, node, signal);
@@ -204,12 +205,14 @@ async function waitUntilWorking(
     ) {
       return undefined;
     }
+    const why = describeFailureCauses(currentComponent).join('; ') || notServingReason;
+    progress.wait(why === undefined ? waitText : `${waitText}: ${why}`);
     if (!isPastDeadline) return keepPolling;
     throw new Failure({
       reason: 'not-started',
       node,
       what: `${componentDisplayName(currentComponent)} still does not work`,
-      why: describeFailureCauses(currentComponent).join('; ') || notServingReason,
+      why,
       next: advise`$ kubectl etcd logs ${node} ${currentComponent.name} --tail 30`,
     });
   });
