@@ -7,7 +7,7 @@ import { succeeds, type TestRun } from './test-run.ts';
 const slowFiles = [
   /^test\/integration\/crash\/(?!restore\.|compact-restore\.|rejoin\.|changed-meanwhile\.|synced-files\.)/,
   /^test\/integration\/stores\/(?!life\.)/,
-  /^test\/integration\/(access|backups?|certs|enroll|fallback|from-node|sealed|snapshot-diff)\.test/,
+  /^test\/integration\/(access|advertised-urls|backups?|certs|enroll|fallback|from-node|sealed|snapshot-diff)\.test/,
   /^test\/integration\/(abandoned-cluster|alerts|damaged-member|defrag-readers|every-kind|held-database|kubernetes-checks|other-cluster|put-back-kinds|second-cluster|set-up-backups|store-keys|two-networks|wrong-member)\.test/,
   /^test\/integration\/(hang-up|mid-upgrade|old-etcd|etcdctl\/lines)\.test/,
   /^test\/integration\/long-run\//,

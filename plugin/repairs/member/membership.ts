@@ -109,7 +109,8 @@ export function readMembership(cluster: Cluster, excludedNode?: string): Members
   return {
     clusterId: list.etcdClusterId,
     leader: localMember.status.leader,
-    members: list.members.map((member) => {
+    members: list.members.map((probedMember) => {
+      const member = asSeenByOwnAgent(probedMember, list, cluster) ?? probedMember;
       const memberNode = nodeByMemberId.get(member.id);
       return { ...member, isHealthy: isHealthy(member), ...omitUndefined({ node: memberNode }) };
     }),
@@ -120,6 +121,25 @@ export function readMembership(cluster: Cluster, excludedNode?: string): Members
       url: localMember.clientUrls[0] ?? localMember.endpoint ?? '',
     },
   };
+}
+
+/**
+ * The member as its own agent sees it, if the node that supplied `list` can't query it. Its advertised client URL need
+ * not work, because the steps can go through that agent too.
+ */
+function asSeenByOwnAgent(
+  { id, status, otherCluster }: MemberWithStatus,
+  list: MembersReply,
+  { memberLists }: Cluster,
+): MemberWithStatus | undefined {
+  if (status !== undefined || otherCluster !== undefined) return undefined;
+  const clusterOf = ({ etcdClusterId, members }: MembersReply) =>
+    [etcdClusterId, ...members.map((member) => member.id).sort()].join();
+  const ownList = [...memberLists.values()].find(
+    (other) => other.memberId === id && clusterOf(other) === clusterOf(list),
+  );
+  const member = ownList && localMemberOfAgent(ownList);
+  return member?.status?.readMs === undefined ? undefined : member;
 }
 
 /** The members mapped to a node, by their peer URLs (which are unique) or else by name or address. */
