@@ -202,6 +202,7 @@ function addDifferences(finding: Finding, differences: readonly Difference[], { 
     (reference === undefined && hasStepFor(currentValue)) ||
     faults.some(({ kind }) => kind === 'data-not-mounted') ||
     finding.rule in causalSettings ||
+    finding.rule === 'address-wrong' ||
     (undoCandidates.length === 1 && hasStepFor(name?.replace(/^env /, '')));
   // If the finding isn't about a component, undo an edit only if an error or the finding points to it. An edit that
   // merely happened at the same time may be a coincidence, or an attempted fix.

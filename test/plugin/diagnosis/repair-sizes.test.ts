@@ -222,6 +222,26 @@ test('names a copied manifest as the only cause, and shows what proves it', () =
   ]);
 });
 
+test('advises config repair for a mistyped address, even if the edit that caused it is known', () => {
+  const inspection = inspectionOf([serves(0), serves(1), mistyped(2, 'stopped', 'listen-peer-urls')]);
+  const setting = { name: '--listen-peer-urls', now: `https://${typo}:2380`, expected: 'https://10.0.0.13:2380' };
+  const configuration = {
+    files: [
+      {
+        path: manifest,
+        components: ['etcd'],
+        changedAt: inDays(0),
+        comparisons: [{ reference: 'the last version', kind: 'used' as const, differences: [setting] }],
+      },
+    ],
+  };
+  const controlPlane = controlPlaneOf({ etcd: { state: 'exiting' } });
+  const nodes = inspection.nodes.map((node, at) => (at === 2 ? { ...node, configuration, controlPlane } : node));
+  const { evidence, commands } = found(clusterOf({ ...inspection, nodes }), 'address-wrong');
+  expect(evidence).toContain(`+ --listen-peer-urls=${setting.now}`);
+  expect(commands).toEqual(['kubectl etcd config repair cp3 etcd']);
+});
+
 test('a move without a quorum shows why nothing smaller helps', () => {
   expect(found(inspectionOf([waits(0), moved(1), moved(2)]), 'address-lost').evidence.slice(-2)).toEqual([
     "cp3 no longer has 10.0.0.13, its address in etcd's member list",
