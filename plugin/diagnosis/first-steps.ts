@@ -1,4 +1,5 @@
 /** Steps that several rules put before their repairs. Pure. */
+import { newestVerifiedRestorePoint } from '../../core/backup/assess.ts';
 import type { Advice } from '../../core/errors/advice.ts';
 import type { MemberGroup } from '../../core/cluster-view/member-groups.ts';
 import { omitUndefined } from '../../core/encoding/defined.ts';
@@ -92,4 +93,20 @@ export function powerOnAdvice(nodes: readonly string[], cluster: Cluster): Advic
 export function powerOnOrMarkDeadAdvice(nodes: readonly string[], cluster: Cluster): Advice[] {
   const when = 'only if they are off for good, which cannot be seen from here';
   return [...powerOnAdvice(nodes, cluster), { when, args: ['doctor', '--fix', '--dead', nodes.join(',')] }];
+}
+
+/** What is left to do if the data is gone, and the user has no snapshot. Empty if we know of a backup. */
+export function withoutSnapshotAdvice(cluster: Cluster): Advice[] {
+  if (newestVerifiedRestorePoint(cluster.nodes.flatMap(({ backups }) => backups ?? [])) !== undefined) return [];
+  return [
+    {
+      when: 'if you have no snapshot',
+      note: "before you reboot, look for a copy: in a snapshot of the disk, in kubeadm's upgrade backups in /etc/kubernetes/tmp, or in a process that holds the deleted file (lsof +L1)",
+    },
+    {
+      when: 'only if there is no copy',
+      note: 'set up a new, empty cluster with your installer (with kubeadm: reset every node, then init and join). That loses all objects, including secrets and the links to volumes. Then',
+      args: ['install'],
+    },
+  ];
 }

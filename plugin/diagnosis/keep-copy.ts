@@ -17,8 +17,9 @@ import { formatNodeFileUrl } from '../../core/protocol/found-backups.ts';
 import type { MassDeletion, MemberDataCopy } from '../../core/protocol/node-data.ts';
 import { quotedCommand } from '../../core/text/shell.ts';
 import type { Cluster } from '../cluster/cluster.ts';
+import { findLargerClusters } from '../cluster/larger-clusters.ts';
 import { chooseSurvivor } from '../cluster/survivors/choose-survivor.ts';
-import type { Justification, MemberLoss } from '../repairs/justification.ts';
+import type { DataFault, Justification, MemberLoss } from '../repairs/justification.ts';
 import { formatFileTimestamp } from '../report/units.ts';
 import { unfencedNodeStates } from './new-cluster.ts';
 import { repairStep, type JustifiedRepair } from '../repairs/repair.ts';
@@ -115,6 +116,16 @@ export function keepCopyAdvice(
   }: { readonly because: Justification<MemberLoss>; readonly when?: string },
 ): Advice[] {
   return repairsFromDataCopy(copy, cluster, because).map((repair) => ({ when, ...repairStep(repair) }));
+}
+
+/**
+ * The rejoin for a user who has chosen the running cluster's data. That choice also gives up any larger cluster, which
+ * `member rejoin` otherwise protects.
+ */
+export function rejoinByChoice(node: string, cluster: Cluster, because: Justification<DataFault>) {
+  const largerClusters = cluster.main === undefined ? [] : findLargerClusters(cluster, cluster.main);
+  const dropCluster = [...new Set(largerClusters.map(({ clusterId }) => clusterId))];
+  return { kind: 'rejoin', node, because, ...(dropCluster.length > 0 && { dropCluster }) } as const;
 }
 
 export function repairsFromDataCopy(

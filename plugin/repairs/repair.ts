@@ -9,6 +9,7 @@ type OptionalString = string | undefined;
 interface JoinFields {
   node: string;
   wiped?: OptionalNames;
+  dropCluster?: readonly string[];
   allowDataLoss?: true;
 }
 
@@ -61,7 +62,7 @@ export function repairArguments(repair: Repair): string[] {
       return ['member', repair.kind, repair.node];
     case 'rejoin':
     case 'add':
-      return ['member', repair.kind, repair.node, ...toFlags(repair, 'wiped', 'allowDataLoss')];
+      return ['member', repair.kind, repair.node, ...toFlags(repair, 'wiped', 'dropCluster', 'allowDataLoss')];
     case 'replace':
       return ['member', 'replace', repair.node, '--ssh', repair.ssh];
     case 'fence':

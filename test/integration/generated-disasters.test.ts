@@ -96,7 +96,7 @@ testRows<[string, RegExp]>({
     // doctor treats n2 as the main cluster, so it offers n3's data only if n3 was restored after n2.
     [
       '3 founded-together late-agents idle etcd-3.4: force-and-undo n1 + change-value n2 + restore-alone n1 n2 n3',
-      /restored only on n3[^]*member rejoin n3 --drop-cluster[^]*\$ kubectl etcd restore n3-/,
+      /if you want the old data.* rejoin n3 --drop-cluster[^$]*\$ kubectl etcd member rejoin n3 --drop-cluster[^$]*exit code 0[^]*\$ kubectl etcd restore n3-/,
     ],
     [
       '3 founded-together late-agents idle etcd-3.4: force-and-undo n1 + change-value n2 + restore-alone n1 n3 n2',

@@ -16,7 +16,7 @@ import { inspect } from '../../cluster/inspect.ts';
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
-import { ancestorClusterIds } from '../../repairs/member/check-rejoin.ts';
+import { ancestorClusterIds } from '../../cluster/larger-clusters.ts';
 import { confirmDestructiveAction, type ConfirmationFlags } from '../../report/ask.ts';
 import { formatCount } from '../../report/format-count.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';

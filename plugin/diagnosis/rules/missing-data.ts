@@ -24,13 +24,14 @@ import { repairStep } from '../../repairs/repair.ts';
 import { copiesFrom, remedyFrom } from '../copies.ts';
 import { restartApiServerCommand, useDataDirAdvice } from '../edit-commands.ts';
 import type { Rule, Findings, Severity } from '../finding.ts';
-import { safetySnapshotAdvice } from '../first-steps.ts';
+import { safetySnapshotAdvice, withoutSnapshotAdvice } from '../first-steps.ts';
 import {
   keepCopyAdvice,
   findMovedMemberDirectories,
   isMarkedUnused,
   isUnusedRestore,
   markUnusedAdvice,
+  rejoinByChoice,
 } from '../keep-copy.ts';
 import { findPreviousClusterEvidence, findDataOfNewCluster, justifyReplacingEmptyCluster } from '../older-cluster.ts';
 import { checkUnknownPeersAdvice } from '../unknown-peers.ts';
@@ -185,6 +186,7 @@ export const clusterStartedEmptyRule: Rule = (cluster) => {
                     because: justifyReplacingEmptyCluster(newCopy),
                   }),
                 },
+                ...withoutSnapshotAdvice(cluster),
               ]
             : []),
           {
@@ -223,7 +225,7 @@ export const memberAheadOfClusterRule: Rule = (cluster) => {
       ...keepCopyAdvice(newerCopy.copy, cluster, { because: justification }),
       ...nodeNames.map((node) => ({
         when: `if you want only the ${isRestored ? 'restored' : "running cluster's"} data`,
-        ...repairStep({ kind: 'rejoin', node, allowDataLoss: true, because: justification }),
+        ...repairStep({ ...rejoinByChoice(node, cluster, justification), allowDataLoss: true }),
       })),
     ],
   };

@@ -4,7 +4,7 @@ import { reachableNodes, snapshotSourceNodes, type Cluster } from '../../cluster
 import { chooseSurvivor, intactDatabaseAdvice } from '../../cluster/survivors/choose-survivor.ts';
 import { repairStep, type JustifiedRepair } from '../../repairs/repair.ts';
 import type { Finding, Rule } from '../finding.ts';
-import { safetySnapshotAdvice, powerOnAdvice } from '../first-steps.ts';
+import { safetySnapshotAdvice, powerOnAdvice, withoutSnapshotAdvice } from '../first-steps.ts';
 import { keepCopyAdvice } from '../keep-copy.ts';
 import { exitsOverItsData } from '../log-hints.ts';
 import { backupAheadOfSurvivor, unfencedNodeStates, type NewClusterOptions } from '../new-cluster.ts';
@@ -324,5 +324,7 @@ function restoreAdvice(
       ...powerOffReminder(deadNodes),
       ...repairStep({ kind: 'restore', snapshot: 'SNAPSHOT', dead: deadNodes, because: justification }),
     },
+    // A machine that is off may still have the data.
+    ...(newestSnapshot === undefined && deadNodes.length === 0 ? withoutSnapshotAdvice(cluster) : []),
   ];
 }

@@ -19,6 +19,7 @@ import {
   isUnusedRestore,
   keepCopyAdvice,
   markUnusedAdvice,
+  rejoinByChoice,
 } from '../keep-copy.ts';
 import { findPreviousClusterEvidence } from '../older-cluster.ts';
 
@@ -67,7 +68,7 @@ function findPartialRestore(servedCopy: NodeDataCopy, cluster: Cluster): Finding
     commands: [
       ...nodeNames.map((node) => ({
         when: oldDataCondition,
-        ...repairStep({ kind: 'rejoin', node, because: justification }),
+        ...repairStep(rejoinByChoice(node, cluster, justification)),
       })),
       ...nodeNames.flatMap((node) => moveManifestBackAdvice(node, cluster)),
       ...keepCopyAdvice(restoredCopy, cluster, { when: restoredDataCondition, because: justification }),

@@ -1,6 +1,5 @@
 /** Checks whether a node can join or rejoin, finding every obstacle before anything is touched. Pure. */
 import { inLines } from '../../../core/errors/advice.ts';
-import { isEmptyCopy } from '../../../core/cluster-view/compare-data.ts';
 import { findNodeObservation, listensAsAdvertised, unreachablePeerUrls } from '../../../core/cluster-view/hazards.ts';
 import type { ClusterView } from '../../../core/cluster-view/view.ts';
 import { advise, refusalFailure, type Failure, nothingTouched, offeredFlags } from '../../../core/errors/failure.ts';
@@ -10,6 +9,7 @@ import { isEtcd } from '../../../core/operation/workload.ts';
 import { quorumSize, keepsQuorum } from '../../../core/cluster-view/majority.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import { type DataDifference, findHashDifferences, findRevisionDifferences } from '../../cluster/data-differences.ts';
+import { ancestorClusterIds, findLargerClusters } from '../../cluster/larger-clusters.ts';
 import { evenMemberCountWarning } from '../../report/even-count.ts';
 import { combineRefusals, obstaclesToRefusals, openOperationRefusals } from '../../safety/refusals.ts';
 import { shouldJoinAsLearner, learnerRestartBugWarnings, canAddMember } from './by-version.ts';
@@ -144,15 +144,9 @@ function isOutvoted(node: string, values: DataDifference['values']): boolean {
  * Refuses the join if any node holds data from a cluster with more members than the running cluster. A wiped node may
  * run an empty cluster that looks healthy, and joining that cluster would set the real data aside.
  */
-function largerClusterRefusals({ nodeStates, droppedClusterIds = [] }: Cluster, membership: Membership): Failure[] {
+function largerClusterRefusals(cluster: Cluster, membership: Membership): Failure[] {
   const { members, viaNode } = membership;
-  const discardableClusterIds = new Set([
-    ...ancestorClusterIds(membership.clusterId, nodeStates),
-    ...droppedClusterIds,
-  ]);
-  return nodeStates.flatMap(({ node, fencedBy, raft, data, members: storedMembers = [] }) => {
-    if (raft === undefined || fencedBy !== undefined || discardableClusterIds.has(raft.clusterId)) return [];
-    if (storedMembers.length <= members.length || (data?.own !== undefined && isEmptyCopy(data.own))) return [];
+  return findLargerClusters(cluster, membership).flatMap(({ node, clusterId, members: storedMembers }) => {
     const condition = 'if the running cluster was restored by hand and is the right one';
     return [
       refusalFailure({
@@ -162,9 +156,9 @@ function largerClusterRefusals({ nodeStates, droppedClusterIds = [] }: Cluster, 
         why: `the cluster that answers, on ${viaNode.node}, has ${members.length}. A node that lost its disk may have started a new, empty cluster`,
         next: inLines([
           advise`${nothingTouched}; see how to bring back the larger cluster: $ kubectl etcd doctor`,
-          advise`${condition}, try again with ${offeredFlags(['--drop-cluster', raft.clusterId])}`,
+          advise`${condition}, try again with ${offeredFlags(['--drop-cluster', clusterId])}`,
         ]),
-        overrule: { when: condition, flags: ['--drop-cluster', raft.clusterId] },
+        overrule: { when: condition, flags: ['--drop-cluster', clusterId] },
       }),
     ];
   });
@@ -176,15 +170,6 @@ export function abandonedClusterIds(
   { nodeStates, droppedClusterIds = [] }: Cluster,
 ): string[] {
   return [...ancestorClusterIds(clusterId, nodeStates)].slice(1).concat(droppedClusterIds);
-}
-
-/** The IDs of this cluster and of all clusters that it replaced through earlier operations. */
-export function ancestorClusterIds(clusterId: string, nodeStates: readonly NodeState[]): ReadonlySet<string> {
-  const successorLinks = nodeStates.flatMap(({ succeeded = [] }) => succeeded);
-  const clusterIds = new Set([clusterId]);
-  // The loop also visits the IDs that it adds, and so follows the links transitively.
-  for (const id of clusterIds) for (const { from, to } of successorLinks) if (to === id) clusterIds.add(from);
-  return clusterIds;
 }
 
 /** Warns if the node has started a separate cluster, because anything written to that cluster will be set aside. */

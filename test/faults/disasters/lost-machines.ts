@@ -75,9 +75,9 @@ export const lostMachines: readonly Disaster[] = [
     symptom: 'All data is gone, and no store has a backup',
     agentsMatter: true,
     members: 1,
-    cure: 'Asks you for a snapshot, and never starts an empty etcd.',
+    cure: 'Asks you for a snapshot, says where other copies may be and how to start again, and never starts an empty etcd.',
     lostByHand: 'Everything written since your snapshot. Without one, everything.',
-    person: /kubectl etcd restore SNAPSHOT/,
+    person: /kubectl etcd restore SNAPSHOT[^]*look for a copy[^]*only if there is no copy/,
     injure: (scene) => scene.cluster.loseData('n1'),
   },
 ];

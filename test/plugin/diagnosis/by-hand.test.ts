@@ -1,8 +1,12 @@
 /** The states that a repair by hand leaves behind when it stops halfway. */
 import { describe, expect, test } from '@jest/globals';
+import { memberGroupOfNode } from '../../../core/cluster-view/view.ts';
 import type { NodeData } from '../../../core/protocol/node-data.ts';
+import { rejoinByChoice } from '../../../plugin/diagnosis/keep-copy.ts';
+import { justifiedBy } from '../../../plugin/repairs/justification.ts';
+import { repairArguments } from '../../../plugin/repairs/repair.ts';
 import { controlPlaneOf, type Troubles } from '../repairs/config-repair/control-planes.ts';
-import { copy, inspectionOf, node, type Copy } from '../repairs/nodes-with-data.ts';
+import { copy, inspectionOf, members, node, type Copy } from '../repairs/nodes-with-data.ts';
 import { details, exits, found, inDays, inspected, rulesIn } from './inspections.ts';
 
 const serving = (at: number, more: Partial<Copy> = {}) => node(at, 'serves', { ...copy(at, { 2: 100 }), ...more });
@@ -250,4 +254,35 @@ test('blames lost quorum on two wrong volume mounts, and offers a choice of the 
   expect(found({ ...cluster, nodes }, 'component-down').commands.join('\n')).toMatch(
     /^to use the data in \/var\/lib\/etcd-restored.*\nor, to go back to \/var\/lib\/etcd /,
   );
+});
+
+test.each([
+  ['gives up the larger cluster', members, ' --drop-cluster c0ffee'],
+  ['needs no such flag if no cluster is larger', members.slice(0, 1), ''],
+])('after two separate restores, the rejoin %s', (_, oldMembers, flags) => {
+  const alone = (at: number, clusterId: string) =>
+    restored('/var/lib/etcd/member', {
+      clusterId,
+      memberId: members[at]?.id ?? '',
+      members: members.slice(at, at + 1),
+    });
+  const oldNode = node(0, 'stopped', { ...copy(0, { 2: 50 }), members: oldMembers });
+  const cluster = inspectionOf([oldNode, node(1, 'stopped', alone(1, 'beef')), node(2, 'stopped', alone(2, 'cafe'))]);
+  const main = memberGroupOfNode('cp2', cluster.view);
+  const rejoin = rejoinByChoice('cp3', { ...cluster, main }, justifiedBy('data-differs', 'it was restored'));
+  expect(repairArguments(rejoin).join(' ')).toBe(`member rejoin cp3${flags}`);
+});
+
+test('without data or a backup, says where copies may be, and then how to start again', () => {
+  const cluster = clusterWithData({}, { own: { revision: 1, newestRevision: 1 } });
+  expect(found(cluster, 'cluster-started-empty').commands.slice(0, 3)).toEqual([
+    expect.stringContaining('restore SNAPSHOT'),
+    expect.stringMatching(/^if you have no snapshot.*snapshot of the disk.*kubeadm's upgrade backups.*deleted file/),
+    expect.stringMatching(/^only if there is no copy.*new, empty cluster.*loses all objects.*kubectl etcd install$/),
+  ]);
+});
+
+test('warns against running the installer while a node is fenced', () => {
+  const { cautions } = found(inspected([{}, {}, exits('fenced', { fencedBy: 'v-1' })]), 'fenced');
+  expect(cautions).toEqual([expect.stringMatching(/^don't run the installer.* until cp3 has rejoined/)]);
 });
