@@ -170,6 +170,7 @@ const operations: readonly Step[] = [
   ['recover --dry-run', 5, /quorum is not lost/],
   ['rebuild --snapshot now.db --ssh 127.0.0.1:{closedPort} --dry-run', 5, /no recovery bundle/],
   ['restore now.db', 5, noTerminal],
+  ['restore now.db -o json', 5, /"outcome": "refused"/],
   [`restore now.db ${yes}`, 0, /Restored/],
   ['operation list', 0, /restore now\.db +done/],
   ['operation show {operation}', 0, /restore now\.db/],
