@@ -1,8 +1,9 @@
 import { mkdir, rmdir } from 'node:fs/promises';
-import { dirname } from 'node:path';
+import { basename, dirname } from 'node:path';
 import { advise, asFailure, Failure } from '../../core/errors/failure.ts';
 import { systemdNoStartDropIn, type Workload } from '../../core/operation/workload.ts';
 import { writeDurably, removeDurably } from '../../core/files/durable.ts';
+import { readProcStrings } from '../host/proc.ts';
 import { restoreOriginal, editFileWithBackup } from './edit-file.ts';
 import type { ControlOptions, ControlDependencies, WorkloadControl } from './workload-control.ts';
 import { startUnit } from './start-unit.ts';
@@ -15,12 +16,14 @@ const execStopTimeoutMs = 12_000;
 /** Controls a systemd service through systemctl. */
 export class SystemdControl implements WorkloadControl {
   readonly #unit: string;
+  readonly #component: string;
   readonly #configuration: SystemdUnit['configuration'];
   readonly #markerFile: string | undefined;
   readonly #dependencies: ControlDependencies;
 
-  constructor({ unit, configuration, mark }: SystemdUnit, dependencies: ControlDependencies) {
+  constructor({ unit, component, configuration, mark }: SystemdUnit, dependencies: ControlDependencies) {
     this.#unit = unit;
+    this.#component = component;
     this.#configuration = configuration;
     this.#markerFile = mark;
     this.#dependencies = dependencies;
@@ -36,19 +39,29 @@ export class SystemdControl implements WorkloadControl {
     progress(`stopping ${this.#unit}`);
     await this.#blockStart();
     // Send SIGKILL ourselves, because systemd waits 90 s, or forever, for a process that ignores SIGTERM.
-    const killTimer = setTimeout(
+    const kills: Promise<void>[] = [];
+    // Ignore errors: if the kill fails, the stop below fails too and reports it.
+    const kill = (target: 'main' | 'all') =>
+      kills.push(this.#systemctl('kill', '--signal=SIGKILL', `--kill-who=${target}`).catch(() => undefined));
+    const graceTimer = (await this.#runsComponentDirectly())
+      ? setTimeout(() => kill('main'), graceSeconds * 1000)
+      : undefined;
+    const execStopTimer = setTimeout(
       () => {
         progress(`killing ${this.#unit}, which does not stop`);
-        // Ignore errors: if the kill fails, the stop below fails too and reports it.
-        this.#systemctl('kill', '--signal=SIGKILL').catch(() => undefined);
+        kill('all');
       },
       graceSeconds * 1000 + execStopTimeoutMs,
     );
     try {
       await this.#systemctl('stop');
     } finally {
-      clearTimeout(killTimer);
+      clearTimeout(graceTimer);
+      clearTimeout(execStopTimer);
+      await Promise.all(kills);
     }
+    // systemd counts our kill as the unit's failure, which would look like a crash to whoever checks next.
+    if (kills.length > 0) await this.#systemctl('reset-failed').catch(() => undefined);
     if (await this.isRunning()) {
       throw new Failure({
         reason: 'not-stopped',
@@ -86,6 +99,14 @@ export class SystemdControl implements WorkloadControl {
     await startUnit(this.#unit, ['start', '--no-block'], this.#dependencies.run).catch((error: unknown) => {
       throw this.#failure('start', error);
     });
+  }
+
+  /** Whether the unit's main process is the component itself, rather than a script or a container runtime's client. */
+  async #runsComponentDirectly(): Promise<boolean> {
+    const { run, root } = this.#dependencies;
+    const pid = Number(await run(['systemctl', 'show', '--property=MainPID', '--value', this.#unit]));
+    const [program = ''] = await readProcStrings(pid, 'cmdline', root);
+    return basename(program) === this.#component;
   }
 
   /** Keeps the unit from starting. Stopping isn't enough: a reboot would start it while its data is being replaced. */

@@ -4,7 +4,7 @@
  */
 import { chmod, readFile, stat } from 'node:fs/promises';
 import { join } from 'node:path';
-import { expect, test } from '@jest/globals';
+import { afterEach, expect, jest, test } from '@jest/globals';
 import { createEtcdFlagEditor } from '../../../agent/control/etcd-configuration.ts';
 import { SystemdControl } from '../../../agent/control/systemd-control.ts';
 import type { Workload } from '../../../core/operation/workload.ts';
@@ -52,6 +52,40 @@ test('stops the unit, starts it with new variables, and undoes that, with every 
   expect(await read(hold)).toBeDefined();
   await control.start(options);
   expect([await read(file), await read(hold)]).toEqual([before, undefined]);
+});
+
+afterEach(() => {
+  jest.useRealTimers();
+});
+
+test.each([
+  ['etcd itself when the grace period ends', '/usr/local/bin/etcd\0', 'main', 1_000],
+  ['a script named etcd only after its ExecStop has had time', '/bin/bash\0/usr/local/bin/etcd\0', 'all', 13_000],
+  ["Docker's client only after its ExecStop has had time", '/usr/bin/docker\0run\0etcd\0', 'all', 13_000],
+])('if a unit does not stop, kills %s', async (_, cmdline, target, afterMs) => {
+  await using host = await scratchRoot({ '/proc/77/cmdline': cmdline });
+  jest.useFakeTimers({ doNotFake: ['nextTick', 'setImmediate'] });
+  const [stopping, killed] = [Promise.withResolvers<string>(), Promise.withResolvers<string>()];
+  const asked: string[] = [];
+  const run = (argv: readonly string[]) => {
+    if (argv[1] === 'stop') {
+      stopping.resolve('');
+      return killed.promise;
+    }
+    if (argv[1] === 'kill' || argv[1] === 'reset-failed') asked.push(`${Date.now() - startMs} ms: ${argv.join(' ')}`);
+    if (argv[1] === 'kill') killed.resolve('');
+    return Promise.resolve(argv.includes('--property=MainPID') ? '77\n' : 'inactive\n');
+  };
+  const control = new SystemdControl(unit, { node: 'cp1', root: host.root, run, processDirectory: undefined });
+  const startMs = Date.now();
+
+  const stopped = control.stop(1, { signal: new AbortController().signal, progress: () => undefined });
+  await Promise.all([stopped, stopping.promise.then(() => jest.advanceTimersToNextTimer())]);
+  expect(asked).toEqual([
+    `${afterMs} ms: systemctl kill --signal=SIGKILL --kill-who=${target} etcd.service`,
+    `${afterMs} ms: systemctl reset-failed etcd.service`,
+  ]);
+  expect(jest.getTimerCount()).toBe(0);
 });
 
 test('offers a configuration file to edit only for an etcd unit that has an environment file', () => {
