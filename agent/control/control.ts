@@ -35,6 +35,6 @@ function createDriver(workload: Workload, dependencies: ControlDependencies): Wo
       if (dependencies.processDirectory === undefined) {
         throw new Error('a plain process, without a folder that describes it');
       }
-      return new ProcessControl(dependencies.processDirectory, dependencies.node);
+      return new ProcessControl(dependencies.processDirectory, dependencies.node, workload.configuration);
   }
 }

@@ -24,7 +24,7 @@ export interface EtcdFlagEditor {
 /** Undefined if there is nothing to edit: the workload isn't etcd, or its unit has the flags on the command line. */
 export function createEtcdFlagEditor(workload: Workload): EtcdFlagEditor | undefined {
   if (workload.component !== 'etcd') return undefined;
-  if (workload.by !== 'process' && workload.configuration?.isConfigFile === true) {
+  if (workload.configuration?.isConfigFile === true) {
     const { file } = workload.configuration;
     return { file, withFlags: (text, flags) => setConfigFileOptions(text, toFlagChanges(flags), file) };
   }

@@ -10,6 +10,7 @@ import { pathExists } from '../host/fs/paths.ts';
 import { HostFilesystem } from '../host/fs/root.ts';
 import { readProcessStartTime } from '../host/proc.ts';
 import type { EtcdProcessSpec } from '../setups/process.ts';
+import { editFileWithBackup, restoreOriginal, type FileWithBackupPath } from './edit-file.ts';
 import type { ControlOptions, WorkloadControl } from './workload-control.ts';
 
 const pollIntervalMs = 50;
@@ -22,10 +23,13 @@ const root = new HostFilesystem('/');
 export class ProcessControl implements WorkloadControl {
   readonly #folder: string;
   readonly #node: string;
+  readonly #configFile: FileWithBackupPath | undefined;
 
-  constructor(folder: string, node: string) {
+  /** @param configFile etcd's --config-file, which is then edited instead of the command. */
+  constructor(folder: string, node: string, configFile?: FileWithBackupPath) {
     this.#folder = folder;
     this.#node = node;
+    this.#configFile = configFile;
   }
 
   async isRunning(): Promise<boolean> {
@@ -50,6 +54,7 @@ export class ProcessControl implements WorkloadControl {
 
   async undoStart(graceSeconds: number, options: ControlOptions): Promise<void> {
     await this.stop(graceSeconds, options);
+    if (this.#configFile !== undefined) await restoreOriginal(this.#configFile, root);
     if (!(await pathExists(this.#specFile))) return;
     const { commandBefore, ...spec } = await this.#readSpec();
     if (commandBefore !== undefined) await this.#writeSpec({ ...spec, command: commandBefore });
@@ -69,7 +74,8 @@ export class ProcessControl implements WorkloadControl {
   async start({ progress, edit }: Parameters<WorkloadControl['start']>[0]): Promise<void> {
     progress('starting etcd');
     if (await this.isRunning()) return;
-    await this.#applyEdit(edit);
+    if (this.#configFile === undefined) await this.#applyEdit(edit);
+    else if (edit !== undefined) await editFileWithBackup(this.#configFile, edit, root);
     const spec = await this.#readSpec();
     const { command, env = {}, workingDirectory = '.', logFile } = spec;
     const [program = '', ...args] = command;

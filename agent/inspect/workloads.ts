@@ -22,7 +22,9 @@ export async function listEtcdAndControlPlane(
   manifests: StaticPodManifests | undefined,
   { root, node }: HostNode,
 ): Promise<Workload[]> {
-  if (etcd.host === 'process') return [{ by: 'process', component: 'etcd' }];
+  if (etcd.host === 'process') {
+    return [{ by: 'process', component: 'etcd', ...configurationFieldFor(etcd.configFile, true) }];
+  }
   return [...etcdWorkloads(etcd, manifests, node), ...(await listControlPlaneWorkloads(manifests, { root, node }))];
 }
 

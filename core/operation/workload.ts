@@ -42,7 +42,7 @@ export const workload = v.variant('by', [
     mark: v.optional(absolutePath),
   }),
   /** Local mode, in which all nodes are processes on one machine. */
-  v.object({ by: v.literal('process'), component: v.string() }),
+  v.object({ by: v.literal('process'), component: v.string(), configuration: v.optional(editableFileSchema) }),
 ]);
 export type Workload = v.InferOutput<typeof workload>;
 

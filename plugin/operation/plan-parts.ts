@@ -77,7 +77,6 @@ export function newClusterFlags({ workloads, etcd }: NodeState, initialCluster: 
 export function withOperationStashPath(id: string, workload: Workload): Workload {
   const operationSpecificPath = (stashPath: string) =>
     posix.join(posix.dirname(stashPath), id, posix.basename(stashPath));
-  if (workload.by === 'process') return workload;
   const { configuration } = workload;
   const configurationField = configuration && {
     configuration: { ...configuration, aside: operationSpecificPath(configuration.aside) },
