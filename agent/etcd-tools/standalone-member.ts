@@ -1,9 +1,11 @@
 import { spawn } from 'node:child_process';
+import { createHmac, randomBytes } from 'node:crypto';
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Message } from '../../core/errors/advice.ts';
 import { Failure, messageOf, systemErrorCode } from '../../core/errors/failure.ts';
+import { writeDurably } from '../../core/files/durable.ts';
 import { keepPolling, pollUntil } from '../../core/time/poll.ts';
 import { MemberClient, type MemberEndpoint } from '../../core/etcd/member-client.ts';
 import { findLockHolderPid } from '../host/fs/lock-holder.ts';
@@ -36,6 +38,8 @@ export interface StandaloneMember {
   readonly clientUrls: readonly string[];
   /** A directory that only root can access, for the sockets. */
   readonly folder: string;
+  /** Whether etcd's authentication is on in the data. The client then acts as etcd's user root. */
+  readonly authEnabled?: boolean;
   /** Run at low priority, so as not to starve the node's real member. */
   readonly isLowPriority?: boolean | undefined;
   /** The hint to show if it fails to start. */
@@ -54,7 +58,8 @@ export async function withStandaloneMember<Result>(
 ): Promise<Result> {
   const { program, folder: socketFolder, signal } = member;
   const [path = '', ...args] = [...program.argvPrefix, program.path, ...buildEtcdFlags(member)];
-  await removeSockets(socketFolder);
+  await removeOwnFiles(socketFolder);
+  const headers = member.authEnabled === true ? { token: await issueRootToken(socketFolder) } : {};
   const child = spawn(path, args, { env: etcdEnvironment, cwd: socketFolder, stdio: ['ignore', 'ignore', 'pipe'] });
   // Attach an error handler before using the pipes. If file descriptors have run out, the child has no pipes and the
   // lines below throw, which would leave the 'error' event unhandled.
@@ -87,6 +92,7 @@ export async function withStandaloneMember<Result>(
     const endpoint: MemberEndpoint = {
       url: `unix:${join(socketFolder, clientSocket)}`,
       credentials: {},
+      headers,
       findDatabase: () => Promise.resolve(join(member.dataDir, 'member/snap/db')),
     };
     using client = new MemberClient(endpoint);
@@ -94,7 +100,7 @@ export async function withStandaloneMember<Result>(
       if (hasExited()) throw standaloneFailure(exitReason);
       if (hasTimedOut()) throw standaloneFailure(`it is not ready after ${readyTimeoutMs / 1000} s`);
       if (member.isLowPriority === true && child.pid !== undefined) await lowerPriority(child.pid);
-      return (await isReady(client)) ? undefined : keepPolling;
+      return (await isReady(client, member)) ? undefined : keepPolling;
     });
     const result = await use(client, endpoint);
     child.kill('SIGTERM');
@@ -108,12 +114,28 @@ export async function withStandaloneMember<Result>(
   } finally {
     child.kill('SIGKILL');
     await exitPromise;
-    await removeSockets(socketFolder);
+    await removeOwnFiles(socketFolder);
   }
 }
 
-async function removeSockets(folder: string): Promise<void> {
-  for (const socket of [clientSocket, peerSocket]) await rm(join(folder, socket), { force: true });
+async function removeOwnFiles(folder: string): Promise<void> {
+  for (const name of [clientSocket, peerSocket, tokenKeyFile]) await rm(join(folder, name), { force: true });
+}
+
+/**
+ * Writes a new key for etcd's --auth-token, and signs a token with it (server/auth/jwt.go). The socket has no TLS, so
+ * the agent's certificate can't name a user. Only this one process accepts the token, and the data keeps its users.
+ */
+async function issueRootToken(folder: string): Promise<string> {
+  const key = randomBytes(32).toString('hex');
+  await writeDurably(join(folder, tokenKeyFile), key, { mode: 0o600 });
+  // etcd rejects a token whose revision is older than the last change to its users.
+  const parts = [
+    { alg: 'HS256', typ: 'JWT' },
+    { username: 'root', revision: Number.MAX_SAFE_INTEGER },
+  ];
+  const text = parts.map((part) => Buffer.from(JSON.stringify(part)).toString('base64url')).join('.');
+  return `${text}.${createHmac('sha256', key).update(text).digest('base64url')}`;
 }
 
 /** Kills an etcd that outlived the agent that started it. @param dataDir the path as this process sees it. */
@@ -138,6 +160,7 @@ export async function stopStandaloneMember(dataDir: string, root: HostFilesystem
  */
 const clientSocket = 'client:0';
 const peerSocket = 'peer:0';
+const tokenKeyFile = 'token.key';
 
 /** etcd 3.4 refuses to run on arm64 without this variable. */
 const etcdEnvironment = {
@@ -145,7 +168,8 @@ const etcdEnvironment = {
   ...(process.arch === 'x64' ? {} : { ETCD_UNSUPPORTED_ARCH: process.arch }),
 };
 
-function buildEtcdFlags({ data, dataDir, walDir, name, peerUrls, clientUrls }: StandaloneMember): string[] {
+function buildEtcdFlags(member: StandaloneMember): string[] {
+  const { data, dataDir, walDir, name, peerUrls, clientUrls, authEnabled = false } = member;
   return [
     // A copy still lists its peers at startup, so etcd waits for an election timeout before it elects itself.
     ...(data === 'copy' ? ['--force-new-cluster', '--heartbeat-interval=20', '--election-timeout=200'] : []),
@@ -158,6 +182,7 @@ function buildEtcdFlags({ data, dataDir, walDir, name, peerUrls, clientUrls }: S
     `--advertise-client-urls=${clientUrls.join(',')}`,
     `--initial-advertise-peer-urls=${peerUrls.join(',')}`,
     `--initial-cluster=${peerUrls.map((url) => `${name}=${url}`).join(',')}`,
+    ...(authEnabled ? [`--auth-token=jwt,sign-method=HS256,priv-key=${tokenKeyFile}`] : []),
     // Disable the quota. Otherwise a database above the default quota would raise a persistent alarm.
     '--quota-backend-bytes=-1',
     // Allow removing leftover members, even those that never started.
@@ -165,10 +190,13 @@ function buildEtcdFlags({ data, dataDir, walDir, name, peerUrls, clientUrls }: S
   ];
 }
 
-async function isReady(client: MemberClient): Promise<boolean> {
+async function isReady(client: MemberClient, { authEnabled }: StandaloneMember): Promise<boolean> {
   try {
     const { header, leader } = await client.status(requestTimeoutMs);
-    return leader === header.memberId && 'revision' in (await client.confirmRead(requestTimeoutMs));
+    if (leader !== header.memberId) return false;
+    // Our token can't read keys, because that takes the exact revision of etcd's users. This call goes through raft too.
+    if (authEnabled === true) return (await client.confirmedMembers(requestTimeoutMs)).members.length > 0;
+    return 'revision' in (await client.confirmRead(requestTimeoutMs));
   } catch {
     return false;
   }

@@ -104,13 +104,23 @@ export class OfflineSnapshotter {
     await this.#removeCopy(workFolder);
     try {
       await copyConsistently(sourcePaths, copyDirs, { node, root, signal });
-      const { wal } = await readMemberFileState(memberPathsInCopy(copyDirs));
+      const { wal, summary } = await readMemberFileState(memberPathsInCopy(copyDirs));
+      const { authEnabled } = summary;
       // Raise the commit index as `recover` does, because the value on disk lags behind acknowledged writes.
       await advanceWalCommitIndex(memberPathsInCopy(copyDirs).wal, wal, wal.last.index);
       await makeFolders(socketFolder);
       const failureAdvice = advise`the data itself is unchanged; save a snapshot from another member; to see what is wrong here: $ kubectl etcd logs ${node}`;
       await withStandaloneMember(
-        { data: 'copy', program, ...copyDirs, ...member, folder: socketFolder, next: failureAdvice, signal },
+        {
+          data: 'copy',
+          program,
+          ...copyDirs,
+          ...member,
+          authEnabled,
+          folder: socketFolder,
+          next: failureAdvice,
+          signal,
+        },
         async (_, endpoint) => {
           await use(await openSnapshot(endpoint, node, signal));
         },

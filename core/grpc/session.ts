@@ -57,6 +57,8 @@ export interface GrpcTarget {
   /** Lets unary calls use a connection that was opened a moment ago. Only for inspections. */
   readonly isShared?: boolean | undefined;
   readonly dialer?: Dialer | undefined;
+  /** The headers of each call, unless a dialer supplies them. */
+  readonly headers?: Record<string, string>;
   /** Carries unary calls in place of a connection to `url`. Rejects with a GrpcError. */
   readonly relay?: (path: string, message: Uint8Array, timeoutMs: number) => Promise<Buffer>;
 }
@@ -117,7 +119,7 @@ export async function connectForStream(
   target: GrpcTarget,
   windowBytes: number,
 ): Promise<{ readonly session: ClientHttp2Session; readonly headers: Record<string, string> }> {
-  const headers = (await target.dialer?.headers()) ?? {};
+  const headers = (await target.dialer?.headers()) ?? target.headers ?? {};
   return { session: (await target.dialer?.open(windowBytes)) ?? openSession(target, windowBytes), headers };
 }
 

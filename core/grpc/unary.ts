@@ -35,7 +35,7 @@ export class UnaryGrpcClient implements Disposable {
   async send(path: string, message: Uint8Array, timeoutMs: number): Promise<Buffer> {
     const { dialer, relay } = this.#target;
     if (relay !== undefined) return await relay(path, message, timeoutMs);
-    const headers = dialer && (await dialer.headers());
+    const headers = dialer === undefined ? this.#target.headers : await dialer.headers();
     const session = dialer === undefined ? this.#openSession() : await dialer.shared();
     const stream = beginCall(session, path, message, headers);
     const limitMs = Math.min(timeoutMs, dialer?.maxCallMs ?? Infinity);

@@ -48,7 +48,7 @@ export const forceNewClusterStep: StepDriver<'force-new-cluster'> = {
     // behind, so the dropped entries could include acknowledged writes.
     await advanceWalCommitIndex(paths.copy.wal, fileState.wal, fileState.wal.last.index);
     context.progress('starting it as a cluster of its own');
-    const { revision, removed } = await runAsSingleMember(step, paths, context);
+    const { revision, removed } = await runAsSingleMember(step, paths, fileState, context);
     await assertSingleMember(step, paths.copy, node);
     const bumpedRevision =
       step.raised === undefined ? undefined : await rebuildWithBumpedRevision(step, step.raised, paths, context);
@@ -120,7 +120,12 @@ function assertAsPlanned(
   return fileState;
 }
 
-async function runAsSingleMember(step: ForceNewCluster, { dataDir, walDir }: LocalPaths, context: StepContext) {
+async function runAsSingleMember(
+  step: ForceNewCluster,
+  { dataDir, walDir }: LocalPaths,
+  { summary }: MemberFileState,
+  context: StepContext,
+) {
   const { member, clientUrls, etcdVersion, etcdFolder, clusterId, revisionAtLeast } = step;
   const { stateDirectory, root, folder, signal, node } = context;
   const program = await findEtcdProgram({ version: etcdVersion, stateDirectory, root, etcdFolder });
@@ -133,6 +138,7 @@ async function runAsSingleMember(step: ForceNewCluster, { dataDir, walDir }: Loc
       name: member.name,
       peerUrls: member.peerUrls,
       clientUrls,
+      authEnabled: summary.authEnabled,
       folder,
       signal,
       next: advise`the data itself is unchanged; roll the operation back; then recover from another member, or with --method restore`,
