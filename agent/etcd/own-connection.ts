@@ -25,6 +25,7 @@ export interface OwnMember {
 export interface ProbeOptions {
   /** Set in the rehearsal of an operation that restarts etcd on other data, which also replaces etcd's users. */
   readonly getsNewData?: boolean | undefined;
+  readonly needsUser?: boolean | undefined;
 }
 
 /** Short, because a rehearsal during an outage waits this long for a hung member. A certificate fails much sooner. */
@@ -46,6 +47,7 @@ export async function tryOwnConnection(member: OwnMember, options: ProbeOptions)
   try {
     using client = new MemberClient(endpoint);
     await client.status(probeTimeoutMs);
+    if (options.needsUser === true) await assertMayRead(client);
     return undefined;
   } catch (error) {
     const liveError = classifyProbeError(error, options);
@@ -56,6 +58,13 @@ export async function tryOwnConnection(member: OwnMember, options: ProbeOptions)
     const fileError = await tryServerCertificate(endpoint, (await member.find()).tls, member.root);
     return fileError ?? (liveError.isFinal ? { ...liveError, isFinal: false, isDown: true } : liveError);
   }
+}
+
+/** Needs no quorum. Ignores other errors, such as that of an alarm, which the operation may cure. */
+async function assertMayRead(client: MemberClient): Promise<void> {
+  await client.keyValue(Buffer.from([0]), probeTimeoutMs).catch((error: unknown) => {
+    if (error instanceof GrpcError && isAuthError(error)) throw error;
+  });
 }
 
 /** Undefined if the error doesn't matter to the operation. */

@@ -147,7 +147,7 @@ function relayThrough(node: string, member: string, { askAgent }: MemberNetwork)
  * @returns a refusal for each that can never work, and a warning for each that fails although etcd isn't down.
  */
 export async function rehearseConnections(
-  { own, members, getsNewData }: RequirementOfKind<'connections'>,
+  { own, members, getsNewData, needsUser }: RequirementOfKind<'connections'>,
   network: MemberNetwork,
 ): Promise<(Failure | string)[]> {
   const { node } = network;
@@ -167,7 +167,7 @@ export async function rehearseConnections(
     return toFindings(error, { node, subject, faultyNode: way.agent?.node });
   };
   const rehearseOwn = async () => {
-    const error = await tryOwnConnection(network, { getsNewData });
+    const error = await tryOwnConnection(network, { getsNewData, needsUser });
     return error === undefined ? [] : toFindings(error, { node, subject: 'its own member', faultyNode: node });
   };
   try {

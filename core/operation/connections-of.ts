@@ -53,6 +53,18 @@ const reconfiguringKinds: ReadonlySet<StepKind> = new Set([
   'put-back-files',
 ]);
 
+/** Steps that etcd allows only to a known user, if its authentication is on. */
+const kindsWithUser: ReadonlySet<StepKind> = new Set([
+  'check',
+  'compact',
+  'disarm',
+  'member-add',
+  'member-promote',
+  'member-remove',
+  'member-update',
+  'write',
+]);
+
 /** The connections that the pending steps on this node will make, as far as they can be tried now. */
 export function connectionNeeds(plan: Plan, node: string, pendingSteps: readonly NodeStep[]): NodeRequirement[] {
   const reconfiguredNodes = allSteps(plan).flatMap((step) => (reconfiguringKinds.has(step.does.kind) ? step.node : []));
@@ -68,6 +80,7 @@ export function connectionNeeds(plan: Plan, node: string, pendingSteps: readonly
       own,
       members: [...new Map(members.map((member) => [`${member.name} ${member.url}`, member])).values()],
       nodes: plan.nodes,
+      ...(pendingSteps.some((step) => step.node === node && kindsWithUser.has(step.does.kind)) && { needsUser: true }),
       getsNewData: allSteps(plan).some(
         (step) => step.node === node && (step.does.kind === 'build' || step.does.kind === 'set-aside'),
       ),

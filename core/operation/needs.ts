@@ -96,6 +96,8 @@ const connectionsNeed = v.object({
   nodes: v.array(shortText),
   /** Whether etcd is restarted on other data first, so that the users in today's data don't matter. */
   getsNewData: v.boolean(),
+  /** Whether its own member must accept it as a user. Before 3.5.28, etcd gives its status even to an unknown one. */
+  needsUser: v.optional(v.literal(true)),
 });
 
 const nodeRequirement = v.variant('need', [

@@ -25,6 +25,11 @@ test.each<[string, Record<string, Step[]>, object[]]>([
     [{ own: true, members: [{ name: 'etcd2' }] }],
   ],
   ["without today's users if it gets new data", { n1: [setAside, check] }, [{ getsNewData: true }]],
+  [
+    'its user before it changes the members',
+    { n1: [{ kind: 'member-promote', name: 'etcd2', peerUrls: [] }] },
+    [{ needsUser: true }],
+  ],
   ['nothing if its certificates are replaced first', { n1: [renew, check] }, []],
   ['only its own member if another node gets new certificates', { n1: [check], n2: [renew] }, [{ members: [] }]],
 ])('n1 rehearses %s', (_, stepsByNode, expected) => {
