@@ -16,6 +16,8 @@ export interface TlsFiles extends KeyPairFiles {
   /** The CA for client certificates. etcd requires a client certificate if this or `--client-cert-auth` is set. */
   readonly trustedCaFile: string | undefined;
   readonly clientCertAuth: boolean;
+  /** If set, etcd accepts only a client certificate that is valid for one of these names. */
+  readonly allowedClientNames?: readonly string[];
   readonly peer: (KeyPairFiles & { readonly trustedCaFile?: string | undefined }) | undefined;
 }
 
@@ -107,6 +109,7 @@ function tlsFiles(options: EtcdOptions, dataDir: string, toHostPath: (path: stri
     trustedCaFile: pathOfOption('trusted-ca-file'),
     clientCertAuth:
       parseBooleanFlag(valueOf(options, 'client-cert-auth')) || pathOfOption('trusted-ca-file') !== undefined,
+    ...omitUndefined({ allowedClientNames: valueOf(options, 'client-cert-allowed-hostname')?.split(',') }),
     peer:
       peerCert === undefined || peerKey === undefined
         ? undefined

@@ -1,4 +1,4 @@
-import { createPrivateKey, type X509Certificate } from 'node:crypto';
+import { createPrivateKey, type X509Certificate, type X509CheckOptions } from 'node:crypto';
 import { posix } from 'node:path';
 import type { KeyPairFiles } from '../../core/certificates/kubeconfig.ts';
 import { omitUndefined } from '../../core/encoding/defined.ts';
@@ -64,7 +64,7 @@ export async function chooseCredentials(options: {
   const trustedCas = tls.trustedCaFile === undefined ? undefined : parsePemCertificates(ca, tls.trustedCaFile);
   const failures: Failure[] = [];
   for (const pair of candidateKeyPairs(tls)) {
-    const result = await readUsablePair(pair, { root, authority: trustedCas, now });
+    const result = await readUsablePair(pair, { root, authority: trustedCas, names: tls.allowedClientNames, now });
     if (result instanceof Failure) failures.push(result);
     else if (result !== undefined) return { ...baseCredentials, ...result, certificateFile: pair.certFile };
   }
@@ -103,10 +103,11 @@ async function readUsablePair(
   options: {
     readonly root: HostFilesystem;
     readonly authority: readonly X509Certificate[] | undefined;
+    readonly names: readonly string[] | undefined;
     readonly now: Date;
   },
 ): Promise<{ readonly certificate: Buffer; readonly key: Buffer } | Failure | undefined> {
-  const { root, authority: trustedCas, now } = options;
+  const { root, authority: trustedCas, names, now } = options;
   try {
     const certificate = await readPem(root, certFile);
     const leaf = parseLeafCertificate(certificate, certFile);
@@ -121,6 +122,9 @@ async function readUsablePair(
     const issuers = [...parsePemCertificates(certificate, certFile).slice(1), ...(trustedCas ?? [])];
     if (trustedCas !== undefined && !issuers.some((issuer) => leaf.verify(issuer.publicKey))) {
       throw unfitCertificateFailure(certFile, 'it is not signed by the CA that etcd trusts (--trusted-ca-file)');
+    }
+    if (names?.some((name) => isValidFor(leaf, name, { subject: 'never' })) === false) {
+      throw unfitCertificateFailure(certFile, `it is not for ${names.join(' or ')} (--client-cert-allowed-hostname)`);
     }
     return { certificate, key };
   } catch (error) {
@@ -156,12 +160,15 @@ async function readServerCaBundle(
 
 /** A name or address from the certificate to verify against. Undefined if the certificate is valid for `hostname`. */
 function serverNameFor(serverCertificate: X509Certificate, hostname: string): string | undefined {
-  const address = hostname.replace(/^\[|\]$/g, '');
-  const match = /^[\d.]+$|:/.test(address) ? serverCertificate.checkIP(address) : serverCertificate.checkHost(address);
-  if (match !== undefined) return undefined;
+  if (isValidFor(serverCertificate, hostname)) return undefined;
   const names = serverCertificate.subjectAltName ?? '';
   const name = /DNS:([^,\s"]+)/.exec(names)?.[1]?.replace('*', 'etcd');
   return name ?? /IP Address:([^,\s]+)/.exec(names)?.[1];
+}
+
+function isValidFor(certificate: X509Certificate, hostname: string, options?: X509CheckOptions): boolean {
+  const host = hostname.replace(/^\[|\]$/g, '');
+  return (/^[\d.]+$|:/.test(host) ? certificate.checkIP(host) : certificate.checkHost(host, options)) !== undefined;
 }
 
 async function readPem(root: HostFilesystem, file: string): Promise<Buffer> {

@@ -205,3 +205,10 @@ test('verifies a server certificate without 127.0.0.1 against one of its own nam
   expect((await choose(async () => Promise.resolve())).serverName).toBeUndefined();
   expect((await choose(replace('etcd/server', 'server-only'))).serverName).toBe('cp1');
 });
+
+test('chooses a certificate for one of the names that etcd allows, or says that there is none', async () => {
+  const chooseFor = (...allowedClientNames: string[]) => choose(remove(), { tls: { allowedClientNames } });
+  expect((await chooseFor('api', 'cp1')).certificateFile).toBe('/pki/etcd/peer.crt');
+  // etcd ignores the common name, which is x in all of these certificates.
+  await expect(chooseFor('x')).rejects.toMatchObject({ reason: 'certificate-unfit' });
+});
