@@ -2,7 +2,7 @@
  * Local mode: real etcd and real agents as plain processes on loopback, in one directory. It needs neither Kubernetes
  * nor root and starts in seconds. Used for trying things out, integration tests and crash tests.
  */
-import { spawn, spawnSync, type ChildProcess } from 'node:child_process';
+import { spawn, type ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync, renameSync } from 'node:fs';
 import { mkdir, open, readFile, rm, stat, utimes, writeFile } from 'node:fs/promises';
@@ -13,6 +13,7 @@ import type { EtcdProcessSpec } from '../../../agent/setups/process.ts';
 import { connectByAccessFile, type SocketAccessFile } from '../../../plugin/connect/agent/access-file.ts';
 import { enrollNodes } from '../../../plugin/deliver/enroll/enroll.ts';
 import { issueAccessFile, writeAccessFile } from '../../../plugin/deliver/enroll/issue-access.ts';
+import { attempt } from '../../lab/command.ts';
 import { callEtcd } from './call-etcd.ts';
 import { makeEtcdPki, healthOverTls } from './etcd-pki.ts';
 import { freePorts } from './free-ports.ts';
@@ -47,6 +48,10 @@ export interface LocalMachines {
   readonly addressOf: (name: string) => string;
   /** A wrapper command that runs a program on the member's machine. */
   readonly enter: (name: string) => readonly string[];
+  /** Replaces all of etcd's usual arguments. */
+  readonly etcdArgumentsOf?: (name: string) => readonly string[];
+  /** Tells etcdctl how to reach the member from its own machine, if its client URL isn't enough. */
+  readonly etcdctlFlagsOf?: (name: string) => readonly string[];
 }
 
 export interface LocalMember {
@@ -281,8 +286,7 @@ export class LocalCluster implements AsyncDisposable {
       { length: byJoining ? Number(name.slice(1)) : members },
       (_, index) => `n${index + 1}=${this.#peerUrl(`n${index + 1}`)}`,
     );
-    const command = [
-      join(this.#options.etcdDirectory, 'etcd'),
+    const etcdArguments = this.#options.machines?.etcdArgumentsOf?.(name) ?? [
       `--name=${name}`,
       `--data-dir=${join(directory, 'data')}`,
       `--listen-client-urls=${this.#clientUrl(name)}`,
@@ -296,6 +300,7 @@ export class LocalCluster implements AsyncDisposable {
       ...(this.#options.etcdFlags ?? []),
       ...(this.#options.quotaBytes === undefined ? [] : [`--quota-backend-bytes=${this.#options.quotaBytes}`]),
     ];
+    const command = [join(this.#options.etcdDirectory, 'etcd'), ...etcdArguments];
     const logFile = join(directory, 'etcd.log');
     const etcd = await start(this.#onMachine(name, command), environment, logFile);
     await writeFile(
@@ -344,9 +349,9 @@ export class LocalCluster implements AsyncDisposable {
     const { clientUrl, directory } = this.member(name);
     const { machines, etcdDirectory, etcdTls } = this.#options;
     if (machines !== undefined) {
-      const etcdctl = [join(etcdDirectory, 'etcdctl'), `--endpoints=${clientUrl}`, 'endpoint', 'health'];
-      const [program = '', ...args] = this.#onMachine(name, etcdctl);
-      return spawnSync(program, args).status === 0;
+      const flags = machines.etcdctlFlagsOf?.(name) ?? [`--endpoints=${clientUrl}`];
+      const etcdctl = [join(etcdDirectory, 'etcdctl'), ...flags, 'endpoint', 'health'];
+      return (await attempt(this.#onMachine(name, etcdctl))).code === 0;
     }
     const answer =
       etcdTls === true
