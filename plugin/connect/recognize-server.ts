@@ -31,8 +31,8 @@ const reuseResultMs = 10_000;
 const recentResults = new Map<string, { readonly isConfirmed: boolean; readonly atMs: number }>();
 
 /**
- * Returns the file whose agents the kubeconfig's server leads to, and records the address in it. If there are several,
- * returns the one that expires last. Sends nothing unless a file has the server's CA.
+ * Returns the file whose agents the kubeconfig's server leads to. If there are several, returns the one that expires
+ * last. Sends nothing unless a file has the server's CA.
  */
 export async function recognizeServer(
   config: KubeConfig,
@@ -71,8 +71,9 @@ export function unconfirmedFileHint(
 }
 
 /**
- * A node's address is checked at every use, because the node may leave the cluster and then run a copy of it. Any other
- * address, such as a load balancer's, is checked once, and then counts like the one that the file was issued for.
+ * The address is checked at every use, because it may lead to a copy of the cluster next time. Only a node's address is
+ * recorded, for when nothing answers there. The agents know whether a node is still theirs, but not where a tunnel or a
+ * load balancer leads now.
  */
 async function confirmAndRecord(
   { path, access }: LoadedAccessFile,
@@ -104,10 +105,9 @@ async function confirmAndRecord(
   }
   if (answer === 'other' || (await hasOtherCluster(access, answer, signal))) return await forget();
   const agentAddresses = activeNodeRecords(answer.register);
-  const learned = [...access.nodes, ...agentAddresses].some(isAtServer)
-    ? { confirmedNodeUrls: [...otherUrls, apiServer.url].sort() }
-    : { apiServer };
-  await syncAccessFile(path, access, { agentAddresses, ...learned });
+  if ([...access.nodes, ...agentAddresses].some(isAtServer)) {
+    await syncAccessFile(path, access, { agentAddresses, confirmedNodeUrls: [...otherUrls, apiServer.url].sort() });
+  } else await syncAccessFile(path, access, { agentAddresses });
   return true;
 }
 

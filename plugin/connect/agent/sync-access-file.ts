@@ -1,6 +1,6 @@
 import { lstat, readFile } from 'node:fs/promises';
 import { isDeepStrictEqual } from 'node:util';
-import type { ApiServerRecord, RevocationRecord, StoreOrScheduleRecord } from '../../../core/access/register.ts';
+import type { RevocationRecord, StoreOrScheduleRecord } from '../../../core/access/register.ts';
 import type { NetworkAccessFile } from './access-file-format.ts';
 import type { AgentAddress } from './dial-address.ts';
 import { isCurrentUser } from './file-owner.ts';
@@ -21,18 +21,15 @@ export async function syncAccessFile(
     readonly agentAddresses: readonly AgentAddress[];
     readonly stores?: readonly StoreOrScheduleRecord[] | undefined;
     readonly revocations?: readonly RevocationRecord[];
-    /** An API server to add. */
-    readonly apiServer?: ApiServerRecord;
     readonly confirmedNodeUrls?: string[];
   },
 ): Promise<boolean> {
   const nodes = mergeReportedNodes(access.nodes, update.agentAddresses);
   const knownSerials = new Set(access.revocations?.map(({ serial }) => serial));
   const newRevocations = (update.revocations ?? []).filter(({ serial }) => !knownSerials.has(serial));
-  const { apiServer, confirmedNodeUrls } = update;
+  const { confirmedNodeUrls } = update;
   const updatedAccess = {
     ...access,
-    cluster: { ...access.cluster, apiServers: access.cluster.apiServers.concat(apiServer ?? []) },
     nodes: [...(nodes ?? access.nodes)],
     ...(confirmedNodeUrls === undefined ? {} : { confirmedNodeUrls }),
     ...(update.stores === undefined ? {} : { stores: [...update.stores] }),

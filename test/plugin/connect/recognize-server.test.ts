@@ -61,7 +61,7 @@ const all = agents(original, 'cp1', 'cp2', 'cp3');
 const twin: Agent = { node: 'cp2', nodes: original, isInOtherNetwork: true };
 const rebuiltOnCp2 = [...agents(withoutCp2, 'cp1', 'cp3'), ...agents({ cp2: 12 }, 'cp2')];
 
-test.each<[string, Case, 'as a node' | 'for good']>([
+test.each<[string, Case, 'as a node' | 'not at all']>([
   [
     'the only node that is left, whose API server is down',
     { server: 12, agents: agents(original, 'cp2') },
@@ -90,15 +90,14 @@ test.each<[string, Case, 'as a node' | 'for good']>([
     { server: 12, agents: all, exec: 0, wasConfirmed: true, isRevoked: true },
     'as a node',
   ],
-  ['a new load balancer', { server: 99, agents: all, exec: 1 }, 'for good'],
-])('finds the file, and records the address, if the server is %s', async (_, given, recorded) => {
+  ['a load balancer or a tunnel', { server: 99, agents: all, exec: 1 }, 'not at all'],
+])("finds the file, and records only a node's address, if the server is %s", async (_, given, recorded) => {
   const { found, saved, apiServer, certificate } = await lookUp(given);
   expect(found).toEqual(saved);
   expect(saved?.access.certificate).toBe(certificate);
   expect(saved?.access.confirmedNodeUrls).toEqual(recorded === 'as a node' ? [apiServer.url] : undefined);
-  expect(findAccessFile(apiServer, saved === undefined ? [] : [saved])).toBe(
-    recorded === 'for good' ? saved : undefined,
-  );
+  // A listed address would be used without a check, even once it leads to a clone.
+  expect(findAccessFile(apiServer, saved === undefined ? [] : [saved])).toBeUndefined();
 });
 
 test.each<[string, Case]>([
@@ -110,6 +109,7 @@ test.each<[string, Case]>([
   ],
   ['a clone at new addresses', { server: 22, agents: [...all, ...agents({ cp2: 22 }, 'cp2')], exec: 3 }],
   ['a clone with the same addresses in another network', { server: 99, agents: [...all, twin], exec: 3 }],
+  ['a name that led to a node before, and no longer answers', { server: 99, agents: all, wasConfirmed: true }],
   ['a clone, while the original is down', { server: 99, agents: [twin], exec: 0 }],
   ['a cluster that was rebuilt on a former node', { server: 12, agents: rebuiltOnCp2, wasConfirmed: true }],
   ['the load balancer of such a cluster', { server: 99, agents: rebuiltOnCp2, exec: 2 }],
