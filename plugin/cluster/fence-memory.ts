@@ -4,6 +4,7 @@
  */
 import { readFile, rm } from 'node:fs/promises';
 import { join } from 'node:path';
+import * as v from 'valibot';
 import type { AccessState } from '../../core/access/messages.ts';
 import { activeFences, fenceKey } from '../../core/access/register.ts';
 import { SerialQueue } from '../../core/async/serial-queue.ts';
@@ -21,15 +22,19 @@ import type { AgentSession } from '../connect/agent/agent-session.ts';
 import type { ClusterConnection } from '../connect/agent/connection.ts';
 import { queryFirstRespondingAgent } from '../connect/agent/first-answer.ts';
 import {
+  type ClusterMemory,
+  clusterMemory,
   confirmMissedFence,
   filterRecords,
   type MissedFence,
-  type NodeRecords,
-  nodeRecords,
+  splitMemories,
   updateRecords,
+  updateWitnesses,
 } from './missed-fences.ts';
 
 const timeoutMs = 4_500;
+/** Each drill on a clone can leave a memory behind. Those that were used longest ago are dropped. */
+const maxMemories = 50;
 /** A command hears from several agents at once, and each update builds on the previous one. */
 const updates = new SerialQueue();
 
@@ -58,9 +63,11 @@ export async function findMissedFence(
       ? await session.ask(inspectionApi.nodeData.request(), options).catch(() => undefined)
       : undefined;
   const verdict = confirmMissedFence(fence, remembered, { access, memberList, details, data });
-  if (verdict !== 'outdated') return verdict;
-  const forgetFence = (records: NodeRecords) => filterRecords(records, (other) => fenceKey(other) !== fenceKey(fence));
-  await updateFile(file, forgetFence);
+  if (verdict !== 'outdated') return verdict && { ...verdict, memoryFile: file };
+  await updateMemory(file, access, (memory) => ({
+    ...memory,
+    ...filterRecords(memory, (other) => fenceKey(other) !== fenceKey(fence)),
+  }));
   return undefined;
 }
 
@@ -75,43 +82,58 @@ export async function rememberFencesOf(plan: Plan, connection: ClusterConnection
 async function learnFences(
   session: AgentSession,
   signal: AbortSignal,
-): Promise<{ readonly access: AccessState; readonly file: string; readonly remembered: NodeRecords } | undefined> {
+): Promise<{ readonly access: AccessState; readonly file: string; readonly remembered: ClusterMemory } | undefined> {
   const access = await session.ask(accessApi.state.request(), { timeoutMs, signal });
   const { node, authority, register } = access;
   const fences = activeFences(register);
-  if (authority === undefined || fences.some((fence) => fence.node === node)) return undefined;
+  if (authority === undefined || register.nodes.every(({ name }) => name !== node)) return undefined;
   // The agents' CA identifies the installation. Names and addresses are reused, and a restore can change the UID.
   const file = join(accessDirectory(), 'fences', `${authority.fingerprint.replaceAll(/\W/g, '')}.json`);
+  if (fences.some((fence) => fence.node === node)) {
+    await updateMemory(file, access, (memory) => updateWitnesses(memory, node, register));
+    return undefined;
+  }
   // Skip the fences of an open operation. If another machine rolled it back, the left-out nodes would be the cluster
   // again, and nothing on them would show that.
-  const knownKeys = new Set((await readRecords(file)).fences?.map(fenceKey));
+  const knownKeys = new Set(splitMemories(await readMemories(file), node, register).own.fences?.map(fenceKey));
   const { openOperation } = fences.every((fence) => knownKeys.has(fenceKey(fence)))
     ? {}
     : await session.ask(agentApi.report.request(), { timeoutMs, signal });
   const reported = filterRecords(register, ({ operation }) => operation !== openOperation?.id);
-  return { access, file, remembered: await updateFile(file, (records) => updateRecords(records, node, reported)) };
+  const remembered = await updateMemory(file, access, (memory) =>
+    updateWitnesses({ ...memory, ...updateRecords(memory, node, reported) }, node, register),
+  );
+  return { access, file, remembered };
 }
 
-/** The file exists only while a fence is in force. If it can't be written, the next command tries again. */
-function updateFile(file: string, update: (records: NodeRecords) => NodeRecords): Promise<NodeRecords> {
-  const textOf = (records: NodeRecords) =>
-    activeFences(records).length === 0 ? undefined : `${JSON.stringify(records, null, 1)}\n`;
+/**
+ * Updates the memory of the agent's cluster, and leaves those of its clones alone. The file exists only while a fence is
+ * in force. If it can't be written, the next command tries again.
+ */
+function updateMemory(
+  file: string,
+  { node, register }: AccessState,
+  update: (memory: ClusterMemory) => ClusterMemory,
+): Promise<ClusterMemory> {
+  const textOf = (memories: readonly ClusterMemory[]) =>
+    memories.length === 0 ? undefined : `${JSON.stringify(memories, null, 1)}\n`;
   return updates.run(async () => {
-    const oldRecords = await readRecords(file);
-    const records = update(oldRecords);
-    const text = textOf(records);
-    if (text === textOf(oldRecords)) return records;
+    const oldMemories = await readMemories(file);
+    const { own, others } = splitMemories(oldMemories, node, register);
+    const memory = update(own);
+    const text = textOf([memory, ...others].filter((kept) => activeFences(kept).length > 0).slice(0, maxMemories));
+    if (text === textOf(oldMemories)) return memory;
     const partPath = `${file}.${process.pid}.part`;
     await (text === undefined ? rm(file) : writeDurably(file, text, { partPath })).catch(() => undefined);
-    return records;
+    return memory;
   });
 }
 
 /** A missing or damaged file counts as empty. */
-async function readRecords(file: string): Promise<NodeRecords> {
+async function readMemories(file: string): Promise<ClusterMemory[]> {
   try {
-    return decodeJson(nodeRecords, await readFile(file, 'utf8'), { what: file });
+    return decodeJson(v.array(clusterMemory), await readFile(file, 'utf8'), { what: file });
   } catch {
-    return { nodes: [] };
+    return [];
   }
 }

@@ -19,12 +19,20 @@ import { advise, exitCode, Failure } from '../../core/errors/failure.ts';
 import type { Facts } from '../../core/facts/facts.ts';
 import { recognizeFormerMember, type WatchedMember } from '../../core/protocol/former-members.ts';
 import type { MembersReply } from '../../core/protocol/messages.ts';
+import { userCommand } from '../../core/text/shell.ts';
 import { mapMembersToNodes } from './member-nodes.ts';
 import { clusterMarksOf } from './strangers.ts';
 
 /** The part of the agents' registry that says which nodes belong to the cluster. It contains no secrets. */
-export const nodeRecords = v.pick(agentRegistry, ['nodes', 'fences', 'formerMembers']);
+const nodeRecords = v.pick(agentRegistry, ['nodes', 'fences', 'formerMembers']);
 export type NodeRecords = v.InferOutput<typeof nodeRecords>;
+
+/** What this machine remembers of one cluster. `witnesses` says which agent has reported which fence, by its key. */
+export const clusterMemory = v.object({
+  ...nodeRecords.entries,
+  witnesses: v.array(v.object({ agent: v.string(), fence: v.string() })),
+});
+export type ClusterMemory = v.InferOutput<typeof clusterMemory>;
 
 /** A fence that the node's agent has never heard of. The node still has the member that was left out. */
 export interface MissedFence {
@@ -34,6 +42,56 @@ export interface MissedFence {
   readonly survivors: readonly string[];
   /** The records to hand to the agent. */
   readonly records: Pick<NodeRecords, 'fences' | 'formerMembers'>;
+  /** The file in which this machine remembers the fence. */
+  readonly memoryFile: string;
+}
+
+/**
+ * Separates the memory of the agent's cluster from those of its clones, which have the same CA and node names. An agent
+ * belongs to a remembered cluster if both have the same addresses for that agent and for the nodes that went on.
+ */
+export function splitMemories(
+  memories: readonly ClusterMemory[],
+  agent: string,
+  { nodes }: NodeRecords,
+): { readonly own: ClusterMemory; readonly others: ClusterMemory[] } {
+  const isOwn = (memory: ClusterMemory) => {
+    const comparisons = nodes
+      .filter(({ name }) => name === agent || activeFences(memory).every(({ node }) => node !== name))
+      .flatMap(({ name, addresses, removed }) =>
+        memory.nodes
+          .filter((known) => known.name === name)
+          // Compare the first address, because machines behind NAT can share the others.
+          .map((known) => ({ isSame: known.addresses[0] === addresses[0], isCurrent: name === agent || !removed })),
+      );
+    return comparisons.every(({ isSame }) => isSame) && comparisons.some(({ isCurrent }) => isCurrent);
+  };
+  const ownMemories = memories.filter(isOwn);
+  const witnesses = ownMemories.flatMap((memory) => memory.witnesses);
+  return {
+    own: { ...ownMemories.reduce(mergeNodeRecords, { nodes: [] }), witnesses },
+    others: memories.filter((memory) => !ownMemories.includes(memory)),
+  };
+}
+
+/**
+ * Notes which fences the agent knows of, and forgets those that it has reported before but lacks now. Agents never drop
+ * a fence, so the machine was reverted, or the earlier report came from a clone at the same address.
+ */
+export function updateWitnesses(memory: ClusterMemory, agent: string, { fences = [] }: NodeRecords): ClusterMemory {
+  const reportedKeys = new Set(fences.map(fenceKey));
+  const isWitnessOf = (key: string) => memory.witnesses.some((known) => known.agent === agent && known.fence === key);
+  const activeKeys = activeFences(memory).map(fenceKey);
+  const lostKeys = activeKeys.filter((key) => isWitnessOf(key) && !reportedKeys.has(key));
+  const newWitnesses = activeKeys
+    .filter((key) => !isWitnessOf(key) && reportedKeys.has(key))
+    .map((fence) => ({ agent, fence }));
+  return {
+    ...filterRecords(memory, (record) => !lostKeys.includes(fenceKey(record))),
+    witnesses: [...memory.witnesses, ...newWitnesses].filter(
+      ({ fence }) => activeKeys.includes(fence) && !lostKeys.includes(fence),
+    ),
+  };
 }
 
 /**
@@ -42,19 +100,23 @@ export interface MissedFence {
  * another machine. We then forget the fences that this agent lacks.
  */
 export function updateRecords(remembered: NodeRecords, agent: string, reported: NodeRecords): NodeRecords {
-  const { nodes, fences, formerMembers } = mergeRegistries(
-    { ...emptyRegistry, ...remembered },
-    { ...emptyRegistry, ...reported },
-  );
-  const merged = { nodes, fences, formerMembers };
+  const merged = mergeNodeRecords(remembered, reported);
   if (!hasNews(reported, agent, remembered)) return merged;
   const reportedKeys = keysOf(reported);
   return { ...filterRecords(merged, (record) => reportedKeys.has(fenceKey(record))), nodes: reported.nodes };
 }
 
+function mergeNodeRecords(left: NodeRecords, right: NodeRecords): NodeRecords {
+  const { nodes, fences, formerMembers } = mergeRegistries(
+    { ...emptyRegistry, ...left },
+    { ...emptyRegistry, ...right },
+  );
+  return { nodes, fences, formerMembers };
+}
+
 function hasNews(reported: NodeRecords, agent: string, remembered: NodeRecords): boolean {
   const knownKeys = keysOf(remembered);
-  // An agent that boots with another address updates its own record, which says nothing about the cluster.
+  // An agent that boots with another port or second address updates its own record, which says nothing about the cluster.
   const returningNodes = [agent, ...activeFences(remembered).map(({ node }) => node)];
   const versionOf = (node: string) => remembered.nodes.find(({ name }) => name === node)?.version ?? 0;
   return (
@@ -87,7 +149,7 @@ export function confirmMissedFence(
   fence: FenceRecord,
   remembered: NodeRecords,
   { access, details, data, memberList: anyMemberList }: MemberEvidence,
-): MissedFence | 'outdated' | undefined {
+): Omit<MissedFence, 'memoryFile'> | 'outdated' | undefined {
   const { node, operation } = fence;
   const memberList = anyMemberList?.isRemote === true ? undefined : anyMemberList;
   const id = memberList?.memberId ?? details?.member?.memberId ?? data?.own?.memberId;
@@ -150,6 +212,16 @@ export function survivorAdvice(missedFences: readonly MissedFence[], file?: stri
   ];
 }
 
+/** The alternative to the fence, which needs no outage. */
+export function keepClusterAdvice(missedFences: readonly MissedFence[]): AdviceStep {
+  const files = [...new Set(missedFences.map(({ memoryFile }) => memoryFile))];
+  return {
+    when: `or, only if that operation was undone or ${survivorsOf(missedFences)} will never return`,
+    note: 'keep this cluster running, and forget the fence on this machine',
+    run: userCommand`rm ${files}`,
+  };
+}
+
 /** The refusal to treat an abandoned cluster as the cluster. */
 export class AbandonedClusterFailure extends Failure {
   readonly missedFences: readonly MissedFence[];
@@ -162,6 +234,7 @@ export class AbandonedClusterFailure extends Failure {
       next: inLines([
         advise`stop it, which keeps its data: $ kubectl etcd member fence`,
         ...survivorAdvice(missedFences),
+        keepClusterAdvice(missedFences),
       ]),
       exit: exitCode.refused,
     });

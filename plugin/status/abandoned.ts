@@ -2,7 +2,12 @@
 import { joinAdvice } from '../../core/errors/advice.ts';
 import { advise } from '../../core/errors/failure.ts';
 import type { Cluster } from '../cluster/cluster.ts';
-import { missedFencesOf, describeAbandonedCluster, survivorAdvice } from '../cluster/missed-fences.ts';
+import {
+  missedFencesOf,
+  describeAbandonedCluster,
+  keepClusterAdvice,
+  survivorAdvice,
+} from '../cluster/missed-fences.ts';
 import type { Problem } from '../diagnosis/access.ts';
 import { exitCodeOfHealth, type StatusDocument } from './document.ts';
 import type { StatusSummary } from './problems.ts';
@@ -34,7 +39,11 @@ export function assessAbandonedCluster(summary: StatusSummary, cluster: Cluster)
     backups: null,
     problems: [
       ...abandonedClusterProblems(cluster),
-      { node: null, what: 'no member of the current cluster answers', next: joinAdvice(survivorAdvice(missedFences)) },
+      {
+        node: null,
+        what: 'no member of the current cluster answers',
+        next: joinAdvice([...survivorAdvice(missedFences), keepClusterAdvice(missedFences)]),
+      },
     ],
   };
   return { document, exit: exitCodeOfHealth(document.health) };

@@ -115,9 +115,24 @@ test(
 );
 
 test(
-  'doctor --fix fences the abandoned cluster with an access file, and the advice takes it back',
+  'deleting the file that the refusal names keeps the cluster, without an outage',
   async () => {
-    const said = await plugin('anna', `doctor --fix ${yes}`, 1);
+    await cp(memoryFolder('anna'), memoryFolder('keeper'), { recursive: true });
+    const [, file = ''] = /\brm (\S+\.json)/.exec(await plugin('keeper', 'snapshot save kept.db', 5)) ?? [];
+    expect(dirname(file)).toBe(memoryFolder('keeper'));
+    await rm(file);
+    expect(await plugin('keeper', 'status', 3)).toMatch(/MEMBERS 2 of 3 healthy/);
+  },
+  timeoutMs,
+);
+
+test(
+  'doctor --fix leaves the only cluster running, member fence stops it, and the advice takes it back',
+  async () => {
+    expect(await plugin('anna', `doctor --fix ${yes}`, 1)).toContain('kubectl etcd member fence');
+    expect(await runningNodes()).toEqual(oldNodes);
+
+    const said = await plugin('anna', `member fence ${yes}`, 0);
     expect(said).toContain('Fenced n2, n3');
     expect(await runningNodes()).toEqual([]);
     expect((await readdir(work)).filter((name) => name.includes('before-fix'))).toEqual([]);

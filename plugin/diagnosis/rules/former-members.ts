@@ -6,6 +6,7 @@ import { hostOf } from '../../../core/network/url.ts';
 import { type Cluster, type ReturnedMember, returnedMembers } from '../../cluster/cluster.ts';
 import {
   abandonedClusterFailure,
+  keepClusterAdvice,
   missedFencesOf,
   describeAbandonedCluster,
   survivorAdvice,
@@ -67,17 +68,14 @@ export const formerMemberRule: Rule = (cluster) => {
         members.filter(({ machine }) => machine === undefined),
         cluster,
       ),
-      ...(isOnlyCluster ? survivorAdvice(missedFences).map((step) => ({ ...step, because })) : []),
+      ...(isOnlyCluster
+        ? [...survivorAdvice(missedFences).map((step) => ({ ...step, because })), keepClusterAdvice(missedFences)]
+        : []),
     ],
     // Don't fence automatically if the old members may be the only working cluster, the original of a clone, or
-    // someone else's. The user has to make that decision, and has made it for a node that has only missed its fence.
+    // someone else's. The user has to make that decision.
     remedies:
-      isAnyReachable &&
-      !mayBeOriginal &&
-      doubts.length === 0 &&
-      (cluster.quorum === 'kept' || members.every(({ machine }) => machine?.missedFence !== undefined))
-        ? [{ kind: 'fence' }]
-        : [],
+      isAnyReachable && !mayBeOriginal && doubts.length === 0 && cluster.quorum === 'kept' ? [{ kind: 'fence' }] : [],
   };
 };
 

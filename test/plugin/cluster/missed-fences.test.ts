@@ -3,6 +3,7 @@ import { activeFences, emptyRegistry } from '../../../core/access/register.ts';
 import type { MembersReply } from '../../../core/protocol/messages.ts';
 import { clusterOf, snapshotSourceNodes } from '../../../plugin/cluster/cluster.ts';
 import {
+  abandonedClusterFailure,
   confirmMissedFence,
   type MemberEvidence,
   type MissedFence,
@@ -35,8 +36,8 @@ const remembered: NodeRecords = { nodes, fences: [fenceOf('cp2'), fenceOf('cp3')
 
 test.each<[string, Partial<NodeRecords>, string[]]>([
   ['has heard nothing', {}, ['cp2', 'cp3']],
-  ['has booted with another address', { nodes: withNewVersion('cp2') }, ['cp2', 'cp3']],
-  ["has heard of the other fenced node's new address", { nodes: withNewVersion('cp3') }, ['cp2', 'cp3']],
+  ['has booted with another port', { nodes: withNewVersion('cp2') }, ['cp2', 'cp3']],
+  ["has heard of the other fenced node's new port", { nodes: withNewVersion('cp3') }, ['cp2', 'cp3']],
   ['has rejoined', { fences: [{ ...fenceOf('cp2'), lifted }, fenceOf('cp3')] }, ['cp3']],
   ['was restored without the survivor', { fences: [fenceOf('cp1', 'r-2')] }, ['cp1']],
   ['has removed the survivor', { formerMembers: [{ ...fenceOf('cp1', 'm-2'), name: 'cp1', peerUrls: [] }] }, []],
@@ -109,9 +110,12 @@ test('a fence counts even if no member list had survived when it was set', () =>
 /** cp2 and cp3 serve the old data. */
 function clusterWith(cp1: Change) {
   const missedFenceOf = (index: number) =>
-    confirmMissedFence(fenceOf(`cp${index + 1}`), remembered, {
-      access,
-      memberList: memberListOf(index),
+    ({
+      ...(confirmMissedFence(fenceOf(`cp${index + 1}`), remembered, {
+        access,
+        memberList: memberListOf(index),
+      }) as object),
+      memoryFile: '/home/anna/fences/aa.json',
     }) as MissedFence;
   return inspected([cp1, {}, {}], {
     ofNodes: [{}, { missedFence: missedFenceOf(1) }, { missedFence: missedFenceOf(2) }],
@@ -129,12 +133,29 @@ test.each<[string, Change, string, string[]]>([
 
   const { findings } = diagnose(cluster).diagnosis;
   expect(findings.filter(({ severity }) => severity === 'critical')).toMatchObject([{ what }]);
-  expect(findings.flatMap(({ remedies = [] }) => remedies)).toEqual([{ kind: 'fence' }]);
+  expect(findings.flatMap(({ remedies = [] }) => remedies)).toEqual(health === 'abandoned' ? [] : [{ kind: 'fence' }]);
+  expect(findings[0]?.commands.join()).toContain('kubectl etcd member fence');
   expect(findings[0]?.commands.join().includes('restore FILE --dead cp1')).toBe(health === 'abandoned');
   expect(snapshotSourceNodes(cluster)).toEqual(sourceNodes);
   expect(objectionsTo(expectedEffects({ 'change-members': ['cp2'] }), cluster)).toMatchObject(
     ['cp2', 'cp3'].map((node) => ({ level: 'refuse', failure: { node } })),
   );
+});
+
+test('doctor --fix does not stop the only cluster that serves while the survivor is stopped', () => {
+  const { findings } = diagnose(clusterWith({ member: undefined })).diagnosis;
+  expect(findings.map(({ rule }) => rule)).toContain('former-member');
+  expect(findings.flatMap(({ remedies = [] }) => remedies)).not.toContainEqual({ kind: 'fence' });
+});
+
+test('the refusal, status and doctor say how to keep the only cluster running', () => {
+  const cluster = clusterWith(agentSilent);
+  const advice = [
+    abandonedClusterFailure(cluster)?.next,
+    assessStatus({ ...cluster, reply: agentSilent }).document.problems.at(-1)?.next,
+    diagnose(cluster).diagnosis.findings[0]?.commands.join(),
+  ];
+  for (const text of advice) expect(String(text)).toContain('rm /home/anna/fences/aa.json');
 });
 
 test('doctor passes no check on the strength of an abandoned cluster', () => {

@@ -1,0 +1,94 @@
+/** What this machine remembers after a series of commands, each of which asks one agent. */
+import { randomUUID } from 'node:crypto';
+import { mkdtemp, rm } from 'node:fs/promises';
+import * as os from 'node:os';
+import { join } from 'node:path';
+import { afterAll, expect, jest, test } from '@jest/globals';
+import { emptyRegistry } from '../../../core/access/register.ts';
+import { accessApi } from '../../../core/endpoints/access.ts';
+import { inspectionApi } from '../../../core/endpoints/inspection.ts';
+import type { NodeRecords } from '../../../plugin/cluster/missed-fences.ts';
+import type { AgentSession } from '../../../plugin/connect/agent/agent-session.ts';
+
+const home = await mkdtemp(join(os.tmpdir(), 'fences-'));
+jest.unstable_mockModule('node:os', () => ({ ...os, homedir: () => home }));
+const { findMissedFence } = await import('../../../plugin/cluster/fence-memory.ts');
+const { details, inDays } = await import('../diagnosis/inspections.ts');
+afterAll(() => rm(home, { recursive: true }));
+
+/** The nodes of a register. Those in `moved` are at the addresses of a clone. */
+const nodesWith = (...moved: string[]) =>
+  ['cp1', 'cp2', 'cp3'].map((name, index) => ({
+    name,
+    version: moved.includes(name) ? 2 : 1,
+    addresses: [`10.${moved.includes(name) ? 9 : 0}.0.${11 + index}`, '172.17.0.1'],
+    port: 2378,
+  }));
+const fencesOf = (operation: string, ...names: string[]) =>
+  names.map((node) => ({ node, operation, at: inDays(-30), by: 'anna' }));
+
+const unfenced = { nodes: nodesWith() };
+const recovered = { ...unfenced, fences: fencesOf('v-1', 'cp2', 'cp3') };
+const withoutCp2 = { ...unfenced, fences: fencesOf('v-1', 'cp2') };
+const rebuiltClone = { nodes: nodesWith('cp1', 'cp2', 'cp3') };
+const renamedClone = { nodes: [{ name: 'new', version: 1, addresses: ['10.9.0.1'], port: 2378 }] };
+const drillOnCp1 = { nodes: nodesWith('cp1'), fences: fencesOf('v-2', 'cp2', 'cp3') };
+const drillOnCp2 = { nodes: nodesWith('cp2'), fences: fencesOf('v-2', 'cp1', 'cp3') };
+
+type Report = readonly [agent: string, register: NodeRecords];
+
+/** Asks the agents in order, and returns the operation whose fence the last one has missed. */
+async function missedOperation(...reports: readonly Report[]): Promise<string | undefined> {
+  const authority = { fingerprint: randomUUID() };
+  let operation: string | undefined;
+  for (const [node, register] of reports) {
+    const replies = new Map<string, unknown>([
+      [accessApi.state.request().target, { node, authority, register: { ...emptyRegistry, ...register } }],
+      [inspectionApi.details.request().target, details(1)],
+    ]);
+    const ask = ({ target }: { readonly target: string }) => Promise.resolve(replies.get(target) ?? {});
+    const noMemberList = Promise.resolve(undefined as never);
+    const session = { node, ask } as unknown as AgentSession;
+    operation = (await findMissedFence(session, new AbortController().signal, noMemberList))?.fence.operation;
+  }
+  return operation;
+}
+
+test.each<[string, Report]>([
+  ['the survivor again', ['cp1', recovered]],
+  ['the other fenced node', ['cp3', unfenced]],
+  ['a rebuilt clone', ['cp1', rebuiltClone]],
+  ['a rebuilt clone with other node names', ['new', renamedClone]],
+  ["a drill on a clone of the survivor's disk", ['cp1', drillOnCp1]],
+  ["a drill on a clone of the fenced node's disk", ['cp2', drillOnCp2]],
+])('a fence is still remembered after a look at %s', async (_, report) => {
+  expect(await missedOperation(['cp1', recovered], report, ['cp2', unfenced])).toBe('v-1');
+});
+
+test('an agent that is merely behind does not disprove a fence', async () => {
+  expect(await missedOperation(['cp1', withoutCp2], ['cp3', unfenced], ['cp2', unfenced])).toBe('v-1');
+});
+
+test.each(['cp1', 'cp2', 'cp3'])(
+  'a fence is forgotten once %s, which reported it, has no record of it',
+  async (node) => {
+    const reports: Report[] = [
+      ['cp1', withoutCp2],
+      [node, withoutCp2],
+      [node, unfenced],
+    ];
+    expect(await missedOperation(...reports, ['cp2', unfenced])).toBeUndefined();
+  },
+);
+
+test.each<[string, Report]>([
+  ['a rebuilt clone', ['cp1', { ...rebuiltClone, fences: drillOnCp1.fences }]],
+  ["a clone of one node's disk", ['cp1', drillOnCp1]],
+])('a fence in %s does not count against the original', async (_, report) => {
+  expect(await missedOperation(report, ['cp2', unfenced])).toBeUndefined();
+});
+
+test("a clone's fence counts in the clone, also after a look at the original", async () => {
+  const fencedClone = { ...rebuiltClone, fences: drillOnCp1.fences };
+  expect(await missedOperation(['cp1', fencedClone], ['cp1', unfenced], ['cp2', rebuiltClone])).toBe('v-2');
+});
