@@ -53,7 +53,7 @@ interface History {
 /**
  * Kubernetes deletes one object per revision, so its own deletions are never reported, however many there are.
  * @returns the earliest deletion whose objects are still missing, as far as etcd's history still shows it.
- * @throws {GrpcError} also if etcd compacts its history during the search.
+ * @throws {GrpcError} also if etcd compacts its history before the first batch is found.
  */
 export async function findMassDeletion(client: HistoryReader): Promise<MassDeletion | undefined> {
   const deadlineMs = performance.now() + batchSearchTimeoutMs;
@@ -65,17 +65,21 @@ export async function findMassDeletion(client: HistoryReader): Promise<MassDelet
   // Earlier batches may have deleted any kind. Events don't count, because many expire at once with their shared lease.
   const countEvents = keyCounter(client, `${prefix}events/`);
   const countKeys = keyCounter(client, prefix);
-  const countObjects = async (revision: number) => (await countKeys(revision)) - (await countEvents(revision));
+  const countObjects = async (revision: number) => {
+    if (performance.now() > deadlineMs) throw new Error('the search for earlier batches timed out');
+    return (await countKeys(revision)) - (await countEvents(revision));
+  };
   let revision = Math.min(...losses.map((loss) => loss.revision));
   let unseenBefore: number | undefined;
-  for (;;) {
-    const earlierBatch = await findBatchBefore(revision, countObjects, oldest);
-    if (earlierBatch === undefined) break;
-    revision = earlierBatch;
-    if (performance.now() > deadlineMs) {
-      unseenBefore = revision - 1;
-      break;
+  try {
+    for (;;) {
+      const earlierBatch = await findBatchBefore(revision, countObjects, oldest);
+      if (earlierBatch === undefined) break;
+      revision = earlierBatch;
     }
+  } catch {
+    // A timeout or a compaction must not hide the batches found so far, because their history expires soon.
+    unseenBefore = revision - 1;
   }
   if (oldest > 1 && revision - oldest <= maxGapRevisions) unseenBefore ??= oldest;
 

@@ -1,5 +1,5 @@
 /** Finds the first batch of a deletion in histories that would take a real etcd minutes to write. */
-import { expect, test } from '@jest/globals';
+import { expect, jest, test } from '@jest/globals';
 import { findMassDeletion } from '../../../agent/inspect/mass-deletion.ts';
 import type { MemberClient } from '../../../core/etcd/member-client.ts';
 
@@ -96,4 +96,20 @@ test.each<[string, Write[], number, object]>([
 ])('describes a deletion in %s', async (_, writes, compactedAt, expected) => {
   const common = { revision: start, folders: ['secrets'], keysNow: 1_207 };
   expect(await search(writes, compactedAt)).toEqual({ ...common, ...expected });
+});
+
+test.each(['fails', 'is slow'])('reports what it has found if the search for earlier batches %s', async (fault) => {
+  const history = historyOf([...renewals(50), secrets], 1);
+  let nowMs = 0;
+  using _clock = jest.spyOn(performance, 'now').mockImplementation(() => nowMs);
+  const keys: typeof history.keys = (query) => {
+    if (query.from.toString() === '/registry/' && query.revision < start + 49) {
+      if (fault === 'fails') throw new Error('deadline exceeded');
+      nowMs += 1_400;
+    }
+    return history.keys(query);
+  };
+  const deletion = await findMassDeletion({ ...history, keys } as unknown as MemberClient);
+  expect(deletion).toMatchObject({ revision: start + 50, unseen: { before: start + 49 } });
+  expect(nowMs).toBeLessThan(8_000);
 });
