@@ -5,7 +5,7 @@ import { Failure } from '../../core/errors/failure.ts';
 import { getFreeDiskSpace } from '../../core/files/free-space.ts';
 import type { StoredOperation } from '../../core/operation/messages.ts';
 import { allSteps, hadNoData, type Plan, unrecordedMoves } from '../../core/operation/plan.ts';
-import { operationStateOf, stallOf, componentsKeptStopped } from '../../core/operation/state.ts';
+import { operationStateOf, stallOf, componentsDown } from '../../core/operation/state.ts';
 import type { Workload } from '../../core/operation/workload.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import type { NodeDetails, LocalMemberInfo } from '../../core/protocol/inspection.ts';
@@ -328,11 +328,11 @@ function summarizeManifests({ folder, pods, unreadable }: StaticPodManifests, no
   };
 }
 
-function summarizeOperation(
+export function summarizeOperation(
   { plan, journal, coordinates }: StoredOperation,
   node: string,
 ): NodeDetails['openOperation'] {
-  const { undoing, served, touched } = operationStateOf(plan, new Map([[node, journal]]));
+  const { undoing, served, touched, steps } = operationStateOf(plan, new Map([[node, journal]]));
   const stopsEtcd = allSteps(plan).some((step) => step.node === node && ['stop', 'start'].includes(step.does.kind));
   return {
     id: plan.id,
@@ -341,7 +341,9 @@ function summarizeOperation(
     undoing,
     served,
     stopsEtcd,
-    ...(componentsKeptStopped({ plan, journal }, node).includes('kube-apiserver') && { hasStoppedApiServer: true }),
+    ...(componentsDown(plan, steps).some(({ component }) => component === 'kube-apiserver') && {
+      hasStoppedApiServer: true,
+    }),
     ...(touched && hadNoData(plan) && { hadNoData: true }),
     ...omitUndefined({ coordinates, stalledBy: stallOf({ plan, journal }) }),
   };

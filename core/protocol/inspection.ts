@@ -241,7 +241,7 @@ export const nodeDetails = v.object({
       hadNoData: v.optional(v.boolean()),
       /** False if the operation has no step that stops etcd on this node. */
       stopsEtcd: v.optional(v.boolean()),
-      /** Set while the operation keeps this node's API server stopped. */
+      /** Set while the operation keeps this node's API server stopped, or has failed to start it. */
       hasStoppedApiServer: v.optional(v.boolean()),
       /** Set if the operation has stopped here, because a component did not come up. */
       stalledBy: v.optional(failureRecord),
