@@ -30,7 +30,7 @@ const resumeCommand = defineCommand({
   name: 'resume',
   summary: 'Resume an interrupted operation',
   details:
-    "Continues with the steps that are not done. If a node has finished the operation meanwhile, prints its result. Asks for the cluster's name first if writes could be lost that you didn't agree to lose: if the operation had not stopped anything yet, or if a restore stopped more than ten minutes ago and etcd still runs.",
+    "Continues with the steps that are not done. If a node has finished the operation meanwhile, prints its result. Asks for the cluster's name first if writes could be lost that you didn't agree to lose: if the operation had not stopped anything yet, or if a restore stopped more than ten minutes ago and etcd still runs. An operation that had not stopped anything expires after two hours: roll it back, and start again.",
   arguments: operationArgument,
   connect: 'operation',
   flags: {

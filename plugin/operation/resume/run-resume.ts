@@ -91,10 +91,10 @@ async function draftResume({ id, dead: deadNodes = [] }: ResumeRequest, sources:
     neededNodes,
     adviceIfLost: (nodes) => adviceForLostNodes(operation.plan, nodes),
   });
-  assertCanResume(operation, deadNodes);
   // A plan that was only prepared may be stale, unless nothing was written since. Only the user can accept that risk.
   const isOnlyPrepared = !isPastPreparation(operation);
   const isUnchanged = isOnlyPrepared && (await isSafetySnapshotCurrent(connection, operation, signal));
+  assertCanResume(operation, deadNodes, isUnchanged);
   if (isOnlyPrepared && !isUnchanged && sources.consent.isStrict === true) {
     throw nothingToResumeRefusal(operation.plan, deadNodes);
   }

@@ -136,8 +136,23 @@ function refusalOf(check: () => unknown): Failure | undefined {
   }
 }
 
-/** @throws {Failure} exit code 5 if the journals rule out a resume, whichever nodes answer. */
-export function assertCanResume(operation: MergedOperation, deadNodes: readonly string[]): void {
+/**
+ * How long a plan that has stopped nothing can be resumed. A resume doesn't run the guards again, and takes no new safety
+ * snapshot. This leaves time to boot a coordinator that lost power just as stopping began.
+ */
+const preparedPlanValidMs = 2 * 3_600_000;
+
+/** The time since a step last began or ended, or since the plan was made. */
+function idleMsOf({ plan, journals }: MergedOperation): number {
+  const stepTimes = [...journals.values()].flat().flatMap((record) => ('step' in record ? record.at : []));
+  return Date.now() - Math.max(...[plan.createdAt, ...stepTimes].map((time) => Date.parse(time)));
+}
+
+/**
+ * @param isUnchanged set if nothing was written since the safety snapshot, so that the plan can't be outdated.
+ * @throws {Failure} exit code 5 if the journals rule out a resume, whichever nodes answer.
+ */
+export function assertCanResume(operation: MergedOperation, deadNodes: readonly string[], isUnchanged = false): void {
   const { plan, state, unreached } = operation;
   if (state.undoing) {
     throw refusalFailure({
@@ -153,7 +168,8 @@ export function assertCanResume(operation: MergedOperation, deadNodes: readonly 
   const lacksUpload = allSteps(plan).some(
     (step) => isUpload(step) && !unreached.has(step.node) && state.steps.get(step.id) !== 'done',
   );
-  if (!isPastPreparation(operation) && (lacksUpload || nodesClosedAs('withdrawn').length > 0)) {
+  const isOutdated = !isUnchanged && idleMsOf(operation) > preparedPlanValidMs;
+  if (!isPastPreparation(operation) && (isOutdated || lacksUpload || nodesClosedAs('withdrawn').length > 0)) {
     throw nothingToResumeRefusal(plan, deadNodes);
   }
 }
@@ -169,7 +185,7 @@ const consentValidMs = 10 * 60_000;
  * on as usual, or it is a restore, and etcd may have accepted writes for longer than `consentValidMs`.
  */
 export function lostConsentWarning(operation: MergedOperation, deadNodes: readonly string[] = []): Message | undefined {
-  const { plan, journals, state } = operation;
+  const { plan, state } = operation;
   const replanAdvice = advise`To see a new plan first, discard it: $ ${`kubectl etcd operation rollback ${plan.id}${deadFlag(deadNodes)}`}; then run the same command again.`;
   if (!isPastPreparation(operation)) {
     const { replacesData }: OperationKind = operationKinds[plan.kind];
@@ -181,7 +197,7 @@ export function lostConsentWarning(operation: MergedOperation, deadNodes: readon
     ({ node, does }) => !deadNodes.includes(node) && does.kind === 'stop' && does.workloads.some(isEtcd),
   );
   if (plan.kind !== 'restore' || stopSteps.every(({ id }) => state.steps.get(id) === 'done')) return undefined;
-  const idleMs = Date.now() - Math.max(...[...journals.values()].flat().map(({ at }) => Date.parse(at)));
+  const idleMs = idleMsOf(operation);
   if (idleMs < consentValidMs) return undefined;
   return inLines([
     `${plan.id} stopped ${formatAge(idleMs)} ago, before all of etcd was stopped: anything written since then will be lost.`,
