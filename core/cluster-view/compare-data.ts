@@ -205,6 +205,30 @@ export function isFromNewerCluster(copy: MemberDataCopy, olderCopy: MemberDataCo
   return wasFoundedAfter(copy, olderCopy) || olderCopy.newestRevision > copy.newestRevision;
 }
 
+/** Events that are at most this far apart belong to one incident. */
+export const sameIncidentWindowMs = 3_600_000;
+
+/**
+ * Whether the newer cluster may have been set up on purpose, so that the older copy is only a leftover. Being older
+ * isn't enough to be wanted back: the agents must have been installed for that data, or it must have been in use until
+ * the newer cluster began.
+ * @param installedUid the UID of the cluster that the agents were installed for, if known.
+ */
+export function mayBeLeftover(
+  olderCopy: MemberDataCopy,
+  newCopy: MemberDataCopy,
+  installedUid: string | undefined,
+): boolean {
+  if (isEmptyCopy(newCopy) || (installedUid !== undefined && olderCopy.uid === installedUid)) return false;
+  if (installedUid !== undefined && newCopy.uid === installedUid) return true;
+  const gapsMs = [newCopy.firstRanAt, newCopy.createdAt]
+    .map((beganAt = '') => Math.abs(Date.parse(beganAt) - Date.parse(olderCopy.writtenAt ?? '')))
+    .filter((gapMs) => !Number.isNaN(gapMs));
+  // Older agents may report no dates.
+  if (gapsMs.length === 0) return olderCopy.newestRevision <= newCopy.newestRevision;
+  return Math.min(...gapsMs) >= sameIncidentWindowMs;
+}
+
 /** Whether the cluster of `copy` was founded after the other one. False if the order is unknown. */
 export function wasFoundedAfter(copy: MemberDataCopy, other: MemberDataCopy): boolean {
   const isAfter = (time = '', otherTime = '') => Date.parse(time) > Date.parse(otherTime);

@@ -5,6 +5,8 @@ import {
   isEmptyCopy,
   isFromNewerCluster,
   describeRevision,
+  mayBeLeftover,
+  sameIncidentWindowMs,
   wasFoundedAfter,
 } from '../../core/cluster-view/compare-data.ts';
 import { listMemberDataCopies, dataOfServingMembers } from '../../core/cluster-view/hazards.ts';
@@ -114,7 +116,6 @@ export const unrelatedBackupRule: Rule = (cluster) => {
     }));
 };
 
-const sameRepairWindowMs = 3_600_000;
 /** The old members on other nodes may stop a little after the new cluster has started. */
 const stopGraceMs = 60_000;
 
@@ -138,7 +139,7 @@ function wasReplacedBy(newCopy: NodeDataCopy, copy: NodeDataCopy, { identity }: 
   if (isMarkedUnused(copy)) return false;
   const gapMs = Math.abs(Date.parse(newCopy.createdAt ?? '') - Date.parse(copy.writtenAt ?? ''));
   const isOurs = copy.uid !== undefined && copy.uid === identity.uid;
-  return (isOlder && isOurs) || ((copy.uid ?? newCopy.uid) !== newCopy.uid && gapMs < sameRepairWindowMs);
+  return (isOlder && isOurs) || ((copy.uid ?? newCopy.uid) !== newCopy.uid && gapMs < sameIncidentWindowMs);
 }
 
 function evidenceFromCopies(newCopy: NodeDataCopy, cluster: Cluster): PreviousClusterEvidence[] {
@@ -149,7 +150,10 @@ function evidenceFromCopies(newCopy: NodeDataCopy, cluster: Cluster): PreviousCl
   ];
   return copies.map((copy) => {
     const isPrivate = memberCopies.includes(copy) || isPrivateFolder(copy, cluster);
-    const isTrusted = isPrivate && differentClusterUid(copy.uid, cluster) === undefined;
+    const isTrusted =
+      isPrivate &&
+      differentClusterUid(copy.uid, cluster) === undefined &&
+      !mayBeLeftover(copy, newCopy, cluster.identity.uid);
     return {
       text: `${copy.folder} on ${copy.node} has ${isUnusedRestore(copy) ? 'a restored snapshot that etcd does not use' : 'the data of an older cluster'}, at ${describeRevision(copy)}`,
       recovery: {
@@ -186,6 +190,10 @@ function evidenceFromBackups(newCopy: NodeDataCopy, cluster: Cluster): PreviousC
   );
   // Use the CA to recognize this cluster's backups, because a cluster that has lost only etcd's data still has its CA.
   const ownAuthorities = kubernetesAuthorities(cluster);
+  // A leftover member doesn't vouch for the backups of its cluster.
+  const leftoverUids = listMemberDataCopies(cluster.view)
+    .filter((copy) => isFromNewerCluster(newCopy, copy) && mayBeLeftover(copy, newCopy, cluster.identity.uid))
+    .flatMap(({ uid }) => uid ?? []);
   const nodeEvidence = choosePerCluster(backupsOnNodes(cluster)).flatMap(({ best, rivals }) => {
     const { node, path, url, verdict, isOpenToOthers } = best;
     if (
@@ -216,7 +224,11 @@ function evidenceFromBackups(newCopy: NodeDataCopy, cluster: Cluster): PreviousC
       recovery: {
         revision,
         repairs: [{ ...baseRepair, snapshot: url, differentCluster }],
-        isTrusted: !isOpenToOthers && rivals.length === 0 && differentCluster === undefined,
+        isTrusted:
+          !isOpenToOthers &&
+          rivals.length === 0 &&
+          differentCluster === undefined &&
+          !leftoverUids.includes(clusterUid ?? ''),
       },
     };
   });

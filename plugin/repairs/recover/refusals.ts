@@ -1,4 +1,5 @@
 /** Finds every reason to refuse a recovery before anything is touched, and reports them together. Pure. */
+import { isFromNewerCluster, mayBeLeftover } from '../../../core/cluster-view/compare-data.ts';
 import { buildQuorumView } from '../../../core/cluster-view/quorum.ts';
 import { memberGroupOfNode } from '../../../core/cluster-view/view.ts';
 import { canUseData, minorOf } from '../../../core/versions/etcd-versions.ts';
@@ -197,19 +198,18 @@ export function quorumExistsRefusals(survivor: SurvivorCandidate | undefined, cl
   ];
 }
 
-/**
- * Refuses to go back to an earlier cluster's data unasked, if the agents were installed for the newer cluster. That
- * cluster may be new on purpose.
- */
+/** Refuses to go back to an earlier cluster's data unasked, if the newer cluster may be new on purpose. */
 function otherClusterRefusals(survivor: SurvivorCandidate | undefined, { view, identity }: Cluster): Failure[] {
   const { holders = [], copies = [] } = view.cluster ?? {};
-  if (survivor === undefined || holders.includes(survivor.node)) return [];
-  if (!copies.some(({ uid }) => uid !== undefined && uid === identity.uid)) return [];
+  const olderCopy = survivor?.nodeState.data?.own;
+  if (survivor === undefined || olderCopy === undefined || holders.includes(survivor.node)) return [];
+  if (!copies.some((copy) => isFromNewerCluster(copy, olderCopy) && mayBeLeftover(olderCopy, copy, identity.uid)))
+    return [];
   return [
     refusalFailure({
       reason: 'clusters-differ',
       what: `${survivor.node} has the data of an older cluster than ${holders.join(', ')}, and it is unclear which to use`,
-      why: 'the newer cluster started empty, but the agents were installed for it',
+      why: 'the newer cluster started empty, but may have been set up on purpose',
       next: advise`to see how to keep either: $ kubectl etcd doctor`,
     }),
   ];

@@ -114,7 +114,10 @@ describe('an empty cluster on two members that has overtaken the third', () => {
     { uid, createdAt: inDays(-9) },
     { uid: 'new', createdAt: inDays(-0.1) },
   ] as const;
-  const withoutNamespaces = [{ firstRanAt: inDays(-9) }, { firstRanAt: inDays(-0.1) }] as const;
+  const withoutNamespaces = [
+    { firstRanAt: inDays(-9), writtenAt: inDays(-0.11) },
+    { firstRanAt: inDays(-0.1) },
+  ] as const;
 
   function nodesOf(how: Parameters<typeof node>[1], [oldOrigin, newOrigin]: readonly Partial<Copy>[]) {
     const founded = (own: Copy, firstRequest: number) => ({ ...own, log: own.log && { ...own.log, firstRequest } });
@@ -151,6 +154,45 @@ describe('an empty cluster on two members that has overtaken the third', () => {
     expect(remediesFor(nodes)).toEqual([]);
     expect(found(inspectionOf(nodes), 'cluster-started-empty').commands[0]).toContain('salvage --node cp3 --restore');
     expect(() => checkRecoverable({ from: undefined, dead: [] }, inspectionOf(nodes))).toThrow('unclear which to use');
+  });
+
+  function withUnknownUid(oldOrigin: Partial<Copy>) {
+    const cluster = inspectionOf(nodesOf('serves', [{ ...withNamespaces[0], ...oldOrigin }, withNamespaces[1]]));
+    return { ...cluster, identity: { ...cluster.identity, uid: undefined } };
+  }
+
+  test("is replaced without a known UID if the third member's data was in use until then", () => {
+    const cluster = withUnknownUid({ writtenAt: inDays(-0.11) });
+    expect(found(cluster, 'cluster-started-empty').remedies).toMatchObject([{ kind: 'recover', node: 'cp3' }]);
+    expect(checkRecoverable({ from: undefined, dead: [] }, cluster).survivor.name).toBe('cp3');
+  });
+
+  test.each<[string, Partial<Copy>]>([
+    ['was last written days earlier', { writtenAt: inDays(-8) }],
+    ['is as old, with a higher revision', { writtenAt: inDays(-8), revision: 5_000, newestRevision: 5_000 }],
+    ['has no date of its last write', { writtenAt: undefined }],
+  ])("is left to the user without a known UID if the third member's data %s", (_, oldOrigin) => {
+    const cluster = withUnknownUid(oldOrigin);
+    expect(found(cluster, 'cluster-started-empty').remedies).toEqual([]);
+    expect(() => checkRecoverable({ from: undefined, dead: [] }, cluster)).toThrow('unclear which to use');
+    expect(checkRecoverable({ from: 'cp3', dead: [] }, cluster).survivor.name).toBe('cp3');
+  });
+
+  test("is not replaced with a backup of a leftover member's cluster", () => {
+    const verdict = { state: 'intact' as const, revision: 5_000, clusterUid: uid };
+    const backup = {
+      kind: 'file' as const,
+      path: '/old.db',
+      sizeBytes: 1,
+      modifiedAt: inDays(-7),
+      verdict,
+      isOpenToOthers: false,
+    };
+    const foundBackups = { nodes: [{ node: 'cp3', backups: [backup] }], clusterUids: [uid] };
+    const cluster = { ...withUnknownUid({ writtenAt: inDays(-8) }), foundBackups };
+    const { commands, remedies } = found(cluster, 'cluster-started-empty');
+    expect(commands[0]).toContain('restore node://cp3/old.db');
+    expect(remedies).toEqual([]);
   });
 
   test('is not ahead of the real cluster if that still serves', () => {
