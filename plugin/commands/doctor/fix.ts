@@ -366,8 +366,8 @@ async function runRemedy(
 ): Promise<'done' | 'outdated' | Failure> {
   const clusterName = inspection.identity.name;
   const { flags, context, terminal } = fixContext;
-  // A repair with a new plan shows that plan, and asks for confirmation itself.
-  const hasPlan = !needsNoConfirmation(remedy) && !continuesOperation(remedy);
+  // A rollback, or a repair with a new plan, shows its steps and asks for confirmation itself.
+  const hasPlan = !needsNoConfirmation(remedy) && remedy.kind !== 'resume';
   if (!hasPlan) {
     await confirmDestructiveAction(flags, { terminal: context.terminal, cluster: clusterName, signal: context.signal });
   }

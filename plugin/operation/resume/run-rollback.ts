@@ -43,8 +43,8 @@ async function draftRollback(
   const run = async ({ context, flags, format }: RunContext) => {
     const { terminal } = context;
     terminal.note(lines, { isPlan: true });
-    // Ask for confirmation only if the operation got past its preparation. Undoing the preparation loses nothing.
-    if (isPastPreparation(operation)) {
+    // Undoing only the preparation loses nothing, so that needs no confirmation if the user chose this rollback.
+    if (isPastPreparation(operation) || sources.consent.isAutomatic === true) {
       await confirmDestructiveAction(flags, { terminal, cluster: operation.plan.cluster.name, signal });
     }
     const rollback = await rollBack(operation, { connection, context, dead, force });

@@ -310,6 +310,19 @@ test.each<[string, Reason, Remedy[], string[]]>([
   expect(diagnosis.findings[0]?.evidence).toHaveLength(remedies.length - kinds.length);
 });
 
+test('doctor --fix leaves the confirmation to a rollback, which shows its steps first', async () => {
+  const run = jest.fn<Repairer['run']>(() => Promise.resolve(exitCode.done));
+  const fix = { ...fixing({ run }), flags: {} };
+  Object.defineProperty(fix.terminal, 'canAsk', { value: true });
+  fix.terminal.ask = () => {
+    throw new Error('asked before the steps were shown');
+  };
+  const findings = [{ ...finding, remedies: [{ kind: 'rollback', id: 'u-1' } as const] }];
+  await applyRemedies({ ...fix, inspectAndDiagnose: () => Promise.resolve({ inspection: inspected(), findings }) });
+  const [repair, , options] = run.mock.calls.at(-1) ?? [];
+  expect([repair?.kind, options?.yes]).toEqual(['rollback', undefined]);
+});
+
 test('doctor --fix does not advise the step that has just failed', async () => {
   const start = { kind: 'start', node: 'cp1' } as const;
   const findings = [withAdvice({ ...finding, remedies: [start] }, [{ args: ['logs', 'cp1'] }, repairStep(start)])];
