@@ -267,7 +267,7 @@ export function openOperationProblems(
   const effect =
     stoppedApiServers === 'unknown' || stoppedApiServers.length === 0
       ? 'which may be why something is stopped'
-      : `and keeps the API server on ${stoppedApiServers.join(', ')} stopped`;
+      : `and has not brought back the API server on ${stoppedApiServers.join(', ')}`;
   return [...operationsById.values()].map(({ id, title, by }) => ({
     node: null,
     what: `operation ${id} is not finished (${title}, by ${by}), ${effect}`,

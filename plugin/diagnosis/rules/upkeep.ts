@@ -204,7 +204,7 @@ export const unfinishedOperationRule: Rule = (cluster) => {
         ...(stoppedApiServers.length === 0
           ? []
           : [
-              `it keeps the API server on ${stoppedApiServers.join(', ')} stopped${isOutage ? ', so Kubernetes is down' : ''}`,
+              `it has not brought back the API server on ${stoppedApiServers.join(', ')}${isOutage ? ', so Kubernetes is down' : ''}`,
             ]),
         ...group.flatMap(({ name, stalledBy }) =>
           stalledBy ? `it stopped on ${name}: ${formatFailureSummary(stalledBy)}` : [],

@@ -203,8 +203,9 @@ function otherClusterRefusals(survivor: SurvivorCandidate | undefined, { view, i
   const { holders = [], copies = [] } = view.cluster ?? {};
   const olderCopy = survivor?.nodeState.data?.own;
   if (survivor === undefined || olderCopy === undefined || holders.includes(survivor.node)) return [];
-  if (!copies.some((copy) => isFromNewerCluster(copy, olderCopy) && mayBeLeftover(olderCopy, copy, identity.uid)))
+  if (!copies.some((copy) => isFromNewerCluster(copy, olderCopy) && mayBeLeftover(olderCopy, copy, identity.uid))) {
     return [];
+  }
   return [
     refusalFailure({
       reason: 'clusters-differ',

@@ -1,6 +1,6 @@
 /** The last lines of an operation that stops half-way, and whether the commands in them are accepted. */
 import type { Writable } from 'node:stream';
-import { describe, expect, test } from '@jest/globals';
+import { describe, expect, jest, test } from '@jest/globals';
 import { advise, catchFailure, Failure } from '../../../core/errors/failure.ts';
 import type { Plan, Step } from '../../../core/operation/plan.ts';
 import { operationStateOf } from '../../../core/operation/state.ts';
@@ -129,6 +129,7 @@ describe('the last lines', () => {
       ],
     ],
   ])('%s', async (_, operation, expected) => {
+    using _soonAfter = jest.spyOn(Date, 'now').mockReturnValue(Date.parse(operation.plan.createdAt) + 60_000);
     expect(await lastLines(operation)).toEqual(expected);
   });
 

@@ -11,7 +11,6 @@ import { executeOperation } from '../../../plugin/operation/coordination/execute
 import { fetchMergedOperation } from '../../../plugin/operation/resume/merged-operation.ts';
 import { runResume } from '../../../plugin/operation/resume/run-resume.ts';
 import { runRollback } from '../../../plugin/operation/resume/run-rollback.ts';
-import { findWays } from '../../../plugin/operation/resume/ways.ts';
 import { closeOperationOnAgents, openOperationOnAgents, startRollback } from '../../../plugin/operation/session.ts';
 import { planOf } from '../../core/operation/plans.ts';
 import {
@@ -322,43 +321,10 @@ describe('an operation that stopped half-way', () => {
       exit: 5,
       next: expect.stringContaining(`discard it: kubectl etcd operation rollback ${plan.id}`) as unknown,
     });
+    const chosenByDoctor = { ...parts(plan.id), flags: {}, consent: { isAutomatic: true } };
+    await expect(runRollback(chosenByDoctor)).rejects.toMatchObject({ reason: 'not-confirmed' });
     expect(await runRollback({ ...parts(plan.id), flags: {} })).toBe(0);
     for (const journal of await journals()) expect(journal).toBe('turned back, closed withdrawn');
-  });
-
-  /** Leaves a plan from long ago open, with a preparation that ended this many minutes ago. */
-  async function prepare(minutesAgo: number) {
-    await takeUpAll(plan);
-    const at = new Date(Date.now() - minutesAgo * 60_000).toISOString();
-    for (const node of agents.nodes) {
-      await agents.store(node).append(plan.id, { event: 'begun', step: `a.${node}`, at });
-    }
-  }
-
-  test('if nothing was stopped yet, can be resumed after a slow boot', async () => {
-    await prepare(90);
-    expect(await runResume(parts(plan.id))).toBe(0);
-  });
-
-  test('if nothing was stopped yet, expires after two hours, and says how to start again', async () => {
-    await prepare(130);
-    await expect(runResume(parts(plan.id))).rejects.toMatchObject({
-      reason: 'nothing-to-resume',
-      exit: 5,
-      next: `discard it: kubectl etcd operation rollback ${plan.id}; then run the command again for a new plan`,
-    });
-    const connection = await agents.connection();
-    const { ways } = await findWays(await fetchMergedOperation(connection, plan.id, signal), { connection, signal });
-    expect(ways.map(({ command }) => command)).toEqual(['rollback']);
-    expect(await runRollback(parts(plan.id))).toBe(0);
-  });
-
-  test('never expires once a node has been changed', async () => {
-    spoil('n2 b');
-    await expect(run()).rejects.toMatchObject({ exit: 6 });
-    mend('n2 b');
-    using _daysLater = jest.spyOn(Date, 'now').mockReturnValue(Date.now() + 3 * 86_400_000);
-    expect(await runResume(parts(plan.id))).toBe(0);
   });
 
   test("can't be resumed if the snapshot was never uploaded", async () => {

@@ -4,7 +4,7 @@ import { inspected, membersOf, nodesNamed } from './cluster.ts';
 
 test.each([
   [[], 0, /which may be why/],
-  [['cp1', 'cp2'], 3, /keeps the API server on cp1, cp2 stopped$/],
+  [['cp1', 'cp2'], 3, /has not brought back the API server on cp1, cp2$/],
   ['unknown', 3, /which may be why/],
 ] as const)('exits by the API servers that an open operation keeps stopped: %j', (stoppedApiServers, code, says) => {
   const openOperation = { id: 'r-2345', title: 'restore a.db', by: 'anna@laptop' };
