@@ -67,7 +67,7 @@ describe('restore', () => {
       const ask = (...argv: string[]) => stage.plugin([...argv, '--access', stage.accessFile]);
       const doctor = await pollUntil({ timeoutMs: 60_000, intervalMs: 1_000 }, async (hasTimedOut) => {
         const ran = await ask('doctor');
-        return ran.stdout.includes('cp1, cp2, cp3 stopped') || hasTimedOut() ? ran : keepPolling;
+        return ran.stdout.includes('API server on cp1, cp2, cp3') || hasTimedOut() ? ran : keepPolling;
       });
       const status = await ask('status');
       const back = done(await ask('operation', 'rollback', await restoring.openOperation(), ...consent));
