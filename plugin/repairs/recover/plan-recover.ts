@@ -273,7 +273,6 @@ function recoveryFollowUps(input: RecoverPlanInput): NonNullable<Plan['aftermath
   const { id, survivor, leftOut, blockedNodes, agentlessMembers = [] } = input;
   const missingNodes = [...leftOut.map(({ node }) => node), ...agentlessMembers, ...blockedNodes.keys()];
   return [
-    ...(missingNodes.length === 0 ? [] : [{ what: installerWarning(missingNodes) }]),
     ...leftOut.map((excludedNode) =>
       leftOutFollowUp(excludedNode, nodeAtUrls(survivor.name, survivor.etcd.peerUrls), input),
     ),
@@ -288,5 +287,6 @@ function recoveryFollowUps(input: RecoverPlanInput): NonNullable<Plan['aftermath
         advise`once that is fixed: $ kubectl etcd member rejoin ${node}`,
       ]),
     })),
+    ...(missingNodes.length === 0 ? [] : [{ what: installerWarning(missingNodes) }]),
   ];
 }

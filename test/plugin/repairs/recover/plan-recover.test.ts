@@ -58,9 +58,9 @@ describe('phases', () => {
     expect(plan).toMatchObject({ kind: 'recover', title: 'recover from cp1', nodes: ['cp1'] });
     expect(plan.leftOut).toEqual(['cp2', 'cp3'].map((node) => ({ node, declaredDead: true })));
     expect(asText(plan.aftermath?.map(({ what, next }) => next ?? what))).toEqual([
-      expect.stringMatching(/^don't run the installer.* until cp2, cp3 have rejoined/),
       expect.stringMatching(/switch cp2 on .* doctor --fix --ssh \S+@10\.0\.0\.1,\S+@10\.0\.0\.2$/),
       expect.stringMatching(/switch cp3 on .* doctor --fix --ssh \S+@10\.0\.0\.1,\S+@10\.0\.0\.3$/),
+      expect.stringMatching(/^don't run the installer.* until cp2, cp3 have rejoined/),
       'to move cluster DNS now: kubectl -n kube-system rollout restart deployment coredns',
     ]);
   });
