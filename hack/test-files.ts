@@ -26,6 +26,7 @@ const exclusiveFiles = [
   'test/integration/collisions/collisions.test.ts',
   'test/integration/disasters.test.ts',
   'test/integration/generated-disasters.test.ts',
+  'test/integration/setups/setups.test.ts',
 ];
 
 /** More workers than cores, so that a test that waits for an election leaves no core idle. */

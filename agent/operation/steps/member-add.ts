@@ -23,6 +23,7 @@ import { pathExists } from '../../host/fs/paths.ts';
 import { removeMember } from './member-remove.ts';
 import {
   membershipChangeTimeoutMs,
+  memberRequestTimeoutMs,
   changeMembership,
   listMembersWithRetry,
   findMemberByPeerUrls,
@@ -135,7 +136,10 @@ export const memberPromoteStep: StepDriver<'member-promote'> = {
     await changeMembership(
       {
         what: `promoting ${name}`,
-        send: (memberClient) => memberClient.promoteMember(id, membershipChangeTimeoutMs),
+        send: async (ownClient) => {
+          using leaderClient = await connectToLeader(ownClient, context);
+          await (leaderClient ?? ownClient).promoteMember(id, membershipChangeTimeoutMs);
+        },
         isDone: (currentMembers) => currentMembers.some((member) => member.id === id && !member.learner),
       },
       context,
@@ -148,6 +152,29 @@ export const memberPromoteStep: StepDriver<'member-promote'> = {
   // cluster would lack the quorum to remove it.
   undo: async (step, context) => removeAddedMember(step, context),
 };
+
+/**
+ * A follower forwards a promotion without the user that our certificate names, so with authentication on, the leader
+ * rejects it (etcd#20757). Undefined if this member leads, or if there is no direct way to the leader.
+ */
+async function connectToLeader(
+  client: MemberClient,
+  { reach }: ConnectedStepContext,
+): Promise<MemberClient | undefined> {
+  try {
+    const [{ header, leader }, { members }] = await Promise.all([
+      client.status(memberRequestTimeoutMs),
+      client.members(memberRequestTimeoutMs),
+    ]);
+    const member = members.find(({ id }) => id === leader && id !== header.memberId);
+    if (member === undefined) return undefined;
+    const endpoint = await reach({ name: member.name, url: member.clientUrls[0] });
+    return endpoint.relay === undefined ? new MemberClient(endpoint) : undefined;
+  } catch (error) {
+    if (error instanceof GrpcError) return undefined;
+    throw error;
+  }
+}
 
 async function waitUntilVoting(
   id: string,
