@@ -21,6 +21,7 @@ import { healthFacts, inspect, quickConnectMs } from '../cluster/inspect.ts';
 import { inspectUntilDataReadable } from '../cluster/survivors/unreadable-data.ts';
 import { askAgent } from '../connect/agent/ask-agents.ts';
 import { type ClusterConnection, getNodeByName, shareConnections } from '../connect/agent/connection.ts';
+import { fetchMergedOperation } from '../operation/resume/merged-operation.ts';
 import { lostControlPlaneNodes } from '../repairs/certs/plan-publish.ts';
 import { completedReaddressPlans } from '../repairs/readdress/moves.ts';
 import { mapOldAddressesToNew } from '../repairs/readdress/worker-moves.ts';
@@ -79,7 +80,7 @@ export async function inspectForDiagnosis(baseConnection: ClusterConnection, opt
     options.retriesConnecting === true && firstAttempt.nodes.some(mayBeBusy) ? await inspectHealth() : firstAttempt;
   const sshLogins = connection.ssh?.nodes.length ? connection.ssh.nodes : undefined;
   const cluster = clusterOf({
-    ...(await inspectInDepth(health, connection, options)),
+    ...(await inspectInDepth(await withMissedRollbacks(health, connection, signal), connection, options)),
     deadNodes,
     unsupportedChecks,
     sshLogins,
@@ -102,6 +103,35 @@ export async function inspectForDiagnosis(baseConnection: ClusterConnection, opt
   if (!needsBackupSearch(scannedCluster)) return scannedCluster;
   progress.wait('looking for backups on the nodes');
   return await withFoundBackups(scannedCluster, connection, signal);
+}
+
+/**
+ * Marks an open operation as rolling back if any node's journal says so. A node that was off during the rollback
+ * doesn't know of it, and the nodes that have closed the operation no longer report it.
+ */
+export async function withMissedRollbacks(
+  cluster: Cluster,
+  connection: ClusterConnection,
+  signal: AbortSignal,
+): Promise<Cluster> {
+  const reachable = reachableNodes(cluster);
+  const answering = {
+    ...connection,
+    nodes: connection.nodes.filter(({ name }) => reachable.some((node) => node.name === name)),
+  };
+  const rolledBackIds = new Set<string>();
+  for (const id of new Set(reachable.flatMap(({ details }) => details.openOperation?.id ?? []))) {
+    // Only an administrator may read the journals. Other roles get each node's own account.
+    const operation = await catchFailure(fetchMergedOperation(answering, id, signal));
+    if (!(operation instanceof Failure) && operation.state.undoing) rolledBackIds.add(id);
+  }
+  if (rolledBackIds.size === 0) return cluster;
+  const nodes = cluster.nodes.map((node) =>
+    node.details?.openOperation !== undefined && rolledBackIds.has(node.details.openOperation.id)
+      ? { ...node, details: { ...node.details, openOperation: { ...node.details.openOperation, undoing: true } } }
+      : node,
+  );
+  return clusterOf({ ...cluster, nodes });
 }
 
 /** Conditions for the facts that are requested from only some of the reachable nodes. */

@@ -141,7 +141,10 @@ export function describeOperationState({ plan, state, open: isOpen, unreached, c
   const { phase } = state;
   if (phase === undefined) return outcomes.length > 0 ? 'done, not closed everywhere' : 'done, not closed';
   if (coordinator !== undefined && !state.undoing) return `running ${phase.name}, coordinated by ${coordinator}`;
-  const pendingNodes = phase.steps.filter(({ id }) => state.steps.get(id) !== 'done').map(({ node }) => node);
+  const pendingNodes =
+    state.undoing && outcomes.length > 0
+      ? plan.nodes.filter((node) => !state.closed.has(node))
+      : phase.steps.filter(({ id }) => state.steps.get(id) !== 'done').map(({ node }) => node);
   const nodes = [...new Set(pendingNodes)].join(', ');
   const unreachableNodes = [...unreached.keys()].filter((node) => pendingNodes.includes(node));
   const suffix = unreachableNodes.length === 0 ? '' : ` (${unreachableNodes.join(', ')} not reached)`;

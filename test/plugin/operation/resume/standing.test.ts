@@ -30,6 +30,12 @@ test.each<[what: string, n1: string, n2: string | undefined, stands: string]>([
     'build done, stop undone',
     'being rolled back on n1, n2',
   ],
+  [
+    'was rolled back on only one node',
+    `${built}, stop done`,
+    'build undone, closed rolled-back',
+    'being rolled back on n1',
+  ],
   ['was rolled back', 'stage undone, closed rolled-back', 'build undone, closed rolled-back', 'rolled-back'],
   ['was closed with different outcomes on two nodes', 'closed abandoned', 'closed withdrawn', 'abandoned, withdrawn'],
 ])('shows the state of an operation that %s', (_what, n1, n2, stands) => {
