@@ -87,6 +87,13 @@ test.each([
   expect(steps.includes('balancer')).toBe(advice.includes('balancer'));
 });
 
+test("blames no load balancer if the cluster's address names a node whose API server is down", () => {
+  const controlPlane = controlPlaneOf({}, { endpoint: { url: 'https://cp1:6443', why: 'refused' } });
+  const stopped: Change = { apiServer: undefined };
+  const inspection = inspected([stopped], { ofNodes: [{}, { controlPlane }, { controlPlane }] });
+  expect(found(inspection, 'endpoint-down').commands).toEqual([expect.stringMatching(/^bring cp1 back/)]);
+});
+
 test('restarts nothing on a node whose host name has changed', () => {
   const controlPlane = controlPlaneOf({ 'kube-scheduler': { state: 'stopped' } }, { renamedTo: 'other' });
   expect(rulesIn(onFirst(controlPlane))).toEqual(['warning node-renamed cp1']);

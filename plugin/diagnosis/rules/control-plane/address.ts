@@ -34,6 +34,9 @@ export const apiEndpointDownRule: Rule = (cluster) => {
   const servers = readyNodes.map(({ details }) => hostAndPort(details.apiServer?.url ?? '')).join(', ');
   const { name: node = '', controlPlane } = readyNodes[0] ?? {};
   const leftOut = findLeftOutNodeAt(hostOf(url), cluster);
+  // The address may be the name of one node, with no load balancer in front of it.
+  const absentNode =
+    leftOut?.node ?? cluster.nodes.find((other) => other.name === hostOf(url) && !hasReadyApiServer(other))?.name;
   const redirection = `${hostAndPort(url)} leads to ${servers}`;
   const balancers = (controlPlane?.components ?? []).filter(({ role }) => role === 'load-balancer');
   return {
@@ -48,13 +51,13 @@ export const apiEndpointDownRule: Rule = (cluster) => {
     ],
     commands: [
       ...(isUnresolved({ why }) ? [resolveNameAdvice(hostOf(url), node)] : []),
-      ...(leftOut === undefined ? balancers : []).map(({ name }) => ({
+      ...(absentNode === undefined ? balancers : []).map(({ name }) => ({
         note: `see why ${name} does not serve it`,
         args: ['logs', node, name, '--tail', '30'],
       })),
-      leftOut === undefined
+      absentNode === undefined
         ? `repair the load balancer, virtual IP or DNS name, so that ${redirection}`
-        : `bring ${leftOut.node} back into the cluster; if it is gone for good, make sure that ${redirection}`,
+        : `bring ${absentNode} back into the cluster; if it is gone for good, make sure that ${redirection}`,
     ],
   };
 };
