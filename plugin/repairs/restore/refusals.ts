@@ -115,10 +115,11 @@ function nodeStateRefusals(nodeState: NodeState, allowsFencedNode: boolean): Fai
       }),
     ];
   }
+  // An open operation may have set etcd's manifest aside, so the node's other obstacles mean nothing until it is closed.
+  if (nodeState.openOperation !== undefined) return openOperationRefusals(nodeState);
   return [
     ...obstaclesToRefusals(node, [noEtcd, noTool, ...obstacles]),
     ...(etcd !== undefined && etcdVersion === undefined ? [unknownVersionRefusal(node)] : []),
-    ...openOperationRefusals(nodeState),
   ];
 }
 

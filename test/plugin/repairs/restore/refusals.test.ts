@@ -137,6 +137,18 @@ describe('individual refusals', () => {
       /^cp2: operation r-2222 is not finished/,
     ],
     [
+      'operation-open',
+      "another operation has set etcd's manifest aside",
+      {
+        nodeStates: [
+          cp(1),
+          cp(2, { openOperation: 'r-2222', noEtcd: { reason: 'etcd-not-found', what: 'there is no etcd here' } }),
+          cp(3),
+        ],
+      },
+      /^cp2: operation r-2222 is not finished/,
+    ],
+    [
       'different-cluster',
       'the snapshot is from another cluster',
       { snapshot: snapshotWith({ clusterUid: test7.uid }) },
