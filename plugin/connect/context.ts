@@ -29,7 +29,7 @@ export interface CommandContext {
   /** Resources that must outlast a single connection, such as temporary agents. Released before the program exits. */
   readonly resources?: AsyncDisposableStack;
   /** What to do if an operation stops half-way and can be rolled back. Default: leave it open. */
-  readonly onFailure?: 'roll-back' | 'ask' | undefined;
+  readonly onFailure?: 'roll-back' | 'ask' | 'ask-if-interrupted' | undefined;
   /** Runs a command's action and records its exit code. */
   readonly run: (action: () => Promise<ExitCode>) => Promise<void>;
 }

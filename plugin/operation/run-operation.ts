@@ -55,9 +55,10 @@ export async function runOperation(options: RunOperationOptions & { readonly pla
 
   // After a Ctrl-C, the rollback needs a signal of its own. A second Ctrl-C still ends the process.
   const rollbackContext = { ...context, signal: signal.aborted ? new AbortController().signal : signal };
+  const mayOffer = context.onFailure === 'ask' || (context.onFailure === 'ask-if-interrupted' && signal.aborted);
   if (context.onFailure === 'roll-back' || options.rollsBackAfter?.(failure.cause) === true) {
     terminal.note(inLines([failure.message, describeRollback(operation)]), { isPlan: true });
-  } else if (context.onFailure !== 'ask' || !(await offerRollback(operation, failure, rollbackContext))) throw failure;
+  } else if (!mayOffer || !(await offerRollback(operation, failure, rollbackContext))) throw failure;
   const rollback = await catchFailure(
     rollBack(operation, { connection: options.connection, context: rollbackContext, dead: [], force: false }),
   );

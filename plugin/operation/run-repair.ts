@@ -47,9 +47,9 @@ export async function runRepair<Request>(
   input: CommandInput<RepairFlags> & Conditions,
 ): Promise<ExitCode> {
   const { flags } = input;
-  // `doctor --fix` looks for the next remedy itself, which may be a rollback.
-  const skipsOffer = input.consent?.isAutomatic === true && input.context.onFailure === 'ask';
-  const context = skipsOffer ? { ...input.context, onFailure: undefined } : input.context;
+  // After a failure, `doctor --fix` looks for the next remedy itself, which may be a rollback. After Ctrl-C it doesn't.
+  const hasNextRemedy = input.consent?.isAutomatic === true && input.context.onFailure === 'ask';
+  const context = hasNextRemedy ? { ...input.context, onFailure: 'ask-if-interrupted' as const } : input.context;
   const { terminal, signal, environment } = context;
   const format = parseOutputFormat(flags.output, ['wide', 'json', 'yaml']);
   const isWide = format === 'wide';

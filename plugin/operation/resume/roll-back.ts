@@ -144,7 +144,7 @@ export async function rollBack(
     ({ id: stepId, does }) =>
       states.has(stepId) && does.kind === 'stop' && does.startsAgain && does.workloads.some(isApiServer),
   );
-  const hasLiftedFences = allSteps(restrictedPlan).some(({ does }) => does.kind === 'fence');
+  const hasLiftedFences = allSteps(restrictedPlan).some((step) => step.does.kind === 'fence' && states.has(step.id));
   const notes = [
     ...(hasRestartedApiServer
       ? ['An API server that was restarted may need a minute before it accepts requests.']

@@ -2,7 +2,7 @@
 import type { Writable } from 'node:stream';
 import { describe, expect, jest, test } from '@jest/globals';
 import { advise, catchFailure, Failure } from '../../../core/errors/failure.ts';
-import type { Plan, Step } from '../../../core/operation/plan.ts';
+import type { NodeStep, Plan, Step } from '../../../core/operation/plan.ts';
 import { operationStateOf } from '../../../core/operation/state.ts';
 import { failureToRecord } from '../../../core/protocol/failure-record.ts';
 import { runAbandon } from '../../../plugin/commands/operation/run-abandon.ts';
@@ -17,7 +17,7 @@ import { assumeReviewed } from '../../../plugin/safety/review.ts';
 import { journalsOf, planOf } from '../../core/operation/plans.ts';
 import { printedWay, printedWays } from '../../support/local/printed-ways.ts';
 import { openScreen } from '../report/screen.ts';
-import { agents, journals, mend, parts, plan, shutGate, spoil, until } from './gated-agents.ts';
+import { agents, journals, mend, parts, plan, run, shutGate, spoil, until } from './gated-agents.ts';
 import { snapshot } from './harmless-plans.ts';
 
 const workloads = (...components: string[]) => components.map((component) => ({ by: 'process', component }) as const);
@@ -263,6 +263,37 @@ describe('rolling back at once', () => {
     (terminal.input as unknown as Writable).write(`${answer}\n`);
     expect((await ended).exit).toBe(exit);
     expect(await isRolledBack()).toBe(rollsBack);
+  });
+
+  test('doctor --fix offers no rollback after a failure, because it chooses the next remedy', async () => {
+    const { terminal } = openScreen({ terminals: ['stdin', 'stderr'] });
+    spoil('n3 c');
+    expect((await runUntilFailure({ terminal, onFailure: 'ask-if-interrupted' })).exit).toBe(6);
+  });
+
+  test('doctor --fix offers the rollback after Ctrl-C', async () => {
+    const { terminal, written } = openScreen({ terminals: ['stdin', 'stderr'] });
+    const interruption = new AbortController();
+    const gate = shutGate('n1 b');
+    const ended = runUntilFailure({ terminal, signal: interruption.signal, onFailure: 'ask-if-interrupted' });
+    await until(() => agents.fetched.includes('n1 b'));
+    interruption.abort(interrupt);
+    gate.resolve(snapshot);
+    await until(() => written.stderr.includes('to roll back now'));
+    (terminal.input as unknown as Writable).write('demo\n');
+    expect((await ended).exit).toBe(130);
+    expect(await isRolledBack()).toBe(true);
+  });
+
+  test('a rollback mentions no fence if the operation stopped before setting it', async () => {
+    const fence: NodeStep = { id: 'fence.n1', node: 'n1', does: { kind: 'fence', nodes: ['n4'], by: 'anna' } };
+    const phases = plan.phases.map((phase) => (phase.name === 'd' ? { ...phase, steps: [fence] } : phase));
+    spoil('n3 c');
+    await expect(run({ ...plan, phases, leftOut: [{ node: 'n4', declaredDead: true }] })).rejects.toMatchObject({
+      exit: 6,
+    });
+    expect(await runRollback(parts(plan.id))).toBe(0);
+    expect(agents.screen.written.stderr).not.toContain('no longer fenced');
   });
 });
 
