@@ -108,7 +108,8 @@ export function remoteExitFailure(statusText: string, stderr: string, node: stri
       reason: 'agent-not-answering',
       what: "the API server cannot reach the node's kubelet",
       node,
-      why: errorText,
+      // Drop the exec URL, which is hundreds of characters long. The kubelet's address follows it anyway.
+      why: errorText.replace(/^.*?Post "[^"]*": (?=dial )/, ''),
       next: advise`check that the machine is on; then: $ kubectl etcd doctor --ssh ${`root@${node}`}`,
     });
   }

@@ -58,3 +58,10 @@ test("does not claim that the agent's pod runs on a node that the API server can
   const status = JSON.stringify({ message: 'error dialing backend: dial tcp: connect: no route to host' });
   expect(remoteExitFailure(status, '', 'cp2').what).toBe("the API server cannot reach the node's kubelet");
 });
+
+test("leaves the exec URL out of the reason why a node's kubelet is unreachable", () => {
+  const cause = 'dial tcp 10.0.0.11:10250: connect: no route to host';
+  const url = 'https://10.0.0.11:10250/exec/kubectl-etcd/kubectl-etcd-agent-fh9ng/agent?command=bridge';
+  const message = `Internal error occurred: error sending request: Post "${url}": ${cause}`;
+  expect(remoteExitFailure(JSON.stringify({ status: 'Failure', message }), '', 'cp1').why).toBe(cause);
+});
