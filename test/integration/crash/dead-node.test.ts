@@ -167,7 +167,8 @@ describe('rolling back', () => {
       expect(back.stderr).toContain(`n3 may have the new data, and still has ${id} open`);
       for (const name of ['n1', 'n2']) expect(scene.keysOn(name)).toEqual(['/kept', '/later']);
       await scene.cluster.restartAgent('n3');
-      expectCode(await scene.plugin('operation', 'rollback', id, ...consent), 0);
+      const fixed = await scene.plugin('doctor', '--fix', ...consent);
+      expect(fixed.stderr).toContain(`Remedy: kubectl etcd operation rollback ${id}`);
       await scene.untilWell();
       for (const name of scene.names) expect(scene.keysOn(name)).toEqual(['/kept', '/later']);
     },
