@@ -62,6 +62,13 @@ export function describeFailureCauses(component: Component): string[] {
   return [...faults.map(faultText), ...errorLines, ...describeHistory(component)];
 }
 
+/** Why a component doesn't work yet, if it has reported no error. */
+export function describeDelay({ state, startedAt, runsAs }: Component): string {
+  if (state === 'unknown') return 'its state cannot be read';
+  if (startedAt !== undefined) return `it started at ${formatTime(new Date(startedAt))}, and has reported no error`;
+  return `${runsAs.by === 'static-pod' ? 'the kubelet' : 'systemd'} has not started it yet`;
+}
+
 export function describeConfigChanges({ workedAt, movedTo, changes }: LastWorkingConfig): string[] {
   const formatTimestamp = (time: string) => formatTime(new Date(time));
   const heading = ({ path, now, before }: FileChange) => {

@@ -35,7 +35,7 @@ import { joinWithNewlines, toSingleLine } from '../../report/text.ts';
 import { openOperationRefusals } from '../../safety/refusals.ts';
 import { nothingToDo, newPlanOrigin } from '../drafts.ts';
 import { draftAddressCorrection } from './correct-addresses.ts';
-import { describeFailureCauses, describeConfigChanges } from './explain.ts';
+import { describeDelay, describeFailureCauses, describeConfigChanges } from './explain.ts';
 import { planRepair, needsRestart, hasOnlyOutdatedCache } from './plan-repair.ts';
 
 export interface ConfigRepairRequest {
@@ -205,8 +205,9 @@ async function waitUntilWorking(
     ) {
       return undefined;
     }
-    const why = describeFailureCauses(currentComponent).join('; ') || notServingReason;
-    progress.wait(why === undefined ? waitText : `${waitText}: ${why}`);
+    const why =
+      describeFailureCauses(currentComponent).join('; ') || (notServingReason ?? describeDelay(currentComponent));
+    progress.wait(`${waitText}: ${why}`);
     if (!isPastDeadline) return keepPolling;
     throw new Failure({
       reason: 'not-started',
