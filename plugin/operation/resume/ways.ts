@@ -121,7 +121,8 @@ function describeRollbackRefusal({ plan, state, unreached }: MergedOperation, { 
 export function allowedCommands(operation: MergedOperation): { canResume: boolean; canRollBack: boolean } {
   const silentNodes = [...nodesNeededToRollBack(operation)];
   return {
-    canResume: operation.open && refusalOf(() => assertCanResume(operation, [])) === undefined,
+    // Age alone doesn't rule out a resume, because etcd may have had no writes since.
+    canResume: operation.open && refusalOf(() => assertCanResume(operation, [], true)) === undefined,
     canRollBack: refusalOf(() => assertCanRollBack(operation, {}, silentNodes)) === undefined,
   };
 }
