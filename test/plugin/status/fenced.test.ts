@@ -1,7 +1,8 @@
 import { expect, test } from '@jest/globals';
 import { emptyRegistry, upsertNodeRecord } from '../../../core/access/register.ts';
 import type { AgentReport } from '../../../core/protocol/messages.ts';
-import { assessStatus, fencedNodeProblems } from '../../../plugin/status/assess.ts';
+import { assessStatus } from '../../../plugin/status/assess.ts';
+import { fencedNodeProblems } from '../../../plugin/status/fenced-nodes.ts';
 import { inspected, membersOf, nodesNamed } from './cluster.ts';
 
 test.each([
