@@ -10,8 +10,17 @@ import { closingLines, declaredCases, fileResults, patternOf, withRetries, type 
 
 const durationsFile = '.test-durations.json';
 const progressIntervalMs = 30_000;
-/** Jest loads all modules again for each file. With these flags, which its workers inherit, that costs less CPU. */
-const garbageCollection = ['--min-semi-space-size=64', '--max-semi-space-size=64', '--single-threaded-gc'];
+/**
+ * Jest loads all modules again for each file. With these flags, which its workers inherit, that costs less CPU.
+ * V8's compilation cache would keep the modules of every finished file alive. A worker would grow to gigabytes, and
+ * pause for a second to collect garbage.
+ */
+const garbageCollection = [
+  '--min-semi-space-size=64',
+  '--max-semi-space-size=64',
+  '--single-threaded-gc',
+  '--no-compilation-cache',
+];
 
 const log = (line: string) => process.stdout.write(`${line}\n`);
 const secondsSince = (ms: number) => Math.round((performance.now() - ms) / 1000);
