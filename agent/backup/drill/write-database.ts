@@ -1,7 +1,9 @@
 import { open } from 'node:fs/promises';
 import { advise, Failure } from '../../../core/base/errors/failure.ts';
 import { SequentialFileWriter } from '../../../core/base/files/sequential-file-writer.ts';
+import { BufferRing, joinChunks } from '../../../core/base/protocol/block-buffers.ts';
 
+const blockBytes = 1024 ** 2;
 /** A compressed file can expand to any size, so limit how far the database may exceed its expected size. */
 const maxSizeFactor = 1.5;
 const sizeMarginBytes = 64 * 1024 ** 2;
@@ -21,9 +23,11 @@ export async function writeDatabase(options: {
   await using handle = await open(file, 'wx', 0o600);
   const writer = new SequentialFileWriter(handle);
   let receivedBytes = 0;
-  for await (const chunk of plain) {
+  // Another thread writes each block while the next one is decompressed and hashed.
+  await using blocks = joinChunks(plain, new BufferRing(2, blockBytes));
+  for (let block = await blocks.next(); block.done !== true;) {
     signal.throwIfAborted();
-    receivedBytes += chunk.length;
+    receivedBytes += block.value.length;
     if (receivedBytes > expectedBytes * maxSizeFactor + sizeMarginBytes) {
       throw new Failure({
         reason: 'snapshot-damaged',
@@ -33,7 +37,7 @@ export async function writeDatabase(options: {
         next: advise`to inspect it: $ kubectl etcd snapshot verify`,
       });
     }
-    await writer.write(chunk);
+    [block] = await Promise.all([blocks.next(), writer.write(block.value)]);
     onProgress(receivedBytes, Math.max(expectedBytes, receivedBytes));
   }
   await writer.sync();
