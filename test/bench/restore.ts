@@ -1,6 +1,7 @@
 /** Compares `restore latest` from an encrypted bucket with a script that downloads and restores on every node. */
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
+import { unitName } from '../../agent/install/paths.ts';
 import { exitCode } from '../../core/base/errors/failure.ts';
 import { openFile } from '../../core/base/files/source.ts';
 import { measureLiveDataSize } from '../../core/data/keyspace/usage.ts';
@@ -12,7 +13,7 @@ import { inTurns, pluginOf, roundsText } from './bench.ts';
 import { BusyCores, untilQuiet } from './busy-cores.ts';
 import { comparisonTable, each, gigabytes, highest, median, megabytes, seconds } from './figures.ts';
 import { compactEtcd, fillHalfLive, keyPrefix } from './fill.ts';
-import { confirmed, timeoutMs, type LabBench } from './lab-bench.ts';
+import { confirmed, timeoutMs, typed, type LabBench } from './lab-bench.ts';
 import { agentOf, labEtcd } from './lab-parts.ts';
 import { LabWatch } from './lab-watch.ts';
 import { usedDuring } from './peak-memory.ts';
@@ -22,6 +23,8 @@ import { runTimed } from './run-timed.ts';
 import { cleanNodes, runbookRound, type Stopped } from './runbook.ts';
 
 const [store, keyFile] = ['offsite', 'offsite.key'];
+/** Bit 29 of OpenSSL's second word of capabilities, on x86-64. Old control-plane machines lack these instructions. */
+const hideShaInstructions = 'OPENSSL_ia32cap=:~0x20000000';
 
 /** Fills the lab's etcd, and leaves it filled. The agents must be installed. */
 export async function measureRestore(bench: LabBench): Promise<Table> {
@@ -48,7 +51,13 @@ export async function measureRestore(bench: LabBench): Promise<Table> {
     await untilQuiet(timeoutMs);
     return { ...(await timed(bench, () => restore(name))), clusterBytes };
   };
-  const { script, ours } = await inTurns(bench, {
+  const ourRound = async (variables: string) => {
+    await restartAgents(bench, variables);
+    const round = await fromSameState(() => byProduct(bench));
+    await plugin(['kept', 'delete', '--all', ...confirmed], [exitCode.done, exitCode.degraded]);
+    return round;
+  };
+  const { script, ours, withoutSha } = await inTurns(bench, {
     script: async () => {
       const round = await fromSameState((name) =>
         runbookRound(bench, ({ root }, path) => bucket.download(name, join(root, path))),
@@ -56,23 +65,24 @@ export async function measureRestore(bench: LabBench): Promise<Table> {
       await cleanNodes(lab);
       return round;
     },
-    ours: async () => {
-      const round = await fromSameState(() => byProduct(bench));
-      await plugin(['kept', 'delete', '--all', ...confirmed], [exitCode.done, exitCode.degraded]);
-      return round;
-    },
+    ours: () => ourRound(''),
+    withoutSha: () => ourRound(hideShaInstructions),
   });
 
-  const compare = (work: string, field: 'first' | 'down') => ({
+  const compare = (work: string, field: 'first' | 'down', rounds = ours) => ({
     work,
-    ours: each(ours, field),
+    ours: each(rounds, field),
     theirs: each(script, field),
   });
   const middle = (field: 'copying' | 'stopping' | 'starting') => seconds(median(each(script, field)));
   const sizes = each([...script, ...ours], 'clusterBytes');
   return comparisonTable(
     `Restore ${gigabytes(databaseBytes)} from S3 to three nodes, compressed and encrypted (lab, ${roundsText(bench)})`,
-    [compare('from the command to the first API server', 'first'), compare('time without an API server', 'down')],
+    [
+      compare('from the command to the first API server', 'first'),
+      compare('the same, with SHA instructions hidden from the agents', 'first', withoutSha),
+      compare('time without an API server', 'down'),
+    ],
     [
       "We run `restore latest`. The other way is a script. For all nodes at once, it runs `rclone cat | age -d | zstd -d` onto the node's disk, " +
         'moves the manifests away, runs `etcdutl` and moves them back. It checks no pages, shows no losses and takes no safety snapshot.',
@@ -82,8 +92,15 @@ export async function measureRestore(bench: LabBench): Promise<Table> {
         `Its database file is ${megabytes(Math.min(...sizes))} to ${highest(sizes)}.`,
       `The script's phases: download ${middle('copying')}, stop ${middle('stopping')}, restore and start ${middle('starting')}.`,
       ...profileOf(ours),
+      `\`${hideShaInstructions}\` hides the SHA instructions from the agents, which then need ${seconds(median(each(withoutSha, 'agentSeconds')))} of CPU time. ` +
+        'It hides nothing from `etcdutl`, which the script runs on three nodes with the whole snapshot, and we run on one with the live data.',
     ],
   );
+}
+
+async function restartAgents({ lab }: LabBench, variables: string): Promise<void> {
+  const line = `echo '${variables}' > /etc/default/kubectl-etcd && systemctl restart ${unitName}`;
+  await Promise.all(lab.nodes.map(({ name }) => typed(lab, name, line)));
 }
 
 /** Creates a bucket and adds it as an encrypted store. @returns the script's access to it, with the standard tools. */
