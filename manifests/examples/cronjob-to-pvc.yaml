@@ -59,7 +59,7 @@ spec:
           # save failed.
           initContainers:
             - name: save
-              image: ghcr.io/kubectl-etcd/kubectl-etcd-agent:v0.3.0
+              image: ghcr.io/kubectl-etcd/kubectl-etcd-agent:v0.4.0
               command: [/usr/local/bin/node, /usr/local/lib/kubectl-etcd/kubectl-etcd.cjs]
               args: [snapshot, save, /backups/]
               env: &env
@@ -82,7 +82,7 @@ spec:
                   readOnly: true
           containers:
             - name: prune
-              image: ghcr.io/kubectl-etcd/kubectl-etcd-agent:v0.3.0
+              image: ghcr.io/kubectl-etcd/kubectl-etcd-agent:v0.4.0
               command: [/usr/local/bin/node, /usr/local/lib/kubectl-etcd/kubectl-etcd.cjs]
               args:
                 - snapshot

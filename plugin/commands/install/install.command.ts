@@ -38,7 +38,7 @@ export const install = defineCommand({
     'Keep the backups going when Cluster API replaces the machines': 'kubectl etcd install --auto-enroll',
     'Print the objects for review or for a policy engine': 'kubectl etcd install --dry-run -o yaml',
     'Use an image from your own registry':
-      'kubectl etcd install --name prod-eu1 --image registry.example.com/kubectl-etcd-agent:v0.3.0',
+      'kubectl etcd install --name prod-eu1 --image registry.example.com/kubectl-etcd-agent:v0.4.0',
   },
   exits: {
     done: 'every agent answers and is enrolled',
