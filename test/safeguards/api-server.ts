@@ -11,6 +11,7 @@ export class ApiServer {
   readonly changes: string[] = [];
   /** The reply to a GET, by path. A number is an error status. */
   objects = new Map<string, object | number>();
+  url = '';
   kubeconfig = '';
 
   async start(resources: AsyncDisposableStack): Promise<void> {
@@ -24,11 +25,11 @@ export class ApiServer {
     });
     await once(server.listen(0, '127.0.0.1'), 'listening');
     resources.defer(() => server.close().closeAllConnections());
-    const cluster = { server: `http://127.0.0.1:${(server.address() as AddressInfo).port}` };
+    this.url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
     this.kubeconfig = JSON.stringify({
       'current-context': 'prod',
       contexts: [{ name: 'prod', context: { cluster: 'prod', user: 'anna' } }],
-      clusters: [{ name: 'prod', cluster: { ...cluster, 'insecure-skip-tls-verify': true } }],
+      clusters: [{ name: 'prod', cluster: { server: this.url, 'insecure-skip-tls-verify': true } }],
       users: [{ name: 'anna', user: {} }],
     });
     this.reset();

@@ -19,11 +19,13 @@ jest.unstable_mockModule('../../agent/inspect/needs/port-holders.ts', () => ({
 const { Stage } = await import('./stage.ts');
 const { commands, harmlessCommands, prepare } = await import('./commands.ts');
 const { harmlessJobs, jobs } = await import('./jobs.ts');
+const { addSecrets, password, replies, rolesWithSecrets, token } = await import('./secrets.ts');
 const { backgroundJobs, etcdWatchers } = await import('../../agent/run-agent.ts');
 const { kubectlEtcd } = await import('../../plugin/commands/program.ts');
 
 const stage = new Stage(folder);
 beforeAll(() => stage.start().then(() => prepare(stage)));
+beforeAll(() => addSecrets(stage));
 afterEach(() => stage.reset());
 afterAll(() => stage[Symbol.asyncDispose]());
 
@@ -57,6 +59,21 @@ test('every test that a row names is in the first tier', () => {
     return file === undefined || !readSource(file).includes(text);
   });
   expect(missing).toEqual([]);
+});
+
+describe('secrets', () => {
+  test.each(replies)('in %s reach only the callers that may have them', async (_, request, ...roles) => {
+    expect(await rolesWithSecrets(stage, request)).toEqual(roles);
+  });
+
+  test.each(['store list -o json', 'schedule set weekly --suspend', 'schedule set weekly --suspend -o json'])(
+    "aren't printed by %s",
+    async (line) => {
+      const output = await stage.run(line);
+      expect(output).toMatch(/vault[^]*exit 0$/);
+      expect(output).not.toMatch(new RegExp(`${password}|${token}`));
+    },
+  );
 });
 
 describe.each(Object.entries<Row>({ ...jobs, ...commands }))('%s', (line, row) => {

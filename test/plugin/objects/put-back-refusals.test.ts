@@ -29,19 +29,15 @@ const toRestore = (object: ObjectToApply): ObjectToRestore => ({
   unreadable: undefined,
   complete: () => Promise.resolve(object),
 });
-const commandInput = (flags: object = {}) => ({
+const commandInput = (flags: object = {}, { terminal } = openScreen()) => ({
   resource: 'namespaces',
   name: 'shop',
   flags: { server: 'http://127.0.0.1:1', etcdPrefix: '/registry', ...flags },
-  context: {
-    terminal: openScreen().terminal,
-    signal: new AbortController().signal,
-    environment: { KUBECONFIG: '/nonexistent' },
-  },
+  context: { terminal, signal: new AbortController().signal, environment: { KUBECONFIG: '/nonexistent' } },
   commandFor: () => 'put-back',
 });
 
-/** Puts back the objects. The last one is the one that the user named. @returns the failure, and the kinds that were written. */
+/** Puts back the objects. The last one is the one that the user named. @returns the failure, the kinds that were written, and the output. */
 async function putBack(objects: readonly ObjectToRestore[], live: readonly ObjectToApply[], overwrite = true) {
   const written: string[] = [];
   const api = KubernetesApi.prototype;
@@ -56,14 +52,15 @@ async function putBack(objects: readonly ObjectToRestore[], live: readonly Objec
     jest.spyOn(api, verb).mockImplementation((object, { dryRun }) => {
       if (!dryRun) written.push(object.kind ?? '');
       // Like Kubernetes before 1.21, this server can't suspend a Job.
-      return Promise.resolve(object.kind === 'Job' ? { ...object, spec: {} } : object);
+      if (object.kind === 'Job') return Promise.resolve({ ...object, spec: {} });
+      return Promise.resolve({ ...object, unknownField: undefined });
     });
   }
   const all = { target: objects.at(-1), all: objects };
-  return {
-    failure: await catchFailure(restoreAllObjects(all as never, commandInput({ overwrite }) as never)),
-    written,
-  };
+  const screen = openScreen();
+  const failure = await catchFailure(restoreAllObjects(all as never, commandInput({ overwrite }, screen) as never));
+  await screen.terminal.flush();
+  return { failure, written, output: screen.written.stdout + screen.written.stderr };
 }
 
 const deleting = { deletionTimestamp: '2026-11-21T08:00:00Z' };
@@ -108,7 +105,7 @@ test.each<[what: string, old: ObjectToApply, live: ObjectToApply[]]>([
   ['a Pod on its own', objectOf('Pod'), []],
   ['a token whose account exists', token, [objectOf('ServiceAccount')]],
 ])('puts back %s', async (_, old, live) => {
-  expect(await putBack([toRestore(old)], live)).toEqual({ failure: 0, written: [old.kind] });
+  expect(await putBack([toRestore(old)], live)).toMatchObject({ failure: 0, written: [old.kind] });
 });
 
 test('overwrites nothing without --overwrite', async () => {
@@ -116,6 +113,16 @@ test('overwrites nothing without --overwrite', async () => {
     failure: { reason: 'object-exists' },
     written: [],
   });
+});
+
+test.each([
+  ['that differs from the live one', { data: { password: 'hunter2' } }, 'data.password: changed'],
+  ['that the API server drops', { unknownField: 'hunter2' }, 'did not keep unknownField: changed'],
+])("doesn't show a Secret's value %s", async (_, fields, expectedLine) => {
+  const live = objectOf('Secret', { data: { password: 'hunter3' } });
+  const { output } = await putBack([toRestore(objectOf('Secret', fields))], [live]);
+  expect(output).not.toContain('hunter');
+  expect(output).toContain(expectedLine);
 });
 
 test("creates a claim, but doesn't take its volume back from another claim", async () => {
