@@ -29,10 +29,10 @@ const details = { controlPlane: [{ role: 'kubernetes-ca', facts: { identity: 'ca
 const formerMemberOn = (name: string) => [{ name, machine: { name, details: {} } }];
 const returnedMembers = jest.fn(() => formerMemberOn('n3'));
 await replace('cluster/returned-members.ts', { returnedMembers });
-await replace('cluster/strangers.ts', { strangers: () => [] });
+await replace('cluster/strangers.ts', { strangers: () => [{ name: 'theirs', inPlaceOf: 'n2', why: '' }] });
 await replace('cluster/inspect.ts', { inspect: () => Promise.resolve(findings) });
 await replace('cluster/survivors/unreadable-data.ts', { inspectUntilDataReadable: () => Promise.resolve(findings) });
-await replace('cluster/inspect-workers.ts', { assertWorkersAnswer: () => undefined, inspectWorkers: () => [worker] });
+await replace('cluster/inspect-workers.ts', { inspectWorkers: ({ ssh }: typeof connection) => ssh.workers });
 await replace('connect/agent/ask-agents.ts', { askEachAgent: () => new Map([['n1', details]]) });
 await replace('connect/ssh/send-script.ts', { runRemoteScript: change });
 await replace('repairs/readdress/moves.ts', { completedReaddressPlans: () => [] });
@@ -65,21 +65,22 @@ const connection = {
   get nodes(): never {
     throw changed;
   },
-  ssh: { workers: [{ machine: 'w1' }], logins: new Map([['root@new', {}]]) },
+  ssh: { workers: [worker], logins: new Map([['root@new', {}]]) },
   toInstall: { nodes: [], install: change },
 };
 type Input = CommandInput<{ readonly yes: true; readonly clusterName: string }>;
 const repair = (propose: Propose<object>) => (input: Input) =>
   runRepair(propose, {}, { ...input, consent: { isAutomatic: true } });
 
-function inputNaming(clusterName: string): Input {
+function inputNaming(clusterName: string, differences: object = {}): Input {
   const context = {
     terminal: openScreen().terminal,
     environment: {},
     signal: new AbortController().signal,
     run: change,
   };
-  return { flags: { yes: true, clusterName }, context, open: () => Promise.resolve(connection as never) };
+  const open = () => Promise.resolve(Object.setPrototypeOf({ ...differences }, connection) as never);
+  return { flags: { yes: true, clusterName }, context, open };
 }
 
 test.each<[what: string, run: (input: Input) => Promise<unknown>]>([
@@ -104,6 +105,29 @@ test.each<[what: string, run: (input: Input) => Promise<unknown>]>([
 ])("%s changes nothing without the cluster's name", async (_, run) => {
   await expect(run(inputNaming('staging'))).rejects.toMatchObject({ reason: 'not-confirmed', exit: 5 });
   await expect(run(inputNaming('prod'))).rejects.toBe(changed);
+});
+
+test.each<[what: string, propose: Propose<object>, differences: object, reason: string]>([
+  [
+    "fencing would install an agent on another cluster's machine",
+    proposeFence,
+    { toInstall: { nodes: ['n3', 'theirs'], install: change } },
+    'two-clusters',
+  ],
+  [
+    'fencing may stop our only way to the nodes',
+    proposeFence,
+    { hasOnlyApiServer: true, nodes: [] },
+    'no-way-past-api-server',
+  ],
+  [
+    "a worker to move trusts another cluster's CA",
+    proposeReaddress,
+    { ssh: { workers: [{ ...worker, authorities: ['theirs'] }] } },
+    'two-clusters',
+  ],
+])('changes nothing if %s', async (_, propose, differences, reason) => {
+  await expect(repair(propose)(inputNaming('prod', differences))).rejects.toMatchObject({ reason, exit: 5 });
 });
 
 test("consent to fence one node doesn't cover another that has taken its place during the prompt", async () => {

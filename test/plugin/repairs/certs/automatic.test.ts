@@ -1,6 +1,9 @@
-import { expect, test } from '@jest/globals';
+import { expect, jest, test } from '@jest/globals';
+import type { FactName } from '../../../../core/api/facts.ts';
 import type { Component } from '../../../../core/base/protocol/control-plane.ts';
 import type { CertificateReport } from '../../../../core/base/protocol/inspection.ts';
+import type { Cluster, InspectedNode } from '../../../../plugin/cluster/cluster.ts';
+import * as inspectModule from '../../../../plugin/cluster/inspect.ts';
 import { assertClusterHealthy, isRenewalDue } from '../../../../plugin/repairs/certs/automatic.ts';
 import {
   agentSilent,
@@ -131,4 +134,54 @@ test('in the last week, automatic renewal accepts a risk, but not a member that 
   const urgent = { certificates: certificates(changed('etcd-peer', valid(-360, 5))) };
   expect(() => assertClusterHealthy(inspected([{ disk: { ...disk, freeBytes: 9e9 } }, urgent]))).not.toThrow();
   expect(() => assertClusterHealthy(inspected([{ disk: { ...disk, hasMember: false } }, urgent]))).toThrow('no data');
+});
+
+type WantedFacts = readonly FactName[] | ((node: InspectedNode) => readonly FactName[]);
+const inspect = jest.fn<(connection: unknown, facts: WantedFacts, options: { tryWrite?: boolean }) => Cluster>();
+/** Ends the renewal as soon as its checks have passed. */
+const planRenew = jest.fn<(input: { readonly inspection: Cluster }) => never>(() => {
+  throw new Error('planned');
+});
+jest.unstable_mockModule('../../../../plugin/cluster/inspect.ts', () => ({ ...inspectModule, inspect }));
+jest.unstable_mockModule('../../../../plugin/repairs/certs/plan-renew.ts', () => ({ planRenew }));
+const { proposeRenew } = await import('../../../../plugin/repairs/certs/renew.ts');
+
+/** Starts the automatic renewal of cp1, whose `facts` are found only if the renewal asks for them. */
+function renew(daysLeft: number, facts: Partial<InspectedNode>): Promise<string> {
+  const ca = changed('etcd-ca', { ...valid(-300, 3000), key: 'matches' });
+  const cp1 = { certificates: [ca, changed('etcd-peer', valid(-300, daysLeft))], sharedKeys: [{} as never] };
+  inspect.mockImplementation((_, wanted, { tryWrite }) => {
+    const names: readonly string[] = typeof wanted === 'function' ? wanted({ name: 'cp1' } as never) : wanted;
+    const found = Object.entries(facts).filter(([name]) => names.includes(name) && (name !== 'data' || tryWrite));
+    return inspected([cp1], { ofNodes: [Object.fromEntries(found)] });
+  });
+  const open = () => Promise.resolve({ cluster: { name: 'prod' }, nodes: [] });
+  const sources = { open, progress: { wait: () => undefined }, signal: new AbortController().signal };
+  return proposeRenew({ automatic: true, only: 'cp1', all: true }, sources as never).then(
+    (outcome) => (outcome.is === 'refusal' ? `refused: ${outcome.failure.why}` : String(outcome.lines)),
+    String,
+  );
+}
+
+test.each<[what: string, daysLeft: number, facts: Partial<InspectedNode>, outcome: RegExp]>([
+  ['no certificate is due', 200, {}, /^No certificate on cp1 is due/],
+  [
+    'a test write fails',
+    30,
+    { data: { writes: 'dropped', setAside: [], peers: [], listenPeerUrls: [] } },
+    /^refused: .*test write/,
+  ],
+  [
+    'objects are unreadable',
+    30,
+    { unreadableObjects: { objects: [], count: 1, isComplete: true } },
+    /^refused: .*cannot read some objects/,
+  ],
+])('automatic renewal makes no plan if %s', async (_, daysLeft, facts, outcome) => {
+  expect(await renew(daysLeft, facts)).toMatch(outcome);
+});
+
+test('automatic renewal plans on a healthy cluster, but without the keys that it could copy between nodes', async () => {
+  expect(await renew(30, {})).toBe('Error: planned');
+  expect(planRenew.mock.lastCall?.[0].inspection.nodes[0]?.details?.sharedKeys).toEqual([]);
 });
