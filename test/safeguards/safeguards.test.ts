@@ -66,10 +66,10 @@ describe('secrets', () => {
     expect(await rolesWithSecrets(stage, request)).toEqual(roles);
   });
 
-  test.each(['store list -o json', 'schedule set weekly --suspend', 'schedule set weekly --suspend -o json'])(
+  test.each(['store list -o json', 'schedule set weekly --notify {webhook}', 'schedule set weekly --suspend -o json'])(
     "aren't printed by %s",
     async (line) => {
-      const output = await stage.run(line);
+      const output = await stage.run(line.replace('{webhook}', `${stage.apiServer.url}/new-${token}`));
       expect(output).toMatch(/vault[^]*exit 0$/);
       expect(output).not.toMatch(new RegExp(`${password}|${token}`));
     },
