@@ -27,7 +27,7 @@ function onLab(lab: string, rows: readonly Row[]): Story[] {
   });
 }
 
-/** These use the lab that they find. The first ones also leave it to the next. */
+/** These reuse the running lab. The first few also leave it usable for the next file. */
 const sharingThreeNodes = onLab('3', [
   'first-backup', // install --backup-to makes backups that the standard tools open.
   'status', // status agrees with etcdctl.
@@ -41,7 +41,7 @@ const sharingThreeNodes = onLab('3', [
   ['systemd', 'restore restarts the units', 'replaces a reinstalled member'], // etcd under systemd is restored.
 ]);
 
-/** These start labs of their own, or discard the one that they find. */
+/** These start labs of their own, or discard the running one. */
 const spoilingThreeNodes = onLab('3', [
   ['restore-faults', 'after agents are killed', 'is unplugged midway', 'during exchange', 'a disk too small'],
   ['recover-faults', 'a partitioned quorum'],

@@ -47,7 +47,7 @@ export class TestRecord {
     return hash('sha256', JSON.stringify([this.#codeDigest, path, this.#tree.get(path), lab, cases])).slice(0, 16);
   }
 
-  /** A run of the whole file counts for some of its cases too. */
+  /** A pass of the whole file also counts for any subset of its cases. */
   hasPassed(story: Story): boolean {
     return this.#linesOf([story]).at(-1)?.split(' ')[1] === 'passed';
   }
@@ -59,7 +59,7 @@ export class TestRecord {
     appendFileSync(this.#file, `${line}\n`);
   }
 
-  /** Drops the results of other code. */
+  /** Drops the results for other versions of the code. */
   keepOnly(stories: readonly Story[]): void {
     writeFileSync(this.#file, `${this.#linesOf(stories).join('\n')}\n`);
   }

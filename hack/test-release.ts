@@ -60,7 +60,7 @@ async function play(run: TestRun, batch: readonly Story[], lab: SharedLab, recor
   if (!isSameCode || uncommittedCode().length > 0) throw new Error('the code changed during the run; start it again');
   const seconds = (performance.now() - startMs) / 1000;
   for (const story of batch) record.add(story, isCommand(story) ? { passed, seconds } : run.resultOf(story.path));
-  // A story that failed may have spoilt the lab.
+  // A story that failed may have broken the lab.
   if (!passed) await lab.use(undefined);
 }
 

@@ -51,7 +51,7 @@ const needsClosedNetwork = (file: string) =>
   process.platform === 'linux' && !['unit', 'story'].includes(projectOf(file));
 
 /** The last case of a file of repairs (test/e2e/whole-cluster.ts). It runs even if only other cases are asked for. */
-const closingCase = 'ends whole and quiet';
+const closingCase = 'ends up healthy';
 
 export class TestRun implements Disposable {
   readonly #options: Options;

@@ -72,7 +72,7 @@ jobs:
       - if: ${{ !inputs.all }}
         run: .ci/run
       - if: ${{ inputs.all }}
-        # Empty the record, or what has passed for a release would be left out.
+        # Empty the record. Otherwise the tests that passed for the last release would be skipped.
         run: |
           : > test/release-run.txt
           KUBECTL_ETCD_TEST_NIGHTLY=yes hack/test.sh --all --part ${{ matrix.part }}/8

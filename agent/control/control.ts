@@ -33,7 +33,7 @@ function createDriver(workload: Workload, dependencies: ControlDependencies): Wo
       return new SystemdControl(workload, dependencies);
     case 'process':
       if (dependencies.processDirectory === undefined) {
-        throw new Error('a plain process, without a folder that describes it');
+        throw new Error('no process directory is configured for a plain process');
       }
       return new ProcessControl(dependencies.processDirectory, dependencies.node, workload.configuration);
   }

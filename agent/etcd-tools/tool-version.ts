@@ -31,7 +31,7 @@ export async function readToolVersion(
       killSignal: 'SIGKILL',
       maxBuffer: 64 * 1024,
     });
-    if (stderr.includes(standInNotice)) return { why: 'is only a stand-in: it starts kubectl-etcd' };
+    if (stderr.includes(standInNotice)) return { why: 'is only a link to kubectl-etcd' };
     const version = /^etcd(?:ctl|utl)? version: (\S+)$/im.exec(stdout)?.[1];
     if (version !== undefined && parseVersion(version) !== undefined) return { version };
     return { why: 'does not report its version' };

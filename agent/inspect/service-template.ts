@@ -185,7 +185,7 @@ async function readPlainService(etcd: DetectedEtcdConfig['etcd'], { root, node }
   return { unitName, unit, service, programPath: etcd.program };
 }
 
-/** Leaves out a link to our own launcher, whose copy would find no program to start. */
+/** Skips links to our own launcher, because a copy of the launcher wouldn't find the program. */
 async function findEtcdPrograms(folder: string, root: HostFilesystem): Promise<string[]> {
   const paths = etcdProgramNames.map((program) => posix.join(folder, program));
   const targets = await Promise.all(paths.map((path) => root.canonical(path).catch(() => path)));

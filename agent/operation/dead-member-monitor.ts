@@ -68,7 +68,7 @@ export class StrangerDetector {
   /** Kept, because an operation replaces the member list, and moves etcd's manifest aside. */
   readonly #credentialsByUrl = new Map<string, TlsCredentials>();
 
-  /** Whether the server's certificate is from another CA than that of the cluster's peers. Never rejects. */
+  /** Whether the server's certificate and the cluster's peer certificates come from different CAs. Never rejects. */
   async isAt(url: string, etcd: LocalEtcdAccessor, host: HostNode): Promise<boolean> {
     await this.#readCredentials(url, etcd, host).catch(() => undefined);
     const credentials = this.#credentialsByUrl.get(url);

@@ -5,7 +5,7 @@ import type { ClusterConnection } from '../connect/agent/connection.ts';
 import type { CommandContext } from '../connect/context.ts';
 import { hasEndpointHint } from '../connect/endpoints/selection.ts';
 
-/** These count once we talk to etcd itself. The timeouts are left out, because they change no result. */
+/** These apply when we connect to etcd directly. The timeouts are left out, because they don't affect results. */
 const endpointVariables = [
   'ENDPOINTS',
   'CACERT',

@@ -37,7 +37,7 @@ interface StandInCommand extends Syntax {
 
 /** From pkg/cobrautl/error.go. */
 const etcdctlExit = { badConnection: 2, badFeature: 4, interrupted: 5, badArguments: 128 };
-/** The one minor version in which both tools restore, as we do. So a script that compares versions works either way. */
+/** The only minor version in which both tools can restore, like ours. Scripts that check the version still work. */
 const claimedVersion = '3.5.30';
 
 const keyFormats = ['simple', 'json', 'fields'] as const;
@@ -149,7 +149,7 @@ export async function runAsEtcdTool(tool: ToolName, args: readonly string[], con
     return await (command.cleansUp ? work : abortable(work, signal));
   } catch (error) {
     const cause: unknown = signal.reason instanceof Failure && signal.reason.cause;
-    // etcdctl has no handlers, so a shell reports the signal.
+    // etcdctl doesn't handle signals, so the shell reports the signal.
     if (cause === 'SIGINT' || cause === 'SIGTERM' || cause === 'SIGHUP') return 128 + constants.signals[cause];
     terminal.note(renderEtcdctlFailure(error));
     return exitCodeOf(error) ?? command?.failsWith ?? exitCode.failed;
@@ -182,7 +182,7 @@ function printVersion({ context: { terminal } }: EtcdctlCall, tool: ToolName): P
 function formatHelp(tool: ToolName, shown: readonly (readonly [string, StandInCommand])[]): string {
   const spell = (flags = '') => flags.replace(/\S+/g, '--$&').replaceAll('=', '=…');
   return [
-    `${standInNotice} ${programVersion}, standing in for ${tool}. It refuses all that isn't listed here.`,
+    `${standInNotice} ${programVersion}, standing in for ${tool}. Only these commands and flags are supported.`,
     '',
     ...shown.map(
       ([name, { operands, flags }]) => `  ${[tool, name, operands, spell(flags)].filter(Boolean).join(' ')}`,

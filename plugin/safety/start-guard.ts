@@ -116,7 +116,10 @@ function dividedHazard(node: string, startingNodes: readonly string[], view: Clu
     .filter((group) => group !== nodeGroup && canServe(group))
     .flatMap(({ holders }) => holders.filter((holder) => startingNodes.includes(holder)));
   if (otherClusterNodes.length === 0) return undefined;
-  return { kind: 'divided', why: `its data is from another cluster than that on ${otherClusterNodes.join(', ')}` };
+  return {
+    kind: 'divided',
+    why: `its data and the data on ${otherClusterNodes.join(', ')} belong to different clusters`,
+  };
 }
 
 /**

@@ -25,7 +25,7 @@ const abandonedAfterMinutes = 15;
  * Starts writing a local file as FILE.part.
  * @param options.expectedBytes the expected size, to fail early if there isn't enough disk space.
  * @param options.supersedes if true, no other writer of this file can block us, whether it runs or was killed. We delete
- * its part file, so that it fails, and use a name of our own, so that it can't take our data for its own.
+ * its part file, so that it fails, and use a name of our own, so that it can't mistake our data for its own.
  * @throws {Failure} `file-exists`, `part-exists`, `directory-missing`, `disk-full`, `file-unwritable`; exit code 5,
  * nothing was touched.
  */
@@ -35,7 +35,7 @@ export async function createPartFile(
 ): Promise<AtomicFileWriter> {
   if (!options.replace && (await exists(path))) throw refusal('file-exists', `${path} exists`, overwriteAdvice);
   if (await isSpecialFile(path)) {
-    const why = 'we write under a temporary name and then rename, which would replace it';
+    const why = 'the output is written to a temporary file and then renamed, which would replace this path';
     throw refusal('file-unwritable', `${path} is not a regular file`, 'name a regular file', why);
   }
   const directory = dirname(path);
@@ -69,7 +69,7 @@ async function isSpecialFile(path: string): Promise<boolean> {
   return stats !== undefined && (!stats.isFile() || dirname(resolve(path)) === '/dev');
 }
 
-/** Also removes the real etcdctl's FILE.part. A file that stays doesn't block us. */
+/** Also removes the real etcdctl's FILE.part. A file that can't be removed doesn't block us. */
 async function removePartFiles(directory: string, name: string): Promise<void> {
   for (const entry of await readdir(directory).catch(() => [])) {
     if (entry !== `${name}.part` && finalNameOfPartFile(entry) !== name) continue;

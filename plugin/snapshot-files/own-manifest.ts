@@ -14,7 +14,7 @@ export async function readOwnManifest({ file, hasStaleManifest }: SnapshotFile):
   return hasStaleManifest === true ? undefined : await readManifest(file);
 }
 
-/** Warns if the manifest is stale. Never throws: whoever reads the file or its manifest reports what is wrong with them. */
+/** Warns if the manifest is stale. Never throws: errors are reported later, when the file or its manifest is read. */
 export async function checkManifestBeside(
   file: string,
   { signal, warn }: { readonly signal: AbortSignal; readonly warn: (text: string) => void },
@@ -25,8 +25,8 @@ export async function checkManifestBeside(
 }
 
 /**
- * Only etcd's checksum tells another snapshot from a damaged one. A manifest that was made for a store is never stale,
- * because it is there to reveal a replacement.
+ * Only etcd's checksum shows that the file was replaced, not damaged. A manifest that was made for a store is never
+ * stale, because its purpose is to reveal a replacement.
  */
 async function isReplaced(file: string, signal: AbortSignal): Promise<boolean> {
   const manifest = await readManifest(file);

@@ -96,7 +96,7 @@ export async function unpackSnapshotStream(
 /** A snapshot as a plain file on this machine, with its manifest beside it if it has one. A temporary copy is deleted on disposal. */
 export interface PlainSnapshot extends AsyncDisposable {
   readonly file: string;
-  /** Set if the manifest beside `file` describes another snapshot. `readOwnManifest` heeds this. */
+  /** Set if the manifest beside `file` describes another snapshot. `readOwnManifest` then ignores it. */
   readonly hasStaleManifest?: boolean | undefined;
   /** The name to show. It equals `file` unless that is a temporary copy. */
   readonly title: string;

@@ -137,7 +137,7 @@ story(
 
 for (const mishap of Object.values<Mishap>(mishaps)) if (isPlayed(mishap, 'before')) mishapStory(mishap, 'before');
 
-story('ends whole and quiet with agents, also after a reboot', 'before', expectWhole);
+story('ends up healthy with agents, even after a reboot', 'before', expectWhole);
 
 story('doctor --fix leaves the kubelet stopped while starting it could harm etcd', 'afterwards', async (user) => {
   for (const [create, refusal, end] of hazards) {
@@ -167,4 +167,4 @@ for (const mishap of Object.values<Mishap>(mishaps)) {
   if (isPlayed(mishap, 'afterwards')) mishapStory(mishap, 'afterwards');
 }
 
-story('ends whole and quiet without agents, also after a reboot', 'afterwards', expectWhole);
+story('ends up healthy without agents, even after a reboot', 'afterwards', expectWhole);

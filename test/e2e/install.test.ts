@@ -1,4 +1,4 @@
-/** The life of an installation. The cases build on each other. */
+/** An installation's life cycle. The cases build on each other. */
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { programVersion } from '../../core/base/versions/version.ts';
 import { discardLab } from '../lab/down.ts';

@@ -1,4 +1,4 @@
-/** A snapshot meets a newer kubeadm's certificate, and then machines with containerd 2 and a firewall. */
+/** Tests a snapshot with a newer kubeadm's certificate, and then on machines with containerd 2 and a firewall. */
 import { expect } from '@jest/globals';
 import { copyFile } from 'node:fs/promises';
 import { join } from 'node:path';

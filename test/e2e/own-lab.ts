@@ -1,4 +1,4 @@
-/** Hooks for the files whose cases spoil their lab. Afterwards, the next file gets a new lab of the usual shape. */
+/** Hooks for the files whose cases leave the lab unusable. The next file then gets a new lab of the usual shape. */
 import { afterAll, beforeAll } from '@jest/globals';
 import { discardLab } from '../lab/down.ts';
 import type { LabShape } from '../lab/lab-shape.ts';

@@ -1,4 +1,4 @@
-/** How often the program leaves the user's machine. The cases build on each other. */
+/** Counts how often the program is uploaded from the user's machine. The cases build on each other. */
 import { readFile, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect } from '@jest/globals';

@@ -36,7 +36,7 @@ export async function expectWholeCluster(repaired: Repaired): Promise<void> {
 /** Declares that check as the last case of a file whose repairs share one lab. Without `usual`, only `--all` runs it. */
 export function testEndsWhole(repaired: () => Repaired, { usual = false } = {}): void {
   const declare = usual || everything ? test : test.skip;
-  declare('ends whole and quiet, also after a reboot', () => expectWholeCluster(repaired()), 480_000);
+  declare('ends up healthy, even after a reboot', () => expectWholeCluster(repaired()), 480_000);
 }
 
 async function untilWhole({ lab, run }: Repaired, machines: readonly Node[], when: string): Promise<void> {

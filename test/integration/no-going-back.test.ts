@@ -30,7 +30,9 @@ testAll(
     await scene.write(5, 'n2');
     await scene.powerCut('n2', 'n3');
     await scene.spoil(scene.database('n1'), keyOf(20), 'page');
-    expect((await scene.plugin('salvage', '--node', 'n1', '--dry-run')).stdout).toContain('n2, n3 goes further');
+    expect((await scene.plugin('salvage', '--node', 'n1', '--dry-run')).stdout).toContain(
+      'there is newer data on n2, n3 than on n1',
+    );
     for (const node of ['n2', 'n3']) await scene.cluster.loseData(node);
     expectCode(await scene.plugin('salvage', '--exact', '--dry-run'), 5);
     expect((await scene.plugin('salvage', '--dry-run')).stdout).toContain('no complete log on n2, n3');

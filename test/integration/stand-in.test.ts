@@ -1,4 +1,4 @@
-/** What a comparison with the real etcdctl can't show: our refusals, failed saves, and that agents aren't fooled. */
+/** What a comparison with the real etcdctl can't show: our refusals, failed saves, and how agents treat the link. */
 import { mkdirSync, readdirSync, readFileSync, rmSync, symlinkSync } from 'node:fs';
 import { connect } from 'node:http2';
 import { join } from 'node:path';
@@ -57,9 +57,9 @@ test('`help` shows the help of a command', async () => {
   expect(await outputOf('etcdctl help snapshot save', options)).toContain('etcdctl snapshot save FILE');
 });
 
-test("an agent doesn't take the link for etcd's tool", async () => {
+test("an agent doesn't mistake the link for etcd's tool", async () => {
   expect(await readToolVersion([join(links, 'etcdutl'), 'version'])).toEqual({
-    why: expect.stringContaining('stand-in'),
+    why: expect.stringContaining('link to kubectl-etcd'),
   });
 });
 
@@ -90,12 +90,12 @@ test("a save that fails halfway keeps the earlier snapshot, and no save touches 
   expect(readFileSync(join(cwd, 'saved/db.json'), 'utf8')).toBe('mine\n');
 });
 
-test('a folder is not taken for the snapshot in it', async () => {
+test('a folder is rejected, even if it contains a snapshot', async () => {
   expect(await runLine('etcdutl snapshot restore saved/ --data-dir restored', options)).toMatchObject({ code: 1 });
   await outputOf('etcdutl snapshot restore saved/db --data-dir restored', options);
 });
 
-test('an etcd with a name like an ID, with users, and with a client URL that leads to another cluster', async () => {
+test('an etcd with a name like an ID, with users, and with a client URL that reaches another cluster', async () => {
   await using ownStack = new AsyncDisposableStack();
   const members = (await planMembers(1)).map((member) => ({ ...member, name: 'db2' }));
   const tools = await directoryOfEtcd('3.5');
@@ -105,7 +105,7 @@ test('an etcd with a name like an ID, with users, and with a client URL that lea
   expect(await runLine('etcdctl defrag --cluster', ours)).toEqual({
     code: 1,
     stdout: '',
-    stderr: expect.stringContaining('from here that leads to cluster'),
+    stderr: expect.stringContaining('those URLs reach cluster'),
   });
   expect((await runLine('etcdctl member remove db2', ours)).stderr).toContain('member not found');
 

@@ -1,4 +1,4 @@
-/** The guards of scheduled backups that need days to pass, on one simulated node. */
+/** The guards of scheduled backups that only act after several days, on one simulated node. */
 import * as files from 'node:fs/promises';
 import { expect, jest, test } from '@jest/globals';
 import type { BackupState } from '../../core/backups/node-state.ts';

@@ -69,7 +69,7 @@ function interruptedRenewal(stage: Stage, by = autoRenewalRequesterName('n1')): 
   replace(stage, unattended, { runStep: () => Promise.resolve(), close: () => Promise.resolve() });
 }
 
-/** Runs the job until it has looked twice, which shows it that the operation makes no progress. */
+/** Runs the job for two polls, so that it sees that the operation makes no progress. */
 const watchInterrupted = async (stage: Stage) => {
   const { store } = agentsOf(stage)[0].operations;
   const [open, controller] = [store.open.bind(store), new AbortController()];

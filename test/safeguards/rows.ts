@@ -14,7 +14,7 @@ export interface Row {
   readonly given?: SetUp;
   /** Default: runs the row's name as a command line. */
   readonly run?: (stage: Stage) => Promise<unknown>;
-  /** What changes in that state, or else the output. Absent if the stage can't get that far. */
+  /** What changes in that state, or else the output. Absent if the simulation can't run the command that far. */
   readonly acts?: RegExp;
   /** Set if this form of the command needs no confirmation. */
   readonly asksNothing?: true;

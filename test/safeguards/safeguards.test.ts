@@ -11,7 +11,7 @@ import type { Row } from './rows.ts';
 const folder = mkdtempSync('/tmp/kes-');
 process.env['KUBECTL_ETCD_TEST_TIME_SCALE'] = '0.01';
 jest.unstable_mockModule('node:os', () => ({ ...os, homedir: () => folder }));
-// The simulated etcd listens in this process, which the agents would take for a stranger.
+// The simulated etcd listens in this process, which the agents would report as a foreign process.
 jest.unstable_mockModule('../../agent/inspect/needs/port-holders.ts', () => ({
   findListeningProcesses: () => Promise.resolve([]),
   isDescendantOf: () => Promise.resolve(false),

@@ -196,7 +196,7 @@ async function checkQuota(
   ];
 }
 
-/** Prefers the place that sets the option now: a later file would override any other, and etcd refuses a flag beside its variable. */
+/** Prefers the file that sets the option now: it overrides others, and etcd rejects a flag that repeats a variable. */
 function whereToSet(flag: string, { etcd, unitFiles = [] }: PlannedEtcdStartConfig): [setting: string, file: string] {
   if (etcd.configFile !== undefined) return [flag, etcd.configFile];
   const lastFileWith = (word: string) =>

@@ -91,7 +91,7 @@ async function waitForReaders(
   return await pollUntil(
     { timeoutMs, intervalMs: readersPollIntervalMs, signal: context.signal },
     async (hasTimedOut) => {
-      // Recheck the plan's assumptions, because another member may have gone down while we waited, also for the compaction.
+      // Recheck the plan's assumptions: another member may have gone down during this wait or the compaction.
       await context.verifyAgain();
       if (context.isRoutine !== true) admission?.askReadersToLeave();
       using lock = new DisposableStack();

@@ -42,7 +42,7 @@ export function diskAdvice(cause: DiskCause, path: string, node?: string): Advic
 }
 
 /**
- * Explains an uncaught error if it is due to a full disk, which any write can meet, even after a check for space.
+ * Explains an uncaught error if it is due to a full disk. Any write can fail that way, even after a check for space.
  * @param node undefined on the user's machine.
  */
 export function outOfSpaceFailure(cause: unknown, node?: string): Failure | undefined {

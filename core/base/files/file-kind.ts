@@ -1,4 +1,4 @@
-/** What is at a path on this machine. Both follow links, and are false if the path can't be read. */
+/** Checks the type of a local path. Both functions follow links, and are false if the path can't be read. */
 import { stat } from 'node:fs/promises';
 
 export async function isFileAt(path: string): Promise<boolean> {

@@ -14,7 +14,7 @@ export async function readTextFile(path: string, limitBytes: number): Promise<st
   for await (const chunk of createReadStream(path, { end: limitBytes }) as AsyncIterable<Buffer>) chunks.push(chunk);
   const bytes = Buffer.concat(chunks);
   if (bytes.length > limitBytes) {
-    throw new Error(`it is larger than ${limitBytes / 1024} KiB, so it cannot be such a file`);
+    throw new Error(`it is larger than ${limitBytes / 1024} KiB, which is too large for this kind of file`);
   }
   return decodeText(bytes);
 }

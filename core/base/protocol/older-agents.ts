@@ -6,7 +6,7 @@ import { advise, exitCode, Failure, type FailureDetails, formatFailureSummary } 
 import { upgradeAgentsAdvice } from '../versions/upgrade-advice.ts';
 import type { NodeWarning } from './node-warnings.ts';
 
-/** Whether a request failed because the agent doesn't know it. The answer to that request is unknown. */
+/** Whether a request failed because the agent doesn't support it. Such a failure says nothing about the node. */
 export function isAgentTooOld(error: unknown): boolean {
   return error instanceof Failure && error.reason === 'unknown-request';
 }

@@ -132,7 +132,7 @@ type RequestOf<Call> = Call extends `${string}.${infer Method}`
   ? Request<`${Method}Request` & keyof typeof messages>
   : never;
 
-/** As for etcd's own client. */
+/** The same limit as in etcd's own client. */
 const maxReplyBytes = 2 ** 31 - 1;
 
 /** Never retries. @throws {GrpcError} */

@@ -295,7 +295,7 @@ export class MemberClient implements Disposable {
 
   /** Whether the state at a revision can still be read; false where it was compacted. Needs no quorum. */
   async hasRevision(revision: number, timeoutMs: number): Promise<boolean> {
-    // A limit means nothing for one key. A new one each time bypasses the cache of etcd's gRPC proxy.
+    // The limit has no effect on a single key. Changing it for each read bypasses the cache of etcd's gRPC proxy.
     const request = { key: Buffer.from([0]), limit: Date.now(), revision: String(revision), serializable: true };
     try {
       await this.#call(rangeReply, 'KV', 'Range', request, timeoutMs);

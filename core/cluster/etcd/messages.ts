@@ -138,7 +138,7 @@ const replyHeader = v.object({
 });
 
 export const memberListReply = v.object({
-  /** Null if etcd's gRPC proxy answers by itself. */
+  /** Null if the reply comes from etcd's gRPC proxy instead of a member. */
   header: v.nullable(replyHeader),
   members: v.array(
     v.object({

@@ -47,7 +47,7 @@ export async function* streamReplies(
   }
 }
 
-/** A machine that loses power closes no connection, and would look like one that has nothing to report. */
+/** A machine that loses power doesn't close its connections, so without pings it would just look idle. */
 function closeWhenSilent(session: ClientHttp2Session): Disposable {
   let hasAnswered = true;
   return setInterval(() => {

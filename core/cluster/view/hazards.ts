@@ -137,7 +137,7 @@ export function whyUnsafeToStart(node: string, view: ClusterView): string | unde
   const copy = observation?.data?.own;
   if (observation === undefined || copy === undefined) return undefined;
   const cloneSourceNode = findCloneSourceNode(observation, view.observations);
-  if (cloneSourceNode !== undefined) return `its data is a copy of that on ${cloneSourceNode}`;
+  if (cloneSourceNode !== undefined) return `its data is a copy of the data on ${cloneSourceNode}`;
   const { cluster } = view;
   if (cluster?.holders.includes(node) === true || copy.memberId === undefined) {
     return writesMissingFromCluster(node, view)?.isAhead === true
@@ -161,8 +161,8 @@ export function whyUnsafeToStart(node: string, view: ClusterView): string | unde
   const [otherGroup] = otherGroups;
   if (otherGroup === undefined) return undefined;
   return otherGroup.clusterId === copy.clusterId && otherGroup.members.every(({ id }) => id !== copy.memberId)
-    ? `its data is that of member ${copy.memberId}, which is not in the cluster`
-    : `its data is from another cluster than that on ${otherGroup.holders.join(', ')}`;
+    ? `its data belongs to member ${copy.memberId}, which is not in the cluster`
+    : `its data and the data on ${otherGroup.holders.join(', ')} belong to different clusters`;
 }
 
 const overwrittenByOthersText = 'it has writes that the running members lack, and they would overwrite them';

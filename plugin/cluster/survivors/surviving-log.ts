@@ -170,7 +170,7 @@ export function whyLogMayBeIncomplete(
   );
   if (newerPeers.length > 0) {
     const names = newerPeers.map((other) => other.state.node).join(', ');
-    return `the data on ${names} ${localLog === undefined ? 'may go' : 'goes'} further than that on ${node}`;
+    return `there ${localLog === undefined ? 'may be' : 'is'} newer data on ${names} than on ${node}`;
   }
   const votersWithCompleteLog = peers.filter((other) => other.log?.hasLostWrites === false && isVoter(other.state));
   // Count this node's own log only if it is complete and belongs to a voter. In a single-member cluster it always

@@ -41,7 +41,7 @@ export class EtcdctlCall {
     return this.#flags.get(flag) === 'true';
   }
 
-  /** The time for one request. */
+  /** The timeout for one request. */
   get timeoutMs(): number {
     return endpointSettingsOf(this.#accessFlags(), {}).commandTimeoutMs ?? defaultTimeoutMs;
   }
@@ -65,12 +65,12 @@ export class EtcdctlCall {
     if (advertised.etcdClusterId === header.clusterId) return advertised;
     throw new Failure({
       reason: 'endpoints-differ',
-      what: `the members of cluster ${header.clusterId} advertise ${endpoints.join()}, but from here that leads to cluster ${advertised.etcdClusterId}`,
+      what: `the members of cluster ${header.clusterId} advertise ${endpoints.join()}, but from this machine those URLs reach cluster ${advertised.etcdClusterId}`,
       next: 'leave out --cluster, and give an address of each member in --endpoints',
     });
   }
 
-  /** The endpoints of a command that reports on each, also if none answers. */
+  /** The endpoints for a command that reports on each of them, even if none answers. */
   async eachEndpoint(): Promise<readonly GivenEndpoint[]> {
     const result = await catchFailure(this.connect('all'));
     if (result instanceof Failure && !(result instanceof NoEndpointAnswersFailure)) throw result;
@@ -119,7 +119,7 @@ export class EtcdctlCall {
   }
 }
 
-/** Output that differs between etcdctl's versions is that of the one that comes with this member. Empty if unknown. */
+/** The member's etcd version, which decides the etcdctl version whose output we imitate. Empty if unknown. */
 export async function etcdVersionOf(member: MemberEndpoint | undefined): Promise<string> {
   return (member && (await statusOf(member)))?.version ?? '';
 }

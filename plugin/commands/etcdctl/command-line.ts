@@ -20,7 +20,7 @@ export interface CommandLine {
   readonly flags: ReadonlyMap<string, string>;
 }
 
-/** The keepalive flags and --debug change no result, so they are ignored. */
+/** The keepalive flags and --debug don't affect results, so they are ignored. */
 export const globalFlags =
   'endpoints= cacert= cert= key= user= password= insecure-transport insecure-skip-tls-verify dial-timeout= command-timeout= write-out= hex keepalive-time= keepalive-timeout= insecure-discovery debug help';
 /** Ignoring their variables would silently reach another etcd, or act as another user. */
@@ -32,7 +32,7 @@ export function notCoveredFailure(subject: string): Failure {
   return new Failure({
     reason: 'wrong-usage',
     what: `${subject} is not supported`,
-    why: "this is kubectl-etcd, which stands in for only a part of etcd's tools",
+    why: 'this is kubectl-etcd, which supports only part of etcdctl and etcdutl',
     next: "use etcd's own program for this; --help lists what works here",
   });
 }
@@ -136,13 +136,13 @@ export function assertOperands({ name, operands }: CommandLine, { operands: synt
   const isEnough = operands.length >= terms.filter((term) => !term.startsWith('[')).length;
   // etcdctl ignores surplus words after most commands that take none.
   if (!isEnough || (terms.length > 0 && operands.length > terms.length)) throw wrongUsage(`${name} takes ${syntax}`);
-  // Node.js has replaced the invalid bytes, so we would read or write other data than the user gave.
+  // Node.js has replaced the invalid bytes, so the key or value is no longer what the user typed.
   if (operands.some((operand) => operand.includes('\ufffd'))) {
     throw wrongUsage('an argument is not valid UTF-8', 'to put a binary value, pipe it to standard input');
   }
 }
 
-/** A flag's value that etcdctl doesn't have. It exits with 4 for that. */
+/** The failure for an invalid flag value. etcdctl exits with 4 in that case. */
 export function badChoiceFailure(what: string, choices: readonly string[]): Failure {
   return wrongUsageFailure({ reason: 'unknown-output-format', what, next: `use one of ${choices.join(', ')}` });
 }

@@ -5,7 +5,7 @@ import { formatGoDuration } from '../../report/etcdctl-format.ts';
 import { renderEtcdctlFailure } from '../../report/failure.ts';
 import { etcdVersionOf, type EtcdctlCall } from './call.ts';
 
-/** etcdctl's `defrag`: takes every endpoint in turn, but pauses no member that the quorum needs. */
+/** etcdctl's `defrag`: defragments each endpoint in turn, but never pauses a member that the quorum needs. */
 export async function defragment(call: EtcdctlCall): Promise<ExitCode> {
   const { terminal, signal } = call.context;
   const connection = await call.connect('all');

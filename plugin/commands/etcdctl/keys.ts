@@ -155,7 +155,7 @@ export async function watch(call: EtcdctlCall): Promise<void> {
   await call.context.terminal.printAll(formatWatch(call));
 }
 
-/** After a lost connection, goes on from the next revision as soon as an endpoint answers, so that no event is missed. */
+/** After a lost connection, resumes at the next revision as soon as an endpoint answers, so that no event is missed. */
 async function* formatWatch(call: EtcdctlCall): AsyncGenerator<Buffer | string, void, undefined> {
   const { signal, terminal } = call.context;
   const request = { ...rangeOf(call), prev_kv: call.has('prev-kv') };

@@ -59,7 +59,7 @@ function readChange(call: EtcdctlCall, does: MemberChange['does']): MemberChange
   return does === 'update' ? { does, ...choice, peerUrls } : { does, ...choice };
 }
 
-/** Our checks come before etcd's, but scripts look for etcd's words. */
+/** Our checks run before etcd's, but scripts look for etcd's error messages. */
 const etcdErrors: Partial<Record<Reason, string>> = {
   'no-member-here': 'etcdserver: member not found',
   'peer-url-taken': 'etcdserver: Peer URLs already exists',

@@ -15,7 +15,7 @@ export async function save(call: EtcdctlCall): Promise<void> {
   }
   const connection = await call.connect();
   const [node] = connection.nodes;
-  if (node === undefined) throw new TypeError('connected, but to no member');
+  if (node === undefined) throw new TypeError('the connection has no member');
   using progress = new Progress(terminal, 'saving');
   const options = { connection, node, file, replace: true, supersedes: true, withoutManifest: true, progress, signal };
   const { manifest, summary } = await saveSnapshot(options);

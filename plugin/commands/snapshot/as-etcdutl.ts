@@ -1,6 +1,6 @@
 /**
  * `snapshot status` and `snapshot restore` under the name of etcdutl or etcdctl. They read exactly the named file. We
- * would otherwise take a folder for its newest backup, and apply the log beside a member's database.
+ * would otherwise pick the newest backup in a folder, and apply the log beside a member's database.
  */
 import { omitUndefined } from '../../../core/base/encoding/defined.ts';
 import { readStatus } from '../../../core/data/database/status.ts';

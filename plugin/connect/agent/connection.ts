@@ -150,7 +150,7 @@ interface Routes {
   endpoints: {
     readonly endpoints: readonly GivenEndpoint[];
     readonly etcdClusterId: string;
-    /** Set if only etcd's gRPC proxies answer. Whatever needs the membership throws this. */
+    /** Set if only etcd's gRPC proxies answer. Code that needs the member list throws this. */
     readonly hiddenMembers: HiddenMembersFailure | undefined;
     /** Takes the place of `open`: the routes are served in this process, so there is no stream. */
     readonly openInPlugin: (node: ClusterNodeInfo) => AgentSession;

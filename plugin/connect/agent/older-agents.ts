@@ -1,6 +1,6 @@
 /**
  * Answers the requests that an older agent doesn't know, from the routes that it has. A session loads this file only
- * once an agent has turned a request down.
+ * after an agent has rejected a request.
  */
 import * as v from 'valibot';
 import { accessApi } from '../../../core/api/routes/access.ts';
@@ -57,7 +57,7 @@ const standIns = [
   }),
 ];
 
-/** The undecoded reply to a request that the agent doesn't know. Undefined if nothing can stand in for it. */
+/** The undecoded reply to a request that the agent doesn't know. Undefined if there is no fallback. */
 export async function answerForOlderAgent(request: AgentRequest, ask: Ask): Promise<unknown> {
   const match = standIns.find(({ method, target }) => method === request.method && target.test(request.target));
   return await match?.answer(request.json, ask);

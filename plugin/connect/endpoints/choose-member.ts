@@ -12,7 +12,7 @@ export async function chooseMember({ endpoints }: ConnectionBy<'endpoints'>): Pr
     const status = await statusOf(member);
     if (status !== undefined && status.leader !== '0' && !status.learner) return member;
   }
-  if (members[0] === undefined) throw new TypeError('connected, but to no member');
+  if (members[0] === undefined) throw new TypeError('the connection has no member');
   return members[0];
 }
 

@@ -97,7 +97,7 @@ export class MemberDialer implements Dialer, Disposable {
     return this.#options.user === undefined ? {} : await this.#headersOn(await this.shared());
   }
 
-  /** A dialer with the same credentials for a URL that the user didn't give. Undefined if a stranger could read the password. */
+  /** Uses the same credentials for a URL that the user didn't give. Undefined if that could expose the password. */
   forAdvertisedUrl(url: string): MemberDialer | undefined {
     const { user, credentials } = this.#options;
     const isVerified = url.startsWith('https://') && credentials.skipsVerification !== true;

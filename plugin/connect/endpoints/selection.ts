@@ -38,7 +38,7 @@ export function needsNodeFailure(subject: string): Failure {
   });
 }
 
-/** The values of Go's strconv.ParseBool, which etcdctl and kubectl take for a switch. */
+/** The values of Go's strconv.ParseBool, which etcdctl and kubectl accept for a boolean flag. */
 export const switchValuePattern = /^(?:[01tf]|true|false)$/i;
 
 /** @param name the flag or variable. @throws {Failure} `wrong-usage`, exit code 2. */

@@ -64,7 +64,7 @@ function toUrl(endpoint: string, isTlsDefault: boolean): string {
   if (endpoint.includes('@')) throw wrongUsage('an endpoint cannot hold a user', 'use --user NAME:PASSWORD');
   const hasScheme = endpoint.includes('://');
   const defaultScheme = isTlsDefault ? 'https' : 'http';
-  // Go takes an IPv4 address in brackets too, and many guides write it that way.
+  // Go also accepts an IPv4 address in brackets, and many guides write it that way.
   const address = endpoint.replace(/\[([\d.]+)\]/, '$1');
   const url = URL.parse(hasScheme ? address : `${defaultScheme}://${address.replace(/^:/, '127.0.0.1:')}`);
   if (url === null || !/^https?:$/.test(url.protocol) || url.pathname + url.search + url.hash !== '/') {

@@ -31,7 +31,7 @@ export interface MemberSurvey {
   readonly endpoints: ReadonlyMap<string, MemberEndpoint>;
 }
 
-/** Outlasts an election. */
+/** Longer than an election. */
 export const quorumTimeoutMs = 5_000;
 const metricsTimeoutMs = 2_000;
 /** Several heartbeats, even with the longer intervals that are used between data centers. */
@@ -82,7 +82,7 @@ export async function surveyMembers(
 
 /**
  * Judges the members of a cluster that has just confirmed a read. Pure.
- * @param liveIds the peers that etcd hears from; undefined if its metrics can't be read.
+ * @param liveIds the peers that etcd is in contact with; undefined if its metrics can't be read.
  */
 export function judgeMembers(
   members: readonly MemberWithStatus[],
@@ -96,8 +96,8 @@ export function judgeMembers(
     const hasConfirmedRead = member.id === leaderId || (!member.learner && quorumSize(voters.length) === voters.length);
     if (hasConfirmedRead || liveIds?.includes(member.id) === true) return { ...listed, isHealthy: true };
     return liveIds === undefined
-      ? { ...member, isHealthy: false, error: `we could not ask it at ${member.clientUrls.join(', ')}` }
-      : { ...listed, isHealthy: false, error: 'etcd does not hear from it' };
+      ? { ...member, isHealthy: false, error: `cannot be queried at ${member.clientUrls.join(', ')}` }
+      : { ...listed, isHealthy: false, error: 'etcd has lost contact with it' };
   });
 }
 
@@ -124,7 +124,7 @@ async function findMemberWithQuorum(endpoints: readonly GivenEndpoint[]) {
   return await Promise.any(attempts).catch((error: unknown) => {
     throw refusalFailure({
       reason: 'no-quorum',
-      what: 'no given member serves consistent reads, and this requires a quorum',
+      what: 'this requires a quorum, but none of the endpoints serves consistent reads',
       why: error instanceof AggregateError ? error.errors.map(messageOf).join('\n') : undefined,
       next: advise`${nothingTouched}; start the members that are down or were never started: $ kubectl etcd member list`,
     });
@@ -178,7 +178,7 @@ async function readAnsweringPeers(
   });
 }
 
-/** All that a follower knows of the other followers, and what etcd's own check goes by. A frozen peer stays connected. */
+/** The peers that a follower is connected to, which etcd's own check uses too. A frozen peer stays connected. */
 async function readConnectedPeers(member: MemberEndpoint): Promise<string[] | undefined> {
   const connections = await readPeerMetric(member, 'etcd_network_active_peers', 'Remote');
   return connections && [...connections].flatMap(([id, count]) => (count > 0 ? id : []));

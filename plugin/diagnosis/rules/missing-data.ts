@@ -333,7 +333,7 @@ const severityByLoss: Readonly<Record<MemberDataRegression['missing'], Severity>
   unknown: 'warning',
 };
 const consequenceByLoss: Readonly<Record<MemberDataRegression['missing'], string>> = {
-  nothing: 'the others had all of it, and it has caught up',
+  nothing: 'the other members had all the data, and it has caught up',
   something: 'the cluster has replaced them with other entries: acknowledged writes are lost',
   unknown: "acknowledged writes may be lost: the cluster's log does not go back that far",
 };

@@ -132,7 +132,7 @@ export function findSecondCluster({
     throw refusalFailure({
       reason: 'two-clusters',
       what: 'the renewal would start separate clusters, and each could accept writes',
-      why: `the data on ${viableGroups.map(({ holders }) => holders.join(', ')).join(' is from another cluster than that on ')}`,
+      why: `the data on ${viableGroups.map(({ holders }) => holders.join(', ')).join(' and the data on ')} belong to different clusters`,
       next: inLines(
         viableGroups.map(
           (group) => advise`to keep the cluster on ${group.holders.join(', ')}: ${renewCommands(group)}`,

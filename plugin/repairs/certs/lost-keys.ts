@@ -34,7 +34,7 @@ export function planKeyCopy(
   if (nodesWithKeys.length === 0) return 'no other node that answers has all of these keys';
   const [source, ...otherSources] = nodesWithKeys.filter(({ details }) => isSameCluster(node.details, details));
   if (source === undefined) {
-    return `the files left on ${node.name} do not show that it is in one cluster with ${nodesWithKeys.map(({ name }) => name).join(', ')}`;
+    return `the files left on ${node.name} do not show that it is in the same cluster as ${nodesWithKeys.map(({ name }) => name).join(', ')}`;
   }
   const conflictingSource = otherSources.find(({ details }) => compareKeys(source.details, details).includes(false));
   if (conflictingSource !== undefined) return `${source.name} and ${conflictingSource.name} have different keys`;

@@ -42,7 +42,7 @@ export async function defragmentNode(node: string, connection: ConnectionBy<'end
   await runPlanWithoutNodes({ ...proposal, plan }, connection.endpoints, context);
 }
 
-/** Such a member is part of no quorum, so its pause costs none. */
+/** A member without a leader isn't part of a quorum, so pausing it is harmless. */
 async function staysWithoutLeader(member: MemberEndpoint, signal: AbortSignal): Promise<boolean> {
   return await pollUntil({ timeoutMs: quorumTimeoutMs, intervalMs: 250, signal }, async (hasTimedOut) => {
     if (!(await hasNoLeader(member))) return false;

@@ -22,9 +22,9 @@ export interface DefragPlanInput extends Omit<PlanOrigin, 'cluster'> {
   readonly inspection: Cluster;
   /** Nodes to defragment regardless of the gain. If empty, all nodes where it is worthwhile. */
   readonly requestedNodes: readonly string[];
-  /** With --endpoints: the health of the members that no given endpoint leads to. */
+  /** With --endpoints: the health of the members that aren't among the endpoints. */
   readonly otherMembers?: readonly SurveyedMember[] | undefined;
-  /** Set if nobody reads the plan. It is then refused if the quorum depends on a member of unknown health. */
+  /** Set if the plan isn't shown to a user. It is then refused if the quorum depends on a member of unknown health. */
   readonly needsKnownQuorum?: boolean | undefined;
 }
 
@@ -222,7 +222,9 @@ function defragWarnings(members: readonly DefragMember[], input: DefragPlanInput
     ({ name, details }) => details.member?.hasNoMetrics === true && members.some(({ node }) => node === name),
   );
   return [
-    ...(inspection.voters === 2 ? ['the quorum needs both members, so all writes pause during each turn'] : []),
+    ...(inspection.voters === 2
+      ? ['the quorum needs both members, so all writes pause while either one is defragmented']
+      : []),
     ...unknownVotersNeeded(input).map(
       ({ name }) =>
         `the health of ${name} is unknown. If it is down, all writes may pause. To check, add it to --endpoints`,

@@ -112,12 +112,14 @@ function checkRemoval(target: SurveyedMember, members: Members): string[] {
   ];
 }
 
-/** Counts the member as down, because it must restart to listen at new URLs. Fewer than three can never spare one. */
+/** Counts the member as down, because it must restart at its new URLs. Clusters of one or two can't spare a member. */
 function checkUpdate(target: SurveyedMember, peerUrls: string[], members: Members): CheckedChange {
   const member = { ...toListedMember(target), peerUrls };
   const changed = findMemberByPeerUrls([target], peerUrls) === undefined;
   const voters = votersOf(members).map((voter) =>
-    voter.id === target.id ? { ...voter, isHealthy: false, isUnreached: false, error: 'it is being moved' } : voter,
+    voter.id === target.id
+      ? { ...voter, isHealthy: false, isUnreached: false, error: 'its address is changing' }
+      : voter,
   );
   if (!changed || target.learner || voters.length === 1 || hasQuorum(voters)) return { member, changed, warnings: [] };
   if (voters.length > 2 && !hasQuorum(voters.map(presumeHealthy))) {
@@ -127,11 +129,7 @@ function checkUpdate(target: SurveyedMember, peerUrls: string[], members: Member
     );
   }
   if (voters.length > 2) throw unknownHealthRefusal(`moving ${nameOf(target)}`, voters);
-  return {
-    member,
-    changed,
-    warnings: [`etcd may lose quorum while ${nameOf(target)} does not listen at the new URLs`],
-  };
+  return { member, changed, warnings: [`etcd may lose quorum until ${nameOf(target)} listens on the new URLs`] };
 }
 
 function lossRefusal(target: SurveyedMember, remainingVoters: Members) {
@@ -175,7 +173,7 @@ function hasQuorum(voters: readonly Pick<SurveyedMember, 'isHealthy'>[]): boolea
   return voters.filter(({ isHealthy }) => isHealthy).length >= quorumSize(voters.length);
 }
 
-/** Assumes the best of a member of unknown health, to tell known harm from possible harm. */
+/** Counts members of unknown health as healthy, to distinguish a certain loss of quorum from a possible one. */
 function presumeHealthy(member: SurveyedMember): SurveyedMember {
   return member.isUnreached === true ? { ...member, isHealthy: true } : member;
 }
@@ -276,7 +274,7 @@ async function send(
       if (leader === undefined) {
         throw refusalFailure({
           reason: 'membership-refused',
-          what: 'only the leader can hand over, and we cannot reach it',
+          what: 'only the leader can transfer leadership, and it cannot be reached',
           next: advise`${nothingTouched}; add the leader's address to --endpoints; to see which member leads: $ kubectl etcd member list`,
         });
       }
@@ -292,11 +290,11 @@ export async function clearLeftoverAlarms(
 ): Promise<void> {
   try {
     for (const alarm of await disarmAlarmsOf(id, context)) {
-      context.note(`cleared the ${alarm} alarm of ${name}, which etcd would have kept`);
+      context.note(`cleared the ${alarm} alarm of ${name}, because etcd keeps the alarms of removed members`);
     }
   } catch (error) {
     context.note(
-      advise`warning: ${name} was removed, but any alarm of it remains (${messageOf(error)}): $ kubectl etcd alarm list`,
+      advise`warning: ${name} was removed, but its alarms could not be checked or cleared (${messageOf(error)}): $ kubectl etcd alarm list`,
     );
   }
 }

@@ -10,7 +10,7 @@ interface Wording {
   readonly title: string;
   /** Follows "NAME is now" or "NAME is already". */
   readonly result: string;
-  /** Set if the change must be confirmed. As with agents, a change of role isn't. */
+  /** Set if the change must be confirmed. As with agents, a change of role needs no confirmation. */
   readonly stops?: string;
 }
 

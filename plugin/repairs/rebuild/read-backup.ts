@@ -149,7 +149,7 @@ export async function readBackup(
 }
 
 const missingBundleWarning =
-  'the snapshot was saved with a recovery bundle, which has the old keys, but that is not beside it';
+  'the snapshot was saved with a recovery bundle, which has the old keys, but the bundle is not next to the snapshot';
 
 /**
  * Describes what is missing for a rebuild without a bundle. Encryption keys must be supplied to the plugin, not just

@@ -102,7 +102,7 @@ function keyLines({ keys }: RebuildInputs): string[] {
   const generatedText =
     generated.length === 0
       ? ''
-      : `; missing, and generated anew: ${generated.map((keyName) => `${keyName}.key`).join(', ')}`;
+      : `; missing, so newly generated: ${generated.map((keyName) => `${keyName}.key`).join(', ')}`;
   return [
     source === undefined
       ? '  Keys: all new'

@@ -89,7 +89,7 @@ export function publicationWarnings(publication: Publication | undefined, worker
       ? 'its workers need new credentials: name them in --ssh, or run the commands that are printed at the end'
       : `${workers.join(', ')} will get new credentials`;
   return [
-    `the snapshot has another CA than this control plane, so its other control-plane Nodes are removed, and ${workersText}`,
+    `the snapshot and this control plane have different CAs, so the snapshot's other control-plane Nodes are removed, and ${workersText}`,
     newTokensEffect,
   ];
 }

@@ -3,7 +3,7 @@ import { type AddressInfo, createServer } from 'node:net';
 import { expect, test } from '@jest/globals';
 import { testServer } from '../../../agent/control-plane/evidence/test-server.ts';
 
-test('names a proxy that refuses, but not its password', async () => {
+test('names a proxy that refuses the request, without showing its password', async () => {
   await using server = createServer((socket) => socket.once('data', () => socket.end('HTTP/1.1 403 No\r\n\r\n')));
   await once(server.listen(0, '127.0.0.1'), 'listening');
   const host = `127.0.0.1:${(server.address() as AddressInfo).port}`;

@@ -86,7 +86,7 @@ beforeEach(() => {
 });
 afterEach(() => rmSync(work, { recursive: true, force: true }));
 
-/** Opens an operation with one step, which has got as far as `event`. */
+/** Opens an operation with one step, whose last event is `event`. */
 async function begin(does: Step, event: 'done' | 'undone', more: Partial<Plan> = {}): Promise<Plan> {
   const begun = { ...plan, phases: [{ name: 'a', what: 'a', steps: [{ id: 'a.n1', node: 'n1', does }] }], ...more };
   await operations.store.begin(begun);
@@ -110,7 +110,7 @@ test.each([
 
 test.each<[string, string, Partial<Plan>, boolean]>([
   ['an earlier restore', 'r-2222', { createdAt: '2020-01-01T00:00:00.000Z' }, true],
-  ['a restore that is not earlier', 'r-2222', {}, false],
+  ['a restore that is not older than the fence', 'r-2222', {}, false],
   ['an operation whose rollback has put the fence back', plan.id, {}, false],
 ])('a fence closes only an operation that went on without the node: %s', async (_, operation, more, closed) => {
   await begin({ kind: 'lift-fence', by: 'anna' }, 'undone', more);

@@ -86,7 +86,7 @@ test.each<[what: string, assumed: () => PlanAssumption, more: Partial<PlanAssump
     {},
     'it was a009',
   ],
-])('decides correctly if %s', async (_, assumed, more, change) => {
+])('checks the assumption when %s', async (_, assumed, more, change) => {
   const held = assertPlanAssumptionsHold([assumed()], looking(more));
   if (change === '') await expect(held).resolves.toBeUndefined();
   else await expect(held).rejects.toMatchObject({ reason: 'cluster-changed', why: expect.stringContaining(change) });

@@ -292,8 +292,8 @@ test(
     const both = `etcdctl --endpoints ${m1.clientUrl},${m2.clientUrl} member`;
     expect(await succeed(`${member} move-leader m2`)).toContain('m2 is now the leader');
 
-    const refusal = { code: 5, stderr: expect.stringContaining('m3: etcd does not hear from it') };
-    // Only the leader notices a frozen member, but a follower too notices a dead one.
+    const refusal = { code: 5, stderr: expect.stringContaining('m3: etcd has lost contact with it') };
+    // Only the leader notices a frozen member, but followers also notice a dead one.
     third?.kill('SIGSTOP');
     expect(await run(`${both} remove m1 ${consent}`)).toMatchObject(refusal);
     third?.kill('SIGKILL');

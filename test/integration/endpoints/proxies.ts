@@ -1,4 +1,4 @@
-/** What may stand between a user and etcd: load balancers, etcd's gRPC proxy and a slow link. Each resolves to its port on loopback. */
+/** Load balancers, etcd's gRPC proxy and a slow link, to put in front of etcd. Each resolves to its loopback port. */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { connect as connectHttp2, createServer as createHttp2Server } from 'node:http2';

@@ -69,7 +69,7 @@ function real(line: string, script: Script, cwd = work): Promise<string> {
   return outputOf(script.isPlain === true ? line : `${exportTls}; ${line}`, options);
 }
 
-/** Lists each file with its mode, and what the real etcdutl reads from the new ones. Then makes all 20 days older. */
+/** Lists each file with its mode, and what the real etcdutl reads from the new ones. Then ages all files by 20 days. */
 const inspectAndAge = `find . -mindepth 1 -printf '%P %y %m\\n' | sort
   for file in $(find . -type f -mtime 0 '(' -name db -o -name '*.db' -o -name '*.backup' ')' -printf '%P\\n' | sort); do
     echo $file $(etcdutl snapshot status $file | awk -F', ' '{ print "revision " $2 ", keys " $3 }')
@@ -86,7 +86,7 @@ function folderOf(script: Script, who: 'theirs' | 'ours'): string {
   return folder;
 }
 
-/** @returns in `record` all that must agree. */
+/** @returns in `record` everything that must match between the two runs. */
 async function play(script: Script, who: 'theirs' | 'ours', variables: Readonly<Record<string, string>>) {
   const cwd = folderOf(script, who);
   if (script.before !== undefined) await real(script.before, script, cwd);

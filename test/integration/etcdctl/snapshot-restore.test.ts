@@ -142,7 +142,7 @@ test.each([
   expect(readFileSync(join(cwd, 'used/file'), 'utf8')).toBe('mine\n');
 });
 
-test('a stale manifest is reported, and neither blocks the snapshot nor describes it', async () => {
+test('a stale manifest causes a warning, and is otherwise ignored', async () => {
   const file = `${work}/replaced.db`;
   const stderr = `warning: ignoring the stale ${file}.json, which describes another snapshot\n`;
   const withWarning = async (words: string) => {

@@ -60,7 +60,7 @@ describe.each(leaves)('$path', ({ path, command }) => {
     }
   });
 
-  test('takes true and false for every switch', async () => {
+  test('accepts true and false for every boolean flag', async () => {
     const switches = flagsOf(command).filter(({ required }) => !required);
     const without = await parseWith();
     for (const flag of switches.filter(({ helpGroupHeading }) => helpGroupHeading !== connectionHeading)) {

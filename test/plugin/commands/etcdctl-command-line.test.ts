@@ -37,11 +37,11 @@ test.each([
   expect(() => parse(line)).toThrow(message);
 });
 
-test('takes the words after `watch KEY --` for a command', () => {
+test('treats the words after `watch KEY --` as a command', () => {
   expect(parse('watch a -- echo -n')).toMatchObject({ operands: ['a'], handler: ['echo', '-n'] });
 });
 
-test('takes the variables of global flags, and reports other variables', () => {
+test('reads the variables of global flags, and reports other variables', () => {
   const environment = {
     ETCDCTL_API: '3',
     ETCDCTL_WRITE_OUT: 'json',
@@ -58,6 +58,6 @@ test('takes the variables of global flags, and reports other variables', () => {
 test.each([
   [{ ETCDCTL_ENDPOINTS: 'a' }, 'conflicting environment variable ETCDCTL_ENDPOINTS'],
   [{ ETCDCTL_DISCOVERY_SRV: 'example.com' }, 'ETCDCTL_DISCOVERY_SRV is not supported'],
-])('refuses %j beside --endpoints', (environment, message) => {
+])('refuses %j together with --endpoints', (environment, message) => {
   expect(() => withVariables(new Map([['endpoints', 'a']]), environment)).toThrow(message);
 });

@@ -1,5 +1,5 @@
 /**
- * The commands that get as far as asking only on real machines, with a stand-in for what they find there. The others
+ * The commands that reach their confirmation only on real machines, whose inspection is mocked here. The others
  * are in test/safeguards.
  */
 import { expect, jest, test } from '@jest/globals';

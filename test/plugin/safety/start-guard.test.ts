@@ -58,7 +58,11 @@ const startedByRollback = (phases: readonly Phase[]) =>
 test.each<[string, Node[], RegExp]>([
   ['forced data beside unreached nodes', forced, /cp1 stays stopped, because it has run with --force-new-cluster/],
   ['logs that have parted', parted, /cp1 stays stopped, because cp1, cp2, cp3 do not share one history/],
-  ['two stopped clusters', divided, /cp1 stays stopped, because its data is from another cluster/],
+  [
+    'two stopped clusters',
+    divided,
+    /cp1 stays stopped, because its data and the data on .* belong to different clusters/,
+  ],
 ])('neither a renewal nor its rollback starts %s', (_, nodes, why) => {
   const off = new Failure({ reason: 'node-not-reached', what: 'it is off' });
   const seen = [...nodes, ...intact.slice(nodes.length)];

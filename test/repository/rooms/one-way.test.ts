@@ -14,7 +14,7 @@ test("every restart of the kubelet first resets systemd's start limit", () => {
   expect(restarts.filter(({ statement }) => !/withStartLimitReset\(|reset-failed/.test(statement))).toEqual([]);
 });
 
-/** The files that rename or sync by themselves, and why core/base/files/durable.ts doesn't do it for them. */
+/** The files that rename or sync by themselves, and why they can't use core/base/files/durable.ts. */
 const ownRenamesAndSyncs = {
   'agent/backup/drill/write-database.ts': 'writes a scratch file',
   'agent/control/static-pod-control.ts': 'hides a manifest for a moment',

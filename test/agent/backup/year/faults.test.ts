@@ -1,4 +1,4 @@
-/** Stories that generated years have found, cut down to their cause. @slow */
+/** Failures that were found in generated years, each reduced to its cause. @slow */
 import { mkdirSync, writeFileSync } from 'node:fs';
 import * as files from 'node:fs/promises';
 import { dirname, join } from 'node:path';

@@ -183,8 +183,8 @@ test.each<[string, MemberDataCopy, RegExp]>([
   ['is only behind', copy('n1', { 2: 90 }), /^none$/],
   ['was forced', forced({ 2: 100 }), /lists n2, n3 as removed/],
   ['is ahead', copy('n1', { 2: 150 }), /would overwrite/],
-  ["has another member's data", copy('n2', { 2: 90 }), /copy of that on n2/],
-  ['was restored alone', restored(50), /another cluster/],
+  ["has another member's data", copy('n2', { 2: 90 }), /copy of the data on n2/],
+  ['was restored alone', restored(50), /belong to different clusters/],
 ])('tells the harm of starting a member that %s', (_, own, expected) => {
   expect(whyUnsafeToStart('n1', buildClusterView([stopped('n1', own), ...others(serving)])) ?? 'none').toMatch(
     expected,

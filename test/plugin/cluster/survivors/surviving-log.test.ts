@@ -98,7 +98,7 @@ test.each<[what: string, others: NodeState[], unreached: string[], doubt: string
   ['two were wiped and restarted', [damaged('cp2', 1, 3), damaged('cp3', 1, 3)], [], 'no complete log'],
   ['two logs are of another cluster', [damaged('cp2', 7, 9, 'b0'), damaged('cp3', 7, 9, 'b0')], [], 'no complete log'],
   ['two members have no agent', [], [], 'on no known node'],
-  ['another log ends later', [damaged('cp2', 7, 6501), damaged('cp3', 7, 6400)], [], 'cp2 goes further'],
+  ['another log ends later', [damaged('cp2', 7, 6501), damaged('cp3', 7, 6400)], [], 'there is newer data on cp2 than'],
 ])('whether a salvage of cp1 can be exact if %s', (_, others, unreachableNodes, doubt) => {
   const found = whyLogMayBeIncomplete('cp1', { nodeStates: [damaged('cp1', 7, 6500), ...others], unreachableNodes });
   expect(found).toEqual(doubt === undefined ? undefined : expect.stringContaining(doubt));

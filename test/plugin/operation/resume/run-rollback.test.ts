@@ -56,7 +56,7 @@ test.each([
   expect(await command(parts(plan.id))).toBe(0);
 });
 
-test('refuses to go on without a node declared dead for as long as its etcd answers', async () => {
+test('refuses to continue without a node that was declared dead while its etcd still answers', async () => {
   const restore = planRestore(factsOf(plan.nodes.map((node) => nodeStateOf(node))));
   const steps = allSteps(restore).filter(({ does }) => does.kind === 'build');
   spoil('n2 b');

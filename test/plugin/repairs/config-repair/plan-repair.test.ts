@@ -106,7 +106,7 @@ describe.each(['runtime', 'kubelet', 'etcd'] as const)('a repair of the %s start
   test("is refused on a copy of another node's data", () => {
     const other = nodeStateOf('cp2');
     const members = [{ id: stopped.raft?.memberId, name: '', peerUrls: other.etcd?.peerUrls }];
-    expect(() => planOf(role, { state: 'stopped' }, { members }, [other])).toThrow('a copy of that on cp2');
+    expect(() => planOf(role, { state: 'stopped' }, { members }, [other])).toThrow('a copy of the data on cp2');
   });
 
   test.each([

@@ -212,7 +212,7 @@ describe('with only cp1 in --endpoints', () => {
     expect(() => planFor(['up', 'down'])).toThrow('cp3 does not answer: pausing one more would lose quorum');
   });
 
-  test('warns about a member of unknown health, or refuses if nobody reads the plan', () => {
+  test('warns about a member of unknown health, or refuses if the plan is not shown', () => {
     expect(planFor(['up', 'unknown'])?.warnings).toEqual([expect.stringContaining('the health of cp3 is unknown')]);
     expect(() => planFor(['up', 'unknown'], true)).toThrow('cannot tell whether');
   });

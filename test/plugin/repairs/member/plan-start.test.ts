@@ -50,7 +50,7 @@ test("refuses to start a copy of another node's data, even if the member list ha
   const [own, other] = [stopped(false), nodeStateOf('cp2')];
   const members = [{ id: own.raft?.memberId ?? '', name: '', peerUrls: other.etcd?.peerUrls ?? [] }];
   const copy = { ...own, members };
-  expect(() => reviewOn([copy, other], planOf(copy, other))).toThrow('its data is a copy of that on cp2');
+  expect(() => reviewOn([copy, other], planOf(copy, other))).toThrow('its data is a copy of the data on cp2');
 });
 
 test('refuses other restarts while --force-new-cluster is set, unless the cluster has only one member', () => {
