@@ -102,6 +102,8 @@ async function runStep({ node, does }: NodeStep, context: StepContext): Promise<
     await context.reinspect?.();
   };
   const sizes = await defragmentWithoutNode(member, { ...context, node, verifyAgain });
+  // Nothing else checks the last member, and success must mean that the cluster is healthy.
+  await waitUntilVotersServe(context, `${node} was defragmented, but the members are not all ready`);
   const quotaBytes = does.endpoints[0]?.quotaBytes;
   return { members: [{ name: node, ...sizes, ...omitUndefined({ quotaBytes }) }] } satisfies DefragResult;
 }
@@ -115,7 +117,10 @@ export function defragmentWithoutNode(
 }
 
 /** Waits until every voter that has answered serves reads. @throws {Failure} `members-not-healthy`. */
-async function waitUntilVotersServe({ voters, progress, signal }: StepContext): Promise<void> {
+async function waitUntilVotersServe(
+  { voters, progress, signal }: StepContext,
+  what = 'the members are not all ready',
+): Promise<void> {
   const why = await waitForMembers({ subject: 'the members', timeoutMs: settleTimeoutMs, progress, signal }, () =>
     Promise.all(
       voters.map(async ({ node, member }) =>
@@ -126,7 +131,7 @@ async function waitUntilVotersServe({ voters, progress, signal }: StepContext): 
   if (why === undefined) return;
   throw new Failure({
     reason: 'members-not-healthy',
-    what: 'the members are not all ready',
+    what,
     why,
     next: advise`run the command again once they are healthy: $ kubectl etcd status`,
   });
@@ -141,7 +146,7 @@ function defragmentationFailure(cause: unknown, node: string): Failure {
     reason: 'defragment-failed',
     what: `etcd did not confirm the defragmentation of ${node}`,
     why: messageOf(cause),
-    next: advise`etcd may still be at work; check the member before you try again: $ kubectl etcd status`,
+    next: advise`etcd may still be defragmenting; check the member before you try again: $ kubectl etcd status`,
     cause,
   });
 }

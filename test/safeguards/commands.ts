@@ -115,6 +115,11 @@ export const commands: Readonly<Record<string, Row>> = {
         /members-not-healthy/,
         meanwhile(members('n3', { answersAs: 1 })),
       ],
+      'if the last member has no leader afterwards': [
+        /n2 was defragmented, but[^]*members-not-healthy/,
+        ({ etcd }) => (etcd.onDefragment = () => etcd.set('n2', { state: 'cut-off' })),
+        { changes: defragments },
+      ],
       'if the endpoints are of two clusters': [/endpoints-differ/, members('n3', { clusterId: 8 })],
     },
   },

@@ -60,6 +60,8 @@ export class Etcd {
   revision = 0;
   version = '';
   snapshot = Buffer.alloc(0);
+  /** Called when a member is defragmented. */
+  onDefragment: (() => void) | undefined;
 
   async start(resources: AsyncDisposableStack): Promise<void> {
     for (const index of [0, 1, 2]) {
@@ -86,7 +88,7 @@ export class Etcd {
       hash: 1,
       sizeBytes: 2 ** 28,
     }));
-    Object.assign(this, { alarms: [], revision: 10, version: '3.5.21' });
+    Object.assign(this, { alarms: [], revision: 10, version: '3.5.21', onDefragment: undefined });
     this.snapshot = readFileSync(snapshotFixture);
     this.keys.clear();
     for (const key of ['/colour', '/shapes/round', '/shapes/square', '/registry/namespaces/kube-system']) this.put(key);
@@ -171,6 +173,7 @@ export class Etcd {
         if (request.action !== 'GET') this.changes.push('etcd: Disarm');
         return { alarms };
       default:
+        if (method === 'Defragment') this.onDefragment?.();
         this.changes.push(`etcd: ${method} via ${member.name}`);
         return { member, members };
     }
