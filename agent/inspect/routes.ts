@@ -78,7 +78,7 @@ export function inspectionRoutes(
     route(inspectionApi.hash, async ({ query, signal }) => {
       const { revision } = query;
       if (!Number.isSafeInteger(revision) || revision < 1) {
-        throw new Failure({ reason: 'unknown-request', what: `${revision} is not a valid revision`, node });
+        throw new Failure({ reason: 'bad-revision', what: `${revision} is not a valid revision`, node });
       }
       const endpoint = { ...(await selectEtcdFromQuery(dependencies.etcd, query).endpoint()), isShared: true };
       // Check the pages first, because hashing reads every page and etcd crashes on a damaged one. Errors are ignored
