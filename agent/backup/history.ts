@@ -24,6 +24,7 @@ import type { BackupLineage, SnapshotManifest } from '../../core/data/snapshot/m
 import { clockSkewToleranceMs } from '../../core/data/snapshot/taken-at.ts';
 import type { Store } from '../../core/backups/store/store.ts';
 import { writeDurably } from '../../core/base/files/durable.ts';
+import { tryDecodeJson } from '../../core/base/protocol/decode.ts';
 import type { InstallationClient } from '../access/installation.ts';
 
 const savedHistorySchema = v.object({
@@ -78,11 +79,11 @@ export class BackupHistoryKeeper {
   async load(runs: readonly RunRecord[]): Promise<void> {
     const { node, stateDirectory } = this.#dependencies;
     const text = await readFile(join(stateDirectory, historyFile), 'utf8').catch(() => '');
-    const parsed = v.safeParse(v.pipe(v.string(), v.parseJson(), savedHistorySchema), text);
-    if (parsed.success) this.#history = mergeHistories(this.#history, parsed.output);
+    const saved = tryDecodeJson(savedHistorySchema, text);
+    if (saved !== undefined) this.#history = mergeHistories(this.#history, saved);
     // With no saved history, as after an upgrade, treat the last operation as already handled, so that it doesn't start
     // a new timeline.
-    this.#lastOperation = parsed.success ? parsed.output.lastOperation : (await this.#lastDataReplacement())?.operation;
+    this.#lastOperation = saved ? saved.lastOperation : (await this.#lastDataReplacement())?.operation;
     const lastRun = runs.findLast(
       ({ kind, result }) => (kind === 'backup' || kind === 'increment') && result === 'done',
     );

@@ -1,6 +1,5 @@
 import { mkdir, readFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
-import * as v from 'valibot';
 import { lastAttempt, nextAttempt, type RecurringWork } from '../../core/backups/held-back.ts';
 import {
   workAttempt,
@@ -16,6 +15,7 @@ import { SerialQueue } from '../../core/base/async/serial-queue.ts';
 import { parseBackupFileName } from '../../core/data/snapshot/store-names.ts';
 import { isInFuture } from '../../core/data/snapshot/taken-at.ts';
 import { replaceFile, appendDurably, syncDirectory } from '../../core/base/files/durable.ts';
+import { tryDecodeJson } from '../../core/base/protocol/decode.ts';
 import { PersistentCache } from '../host/fs/persistent-cache.ts';
 
 /** Enough records for half a year of an hourly schedule. At about 600 bytes each, they take a few megabytes. */
@@ -47,7 +47,7 @@ export class BackupRunHistory {
 
   async read(): Promise<void> {
     const text = await readFile(this.#path, 'utf8').catch(fallbackOn(['ENOENT'], ''));
-    const records = text.split('\n').flatMap((line) => parseRecordLine(line));
+    const records = text.split('\n').flatMap((line) => tryDecodeJson(runRecord, line) ?? []);
     this.#runs = [];
     for (const record of records) this.#add(record);
     this.#recordsInFile = records.length;
@@ -162,16 +162,6 @@ function formatRecordLine(record: RunRecord): string {
   return `${JSON.stringify(record)}\n`;
 }
 
-function parseRecordLine(line: string): RunRecord[] {
-  if (line === '') return [];
-  try {
-    const parsed = v.safeParse(runRecord, JSON.parse(line));
-    return parsed.success ? [parsed.output] : [];
-  } catch {
-    return [];
-  }
-}
-
 /** The folder in the state directory that holds the agent's backup records. */
 export const backupRecordsFolder = 'backup';
 /**
@@ -188,10 +178,7 @@ export class SentNotifications {
   }
 
   async get(schedule: string): Promise<LastNotification | undefined> {
-    const text = await this.#cache.get(schedule);
-    if (text === undefined) return undefined;
-    const parsed = v.safeParse(v.pipe(v.string(), v.parseJson(), lastNotification), text);
-    return parsed.success ? parsed.output : undefined;
+    return tryDecodeJson(lastNotification, await this.#cache.get(schedule));
   }
 
   async set(schedule: string, notification: LastNotification): Promise<void> {
@@ -209,10 +196,7 @@ export class WorkAttempts {
 
   async all(): Promise<WorkAttempt[]> {
     const texts = await Promise.all((await this.#cache.names()).map((name) => this.#cache.get(name)));
-    return texts.flatMap((text) => {
-      const parsed = v.safeParse(v.pipe(v.string(), v.parseJson(), workAttempt), text);
-      return parsed.success ? parsed.output : [];
-    });
+    return texts.flatMap((text) => tryDecodeJson(workAttempt, text) ?? []);
   }
 
   /**

@@ -8,6 +8,7 @@ import { advise, Failure, systemErrorCode } from '../../core/base/errors/failure
 import { previousFileVersion, type PreviousFileVersion } from '../../core/base/protocol/control-plane.ts';
 import { SerialQueue } from '../../core/base/async/serial-queue.ts';
 import { writeDurably } from '../../core/base/files/durable.ts';
+import { tryDecodeJson } from '../../core/base/protocol/decode.ts';
 import { withLongerStartupProbe } from '../config-files/edit-probe.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 import { changedLines, undoLines } from './changed-lines.ts';
@@ -100,12 +101,9 @@ export class KnownGoodConfigStore {
   }
 
   async #readIndex(): Promise<KnownGoodConfig[]> {
-    try {
-      return v.parse(v.array(knownGoodConfigSchema), JSON.parse(await readFile(this.#indexFile, 'utf8')));
-    } catch {
-      // No repair depends on these files, so a damaged index counts as empty.
-      return [];
-    }
+    const text = await readFile(this.#indexFile, 'utf8').catch(() => '');
+    // No repair depends on these files, so a damaged index counts as empty.
+    return tryDecodeJson(v.array(knownGoodConfigSchema), text) ?? [];
   }
 }
 

@@ -1,6 +1,6 @@
 import { readdir } from 'node:fs/promises';
 import { join } from 'node:path';
-import { readSummary, type SnapshotSummary } from '../../core/data/database/summary.ts';
+import { type SnapshotSummary, readFileSummary } from '../../core/data/database/summary.ts';
 import { advise, Failure, fallbackOn } from '../../core/base/errors/failure.ts';
 import { openFile } from '../../core/base/files/source.ts';
 import { readWal, type WalReadResult, type WalFolder } from '../../core/data/wal/read-wal.ts';
@@ -31,8 +31,7 @@ const tailSegmentCount = 3;
 
 /** Reads the state of a stopped member. @throws {Failure} `wal-damaged`, `wal-missing`, `log-behind-database`, `database-stale`. */
 export async function readMemberFileState({ member, wal }: MemberDataPaths): Promise<MemberFileState> {
-  await using source = await openFile(join(member, 'snap/db'));
-  const summary = await readSummary(source);
+  const summary = await readFileSummary(join(member, 'snap/db'));
   const walTail = await readWalTail({ member, wal });
   const appliedIndex = summary.consistentIndex ?? 0;
   const commitIndex = Math.max(walTail.hardState?.commit ?? 0, appliedIndex);

@@ -1,8 +1,7 @@
 import { lstat, stat } from 'node:fs/promises';
 import { join } from 'node:path';
-import { readSummary } from '../../core/data/database/summary.ts';
+import { readFileSummary } from '../../core/data/database/summary.ts';
 import { advise, refusalFailure, type Failure, systemErrorCode } from '../../core/base/errors/failure.ts';
-import { openFile } from '../../core/base/files/source.ts';
 import type { EtcdSetup } from '../../core/base/protocol/messages.ts';
 import type { WalEndState } from '../../core/data/wal/log-end.ts';
 import { summarizeWal } from '../../core/data/wal/outline.ts';
@@ -212,8 +211,7 @@ async function isDatabaseEmpty(file: string): Promise<boolean> {
   try {
     const { size } = await stat(file);
     if (size === 0 || size > maxEmptyDatabaseBytes) return size === 0;
-    await using source = await openFile(file);
-    return (await readSummary(source)).revision === 0;
+    return (await readFileSummary(file)).revision === 0;
   } catch (error) {
     return systemErrorCode(error) === 'ENOENT';
   }

@@ -3,9 +3,8 @@ import { randomBytes } from 'node:crypto';
 import { chmod, mkdir, readdir, rm, stat, open, type FileHandle } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { readSummary } from '../../core/data/database/summary.ts';
+import { readFileSummary } from '../../core/data/database/summary.ts';
 import { advise, asFailure, Failure, messageOf } from '../../core/base/errors/failure.ts';
-import { openFile } from '../../core/base/files/source.ts';
 import { runBuiltInRestore, type MemberOptions } from '../../core/cluster/restore/built-in-restore.ts';
 import { renameDurably, syncTree } from '../../core/base/files/durable.ts';
 import type { RaftMember } from '../data-dir/raft-snapshot.ts';
@@ -60,7 +59,7 @@ export async function buildDataDirFromSnapshot(options: DataDirBuildOptions): Pr
   const directories = [targetDir, ...(targetWalDir === undefined ? [] : [targetWalDir])];
   directories.forEach(assertOwnDirectory);
   signal?.throwIfAborted();
-  const snapshotRevision = await readSnapshotRevision(snapshot);
+  const { revision: snapshotRevision } = await readFileSummary(snapshot);
   await removeBuiltDataDirs(directories);
   // Use a unique name: a tool left running by a killed agent must not write into the next attempt's directory.
   const suffix = `${partSuffix}${randomBytes(4).toString('hex')}`;
@@ -159,11 +158,6 @@ async function restoreWithTool(options: DataDirBuildOptions): Promise<string | u
     onBytes: (bytes) => onProgress?.(Math.min(bytes, totalBytes), totalBytes),
     signal,
   });
-}
-
-async function readSnapshotRevision(snapshot: string): Promise<number> {
-  await using source = await openFile(snapshot);
-  return (await readSummary(source)).revision;
 }
 
 /**

@@ -2,6 +2,7 @@ import { stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import * as v from 'valibot';
 import { memberDamage, type MemberDamage } from '../../core/base/protocol/messages.ts';
+import { tryDecodeJson } from '../../core/base/protocol/decode.ts';
 import { PersistentCache } from './fs/persistent-cache.ts';
 
 /** In the agent's state directory. */
@@ -61,8 +62,7 @@ export class DatabaseDamageMarker {
   }
 
   async #readMarker(): Promise<v.InferOutput<typeof markerSchema> | undefined> {
-    const parsed = v.safeParse(v.pipe(v.string(), v.parseJson(), markerSchema), await this.#cache.get('mark'));
-    return parsed.success ? parsed.output : undefined;
+    return tryDecodeJson(markerSchema, await this.#cache.get('mark'));
   }
 
   async #readDatabaseInode(): Promise<string | undefined> {

@@ -3,7 +3,7 @@ import { stat } from 'node:fs/promises';
 import { join, posix } from 'node:path';
 import { logStartsFromEmptyCluster } from '../../core/cluster/view/compare-data.ts';
 import { openDatabase } from '../../core/data/database/open-database.ts';
-import { type SnapshotSummary, readSummary } from '../../core/data/database/summary.ts';
+import { type SnapshotSummary, readFileSummary } from '../../core/data/database/summary.ts';
 import { omitUndefined } from '../../core/base/encoding/defined.ts';
 import { findUnmountedFstabEntry } from '../../core/base/files/mount-table.ts';
 import { openFile, type RandomAccessSource } from '../../core/base/files/source.ts';
@@ -215,7 +215,7 @@ async function fetchLiveState(etcd: LocalEtcdAccessor) {
  */
 export async function dropsWrites({ etcd, operations: { root } }: InspectionDependencies): Promise<boolean> {
   const { member: memberDir } = await resolveMemberPaths((await etcd.find()).etcd, root);
-  const { consistentIndex } = await readDatabaseSummary(join(memberDir, 'snap/db'));
+  const { consistentIndex } = await readFileSummary(join(memberDir, 'snap/db'));
   using client = new MemberClient(await etcd.endpoint());
   return (await isLogBehind(client, consistentIndex)) && 'revision' in (await client.confirmRead(requestTimeoutMs));
 }
@@ -411,7 +411,7 @@ async function inspectDataCopy(
   isLive: boolean,
 ): Promise<MemberDataCopy> {
   const { database = join(files.member, 'snap/db') } = files;
-  const summary = await readDatabaseSummary(database).catch(() => undefined);
+  const summary = await readFileSummary(database).catch(() => undefined);
   const revision = summary && Math.max(1, summary.revision, summary.compactedRevision ?? 0);
   const appliedIndex = summary?.consistentIndex;
   const [walSummary, origin, databaseStats] = await Promise.all([
@@ -451,13 +451,4 @@ function hasGhostMembers({ members, confState }: SnapshotSummary, forciblyRemove
   // single member with --force-new-cluster isn't such a change.
   const hasOldVoters = members.length === 1 && confState?.voters.some((id) => id !== members[0]?.id) === true;
   return hasOldVoters || members.some(({ id }) => forciblyRemovedIds.includes(id));
-}
-
-/**
- * Reads the database's summary. This is safe while etcd is writing, because the read takes milliseconds and bbolt never
- * overwrites the pages of its last commit.
- */
-async function readDatabaseSummary(file: string): Promise<SnapshotSummary> {
-  await using source = await openFile(file);
-  return await readSummary(source);
 }

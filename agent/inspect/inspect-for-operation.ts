@@ -6,7 +6,7 @@ import { Failure, catchFailure, messageOf } from '../../core/base/errors/failure
 import { yamlLimitBytes } from '../../core/base/files/bounded-yaml.ts';
 import type { NodeState } from '../../core/cluster/operation/messages.ts';
 import type { EtcdFlags } from '../../core/cluster/operation/plan.ts';
-import type { Workload } from '../../core/cluster/operation/workload.ts';
+import { type Workload, workloadName } from '../../core/cluster/operation/workload.ts';
 import { failureToRecord } from '../../core/base/protocol/failure-record.ts';
 import type { EtcdSetup } from '../../core/base/protocol/messages.ts';
 import { readClusterApiOwner } from '../../core/backups/survey/cluster-api.ts';
@@ -385,10 +385,6 @@ async function whyFlagsNotEditable(workloads: readonly Workload[], root: HostFil
     }
   }
   return undefined;
-}
-
-function workloadName(workload: Workload): string {
-  return workload.by === 'systemd' ? workload.unit : workload.component;
 }
 
 /** A sample list, with a comma, for testing whether the flag can be edited. */

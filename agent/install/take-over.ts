@@ -6,6 +6,7 @@ import { followedObject } from '../../core/cluster/access/declaration.ts';
 import { declaredClusterName } from '../../core/cluster/access/declared-name.ts';
 import { messageOf } from '../../core/base/errors/failure.ts';
 import { writeDurably } from '../../core/base/files/durable.ts';
+import { tryDecodeJson } from '../../core/base/protocol/decode.ts';
 import { AccessStateStore } from '../access/store.ts';
 import { AgentsNamespace, type PodTemplateVersion } from '../api-server/agents-namespace.ts';
 import { followObject, isRestored } from '../api-server/follow-object.ts';
@@ -16,11 +17,7 @@ import { agentAccessStateFolder, installTimeFileName, templatesFileName } from '
 
 const readTimeoutMs = 15_000;
 
-const templatesRecordSchema = v.pipe(
-  v.string(),
-  v.parseJson(),
-  v.object({ templates: followedObject, installedAt: v.string() }),
-);
+const templatesRecordSchema = v.object({ templates: followedObject, installedAt: v.string() });
 
 export interface TakeOverDecision {
   /** Why the installed agent must not be replaced. Undefined if it may be. */
@@ -109,11 +106,8 @@ async function whyOtherCluster(stateDirectory: string, podClusterName = ''): Pro
 }
 
 async function readTemplates(stateDirectory: string) {
-  const parsed = v.safeParse(
-    templatesRecordSchema,
-    await readFile(join(stateDirectory, templatesFileName), 'utf8').catch(() => ''),
-  );
-  return parsed.success ? parsed.output : undefined;
+  const text = await readFile(join(stateDirectory, templatesFileName), 'utf8').catch(() => '');
+  return tryDecodeJson(templatesRecordSchema, text);
 }
 
 export function isInstalledOnHost({ stateDirectory }: KeeperConfiguration): Promise<boolean> {

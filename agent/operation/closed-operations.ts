@@ -3,6 +3,7 @@ import { join } from 'node:path';
 import * as v from 'valibot';
 import { journalRecord } from '../../core/cluster/operation/journal.ts';
 import { SerialQueue } from '../../core/base/async/serial-queue.ts';
+import { tryDecodeJson, tryParseJson } from '../../core/base/protocol/decode.ts';
 
 /** The result of a safeguard step. `clusterId` is optional because older agents didn't record it. */
 const safeguardResultSchema = v.object({ file: v.string(), revision: v.number(), clusterId: v.optional(v.string()) });
@@ -71,8 +72,8 @@ export class ClosedOperationCache {
   async #load(): Promise<void> {
     const text = await readFile(this.#file, 'utf8').catch(() => '');
     for (const line of text.split('\n')) {
-      const parsed = v.safeParse(closedOperationSchema, parseJson(line));
-      if (parsed.success) this.#summaries.set(parsed.output.id, parsed.output);
+      const summary = tryDecodeJson(closedOperationSchema, line);
+      if (summary !== undefined) this.#summaries.set(summary.id, summary);
     }
   }
 
@@ -99,13 +100,11 @@ export class ClosedOperationCache {
     const text = await readFile(join(this.#folder, id, 'journal.jsonl'), 'utf8').catch(() => '');
     // Ignore a last line without a line feed.
     const lines = text.split('\n').slice(0, -1);
-    const parsedCloseRecord = v.safeParse(
-      closedRecordSchema,
-      parseJson(lines.findLast((line) => line.startsWith('{"event":"closed",'))),
-    );
-    if (!parsedCloseRecord.success) return undefined;
-    const { at: closedAt, outcome } = parsedCloseRecord.output;
-    return { id, at: closedAt, outcome, snapshots: savedSnapshotsInJournal(lines.map(parseJson)) };
+    const closingLine = lines.findLast((line) => line.startsWith('{"event":"closed",'));
+    const closeRecord = tryDecodeJson(closedRecordSchema, closingLine);
+    if (closeRecord === undefined) return undefined;
+    const { at: closedAt, outcome } = closeRecord;
+    return { id, at: closedAt, outcome, snapshots: savedSnapshotsInJournal(lines.map(tryParseJson)) };
   }
 }
 
@@ -124,12 +123,4 @@ export function savedSnapshotsInJournal(journal: readonly unknown[]): SavedSnaps
 
 function wasClosedAfter(first: ClosedOperation, second: ClosedOperation): boolean {
   return first.at === second.at ? first.id > second.id : first.at > second.at;
-}
-
-function parseJson(line: string | undefined): unknown {
-  try {
-    return JSON.parse(line ?? '');
-  } catch {
-    return undefined;
-  }
 }

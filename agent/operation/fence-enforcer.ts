@@ -5,7 +5,7 @@ import * as v from 'valibot';
 import { joinAdvice, type Message } from '../../core/base/errors/advice.ts';
 import { advise, Failure, messageOf, refusalFailure, systemErrorCode } from '../../core/base/errors/failure.ts';
 import type { RetainedDataReply } from '../../core/cluster/operation/messages.ts';
-import { workload, type Workload } from '../../core/cluster/operation/workload.ts';
+import { workload, type Workload, workloadName } from '../../core/cluster/operation/workload.ts';
 import { decodeJson } from '../../core/base/protocol/decode.ts';
 import type { ClusterMarks } from '../../core/base/protocol/former-members.ts';
 import { scaledDelayMs } from '../../core/base/time/time-scale.ts';
@@ -328,10 +328,6 @@ function originalWorkloads(workloads: readonly Workload[]): Workload[] {
 
 function isSameWorkload(first: Workload, second: Workload): boolean {
   return JSON.stringify(first) === JSON.stringify(second);
-}
-
-function workloadName(workload: Workload): string {
-  return workload.by === 'systemd' ? workload.unit : workload.component;
 }
 
 function startCommand(workload: Workload): Message {

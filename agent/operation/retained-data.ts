@@ -1,10 +1,9 @@
 import { readdir, rm, rmdir, stat } from 'node:fs/promises';
 import { join, posix } from 'node:path';
-import { readSummary, type SnapshotSummary } from '../../core/data/database/summary.ts';
+import { type SnapshotSummary, readFileSummary } from '../../core/data/database/summary.ts';
 import { omitUndefined } from '../../core/base/encoding/defined.ts';
 import { advise, refusalFailure, type Failure } from '../../core/base/errors/failure.ts';
 import { isOperationIdOfKind } from '../../core/cluster/operation/kinds.ts';
-import { openFile } from '../../core/base/files/source.ts';
 import type { OperationOutcome } from '../../core/cluster/operation/journal.ts';
 import type { RetainedDataReply, NodeState, LiveClusterSummary } from '../../core/cluster/operation/messages.ts';
 import type { Plan } from '../../core/cluster/operation/plan.ts';
@@ -182,8 +181,7 @@ function clusterIdBeforeOperation({ phases }: Plan, node: string): string | unde
 async function tryReadDatabaseSummary(path: string): Promise<SnapshotSummary | undefined> {
   try {
     if (!(await stat(path)).isFile()) return undefined;
-    await using source = await openFile(path);
-    return await readSummary(source);
+    return await readFileSummary(path);
   } catch {
     return undefined;
   }

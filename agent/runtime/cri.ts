@@ -1,6 +1,6 @@
-import * as v from 'valibot';
+import type * as v from 'valibot';
 import { advise, Failure, messageOf } from '../../core/base/errors/failure.ts';
-import { decode } from '../../core/base/protocol/decode.ts';
+import { decode, tryDecodeJson } from '../../core/base/protocol/decode.ts';
 import { GrpcError, grpcStatus } from '../../core/cluster/grpc/session.ts';
 import { UnaryGrpcClient } from '../../core/cluster/grpc/unary.ts';
 import {
@@ -183,11 +183,6 @@ export class ContainerRuntime implements Disposable {
 }
 
 function readPid(info: string | undefined): number | undefined {
-  try {
-    const result = v.safeParse(containerVerboseInfo, JSON.parse(info ?? 'null'));
-    return result.success ? result.output.pid : undefined;
-  } catch {
-    // `info` is debug output, and isn't guaranteed to be JSON.
-    return undefined;
-  }
+  // `info` is debug output, and isn't guaranteed to be JSON.
+  return tryDecodeJson(containerVerboseInfo, info)?.pid;
 }

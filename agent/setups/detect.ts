@@ -1,9 +1,8 @@
 import { posix } from 'node:path';
 import { advise, Failure, catchFailure, wrongUsageFailure } from '../../core/base/errors/failure.ts';
-import { restartKubeletCommand } from '../../core/base/text/shell.ts';
+import { restartKubeletCommand, quotedCommand } from '../../core/base/text/shell.ts';
 import type { Installer } from '../../core/base/protocol/messages.ts';
 import type { NodeWarning } from '../../core/base/protocol/node-warnings.ts';
-import { quotedCommand } from '../../core/base/text/shell.ts';
 import { isLoopback, hostAndPort } from '../../core/base/network/url.ts';
 import { findApiServer } from '../api-server/api-server.ts';
 import { connectionFault } from '../etcd/ask-peer.ts';

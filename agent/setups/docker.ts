@@ -2,6 +2,7 @@
 import { posix } from 'node:path';
 import * as v from 'valibot';
 import { Failure, refusalFailure } from '../../core/base/errors/failure.ts';
+import { tryDecodeJson } from '../../core/base/protocol/decode.ts';
 import { parseEtcdInvocation } from '../config-files/command-line.ts';
 import { containerPathToHost } from '../config-files/container-run.ts';
 import { parseVariableAssignments } from '../config-files/environment-file.ts';
@@ -59,13 +60,8 @@ export async function dockerDataRoot(root: HostFilesystem): Promise<string> {
 }
 
 async function readContainerConfig(file: string, root: HostFilesystem): Promise<ContainerConfig | undefined> {
-  try {
-    const parsed = v.safeParse(containerConfigSchema, JSON.parse(await root.readText(file)));
-    return parsed.success ? parsed.output : undefined;
-  } catch {
-    // The container was removed, or this Docker version uses another format.
-    return undefined;
-  }
+  // The container may have been removed, or this Docker version may use another format.
+  return tryDecodeJson(containerConfigSchema, await root.readText(file).catch(() => undefined));
 }
 
 function isEtcd({ Path, Args, Config }: ContainerConfig): boolean {

@@ -6,8 +6,7 @@
 import { readdir, readlink, stat } from 'node:fs/promises';
 import { join, posix } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { readSummary } from '../../core/data/database/summary.ts';
-import { openFile } from '../../core/base/files/source.ts';
+import { readFileSummary } from '../../core/data/database/summary.ts';
 import { findAsync } from '../../core/base/async/find-async.ts';
 import type { EtcdProcess, EtcdSetup } from '../../core/base/protocol/messages.ts';
 import type { UnlinkedDatabase } from '../../core/cluster/etcd/member-client.ts';
@@ -103,8 +102,7 @@ async function listOpenFiles(pid: number, root: HostFilesystem): Promise<OpenFil
 async function isDatabase({ descriptor }: OpenFile): Promise<boolean> {
   try {
     if (!(await stat(descriptor)).isFile()) return false;
-    await using source = await openFile(descriptor);
-    await readSummary(source);
+    await readFileSummary(descriptor);
     return true;
   } catch {
     return false;

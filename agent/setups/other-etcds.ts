@@ -2,6 +2,7 @@ import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import * as v from 'valibot';
 import { writeDurably } from '../../core/base/files/durable.ts';
+import { tryDecodeJson } from '../../core/base/protocol/decode.ts';
 
 /**
  * Remembers the source files of this node's etcds that don't belong to the cluster. While the API server is stopped,
@@ -20,13 +21,7 @@ const sourcesSchema = v.array(v.string());
 /** Read and write errors are ignored; the next detection tries again. */
 export function openEtcdInstanceCache(stateDirectory: string): EtcdInstanceCache {
   const file = join(stateDirectory, etcdInstanceCacheFile);
-  const readSources = async () => {
-    try {
-      return v.parse(sourcesSchema, JSON.parse(await readFile(file, 'utf8')));
-    } catch {
-      return [];
-    }
-  };
+  const readSources = async () => tryDecodeJson(sourcesSchema, await readFile(file, 'utf8').catch(() => '')) ?? [];
   return {
     all: readSources,
     set: async (newSources) => {

@@ -14,7 +14,14 @@ import {
 import { Deadline } from '../../core/base/time/deadline.ts';
 import { scheduleApi } from '../../core/api/routes/backups.ts';
 import { storeApi } from '../../core/api/routes/stores.ts';
-import { catchFailure, exitCode, Failure, refusalFailure } from '../../core/base/errors/failure.ts';
+import {
+  catchFailure,
+  exitCode,
+  Failure,
+  refusalFailure,
+  advise,
+  wrongUsageFailure,
+} from '../../core/base/errors/failure.ts';
 import type { BackupEncodingOptions } from '../../core/backups/seal/seal.ts';
 import type { SnapshotManifest, NamedBackup } from '../../core/data/snapshot/manifest.ts';
 import { parseBackupFileName } from '../../core/data/snapshot/store-names.ts';
@@ -235,4 +242,13 @@ function mergeLists(lists: readonly (RecentBackup[] | Failure)[]): RecentBackup[
   return lists
     .flatMap((list) => (list instanceof Failure ? [] : list))
     .sort((a, b) => Date.parse(b.modifiedAt) - Date.parse(a.modifiedAt));
+}
+
+/** The PKI and the service account keys give full control of the cluster, so we never store them unencrypted. */
+export function unencryptedPkiFailure(): Failure {
+  return wrongUsageFailure({
+    reason: 'pki-needs-encryption',
+    what: '--with-pki stores private keys, so it requires encryption',
+    next: advise`add --encrypt-to age1...; to create a key and print its public key: $ age-keygen -o key.txt`,
+  });
 }

@@ -25,6 +25,7 @@ import {
   type PositionalReader,
   type SpilledSortRun,
 } from '../../core/data/keyspace/run-file.ts';
+import { tryDecodeJson } from '../../core/base/protocol/decode.ts';
 
 export interface IndexOptions {
   /** Where indexes are kept; undefined disables them. */
@@ -203,24 +204,16 @@ async function readBlockDirectory(source: RandomAccessSource, identity: string):
   if (lengthBytes > trailerOffset) return undefined;
   const directoryJson = await source.read(trailerOffset - lengthBytes, lengthBytes);
   if (crc32(directoryJson) !== trailer.readUInt32LE(0)) return undefined;
-  const { success, output } = v.safeParse(blockDirectorySchema, tryParseJson(directoryJson));
-  if (!success || output.identity !== identity) return undefined;
+  const directory = tryDecodeJson(blockDirectorySchema, directoryJson.toString('utf8'));
+  if (directory?.identity !== identity) return undefined;
   let offset = 0;
-  const runs = output.runs.map((blocks) =>
+  const runs = directory.runs.map((blocks) =>
     blocks.map(([firstKey, blockBytes, crc]) => {
       offset += blockBytes;
       return { offset: offset - blockBytes, lengthBytes: blockBytes, firstKey, crc };
     }),
   );
   return offset === trailerOffset - lengthBytes ? runs : undefined;
-}
-
-function tryParseJson(text: Buffer): unknown {
-  try {
-    return JSON.parse(text.toString('utf8'));
-  } catch {
-    return undefined;
-  }
 }
 
 /**

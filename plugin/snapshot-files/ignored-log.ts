@@ -5,7 +5,7 @@
 import { readdir } from 'node:fs/promises';
 import { join, posix } from 'node:path';
 import type { Message } from '../../core/base/errors/advice.ts';
-import { readSummary } from '../../core/data/database/summary.ts';
+import { readFileSummary } from '../../core/data/database/summary.ts';
 import { advise, Failure, catchFailure } from '../../core/base/errors/failure.ts';
 import type { TarEntry } from '../../core/base/files/archive/read-tar.ts';
 import { openFile } from '../../core/base/files/source.ts';
@@ -37,8 +37,7 @@ export async function countUnappliedEntries(database: string, folder: string): P
   const { last } = await readWal({ name: folder, files, open: (file) => openFile(join(folder, file)) }, { newest: 1 });
   // A new segment has no entries yet, but its name shows where the previous one ended.
   const lastIndex = Math.max(last.index, (sortedSegments(files).at(-1)?.firstIndex ?? 0) - 1);
-  await using source = await openFile(database);
-  const { consistentIndex } = await readSummary(source);
+  const { consistentIndex } = await readFileSummary(database);
   return consistentIndex === undefined || lastIndex < consistentIndex ? undefined : lastIndex - consistentIndex;
 }
 

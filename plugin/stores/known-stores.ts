@@ -1,5 +1,4 @@
-import type * as v from 'valibot';
-import * as valibot from 'valibot';
+import * as v from 'valibot';
 import { storeApi } from '../../core/api/routes/stores.ts';
 import { Failure } from '../../core/base/errors/failure.ts';
 import { storeDefinition, type StoreDefinition } from '../../core/backups/store/definition.ts';
@@ -51,7 +50,7 @@ export async function loadKnownStores(options: {
 /** Skips definitions written by a newer version that this one can't parse. */
 function parseDefinitions(records: readonly unknown[]): StoreDefinition[] {
   return records.flatMap((record): v.InferOutput<typeof storeDefinition>[] => {
-    const result = valibot.safeParse(storeDefinition, record);
+    const result = v.safeParse(storeDefinition, record);
     return result.success && result.output.removed !== true ? [result.output] : [];
   });
 }

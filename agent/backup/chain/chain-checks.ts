@@ -1,7 +1,6 @@
 import { join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { setTimeout as sleep } from 'node:timers/promises';
-import * as v from 'valibot';
 import { chooseEncoding } from '../../../core/backups/encoding.ts';
 import {
   type StoreQuestion,
@@ -31,6 +30,7 @@ import {
 } from '../../../core/data/snapshot/store-names.ts';
 import { isInFuture, snapshotTimestampMs } from '../../../core/data/snapshot/taken-at.ts';
 import type { Store } from '../../../core/backups/store/store.ts';
+import { tryDecodeJson } from '../../../core/base/protocol/decode.ts';
 import { PersistentCache } from '../../host/fs/persistent-cache.ts';
 import { markBackupIfDamaged } from '../damage.ts';
 import { settingsOf, withNewerSettings, type Settings } from '../newer-settings.ts';
@@ -118,12 +118,8 @@ export class BackupChainChecker {
   }
 
   async lastCheck(schedule: string): Promise<BackupChainStatus | undefined> {
-    const savedCheck = v.safeParse(
-      v.pipe(v.string(), v.parseJson(), backupChainStatus),
-      await this.#savedChecks.get(schedule),
-    );
-    const check =
-      this.#lastChecks.get(schedule) ?? (savedCheck.success ? withDecodedRestore(savedCheck.output) : undefined);
+    const savedCheck = tryDecodeJson(backupChainStatus, await this.#savedChecks.get(schedule));
+    const check = this.#lastChecks.get(schedule) ?? (savedCheck && withDecodedRestore(savedCheck));
     // Discard a result that is dated in the future, because it would look newer than all later results.
     return check === undefined || isInFuture(check.at, Date.now()) ? undefined : check;
   }

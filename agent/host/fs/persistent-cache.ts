@@ -2,6 +2,7 @@ import { readFile } from 'node:fs/promises';
 import * as v from 'valibot';
 import { SerialQueue } from '../../../core/base/async/serial-queue.ts';
 import { writeDurably } from '../../../core/base/files/durable.ts';
+import { tryDecodeJson } from '../../../core/base/protocol/decode.ts';
 
 const entriesSchema = v.record(v.string(), v.string());
 
@@ -41,7 +42,7 @@ export class PersistentCache {
 
   #load(): Promise<Map<string, string>> {
     return (this.#entries ??= readFile(this.#path, 'utf8').then(
-      (text) => new Map(Object.entries(parseEntries(text))),
+      (text) => new Map(Object.entries(tryDecodeJson(entriesSchema, text) ?? {})),
       () => new Map<string, string>(),
     ));
   }
@@ -49,13 +50,5 @@ export class PersistentCache {
   async #write(entries: ReadonlyMap<string, string>): Promise<void> {
     const write = () => writeDurably(this.#path, JSON.stringify(Object.fromEntries(entries)));
     await this.#writeQueue.run(write).catch(() => undefined);
-  }
-}
-
-function parseEntries(text: string): Record<string, string> {
-  try {
-    return v.parse(entriesSchema, JSON.parse(text));
-  } catch {
-    return {};
   }
 }

@@ -1,11 +1,10 @@
 import { stat } from 'node:fs/promises';
 import { posix } from 'node:path';
 import { inLines } from '../../../core/base/errors/advice.ts';
-import { readSummary } from '../../../core/data/database/summary.ts';
+import { readFileSummary } from '../../../core/data/database/summary.ts';
 import { Failure, messageOf, advise, refusalFailure, catchFailure } from '../../../core/base/errors/failure.ts';
 import { isFolderAt } from '../../../core/base/files/file-kind.ts';
 import { formatSize } from '../../../core/base/files/format-size.ts';
-import { openFile } from '../../../core/base/files/source.ts';
 import { measureLiveDataSize } from '../../../core/data/keyspace/usage.ts';
 import type {
   NodeRequirement,
@@ -230,8 +229,7 @@ async function sizeOfDatabase(
 
 /** The database's size, which is smaller than its file because etcd preallocates space. */
 async function databaseSizeOnDisk(dataDir: string, { root }: NodePreflightContext): Promise<number> {
-  await using source = await openFile(await root.localPath(`${dataDir}/member/snap/db`));
-  return (await readSummary(source)).databaseBytes;
+  return (await readFileSummary(await root.localPath(`${dataDir}/member/snap/db`))).databaseBytes;
 }
 
 const statusTimeoutMs = 2_000;

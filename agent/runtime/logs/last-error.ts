@@ -1,4 +1,5 @@
 import { quoteMessage } from '../../../core/base/text/redact.ts';
+import { tryParseJson } from '../../../core/base/protocol/decode.ts';
 
 /**
  * Extracts a short reason why etcd stopped from the end of its log. Understands zap's JSON (3.5 and later, optional in
@@ -142,12 +143,8 @@ function appendErrorField(message: string, entry: object | undefined): string {
 }
 
 function parseJsonObject(text: string): object | undefined {
-  try {
-    const parsed: unknown = JSON.parse(text);
-    return typeof parsed === 'object' && parsed !== null ? parsed : undefined;
-  } catch {
-    return undefined;
-  }
+  const parsed = tryParseJson(text);
+  return typeof parsed === 'object' && parsed !== null ? parsed : undefined;
 }
 
 function shorten(text: string): string {

@@ -1,3 +1,5 @@
+import { tryParseJson } from '../../../core/base/protocol/decode.ts';
+
 /** Decodes the bytes of a log file into whole lines of etcd's output. */
 export interface LineDecoder {
   /** Returns the lines completed so far, if any. */
@@ -39,14 +41,9 @@ export function isStackTraceLine(line: string): boolean {
 }
 
 function parseDockerLogLine(line: string): string {
-  try {
-    const entry: unknown = JSON.parse(line);
-    if (typeof entry === 'object' && entry !== null && 'log' in entry && typeof entry.log === 'string') {
-      return entry.log;
-    }
-  } catch {
-    // Pass invalid JSON through unchanged. The line may have been truncated, for example by a power failure.
-  }
+  const entry = tryParseJson(line);
+  if (typeof entry === 'object' && entry !== null && 'log' in entry && typeof entry.log === 'string') return entry.log;
+  // Pass invalid JSON through unchanged. The line may have been truncated, for example by a power failure.
   return `${line}\n`;
 }
 

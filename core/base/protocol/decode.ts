@@ -48,6 +48,24 @@ export function decodeJson<Schema extends v.GenericSchema>(
   return decode(schema, value, context);
 }
 
+/** Undefined if the text isn't JSON. */
+export function tryParseJson(text: string | undefined): unknown {
+  try {
+    return JSON.parse(text ?? '');
+  } catch {
+    return undefined;
+  }
+}
+
+/** Like `decodeJson`, for data that we can do without. Undefined if it is missing or invalid. */
+export function tryDecodeJson<Schema extends v.GenericSchema>(
+  schema: Schema,
+  text: string | undefined,
+): v.InferOutput<Schema> | undefined {
+  const result = v.safeParse(schema, tryParseJson(text));
+  return result.success ? result.output : undefined;
+}
+
 /** The first validation issue, with the path of its field. */
 export function describeIssue([issue]: readonly [v.BaseIssue<unknown>, ...v.BaseIssue<unknown>[]]): string {
   return `${v.getDotPath(issue) ?? 'the whole'}: ${issue.message}`;

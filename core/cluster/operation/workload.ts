@@ -50,6 +50,10 @@ export const isEtcd = ({ component }: Workload) => component === 'etcd';
 export const isApiServer = ({ component }: Workload) => component === 'kube-apiserver';
 export const isControlPlane = (workload: Workload) => !isEtcd(workload);
 
+export function workloadName(candidate: Workload): string {
+  return candidate.by === 'systemd' ? candidate.unit : candidate.component;
+}
+
 export function isHeldPod(candidate: Workload): boolean {
   return candidate.by === 'static-pod' && candidate.isHeld === true;
 }

@@ -3,7 +3,7 @@ import * as v from 'valibot';
 import type { Bucket } from '../bbolt/bucket.ts';
 import { Database } from '../bbolt/database.ts';
 import type { Page } from '../bbolt/page.ts';
-import type { RandomAccessSource } from '../../base/files/source.ts';
+import { type RandomAccessSource, openFile } from '../../base/files/source.ts';
 import { tryDecodeProtobuf, readFields } from '../../base/encoding/protobuf.ts';
 import type { RaisedAlarm } from '../../base/protocol/alarm-text.ts';
 import { parseRevision } from './revision.ts';
@@ -59,6 +59,15 @@ export interface SnapshotSummary {
 /** Reads the summary of an etcd database. @throws {Failure} `not-a-database`, `snapshot-damaged`. */
 export async function readSummary(source: RandomAccessSource): Promise<SnapshotSummary> {
   return await summarizeDatabase(await Database.open(source));
+}
+
+/**
+ * Like `readSummary`, for a file. This is safe while etcd is writing, because the read takes milliseconds and bbolt
+ * never overwrites the pages of its last commit.
+ */
+export async function readFileSummary(file: string): Promise<SnapshotSummary> {
+  await using source = await openFile(file);
+  return await readSummary(source);
 }
 
 /** @param lastRevision finds the last revision of the `key` bucket; by default from the tree's last key. */

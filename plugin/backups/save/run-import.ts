@@ -1,9 +1,8 @@
 import { stat } from 'node:fs/promises';
 import type { SnapshotFacts } from '../../../core/backups/examine.ts';
 import { parseBackupEncodingFlags, type BackupEncodingFlagValues } from '../../../core/backups/flags/encoding-flags.ts';
-import { readSummary, type SnapshotSummary } from '../../../core/data/database/summary.ts';
+import { readFileSummary } from '../../../core/data/database/summary.ts';
 import { exitCode, type ExitCode } from '../../../core/base/errors/failure.ts';
-import { openFile } from '../../../core/base/files/source.ts';
 import { once } from '../../../core/base/async/once.ts';
 import type { SnapshotManifest } from '../../../core/data/snapshot/manifest.ts';
 import { parseBackupFileName } from '../../../core/data/snapshot/store-names.ts';
@@ -100,11 +99,6 @@ export async function runSnapshotImport(
     terminal.note(`warning: ${localSnapshot.title} has no etcd checksum: altered values would go unnoticed`);
   }
   return exitCode.done;
-}
-
-async function readFileSummary(file: string): Promise<SnapshotSummary> {
-  await using source = await openFile(file);
-  return await readSummary(source);
 }
 
 /**

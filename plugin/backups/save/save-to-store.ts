@@ -19,6 +19,7 @@ import { uploadSnapshotToStore, loadSigningCredentials } from './upload-to-store
 import { saveSnapshot } from './save.ts';
 import { warnAboutSnapshotSource, warnIfSnapshotUnconfirmed } from './unconfirmed.ts';
 import type { SaveCommand, StoreSaveTarget } from './save-target.ts';
+import { unencryptedPkiFailure } from '../destination.ts';
 
 type StoreSaveCommand = SaveCommand & StoreSaveTarget;
 
@@ -34,7 +35,7 @@ export async function saveToStore(command: StoreSaveCommand): Promise<ExitCode> 
   using progress = new Progress(context.terminal, 'connecting to the cluster');
   const { kind } = parseStoreUrl(resolvedStore.config.url);
   if (flags.withPki === true && kind === 'file') throw localPkiFailure();
-  requireEncryption(command);
+  if (flags.withPki === true && command.seal.encryptTo.length === 0) throw unencryptedPkiFailure();
   const connection = await storeContext.open();
 
   progress.wait('choosing a member');
@@ -155,19 +156,6 @@ async function saveThroughThisMachine(
 async function countLiveKeys(file: string, signal: AbortSignal): Promise<number> {
   await using source = await openFile(file);
   return (await readStatus(source, { signal })).liveKeys;
-}
-
-/**
- * Requires encryption when saving the PKI and service account keys, which give full control of the cluster.
- * @throws {Failure} `pki-needs-encryption`, exit code 2.
- */
-function requireEncryption({ flags, seal: encoding }: StoreSaveCommand): void {
-  if (flags.withPki !== true || encoding.encryptTo.length > 0) return;
-  throw wrongUsageFailure({
-    reason: 'pki-needs-encryption',
-    what: '--with-pki stores private keys, so it requires encryption',
-    next: advise`add --encrypt-to age1...; to create a key and print its public key: $ age-keygen -o key.txt`,
-  });
 }
 
 /** The failure for --with-pki with a local directory. Refusing is better than silently omitting the PKI. */

@@ -13,14 +13,7 @@ import { redactedSchedule } from '../../../core/backups/notify-url.ts';
 import { incrementalIntervalSeconds, type ScheduleSpec } from '../../../core/backups/schedule.ts';
 import { scheduleApi } from '../../../core/api/routes/backups.ts';
 import { nodeStateApi } from '../../../core/api/routes/node-state.ts';
-import {
-  advise,
-  exitCode,
-  wrongUsageFailure,
-  Failure,
-  type ExitCode,
-  formatFailureSummary,
-} from '../../../core/base/errors/failure.ts';
+import { advise, exitCode, Failure, type ExitCode, formatFailureSummary } from '../../../core/base/errors/failure.ts';
 import { once } from '../../../core/base/async/once.ts';
 import { validateStoreName } from '../../../core/backups/store/store-name.ts';
 import { formatDurationFlag } from '../../../core/base/time/time-flag.ts';
@@ -36,7 +29,7 @@ import { warnOfUnreachableNodes } from '../../report/unreachable-nodes.ts';
 import { loadKnownStores } from '../../stores/known-stores.ts';
 import { parseStoreLocation } from '../../stores/location.ts';
 import { findStore } from '../../stores/store-connections.ts';
-import { refusePlainAmongEncrypted } from '../destination.ts';
+import { refusePlainAmongEncrypted, unencryptedPkiFailure } from '../destination.ts';
 import { differentKeyNotes } from '../other-keys.ts';
 import { formatRetentionRules } from '../rule-flags.ts';
 
@@ -157,14 +150,6 @@ export function withInheritedKey(spec: ScheduleSpec, definitions: EncodingDefini
       : describeDestination(store, definitions).otherKeyHolders;
   const { encryptTo } = chooseEncoding(spec, store, otherKeyHolders);
   return encryptTo.length === 0 || isEncrypted(spec, store) ? spec : { ...spec, encryptTo: [...encryptTo] };
-}
-
-function unencryptedPkiFailure(): Failure {
-  return wrongUsageFailure({
-    reason: 'pki-needs-encryption',
-    what: '--with-pki stores private keys, so it requires encryption',
-    next: advise`add --encrypt-to age1...; to create a key and print its public key: $ age-keygen -o key.txt`,
-  });
 }
 
 /**

@@ -4,6 +4,7 @@ import type { Command, Argument, Option } from 'commander';
 import * as v from 'valibot';
 import { accessDirectory } from '../../connect/agent/access-directory.ts';
 import type { Terminal } from '../../report/terminal.ts';
+import { tryDecodeJson } from '../../../core/base/protocol/decode.ts';
 
 const nodeNamesSchema = v.object({ nodes: v.array(v.object({ name: v.string() })) });
 
@@ -27,12 +28,9 @@ async function knownNodes(): Promise<string[]> {
   const directory = accessDirectory();
   for (const file of await readdir(directory).catch(() => [])) {
     if (!file.endsWith('.json')) continue;
-    try {
-      const parseResult = v.safeParse(nodeNamesSchema, JSON.parse(await readFile(join(directory, file), 'utf8')));
-      if (parseResult.success) for (const { name } of parseResult.output.nodes) names.add(name);
-    } catch {
-      // Ignore broken files here: the commands that use them report the error.
-    }
+    const text = await readFile(join(directory, file), 'utf8').catch(() => '');
+    // Ignore broken files here: the commands that use them report the error.
+    for (const { name } of tryDecodeJson(nodeNamesSchema, text)?.nodes ?? []) names.add(name);
   }
   return [...names].sort();
 }
