@@ -17,8 +17,14 @@ export interface Bundle {
   readonly metafile: Metafile;
 }
 
-/** Bundled CommonJS packages expect `require`, which an ES module lacks. */
-const commonJsRequire = "const require=process.getBuiltinModule('module').createRequire(import.meta.url);";
+/**
+ * Bundled CommonJS packages expect `require`, which an ES module lacks. Only the few modules that mention it get it,
+ * because a command loads hundreds.
+ */
+function withRequire(code: string): string {
+  if (!/\brequire\b/.test(code)) return code;
+  return `const require=process.getBuiltinModule('module').createRequire(import.meta.url);\n${code}`;
+}
 
 /**
  * ssh2 and ws try to load optional native code, which we don't ship. Make that fail at once, as they expect: otherwise Node would search every
@@ -76,8 +82,7 @@ export async function bundlePrograms(root: string, entries: Readonly<Record<stri
     minifySyntax: true,
     legalComments: 'external',
     loader: { '.yaml': 'text', '.sh': 'text', '.html': 'text' },
-    banner: { js: commonJsRequire },
-    // Define these here, because in the banner they would clash with packages that declare the same names.
+    // Define these here, because as variables they would clash with packages that declare the same names.
     define: { __dirname: 'import.meta.dirname', __filename: 'import.meta.filename' },
     alias: { bufferutil: join(import.meta.dirname, 'websocket-mask.ts') },
     plugins: [withoutNativeCode, requireHttp, commonJsExports],
@@ -88,7 +93,7 @@ export async function bundlePrograms(root: string, entries: Readonly<Record<stri
   if (warnings.length > 0) throw new Error('esbuild printed warnings; see above');
   const modules = outputFiles.filter(({ path }) => path.endsWith('.mjs'));
   return {
-    modules: new Map(modules.map(({ path, contents }) => [basename(path), contents])),
+    modules: new Map(modules.map(({ path, text }) => [basename(path), Buffer.from(withRequire(text))])),
     legalComments: outputFiles.filter(({ path }) => path.endsWith('.LEGAL.txt')).map(({ text }) => text),
     packages: packagesIn(metafile),
     metafile,

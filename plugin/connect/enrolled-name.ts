@@ -1,4 +1,5 @@
 /** The cluster's name as its agents know it. A restore replaces the name in Kubernetes, but not the name on the nodes. */
+import { readAuthorityOrigin } from '../../core/cluster/access/read-certificate.ts';
 import { emptyRegistry, mergeRegistries, defaultClusterName } from '../../core/cluster/access/register.ts';
 import { accessApi } from '../../core/api/routes/access.ts';
 import { Failure } from '../../core/base/errors/failure.ts';
@@ -25,7 +26,6 @@ export async function fetchEnrolledName(
     (registry, state) => (state instanceof Failure ? registry : mergeRegistries(registry, state.register)),
     emptyRegistry,
   );
-  const { readAuthorityOrigin } = await import('../../core/cluster/access/certificates.ts');
   // A DaemonSet that is newer than the agents' CA comes from an interrupted `install`, not from a restore, so its
   // default cluster name is only a guess.
   const isDaemonSetNameGuessed =

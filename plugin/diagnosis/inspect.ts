@@ -21,7 +21,7 @@ import { lostControlPlaneNodes } from '../repairs/certs/plan-publish.ts';
 import { completedReaddressPlans } from '../repairs/readdress/moves.ts';
 import { mapOldAddressesToNew } from '../repairs/readdress/worker-moves.ts';
 import type { Progress } from '../report/progress.ts';
-import { fetchPublicationReport } from '../workers/reconnect.ts';
+import { fetchPublicationReport } from '../workers/publication.ts';
 import { isTooEarlyToTell } from './checks.ts';
 import { diagnose, needsBackupSearch } from './diagnose.ts';
 import { suspectsOf } from './evidence.ts';

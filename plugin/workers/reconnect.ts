@@ -1,14 +1,12 @@
 /** Reconnects workers to a control plane that has replaced their old one. */
 import { inLines } from '../../core/base/errors/advice.ts';
-import { certificateApi } from '../../core/api/routes/certificates.ts';
 import { advise, Failure, catchFailure, formatFailureSummary } from '../../core/base/errors/failure.ts';
 import { keepPolling, pollUntil } from '../../core/base/time/poll.ts';
 import type { PublicationReport } from '../../core/base/protocol/certificates.ts';
 import type { ClusterConnection } from '../connect/agent/connection.ts';
 import type { CommandContext } from '../connect/context.ts';
-import { guessSshDestination, loginOf } from '../connect/ssh/guess-destinations.ts';
 import { Progress } from '../report/progress.ts';
-import { askFirstCapableNode } from './issue-client.ts';
+import { cutOffWorkers, fetchPublicationReport, guessWorkerLogins } from './publication.ts';
 import { renewWorkerCertificates } from './workers.ts';
 
 const renewedWorkerTimeoutMs = 60_000;
@@ -17,30 +15,6 @@ const renewedWorkerTimeoutMs = 60_000;
  * seconds.
  */
 const otherWorkerTimeoutMs = 12_000;
-
-/** @throws {Failure} if no API server answers, or the agents are too old. */
-export function fetchPublicationReport(connection: ClusterConnection, signal: AbortSignal): Promise<PublicationReport> {
-  const request = { ...certificateApi.publication.request(), timeoutMs: 20_000 };
-  return askFirstCapableNode(connection, request, signal);
-}
-
-export function cutOffWorkers({ cutOff }: PublicationReport): PublicationReport['cutOff'] {
-  return cutOff.filter(({ isControlPlane }) => !isControlPlane);
-}
-
-/**
- * Suggests destinations for --ssh: one control-plane node if known, and all the workers, assuming the same login name
- * as on that node.
- */
-export function guessWorkerLogins(
-  workers: PublicationReport['cutOff'],
-  controlPlaneLogins: readonly string[],
-): string[] {
-  const [firstLogin] = controlPlaneLogins;
-  const userPrefix = firstLogin === undefined ? guessSshDestination('') : loginOf(firstLogin);
-  const hosts = workers.map(({ name, address = name }) => (address.includes(':') ? `[${address}]` : address));
-  return [...controlPlaneLogins.slice(0, 1), ...hosts.map((host) => `${userPrefix}${host}`)];
-}
 
 /**
  * Gives the workers in --ssh the new CA, address and credentials, and prints the commands for the others.

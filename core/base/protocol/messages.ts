@@ -255,6 +255,11 @@ const memberWithStatus = v.object({
 });
 export type MemberWithStatus = v.InferOutput<typeof memberWithStatus>;
 
+/** True for a voter that confirms reads, or a learner that knows a leader. */
+export function isMemberHealthy({ learner, status }: MemberWithStatus): boolean {
+  return status !== undefined && status.leader !== '0' && (learner || status.readMs !== undefined);
+}
+
 /** The member list according to this node's member, with the status that each member reports. */
 export const membersReply = v.object({
   /** The operation that is open on the responding node. */

@@ -19,7 +19,7 @@ import {
   KeyUsageFlags,
   SubjectAlternativeName,
 } from '@peculiar/asn1-x509';
-import { certOrganizationForRole, readCertificate, type Role } from './read-certificate.ts';
+import { backdatedMs, certOrganizationForRole, type Role } from './read-certificate.ts';
 import {
   x509Extension,
   distinguishedNameOf,
@@ -35,8 +35,6 @@ export type { CertificateAndKey, SignedCertificate } from './sign-certificate.ts
 export const dayMs = 24 * 3_600_000;
 const caLifetimeMs = 3_652 * dayMs;
 export const certificateLifeMs = 365 * dayMs;
-/** Certificates are backdated by this much, so that a clock that is an hour or a time zone behind locks nobody out. */
-const backdatedMs = dayMs;
 
 /** The maximum length of a common name, according to X.520. */
 const maxCommonNameLength = 64;
@@ -49,15 +47,6 @@ export function generatePemKeyPair(): { readonly key: string; readonly publicKey
     publicKeyEncoding: { type: 'spki', format: 'pem' },
   });
   return { key: privateKey, publicKey };
-}
-
-/**
- * Reads from a CA certificate when the CA was created, and what the cluster was called then. A very long name is
- * truncated.
- */
-export function readAuthorityOrigin(certificate: string): { readonly clusterName: string; readonly createdMs: number } {
-  const { name, notBefore } = readCertificate(certificate);
-  return { clusterName: name.replace(/^kubectl-etcd /, ''), createdMs: notBefore.getTime() + backdatedMs };
 }
 
 /** A new self-signed CA for one cluster's installation. It can't sign intermediate CAs. */

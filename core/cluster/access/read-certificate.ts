@@ -39,6 +39,18 @@ export function readCertificate(certificate: string | X509Certificate): AccessCe
   };
 }
 
+/** Certificates are backdated by this much, so that a clock that is an hour or a time zone behind locks nobody out. */
+export const backdatedMs = 24 * 3_600_000;
+
+/**
+ * Reads from a CA certificate when the CA was created, and what the cluster was called then. A very long name is
+ * truncated.
+ */
+export function readAuthorityOrigin(certificate: string): { readonly clusterName: string; readonly createdMs: number } {
+  const { name, notBefore } = readCertificate(certificate);
+  return { clusterName: name.replace(/^kubectl-etcd /, ''), createdMs: notBefore.getTime() + backdatedMs };
+}
+
 export function certOrganizationForRole(role: Role): string {
   return `kubectl-etcd:${role}`;
 }

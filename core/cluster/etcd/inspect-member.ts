@@ -139,8 +139,3 @@ export function toMemberStatus(reply: StatusReply, read: LinearizableReadResult 
     ...(read !== undefined && 'refused' in read ? { wantsUser: read.refused } : {}),
   };
 }
-
-/** True for a voter that confirms reads, or a learner that knows a leader. */
-export function isMemberHealthy({ learner, status }: MemberWithStatus): boolean {
-  return status !== undefined && status.leader !== '0' && (learner || status.readMs !== undefined);
-}

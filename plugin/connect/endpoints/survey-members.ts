@@ -1,7 +1,7 @@
 /** Finds out the health of every member, and not only of those in --endpoints. See DESIGN.md. */
 import { quorumSize } from '../../../core/cluster/view/majority.ts';
 import { advise, messageOf, nothingTouched, refusalFailure, type Failure } from '../../../core/base/errors/failure.ts';
-import { askMember, inspectMembers, isMemberHealthy } from '../../../core/cluster/etcd/inspect-member.ts';
+import { askMember, inspectMembers } from '../../../core/cluster/etcd/inspect-member.ts';
 import {
   isReadConfirmedByQuorum,
   type GivenMember,
@@ -11,7 +11,7 @@ import type { ListedMember } from '../../../core/cluster/etcd/messages.ts';
 import { readMemberMetrics } from '../../../core/cluster/etcd/metrics.ts';
 import { memberNotRespondingFailure } from '../../../core/cluster/etcd/silent-member.ts';
 import { GrpcError, grpcStatus } from '../../../core/cluster/grpc/session.ts';
-import type { MemberWithStatus } from '../../../core/base/protocol/messages.ts';
+import { isMemberHealthy, type MemberWithStatus } from '../../../core/base/protocol/messages.ts';
 import { keepPolling, pollUntil } from '../../../core/base/time/poll.ts';
 import type { GivenEndpoint } from '../agent/connection.ts';
 import { MemberDialer } from './member-dialer.ts';

@@ -1,5 +1,6 @@
 /** Unfinished upgrades, and known bugs in the running etcd versions that affect member changes, restarts or upgrades. */
 import { etcdVersionHasBehavior, type EtcdVersionBehavior } from '../../../core/base/versions/etcd-versions.ts';
+import { compareNames } from '../../../core/base/text/compare-names.ts';
 import { quotedCommand } from '../../../core/base/text/shell.ts';
 import { type Cluster, reachableNodes } from '../../cluster/cluster.ts';
 import type { Rule } from '../finding.ts';
@@ -91,20 +92,19 @@ export const upgradeUnfinishedRule: Rule = (cluster) => {
         : [],
     ),
   );
-  const compareVersions = new Intl.Collator('en', { numeric: true }).compare;
   // kubeadm upgrades the API server first, so the newest API server shows the target version.
   const apiServers = pods.filter(({ role }) => role === 'kube-apiserver');
-  const [newestApiServer] = apiServers.toSorted((a, b) => compareVersions(b.version, a.version));
+  const [newestApiServer] = apiServers.toSorted((a, b) => compareNames(b.version, a.version));
   if (newestApiServer === undefined || cluster.nodes.some(({ details }) => details?.kubeadm !== undefined)) return [];
   const outdatedPodsByNode = Map.groupBy(
-    pods.filter(({ version }) => compareVersions(version, newestApiServer.version) < 0),
+    pods.filter(({ version }) => compareNames(version, newestApiServer.version) < 0),
     ({ node }) => node,
   );
   // `kubeadm upgrade apply` updates kubeadm-config last, and `kubeadm upgrade node` installs the version that it finds there.
   const [configuredVersion] = reachableNodes(cluster).flatMap(({ kubernetes }) => kubernetes?.configuredVersion ?? []);
   const isConfigBehind =
     configuredVersion !== undefined &&
-    compareVersions(configuredVersion, newestApiServer.version.replace(/[-+_].*/, '')) < 0;
+    compareNames(configuredVersion, newestApiServer.version.replace(/[-+_].*/, '')) < 0;
   // kubeadm never skips a minor version, so a gap of more than one minor version means a mistyped image tag, not an
   // upgrade.
   const minorOf = (version: string) => Number(version.split('.')[1]);

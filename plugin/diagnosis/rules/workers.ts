@@ -4,7 +4,7 @@
 import type { PublicationReport } from '../../../core/base/protocol/certificates.ts';
 import { describeWorkerAddressChanges, workerAddressChanges } from '../../repairs/readdress/worker-moves.ts';
 import { type JustifiedRepair, repairStep } from '../../repairs/repair.ts';
-import { cutOffWorkers, guessWorkerLogins } from '../../workers/reconnect.ts';
+import { cutOffWorkers, guessWorkerLogins } from '../../workers/publication.ts';
 import type { Finding, Rule } from '../finding.ts';
 
 export const workersDisconnectedRule: Rule = (cluster) => {

@@ -8,7 +8,8 @@ import {
   type Draft,
   type RunContext,
 } from '../../operation/propose.ts';
-import { fetchPublicationReport, reconnectWorkers } from '../../workers/reconnect.ts';
+import { fetchPublicationReport } from '../../workers/publication.ts';
+import { reconnectWorkers } from '../../workers/reconnect.ts';
 import { nothingToDo, newPlanOrigin } from '../drafts.ts';
 import { planPublish } from './plan-publish.ts';
 

@@ -13,9 +13,8 @@ import {
   nothingTouched,
   offeredFlags,
 } from '../../../core/base/errors/failure.ts';
-import type { MemberWithStatus, MembersReply } from '../../../core/base/protocol/messages.ts';
+import { isMemberHealthy, type MemberWithStatus, type MembersReply } from '../../../core/base/protocol/messages.ts';
 import { quorumSize } from '../../../core/cluster/view/majority.ts';
-import { isMemberHealthy } from '../../../core/cluster/etcd/inspect-member.ts';
 import { type Cluster, withAnswers } from '../../cluster/cluster.ts';
 import { localMemberOfAgent } from '../../cluster/inspect-cluster.ts';
 import { dataFacts, inspect, type InspectOptions } from '../../cluster/inspect.ts';

@@ -1,5 +1,5 @@
 /** Decides whether a snapshot is from this cluster. */
-import { readAuthorityOrigin } from '../../../core/cluster/access/certificates.ts';
+import { readAuthorityOrigin } from '../../../core/cluster/access/read-certificate.ts';
 import { defaultClusterName } from '../../../core/cluster/access/register.ts';
 import { inLines } from '../../../core/base/errors/advice.ts';
 import type { SnapshotFacts } from '../../../core/backups/examine.ts';

@@ -31,6 +31,13 @@ test.each([
   expect(packagesLoadedWith(source).filter((name) => large.test(name))).toEqual([]);
 });
 
+test.each(['plugin/status/show.ts', 'plugin/commands/doctor/run-doctor.ts'])(
+  '%s loads neither the protobuf nor the ASN.1 library',
+  (source) => {
+    expect(packagesLoadedWith(source).filter((name) => ['protobufjs', 'asn1js'].includes(name))).toEqual([]);
+  },
+);
+
 test('--help loads only the packages that parse the command line and measure text', () => {
   expect(packagesLoadedWith('plugin/main.ts')).toEqual(['commander', 'get-east-asian-width']);
 });
