@@ -54,6 +54,7 @@ export class AgentIdentity {
   readonly #changes = new EventEmitter<{ change: [] }>();
   #storedState: StoredAccessState = { authority: undefined, register: emptyRegistry };
   #certificate: AgentCertificate | undefined;
+  #lastForwarded: { readonly purpose: string; readonly credentials: DialCredentials } | undefined;
   #problem: Failure | undefined;
   #revokedSerials: ReadonlySet<string> = new Set();
   /** Serializes changes, because each change builds on the result of the previous one. */
@@ -246,9 +247,15 @@ export class AgentIdentity {
    */
   credentialsFor({ name, role }: { readonly name: string; readonly role: Role }): DialCredentials {
     const authority = this.issuer();
+    const last = this.#lastForwarded;
+    // One command forwards many requests, and issuing a certificate costs more than answering one. Reuse it within the
+    // same hour of the wall clock, so that a clock that jumps gets a new one.
+    const purpose = JSON.stringify([name, role, authority.certificate, Math.floor(Date.now() / 3_600_000)]);
+    if (last?.purpose === purpose) return last.credentials;
     const { key, publicKey } = generatePemKeyPair();
     const { certificate } = issueCertificate({ authority, publicKey, role, name, lifeMs: temporaryCertificateLifeMs });
-    return { authority: authority.certificate, certificate, key };
+    this.#lastForwarded = { purpose, credentials: { authority: authority.certificate, certificate, key } };
+    return this.#lastForwarded.credentials;
   }
 
   /**

@@ -3,8 +3,8 @@ import { memoize } from '../async/once.ts';
 
 type Pem = Buffer | string | undefined;
 
-/** Enough contexts for a node's connections to etcd, its peers and the API server. */
-const cacheSize = 8;
+/** Enough for `doctor`, which connects to etcd, its peers and the other agents, and logs in with every kubeconfig. */
+const cacheSize = 16;
 
 const getCachedContext = memoize(cacheSize, (json) => createSecureContext(JSON.parse(json) as object));
 

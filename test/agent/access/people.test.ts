@@ -2,7 +2,7 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { afterEach, beforeEach, expect, test } from '@jest/globals';
+import { afterEach, beforeEach, expect, jest, test } from '@jest/globals';
 import { AgentIdentity } from '../../../agent/access/agent-identity.ts';
 import { AccessStateStore } from '../../../agent/access/store.ts';
 import { issueUserCertificate, revokeCertificates, type Requester } from '../../../agent/access/routes.ts';
@@ -35,6 +35,28 @@ async function issue(access: AgentIdentity, name: string, asker = root, days = 3
 function holderOf({ name, serial, expiresAt }: CertificateRecord): Requester {
   return { name, certificate: { serial, expiresAtMs: Date.parse(expiresAt) } };
 }
+
+test('reuses the credentials for forwarding only for the same user, role, CA and hour', async () => {
+  const access = await agent('cp1');
+  using clock = jest.spyOn(Date, 'now').mockReturnValue(Date.now());
+  const anna = { name: 'anna', role: 'plugin' } as const;
+  expect(access.credentialsFor(anna)).toEqual(access.credentialsFor(anna));
+  for (const user of [{ name: 'anna', role: 'read-only' }, { name: 'ben', role: 'read-only' }, anna] as const) {
+    expect(readCertificate(access.credentialsFor(user).certificate)).toMatchObject(user);
+  }
+  for (const jumpMs of [5 * dayMs, -5 * dayMs]) {
+    clock.mockReturnValue(Date.now() + jumpMs);
+    const { notBefore, notAfter } = readCertificate(access.credentialsFor(anna).certificate);
+    expect([notBefore.getTime() < Date.now(), Date.now() < notAfter.getTime()]).toEqual([true, true]);
+  }
+  const otherCa = createCertificateAuthority({ clusterName: 'other' });
+  await access.adopt({
+    ...otherCa,
+    register: emptyRegistry,
+    replaces: readCertificate(authority.certificate).fingerprint,
+  });
+  expect(access.credentialsFor(anna).authority).toBe(otherCa.certificate);
+});
 
 test('a certificate expires no later than the access file that requested it', async () => {
   const access = await agent('cp1');
