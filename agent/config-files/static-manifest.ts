@@ -170,6 +170,8 @@ function readContainer(manifest: Pod, spec: Container, node: string): PodContain
     else if (fieldValue === undefined) unknownNames.add(name);
     else environment[name] = fieldValue;
   }
+  const mounts = mountsOf(manifest, spec);
+  const hostPath = (containerPath: string) => containerPathToHost(mounts, containerPath);
   return {
     podName: manifest.metadata.name,
     namespace,
@@ -182,8 +184,8 @@ function readContainer(manifest: Pod, spec: Container, node: string): PodContain
         [`$(${name})`, `\${${name}}`, `$${name}`].some((reference) => word.includes(reference)),
       ),
     ),
-    hostPath: (containerPath) => hostPathOf(manifest, spec, containerPath),
-    mountedHostPaths: spec.volumeMounts.flatMap(({ mountPath }) => hostPathOf(manifest, spec, mountPath) ?? []),
+    hostPath,
+    mountedHostPaths: spec.volumeMounts.flatMap(({ mountPath }) => hostPath(mountPath) ?? []),
   };
 }
 
@@ -198,13 +200,12 @@ function expandVariables(word: string, environment: Readonly<Record<string, stri
   });
 }
 
-function hostPathOf(manifest: Pod, { volumeMounts }: Container, containerPath: string): string | undefined {
-  const mounts = volumeMounts.map(({ name, mountPath, subPath, subPathExpr }) => {
+function mountsOf(manifest: Pod, { volumeMounts }: Container) {
+  return volumeMounts.map(({ name, mountPath, subPath, subPathExpr }) => {
     const volume = manifest.spec.volumes.find((volume) => volume.name === name)?.hostPath?.path;
     const isKnown = volume !== undefined && (subPathExpr ?? '') === '';
     return { containerPath: mountPath, hostPath: isKnown ? posix.join('/', volume, subPath ?? '') : undefined };
   });
-  return containerPathToHost(mounts, containerPath);
 }
 
 function unreadableManifestFailure(file: string, why: string, cause?: unknown): Failure {

@@ -1,5 +1,4 @@
 /** Asks systemd or the container runtime whether a component runs, and reads its last error if it doesn't. */
-import { stat } from 'node:fs/promises';
 import { omitUndefined } from '../../core/base/encoding/defined.ts';
 import type { Component, ComponentSupervisor } from '../../core/base/protocol/control-plane.ts';
 import { keepPolling, pollUntil } from '../../core/base/time/poll.ts';
@@ -108,7 +107,7 @@ async function readUnitState(
  * file.
  */
 export async function changedMs(file: string, { root }: HostNode): Promise<number | undefined> {
-  return (await stat(await root.localPath(file)).catch(() => undefined))?.ctimeMs;
+  return (await root.stat(file).catch(() => undefined))?.ctimeMs;
 }
 
 async function readUnitLog(unit: string, host: HostWithCommandRunner, sinceMs: number): Promise<string[]> {

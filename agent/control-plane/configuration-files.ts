@@ -1,5 +1,4 @@
 /** Finds the files that a static pod reads, for the recovery bundle and for the saved known-good configurations. */
-import { stat } from 'node:fs/promises';
 import { posix } from 'node:path';
 import {
   listAdmissionConfigPaths,
@@ -81,7 +80,7 @@ export async function walkConfigurationFiles(
 /** Follows symlinks, within the host's root. */
 export async function fileTypeOf(root: HostFilesystem, path: string): Promise<'file' | 'folder' | 'other' | 'missing'> {
   try {
-    const stats = await stat(await root.localPath(path));
+    const stats = await root.stat(path);
     if (stats.isFile()) return 'file';
     return stats.isDirectory() ? 'folder' : 'other';
   } catch (error) {

@@ -8,10 +8,9 @@ import { isDeepStrictEqual } from 'node:util';
 import { isSameFile } from '../host/fs/paths.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 import { readProcStrings } from '../host/proc.ts';
-import { ContainerRuntime } from '../runtime/cri.ts';
+import { openRuntime } from '../runtime/cri.ts';
 import { findImageId } from '../runtime/image-id.ts';
 import { kubeletContainerLabels, type PodContainerRef } from '../runtime/logs/pod-logs.ts';
-import { findRuntimeSocket } from '../runtime/socket.ts';
 import type { ConfiguredComponent } from './components.ts';
 
 /** When the file was last written, or moved into its folder. Misses `cp -p`. Undefined if the file is missing. */
@@ -32,7 +31,7 @@ interface RunningPod extends PodContainerRef {
 
 /** Whether the manifest may have changes that the running container doesn't have yet. True when in doubt. */
 export async function isEditPending(pod: RunningPod, root: HostFilesystem): Promise<boolean> {
-  const stats = await stat(await root.localPath(pod.file)).catch(() => undefined);
+  const stats = await root.stat(pod.file).catch(() => undefined);
   if (stats === undefined) return true;
   if (!(stats.ctimeMs > pod.startedMs)) return false;
   return stats.mtimeMs > pod.startedMs || !(await matchesManifest(pod, root).catch(() => false));
@@ -59,7 +58,7 @@ async function matchesManifest(pod: RunningPod, root: HostFilesystem): Promise<b
       return false;
     }
   }
-  using runtime = new ContainerRuntime(await findRuntimeSocket(root));
+  using runtime = await openRuntime(root);
   const [newestContainer] = await runtime.containers(kubeletContainerLabels(pod));
   const runningImage = (await runtime.containerStatus(newestContainer?.id ?? '')).image?.image ?? image;
   return runningImage === image || (await runtime.imageId(runningImage)) === (await findImageId(image, runtime, root));

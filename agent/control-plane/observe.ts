@@ -17,11 +17,10 @@ import { hasMemberFolder, pathExists } from '../host/fs/paths.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 import { inspectApiServer } from '../inspect/api-server.ts';
 import { findCgroupMismatch } from '../runtime/cgroup-drivers.ts';
-import { ContainerRuntime } from '../runtime/cri.ts';
+import { openRuntime } from '../runtime/cri.ts';
 import { readKubeletSetting } from '../runtime/kubelet.ts';
 import { readManifests, defaultManifestFolder, manifestFolder } from '../runtime/manifest-directory.ts';
 import { snapServiceOf } from '../runtime/snap.ts';
-import { findRuntimeSocket } from '../runtime/socket.ts';
 import type { LocalEtcdAccessor } from '../setups/local-etcd.ts';
 import { findApiServerFaults, type ApiServerHost } from './api-server-faults.ts';
 import {
@@ -251,7 +250,7 @@ async function checkResponsiveness(
 }
 
 async function pingRuntime({ root }: HostWithCommandRunner): Promise<void> {
-  using runtime = new ContainerRuntime(await findRuntimeSocket(root));
+  using runtime = await openRuntime(root);
   await runtime.version();
 }
 
@@ -297,7 +296,7 @@ async function findComponentFaults(
  */
 async function findMissingSandboxImage(error: string, root: HostFilesystem): Promise<ComponentFault[]> {
   if (!/sandbox/i.test(error)) return [];
-  using runtime = new ContainerRuntime(await findRuntimeSocket(root));
+  using runtime = await openRuntime(root);
   const image = (await runtime.sandboxImage()) ?? /sandbox image "([\w./:@-]+)"/.exec(error)?.[1];
   if (image === undefined || (await runtime.imageId(image)) !== undefined) return [];
   return [{ kind: 'image-missing', image, sandboxOf: (await runtime.version()).runtimeName }];

@@ -10,12 +10,11 @@ import { pathExists } from '../host/fs/paths.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 import { readProcessStartTime, pidsOfUnit } from '../host/proc.ts';
 import type { RuntimeContainer } from '../runtime/cri-messages.ts';
-import { ContainerRuntime } from '../runtime/cri.ts';
+import { type ContainerRuntime, openRuntime } from '../runtime/cri.ts';
 import { readContainerState } from '../runtime/etcd-container.ts';
 import { findImageId } from '../runtime/image-id.ts';
 import { lastFailureInLog } from '../runtime/logs/last-error.ts';
 import { kubeletContainerLabels } from '../runtime/logs/pod-logs.ts';
-import { findRuntimeSocket } from '../runtime/socket.ts';
 import { restoreOriginal, editFileWithBackup } from './edit-file.ts';
 import type { ControlOptions, ControlDependencies, WorkloadControl } from './workload-control.ts';
 import { startUnit } from './start-unit.ts';
@@ -279,7 +278,7 @@ export class StaticPodControl implements WorkloadControl {
   }
 
   async #connectToRuntime(): Promise<ContainerRuntime> {
-    return new ContainerRuntime(await findRuntimeSocket(this.#dependencies.root));
+    return await openRuntime(this.#dependencies.root);
   }
 
   /** The manifest's paths as this process sees them. */
@@ -349,7 +348,7 @@ export async function findMissingImage(
   try {
     const manifest = parseManifest(await root.readFile(file, yamlLimitBytes), file);
     const image = manifest?.spec.containers.find(({ name }) => name === container)?.image ?? undefined;
-    using runtime = new ContainerRuntime(await findRuntimeSocket(root));
+    using runtime = await openRuntime(root);
     return image === undefined || (await findImageId(image, runtime, root)) !== undefined ? undefined : image;
   } catch (error) {
     if (!(error instanceof Failure)) throw error;

@@ -6,11 +6,10 @@ import { withStartLimitReset } from '../../core/base/text/shell.ts';
 import { pathExists } from '../host/fs/paths.ts';
 import type { HostNode } from '../host/fs/root.ts';
 import type { HostCommandRunner } from '../host/host-commands.ts';
-import { ContainerRuntime } from '../runtime/cri.ts';
+import { openRuntime } from '../runtime/cri.ts';
 import { findKubeletCommandLine, readKubeletSetting } from '../runtime/kubelet.ts';
 import { staticPodPathSetting, readManifests } from '../runtime/manifest-directory.ts';
 import { mismatchedKubeletNodeName } from '../runtime/other-node-name.ts';
-import { findRuntimeSocket } from '../runtime/socket.ts';
 import { snapRefusal } from '../setups/distributions/installer-of.ts';
 
 interface StopCheckDependencies extends HostNode {
@@ -90,7 +89,7 @@ async function lacksKubernetesCertificates(root: StopCheckDependencies['root']):
  * would find nothing and report success.
  */
 async function checkRuntime(pods: readonly StaticPod[], { root, node }: StopCheckDependencies): Promise<void> {
-  using runtime = new ContainerRuntime(await findRuntimeSocket(root));
+  using runtime = await openRuntime(root);
   const sandboxes = await runtime.podSandboxes({});
   const manifestsExist = await Promise.all(pods.map(async ({ file }) => pathExists(await root.localPath(file))));
   if (sandboxes.length > 0 || !manifestsExist.includes(true)) return;

@@ -1,4 +1,3 @@
-import { stat } from 'node:fs/promises';
 import { posix } from 'node:path';
 import type { NodeDetails } from '../../core/base/protocol/inspection.ts';
 import { isLoopback } from '../../core/base/network/url.ts';
@@ -19,10 +18,7 @@ export async function findSecurityExposure(
   const [accounts, logFiles, dataDirStats] = await Promise.all([
     readAccounts(root),
     root.namesIn(walFolder).catch(() => undefined),
-    root
-      .localPath(dataDir)
-      .then((path) => stat(path))
-      .catch(() => undefined),
+    root.stat(dataDir).catch(() => undefined),
   ]);
   const fileTarget = (path: string, contents: 'key' | 'data') => ({ path, holds: contents, files: [path] });
   const targets = [
@@ -107,7 +103,5 @@ async function findOtherUsersWithReadAccess(
 async function statUpwards(file: string, root: HostFilesystem) {
   const paths = [];
   for (let path = await root.canonical(file); path !== '/'; path = posix.dirname(path)) paths.push(path);
-  return await Promise.all(
-    paths.map((path) => root.once(async () => stat(await root.localPath(path)), `stat ${path}`)),
-  );
+  return await Promise.all(paths.map((path) => root.once(() => root.stat(path), `stat ${path}`)));
 }

@@ -1,5 +1,6 @@
 import { catchFailure, Failure } from '../../core/base/errors/failure.ts';
 import { readManifests, withStoppedManifests } from '../runtime/manifest-directory.ts';
+import { withCachedEtcd } from '../setups/local-etcd.ts';
 import { findEtcdIncludingStopped } from './inspect-for-operation.ts';
 import type { InspectionDependencies } from './inspect-node.ts';
 
@@ -23,5 +24,5 @@ export async function withHeldEtcd<Dependencies extends EtcdSource>(dependencies
  * etcd's files, which a repair needs most in that situation.
  */
 export function etcdEvenIfHeld(dependencies: EtcdSource): InspectionDependencies['etcd'] {
-  return { ...dependencies.etcd, find: async () => (await withHeldEtcd(dependencies)).etcd.find() };
+  return { ...dependencies.etcd, find: async () => (await withHeldEtcd(withCachedEtcd(dependencies))).etcd.find() };
 }

@@ -33,9 +33,8 @@ import { hasMemberFolder, pathSizeBytes, pathExists } from '../host/fs/paths.ts'
 import { findFullDisks } from '../host/fs/full-disks.ts';
 import { fileHash, type HostNode, type HostFilesystem } from '../host/fs/root.ts';
 import type { HostCommandRunner } from '../host/host-commands.ts';
-import { ContainerRuntime } from '../runtime/cri.ts';
+import { openRuntime } from '../runtime/cri.ts';
 import { readManifests, withStoppedManifests, type StaticPodManifests } from '../runtime/manifest-directory.ts';
-import { findRuntimeSocket } from '../runtime/socket.ts';
 import type { DetectedEtcdConfig } from '../setups/driver.ts';
 import { openEtcdInstanceCache } from '../setups/other-etcds.ts';
 import { filterEtcdManifests, readEtcdManifest } from '../setups/static-pod.ts';
@@ -348,7 +347,7 @@ export async function inspectImageFilesystem(
   { root, stateDirectory }: { readonly root: HostFilesystem; readonly stateDirectory: string },
 ): Promise<NodeState['imageDisk']> {
   try {
-    using runtime = new ContainerRuntime(await findRuntimeSocket(root));
+    using runtime = await openRuntime(root);
     const folder = await runtime.imageFolder();
     if (folder === undefined) return undefined;
     const [imageDisk, dataDisk, stateDisk] = await Promise.all([

@@ -143,8 +143,11 @@ export class NodeOperationService implements NodeOperationContext {
     });
   }
 
-  readonly nodeState = async (): Promise<NodeState> =>
-    await this.#withAgentState(await explainMissingEtcd(await inspectNodeState(this.#nodeStateDependencies()), this));
+  readonly nodeState = async (): Promise<NodeState> => {
+    const dependencies = this.#nodeStateDependencies();
+    const nodeState = await explainMissingEtcd(await inspectNodeState(dependencies), this);
+    return await this.#withAgentState(nodeState, dependencies);
+  };
 
   /** Like `nodeState`, but falls back to `draftManifest` if the node has no usable etcd manifest. */
   readonly nodeStateWith = async (draftManifest?: NodeStateDependencies['draftManifest']): Promise<NodeState> =>
@@ -193,7 +196,7 @@ export class NodeOperationService implements NodeOperationContext {
   readonly heldPods = async (): Promise<Workload[]> =>
     this.fenceEnforcer.fence === undefined ? await listHeldPods(this) : [];
 
-  #nodeStateDependencies(): NodeStateDependencies {
+  #nodeStateDependencies(): NodeStateDependencies & Pick<LocalEtcdAccessor, 'find' | 'process'> {
     const { configuration, etcd } = withCachedEtcd(this.dependencies);
     const { stateDirectory } = configuration;
     return {
@@ -201,6 +204,7 @@ export class NodeOperationService implements NodeOperationContext {
       root: this.root.cached(),
       stateDirectory,
       find: () => etcd.find(),
+      process: () => etcd.process(),
       endpoint: () => etcd.endpoint(),
       run: createHostCommandRunner(configuration.hostRoot),
       openOperation: async () => (await this.store.open())?.plan.id,
@@ -212,11 +216,11 @@ export class NodeOperationService implements NodeOperationContext {
   }
 
   /** Adds the agent's own state to an inspection. */
-  async #withAgentState(nodeState: NodeState): Promise<NodeState> {
+  async #withAgentState(nodeState: NodeState, cachedNode = this.#nodeStateDependencies()): Promise<NodeState> {
     const { fences, inPod, configuration } = this.dependencies;
     const { installedAt, isDeclared } = configuration;
     const [fence] = fences.ownFences();
-    const { detached } = (await findDetachedData(withCachedEtcd(this.dependencies).etcd, this.root)) ?? {};
+    const { detached } = (await findDetachedData(cachedNode, this.root)) ?? {};
     return {
       ...nodeState,
       capabilities: [...agentCapabilities],
@@ -224,8 +228,8 @@ export class NodeOperationService implements NodeOperationContext {
       sharesBuild: true,
       checksGmac: true,
       holdsWithoutRuntime: true,
-      kubernetesCas: await readKubernetesCaIdentities(this),
-      needsKubeletClientGrant: await needsKubeletClientGrant(nodeState.apiServer, this.root),
+      kubernetesCas: await readKubernetesCaIdentities(cachedNode),
+      needsKubeletClientGrant: await needsKubeletClientGrant(nodeState.apiServer, cachedNode.root),
       enrolled: fences.isEnrolled(),
       snapshots: await listSafetySnapshots(this),
       succeeded: await listClusterReplacements(this),

@@ -10,9 +10,8 @@ import {
   dumpContainerdConfig,
   findContainerdCommand,
 } from './containerd.ts';
-import { ContainerRuntime } from './cri.ts';
+import { openRuntime } from './cri.ts';
 import { findKubeletCommandLine, readKubeletSetting } from './kubelet.ts';
-import { findRuntimeSocket } from './socket.ts';
 
 type Driver = CgroupMismatch['runtime'];
 
@@ -28,7 +27,7 @@ export async function findCgroupMismatch(
   losesSandboxes: boolean,
 ): Promise<CgroupMismatch | undefined> {
   const { root, run } = host;
-  using client = new ContainerRuntime(await findRuntimeSocket(root));
+  using client = await openRuntime(root);
   const [kubeletSetting, { announcedDriver, configuration }] = await Promise.all([
     readKubeletSetting(root, { flag: 'cgroup-driver', field: 'cgroupDriver' }),
     client.cgroupSettings(),

@@ -4,9 +4,8 @@
  */
 import type { HostFilesystem } from '../host/fs/root.ts';
 import type { PodSandbox } from './cri-messages.ts';
-import { ContainerRuntime } from './cri.ts';
+import { openRuntime } from './cri.ts';
 import { kubeletContainerLabels, type PodContainerRef } from './logs/pod-logs.ts';
-import { findRuntimeSocket } from './socket.ts';
 
 export interface EndedRun {
   /** How many runs the pod had before this one. */
@@ -34,7 +33,7 @@ const toMs = (nanoseconds: bigint) => Number(nanoseconds / 1_000_000n);
 
 /** Newest first. @throws {Failure} if the runtime does not answer, or a container is removed meanwhile. */
 export async function readEndedRuns(root: HostFilesystem, containerRef: PodContainerRef): Promise<EndedRun[]> {
-  using runtime = new ContainerRuntime(await findRuntimeSocket(root));
+  using runtime = await openRuntime(root);
   const [containers, sandboxes] = await Promise.all([
     runtime.containers(kubeletContainerLabels(containerRef)),
     runtime.podSandboxes(kubeletContainerLabels({ namespace: containerRef.namespace, pod: containerRef.pod })),

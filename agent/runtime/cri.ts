@@ -1,8 +1,9 @@
 import type * as v from 'valibot';
 import { advise, Failure, messageOf } from '../../core/base/errors/failure.ts';
 import { decode, tryDecodeJson } from '../../core/base/protocol/decode.ts';
-import { GrpcError, grpcStatus } from '../../core/cluster/grpc/session.ts';
+import { GrpcError, grpcStatus, type GrpcTarget } from '../../core/cluster/grpc/session.ts';
 import { UnaryGrpcClient } from '../../core/cluster/grpc/unary.ts';
+import type { HostFilesystem } from '../host/fs/root.ts';
 import {
   containerStatusReply,
   criProtoDefinitions,
@@ -22,9 +23,18 @@ import {
   type PodSandbox,
   type RuntimeContainer,
 } from './cri-messages.ts';
+import { findRuntimeSocket } from './socket.ts';
 
 /** Timeout for a call. A healthy runtime answers within milliseconds, but a full disk can slow it down. */
 const requestTimeoutMs = 3_000;
+
+/**
+ * A client for the runtime that the kubelet uses. The clients of one inspection share a connection.
+ * @throws {Failure} `runtime-not-found`.
+ */
+export async function openRuntime(root: HostFilesystem): Promise<ContainerRuntime> {
+  return new ContainerRuntime(await findRuntimeSocket(root), { isShared: root.isCached });
+}
 
 /**
  * Client for this node's container runtime. Every call has a deadline and is never retried.
@@ -37,9 +47,14 @@ export class ContainerRuntime implements Disposable {
   #apiVersion: Promise<CriVersion> | undefined;
 
   /** `socketPath` is the path as this process sees it. Connects on the first call. */
-  constructor(socketPath: string) {
+  constructor(socketPath: string, { isShared }: Pick<GrpcTarget, 'isShared'> = {}) {
     this.socketPath = socketPath;
-    this.#grpc = new UnaryGrpcClient({ url: `unix:${socketPath}`, credentials: {}, definitions: criProtoDefinitions });
+    this.#grpc = new UnaryGrpcClient({
+      url: `unix:${socketPath}`,
+      credentials: {},
+      isShared,
+      definitions: criProtoDefinitions,
+    });
   }
 
   /**

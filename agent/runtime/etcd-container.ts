@@ -4,13 +4,12 @@ import type { EtcdProcess } from '../../core/base/protocol/messages.ts';
 import { quoteMessage } from '../../core/base/text/redact.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 import { findContainerPid } from '../host/proc.ts';
-import { ContainerRuntime } from './cri.ts';
+import { openRuntime } from './cri.ts';
 import type { ContainerStatus } from './cri-messages.ts';
 import { lastErrorInLog } from './logs/last-error.ts';
 import { readLastLogLines } from './logs/log-file.ts';
 import { containerLogDecoder } from './logs/log-lines.ts';
 import { kubeletContainerLabels, podLogFiles, type PodContainerRef } from './logs/pod-logs.ts';
-import { findRuntimeSocket } from './socket.ts';
 
 /** The state of the newest container. `unknown`, with the reason, if the runtime does not answer. */
 export async function readContainerState(
@@ -19,7 +18,7 @@ export async function readContainerState(
   findError = lastErrorInLog,
 ): Promise<EtcdProcess> {
   try {
-    using runtime = new ContainerRuntime(await findRuntimeSocket(root));
+    using runtime = await openRuntime(root);
     const [newestContainer] = await runtime.containers(kubeletContainerLabels(containerRef));
     if (newestContainer === undefined) return { state: 'absent' };
     const status = await runtime.containerStatus(newestContainer.id);
@@ -90,7 +89,7 @@ async function logPathFromRuntime(
   previous: boolean,
 ): Promise<string | undefined> {
   try {
-    using runtime = new ContainerRuntime(await findRuntimeSocket(root));
+    using runtime = await openRuntime(root);
     const containers = await runtime.containers(kubeletContainerLabels(containerRef));
     const container = previous ? containers.find(({ state }) => state === 'exited') : containers[0];
     if (container === undefined) return undefined;

@@ -55,7 +55,7 @@ export function createLocalEtcdAccessor(
     stateDirectory === undefined ? undefined : new DatabaseDamageMarker(stateDirectory, findDatabase);
   const baseAccessor = {
     find: async () => (await detectDriver()).find(),
-    process: async () => (await detectDriver()).state(),
+    process: maybeCache(async () => (await detectDriver()).state()),
   };
   return {
     ...baseAccessor,
@@ -77,7 +77,7 @@ export function createLocalEtcdAccessor(
         isShared: isCached,
         credentials: await credentialsFor(url, tls, root),
         findDatabase: () => databasePathIn(etcd.dataDir),
-        findUnlinked: () => findUnlinkedDatabase(baseAccessor, root),
+        findUnlinked: async () => findUnlinkedDatabase(await databasePathIn(etcd.dataDir), baseAccessor, root),
         quotaBytes: etcd.quotaBytes,
         ...sharedResources,
         onChecked: async (why) => await damageMarker?.record(why),
@@ -129,7 +129,7 @@ export interface LocalEtcdAccessor {
   readonly admission?: MemberAdmission;
   /** Lists all etcds and installers on this node. */
   readonly listInventory?: () => Promise<NodeEtcdInventory>;
-  /** The same etcd, with its configuration read only once. */
+  /** The same etcd, with its configuration and its process read only once. */
   readonly cached?: () => LocalEtcdAccessor;
   /** Selects another etcd on this node by address, unit or manifest. Absent in local mode. */
   readonly select?: (selector: string) => LocalEtcdAccessor;
@@ -174,8 +174,8 @@ export async function listAllKeys(etcd: LocalEtcdAccessor, node: string, signal:
 }
 
 /**
- * Returns the dependencies with an etcd accessor that reads etcd's configuration only once. Use only for read-only
- * requests.
+ * Returns the dependencies with an etcd accessor that reads etcd's configuration and process only once. Use only
+ * for read-only requests.
  */
 export function withCachedEtcd<Dependencies extends { readonly etcd: Pick<LocalEtcdAccessor, 'cached'> }>(
   dependencies: Dependencies,

@@ -3,7 +3,8 @@
  * has moved, deleted or replaced the data without stopping etcd. Files are compared by inode, so symlinks, bind mounts
  * and a container's own paths make no difference.
  */
-import { readdir, readlink, stat } from 'node:fs/promises';
+import { readlinkSync } from 'node:fs';
+import { readdir, stat } from 'node:fs/promises';
 import { join, posix } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { readFileSummary } from '../../core/data/database/summary.ts';
@@ -58,12 +59,15 @@ export async function findDetachedEtcd(accessor: Accessor, root: HostFilesystem)
   }
 }
 
-/** Returns etcd's open database file if it was moved or deleted, so that etcd could no longer reopen it by its path. */
+/**
+ * Returns etcd's open database file if it was moved or deleted, so that etcd could no longer reopen it by its path.
+ * @param configuredPath the local path at which the database should be.
+ */
 export async function findUnlinkedDatabase(
+  configuredPath: string,
   accessor: Accessor,
   root: HostFilesystem,
 ): Promise<UnlinkedDatabase | undefined> {
-  const configuredPath = await root.localPath(posix.join((await accessor.find()).etcd.dataDir, 'member/snap/db'));
   // Fast path that avoids the container runtime: if the file at the configured path is locked, etcd has it open.
   if ((await findLockHolderPid(configuredPath, root)) !== undefined) return undefined;
   const detachedEtcd = await findDetachedEtcd(accessor, root);
@@ -88,11 +92,17 @@ async function findDetachedDatabase(pid: number, etcd: EtcdSetup, root: HostFile
 
 async function listOpenFiles(pid: number, root: HostFilesystem): Promise<OpenFile[]> {
   const folder = await root.localPath(`/proc/${pid}/fd`);
-  const files = (await readdir(folder)).map(async (name) => {
+  return (await readdir(folder)).flatMap((name) => {
     const descriptor = join(folder, name);
-    return { descriptor, path: (await readlink(descriptor).catch(() => '')).replace(/ \(deleted\)$/, '') };
+    try {
+      // Read synchronously. These links never touch a disk, and etcd has one for each of its hundreds of connections.
+      const path = readlinkSync(descriptor).replace(/ \(deleted\)$/, '');
+      return path.startsWith('/') ? { descriptor, path } : [];
+    } catch {
+      // etcd has just closed this descriptor.
+      return [];
+    }
   });
-  return (await Promise.all(files)).filter(({ path }) => path.startsWith('/'));
 }
 
 /**

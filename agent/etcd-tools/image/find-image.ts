@@ -7,9 +7,8 @@ import { openFile } from '../../../core/base/files/source.ts';
 import { decode } from '../../../core/base/protocol/decode.ts';
 import { pathExists } from '../../host/fs/paths.ts';
 import { HostFilesystem } from '../../host/fs/root.ts';
-import { ContainerRuntime } from '../../runtime/cri.ts';
+import { openRuntime } from '../../runtime/cri.ts';
 import { findImageId, findLastEtcdImageId } from '../../runtime/image-id.ts';
-import { findRuntimeSocket } from '../../runtime/socket.ts';
 import { dockerDataRoot } from '../../setups/docker.ts';
 import {
   fullImageName,
@@ -72,7 +71,7 @@ async function askRuntime(
   root: HostFilesystem,
 ): Promise<{ readonly id?: string | undefined; readonly folder?: string | undefined }> {
   try {
-    using runtime = new ContainerRuntime(await findRuntimeSocket(root));
+    using runtime = await openRuntime(root);
     // Tolerate a failure to get the store's directory, since the image ID is useful without it. CRI-O and dockershim
     // measure the store's size before they reply, which can time out.
     const [reportedId, folder] = await Promise.all([

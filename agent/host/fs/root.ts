@@ -1,5 +1,5 @@
-import { constants } from 'node:fs';
-import { open, readdir, type FileHandle } from 'node:fs/promises';
+import { constants, type Stats } from 'node:fs';
+import { open, readdir, stat, type FileHandle } from 'node:fs/promises';
 import { join } from 'node:path';
 import { Failure, messageOf, systemErrorCode } from '../../../core/base/errors/failure.ts';
 import { resolveHostSymlinks } from '../../../core/base/files/host-path.ts';
@@ -49,6 +49,10 @@ export class HostFilesystem {
     return copy;
   }
 
+  get isCached(): boolean {
+    return this.#cachedResults !== undefined;
+  }
+
   /** Calls `read`. On a copy made by `cached`, later calls with the same key reuse the result. */
   once<Result>(read: (root: HostFilesystem) => Promise<Result>, key: unknown = read): Promise<Result> {
     const result = (this.#cachedResults?.get(key) as Promise<Result> | undefined) ?? read(this);
@@ -75,6 +79,11 @@ export class HostFilesystem {
   /** Whether this process sees the host's file system at `/`. */
   get isOwn(): boolean {
     return this.#root === '/';
+  }
+
+  /** Follows symlinks, and is never cached. @throws the system's error, or any error from `canonical`. */
+  stat(hostPath: string): Promise<Stats> {
+    return this.#withResolvedPath(hostPath, (path) => stat(path));
   }
 
   /** Reads a whole regular file, up to the limit. @throws {Failure} `host-file-missing`, `host-file-unreadable`, `host-file-too-large`, `host-path-loop`. */

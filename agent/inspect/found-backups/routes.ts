@@ -194,7 +194,7 @@ class BackupFinder {
     }: SearchRequest & { readonly etcd: EtcdLocation | undefined; readonly timeoutMs: number },
   ): Promise<FoundBackupsReply> {
     const { root } = this.#dependencies;
-    const etcdUid = etcd && (await stat(await root.localPath(etcd.dataDir)).catch(() => undefined))?.uid;
+    const etcdUid = etcd && (await root.stat(etcd.dataDir).catch(() => undefined))?.uid;
     const files = await toBackupFiles(candidates, new Set([0, process.getuid?.() ?? 0, etcdUid ?? 0]), root);
     const allBackups = await this.#surveyFiles(files, timeoutMs, request);
     const backups = selectRelevantBackups(allBackups);

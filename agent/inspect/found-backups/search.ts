@@ -1,5 +1,5 @@
 /** Looks for files and folders that may be backups, by their names alone. */
-import { lstat, opendir } from 'node:fs/promises';
+import { opendir } from 'node:fs/promises';
 import { join, posix } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { SurveyedBackup } from '../../../core/base/protocol/found-backups.ts';
@@ -113,7 +113,7 @@ class FolderWalker {
   async #addCandidate(kind: BackupCandidate['kind'], candidatePath: string, file: string): Promise<boolean> {
     const { root, ownMember: ownMemberDir } = this.#options;
     try {
-      const stats = await lstat(await root.localPath(file));
+      const stats = await root.stat(file);
       if (!stats.isFile()) return false;
       const path = await root.canonical(candidatePath);
       const isOwnDatabase = ownMemberDir !== undefined && path === join(ownMemberDir, 'snap/db');

@@ -5,10 +5,9 @@ import type { StepOfKind } from '../../../core/cluster/operation/plan.ts';
 import { keepPolling, pollUntil } from '../../../core/base/time/poll.ts';
 import { parseManifest } from '../../config-files/static-manifest.ts';
 import { findMissingImage } from '../../control/static-pod-control.ts';
-import { ContainerRuntime } from '../../runtime/cri.ts';
+import { openRuntime } from '../../runtime/cri.ts';
 import { findKubeletCommandLine } from '../../runtime/kubelet.ts';
 import { kubeletContainerLabels, type PodContainerRef } from '../../runtime/logs/pod-logs.ts';
-import { findRuntimeSocket } from '../../runtime/socket.ts';
 import type { StepContext, StepDriver } from './step.ts';
 
 /** Gives kube-vip time to release its virtual IP address before it is killed. */
@@ -74,7 +73,7 @@ async function restart(addOn: AddOnContainer, context: Context): Promise<string 
     return 'it was left alone, because its image is not on the node';
   }
   progress(`restarting ${addOn.container}`);
-  using runtime = new ContainerRuntime(await findRuntimeSocket(root));
+  using runtime = await openRuntime(root);
   const listContainers = () => runtime.containers(kubeletContainerLabels(addOn));
   if ((await listContainers()).some(({ createdAt }) => Date.now() - Number(createdAt) / 1e6 < kubeletNoticeDelayMs)) {
     await sleep(kubeletNoticeDelayMs, undefined, { signal });
@@ -90,7 +89,7 @@ async function restart(addOn: AddOnContainer, context: Context): Promise<string 
  * @returns whether a new container appeared in time.
  */
 export async function startsWithoutBackOff(pod: PodContainerRef, { root, signal }: Context): Promise<boolean> {
-  using runtime = new ContainerRuntime(await findRuntimeSocket(root));
+  using runtime = await openRuntime(root);
   const exitedIds = (await runtime.containers(kubeletContainerLabels(pod)))
     .filter(({ state }) => state === 'exited')
     .map(({ id }) => id);

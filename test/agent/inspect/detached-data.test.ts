@@ -85,7 +85,7 @@ test.each([
   const endpoint = {
     url: running.clientUrl,
     credentials: {},
-    findUnlinked: () => findUnlinkedDatabase(accessorFor('data'), root),
+    findUnlinked: () => findUnlinkedDatabase(at('data/member/snap/db'), accessorFor('data'), root),
     ...(through === 'a file' && { openScratch: () => openUnlinkedFile('scratch', work) }),
   };
   const { bytes } = await openSnapshot(endpoint, 'one', AbortSignal.timeout(15_000));

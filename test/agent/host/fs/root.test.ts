@@ -45,6 +45,16 @@ test('reads a host file within the size limit, and reports a file that is too la
   await expect(scratch.root.readFile('/folder')).rejects.toMatchObject({ reason: 'host-file-unreadable' });
 });
 
+test("stats the file that a symlink leads to within the host's root", async () => {
+  await using scratch = await scratchRoot({
+    '/data/ca.crt': 'three',
+    '/etc/ca.crt': '-> /data/ca.crt',
+    '/gone': '-> /etc/passwd',
+  });
+  expect((await scratch.root.stat('/etc/ca.crt')).size).toBe(5);
+  await expect(scratch.root.stat('/gone')).rejects.toMatchObject({ code: 'ENOENT' });
+});
+
 test('does not wait for a pipe that nobody writes to', async () => {
   await using scratch = await scratchRoot({});
   await promisify(execFile)('mkfifo', [join(scratch.folder, 'pipe')]);
