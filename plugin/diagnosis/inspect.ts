@@ -9,7 +9,15 @@ import { addUnreadableExample, type UnreadableObjects } from '../../core/base/pr
 import { isAgentTooOld } from '../../core/base/protocol/older-agents.ts';
 import { findBrokenLinks } from '../cluster/agent-links.ts';
 import { fetchClusterIdentifiers } from '../cluster/cluster-identifiers.ts';
-import { clusterOf, type InspectedNode, reachableNodes, type Cluster } from '../cluster/cluster.ts';
+import {
+  clusterOf,
+  emptyClusterOf,
+  type InspectedNode,
+  reachableNode,
+  reachableNodes,
+  withAnswers,
+  type Cluster,
+} from '../cluster/cluster.ts';
 import { hasReadyApiServer } from '../cluster/control-plane.ts';
 import { inspectWorkers } from '../cluster/inspect-workers.ts';
 import { healthFacts, inspect, quickConnectMs } from '../cluster/inspect.ts';
@@ -46,6 +54,7 @@ interface Options {
  */
 const readTimeoutMs = 5_000;
 const recheckDelayMs = 1_000;
+const inDepth = { tryWrite: true, isForAnyRole: true };
 /** Long enough for an agent to search for backups (5 s) and verify them (20 s). */
 const backupSearchTimeoutMs = 35_000;
 /**
@@ -70,7 +79,7 @@ export async function inspectForDiagnosis(baseConnection: ClusterConnection, opt
     inspect(connection, healthFacts, { signal, connectTimeoutMs: quickConnectMs(connection) });
   const mayBeBusy = ({ name, unread }: InspectedNode) =>
     unread.details?.reason === 'agent-unreachable' && !deadNodes.includes(name);
-  const firstAttempt = await inspectHealth();
+  const firstAttempt = await withOutageFacts(inspectHealth, connection, options);
   const health =
     options.retriesConnecting === true && firstAttempt.nodes.some(mayBeBusy) ? await inspectHealth() : firstAttempt;
   const sshLogins = connection.ssh?.nodes.length ? connection.ssh.nodes : undefined;
@@ -98,6 +107,38 @@ export async function inspectForDiagnosis(baseConnection: ClusterConnection, opt
   if (!needsBackupSearch(scannedCluster)) return scannedCluster;
   progress.wait('looking for backups on the nodes');
   return await withFoundBackups(scannedCluster, connection, signal);
+}
+
+/**
+ * Inspects the health, and reads the remaining facts at the same time if the nodes that are declared dead leave no
+ * majority. Without a quorum, both requests mostly wait for the same timeouts. If a member has a leader after all, those
+ * facts are dropped, because the rules expect its files to be read after its status.
+ */
+async function withOutageFacts(
+  inspectHealth: () => Promise<Cluster>,
+  connection: ClusterConnection,
+  { signal, dead: deadNodes = [] }: Options,
+): Promise<Cluster> {
+  const unknownCluster = emptyClusterOf(connection);
+  const livingNodes = unknownCluster.nodes.map(({ name }) => name).filter((name) => !deadNodes.includes(name));
+  if (livingNodes.length > unknownCluster.nodes.length / 2) return await inspectHealth();
+  const factsFor = (node: InspectedNode) => (livingNodes.includes(node.name) ? missingFacts(node, unknownCluster) : []);
+  using reading = new DisposableStack();
+  const controller = reading.adopt(new AbortController(), (adopted) => adopted.abort());
+  const pendingFacts = inspect(connection, factsFor, {
+    ...inDepth,
+    connectTimeoutMs: quickConnectMs(connection),
+    signal: AbortSignal.any([signal, controller.signal]),
+  }).catch(() => undefined);
+  const health = await inspectHealth();
+  if (reachableNodes(health).some(({ details }) => (details.member?.status.leader ?? '0') !== '0')) return health;
+  // A node without a state may have missed the connection attempt, so it is asked again in the usual way.
+  const readNodes = (await pendingFacts)?.nodes.filter(({ state }) => state !== undefined) ?? [];
+  return withAnswers(health, (name) => {
+    const [node, read] = [reachableNode(health, name), readNodes.find((other) => other.name === name)];
+    if (node === undefined || read === undefined) return undefined;
+    return Object.fromEntries(missingFacts(node, health).map((fact) => [fact, read[fact] ?? read.unread[fact]]));
+  });
 }
 
 /**
@@ -145,6 +186,14 @@ const factConditions: { readonly [Name in FactName]?: (node: InspectedNode, clus
   },
 };
 
+/** The facts that a node is asked for after its health, unless it has already been asked. */
+function missingFacts(node: InspectedNode, health: Cluster): FactName[] {
+  return factNames
+    .filter((name) => !healthFacts.includes(name) && facts[name].isExpensive !== true)
+    .filter((name) => (node[name] ?? node.unread[name]) === undefined)
+    .filter((name) => factConditions[name]?.(node, health) ?? true);
+}
+
 /**
  * Whether to run the Kubernetes checks on this node. They run on every node with a ready API server, because a webhook
  * may be unreachable from only one node.
@@ -186,13 +235,13 @@ async function withRemainingFacts(
   { signal, progress }: Options,
 ): Promise<Cluster> {
   let cluster = health;
-  let requestedFacts = factNames.filter((name) => !healthFacts.includes(name) && facts[name].isExpensive !== true);
-  const factsFor = (node: InspectedNode) =>
-    node.details === undefined ? [] : requestedFacts.filter((name) => factConditions[name]?.(node, health) ?? true);
-  const inspectOnce = async () => {
-    cluster = await inspect(connection, factsFor, { signal, baseCluster: cluster, tryWrite: true, isForAnyRole: true });
+  const factsFor = (node: InspectedNode): FactName[] => {
+    if (node.details === undefined) return [];
     // On a retry, fetch only the nodes' `state` again.
-    requestedFacts = ['state'];
+    return cluster === health ? missingFacts(node, health) : ['state'];
+  };
+  const inspectOnce = async () => {
+    cluster = await inspect(connection, factsFor, { ...inDepth, signal, baseCluster: cluster });
     return cluster;
   };
   const onWait = (nodes: readonly string[]) => progress.wait(`reading the data on ${nodes.join(', ')}`);
