@@ -139,6 +139,30 @@ exit 255
   return { ...environment, PATH: `${home}/bin:${environment['PATH'] ?? ''}` };
 });
 
+testAll(
+  'while a login hangs, doctor --ssh names the problem, but advises only after the timeout',
+  async () => {
+    await scene.powerCut();
+    const home = scene.cluster.directory;
+    rmSync(`${home}/slow-ends`, { force: true });
+    let earlyOutput = '';
+    const { stdout } = await runPlugin(['doctor', '--ssh', 'n1,slow'], {
+      environment: await sshEnvironment(),
+      cwd: home,
+      meanwhile: (child, output) =>
+        child.stderr?.on('data', () => {
+          if (earlyOutput !== '' || !output.stderr.includes('Found so far')) return;
+          earlyOutput = output.stdout + output.stderr;
+          writeFileSync(`${home}/slow-ends`, 'connect to host slow port 22: Connection timed out\n');
+        }),
+    });
+    expect(earlyOutput).toMatch(/Found so far:\n {2}critical: /);
+    expect(earlyOutput).not.toContain('kubectl etcd');
+    expect(stdout).toContain('kubectl etcd doctor --fix');
+  },
+  120_000,
+);
+
 testAll.each([
   ['changes nothing if the machine answers late', 'Permission denied (publickey).', 5, 'slow answered after all'],
   ['changes nothing on Ctrl-C', undefined, 130, 'run this command again'],

@@ -5,13 +5,14 @@ import type { CommandInput, ClusterAccessFlags } from '../../connect/context.ts'
 import { whileLoginsFinish } from '../../deliver/machines/overdue-logins.ts';
 import { diagnose } from '../../diagnosis/diagnose.ts';
 import { diagnoseUntilStable, findChangedNodes, inspectAndDiagnose } from '../../diagnosis/examine.ts';
+import type { DiagnosisResult } from '../../diagnosis/offered-remedies.ts';
 import { validateConfirmationFlags } from '../../report/ask.ts';
 import { parseOutputFormat } from '../../report/output.ts';
 import { checkRemedies } from '../../diagnosis/fix/check-remedies.ts';
 import { applyRemedies } from '../../diagnosis/fix/fix.ts';
 import type { DoctorFlags } from './flags.ts';
 import { capturingTerminal, createRepairer } from '../../diagnosis/fix/repairer.ts';
-import { renderDiagnosis } from './view.ts';
+import { renderDiagnosis, renderPreview } from './view.ts';
 
 type Input = CommandInput<ClusterAccessFlags & DoctorFlags & { readonly ssh?: readonly string[] }>;
 
@@ -42,8 +43,9 @@ export async function runDoctor(input: Input): Promise<ExitCode> {
     const isForCaller = fixResult !== undefined;
     return { ...result, findings: await checkRemedies(result.findings, result.inspection, { repairer, isForCaller }) };
   };
+  const showPreview = (result: DiagnosisResult) => context.terminal.note(renderPreview(result.findings));
   const { inspection, findings } = await diagnoseUntilStable(
-    fixResult?.diagnosis ?? (await whileLoginsFinish(context, diagnoseAndCheck)),
+    fixResult?.diagnosis ?? (await whileLoginsFinish(context, diagnoseAndCheck, showPreview)),
     {
       rediagnose: diagnoseAndCheck,
       changedNodes: async (previousResult) => findChangedNodes(previousResult, await input.open(), context.signal),

@@ -1,7 +1,7 @@
 import { adviceLines, adviceText, stepCommand, mapText, type Message } from '../../../core/base/errors/advice.ts';
 import { omitUndefined } from '../../../core/base/encoding/defined.ts';
 import { advise } from '../../../core/base/errors/failure.ts';
-import { isSafetySnapshot } from '../../diagnosis/causes.ts';
+import { groupByCause, isSafetySnapshot } from '../../diagnosis/causes.ts';
 import { describeUnchecked } from '../../diagnosis/checks.ts';
 import type { Diagnosis } from '../../diagnosis/diagnose.ts';
 import { type Severity, type ReportedFinding, standingOf } from '../../diagnosis/finding.ts';
@@ -75,6 +75,15 @@ export function renderDiagnosis(report: Report, options: Options): Message {
     ...(report.ran ?? []).flatMap(attemptedRemedyLines),
   ];
   return mapText(joinMessageLines(lines), adaptGlyphsToLocale);
+}
+
+/** Names the problems while some machines may still answer. It gives no advice, because an answer could change that. */
+export function renderPreview(findings: readonly ReportedFinding[]): string {
+  const problems = groupByCause(findings).filter(({ severity }) => severity !== 'info');
+  const lines = problems.map(({ severity, cause }) => `  ${severity}: ${toSingleLine(cause.what)}`);
+  return ['Some machines have not answered yet. Found so far:', ...(lines.length > 0 ? lines : ['  nothing'])].join(
+    '\n',
+  );
 }
 
 function buildDocument(report: Report, problems: readonly Problem[]) {

@@ -12,13 +12,19 @@ type Context = Pick<CommandContext, 'terminal' | 'signal' | 'resources'>;
 
 /** A login is overdue once it has taken twice as long as the first successful one, plus this margin. */
 const marginMs = 1_000;
+const longWaitMs = 500;
 
 /**
  * Runs `work`, whose connections treat machines with overdue logins as unreachable, and then waits for those logins.
  * Runs `work` again if one of the machines answers after all, so it must change nothing in the cluster.
+ * @param onLongWait gets the provisional result, if the logins take much longer than the work.
  */
-export function whileLoginsFinish<Result>(context: Context, work: () => Promise<Result>): Promise<Result> {
-  return OverdueLogins.forCommand(context).overlap(work, context);
+export function whileLoginsFinish<Result>(
+  context: Context,
+  work: () => Promise<Result>,
+  onLongWait?: (result: Result) => void,
+): Promise<Result> {
+  return OverdueLogins.forCommand(context).overlap(work, context, onLongWait);
 }
 
 export class OverdueLogins {
@@ -64,7 +70,11 @@ export class OverdueLogins {
   }
 
   /** See `whileLoginsFinish`. In nested calls, only the outermost waits. */
-  async overlap<Result>(work: () => Promise<Result>, context: Context): Promise<Result> {
+  async overlap<Result>(
+    work: () => Promise<Result>,
+    context: Context,
+    onLongWait?: (result: Result) => void,
+  ): Promise<Result> {
     if (this.#skippedLogins !== undefined) return await work();
     const skippedLogins = new Map<string, Promise<unknown>>();
     this.#skippedLogins = skippedLogins;
@@ -72,8 +82,10 @@ export class OverdueLogins {
     this.#skippedLogins = undefined;
     if (skippedLogins.size > 0) {
       context.signal.throwIfAborted();
+      const timer = setTimeout(() => attempt.status === 'fulfilled' && onLongWait?.(attempt.value), longWaitMs);
+      const isConfirmed = await areAllUnreachable(skippedLogins, context).finally(() => clearTimeout(timer));
       // Repeat failed work too, so that its error quotes the real reason why a login failed.
-      if (!(await areAllUnreachable(skippedLogins, context)) || attempt.status === 'rejected') return await work();
+      if (!isConfirmed || attempt.status === 'rejected') return await work();
     }
     if (attempt.status === 'rejected') throw attempt.reason;
     return attempt.value;

@@ -57,6 +57,17 @@ test.each<[string, Login, Login, number[], string]>([
   expect(atMs).toBe(second[0]);
 });
 
+test.each([
+  ['shows the provisional result during a long wait', 15_000, [1_900]],
+  ['shows no provisional result if the wait is almost over', 1_600, []],
+])('%s', async (_, timeoutMs, expectedTimesMs) => {
+  const { context, connect } = startLogins([200, 'up'], [timeoutMs, timedOut]);
+  const shownAtMs: number[] = [];
+  const { atMs } = await finish(whileLoginsFinish(context, connect, () => shownAtMs.push(performance.now())));
+  expect(shownAtMs).toEqual(expectedTimesMs);
+  expect(atMs).toBe(timeoutMs);
+});
+
 test('waits for a login while the user is at a prompt', async () => {
   const { context, connect, connectedAtMs } = startLogins([200, 'up'], [14_000, 'up']);
   using _prompt = context.terminal.holdLive();
