@@ -3,7 +3,7 @@
  * be queried only by the agent on its own node. @slow
  */
 import { execFileSync } from 'node:child_process';
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { issueKeyPair } from '../../core/cluster/certificates/issue-pair.ts';
@@ -12,8 +12,9 @@ import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { expectCode } from '../support/local/expect-code.ts';
 import { describedProcess, startLocalCluster, type LocalCluster } from '../support/local/local-cluster.ts';
 import { runPlugin } from '../support/local/run-plugin.ts';
+import { temporaryFolder } from '../support/local/temporary-folder.ts';
 
-const work = mkdtempSync('/tmp/keadv-');
+const work = temporaryFolder();
 const names = ['n1', 'n2', 'n3'];
 const timeoutMs = 120_000;
 let etcdDirectory = '';
@@ -55,10 +56,7 @@ beforeAll(async () => {
   etcdctl('n1', 'put', '/key', 'changed');
 }, timeoutMs);
 
-afterAll(async () => {
-  await cluster.stop();
-  rmSync(work, { recursive: true, force: true });
-});
+afterAll(() => cluster.stop());
 
 test(
   'restore is refused before anything stops if no way leads to a member',

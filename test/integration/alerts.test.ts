@@ -1,17 +1,16 @@
 /** Tests the alerts on backups, quorum and agents with Prometheus' own promtool. @slow */
-import { afterAll, beforeAll, expect, test } from '@jest/globals';
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { beforeAll, expect, test } from '@jest/globals';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { parse } from 'yaml';
 import { cached } from '../lab/cache.ts';
 import { run } from '../lab/command.ts';
 import { unpackPackages } from '../lab/packages.ts';
+import { temporaryFolder } from '../support/local/temporary-folder.ts';
 
-let work: string;
+const work = temporaryFolder();
 let promtool: string;
 beforeAll(async () => {
-  work = mkdtempSync(join(tmpdir(), 'alerts-'));
   const packages = await cached({
     name: 'prometheus-1',
     what: "Debian's Prometheus",
@@ -19,9 +18,6 @@ beforeAll(async () => {
   });
   promtool = join(packages, 'usr/bin/promtool');
 }, 120_000);
-afterAll(() => {
-  rmSync(work, { recursive: true, force: true });
-});
 
 const verified = 'backup_last_verified_timestamp_seconds';
 const due = 'schedule_must_have_run_timestamp_seconds';

@@ -3,7 +3,6 @@
  * and no command may claim otherwise.
  */
 import { execFileSync } from 'node:child_process';
-import { mkdtempSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { etcdAuthHint } from '../../core/base/protocol/auth-required.ts';
@@ -12,6 +11,7 @@ import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { expectCode } from '../support/local/expect-code.ts';
 import { startLocalCluster, type LocalCluster } from '../support/local/local-cluster.ts';
 import { runPlugin } from '../support/local/run-plugin.ts';
+import { temporaryFolder } from '../support/local/temporary-folder.ts';
 import { describeEach } from '../support/local/tier.ts';
 
 const consent = '--yes --cluster-name local';
@@ -20,12 +20,11 @@ const consent = '--yes --cluster-name local';
 const withCertificate = 'with a certificate that names no user';
 describeEach(['without a certificate', withCertificate], [withCertificate])('an agent %s', (how) => {
   const etcdTls = how === withCertificate;
-  let work: string;
+  const work = temporaryFolder();
   let cluster: LocalCluster;
   const plugin = (line: string) => runPlugin(line.split(' '), { environment: cluster.environment, cwd: work });
 
   beforeAll(async () => {
-    work = mkdtempSync('/tmp/kea-');
     const etcdDirectory = await directoryOfEtcd('testing');
     cluster = await startLocalCluster({ directory: work, etcdDirectory, tls: true, etcdTls });
     const { clientUrl, directory } = cluster.member('n1');
@@ -35,10 +34,7 @@ describeEach(['without a certificate', withCertificate], [withCertificate])('an 
       execFileSync(join(etcdDirectory, 'etcdctl'), argv, { cwd: directory, stdio: 'pipe', timeout: 20_000 });
     }
   }, 60_000);
-  afterAll(async () => {
-    await cluster.stop();
-    rmSync(work, { recursive: true, force: true });
-  });
+  afterAll(() => cluster.stop());
 
   test.each(['status', 'doctor', 'member list', 'alarm list', 'defrag --dry-run', 'member rejoin n2 --dry-run'])(
     '%s reports neither an unresponsive member nor lost quorum',

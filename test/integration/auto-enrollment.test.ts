@@ -1,6 +1,6 @@
 /** Real agents enroll each other through a real etcd. A node is replaced by deleting its agent's state. */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
-import { appendFileSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { appendFileSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { MemberClient } from '../../core/cluster/etcd/member-client.ts';
@@ -13,6 +13,7 @@ import { connectByAccessFile } from '../../plugin/connect/agent/access-file.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { asking } from '../support/local/ask-agents.ts';
 import { startLocalCluster, type LocalCluster, type LocalOptions } from '../support/local/local-cluster.ts';
+import { temporaryFolder } from '../support/local/temporary-folder.ts';
 import { testAll } from '../support/local/tier.ts';
 
 const allowed = { KUBECTL_ETCD_AUTO_ENROLL: 'true', KUBECTL_ETCD_CLUSTER_NAME: 'local' };
@@ -23,8 +24,7 @@ const stack = new AsyncDisposableStack();
 afterAll(() => stack.disposeAsync());
 
 async function start(options: Partial<LocalOptions>) {
-  const directory = mkdtempSync('/tmp/kae-');
-  stack.defer(() => rmSync(directory, { recursive: true, force: true }));
+  const directory = temporaryFolder();
   const etcdDirectory = await directoryOfEtcd();
   const cluster = stack.use(await startLocalCluster({ directory, etcdDirectory, members: 2, tls: true, ...options }));
   const connection = await connectByAccessFile(cluster.socketAccessFile, AbortSignal.timeout(10_000));

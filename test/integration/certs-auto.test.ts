@@ -2,7 +2,7 @@
 import { afterEach, expect, jest, test } from '@jest/globals';
 import { X509Certificate } from 'node:crypto';
 import { once } from 'node:events';
-import { mkdtempSync, readFileSync, renameSync, rmSync } from 'node:fs';
+import { readFileSync, renameSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { until } from '../lab/command.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
@@ -11,6 +11,7 @@ import { done, expectCode } from '../support/local/expect-code.ts';
 import { startLocalCluster, type LocalCluster } from '../support/local/local-cluster.ts';
 import { pluginCoordinates } from '../support/local/plugin-coordinates.ts';
 import { runPlugin } from '../support/local/run-plugin.ts';
+import { temporaryFolder } from '../support/local/temporary-folder.ts';
 import { testAll } from '../support/local/tier.ts';
 
 jest.setTimeout(360_000);
@@ -37,7 +38,7 @@ const untilLogged = (node: string, text: string) =>
 
 /** Starts a cluster whose certificates have 65 days left. */
 async function startAged(members: number): Promise<void> {
-  const options = { directory: mkdtempSync('/tmp/kca-'), etcdDirectory: await directoryOfEtcd() };
+  const options = { directory: temporaryFolder(), etcdDirectory: await directoryOfEtcd() };
   cluster = await startLocalCluster({ ...options, members, tls: true, etcdTls: true });
   for (const { name } of cluster.members) renewIn(file(name, 'pki'), Date.now() - 300 * dayMs);
 }

@@ -2,7 +2,7 @@
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { X509Certificate } from 'node:crypto';
 import { once } from 'node:events';
-import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { cpSync, mkdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:https';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
@@ -12,9 +12,10 @@ import { expired } from '../support/local/expired-pki.ts';
 import { kubeletPem, writeKubeadmPki } from '../support/local/kubeadm-pki.ts';
 import { LoneAgent } from '../support/local/lone-agent.ts';
 import { runPlugin } from '../support/local/run-plugin.ts';
+import { temporaryFolder } from '../support/local/temporary-folder.ts';
 import { startSftp } from './stores/sftp-server.ts';
 
-const work = mkdtempSync('/tmp/kcc-');
+const work = temporaryFolder();
 const stack = new AsyncDisposableStack();
 const read = (file: string) => readFileSync(join(work, file), 'utf8');
 const workerIsValid = () => new X509Certificate(read(`worker${kubeletPem}`)).validToDate.getTime() > Date.now();
@@ -72,10 +73,7 @@ esac`;
   writeFileSync(join(bin, 'config'), `${config.join('\n')}\n`);
   writeFileSync(join(bin, 'ssh'), `#!/bin/sh\nexec /usr/bin/ssh -F ${bin}/config "$@"\n`, { mode: 0o755 });
 }, 120_000);
-afterAll(async () => {
-  await stack.disposeAsync();
-  rmSync(work, { recursive: true, force: true });
-});
+afterAll(() => stack.disposeAsync());
 
 const certs = (...words: string[]) =>
   runPlugin(['certs', ...words, '--access', socket], {

@@ -4,7 +4,7 @@
  */
 import { execFileSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
-import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, statSync, utimesSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, readFileSync, rmSync, statSync, utimesSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, jest, test } from '@jest/globals';
 import { generateIdentity, identityToRecipient } from 'age-encryption';
@@ -39,11 +39,12 @@ import { asking, lastOf } from '../support/local/ask-agents.ts';
 import { done, expectCode } from '../support/local/expect-code.ts';
 import { startLocalCluster, type LocalCluster } from '../support/local/local-cluster.ts';
 import { runPlugin } from '../support/local/run-plugin.ts';
+import { temporaryFolder } from '../support/local/temporary-folder.ts';
 import { testAll } from '../support/local/tier.ts';
 
 jest.setTimeout(120_000);
 
-let work: string;
+const work = temporaryFolder();
 let etcdDirectory: string;
 let cluster: LocalCluster;
 let agent: AccessServices;
@@ -129,7 +130,6 @@ async function newKey(file: string): Promise<string> {
 }
 
 beforeAll(async () => {
-  work = mkdtempSync('/tmp/kch-');
   etcdDirectory = await directoryOfEtcd();
   cluster = await startLocalCluster({ directory: join(work, 'c'), etcdDirectory, tls: true, members: 1 });
   put('/first');
@@ -162,7 +162,6 @@ afterAll(async () => {
   ended.abort(new Error('the test is over'));
   await agent.close();
   await cluster.stop();
-  rmSync(work, { recursive: true, force: true });
 });
 
 test('every command reports a chain with a missing increment as broken, until the agent starts a new chain', async () => {

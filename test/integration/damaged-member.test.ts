@@ -1,7 +1,7 @@
 /** Corrupts a page that etcd has not read yet. The cases share one cluster and build on each other. @slow */
 import { createHash } from 'node:crypto';
 import { once } from 'node:events';
-import { existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { open } from 'node:fs/promises';
 import { createServer, type Server } from 'node:http';
 import type { AddressInfo } from 'node:net';
@@ -20,6 +20,7 @@ import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { done, expectCode } from '../support/local/expect-code.ts';
 import { startLocalCluster, type LocalCluster } from '../support/local/local-cluster.ts';
 import { runPlugin } from '../support/local/run-plugin.ts';
+import { temporaryFolder } from '../support/local/temporary-folder.ts';
 import { testAll, testRows } from '../support/local/tier.ts';
 import { snapshotFilesIn } from '../support/suites/snapshot-files.ts';
 
@@ -28,7 +29,7 @@ const nodes = ['n1', 'n2', 'n3'];
 const consent = ['--yes', '--cluster-name', 'local'];
 const pageBytes = 4096;
 
-let work: string;
+const work = temporaryFolder();
 let cluster: LocalCluster;
 let webhook: Server;
 const news: unknown[] = [];
@@ -92,7 +93,6 @@ const untilTold = (event: string, node: string) =>
   );
 
 beforeAll(async () => {
-  work = mkdtempSync('/tmp/kdm-');
   webhook = createServer((request, response) => {
     void json(request).then((message) => {
       news.push(message);
@@ -113,7 +113,6 @@ beforeAll(async () => {
 afterAll(async () => {
   await cluster.stop();
   webhook.close();
-  rmSync(work, { recursive: true, force: true });
 });
 
 const stored = () => snapshotFilesIn(join(work, 'backups'));

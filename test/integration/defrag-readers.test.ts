@@ -1,7 +1,7 @@
 /** Defragments a member that the agent is reading, on a disk that has no room for a copy of the database. @slow */
 import { execFileSync, type ChildProcess } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
-import { mkdtempSync, readdirSync, rmSync, statfsSync, statSync } from 'node:fs';
+import { readdirSync, statfsSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { afterEach, beforeEach, expect, test } from '@jest/globals';
@@ -18,6 +18,7 @@ import { base64, callEtcd } from '../support/local/call-etcd.ts';
 import { done } from '../support/local/expect-code.ts';
 import { startLocalCluster, type LocalCluster } from '../support/local/local-cluster.ts';
 import { runPlugin, type Ran } from '../support/local/run-plugin.ts';
+import { temporaryFolder } from '../support/local/temporary-folder.ts';
 import { testAll } from '../support/local/tier.ts';
 
 const quotaBytes = 64 * 1024 ** 2;
@@ -27,7 +28,7 @@ let cluster: LocalCluster;
 let savePlugin: ChildProcess | undefined;
 
 beforeEach(async () => {
-  [disk, work] = [mkdtempSync('/tmp/kdr-'), mkdtempSync('/tmp/kdr-')];
+  [disk, work] = [temporaryFolder(), temporaryFolder()];
   execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=400m,mode=700', 'tmpfs', disk]);
   const etcdDirectory = await directoryOfEtcd();
   cluster = await startLocalCluster({ directory: disk, members: 1, etcdDirectory, quotaBytes, tls: true });
@@ -37,7 +38,6 @@ afterEach(async () => {
   savePlugin?.kill('SIGKILL');
   await cluster.stop();
   execFileSync('umount', ['--lazy', disk]);
-  for (const folder of [disk, work]) rmSync(folder, { recursive: true, force: true });
 });
 
 const put = (value: Buffer) =>

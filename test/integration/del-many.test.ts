@@ -1,7 +1,7 @@
 /** Deletes a flood of objects from a real etcd. The cases build on each other. */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { createHash } from 'node:crypto';
-import { mkdtempSync, readdirSync, rmSync } from 'node:fs';
+import { readdirSync, rmSync } from 'node:fs';
 import { MemberClient } from '../../core/cluster/etcd/member-client.ts';
 import { deleteRanges } from '../../core/api/member/delete-ranges.ts';
 import { createEtcd3Client, type Etcd3 } from '../../core/api/member/etcd3-client.ts';
@@ -14,12 +14,13 @@ import { startLocalCluster, type LocalCluster } from '../support/local/local-clu
 import { runPlugin } from '../support/local/run-plugin.ts';
 import { testAll } from '../support/local/tier.ts';
 import { base64, callEtcd } from '../support/local/call-etcd.ts';
+import { temporaryFolder } from '../support/local/temporary-folder.ts';
 
 let cluster: LocalCluster;
 let etcd: Etcd3;
 const endpoint = () => ({ url: cluster.member('n1').clientUrl, credentials: {} });
 beforeAll(async () => {
-  const [directory, etcdDirectory] = [mkdtempSync('/tmp/kem-'), await directoryOfEtcd()];
+  const [directory, etcdDirectory] = [temporaryFolder(), await directoryOfEtcd()];
   cluster = await startLocalCluster({ directory, etcdDirectory, members: 1, quotaBytes: 4_000_000 });
   etcd = await createEtcd3Client(endpoint());
 }, 60_000);

@@ -1,12 +1,13 @@
 /** Breaks a real cluster in every way listed in the catalogue, and repairs it using only `doctor --fix`. @alone */
 import { expect, test } from '@jest/globals';
-import { chmod, mkdtemp, rm } from 'node:fs/promises';
+import { chmod } from 'node:fs/promises';
 import { catalogue } from '../faults/disasters/catalogue.ts';
 import type { Course, Disaster } from '../faults/disasters/disaster.ts';
 import { prefix, Scene } from '../faults/disasters/scene.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { done } from '../support/local/expect-code.ts';
 import { startLocalCluster } from '../support/local/local-cluster.ts';
+import { temporaryFolder } from '../support/local/temporary-folder.ts';
 import { everything, nightly, testAllConcurrent } from '../support/local/tier.ts';
 
 const fix = ['doctor', '--fix', '--yes', '--cluster-name', 'local'];
@@ -33,7 +34,7 @@ for (const disaster of Object.values(catalogue).flat()) {
 async function play(disaster: Disaster, installed: 'before' | 'afterwards'): Promise<void> {
   const { members, etcdTls = false, quotaBytes } = disaster;
   await using stack = new AsyncDisposableStack();
-  const directory = stack.adopt(await mkdtemp('/tmp/kds-'), async (made) => rm(made, { recursive: true, force: true }));
+  const directory = temporaryFolder();
   await chmod(directory, 0o755);
   const etcdDirectory = await directoryOfEtcd();
   const quota = quotaBytes === undefined ? {} : { quotaBytes };

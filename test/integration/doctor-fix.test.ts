@@ -4,7 +4,7 @@
  */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import type { ChildProcess } from 'node:child_process';
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { once } from '../../core/base/async/once.ts';
 import { Scene } from '../faults/disasters/scene.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
@@ -13,12 +13,13 @@ import { agentProgram, describedProcess, startLocalCluster } from '../support/lo
 import { runAtTerminal } from '../support/local/run-at-terminal.ts';
 import { runPlugin } from '../support/local/run-plugin.ts';
 import { startSshNode } from '../support/local/ssh-node.ts';
+import { temporaryFolder } from '../support/local/temporary-folder.ts';
 import { testAll } from '../support/local/tier.ts';
 import { useUnreachableAddress } from '../support/local/unreachable-address.ts';
 
 let scene: Scene;
 beforeAll(async () => {
-  const [directory, etcdDirectory] = [mkdtempSync('/tmp/kdf-'), await directoryOfEtcd()];
+  const [directory, etcdDirectory] = [temporaryFolder(), await directoryOfEtcd()];
   scene = new Scene(await startLocalCluster({ directory, etcdDirectory, members: 1, tls: true }), etcdDirectory);
   await scene.powerCut();
 }, 60_000);

@@ -1,10 +1,9 @@
 /** Drills real snapshots with etcd's own tools and a real etcd, and checks that bad snapshots fail. */
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
-import { mkdir, mkdtemp, readdir, rm } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { mkdir, readdir } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { afterEach, beforeAll, beforeEach, expect, test } from '@jest/globals';
+import { beforeAll, beforeEach, expect, test } from '@jest/globals';
 import {
   assertRestoredContentMatches,
   runRestoreDrill,
@@ -21,15 +20,15 @@ import { realEtcd } from '../agent/etcd-tools/real-etcd.ts';
 import { writeSnapshot } from '../core/data/snapshot/fixtures/bbolt-writer.ts';
 import { fixtures, flipped } from '../core/data/snapshot/fixtures/fixtures.ts';
 import type { EtcdVersion } from '../lab/where.ts';
+import { temporaryFolder } from '../support/local/temporary-folder.ts';
 import { describeEach } from '../support/local/tier.ts';
 
 const root = new HostFilesystem('/');
 let stateDirectory: string;
-beforeEach(async () => {
+beforeEach(() => {
   // Keep the path short, because it holds Unix sockets.
-  stateDirectory = await mkdtemp(join(tmpdir(), 'dr-'));
+  stateDirectory = temporaryFolder();
 });
-afterEach(() => rm(stateDirectory, { recursive: true }));
 
 async function* inPieces(bytes: Buffer): AsyncGenerator<Buffer> {
   for (let at = 0; at < bytes.length; at += 64 * 1024) {

@@ -1,12 +1,12 @@
 /** Two of three members lose their data, and form an empty cluster that overtakes the third member's index and revision. */
 import { expect } from '@jest/globals';
-import { mkdtemp, rm } from 'node:fs/promises';
 import { kubeSystemKey } from '../../core/data/keyspace/cluster-uid.ts';
 import { prefix, Scene } from '../faults/disasters/scene.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { base64, callEtcd } from '../support/local/call-etcd.ts';
 import { expectCode } from '../support/local/expect-code.ts';
 import { startLocalCluster } from '../support/local/local-cluster.ts';
+import { temporaryFolder } from '../support/local/temporary-folder.ts';
 import { testRows } from '../support/local/tier.ts';
 
 interface Variant {
@@ -32,7 +32,7 @@ testRows<[string, Variant]>({
   "keeps the third member's data if the new cluster %s",
   async (_, { isPair, hasNamespace, isStopped, command }) => {
     await using stack = new AsyncDisposableStack();
-    const directory = stack.adopt(await mkdtemp('/tmp/kee-'), (made) => rm(made, { recursive: true, force: true }));
+    const directory = temporaryFolder();
     const etcdDirectory = await directoryOfEtcd();
     const cluster = stack.use(await startLocalCluster({ directory, etcdDirectory, tls: true }));
     const scene = new Scene(cluster, etcdDirectory);

@@ -1,4 +1,4 @@
-import { copyFileSync, mkdirSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { copyFileSync, mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { emptyRegistry, upsertNodeRecord } from '../../core/cluster/access/register.ts';
@@ -13,18 +13,15 @@ import { enrollNodesAndSaveAccessFile, chooseAccessFilePath } from '../../plugin
 import { findOldNodesThatAnswer } from '../../plugin/repairs/rebuild/prepare-rebuild.ts';
 import { LoneAgent } from '../support/local/lone-agent.ts';
 import { manifestOf } from '../plugin/repairs/restore/facts.ts';
+import { temporaryFolder } from '../support/local/temporary-folder.ts';
 
 /** These tests repeatedly run the part of install that comes after the agents have started, against a real agent. */
 let agent: LoneAgent;
-let directory: string;
+const directory = temporaryFolder();
 beforeAll(async () => {
   agent = await LoneAgent.start();
-  directory = mkdtempSync('/tmp/kes-');
 }, 30_000);
-afterAll(async () => {
-  await agent[Symbol.asyncDispose]();
-  rmSync(directory, { recursive: true, force: true });
-});
+afterAll(() => agent[Symbol.asyncDispose]());
 
 const apiServer = { url: 'https://10.0.0.11:6443', caFingerprint: 'a'.repeat(64) };
 const reachOf = (uid: string) => ({ ...agent.connection, cluster: { name: 'prod', uid } });
@@ -106,7 +103,6 @@ test("a rebuild notices the cluster's agents that still answer, unless they are 
   expect(await find('uid-1', '10.0.0.21')).toEqual(['cp1']);
   expect(await find('uid-1', nodes[0]?.addresses[0] ?? '')).toEqual([]);
   expect(await find('uid-2', '10.0.0.21')).toEqual([]);
-  rmSync(folder, { recursive: true });
 });
 
 test('an SSH install on some nodes keeps the others enrolled', async () => {

@@ -1,6 +1,6 @@
 /** Enrols agents, without etcd, into one installation. @slow */
 import { once } from 'node:events';
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { PassThrough } from 'node:stream';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -28,10 +28,9 @@ import { asking } from '../support/local/ask-agents.ts';
 import { expectCode } from '../support/local/expect-code.ts';
 import { LoneAgent, type Person } from '../support/local/lone-agent.ts';
 import { runPlugin } from '../support/local/run-plugin.ts';
+import { temporaryFolder } from '../support/local/temporary-folder.ts';
 
-let work: string;
-beforeAll(() => void (work = mkdtempSync('/tmp/kea-')));
-afterAll(() => rmSync(work, { recursive: true, force: true }));
+const work = temporaryFolder();
 const signal = () => AbortSignal.timeout(15_000);
 const plugin = (argv: readonly string[]) => runPlugin(argv, { environment: { ...process.env, HOME: work }, cwd: work });
 

@@ -1,11 +1,12 @@
 import { spawnSync } from 'node:child_process';
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from '@jest/globals';
 import { setEtcdFlags } from '../../agent/config-files/edit-manifest.ts';
 import { findEtcdContainer, parseManifest } from '../../agent/config-files/static-manifest.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { etcdVersions } from '../lab/where.ts';
+import { temporaryFolder } from '../support/local/temporary-folder.ts';
 
 /**
  * Checks the manifest editor's assumptions against real etcd. Each run exits quickly, because the member's name is not
@@ -13,14 +14,10 @@ import { etcdVersions } from '../lab/where.ts';
  */
 describe.each(etcdVersions)('etcd %s', (version) => {
   const run = async (words: readonly string[], environment: Readonly<Record<string, string>> = {}) => {
-    const work = mkdtempSync('/tmp/kef-');
-    try {
-      const etcd = join(await directoryOfEtcd(version), 'etcd');
-      const ran = spawnSync(etcd, words, { cwd: work, env: environment, encoding: 'utf8', timeout: 20_000 });
-      return { said: `${ran.stdout}${ran.stderr}`, code: ran.status };
-    } finally {
-      rmSync(work, { recursive: true, force: true });
-    }
+    const work = temporaryFolder();
+    const etcd = join(await directoryOfEtcd(version), 'etcd');
+    const ran = spawnSync(etcd, words, { cwd: work, env: environment, encoding: 'utf8', timeout: 20_000 });
+    return { said: `${ran.stdout}${ran.stderr}`, code: ran.status };
   };
   const complaint = /couldn't find local name|conflicting environment variable/;
 
@@ -59,14 +56,10 @@ describe.each(etcdVersions)('etcd %s', (version) => {
   });
 
   test('ignores flags when it has a configuration file', async () => {
-    const folder = mkdtempSync('/tmp/kef-');
+    const folder = temporaryFolder();
     const file = join(folder, 'etcd.yaml');
     writeFileSync(file, `name: of-the-file\ninitial-cluster: c=http://127.0.0.1:1\ndata-dir: ${folder}/data\n`);
-    try {
-      const { said } = await run([`--config-file=${file}`, '--name=of-the-flag']);
-      expect(said).toMatch(/couldn't find local name \\?"of-the-file\\?"/);
-    } finally {
-      rmSync(folder, { recursive: true, force: true });
-    }
+    const { said } = await run([`--config-file=${file}`, '--name=of-the-flag']);
+    expect(said).toMatch(/couldn't find local name \\?"of-the-file\\?"/);
   });
 });

@@ -2,7 +2,7 @@
  * Two real agents whose CA ended a year ago, and access files near or past their end.
  */
 import { once } from 'node:events';
-import { mkdirSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { mkdirSync, readFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
@@ -28,6 +28,7 @@ import { freePort } from '../support/local/free-ports.ts';
 import { startLocalCluster, type LocalCluster } from '../support/local/local-cluster.ts';
 import { LoneAgent } from '../support/local/lone-agent.ts';
 import { runPlugin } from '../support/local/run-plugin.ts';
+import { temporaryFolder } from '../support/local/temporary-folder.ts';
 
 const timeoutMs = 90_000;
 const authority = createCertificateAuthority({ clusterName: 'local', nowMs: Date.now() - 11 * 365 * dayMs });
@@ -39,7 +40,7 @@ const webhook = createServer((request, response) => {
     response.end();
   });
 });
-let work: string;
+const work = temporaryFolder();
 let cluster: LocalCluster;
 let metricsPort: number;
 
@@ -74,7 +75,6 @@ function issuedDaysAgo(days: number) {
 }
 
 beforeAll(async () => {
-  work = mkdtempSync('/tmp/kex-');
   cluster = await startLocalCluster({ directory: join(work, 'c'), etcdDirectory: await directoryOfEtcd(), members: 2 });
   const signal = AbortSignal.timeout(timeoutMs);
   const connection = await connectByAccessFile(cluster.socketAccessFile, signal);
@@ -99,7 +99,6 @@ beforeAll(async () => {
 afterAll(async () => {
   await cluster.stop();
   webhook.close();
-  rmSync(work, { recursive: true, force: true });
 });
 
 test(

@@ -2,7 +2,7 @@
 import { execFileSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { once } from 'node:events';
-import { chmodSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { chmodSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { createServer as createHttps } from 'node:https';
 import { createServer, type Server } from 'node:net';
 import { join } from 'node:path';
@@ -20,14 +20,14 @@ import { expectCode } from '../support/local/expect-code.ts';
 import { freePort } from '../support/local/free-ports.ts';
 import { startLocalCluster, type LocalCluster } from '../support/local/local-cluster.ts';
 import { runPlugin } from '../support/local/run-plugin.ts';
+import { temporaryFolder } from '../support/local/temporary-folder.ts';
 import { expectInTime } from '../support/local/time-limits.ts';
 
 /** Tests which API server failures make the real plugin fall back to direct connections to real agents. */
-let work: string;
+const work = temporaryFolder();
 let home: string;
 let cluster: LocalCluster;
 beforeAll(async () => {
-  work = mkdtempSync('/tmp/kef-');
   home = join(work, 'home');
   mkdirSync(home);
   const etcdDirectory = await directoryOfEtcd();
@@ -36,7 +36,6 @@ beforeAll(async () => {
 afterAll(async () => {
   servers.forEach((server) => server.close());
   await cluster.stop();
-  rmSync(work, { recursive: true, force: true });
 });
 
 const authority = createCertificateAuthority({ clusterName: 'kubernetes' });

@@ -1,6 +1,6 @@
 /** The only survivor is stopped and nearly at its quota, and there is an older backup that would fit. */
 import { execFileSync } from 'node:child_process';
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from '@jest/globals';
 import { withFlags, type EtcdProcessSpec } from '../../agent/setups/process.ts';
@@ -8,12 +8,13 @@ import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { done, expectCode } from '../support/local/expect-code.ts';
 import { startLocalCluster } from '../support/local/local-cluster.ts';
 import { runPlugin } from '../support/local/run-plugin.ts';
+import { temporaryFolder } from '../support/local/temporary-folder.ts';
 import { testAll } from '../support/local/tier.ts';
 
 testAll(
   'doctor --fix asks for a larger quota, and then keeps the writes since the backup',
   async () => {
-    const [work, etcdDirectory] = [mkdtempSync('/tmp/keq-'), await directoryOfEtcd()];
+    const [work, etcdDirectory] = [temporaryFolder(), await directoryOfEtcd()];
     const cluster = await startLocalCluster({ directory: join(work, 'c'), etcdDirectory, tls: true });
     const { clientUrl, directory } = cluster.member('n1');
     const plugin = (line: string) => runPlugin(line.split(' '), { environment: cluster.environment, cwd: work });
@@ -53,7 +54,6 @@ testAll(
       expect(etcdctl('put /after x')).toBe('OK\n');
     } finally {
       await cluster.stop();
-      rmSync(work, { recursive: true, force: true });
     }
   },
   300_000,

@@ -6,24 +6,24 @@ import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { spawn, spawnSync } from 'node:child_process';
 import type { ChildProcess } from 'node:child_process';
 import { createHash } from 'node:crypto';
-import { mkdirSync, mkdtempSync, readFileSync, readdirSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readFileSync, readdirSync, statSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { LoneAgent } from '../support/local/lone-agent.ts';
 import { runPlugin } from '../support/local/run-plugin.ts';
 import { expectCode } from '../support/local/expect-code.ts';
 import { freePort } from '../support/local/free-ports.ts';
+import { temporaryFolder } from '../support/local/temporary-folder.ts';
 
 const dataDir = '/var/lib/rancher/rke2/server/db/etcd';
 const snapshots = '/var/lib/rancher/rke2/server/db/snapshots';
 const manifest = '/var/lib/rancher/rke2/agent/pod-manifests/etcd.yaml';
 
-let work: string;
+const work = temporaryFolder();
 let root: string;
 let etcd: ChildProcess;
 let agent: LoneAgent;
 beforeAll(async () => {
-  work = mkdtempSync('/tmp/kho-');
   root = join(work, 'root');
   const [client, peer] = [await freePort(), await freePort()];
   const bin = await directoryOfEtcd();
@@ -55,7 +55,6 @@ beforeAll(async () => {
 afterAll(async () => {
   await agent[Symbol.asyncDispose]();
   etcd.kill('SIGKILL');
-  rmSync(work, { recursive: true, force: true });
 });
 
 function writeNode({ clientUrl, peerUrl }: { readonly clientUrl: string; readonly peerUrl: string }): void {

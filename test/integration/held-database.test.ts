@@ -11,7 +11,7 @@ import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from '@jest/globals';
+import { afterEach, beforeAll, beforeEach, expect, test } from '@jest/globals';
 import { MemberAdmission, readDeadlineMs } from '../../core/cluster/etcd/admission.ts';
 import { PinnedDatabaseReader } from '../../core/cluster/etcd/pinned-database.ts';
 import { MemberClient, type MemberEndpoint } from '../../core/cluster/etcd/member-client.ts';
@@ -30,6 +30,7 @@ import { readEtcdMetrics } from '../support/local/call-etcd.ts';
 import { startLocalCluster, type LocalCluster, type LocalMember } from '../support/local/local-cluster.ts';
 import { done } from '../support/local/expect-code.ts';
 import { runPlugin } from '../support/local/run-plugin.ts';
+import { temporaryFolder } from '../support/local/temporary-folder.ts';
 import { describeEach, testAll, testRows } from '../support/local/tier.ts';
 
 const databaseBytes = 24e6;
@@ -37,7 +38,7 @@ const databaseBytes = 24e6;
 const slowlyMs = 3_000;
 
 describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
-  let work: string;
+  const work = temporaryFolder();
   let etcdDirectory: string;
   let cluster: LocalCluster;
   let member: LocalMember;
@@ -45,10 +46,8 @@ describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
   const signal = new AbortController().signal;
 
   beforeAll(async () => {
-    work = mkdtempSync('/tmp/keh-');
     etcdDirectory = await directoryOfEtcd(version);
   });
-  afterAll(() => rmSync(work, { recursive: true, force: true }));
   beforeEach(async () => {
     cluster = await startLocalCluster({ directory: join(work, 'c'), members: 1, etcdDirectory });
     member = cluster.member('n1');

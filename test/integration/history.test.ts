@@ -1,6 +1,6 @@
 /** Tests `history` on a chain of real increments. */
 import { expect } from '@jest/globals';
-import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { generateIdentity, identityToRecipient } from 'age-encryption';
 import type { CertificateAndKey } from '../../core/cluster/access/certificates.ts';
@@ -11,13 +11,14 @@ import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { done } from '../support/local/expect-code.ts';
 import { startLocalCluster } from '../support/local/local-cluster.ts';
 import { runPlugin } from '../support/local/run-plugin.ts';
+import { temporaryFolder } from '../support/local/temporary-folder.ts';
 import { testAll } from '../support/local/tier.ts';
 
 testAll(
   'finds versions and deletions that exist only in the increments and their full backup',
   async () => {
     await using cleanup = new AsyncDisposableStack();
-    const work = cleanup.adopt(mkdtempSync('/tmp/khi-'), (path) => rmSync(path, { recursive: true, force: true }));
+    const work = temporaryFolder();
     const etcdDirectory = await directoryOfEtcd();
     const cluster = cleanup.use(
       await startLocalCluster({ directory: join(work, 'c'), etcdDirectory, members: 1, tls: true }),

@@ -1,8 +1,8 @@
 /** Joins a snapshot with its increments and compares the result with the real etcd they came from. */
-import { cpSync, mkdtempSync, rmSync } from 'node:fs';
+import { cpSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { afterAll, beforeAll, expect, test } from '@jest/globals';
+import { expect, test } from '@jest/globals';
 import { buildDataDirFromSnapshot } from '../../agent/etcd-tools/build-data.ts';
 import { findRestoreTool } from '../../agent/etcd-tools/find-tool.ts';
 import { MemberClient } from '../../core/cluster/etcd/member-client.ts';
@@ -15,6 +15,7 @@ import { realEtcd, startEtcd, type RunningEtcd } from '../agent/etcd-tools/real-
 import { fillEtcd } from '../bench/fill.ts';
 import { SeededRandom } from '../bench/seeded-random.ts';
 import { freePort } from '../support/local/free-ports.ts';
+import { temporaryFolder } from '../support/local/temporary-folder.ts';
 import { describeEach } from '../support/local/tier.ts';
 import { backupTaker } from '../support/suites/backup-taker.ts';
 
@@ -60,11 +61,7 @@ async function hashOf(etcd: RunningEtcd, revision: number) {
 }
 
 describeEach(['3.4', 'testing'], ['testing'])('etcd %s', (suite) => {
-  let work: string;
-  beforeAll(() => {
-    work = mkdtempSync('/tmp/kei-');
-  });
-  afterAll(() => rmSync(work, { recursive: true, force: true }));
+  const work = temporaryFolder();
 
   test("each increment restores the member's data with the same hash", async () => {
     const { folder, version } = await realEtcd(suite);

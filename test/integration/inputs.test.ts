@@ -1,7 +1,7 @@
 /** Gives the built plugin snapshots and credentials in the various formats that users have. */
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { execFileSync } from 'node:child_process';
-import { mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { installPackages } from '../lab/packages.ts';
@@ -9,9 +9,10 @@ import { done, expectCode } from '../support/local/expect-code.ts';
 import { startLocalCluster, type LocalCluster } from '../support/local/local-cluster.ts';
 import { runAtTerminal } from '../support/local/run-at-terminal.ts';
 import { runPlugin } from '../support/local/run-plugin.ts';
+import { temporaryFolder } from '../support/local/temporary-folder.ts';
 import { testEach, testRows } from '../support/local/tier.ts';
 
-let work: string;
+const work = temporaryFolder();
 let cluster: LocalCluster;
 let etcdDirectory: string;
 let dataDirectory: string;
@@ -26,7 +27,6 @@ const etcdctl = (words: string) =>
 
 beforeAll(async () => {
   await installPackages(['xz-utils', 'bzip2']);
-  work = mkdtempSync('/tmp/kei-');
   mkdirSync(join(work, 'tmp'));
   etcdDirectory = await directoryOfEtcd('3.5');
   cluster = await startLocalCluster({ directory: join(work, 'c'), etcdDirectory, members: 1, tls: true });
@@ -47,10 +47,7 @@ beforeAll(async () => {
     cp s.db two/snapshot_1.db && cp s.db two/snapshot_2.db
     head -c 500 s.db.xz > cut.db.xz`);
 }, 300_000);
-afterAll(async () => {
-  await cluster.stop();
-  rmSync(work, { recursive: true, force: true });
-});
+afterAll(() => cluster.stop());
 
 describe('snapshots', () => {
   testEach(['s.db.xz', 's.db.bz2', 's.tar.xz', 's.tar.bz2', 'openshift', 'two'], ['s.tar.bz2', 'openshift'])(

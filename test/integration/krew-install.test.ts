@@ -1,14 +1,14 @@
 /** Installs the archive as krew does, on a machine without a checkout or Node. */
 import { execFile } from 'node:child_process';
-import { cp, mkdir, mkdtemp, readdir, readFile, rename, rm, symlink, writeFile } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { cp, mkdir, readdir, readFile, rename, rm, symlink, writeFile } from 'node:fs/promises';
 import { join, matchesGlob } from 'node:path';
-import { afterAll, beforeAll, expect, test } from '@jest/globals';
+import { beforeAll, expect, test } from '@jest/globals';
 import { extract } from 'tar';
 import * as v from 'valibot';
 import { parse } from 'yaml';
 import { pluginContent, writeArchive } from '../../krew/archive.ts';
 import { nodeBinary } from '../../krew/node-binary.ts';
+import { temporaryFolder } from '../support/local/temporary-folder.ts';
 
 const root = join(import.meta.dirname, '../..');
 const manifest = v.looseObject({
@@ -19,10 +19,9 @@ const manifest = v.looseObject({
   }),
 });
 
-let directory: string;
+const directory = temporaryFolder();
 let bin: string;
 beforeAll(async () => {
-  directory = await mkdtemp(join(tmpdir(), 'krew-install-'));
   const [dist, unpacked, store] = [
     join(directory, 'dist'),
     join(directory, 'unpacked'),
@@ -62,7 +61,6 @@ beforeAll(async () => {
   await mkdir(bin);
   await symlink(join(store, platform.bin), join(bin, 'kubectl-etcd'));
 }, 120_000);
-afterAll(() => rm(directory, { recursive: true, force: true }));
 
 function start(
   program: string,

@@ -1,6 +1,6 @@
 /** Neither a renewal nor a rollback may start a second cluster. Uses three real etcd members. */
 import { afterEach, beforeEach, expect } from '@jest/globals';
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { withFlags } from '../../agent/setups/process.ts';
 import { until } from '../lab/command.ts';
@@ -10,6 +10,7 @@ import { expectCode } from '../support/local/expect-code.ts';
 import { describedProcess, startLocalCluster, type LocalCluster } from '../support/local/local-cluster.ts';
 import { pluginCoordinates } from '../support/local/plugin-coordinates.ts';
 import { runPlugin } from '../support/local/run-plugin.ts';
+import { temporaryFolder } from '../support/local/temporary-folder.ts';
 import { testAll } from '../support/local/tier.ts';
 
 const names = ['n1', 'n2', 'n3'];
@@ -17,14 +18,11 @@ const agreed = ['--yes', '--cluster-name', 'local'];
 let work = '';
 let cluster: LocalCluster;
 beforeEach(async () => {
-  work = mkdtempSync('/tmp/ksc-');
+  work = temporaryFolder();
   const etcdDirectory = await directoryOfEtcd();
   cluster = await startLocalCluster({ directory: join(work, 'c'), etcdDirectory, tls: true, etcdTls: true });
 }, 120_000);
-afterEach(async () => {
-  await cluster.stop();
-  rmSync(work, { recursive: true, force: true });
-});
+afterEach(() => cluster.stop());
 
 const plugin = (...words: string[]) => runPlugin(words, { environment: cluster.environment, cwd: work });
 const file = (node: string, name: string) => join(cluster.member(node).directory, name);

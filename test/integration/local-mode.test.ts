@@ -2,17 +2,7 @@
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { execFileSync, type ChildProcess } from 'node:child_process';
 import { createHash, randomBytes } from 'node:crypto';
-import {
-  existsSync,
-  mkdirSync,
-  mkdtempSync,
-  readFileSync,
-  readdirSync,
-  readlinkSync,
-  rmSync,
-  statSync,
-  writeFileSync,
-} from 'node:fs';
+import { existsSync, mkdirSync, readFileSync, readdirSync, readlinkSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
@@ -21,11 +11,12 @@ import { startLocalCluster, type LocalCluster } from '../support/local/local-clu
 import { runPlugin, type RunOptions } from '../support/local/run-plugin.ts';
 import { expectInTime } from '../support/local/time-limits.ts';
 import { expectCode } from '../support/local/expect-code.ts';
+import { temporaryFolder } from '../support/local/temporary-folder.ts';
 import { describeEach, testAll } from '../support/local/tier.ts';
 
 /** Runs each case with real etcd, real agents and the real plugin, for each etcd version in Debian. */
 describeEach(etcdVersions, ['3.5'])('etcd %s, three members', (version) => {
-  let work: string;
+  const work = temporaryFolder();
   let etcdDirectory: string;
   let exactVersion: string;
   let cluster: LocalCluster;
@@ -41,7 +32,6 @@ describeEach(etcdVersions, ['3.5'])('etcd %s, three members', (version) => {
   const leader = async () => (await status()).document.members.find((member) => member.leader)?.name ?? '';
 
   beforeAll(async () => {
-    work = mkdtempSync('/tmp/kel-');
     etcdDirectory = await directoryOfEtcd(version);
     const said = execFileSync(join(etcdDirectory, 'etcd'), ['--version'], { encoding: 'utf8' });
     exactVersion = /^etcd Version: (\S+)$/m.exec(said)?.[1] ?? '';
@@ -51,10 +41,7 @@ describeEach(etcdVersions, ['3.5'])('etcd %s, three members', (version) => {
       await (await fetch(`${cluster.member('n1').clientUrl}/v3/kv/put`, { method: 'POST', body })).text();
     }
   }, 60_000);
-  afterAll(async () => {
-    await cluster.stop();
-    rmSync(work, { recursive: true, force: true });
-  });
+  afterAll(() => cluster.stop());
 
   test('status shows three healthy members, one leader and a tolerance of one failure', async () => {
     const { code, document, stderr } = await status();

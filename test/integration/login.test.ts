@@ -1,13 +1,14 @@
 /** Tests a kubeconfig that names no CA and whose exec plugin prompts at the terminal. */
 import { expect, test } from '@jest/globals';
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { runAtTerminal } from '../support/local/run-at-terminal.ts';
 import { SmallApiServer } from '../plugin/connect/kubeconfig/small-api-server.ts';
+import { temporaryFolder } from '../support/local/temporary-folder.ts';
 
 test("keeps an exec plugin's prompt on screen, passes on the answer, and trusts the system's CAs", async () => {
   await using server = await SmallApiServer.start();
-  const work = mkdtempSync('/tmp/login-');
+  const work = temporaryFolder();
   const credential = { kind: 'ExecCredential', status: { token: "'$code'" } };
   // The sleep gives a progress display time to draw over the prompt.
   const script = `printf 'Enter the code ' >&2; sleep 1; read code; printf 'Thanks\\n' >&2; echo '${JSON.stringify(credential)}'`;
@@ -27,7 +28,6 @@ test("keeps an exec plugin's prompt on screen, passes on the answer, and trusts 
     cwd: work,
     types: [{ when: /Enter the code /, type: '1234\r' }],
   });
-  rmSync(work, { recursive: true, force: true });
   // Later output did not overwrite the prompt.
   expect(ran.screen).toMatch(/Enter the code 1234\r\nThanks\r\n/);
   expect(ran.screen).toContain('no control-plane');

@@ -1,7 +1,7 @@
 /** Checks on three real members that an operation with a missing prerequisite is refused before it changes anything. */
 import { execFileSync } from 'node:child_process';
 import { once } from 'node:events';
-import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, statfsSync, statSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, readFileSync, rmSync, statfsSync, statSync, writeFileSync } from 'node:fs';
 import { createServer, type AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
@@ -16,6 +16,7 @@ import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { expectCode } from '../support/local/expect-code.ts';
 import { startLocalCluster, type LocalCluster } from '../support/local/local-cluster.ts';
 import { runPlugin } from '../support/local/run-plugin.ts';
+import { temporaryFolder } from '../support/local/temporary-folder.ts';
 import { testAll, testEach } from '../support/local/tier.ts';
 import { useUnreachableAddress } from '../support/local/unreachable-address.ts';
 
@@ -23,14 +24,13 @@ const mib = 1024 ** 2;
 const confirmed = ['--yes', '--cluster-name', 'local'];
 const foreignAddress = useUnreachableAddress(77);
 
-let work = '';
+const work = temporaryFolder();
 /** n2's data directory, which is a separate file system. */
 let small = '';
 let cluster: LocalCluster;
 let members = '';
 
 beforeAll(async () => {
-  work = mkdtempSync('/tmp/ken-');
   small = join(work, 'c/n2/data');
   mkdirSync(small, { recursive: true });
   execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=500m,nr_inodes=1000,mode=700', 'tmpfs', small]);
@@ -44,7 +44,6 @@ beforeAll(async () => {
 afterAll(async () => {
   await cluster.stop();
   execFileSync('umount', ['--lazy', small]);
-  rmSync(work, { recursive: true, force: true });
 });
 
 const etcdctl = (words: readonly string[], input = '', name = 'n1') => cluster.etcdctl(name, words, input);

@@ -1,10 +1,10 @@
 /** Neither a salvage nor a restore may pass off an older state as the newest. */
 import { afterEach, beforeEach, expect } from '@jest/globals';
-import { mkdtempSync, rmSync } from 'node:fs';
 import { keyOf, Scene } from '../faults/disasters/scene.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { done, expectCode } from '../support/local/expect-code.ts';
 import { startLocalCluster } from '../support/local/local-cluster.ts';
+import { temporaryFolder } from '../support/local/temporary-folder.ts';
 import { testAll } from '../support/local/tier.ts';
 
 const caseMs = 300_000;
@@ -14,7 +14,7 @@ beforeEach(() => void (held = new AsyncDisposableStack()));
 afterEach(() => held.disposeAsync());
 
 async function sceneOf(members: number): Promise<Scene> {
-  const directory = held.adopt(mkdtempSync('/tmp/keng-'), (made) => rmSync(made, { recursive: true, force: true }));
+  const directory = temporaryFolder();
   const etcdDirectory = await directoryOfEtcd();
   return new Scene(held.use(await startLocalCluster({ directory, etcdDirectory, members, tls: true })), etcdDirectory);
 }

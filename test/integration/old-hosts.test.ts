@@ -4,8 +4,7 @@
  */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { cp, mkdir, mkdtemp, readFile, rm } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { cp, mkdir, readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { Duplex } from 'node:stream';
 import { describe, expect } from '@jest/globals';
@@ -19,6 +18,7 @@ import { cached } from '../lab/cache.ts';
 import { attempt, run } from '../lab/command.ts';
 import { installFromCondaForge, installPackages } from '../lab/packages.ts';
 import { checkout } from '../lab/where.ts';
+import { temporaryFolder } from '../support/local/temporary-folder.ts';
 import { testAll } from '../support/local/tier.ts';
 
 const container = v.object({ command: v.array(v.string()) });
@@ -61,9 +61,7 @@ describe.each([
     'the program is delivered, and the agent answers through its pod and through its launcher',
     async () => {
       await installPackages(['busybox-static']);
-      const root = await mkdtemp(join(tmpdir(), 'kubectl-etcd-old-host-'));
-      await using cleanUp = new AsyncDisposableStack();
-      cleanUp.defer(() => rm(root, { recursive: true }));
+      const root = temporaryFolder();
       for (const folder of ['bin', 'dev', 'proc', 'tmp']) await mkdir(join(root, folder));
       await cp('/bin/busybox', join(root, 'bin/busybox'));
       await run(['chroot', root, '/bin/busybox', '--install', '/bin']);

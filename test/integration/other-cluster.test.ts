@@ -1,6 +1,5 @@
 /** n2 is lost, and a machine at its address founds another cluster, whose member gets the same ID. @slow */
-import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { readFile, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import type { EtcdProcessSpec } from '../../agent/setups/process.ts';
@@ -13,6 +12,7 @@ import { etcdBinaries } from '../lab/etcd-packages.ts';
 import { makeEtcdPki } from '../support/local/etcd-pki.ts';
 import { describedProcess, type LocalCluster, startLocalCluster } from '../support/local/local-cluster.ts';
 import { runPlugin } from '../support/local/run-plugin.ts';
+import { temporaryFolder } from '../support/local/temporary-folder.ts';
 
 const yes = '--yes --cluster-name local';
 const timeoutMs = 120_000;
@@ -50,8 +50,7 @@ async function createKubeSystem(node: string, uid: string): Promise<void> {
 }
 
 beforeAll(async () => {
-  const directory = await mkdtemp(join(tmpdir(), 'other-'));
-  stack.defer(() => rm(directory, { recursive: true, force: true }));
+  const directory = temporaryFolder();
   etcdDirectory = dirname((await etcdBinaries('3.5')).binaries[0] ?? '');
   cluster = stack.use(await startLocalCluster({ directory, etcdDirectory, members: 2, tls: true, etcdTls: true }));
   const uid = '11111111-1111-4111-8111-111111111111';

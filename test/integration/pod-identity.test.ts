@@ -1,7 +1,7 @@
 /** Tests that a scheduled backup uses the proxy and the cloud identity that the agent's pod passes on to the agent. */
 import { expect, test } from '@jest/globals';
 import { once } from 'node:events';
-import { mkdtemp, readFile, rm, stat, writeFile } from 'node:fs/promises';
+import { readFile, rm, stat, writeFile } from 'node:fs/promises';
 import { createServer, request, type Server } from 'node:http';
 import { connect, type AddressInfo } from 'node:net';
 import { join } from 'node:path';
@@ -13,6 +13,7 @@ import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { expectCode } from '../support/local/expect-code.ts';
 import { startLocalCluster } from '../support/local/local-cluster.ts';
 import { runPlugin } from '../support/local/run-plugin.ts';
+import { temporaryFolder } from '../support/local/temporary-folder.ts';
 import { testAll } from '../support/local/tier.ts';
 import { startGoogleServer } from './stores/google-server.ts';
 
@@ -22,13 +23,8 @@ async function serve(stack: AsyncDisposableStack, server: Server): Promise<strin
   return `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
 }
 
-async function workFolder(stack: AsyncDisposableStack): Promise<string> {
-  return stack.adopt(await mkdtemp('/tmp/identity-'), (path) => rm(path, { recursive: true, force: true }));
-}
-
 test("the agent gets the pod's role and a private, current copy of its token, but no keys", async () => {
-  await using stack = new AsyncDisposableStack();
-  const work = await workFolder(stack);
+  const work = temporaryFolder();
   const [token, folder] = [join(work, 'token'), join(work, 'identity')];
   const ofPod = { AWS_ROLE_ARN: 'role', AWS_WEB_IDENTITY_TOKEN_FILE: token, AWS_SECRET_ACCESS_KEY: 'secret' };
   const copy = join(folder, 'AWS_WEB_IDENTITY_TOKEN_FILE');
@@ -47,7 +43,7 @@ testAll(
   "a schedule's backup goes through the pod's proxy, with the pod's identity",
   async () => {
     await using stack = new AsyncDisposableStack();
-    const work = await workFolder(stack);
+    const work = temporaryFolder();
     const google = await startGoogleServer('etcd', (authorization) => authorization === 'Bearer of-the-pod');
     stack.defer(() => google.stop());
     const tokenServer = createServer((asked, answer) => {

@@ -1,18 +1,18 @@
 /**
  * Without a quorum, `readdress` rebuilds the cluster from one member, so it needs the same safety checks as `recover`.
  */
-import { afterAll, expect } from '@jest/globals';
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { expect } from '@jest/globals';
+import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { run } from '../lab/command.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { done, expectCode } from '../support/local/expect-code.ts';
 import { startLocalCluster } from '../support/local/local-cluster.ts';
 import { runPlugin } from '../support/local/run-plugin.ts';
+import { temporaryFolder } from '../support/local/temporary-folder.ts';
 import { testAll } from '../support/local/tier.ts';
 
-const work = mkdtempSync('/tmp/krn-');
-afterAll(() => rmSync(work, { recursive: true, force: true }));
+const work = temporaryFolder();
 
 testAll(
   'refuses to lose writes that a backup contains, and doctor warns that the move loses data',

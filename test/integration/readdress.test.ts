@@ -1,6 +1,6 @@
 /** Uses the built program to move real etcd members between loopback addresses. */
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
-import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
+import { readFile, rm, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { run } from '../lab/command.ts';
 import { etcdBinaries } from '../lab/etcd-packages.ts';
@@ -8,6 +8,7 @@ import { done } from '../support/local/expect-code.ts';
 import { killInPhase } from '../support/local/kill-in-phase.ts';
 import { startLocalCluster, type LocalCluster } from '../support/local/local-cluster.ts';
 import { runPlugin } from '../support/local/run-plugin.ts';
+import { temporaryFolder } from '../support/local/temporary-folder.ts';
 import { testAll } from '../support/local/tier.ts';
 import { useUnreachableAddress } from '../support/local/unreachable-address.ts';
 
@@ -34,7 +35,7 @@ function clusterOf(members: number) {
   };
   beforeAll(async () => {
     etcdDirectory = dirname((await etcdBinaries('3.5')).binaries[0] ?? '');
-    const directory = await mkdtemp('/tmp/readdress-');
+    const directory = temporaryFolder();
     cluster = await startLocalCluster({ directory, etcdDirectory, members, etcdTls: true });
     await etcdctl('n1', '127.0.0.1', 'put', '/kept', 'through every move');
   }, caseMs);

@@ -1,7 +1,7 @@
 /** A real agent beside a real etcd whose configuration names the agent's ports. @micromamba */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:net';
 import { join } from 'node:path';
 import { expect, test } from '@jest/globals';
@@ -9,6 +9,7 @@ import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { freePort } from '../support/local/free-ports.ts';
 import { LoneAgent } from '../support/local/lone-agent.ts';
 import { eventually } from '../support/local/local-kubernetes.ts';
+import { temporaryFolder } from '../support/local/temporary-folder.ts';
 
 /** An address of its own, so that the test can use the real port numbers. */
 const host = `127.82.${(process.pid >> 8) & 255}.${(process.pid % 254) + 1}`;
@@ -23,7 +24,7 @@ async function isFree(port: number): Promise<boolean> {
 }
 
 class Node implements AsyncDisposable {
-  readonly root = mkdtempSync('/tmp/kep-');
+  readonly root = temporaryFolder();
   readonly #stack = new AsyncDisposableStack();
   readonly #config = join(this.root, 'var/lib/rancher/k3s/server/db/etcd/config');
 
@@ -67,7 +68,6 @@ class Node implements AsyncDisposable {
 
   async [Symbol.asyncDispose](): Promise<void> {
     await this.#stack.disposeAsync();
-    rmSync(this.root, { recursive: true, force: true });
   }
 }
 

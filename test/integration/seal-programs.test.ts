@@ -2,20 +2,20 @@
 import { execFile } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import { createReadStream } from 'node:fs';
-import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { readFile, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
+import { beforeAll, describe, expect, test } from '@jest/globals';
 import { readmeText } from '../../core/backups/readme.ts';
 import { compressAndEncrypt } from '../../core/backups/seal/seal.ts';
 import { decryptAndDecompress } from '../../core/backups/seal/unseal.ts';
 import { readIdentityFile } from '../../plugin/snapshot-source/identity-file.ts';
 import { installPackages } from '../lab/packages.ts';
+import { temporaryFolder } from '../support/local/temporary-folder.ts';
 
 const run = promisify(execFile);
 const database = join(import.meta.dirname, '../core/data/snapshot/fixtures/etcd-3.5.db');
-let directory: string;
+const directory = temporaryFolder();
 let plain: Buffer;
 let identities: readonly string[];
 let recipient: string;
@@ -23,7 +23,6 @@ const at = (name: string) => join(directory, name);
 
 beforeAll(async () => {
   await installPackages(['age', 'zstd', 'gzip']);
-  directory = await mkdtemp(join(tmpdir(), 'kubectl-etcd-seal-'));
   // Larger than an age chunk and a zlib window, and not a multiple of either.
   plain = Buffer.concat([await readFile(database), randomBytes(300_001), await readFile(database)]);
   await writeFile(at('plain'), plain);
@@ -31,7 +30,6 @@ beforeAll(async () => {
   identities = await readIdentityFile(at('key'));
   recipient = (await run('age-keygen', ['-y', at('key')])).stdout.trim();
 }, 300_000);
-afterAll(() => rm(directory, { recursive: true, force: true }));
 
 async function all(bytes: AsyncIterable<Buffer>): Promise<Buffer> {
   const pieces: Buffer[] = [];

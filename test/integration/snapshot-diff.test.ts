@@ -4,7 +4,7 @@
  */
 import { execFileSync } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdtempSync, readFileSync, renameSync, rmSync } from 'node:fs';
+import { readFileSync, renameSync } from 'node:fs';
 import { connect, createServer, type AddressInfo, type Socket } from 'node:net';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
@@ -24,6 +24,7 @@ import { startLocalCluster, type LocalCluster, type LocalMember } from '../suppo
 import { onlyWaits } from '../support/local/only-waits.ts';
 import { handlerOf, stubRoute } from '../support/local/raw-endpoints.ts';
 import { runPlugin } from '../support/local/run-plugin.ts';
+import { temporaryFolder } from '../support/local/temporary-folder.ts';
 import { describeEach } from '../support/local/tier.ts';
 
 const several = (count: number, path_: string) =>
@@ -41,13 +42,11 @@ async function put(clientUrl: string, keys: readonly string[], value = 'v'): Pro
 }
 
 describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
-  let work: string;
+  const work = temporaryFolder();
   let etcdDirectory: string;
   beforeAll(async () => {
-    work = mkdtempSync('/tmp/ked-');
     etcdDirectory = await directoryOfEtcd(version);
   });
-  afterAll(() => rmSync(work, { recursive: true, force: true }));
 
   const tool = (name: string, ...argv: string[]) =>
     execFileSync(join(etcdDirectory, name), argv, {

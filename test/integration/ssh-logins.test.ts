@@ -2,17 +2,7 @@
 import { execFileSync, spawn } from 'node:child_process';
 import { generateKeyPairSync, randomBytes } from 'node:crypto';
 import { once } from 'node:events';
-import {
-  chmodSync,
-  existsSync,
-  mkdirSync,
-  mkdtempSync,
-  readdirSync,
-  readFileSync,
-  rmSync,
-  writeFileSync,
-} from 'node:fs';
-import { tmpdir } from 'node:os';
+import { chmodSync, existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { PassThrough } from 'node:stream';
 import { buffer } from 'node:stream/consumers';
@@ -21,6 +11,7 @@ import { afterEach, beforeEach, expect, test } from '@jest/globals';
 import { build } from 'esbuild';
 import { SshLoginPool, type SshLogin } from '../../plugin/connect/ssh/logins.ts';
 import { Terminal } from '../../plugin/report/terminal.ts';
+import { temporaryFolder } from '../support/local/temporary-folder.ts';
 import { testAll, testRows } from '../support/local/tier.ts';
 import { makeKey, startSftp, type SftpServer } from './stores/sftp-server.ts';
 
@@ -35,14 +26,13 @@ const write = (name: string, text: string, mode = 0o600) => writeFileSync(file(n
 const sh = (line: string) => execFileSync('/bin/sh', ['-ec', line], { cwd: work, env, encoding: 'utf8' });
 
 beforeEach(() => {
-  work = mkdtempSync(join(tmpdir(), 'logins-'));
+  work = temporaryFolder();
   chmodSync(work, 0o755);
   stack = new AsyncDisposableStack();
 });
 afterEach(async () => {
   Object.defineProperties(process, { platform: { value: platform }, env: { value: env } });
   await stack.disposeAsync();
-  rmSync(work, { recursive: true, force: true, maxRetries: 3 });
 });
 
 interface Site {

@@ -1,8 +1,7 @@
 /** Checks that we log in as ssh does, using real sshd servers, ssh's own configuration parser and a real ssh-agent. */
 import { execFileSync } from 'node:child_process';
 import { createHash, randomBytes } from 'node:crypto';
-import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { PassThrough } from 'node:stream';
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from '@jest/globals';
@@ -10,14 +9,14 @@ import { SshDialer } from '../../plugin/connect/ssh/logins.ts';
 import { Prompter } from '../../plugin/connect/ssh/prompter.ts';
 import { RootShell } from '../../plugin/connect/ssh/root-shell.ts';
 import { Terminal } from '../../plugin/report/terminal.ts';
+import { temporaryFolder } from '../support/local/temporary-folder.ts';
 import { makeKey, startSftp, type SftpServer } from './stores/sftp-server.ts';
 
 const usualPath = process.env['PATH'] ?? '';
-let work: string;
+const work = temporaryFolder();
 let cp1: SftpServer;
 let bastion: SftpServer;
 beforeAll(async () => {
-  work = mkdtempSync(join(tmpdir(), 'kubectl-etcd-ssh-'));
   [cp1, bastion] = await Promise.all([startSftp(), startSftp()]);
   // ssh takes its home directory from the user database rather than HOME, so pass the configuration with -F.
   mkdirSync(join(work, 'bin'));
@@ -30,7 +29,6 @@ beforeAll(async () => {
 afterAll(async () => {
   process.env['PATH'] = usualPath;
   await Promise.all([cp1.stop(), bastion.stop()]);
-  rmSync(work, { recursive: true, force: true });
 });
 
 const place = ({ address, port }: SftpServer) => `[${address}]:${port}`;

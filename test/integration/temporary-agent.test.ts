@@ -1,6 +1,6 @@
 /** Runs commands over SSH on a node that has etcd but no agent. Installing needs systemd, so test/e2e covers that. */
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
-import { appendFileSync, existsSync, mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
+import { appendFileSync, existsSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { unpackArchive } from '../e2e/stranger.ts';
 import { until } from '../lab/command.ts';
@@ -9,6 +9,7 @@ import { done, expectCode } from '../support/local/expect-code.ts';
 import { startLocalCluster, type LocalCluster } from '../support/local/local-cluster.ts';
 import { runPlugin, type RunOptions } from '../support/local/run-plugin.ts';
 import { startSshNode, type SshNode } from '../support/local/ssh-node.ts';
+import { temporaryFolder } from '../support/local/temporary-folder.ts';
 import { testAll } from '../support/local/tier.ts';
 
 const timeoutMs = 180_000;
@@ -16,7 +17,7 @@ const timeoutMs = 180_000;
 const asRoot = process.getuid?.() === 0 ? describe : describe.skip;
 
 asRoot('on a node without an agent', () => {
-  let work: string;
+  const work = temporaryFolder();
   let cluster: LocalCluster;
   let node: SshNode;
   const varLib = () => join(work, 'var-lib');
@@ -24,7 +25,6 @@ asRoot('on a node without an agent', () => {
     runPlugin([...argv, '--ssh', 'root@n1'], { environment: node.environment, cwd: work, ...options });
 
   beforeAll(async () => {
-    work = mkdtempSync('/tmp/keta-');
     mkdirSync(varLib());
     const etcdDirectory = await directoryOfEtcd();
     cluster = await startLocalCluster({ directory: join(work, 'c'), etcdDirectory, members: 1 });
@@ -38,7 +38,6 @@ exec unshare --mount sh -c 'mount --bind ${varLib()} /var/lib && exec sh -c "$SS
   afterAll(async () => {
     await node[Symbol.asyncDispose]();
     await cluster.stop();
-    rmSync(work, { recursive: true, force: true });
   });
 
   test(

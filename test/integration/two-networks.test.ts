@@ -1,6 +1,5 @@
 /** etcd uses a private network, and the default route leads somewhere else. @slow */
-import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { readFile, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { afterEach, describe, expect } from '@jest/globals';
 import type { AgentRegistry } from '../../core/cluster/access/register.ts';
@@ -9,6 +8,7 @@ import { run, until } from '../lab/command.ts';
 import { etcdBinaries } from '../lab/etcd-packages.ts';
 import { describedProcess, type LocalOptions, startLocalCluster } from '../support/local/local-cluster.ts';
 import { runPlugin } from '../support/local/run-plugin.ts';
+import { temporaryFolder } from '../support/local/temporary-folder.ts';
 import { testAll, testRows } from '../support/local/tier.ts';
 import { createTwoNetworks, type NetworkLayout } from '../support/local/two-networks.ts';
 
@@ -26,8 +26,7 @@ afterEach(async () => {
 });
 
 async function startCluster(layout: NetworkLayout, options: Pick<LocalOptions, 'withoutAgents'> = {}) {
-  const directory = await mkdtemp(join(tmpdir(), 'networks-'));
-  stack.defer(() => rm(directory, { recursive: true, force: true }));
+  const directory = temporaryFolder();
   const machines = await createTwoNetworks(layout, stack);
   const etcdDirectory = dirname((await etcdBinaries('3.5')).binaries[0] ?? '');
   const cluster = stack.use(await startLocalCluster({ directory, etcdDirectory, machines, tls: true, ...options }));

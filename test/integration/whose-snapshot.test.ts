@@ -1,12 +1,13 @@
 /** Restores etcdctl snapshots through an agent that doesn't know the cluster's UID, as more and more files are lost. */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
-import { mkdtemp, rm, truncate } from 'node:fs/promises';
+import { truncate } from 'node:fs/promises';
 import { join } from 'node:path';
 import { Scene } from '../faults/disasters/scene.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { done, expectCode } from '../support/local/expect-code.ts';
 import { startLocalCluster } from '../support/local/local-cluster.ts';
 import { runAtTerminal } from '../support/local/run-at-terminal.ts';
+import { temporaryFolder } from '../support/local/temporary-folder.ts';
 
 const caseMs = 120_000;
 const stack = new AsyncDisposableStack();
@@ -27,7 +28,7 @@ async function clusterWith(uid: string, work: string): Promise<Scene> {
 }
 
 beforeAll(async () => {
-  const work = stack.adopt(await mkdtemp('/tmp/kws-'), async (made) => rm(made, { recursive: true, force: true }));
+  const work = temporaryFolder();
   await clusterWith('theirs', work);
   scene = await clusterWith('ours', work);
 }, caseMs);

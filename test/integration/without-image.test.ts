@@ -7,13 +7,13 @@ import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { execFile, spawn } from 'node:child_process';
 import type { ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdirSync, mkdtempSync, renameSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { mkdirSync, renameSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import * as v from 'valibot';
 import { installationObjects } from '../../plugin/deliver/pods/objects.ts';
 import { remoteExitFailure } from '../../plugin/connect/agent/link-failure.ts';
+import { temporaryFolder } from '../support/local/temporary-folder.ts';
 
 const onNodes = {
   image: 'registry.k8s.io/pause:3.10',
@@ -28,11 +28,10 @@ const daemonSet = v.object({
   spec: v.object({ template: v.object({ spec: v.object({ containers: v.tuple([container]) }) }) }),
 });
 
-let work: string;
+const work = temporaryFolder();
 let pod: ChildProcess;
 let said = '';
 beforeAll(async () => {
-  work = mkdtempSync(join(tmpdir(), 'kubectl-etcd-pod-'));
   const set = installationObjects({ clusterName: 'a', hostProgram: onNodes }).at(-1);
   const [{ command, volumeMounts }] = v.parse(daemonSet, set).spec.template.spec.containers;
   const mounts = volumeMounts.flatMap(({ name, mountPath, readOnly }) => {
@@ -65,7 +64,6 @@ afterAll(async () => {
     process.kill(-pod.pid, 'SIGKILL');
     await ended;
   }
-  rmSync(work, { recursive: true, force: true });
 });
 
 /** Installs a fake program that prints its version and arguments. */

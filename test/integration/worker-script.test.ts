@@ -1,8 +1,8 @@
 /** Runs the workers' script in a real shell, on a copy of a node's files. */
-import { afterEach, beforeEach, expect, test } from '@jest/globals';
+import { beforeEach, expect, test } from '@jest/globals';
 import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
-import { lstatSync, mkdtempSync, readFileSync, renameSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import { lstatSync, readFileSync, renameSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { createCertificateAuthority, type CertificateAndKey } from '../../core/cluster/access/certificates.ts';
 import { extendCaValidity } from '../../core/cluster/certificates/authority.ts';
@@ -12,15 +12,15 @@ import { kubeletProfile, memberProfile } from '../../core/cluster/operation/cert
 import type { FormerControlPlane } from '../../core/base/protocol/certificates.ts';
 import { kubeletRenewalScript } from '../../plugin/workers/worker-script.ts';
 import { filesBelow, kubeletPem, pki, server, writeKubeadmPki } from '../support/local/kubeadm-pki.ts';
+import { temporaryFolder } from '../support/local/temporary-folder.ts';
 
 let root = '';
 let ca: CertificateAndKey;
 beforeEach(() => {
-  root = mkdtempSync('/tmp/worker-');
+  root = temporaryFolder();
   const old = writeKubeadmPki(root, 'worker-10', 'all');
   ca = { key: old.key, certificate: extendCaValidity(old) };
 });
-afterEach(() => rmSync(root, { recursive: true, force: true }));
 const read = (file: string) => readFileSync(join(root, file), 'utf8');
 
 function run(node: string, authority: CertificateAndKey, cutOff = 0, former?: FormerControlPlane) {

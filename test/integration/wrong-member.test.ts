@@ -4,7 +4,7 @@
  * ahead whenever all of them are waiting. @slow
  */
 import { execFileSync } from 'node:child_process';
-import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { afterAll, beforeAll, expect, jest, test } from '@jest/globals';
@@ -29,11 +29,12 @@ import type { ClusterConnection } from '../../plugin/connect/agent/connection.ts
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { asking } from '../support/local/ask-agents.ts';
 import { startLocalCluster, type LocalCluster } from '../support/local/local-cluster.ts';
+import { temporaryFolder } from '../support/local/temporary-folder.ts';
 
 const nodes = ['n1', 'n2', 'n3'];
 const tickMs = 15 * 60_000;
 const threeHoursMs = 3 * 3_600_000;
-let work: string;
+const work = temporaryFolder();
 let cluster: LocalCluster;
 let connection: ClusterConnection;
 const { ask } = asking(() => connection);
@@ -86,7 +87,6 @@ async function startAgentHere(name: string): Promise<void> {
 }
 
 beforeAll(async () => {
-  work = mkdtempSync('/tmp/kwm-');
   const etcdDirectory = await directoryOfEtcd();
   cluster = await startLocalCluster({ directory: join(work, 'c'), etcdDirectory, tls: true });
   const endpoint = cluster.member('n2').clientUrl;
@@ -109,7 +109,6 @@ afterAll(async () => {
   jest.useRealTimers();
   await Promise.all(agents.map((agent) => agent.close()));
   await cluster.stop();
-  rmSync(work, { recursive: true, force: true });
 });
 
 test('takes every scheduled backup, but never from a member that has formed its own cluster', async () => {

@@ -8,6 +8,7 @@ import { pathToFileURL } from 'node:url';
 import { inspect } from 'node:util';
 import { configureGlobal } from 'fast-check';
 import { addEventHandler, getState, resetState, run } from 'jest-circus';
+import { removeTemporaryFolders } from '../support/local/temporary-folder.ts';
 import { jest } from './jest-globals.ts';
 
 /** The global through which the instrumented code learns the active mutant, and reports which mutants it has reached. */
@@ -103,6 +104,7 @@ async function runFile(fileName: string, filter?: readonly string[]): Promise<Ca
     record(fileName, [error]);
   }
   jest.restoreAllMocks();
+  removeTemporaryFolders(globalThis);
   return results;
 }
 

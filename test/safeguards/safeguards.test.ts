@@ -1,14 +1,14 @@
 /** Plays the tables of destructive commands and jobs, and checks that they are complete. */
-import { mkdtempSync } from 'node:fs';
 import * as os from 'node:os';
 import { afterAll, afterEach, beforeAll, describe, expect, jest, test } from '@jest/globals';
 import type { Command } from 'commander';
 import type { CommandContext } from '../../plugin/connect/context.ts';
 import { filesOf, hasTag, readSource } from '../support/environment/projects.ts';
+import { temporaryFolder } from '../support/local/temporary-folder.ts';
 import type { Row } from './rows.ts';
 
 // Short, because it holds Unix sockets.
-const folder = mkdtempSync('/tmp/kes-');
+const folder = temporaryFolder();
 process.env['KUBECTL_ETCD_TEST_TIME_SCALE'] = '0.01';
 jest.unstable_mockModule('node:os', () => ({ ...os, homedir: () => folder }));
 // The simulated etcd listens in this process, which the agents would report as a foreign process.

@@ -1,14 +1,12 @@
 /** Tests changes to the register, with a single agent on a real disk. */
-import { afterEach, beforeEach, expect, test } from '@jest/globals';
-import { mkdtempSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
+import { beforeEach, expect, test } from '@jest/globals';
 import { createCertificateAuthority } from '../../../core/cluster/access/certificates.ts';
 import { emptyRegistry, maxStoresOrSchedules } from '../../../core/cluster/access/register.ts';
 import { AgentIdentity } from '../../../agent/access/agent-identity.ts';
 import { createInstallationClient } from '../../../agent/access/installation.ts';
 import { PeerAgentClient } from '../../../agent/access/peers.ts';
 import { AccessStateStore } from '../../../agent/access/store.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 const { signal } = new AbortController();
 const authority = createCertificateAuthority({ clusterName: 'prod' });
@@ -35,8 +33,7 @@ async function agent() {
 /** As many names as the limit allows. */
 const names = Array.from({ length: maxStoresOrSchedules }, (_, index) => `s${index}`);
 
-beforeEach(() => void (directory = mkdtempSync(join(tmpdir(), 'installation-'))));
-afterEach(() => rmSync(directory, { recursive: true, force: true }));
+beforeEach(() => void (directory = temporaryFolder()));
 
 test.each(['stores', 'schedules'] as const)(
   'limits the number of %s, also after a restart, and stops counting those removed long ago',

@@ -1,20 +1,18 @@
 /** Tests issuing and revoking access files, with agents on real disks that exchange their registers. */
-import { mkdtempSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { afterEach, beforeEach, expect, jest, test } from '@jest/globals';
+import { beforeEach, expect, jest, test } from '@jest/globals';
 import { AgentIdentity } from '../../../agent/access/agent-identity.ts';
 import { AccessStateStore } from '../../../agent/access/store.ts';
 import { issueUserCertificate, revokeCertificates, type Requester } from '../../../agent/access/routes.ts';
 import { dayMs, createCertificateAuthority, generatePemKeyPair } from '../../../core/cluster/access/certificates.ts';
 import { readCertificate } from '../../../core/cluster/access/read-certificate.ts';
 import { emptyRegistry, type CertificateRecord, type RevocationRecord } from '../../../core/cluster/access/register.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 const authority = createCertificateAuthority({ clusterName: 'prod' });
 const root: Requester = { name: 'root on cp1' };
 let directory: string;
-beforeEach(() => void (directory = mkdtempSync(join(tmpdir(), 'people-'))));
-afterEach(() => rmSync(directory, { recursive: true, force: true }));
+beforeEach(() => void (directory = temporaryFolder()));
 
 async function agent(node: string): Promise<AgentIdentity> {
   const access = new AgentIdentity({ node, store: new AccessStateStore(join(directory, node)) });

@@ -1,12 +1,11 @@
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { afterAll, expect, test } from '@jest/globals';
+import { expect, test } from '@jest/globals';
 import { ReachedPeers } from '../../../agent/access/reached-peers.ts';
 import { AccessStateStore } from '../../../agent/access/store.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
-const directory = mkdtempSync(join(tmpdir(), 'reached-'));
-afterAll(() => rmSync(directory, { recursive: true }));
+const directory = temporaryFolder();
 const peer = { name: 'cp2', port: 2378 };
 
 async function startAgent(): Promise<ReachedPeers> {

@@ -1,16 +1,13 @@
-import { afterEach, beforeEach, expect, jest, test } from '@jest/globals';
-import { mkdtempSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
+import { beforeEach, expect, jest, test } from '@jest/globals';
 import { AgentIdentity } from '../../../agent/access/agent-identity.ts';
 import { AccessStateStore } from '../../../agent/access/store.ts';
 import { dayMs, createCertificateAuthority } from '../../../core/cluster/access/certificates.ts';
 import { isSameAuthority, readCertificate } from '../../../core/cluster/access/read-certificate.ts';
 import { emptyRegistry } from '../../../core/cluster/access/register.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 let directory: string;
-beforeEach(() => void (directory = mkdtempSync(join(tmpdir(), 'renew-'))));
-afterEach(() => rmSync(directory, { recursive: true, force: true }));
+beforeEach(() => void (directory = temporaryFolder()));
 
 test.each<[what: string, clockDays: number, renewed: boolean]>([
   ['keeps its certificate a day after it was issued', 1, false],

@@ -1,13 +1,13 @@
 /** Tests replacing the CA on a real disk, including a crash halfway through. */
-import { afterEach, beforeEach, expect, test } from '@jest/globals';
-import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { beforeEach, expect, test } from '@jest/globals';
+import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { AgentIdentity } from '../../../agent/access/agent-identity.ts';
 import { AccessStateStore } from '../../../agent/access/store.ts';
 import { createCertificateAuthority } from '../../../core/cluster/access/certificates.ts';
 import { readCertificate } from '../../../core/cluster/access/read-certificate.ts';
 import { emptyRegistry } from '../../../core/cluster/access/register.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 const [before, after] = [
   createCertificateAuthority({ clusterName: 'prod' }),
@@ -17,10 +17,9 @@ const replaces = readCertificate(before.certificate).fingerprint;
 const register = { ...emptyRegistry, stores: [{ name: 'offsite', version: 1 }] };
 let directory: string;
 beforeEach(async () => {
-  directory = mkdtempSync(join(tmpdir(), 'replace-'));
+  directory = temporaryFolder();
   await (await opened()).adopt({ ...before, register });
 });
-afterEach(() => rmSync(directory, { recursive: true, force: true }));
 
 async function opened(): Promise<AgentIdentity> {
   const access = new AgentIdentity({ node: 'cp1', store: new AccessStateStore(directory) });

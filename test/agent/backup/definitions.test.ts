@@ -1,8 +1,5 @@
 /** Tests redefining stores and schedules, with a single agent whose register is on a real disk. */
-import { afterEach, beforeEach, expect, test } from '@jest/globals';
-import { mkdtempSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
+import { beforeEach, expect, test } from '@jest/globals';
 import { createCertificateAuthority } from '../../../core/cluster/access/certificates.ts';
 import { emptyRegistry } from '../../../core/cluster/access/register.ts';
 import { chooseEncoding } from '../../../core/backups/encoding.ts';
@@ -19,11 +16,11 @@ import { storeAndScheduleRoutes } from '../../../agent/backup/definitions.ts';
 import { BackupStoreManager } from '../../../agent/backup/node-stores.ts';
 import type { IncomingRequest } from '../../../core/api/server/request.ts';
 import { handlerOf } from '../../support/local/raw-endpoints.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 const node = 'cp1';
 let directory: string;
-beforeEach(() => void (directory = mkdtempSync(join(tmpdir(), 'definitions-'))));
-afterEach(() => rmSync(directory, { recursive: true, force: true }));
+beforeEach(() => void (directory = temporaryFolder()));
 
 async function agent() {
   const access = new AgentIdentity({ node, store: new AccessStateStore(directory) });

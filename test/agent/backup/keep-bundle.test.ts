@@ -1,5 +1,4 @@
-import { mkdir, mkdtemp, readdir, readFile, rename, rm, writeFile } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { mkdir, readdir, readFile, rename, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect, test } from '@jest/globals';
 import { generateIdentity, identityToRecipient } from 'age-encryption';
@@ -14,6 +13,7 @@ import { DirectoryStore } from '../../../core/backups/store/directory/directory-
 import { bundleFiles } from '../../core/backups/bundle/bundle-files.ts';
 import { scratchRoot } from '../host/fs/scratch-root.ts';
 import { Failure } from '../../../core/base/errors/failure.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 const node = { '/etc/kubernetes/pki/ca.crt': 'certificate', '/etc/kubernetes/pki/ca.key': 'the key of the cluster' };
 const name = 'prod-20261121T101502Z.db.zst.age';
@@ -26,7 +26,7 @@ async function* pieces(path: string): AsyncGenerator<Buffer> {
 
 test('stores a recovery bundle that the age key alone can open, and deletes it with its snapshot', async () => {
   await using scratch = await scratchRoot(node);
-  const directory = await mkdtemp(join(tmpdir(), 'bundle-'));
+  const directory = temporaryFolder();
   const store = await DirectoryStore.open({ url: 'file://s', directory, locality: 'shared' });
   const identity = await generateIdentity();
   const encryptTo = [await identityToRecipient(identity)];
@@ -51,7 +51,6 @@ test('stores a recovery bundle that the age key alone can open, and deletes it w
   expect(found.get('/etc/kubernetes/pki/ca.key')).toBe('the key of the cluster');
   await deleteSnapshot(store, name, signal);
   expect(await readdir(directory)).toEqual([]);
-  await rm(directory, { recursive: true });
 });
 
 test.each([
@@ -59,7 +58,7 @@ test.each([
   ['the node has no PKI files', { '/etc/passwd': 'root' }, undefined, 'bundle-incomplete'],
 ] as const)('fails and stores no recovery bundle if %s', async (_what, files, recipients, reason) => {
   await using scratch = await scratchRoot(files);
-  const directory = await mkdtemp(join(tmpdir(), 'bundle-'));
+  const directory = temporaryFolder();
   const store = await DirectoryStore.open({ url: 'file://s', directory, locality: 'shared' });
   const encryptTo = recipients ?? [await identityToRecipient(await generateIdentity())];
   const kept = writeRecoveryBundle({
@@ -73,7 +72,6 @@ test.each([
   });
   await expect(kept).rejects.toMatchObject({ reason });
   expect(await readdir(directory)).toEqual([]);
-  await rm(directory, { recursive: true });
 });
 
 const manifests = '/etc/kubernetes/manifests';

@@ -1,13 +1,13 @@
 /** Tests the guards against unmounted and full volumes, with real mounts and the real store driver. @integration */
 import { afterEach, beforeEach, expect, test } from '@jest/globals';
 import { execFileSync } from 'node:child_process';
-import { mkdirSync, mkdtempSync, readdirSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { mkdirSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { BackupDiskGuard } from '../../../agent/backup/node-disks.ts';
 import { HostFilesystem } from '../../../agent/host/fs/root.ts';
 import { emptyRegistry, type StoreOrScheduleRecord } from '../../../core/cluster/access/register.ts';
 import { openStore } from '../../../core/backups/store/open-store.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 import { inPieces } from '../../support/suites/store.ts';
 
 const signal = new AbortController().signal;
@@ -17,7 +17,7 @@ let url: string;
 let stores: StoreOrScheduleRecord[];
 let dataDir: string;
 beforeEach(() => {
-  directory = mkdtempSync(join(tmpdir(), 'node-disks-'));
+  directory = temporaryFolder();
   volume = join(directory, 'volume');
   mkdirSync(volume);
   url = `node://${volume}/etcd`;
@@ -26,7 +26,6 @@ beforeEach(() => {
 });
 afterEach(() => {
   if (isMounted()) unmount();
-  rmSync(directory, { recursive: true, force: true });
 });
 const isMounted = () => execFileSync('cat', ['/proc/self/mounts'], { encoding: 'utf8' }).includes(` ${volume} `);
 const mount = (size = '8m') => execFileSync('mount', ['-t', 'tmpfs', '-o', `size=${size}`, 'tmpfs', volume]);

@@ -1,14 +1,13 @@
 /** @slow */
-import { afterEach, beforeEach, expect, test } from '@jest/globals';
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { beforeEach, expect, test } from '@jest/globals';
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { recentRuns, BackupRunHistory } from '../../../agent/backup/records.ts';
 import type { RunRecord } from '../../../core/backups/node-state.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 let directory: string;
-beforeEach(() => void (directory = mkdtempSync(join(tmpdir(), 'records-'))));
-afterEach(() => rmSync(directory, { recursive: true, force: true }));
+beforeEach(() => void (directory = temporaryFolder()));
 
 /** Builds a run record from shorthand such as `weekly`, `hourly failed` or `hourly prune`. */
 function run(text: string): RunRecord {

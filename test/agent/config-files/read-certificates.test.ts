@@ -1,7 +1,7 @@
 /** Tests reading a node's certificates, and each kind of problem that they can have. */
 import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
+import { beforeAll, describe, expect, test } from '@jest/globals';
 import { parseFlagsToMap } from '../../../agent/config-files/flags.ts';
 import { readMemberConfiguration } from '../../../agent/config-files/options.ts';
 import { certificateLocations, inspectCertificateFile } from '../../../agent/config-files/read-certificates.ts';
@@ -9,16 +9,15 @@ import { HostFilesystem } from '../../../agent/host/fs/root.ts';
 import type { CertificateRole } from '../../../core/base/protocol/inspection.ts';
 import { certificateProblems } from '../../../plugin/cluster/certificate-problems.ts';
 import { makeEtcdPki } from '../../support/local/etcd-pki.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
-let work = '';
+const work = temporaryFolder();
 const pki = '/etc/kubernetes/pki/etcd';
 const yearMs = 365 * 24 * 3_600_000;
 beforeAll(() => {
-  work = mkdtempSync('/tmp/read-');
   makeEtcdPki([join(work, 'well'), join(work, 'same')]);
   makeEtcdPki([join(work, 'other')]);
 });
-afterAll(() => rmSync(work, { recursive: true, force: true }));
 
 /** Reports on a node's certificates after applying `change` to them. */
 async function look(change: (folder: string) => void, peerUrl = 'https://127.0.0.1:2380', servers?: string[]) {

@@ -1,19 +1,18 @@
-import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
+import { beforeEach, describe, expect, test } from '@jest/globals';
 import { setConfigFileOptions } from '../../../agent/config-files/edit-config-file.ts';
 import { parseManifest } from '../../../agent/config-files/static-manifest.ts';
 import { editFileWithBackup, restoreOriginal } from '../../../agent/control/edit-file.ts';
 import { HostFilesystem } from '../../../agent/host/fs/root.ts';
 import { readConfigFromInvocation } from '../../../agent/setups/read-invocation.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 const config = '# Zürich\r\nname: cp1\r\ndata-dir: /data\r\ninitial-cluster-state: new\r\n';
 const file = '/etcd.yml';
 
 let folder: string;
-beforeEach(async () => void (folder = await mkdtemp(join(tmpdir(), 'utf-16-'))));
-afterEach(() => rm(folder, { recursive: true }));
+beforeEach(() => void (folder = temporaryFolder()));
 
 describe.each<[string, (text: string) => Buffer]>([
   ['UTF-16LE', (text) => Buffer.from(`\uFEFF${text}`, 'utf16le')],

@@ -1,7 +1,6 @@
 /** Remembers, compares and puts back real files in a folder that stands for a node's disk. */
-import { afterEach, beforeEach, expect, test } from '@jest/globals';
-import { chmod, mkdir, mkdtemp, readdir, readFile, rename, rm, stat, utimes, writeFile } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { beforeEach, expect, test } from '@jest/globals';
+import { chmod, mkdir, readdir, readFile, rename, rm, stat, utimes, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { findComponents } from '../../../agent/control-plane/components.ts';
 import { findLastWorkingConfig } from '../../../agent/control-plane/earlier-version.ts';
@@ -10,6 +9,7 @@ import { HostFilesystem } from '../../../agent/host/fs/root.ts';
 import { revertFilesStep } from '../../../agent/operation/steps/put-back-files.ts';
 import { createLocalEtcdAccessor } from '../../../agent/setups/local-etcd.ts';
 import type { StepOfKind } from '../../../core/cluster/operation/steps.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 const file = '/etc/kubernetes/manifests/kube-apiserver.yaml';
 const moved = '/etc/kubernetes/kube-apiserver.yaml';
@@ -73,7 +73,7 @@ async function plannedStep(): Promise<StepOfKind<'put-back-files'>> {
 }
 
 beforeEach(async () => {
-  disk = await mkdtemp(join(tmpdir(), 'earlier-version-'));
+  disk = temporaryFolder();
   await Promise.all([
     write(file, manifest()),
     write(key, 'hunter1'),
@@ -81,7 +81,6 @@ beforeEach(async () => {
   ]);
   await utimes(at(file), 1, 1);
 });
-afterEach(() => rm(disk, { recursive: true }));
 
 test('puts the working version back, keeps the edit, and can repeat and undo that', async () => {
   await remember();

@@ -1,13 +1,13 @@
 /** fatal-logs/ has the output of Kubernetes 1.34.3's programs. Every secret given to them matches `secrets`. */
 import { readFileSync } from 'node:fs';
-import { mkdtemp, rm, writeFile } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect, test } from '@jest/globals';
 import { exitReasonFromLog, errorForPod, quoteLastMessages } from '../../../agent/control-plane/log-errors.ts';
 import { readLastLogLines } from '../../../agent/runtime/logs/log-file.ts';
 import { containerLogDecoder } from '../../../agent/runtime/logs/log-lines.ts';
 import { redactMessage } from '../../../core/base/text/redact.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 const secrets = /hunter2|c2VjcmV0|SBzZWNy|104 117/;
 const logOf = (name: string) =>
@@ -79,10 +79,9 @@ test.each([
   ['a dump of all goroutines', whole([...logOf('panic'), ...repeated(logOf('panic').slice(1))]), 'NewTicker'],
   ['a long echoed file', whole(logOf('kubelet-without-kind').toSpliced(-2, 0, ...repeated(['\ta: b']))), noKind],
 ])("finds the reason in a container's log with %s", async (_, lines, cause) => {
-  const folder = await mkdtemp(join(tmpdir(), 'log-'));
+  const folder = temporaryFolder();
   const file = join(folder, '0.log');
   await writeFile(file, lines.map((line) => `2026-12-30T04:33:26Z stderr ${line}\n`).join(''));
   const read = await readLastLogLines({ newest: () => Promise.resolve(file), decoder: containerLogDecoder });
-  await rm(folder, { recursive: true });
   expect(exitReasonFromLog(read)).toContain(cause);
 });

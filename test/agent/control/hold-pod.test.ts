@@ -1,9 +1,9 @@
-import { mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { mkdir, readFile, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
-import { afterEach, beforeEach, expect, jest, test } from '@jest/globals';
+import { beforeEach, expect, jest, test } from '@jest/globals';
 import { holdPodWithoutRuntime } from '../../../agent/control/hold-pod.ts';
 import { HostFilesystem } from '../../../agent/host/fs/root.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 const pod = {
   by: 'static-pod',
@@ -27,11 +27,10 @@ async function write(path: string, text: string): Promise<void> {
 }
 
 beforeEach(async () => {
-  folder = await mkdtemp(join(tmpdir(), 'hold-pod-'));
+  folder = temporaryFolder();
   await write(pod.file, 'kind: Pod');
   await write('/proc/7/comm', 'kubectl-etcd\n');
 });
-afterEach(() => rm(folder, { recursive: true }));
 
 test('moves the manifest aside and restarts the kubelet, also when repeated', async () => {
   await hold();

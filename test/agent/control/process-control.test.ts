@@ -1,6 +1,6 @@
 /** Tests stopping and starting a real etcd in local mode, and the safeguard snapshot. @integration */
 import { execFileSync } from 'node:child_process';
-import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
@@ -15,8 +15,9 @@ import { openFile } from '../../../core/base/files/source.ts';
 import { verifySnapshot } from '../../../core/data/snapshot/verify.ts';
 import { directoryOfEtcd } from '../../lab/etcd-packages.ts';
 import { freePort } from '../../support/local/free-ports.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
-const work = mkdtempSync('/tmp/process-');
+const work = temporaryFolder();
 const control = new ProcessControl(work, 'n1');
 const said: string[] = [];
 const options = { signal: AbortSignal.timeout(60_000), progress: (text: string) => void said.push(text) };
@@ -57,10 +58,7 @@ beforeAll(async () => {
   ];
   describeEtcd(join(bin, 'etcd'), '--name=n1', '--data-dir=data', ...client, ...peer);
 });
-afterAll(async () => {
-  await control.stop(0, options);
-  rmSync(work, { recursive: true, force: true });
-});
+afterAll(() => control.stop(0, options));
 
 test('starts etcd, saves a snapshot, stops it, and restarts it with its data', async () => {
   expect(await control.isRunning()).toBe(false);

@@ -1,8 +1,9 @@
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { expect, test } from '@jest/globals';
 import { StaticPodControl } from '../../../agent/control/static-pod-control.ts';
 import { HostFilesystem } from '../../../agent/host/fs/root.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 import { scratchRoot } from '../host/fs/scratch-root.ts';
 import { fakeRuntime } from '../runtime/fake-runtime.ts';
 import { runtimeSocket } from './pod-host.ts';
@@ -27,25 +28,21 @@ test.each<[what: string, placed: string, reason: RegExp]>([
   ['refuses a manifest that kubeadm rewrote', 'state=new', /^manifest-came-back$/],
   ['refuses any other manifest', 'flags of somebody', /^manifest-came-back$/],
 ])('starting a static pod %s', async (_, placed, reason) => {
-  const root = mkdtempSync('/tmp/kespc-');
-  try {
-    for (const [path, text] of [
-      [file, placed],
-      [aside, 'state=new'],
-    ] as const) {
-      mkdirSync(dirname(join(root, path)), { recursive: true });
-      writeFileSync(join(root, path), text);
-    }
-    const control = new StaticPodControl(pod, {
-      node: 'cp1',
-      root: new HostFilesystem(root),
-      run: () => Promise.reject(new Error('nothing is run here')),
-    } as never);
-    const options = { signal: new AbortController().signal, progress: () => undefined, edit };
-    await expect(control.start(options)).rejects.toMatchObject({ reason: expect.stringMatching(reason) as unknown });
-  } finally {
-    rmSync(root, { recursive: true, force: true });
+  const root = temporaryFolder();
+  for (const [path, text] of [
+    [file, placed],
+    [aside, 'state=new'],
+  ] as const) {
+    mkdirSync(dirname(join(root, path)), { recursive: true });
+    writeFileSync(join(root, path), text);
   }
+  const control = new StaticPodControl(pod, {
+    node: 'cp1',
+    root: new HostFilesystem(root),
+    run: () => Promise.reject(new Error('nothing is run here')),
+  } as never);
+  const options = { signal: new AbortController().signal, progress: () => undefined, edit };
+  await expect(control.start(options)).rejects.toMatchObject({ reason: expect.stringMatching(reason) as unknown });
 });
 
 test('stopping etcd also stops a container that the kubelet starts a second later', async () => {

@@ -1,11 +1,11 @@
 import { randomBytes } from 'node:crypto';
 import { existsSync, truncateSync } from 'node:fs';
-import { mkdir, mkdtemp, readdir, readFile, rm, stat, utimes, writeFile } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { mkdir, readdir, readFile, stat, utimes, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { setImmediate } from 'node:timers/promises';
 import { afterEach, beforeEach, expect, test } from '@jest/globals';
 import { copyEtcdFolder } from '../../../agent/data-dir/copy-member.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 const records = randomBytes(3_000_000);
 const preallocatedBytes = 64_000_000;
@@ -13,14 +13,13 @@ let work: string;
 const at = (path: string) => join(work, path);
 
 beforeEach(async () => {
-  work = await mkdtemp(join(tmpdir(), 'copy-member-'));
+  work = temporaryFolder();
   await mkdir(at('member/wal/.kubectl-etcd'), { recursive: true });
   await writeFile(at('member/wal/0.wal'), records, { mode: 0o600 });
 });
-afterEach(async () => {
+afterEach(() => {
   // This ends a copy that hangs, which would keep the process from exiting.
   truncateSync(at('member/wal/0.wal'), preallocatedBytes);
-  await rm(work, { recursive: true });
 });
 
 test('copies the WAL with its mode and time, but no temporary files or kept data', async () => {

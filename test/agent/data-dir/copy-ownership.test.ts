@@ -1,26 +1,25 @@
 /** @integration */
 import { chmodSync, chownSync, lstatSync, mkdirSync, readdirSync, statSync, writeFileSync } from 'node:fs';
-import { mkdtemp, rm } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
-import { afterEach, beforeEach, expect, test } from '@jest/globals';
+import { beforeEach, expect, test } from '@jest/globals';
 import { copyOwnership } from '../../../agent/data-dir/copy-ownership.ts';
 import { HostFilesystem } from '../../../agent/host/fs/root.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 /** Only root can chown to another user; other users test with their own IDs. */
 const [uid, gid] = process.getuid?.() === 0 ? [4021, 4022] : [process.getuid?.() ?? 0, process.getgid?.() ?? 0];
 
 let host: string;
 let commands: string[][];
-beforeEach(async () => {
-  host = await mkdtemp(join(tmpdir(), 'like-the-old-'));
+beforeEach(() => {
+  host = temporaryFolder();
   commands = [];
   for (const folder of ['new/member/snap', 'new/member/wal', 'old']) mkdirSync(join(host, folder), { recursive: true });
   for (const file of ['new/member/snap/db', 'new/member/wal/0.wal']) {
     writeFileSync(join(host, file), '', { mode: 0o600 });
   }
 });
-afterEach(() => rm(host, { recursive: true }));
 
 const alike = () =>
   copyOwnership({

@@ -1,16 +1,16 @@
-import { mkdirSync, mkdtempSync, rmSync, utimesSync, writeFileSync } from 'node:fs';
+import { mkdirSync, rmSync, utimesSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
+import { beforeEach, describe, expect, test } from '@jest/globals';
 import { readIfUnchanged } from '../../../agent/data-dir/read-unchanged.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 describe("reading a member's database from disk", () => {
   let snap = '';
   beforeEach(() => {
-    snap = mkdtempSync('/tmp/unwritten-');
+    snap = temporaryFolder();
     writeFileSync(join(snap, 'db'), 'x');
     utimesSync(join(snap, 'db'), 1, 1);
   });
-  afterEach(() => rmSync(snap, { recursive: true, force: true }));
 
   const closed = { isOpen: false };
   const write = () => utimesSync(join(snap, 'db'), 2, 2);

@@ -3,7 +3,7 @@ import { execFileSync } from 'node:child_process';
 import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync, truncateSync, writeFileSync } from 'node:fs';
 import { open } from 'node:fs/promises';
 import { join } from 'node:path';
-import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
+import { beforeAll, describe, expect, test } from '@jest/globals';
 import { readMemberWalFolder } from '../../../agent/data-dir/member-files.ts';
 import {
   resolveStoredMembers,
@@ -14,6 +14,7 @@ import {
 import { HostFilesystem } from '../../../agent/host/fs/root.ts';
 import { readRaftState } from '../../../agent/inspect/inspect-raft.ts';
 import { replayMembership } from '../../../core/data/wal/membership.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 import { describeEach } from '../../support/local/tier.ts';
 import { joinedCluster, type JoinedCluster } from './joined-cluster.ts';
 
@@ -44,13 +45,11 @@ describeEach(['3.4 without', '3.4 with', '3.5 without', '3.5 with'], ['3.4 witho
   'etcd %s raft snapshots',
   (variant) => {
     const hasSnapshots = variant.endsWith('with');
-    let work = '';
+    const work = temporaryFolder();
     let cluster: JoinedCluster;
     beforeAll(async () => {
-      work = mkdtempSync('/tmp/stored-members-');
       cluster = await joinedCluster(variant.startsWith('3.4') ? '3.4' : '3.5', { work, hasSnapshots });
     }, 120_000);
-    afterAll(() => rmSync(work, { recursive: true, force: true }));
 
     function copyOf(name: string) {
       const dataDir = join(mkdtempSync(join(work, 'copy-')), 'data');

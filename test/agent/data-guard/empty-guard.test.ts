@@ -1,10 +1,10 @@
 /** The guard keeps etcd from starting without its data. It must never take real data for an empty folder. */
 import { once } from 'node:events';
-import { copyFileSync, globSync, mkdirSync, mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { copyFileSync, globSync, mkdirSync, statSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { dirname, join } from 'node:path';
-import { afterEach, beforeEach, expect, test } from '@jest/globals';
+import { beforeEach, expect, test } from '@jest/globals';
 import { isStartBlocked, unblockEtcdStart } from '../../../agent/data-guard/block-start.ts';
 import { EmptyDataGuard } from '../../../agent/data-guard/empty-guard.ts';
 import type { LastKnownMember } from '../../../agent/data-guard/known-member.ts';
@@ -12,15 +12,15 @@ import { HostFilesystem } from '../../../agent/host/fs/root.ts';
 import { openFile } from '../../../core/base/files/source.ts';
 import type { EtcdProcess, EtcdSetup } from '../../../core/base/protocol/messages.ts';
 import { fixtures } from '../../core/data/snapshot/fixtures/fixtures.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 let work: string;
 const inData = (path = '') => join(work, 'data', path);
 beforeEach(() => {
-  work = mkdtempSync('/tmp/keeg-');
+  work = temporaryFolder();
   mkdirSync(inData());
   mkdirSync(join(work, 'proc/self'), { recursive: true });
 });
-afterEach(() => rmSync(work, { recursive: true, force: true }));
 
 /** Creates files in the data directory. `db` stands for a database with keys. */
 function create(files: Readonly<Record<string, string>>): void {

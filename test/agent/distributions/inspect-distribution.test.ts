@@ -1,16 +1,14 @@
-import { afterEach, beforeEach, expect, test } from '@jest/globals';
+import { beforeEach, expect, test } from '@jest/globals';
 import { createHash } from 'node:crypto';
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { hashOfToken, inspectDistribution } from '../../../agent/distributions/restore-service.ts';
 import { HostFilesystem } from '../../../agent/host/fs/root.ts';
 import type { EtcdSetup, Installer } from '../../../core/base/protocol/messages.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 let host: string;
-beforeEach(() => {
-  host = mkdtempSync('/tmp/khs-');
-});
-afterEach(() => rmSync(host, { recursive: true, force: true }));
+beforeEach(() => void (host = temporaryFolder()));
 
 function write(files: Readonly<Record<string, string>>): void {
   for (const [path, text] of Object.entries(files)) {

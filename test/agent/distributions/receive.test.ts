@@ -1,15 +1,6 @@
-import { afterEach, beforeEach, expect, test } from '@jest/globals';
+import { beforeEach, expect, test } from '@jest/globals';
 import { createHash, randomBytes } from 'node:crypto';
-import {
-  existsSync,
-  mkdirSync,
-  mkdtempSync,
-  readFileSync,
-  readdirSync,
-  rmSync,
-  statSync,
-  writeFileSync,
-} from 'node:fs';
+import { existsSync, mkdirSync, readFileSync, readdirSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import {
   DistributionRestoreService,
@@ -17,6 +8,7 @@ import {
   deletePartialFile,
 } from '../../../agent/distributions/restore-service.ts';
 import type { DetectedEtcdConfig } from '../../../agent/setups/driver.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 const snapshot = randomBytes(300_000);
 const file = {
@@ -27,10 +19,9 @@ const file = {
 let work: string;
 let stateDirectory: string;
 beforeEach(() => {
-  work = mkdtempSync('/tmp/khr-');
+  work = temporaryFolder();
   stateDirectory = join(work, 'state');
 });
-afterEach(() => rmSync(work, { recursive: true, force: true }));
 
 async function* sent(bytes: Buffer, broken = false): AsyncGenerator<Buffer, void, undefined> {
   for (let at = 0; at < bytes.length; at += 64_000) yield await Promise.resolve(bytes.subarray(at, at + 64_000));

@@ -3,7 +3,7 @@ import { existsSync, mkdirSync, readdirSync, readFileSync, statSync, truncateSyn
 import { copyFile, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
 import { getPriority, tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { afterEach, beforeAll, beforeEach, describe, expect, test } from '@jest/globals';
+import { beforeAll, beforeEach, describe, expect, test } from '@jest/globals';
 import { buildDataDirFromSnapshot, type DataDirBuildOptions } from '../../../agent/etcd-tools/build-data.ts';
 import { findRestoreTool, type EtcdRestoreTool } from '../../../agent/etcd-tools/find-tool.ts';
 import { computeDatabasePatch } from '../../../agent/etcd-tools/patch.ts';
@@ -13,6 +13,7 @@ import { openFile } from '../../../core/base/files/source.ts';
 import { fixtures, flipped, readFixture } from '../../core/data/snapshot/fixtures/fixtures.ts';
 import { etcdVersions } from '../../lab/where.ts';
 import { freePort } from '../../support/local/free-ports.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 import { describeEach } from '../../support/local/tier.ts';
 import { realEtcd, startEtcd } from './real-etcd.ts';
 
@@ -23,10 +24,7 @@ const initialCluster = Object.entries(peers)
 const bumpRevision = 1_000_000;
 
 let work: string;
-beforeEach(async () => {
-  work = await mkdtemp(join(tmpdir(), 'build-data-'));
-});
-afterEach(() => rm(work, { recursive: true }));
+beforeEach(() => void (work = temporaryFolder()));
 const into = (name = 'new') => join(work, `kubectl-etcd-${name}`);
 
 async function summaryOf(file: string) {

@@ -1,9 +1,8 @@
 /** Compares the built-in restore with etcd's own tool, and runs real etcds on its output. @integration */
 import { createHash } from 'node:crypto';
-import { mkdtemp, readdir, readFile, rm, stat, writeFile } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { readdir, readFile, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { afterAll, beforeAll, expect, test } from '@jest/globals';
+import { beforeAll, expect, test } from '@jest/globals';
 import { buildDataDirFromSnapshot, type DataDirBuildOptions } from '../../../agent/etcd-tools/build-data.ts';
 import { findRestoreTool, type EtcdRestoreTool } from '../../../agent/etcd-tools/find-tool.ts';
 import { HostFilesystem } from '../../../agent/host/fs/root.ts';
@@ -16,6 +15,7 @@ import { walFrameHeaderSizeBytes, parseWalFrameHeader, readRecordHeader } from '
 import { flipped } from '../../core/data/snapshot/fixtures/fixtures.ts';
 import { etcdVersions } from '../../lab/where.ts';
 import { freePort } from '../../support/local/free-ports.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 import { describeEach, testRows } from '../../support/local/tier.ts';
 import { realEtcd, startEtcd, type RunningEtcd } from './real-etcd.ts';
 
@@ -23,13 +23,12 @@ const bumpRevision = 1_000_000;
 const large = 'x'.repeat(50_000);
 
 describeEach(etcdVersions, ['3.5'])('the built-in restore for etcd %s', (suite) => {
-  let work: string;
+  const work = temporaryFolder();
   let etcd: Awaited<ReturnType<typeof realEtcd>>;
   let [ours, theirs]: EtcdRestoreTool[] = [];
   let snapshot: string;
 
   beforeAll(async () => {
-    work = await mkdtemp(join(tmpdir(), 'built-in-restore-'));
     etcd = await realEtcd(suite);
     const wanted = { version: etcd.version, stateDirectory: work };
     theirs = await findRestoreTool({ ...wanted, root: new HostFilesystem('/'), etcdFolder: etcd.folder });
@@ -40,7 +39,6 @@ describeEach(etcdVersions, ['3.5'])('the built-in restore for etcd %s', (suite) 
     await fill(source);
     source.ctl('snapshot', 'save', snapshot);
   }, 90_000);
-  afterAll(() => rm(work, { recursive: true }));
 
   const start = (name: string, url: string, dataDirectory: string) =>
     startEtcd({ argv: [join(etcd.folder, 'etcd')], folder: etcd.folder, dataDirectory, name, peerUrl: url });

@@ -1,9 +1,8 @@
 /** @integration */
 import { mkdirSync, readdirSync, readFileSync, statSync, symlinkSync, utimesSync, writeFileSync } from 'node:fs';
-import { copyFile, mkdir, mkdtemp, rm } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { copyFile, mkdir } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
-import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from '@jest/globals';
+import { afterAll, beforeAll, beforeEach, describe, expect, test } from '@jest/globals';
 import { readToolVersion } from '../../../agent/etcd-tools/tool-version.ts';
 import { findEtcdProgram } from '../../../agent/etcd-tools/find-etcd.ts';
 import { findRestoreTool } from '../../../agent/etcd-tools/find-tool.ts';
@@ -12,24 +11,24 @@ import { HostFilesystem } from '../../../agent/host/fs/root.ts';
 import { directoryOfDebianEtcd } from '../../lab/etcd-packages.ts';
 import { sharedLibraries } from '../../lab/shared-libraries.ts';
 import { freePort } from '../../support/local/free-ports.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 import { startEtcd, versionIn, type RunningEtcd } from './real-etcd.ts';
 
 let work: string;
 let state: string;
 let host: string;
-beforeEach(async () => {
-  work = await mkdtemp(join(tmpdir(), 'kept-tools-'));
+beforeEach(() => {
+  work = temporaryFolder();
   [state, host] = [join(work, 'state'), join(work, 'host')];
   mkdirSync(host);
 });
-afterEach(() => rm(work, { recursive: true }));
 
 /**
  * A real, dynamically linked etcd in its own root file system, as in the lab's image. kubeadm's images differ only in
  * being statically linked.
  */
 describe('caching the programs of a containerized etcd on the host:', () => {
-  let image: string;
+  const image = temporaryFolder();
   let version: string;
   let etcd: RunningEtcd;
   /** `/lib64/ld-linux-x86-64.so.2` on this architecture. */
@@ -39,7 +38,6 @@ describe('caching the programs of a containerized etcd on the host:', () => {
     version = versionIn(folder);
     const libraries = (await sharedLibraries(join(folder, 'etcd'))).map(({ path }) => path);
     loader = libraries.find((path) => basename(path).startsWith('ld-')) ?? '';
-    image = await mkdtemp(join(tmpdir(), 'etcd-image-'));
     for (const [path, from] of [
       ['opt/etcd/etcd', join(folder, 'etcd')],
       ['usr/local/bin/etcdctl', join(folder, 'etcdctl')],
@@ -60,10 +58,7 @@ describe('caching the programs of a containerized etcd on the host:', () => {
       peerUrl: `http://127.0.0.1:${await freePort()}`,
     });
   }, 60_000);
-  afterAll(async () => {
-    await etcd[Symbol.asyncDispose]();
-    await rm(image, { recursive: true });
-  });
+  afterAll(async () => etcd[Symbol.asyncDispose]());
   const keep = async (more: { pid?: number; version?: string } = {}) => {
     const files = await findContainerFilesByPid(more.pid ?? etcd.pid, new HostFilesystem('/'));
     if (files !== undefined) {

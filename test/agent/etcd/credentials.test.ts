@@ -1,20 +1,19 @@
 /** @integration */
 import { execFile } from 'node:child_process';
-import { cp, mkdir, mkdtemp, rename, rm, writeFile } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { cp, mkdir, rename, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import { afterAll, beforeAll, expect, test } from '@jest/globals';
+import { beforeAll, expect, test } from '@jest/globals';
 import type { TlsFiles } from '../../../agent/config-files/options.ts';
 import { chooseCredentials } from '../../../agent/etcd/credentials.ts';
 import { HostFilesystem } from '../../../agent/host/fs/root.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 const run = promisify(execFile);
-let model = '';
+const model = temporaryFolder();
 
 /** Real certificates from openssl, in kubeadm's layout. */
 beforeAll(async () => {
-  model = await mkdtemp(join(tmpdir(), 'certificates-'));
   await mkdir(join(model, 'pki/etcd'), { recursive: true });
   await authority('pki/etcd/ca');
   await authority('other-ca');
@@ -26,7 +25,6 @@ beforeAll(async () => {
   await issue('stranger', 'clientAuth', undefined, 'other-ca');
   await issue('one-day', 'clientAuth', undefined, undefined, 1);
 }, 60_000);
-afterAll(async () => rm(model, { recursive: true }));
 
 async function openssl(...words: string[]): Promise<void> {
   await run('openssl', words, { cwd: model });
@@ -85,19 +83,15 @@ async function choose(
   change: (folder: string) => Promise<unknown>,
   options: { readonly tls?: Partial<TlsFiles>; readonly now?: Date; readonly clientUrl?: string } = {},
 ) {
-  const folder = await mkdtemp(join(tmpdir(), 'credentials-'));
-  try {
-    await cp(model, folder, { recursive: true });
-    await change(folder);
-    return await chooseCredentials({
-      clientUrl: 'https://127.0.0.1:2379',
-      root: new HostFilesystem(folder),
-      ...options,
-      tls: { ...tls, ...options.tls },
-    });
-  } finally {
-    await rm(folder, { recursive: true });
-  }
+  const folder = temporaryFolder();
+  await cp(model, folder, { recursive: true });
+  await change(folder);
+  return await chooseCredentials({
+    clientUrl: 'https://127.0.0.1:2379',
+    root: new HostFilesystem(folder),
+    ...options,
+    tls: { ...tls, ...options.tls },
+  });
 }
 const remove =
   (...stems: string[]) =>

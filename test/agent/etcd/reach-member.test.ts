@@ -4,7 +4,7 @@
  */
 import { spawn, type ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
-import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { cpSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from '@jest/globals';
@@ -20,9 +20,10 @@ import { decode } from '../../../core/base/protocol/decode.ts';
 import { healthOverTls, makeEtcdPki, renewIn } from '../../support/local/etcd-pki.ts';
 import { freePort } from '../../support/local/free-ports.ts';
 import { loneNetwork } from '../../support/local/reach.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 import { realEtcd } from '../etcd-tools/real-etcd.ts';
 
-const work = mkdtempSync('/tmp/kereach-');
+const work = temporaryFolder();
 const [pki, foreignPki] = [join(work, 'pki'), join(work, 'foreign')];
 const url = `https://127.0.0.1:${await freePort()}`;
 const stoppedUrl = `https://127.0.0.1:${await freePort()}`;
@@ -57,7 +58,6 @@ beforeEach(() => renewIn(pki));
 afterAll(async () => {
   etcd.kill('SIGKILL');
   await once(etcd, 'exit');
-  rmSync(work, { recursive: true, force: true });
 });
 
 /** etcd reads its certificate again for every connection. */

@@ -1,18 +1,15 @@
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { afterEach, beforeEach, expect, test } from '@jest/globals';
+import { beforeEach, expect, test } from '@jest/globals';
 import { HostFilesystem } from '../../../agent/host/fs/root.ts';
 import { readClusterIdentifiers } from '../../../agent/inspect/cluster-identifiers.ts';
 import { caIdentitiesInPemBundle } from '../../../core/cluster/certificates/cluster-authorities.ts';
 import { kubeSystemKey } from '../../../core/data/keyspace/cluster-uid.ts';
 import { writeKubeadmPki } from '../../support/local/kubeadm-pki.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 let folder: string;
-beforeEach(() => {
-  folder = mkdtempSync(join(tmpdir(), 'marks-'));
-});
-afterEach(() => rmSync(folder, { recursive: true }));
+beforeEach(() => void (folder = temporaryFolder()));
 
 const etcd = { find: () => Promise.resolve({ etcd: { dataDir: '/var/lib/etcd' } }) };
 const marks = () => readClusterIdentifiers(etcd, { root: new HostFilesystem(folder), node: 'cp1' });

@@ -1,7 +1,6 @@
 /** Changes the files under a real etcd. The cases share that etcd, and build on each other. @integration */
 import { execFileSync } from 'node:child_process';
-import { mkdtemp, realpath, rm, writeFile } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { realpath, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { isFreshlyRestored } from '../../../agent/data-dir/member-files.ts';
@@ -14,6 +13,7 @@ import { openFile } from '../../../core/base/files/source.ts';
 import { openUnlinkedFile } from '../../../core/base/files/unlinked-file.ts';
 import type { EtcdSetup } from '../../../core/base/protocol/messages.ts';
 import { freePort } from '../../support/local/free-ports.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 import { realEtcd, startEtcd, type RunningEtcd } from '../etcd-tools/real-etcd.ts';
 
 let work: string;
@@ -34,16 +34,13 @@ function accessorFor(dataDir: string) {
 const inspect = async (dataDir = 'data') => (await findDetachedData(accessorFor(dataDir), root))?.detached;
 
 beforeAll(async () => {
-  work = await realpath(await mkdtemp(join(tmpdir(), 'kubectl-etcd-detached-')));
+  work = await realpath(temporaryFolder());
   const { folder } = await realEtcd('3.5');
   const peerUrl = `http://127.0.0.1:${await freePort()}`;
   running = await startEtcd({ argv: [join(folder, 'etcd')], folder, dataDirectory: at('data'), name: 'one', peerUrl });
 }, 120_000);
 
-afterAll(async () => {
-  await running[Symbol.asyncDispose]();
-  await rm(work, { recursive: true, force: true });
-});
+afterAll(async () => running[Symbol.asyncDispose]());
 
 test('accepts a symlink to the data', async () => {
   shell('ln -s data link');

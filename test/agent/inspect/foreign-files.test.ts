@@ -1,15 +1,16 @@
 /** @integration */
-import { cp, mkdir, mkdtemp, rm } from 'node:fs/promises';
+import { cp, mkdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect, test } from '@jest/globals';
 import { HostFilesystem } from '../../../agent/host/fs/root.ts';
 import { findForeignFiles } from '../../../agent/inspect/foreign-files.ts';
 import { freePort } from '../../support/local/free-ports.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 import { realEtcd, startEtcd } from '../etcd-tools/real-etcd.ts';
 
 test("names the snapshots that were saved into the data directory, but never etcd's own files", async () => {
   await using stack = new AsyncDisposableStack();
-  const work = stack.adopt(await mkdtemp('/tmp/foreign-'), async (made) => rm(made, { recursive: true, force: true }));
+  const work = temporaryFolder();
   const dataDir = '/var/lib/etcd';
   const dataDirectory = join(work, dataDir);
   await mkdir(dataDirectory, { recursive: true, mode: 0o700 });

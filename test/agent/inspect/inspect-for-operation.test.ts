@@ -2,8 +2,8 @@
  * Tests finding a node's mount points, write-ahead log and free space.
  * @integration because the inspection asks etcd's tools for their versions.
  */
-import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
-import { chmodSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import { beforeEach, describe, expect, test } from '@jest/globals';
+import { chmodSync, mkdirSync, symlinkSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { Readable } from 'node:stream';
 import { parseManifest } from '../../../agent/config-files/static-manifest.ts';
@@ -14,13 +14,13 @@ import * as v from 'valibot';
 import { parseMountPoints } from '../../../core/base/files/mount-table.ts';
 import { nodeStateReply } from '../../../core/cluster/operation/messages.ts';
 import type { EtcdSetup } from '../../../core/base/protocol/messages.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 let root = '';
 beforeEach(() => {
-  root = mkdtempSync('/tmp/survey-');
+  root = temporaryFolder();
   mkdirSync(join(root, 'state'));
 });
-afterEach(() => rmSync(root, { recursive: true, force: true }));
 
 function put(path: string, text: string): void {
   mkdirSync(dirname(join(root, path)), { recursive: true });

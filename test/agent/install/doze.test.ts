@@ -1,8 +1,7 @@
 /** @integration */
 import { spawn, spawnSync, type ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
-import { existsSync, mkdtempSync, readFileSync, rmSync, utimesSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { existsSync, readFileSync, rmSync, utimesSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import { afterEach, beforeEach, expect, test } from '@jest/globals';
@@ -10,13 +9,14 @@ import script from '../../../agent/install/doze.sh';
 import { uninstallMarkerPath, markUninstalling } from '../../../agent/install/uninstall-marker.ts';
 import { spoolLine, takeSpooledLines } from '../../../agent/http/log.ts';
 import { until } from '../../lab/command.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 let work: string;
 let socket: string;
 let program: string;
 let agent: ChildProcess;
 beforeEach(async () => {
-  work = mkdtempSync(join(tmpdir(), 'doze-'));
+  work = temporaryFolder();
   [socket, program] = [join(work, 'agent.sock'), join(work, 'program')];
   writeFileSync(program, '');
   const listen = "require('net').createServer().listen(process.argv[1], () => console.log())";
@@ -24,10 +24,7 @@ beforeEach(async () => {
   agent = started;
   await once(started.stdout, 'data');
 });
-afterEach(() => {
-  agent.kill('SIGKILL');
-  rmSync(work, { recursive: true });
-});
+afterEach(() => void agent.kill('SIGKILL'));
 
 async function killAgent(): Promise<void> {
   agent.kill('SIGKILL');

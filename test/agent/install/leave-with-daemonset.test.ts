@@ -1,12 +1,11 @@
 import { expect, test } from '@jest/globals';
-import { mkdtempSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { AccessStateStore } from '../../../agent/access/store.ts';
 import { readConfiguration } from '../../../agent/configuration.ts';
 import { belongsToDaemonSet, removeOwnAgent } from '../../../agent/install/leave-with-daemonset.ts';
 import { createCertificateAuthority } from '../../../core/cluster/access/certificates.ts';
 import { emptyRegistry, type AgentRegistry } from '../../../core/cluster/access/register.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 const at = '2026-01-01T00:00:00.000Z';
 const cluster = { version: 1, name: 'staging', apiServers: [] };
@@ -29,7 +28,7 @@ test.each<[agent: string, leaves: boolean, register: Partial<AgentRegistry>, nam
 });
 
 test("an agent whose adoption has failed doesn't remove itself either", async () => {
-  const state = mkdtempSync(join(tmpdir(), 'leave-'));
+  const state = temporaryFolder();
   await new AccessStateStore(join(state, 'access')).writeAll(createCertificateAuthority({ clusterName: 'staging' }), {
     ...emptyRegistry,
     cluster,
@@ -40,5 +39,5 @@ test("an agent whose adoption has failed doesn't remove itself either", async ()
     KUBECTL_ETCD_STATE: state,
     KUBECTL_ETCD_SOCKET: join(state, 'agent.sock'),
   });
-  expect(await removeOwnAgent(configuration).finally(() => rmSync(state, { recursive: true }))).toBe(false);
+  expect(await removeOwnAgent(configuration)).toBe(false);
 });

@@ -1,14 +1,13 @@
-import { afterAll, expect, test } from '@jest/globals';
+import { expect, test } from '@jest/globals';
 import { X509Certificate } from 'node:crypto';
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { rootCertificates } from 'node:tls';
 import { readConfiguration } from '../../../agent/configuration.ts';
 import { prepareHostEnvironment, readPodCas } from '../../../agent/install/pod-settings.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
-const work = mkdtempSync(join(tmpdir(), 'pod-settings-'));
-afterAll(() => rmSync(work, { recursive: true }));
+const work = temporaryFolder();
 const [one = '', other = ''] = rootCertificates.slice(0, 2).map((pem) => new X509Certificate(pem).toString());
 writeFileSync(join(work, 'pod.pem'), `\uFEFF# ours\n${one}`.replaceAll('\n', '\r\n'));
 writeFileSync(join(work, 'node.pem'), other);

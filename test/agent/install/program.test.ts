@@ -1,4 +1,4 @@
-import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
+import { beforeEach, describe, expect, test } from '@jest/globals';
 import {
   existsSync,
   lstatSync,
@@ -9,17 +9,17 @@ import {
   symlinkSync,
   writeFileSync,
 } from 'node:fs';
-import { cp, mkdtemp, rm } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { cp, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { installAgentProgram, createCommandSymlink } from '../../../agent/install/program.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 describe('installing the program on a node', () => {
   let work: string;
   let image: string;
   let state: string;
-  beforeEach(async () => {
-    work = await mkdtemp(join(tmpdir(), 'kubectl-etcd-program-'));
+  beforeEach(() => {
+    work = temporaryFolder();
     image = join(work, 'image');
     state = join(work, 'state');
     mkdirSync(join(image, 'lib64'), { recursive: true });
@@ -40,7 +40,6 @@ describe('installing the program on a node', () => {
     symlinkSync('libc.so.6.1', join(image, 'lib64/libc.so.6'));
     writeFileSync(join(image, 'lib64/readme'), 'no library');
   });
-  afterEach(() => rm(work, { recursive: true, force: true }));
   const leave = () =>
     installAgentProgram(
       { folder: image, node: join(image, 'node'), libraryFolders: [join(image, 'lib64'), join(image, 'nowhere')] },

@@ -1,5 +1,5 @@
-import { afterEach, beforeEach, expect, test } from '@jest/globals';
-import { existsSync, globSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { beforeEach, expect, test } from '@jest/globals';
+import { existsSync, globSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { undeployedMarker } from '../../../agent/backup/records.ts';
@@ -8,12 +8,10 @@ import { removeCachedState, removeEndedAgent, removeInstalledAgent } from '../..
 import { backupRecordFiles } from '../../../core/backups/record-files.ts';
 import { historyFile } from '../../../core/data/snapshot/lineage.ts';
 import { checkout } from '../../lab/where.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 let work: string;
-beforeEach(() => {
-  work = mkdtempSync('/tmp/remove-');
-});
-afterEach(() => rmSync(work, { recursive: true, force: true }));
+beforeEach(() => void (work = temporaryFolder()));
 
 const leftBy = {
   'a plain install deletes the state directory': [

@@ -1,20 +1,19 @@
-import { mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { mkdirSync, readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
+import { beforeEach, describe, expect, test } from '@jest/globals';
 import { chooseSupervisor } from '../../../agent/install/supervisor.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 describe("the agent's systemd unit", () => {
   let root = '';
   let ran: string[] = [];
   let missing = '';
   beforeEach(() => {
-    root = mkdtempSync(join(tmpdir(), 'kubectl-etcd-residence-'));
+    root = temporaryFolder();
     mkdirSync(join(root, 'run/systemd/system'), { recursive: true });
     ran = [];
     missing = '';
   });
-  afterEach(() => rmSync(root, { recursive: true }));
 
   const run = (argv: readonly string[]) => {
     ran.push(argv.slice(0, 2).join(' '));

@@ -2,9 +2,8 @@
  * Tests when a keeper may replace the agent. A restore brings back the snapshot's DaemonSet, with an old image and
  * port.
  */
-import { afterEach, beforeEach, expect, test } from '@jest/globals';
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { beforeEach, expect, test } from '@jest/globals';
+import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { AccessStateStore } from '../../../agent/access/store.ts';
 import {
@@ -16,11 +15,11 @@ import {
 } from '../../../agent/install/take-over.ts';
 import { createCertificateAuthority } from '../../../core/cluster/access/certificates.ts';
 import { emptyRegistry } from '../../../core/cluster/access/register.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 const [before, now, later] = [1, 2, 3].map((day) => `2026-11-0${day}T08:00:00.000Z`);
 let stateDirectory = '';
-beforeEach(() => void (stateDirectory = mkdtempSync(join(tmpdir(), 'succession-'))));
-afterEach(() => rmSync(stateDirectory, { recursive: true }));
+beforeEach(() => void (stateDirectory = temporaryFolder()));
 const keeper = (installedAt?: string) => ({ node: 'cp1', stateDirectory, installedAt });
 
 /** An operation that this version can't read, and must therefore treat as open. */

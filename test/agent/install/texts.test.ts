@@ -1,7 +1,6 @@
 /** @integration */
 import { execFileSync } from 'node:child_process';
-import { mkdtempSync, mkdirSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from '@jest/globals';
 import fc from 'fast-check';
@@ -9,6 +8,7 @@ import { HostFilesystem } from '../../../agent/host/fs/root.ts';
 import { renderAgentStaticPod } from '../../../agent/install/supervisor.ts';
 import { renderEnvironmentFile, renderAgentSystemdUnit } from '../../../agent/install/unit.ts';
 import { detectEtcd } from '../../../agent/setups/detect.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 describe('among the files that install the agent on a node,', () => {
   test('the unit restarts the agent after any exit except an uninstall', () => {
@@ -37,25 +37,21 @@ describe('among the files that install the agent on a node,', () => {
   });
 
   test("the agent's static pod manifest isn't mistaken for etcd's", async () => {
-    const root = mkdtempSync(join(tmpdir(), 'kubectl-etcd-static-'));
-    try {
-      const manifests = join(root, 'etc/kubernetes/manifests');
-      mkdirSync(manifests, { recursive: true });
-      const image = 'ghcr.io/kubectl-etcd/kubectl-etcd-agent:v1';
-      const text = renderAgentStaticPod({
-        image,
-        stateDirectory: '/var/lib/kubectl-etcd',
-        variables: { NODE_NAME: 'cp1' },
-      });
-      writeFileSync(join(manifests, 'kubectl-etcd-resident.yaml'), text);
-      expect(text).toContain('value: cp1');
-      expect(text).toMatch(/name: UV_THREADPOOL_SIZE\n +value: "16"/);
-      expect(text).toMatch(/name: MALLOC_TRIM_THRESHOLD_\n +value: "131072"/);
-      await expect(detectEtcd({ root: new HostFilesystem(root), node: 'cp1' })).rejects.toMatchObject({
-        reason: 'etcd-not-found',
-      });
-    } finally {
-      rmSync(root, { recursive: true });
-    }
+    const root = temporaryFolder();
+    const manifests = join(root, 'etc/kubernetes/manifests');
+    mkdirSync(manifests, { recursive: true });
+    const image = 'ghcr.io/kubectl-etcd/kubectl-etcd-agent:v1';
+    const text = renderAgentStaticPod({
+      image,
+      stateDirectory: '/var/lib/kubectl-etcd',
+      variables: { NODE_NAME: 'cp1' },
+    });
+    writeFileSync(join(manifests, 'kubectl-etcd-resident.yaml'), text);
+    expect(text).toContain('value: cp1');
+    expect(text).toMatch(/name: UV_THREADPOOL_SIZE\n +value: "16"/);
+    expect(text).toMatch(/name: MALLOC_TRIM_THRESHOLD_\n +value: "131072"/);
+    await expect(detectEtcd({ root: new HostFilesystem(root), node: 'cp1' })).rejects.toMatchObject({
+      reason: 'etcd-not-found',
+    });
   });
 });

@@ -1,19 +1,17 @@
 /** @slow */
-import { mkdtempSync, rmSync } from 'node:fs';
 import { createServer } from 'node:net';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { afterEach, beforeEach, expect, jest, test } from '@jest/globals';
+import { beforeEach, expect, jest, test } from '@jest/globals';
 import { waitForAgent } from '../../../agent/install/keeper.ts';
 import { renderAgentSystemdUnit } from '../../../agent/install/unit.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 let work: string;
 let socket: string;
 beforeEach(() => {
-  work = mkdtempSync(join(tmpdir(), 'wait-'));
+  work = temporaryFolder();
   socket = join(work, 'agent.sock');
 });
-afterEach(() => rmSync(work, { recursive: true, force: true }));
 
 /** Advances the clock by 5 s on every read, and passes the new time to `onRead`. */
 function fastClock(onRead: (seconds: number) => void) {

@@ -1,5 +1,4 @@
 /** @integration */
-import { mkdtempSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, test } from '@jest/globals';
@@ -7,12 +6,13 @@ import { MemberClient } from '../../../core/cluster/etcd/member-client.ts';
 import { parseLoadMetrics, runWriteBenchmark } from '../../../agent/maintenance/routes.ts';
 import { readRevisionHistory } from '../../../core/api/member/maintenance-routes.ts';
 import { freePort } from '../../support/local/free-ports.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 import { realEtcd, startEtcd } from '../etcd-tools/real-etcd.ts';
 
 test.each(['3.4', '3.5'] as const)(
   'on etcd %s, reads the revision range and metrics, and deletes the keys of an aborted write test',
   async (suite) => {
-    const directory = mkdtempSync('/tmp/maintenance-');
+    const directory = temporaryFolder();
     const { folder } = await realEtcd(suite);
     await using etcd = await startEtcd({
       argv: [join(folder, 'etcd')],
@@ -40,7 +40,6 @@ test.each(['3.4', '3.5'] as const)(
     expect(metrics.reads).toBeGreaterThan(0);
     expect(metrics.receivedBytes).toBeGreaterThan(0);
     expect(metrics.walFsync?.total).toBeGreaterThan(0);
-    rmSync(directory, { recursive: true });
   },
 );
 

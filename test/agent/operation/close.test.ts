@@ -1,7 +1,7 @@
 /** What closing an operation deletes, and what it keeps. */
-import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
+import { beforeEach, describe, expect, test } from '@jest/globals';
 import { createHash, X509Certificate } from 'node:crypto';
-import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { FencedNodeRegistry } from '../../../agent/access/fences.ts';
 import { readConfiguration } from '../../../agent/configuration.ts';
@@ -17,6 +17,7 @@ import type { OperationOutcome } from '../../../core/cluster/operation/journal.t
 import type { Plan, Step } from '../../../core/cluster/operation/plan.ts';
 import type { StepOfKind } from '../../../core/cluster/operation/steps.ts';
 import { planOf } from '../../core/cluster/operation/plans.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 const pki = '/etc/kubernetes/pki/etcd';
 const authority = createCertificateAuthority({ clusterName: 'etcd' });
@@ -60,7 +61,7 @@ const at = plan.createdAt;
 const never = () => Promise.reject(new Error('nobody is asked'));
 
 beforeEach(() => {
-  work = mkdtempSync('/tmp/authority-');
+  work = temporaryFolder();
   fencedBy = [];
   const configuration = readConfiguration({
     NODE_NAME: 'n1',
@@ -84,7 +85,6 @@ beforeEach(() => {
     },
   });
 });
-afterEach(() => rmSync(work, { recursive: true, force: true }));
 
 /** Opens an operation with one step, whose last event is `event`. */
 async function begin(does: Step, event: 'done' | 'undone', more: Partial<Plan> = {}): Promise<Plan> {

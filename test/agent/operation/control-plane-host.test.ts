@@ -1,14 +1,12 @@
-import { afterEach, beforeEach, expect, test } from '@jest/globals';
+import { beforeEach, expect, test } from '@jest/globals';
 import { hash } from 'node:crypto';
-import { mkdtemp, rm } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
 import { withLongerStartupProbe } from '../../../agent/config-files/edit-probe.ts';
 import { createControlPlaneContext } from '../../../agent/operation/control-plane-host.ts';
 import type { NodeOperationService } from '../../../agent/operation/operations.ts';
 import { OperationStore } from '../../../agent/operation/store.ts';
 import type { Step } from '../../../core/cluster/operation/steps.ts';
 import { planOf } from '../../core/cluster/operation/plans.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 const path = '/etc/kubernetes/manifests/etcd.yaml';
 const manifest = `kind: Pod
@@ -22,10 +20,7 @@ spec:
 `;
 
 let stateDirectory: string;
-beforeEach(async () => {
-  stateDirectory = await mkdtemp(join(tmpdir(), 'own-edits-'));
-});
-afterEach(() => rm(stateDirectory, { recursive: true }));
+beforeEach(() => void (stateDirectory = temporaryFolder()));
 
 test('knows our own edit from the journal, even while its operation is still open', async () => {
   const edited = withLongerStartupProbe(manifest, path);

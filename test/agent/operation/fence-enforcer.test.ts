@@ -2,16 +2,7 @@
  * A fenced node in a scratch directory, with a fake kubelet and container runtime: a component runs once its manifest
  * is in place. Creating a new keeper simulates an agent restart.
  */
-import {
-  existsSync,
-  mkdirSync,
-  mkdtempSync,
-  readdirSync,
-  readFileSync,
-  renameSync,
-  rmSync,
-  writeFileSync,
-} from 'node:fs';
+import { existsSync, mkdirSync, readdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
@@ -23,6 +14,7 @@ import { readManifests } from '../../../agent/runtime/manifest-directory.ts';
 import type { FenceRecord } from '../../../core/cluster/access/register.ts';
 import { Failure } from '../../../core/base/errors/failure.ts';
 import type { Workload } from '../../../core/cluster/operation/workload.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 const folder = '/etc/kubernetes/manifests';
 const aside = '/etc/kubernetes/kubectl-etcd/r-2345';
@@ -43,7 +35,7 @@ let whileAsked: () => void = () => undefined;
 let left: string[] = [];
 
 beforeEach(() => {
-  root = mkdtempSync('/tmp/fence-');
+  root = temporaryFolder();
   for (const component of ['etcd', 'kube-apiserver', 'kube-scheduler']) place(component, component);
   put('/var/lib/etcd/member/snap/db', 'the old data');
   put('/var/lib/kubectl-etcd/.here', '');
@@ -51,10 +43,7 @@ beforeEach(() => {
   whileAsked = () => undefined;
   running = new Set(['etcd', 'kube-apiserver', 'kube-scheduler']);
 });
-afterEach(() => {
-  ended.abort();
-  rmSync(root, { recursive: true, force: true });
-});
+afterEach(() => ended.abort());
 
 function put(path: string, text: string): void {
   mkdirSync(dirname(join(root, path)), { recursive: true });

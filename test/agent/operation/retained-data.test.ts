@@ -1,14 +1,5 @@
-import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
-import {
-  copyFileSync,
-  existsSync,
-  mkdirSync,
-  mkdtempSync,
-  readdirSync,
-  rmSync,
-  symlinkSync,
-  writeFileSync,
-} from 'node:fs';
+import { beforeEach, describe, expect, test } from '@jest/globals';
+import { copyFileSync, existsSync, mkdirSync, readdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { HostFilesystem } from '../../../agent/host/fs/root.ts';
 import type { FenceEnforcer } from '../../../agent/operation/fence-enforcer.ts';
@@ -23,6 +14,7 @@ import type { StepOfKind } from '../../../core/cluster/operation/steps.ts';
 import type { Workload } from '../../../core/cluster/operation/workload.ts';
 import { planOf } from '../../core/cluster/operation/plans.ts';
 import { fixtures } from '../../core/data/snapshot/fixtures/fixtures.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 const aside = '/etc/kubernetes/kubectl-etcd';
 
@@ -57,7 +49,7 @@ let operations: NodeOperationService;
 let fenced: RetainedDataReply['kept'] = [];
 
 beforeEach(async () => {
-  work = mkdtempSync('/tmp/kept-');
+  work = temporaryFolder();
   const store = new OperationStore({ stateDirectory: join(work, 'state'), node: 'n1' });
   const fenceEnforcer = { movedAside: () => Promise.resolve(fenced) } as Partial<FenceEnforcer> as FenceEnforcer;
   fenced = [];
@@ -72,7 +64,6 @@ beforeEach(async () => {
     if (plan === one) await store.append(plan.id, { event: 'closed', at: plan.createdAt, outcome: 'done', by: 'anna' });
   }
 });
-afterEach(() => rmSync(work, { recursive: true, force: true }));
 
 function put(path: string, bytes = 10): void {
   const here = join(work, 'host', path);

@@ -1,9 +1,9 @@
 /**
  * Tests the runner with real steps and a real journal. The test controls when a download from another node finishes.
  */
-import { afterAll, beforeEach, expect, jest, test } from '@jest/globals';
+import { beforeEach, expect, jest, test } from '@jest/globals';
 import { createHash } from 'node:crypto';
-import { existsSync, mkdtempSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
+import { existsSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { setImmediate as turn } from 'node:timers/promises';
 import { ReceivedFileHashes } from '../../../agent/operation/received-file-hashes.ts';
@@ -14,6 +14,7 @@ import { Failure } from '../../../core/base/errors/failure.ts';
 import type { StepEvent } from '../../../core/cluster/operation/messages.ts';
 import type { Plan, NodeStep } from '../../../core/cluster/operation/plan.ts';
 import { planOf } from '../../core/cluster/operation/plans.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 const snapshot = readFileSync(resolve(import.meta.dirname, '../../core/data/snapshot/fixtures/etcd-3.5.db'));
 const receive = (file: string): NodeStep => ({
@@ -31,8 +32,7 @@ const one = receive('one.db');
 const two = receive('two.db');
 const plan: Plan = { ...planOf('stage: n1'), phases: [{ name: 'stage', what: 'stage', steps: [one, two] }] };
 
-const work = mkdtempSync('/tmp/runner-');
-afterAll(() => rmSync(work, { recursive: true, force: true }));
+const work = temporaryFolder();
 let count = 0;
 let store = new OperationStore({ stateDirectory: work, node: 'n1' });
 let runner = runnerOf();

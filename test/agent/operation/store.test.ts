@@ -1,14 +1,5 @@
-import { afterAll, beforeEach, describe, expect, test } from '@jest/globals';
-import {
-  appendFileSync,
-  mkdirSync,
-  mkdtempSync,
-  readdirSync,
-  readFileSync,
-  rmSync,
-  statSync,
-  writeFileSync,
-} from 'node:fs';
+import { beforeEach, describe, expect, test } from '@jest/globals';
+import { appendFileSync, mkdirSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import * as v from 'valibot';
 import type { JournalRecord } from '../../../core/cluster/operation/journal.ts';
@@ -16,13 +7,13 @@ import { plan as planSchema } from '../../../core/cluster/operation/plan.ts';
 import type { Plan } from '../../../core/cluster/operation/plan.ts';
 import type { Reason } from '../../../core/base/errors/reasons.ts';
 import { planOf } from '../../core/cluster/operation/plans.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 import { Killed, stoppable } from './steps/stoppable-files.ts';
 
 const stop = stoppable();
 const { OperationStore, closedOperationsFileName } = await import('../../../agent/operation/store.ts');
 
-const work = mkdtempSync('/tmp/store-');
-afterAll(() => rmSync(work, { recursive: true, force: true }));
+const work = temporaryFolder();
 
 let count = 0;
 let stateDirectory = '';

@@ -1,6 +1,6 @@
 /** Checks the assumptions about a member's log against the files of a real etcd. @integration */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
-import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, utimesSync, writeFileSync } from 'node:fs';
+import { cpSync, mkdirSync, readFileSync, utimesSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { readMemberFileState } from '../../../agent/data-dir/member-files.ts';
@@ -16,13 +16,13 @@ import { writeSnapshot } from '../../core/data/snapshot/fixtures/bbolt-writer.ts
 import { freePort } from '../../support/local/free-ports.ts';
 import { realEtcd, startEtcd, type RunningEtcd } from '../etcd-tools/real-etcd.ts';
 import { reachWithoutAgents } from '../../support/local/reach.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
-let root: string;
+const root = temporaryFolder();
 /** The only voter of its cluster, named cp1. */
 let etcd: RunningEtcd;
 let now: { clusterId: string; memberId: string; revision: number; term: number; index: number };
 beforeAll(async () => {
-  root = mkdtempSync('/tmp/kev-');
   mkdirSync(join(root, 'proc'));
   writeFileSync(join(root, 'proc/locks'), '');
   const { folder } = await realEtcd('3.5');
@@ -44,10 +44,7 @@ beforeAll(async () => {
   const { raft } = await readRaftLogPosition({ dataDir: '/data' }, status, looking());
   now = { ...status.header, term: raft?.lastEntry?.term ?? 0, index: raft?.lastEntry?.index ?? 0 };
 }, 60_000);
-afterAll(async () => {
-  await etcd[Symbol.asyncDispose]();
-  rmSync(root, { recursive: true, force: true });
-});
+afterAll(async () => etcd[Symbol.asyncDispose]());
 
 const failing = (reason: Reason) => () => Promise.reject(new Failure({ reason, what: 'it fails' }));
 const looking = (more: Partial<PlanAssumptionContext> = {}): PlanAssumptionContext => ({

@@ -1,7 +1,7 @@
 /** Checks each kind of assumption against a simulated etcd, and real sockets and files. */
 import { afterAll, afterEach, beforeAll, describe, expect, jest, test } from '@jest/globals';
 import { createHash } from 'node:crypto';
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, writeFileSync } from 'node:fs';
 import { createServer, type AddressInfo, type Server } from 'node:net';
 import { join } from 'node:path';
 import { HostFilesystem } from '../../../agent/host/fs/root.ts';
@@ -16,8 +16,9 @@ import {
 } from '../../../core/cluster/operation/assumptions.ts';
 import { Etcd } from '../../safeguards/etcd.ts';
 import { reachWithoutAgents } from '../../support/local/reach.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
-let root: string;
+const root = temporaryFolder();
 let listening: Server;
 let url: string;
 /** The only voter of its cluster, named cp1. The cluster also has a learner that never started. */
@@ -25,7 +26,6 @@ const etcd = new Etcd();
 const resources = new AsyncDisposableStack();
 const now = { clusterId: '7', memberId: '1', learnerId: '2', revision: 14 };
 beforeAll(async () => {
-  root = mkdtempSync('/tmp/kev-');
   writeFileSync(join(root, 'etcd.yaml'), 'as it was');
   mkdirSync(join(root, 'proc'));
   writeFileSync(join(root, 'proc/locks'), '');
@@ -41,7 +41,6 @@ afterEach(() => void jest.restoreAllMocks());
 afterAll(async () => {
   listening.close();
   await resources.disposeAsync();
-  rmSync(root, { recursive: true, force: true });
 });
 
 const failing = (reason: Reason) => () => Promise.reject(new Failure({ reason, what: 'it fails' }));

@@ -2,15 +2,14 @@
  * Tests both CRI versions, and the replies of runtimes that we can't run here: containerd before 1.6, dockershim,
  * cri-dockerd.
  */
-import { mkdtemp, rm } from 'node:fs/promises';
 import { join } from 'node:path';
-import { afterEach, beforeEach, expect, test } from '@jest/globals';
+import { beforeEach, expect, test } from '@jest/globals';
 import { ContainerRuntime } from '../../../agent/runtime/cri.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 import { fakeRuntime } from './fake-runtime.ts';
 
 let folder = '';
-beforeEach(async () => void (folder = await mkdtemp('/tmp/cri-')));
-afterEach(async () => rm(folder, { recursive: true, force: true }));
+beforeEach(() => void (folder = temporaryFolder()));
 
 const etcd = { id: 'abc', metadata: { attempt: 2 }, state: 'CONTAINER_RUNNING', createdAt: '1610357338883465351' };
 

@@ -2,7 +2,7 @@
  * Two real agents take backups for hours, with the pauses skipped, and nothing in them may grow. Full backups go to
  * OpenSSH. Increments go to a directory, because 2,000 more logins would take too long. @slow
  */
-import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
@@ -12,6 +12,7 @@ import { base64, callEtcd } from '../../support/local/call-etcd.ts';
 import { expectCode } from '../../support/local/expect-code.ts';
 import { startLocalCluster, type LocalCluster } from '../../support/local/local-cluster.ts';
 import { runPlugin } from '../../support/local/run-plugin.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 import { startSftp, type SftpServer } from '../stores/sftp-server.ts';
 
 const rounds = Array.from({ length: 10 }, (_, index) => index + 1);
@@ -23,7 +24,7 @@ interface Usage {
   readonly descriptors: number;
 }
 
-let work: string;
+const work = temporaryFolder();
 let server: SftpServer;
 let cluster: LocalCluster;
 let aheadMs = 0;
@@ -36,7 +37,6 @@ const nodeFolder = () => join(work, 'disk');
 const clockOf = (name: string) => join(work, `${name}.sock`);
 
 beforeAll(async () => {
-  work = mkdtempSync('/tmp/kelr-');
   server = await startSftp();
   const etcdDirectory = await directoryOfEtcd();
   cluster = await startLocalCluster({ directory: join(work, 'c'), etcdDirectory, members: 2, tls: true });
@@ -59,7 +59,6 @@ beforeAll(async () => {
 afterAll(async () => {
   await cluster.stop();
   await server.stop();
-  rmSync(work, { recursive: true, force: true });
 });
 
 function askAgents(path: string): Promise<Usage[]> {

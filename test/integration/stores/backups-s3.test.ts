@@ -1,16 +1,17 @@
 /** Saves to and restores from a real S3 server, with real etcd, real agents and the real plugin. @slow */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { generateIdentity, identityToRecipient } from 'age-encryption';
-import { mkdirSync, mkdtempSync, readdirSync, renameSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readdirSync, renameSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { directoryOfEtcd } from '../../lab/etcd-packages.ts';
 import { startLocalCluster, type LocalCluster } from '../../support/local/local-cluster.ts';
 import { runPlugin } from '../../support/local/run-plugin.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 import { makeBucket, startSwift, type SwiftServer } from './swift-server.ts';
 import { snapshotFilesIn } from '../../support/suites/snapshot-files.ts';
 
 const bucket = 's3://etcd-backups/prod';
-let work: string;
+const work = temporaryFolder();
 let swift: SwiftServer;
 let cluster: LocalCluster;
 let recipient: string;
@@ -31,7 +32,6 @@ const plugin = (...argv: string[]) =>
 const etcdctl = (...argv: string[]) => cluster.etcdctl('n1', argv);
 
 beforeAll(async () => {
-  work = mkdtempSync('/tmp/kebs-');
   mkdirSync(join(work, 'tmp'));
   swift = await startSwift();
   await makeBucket(swift, 'etcd-backups');
@@ -45,7 +45,6 @@ beforeAll(async () => {
 afterAll(async () => {
   await cluster.stop();
   await swift.stop();
-  rmSync(work, { recursive: true, force: true });
 });
 
 test('saves an encrypted snapshot to a bucket, lists, verifies and copies it, and restores it after a full wipe', async () => {

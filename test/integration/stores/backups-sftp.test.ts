@@ -1,6 +1,6 @@
 /** Defines an SFTP store interactively, then uses it from the nodes, which can't prompt. @slow */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { History, uids } from '../../core/backups/survey/histories.ts';
 import { directoryOfEtcd } from '../../lab/etcd-packages.ts';
@@ -11,14 +11,14 @@ import { runPlugin } from '../../support/local/run-plugin.ts';
 import { makeKey, startSftp } from './sftp-server.ts';
 import type { SftpServer } from './sftp-server.ts';
 import { expectCode } from '../../support/local/expect-code.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 import { testAll } from '../../support/local/tier.ts';
 import { snapshotFilesIn } from '../../support/suites/snapshot-files.ts';
 
-let work: string;
+const work = temporaryFolder();
 let server: SftpServer;
 let cluster: LocalCluster;
 beforeAll(async () => {
-  work = mkdtempSync('/tmp/kebf-');
   server = await startSftp();
   const etcdDirectory = await directoryOfEtcd();
   cluster = await startLocalCluster({ directory: join(work, 'c'), etcdDirectory, tls: true });
@@ -30,7 +30,6 @@ beforeAll(async () => {
 afterAll(async () => {
   await cluster.stop();
   await server.stop();
-  rmSync(work, { recursive: true, force: true });
 });
 
 const options = () => ({ environment: { ...cluster.environment, HOME: work }, cwd: work });

@@ -5,7 +5,7 @@
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { S3 } from '@aws-sdk/client-s3';
 import { generateIdentity, identityToRecipient } from 'age-encryption';
-import { mkdtemp, rm, writeFile } from 'node:fs/promises';
+import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { ListedSnapshot } from '../../../plugin/stores/catalog/list-rows.ts';
 import { directoryOfEtcd } from '../../lab/etcd-packages.ts';
@@ -13,6 +13,7 @@ import { base64, callEtcd } from '../../support/local/call-etcd.ts';
 import { done, expectCode } from '../../support/local/expect-code.ts';
 import { startLocalCluster, type LocalCluster } from '../../support/local/local-cluster.ts';
 import { runPlugin } from '../../support/local/run-plugin.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 import { testAll } from '../../support/local/tier.ts';
 import { startAzurite } from './azurite.ts';
 import { startHttpProxy } from './fault-proxy.ts';
@@ -21,12 +22,11 @@ import { startMinio, type MinioServer } from './minio-server.ts';
 const cleanup = new AsyncDisposableStack();
 const Bucket = 'locked';
 const farAway = ['--cron', `0 ${(new Date().getUTCHours() + 12) % 24} * * *`];
-let work: string;
+const work = temporaryFolder();
 let cluster: LocalCluster;
 let minio: MinioServer;
 let s3: S3;
 beforeAll(async () => {
-  work = cleanup.adopt(await mkdtemp('/tmp/kebu-'), (folder) => rm(folder, { recursive: true, force: true }));
   minio = cleanup.adopt(await startMinio(work), (server) => server.stop());
   const { endpoint, region, credentials } = minio;
   s3 = cleanup.adopt(new S3({ endpoint, region, credentials: { ...credentials }, forcePathStyle: true }), (client) =>

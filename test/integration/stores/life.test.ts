@@ -2,13 +2,14 @@
  * Plays the life of a backup on every kind of store, with real servers. The S3 rows need MinIO, from conda-forge.
  * @micromamba
  */
-import { mkdir, mkdtemp, rm, statfs, truncate, writeFile } from 'node:fs/promises';
+import { mkdir, statfs, truncate, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { run } from '../../lab/command.ts';
 import { directoryOfEtcd } from '../../lab/etcd-packages.ts';
 import { playLife } from '../../support/life/life.ts';
 import { localSetup } from '../../support/life/local-setup.ts';
 import { startLocalCluster } from '../../support/local/local-cluster.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 import { testRows } from '../../support/local/tier.ts';
 import {
   azureContainer,
@@ -49,7 +50,7 @@ testRows<[string, StartStore, Conditions]>({
   'backups %s work from set-up until after uninstall',
   async (_where, startStore, { usedShare, ...lifeOptions }) => {
     await using cleanup = new AsyncDisposableStack();
-    const work = cleanup.adopt(await mkdtemp('/tmp/kelf-'), (folder) => rm(folder, { recursive: true, force: true }));
+    const work = temporaryFolder();
     const directory = join(work, 'c');
     if (usedShare !== undefined) await mountFilledDisk(directory, usedShare, cleanup);
     const store = await startStore(work, cleanup);

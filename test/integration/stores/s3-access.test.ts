@@ -4,13 +4,13 @@
  */
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from '@jest/globals';
 import { CreateBucketCommand, S3Client } from '@aws-sdk/client-s3';
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { issueKeyPair } from '../../../core/cluster/certificates/issue-pair.ts';
 import { createCertificateAuthority } from '../../../core/cluster/access/certificates.ts';
 import { memberProfile } from '../../../core/cluster/operation/certificate-profile.ts';
 import { runPlugin } from '../../support/local/run-plugin.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 import { startHttpProxy } from './fault-proxy.ts';
 import type { HttpProxy } from './fault-proxy.ts';
 import { startRoleServer } from './role-server.ts';
@@ -20,10 +20,9 @@ import type { SwiftServer } from './swift-server.ts';
 
 const sessionToken = 'FwoGZXIvYXdzEXAMPLE';
 const proof = 'eyJhbGciOi.pod.token';
-let home: string;
+const home = temporaryFolder();
 let swift: SwiftServer;
 beforeAll(async () => {
-  home = mkdtempSync(join(tmpdir(), 's3-access-'));
   mkdirSync(join(home, '.aws'));
   swift = await startSwift();
   const { endpoint, region, credentials } = swift;
@@ -31,10 +30,7 @@ beforeAll(async () => {
   await client.send(new CreateBucketCommand({ Bucket: 'bucket' }));
   client.destroy();
 }, 180_000);
-afterAll(async () => {
-  await swift.stop();
-  rmSync(home, { recursive: true });
-});
+afterAll(() => swift.stop());
 
 /** Runs the plugin with only this environment: no cluster and no instance metadata. */
 const list = (environment: NodeJS.ProcessEnv) =>

@@ -5,28 +5,24 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from '@jest/globals';
 import { execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { openStore } from '../../../core/backups/store/open-store.ts';
 import { runPlugin } from '../../support/local/run-plugin.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 import { listed } from '../../support/suites/store.ts';
 import { makeKey, startSftp } from './sftp-server.ts';
 import type { SftpServer } from './sftp-server.ts';
 
 const passwordUser = { name: 'vault', password: 'correct horse' };
 const { signal } = new AbortController();
-let home: string;
+const home = temporaryFolder();
 let server: SftpServer;
 beforeAll(async () => {
-  home = mkdtempSync(join(tmpdir(), 'sftp-access-'));
   server = await startSftp({ passwordUser });
   mkdirSync(join(server.directory, 'files/here'));
 }, 120_000);
-afterAll(async () => {
-  await server.stop();
-  rmSync(home, { recursive: true });
-});
+afterAll(() => server.stop());
 /** Start each test with an empty ~/.ssh. */
 beforeEach(() => {
   rmSync(join(home, '.ssh'), { recursive: true, force: true });

@@ -1,20 +1,18 @@
 /** What this machine remembers after a series of commands, each of which asks one agent. */
 import { randomUUID } from 'node:crypto';
-import { mkdtemp, rm } from 'node:fs/promises';
 import * as os from 'node:os';
-import { join } from 'node:path';
-import { afterAll, expect, jest, test } from '@jest/globals';
+import { expect, jest, test } from '@jest/globals';
 import { emptyRegistry } from '../../../core/cluster/access/register.ts';
 import { accessApi } from '../../../core/api/routes/access.ts';
 import { inspectionApi } from '../../../core/api/routes/inspection.ts';
 import type { NodeRecords } from '../../../plugin/cluster/missed-fences.ts';
 import type { AgentSession } from '../../../plugin/connect/agent/agent-session.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
-const home = await mkdtemp(join(os.tmpdir(), 'fences-'));
+const home = temporaryFolder();
 jest.unstable_mockModule('node:os', () => ({ ...os, homedir: () => home }));
 const { findMissedFence } = await import('../../../plugin/cluster/fence-memory.ts');
 const { details, inDays } = await import('../diagnosis/inspections.ts');
-afterAll(() => rm(home, { recursive: true }));
 
 /** The nodes of a register. Those in `moved` are at the addresses of a clone. */
 const nodesWith = (...moved: string[]) =>

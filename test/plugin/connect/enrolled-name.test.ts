@@ -1,5 +1,4 @@
 import { expect, test } from '@jest/globals';
-import { mkdtempSync, rmSync } from 'node:fs';
 import { createConnection } from 'node:net';
 import { join } from 'node:path';
 import { createAgentServer, listenOnSocket } from '../../../agent/http/server.ts';
@@ -7,6 +6,7 @@ import { emptyRegistry } from '../../../core/cluster/access/register.ts';
 import { accessApi } from '../../../core/api/routes/access.ts';
 import { withEnrolledName } from '../../../plugin/connect/enrolled-name.ts';
 import { stubRoute } from '../../support/local/raw-endpoints.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 const uid = '91fe22b0-0000-4000-8000-000000000000';
 
@@ -18,7 +18,7 @@ test.each([
   ['an access file from before a rename', 'prod', { name: 'old', uid }, 1],
   ['pods with the name', 'prod', undefined, 0],
 ])('the enrolled name wins with %s', async (_, ofPods, known, expectedRequests) => {
-  const work = mkdtempSync('/tmp/enrolled-');
+  const work = temporaryFolder();
   const socket = join(work, 'agent.sock');
   const register = { ...emptyRegistry, cluster: { version: 1, name: 'prod', apiServers: [] } };
   let requests = 0;
@@ -39,6 +39,5 @@ test.each([
     expect([cluster.name, requests]).toEqual(['prod', expectedRequests]);
   } finally {
     server.close();
-    rmSync(work, { recursive: true, force: true });
   }
 });

@@ -1,5 +1,5 @@
 /** Tests which requests are made when a key is read directly from an agent. @integration */
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
@@ -17,6 +17,7 @@ import type { NetworkAccessFile } from '../../../plugin/connect/agent/access-fil
 import { ProtobufWriter } from '../../bench/protobuf-writer.ts';
 import { stubRoute } from '../../support/local/raw-endpoints.ts';
 import { runPlugin } from '../../support/local/run-plugin.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 import { SmallApiServer } from './kubeconfig/small-api-server.ts';
 
 const authority = createCertificateAuthority({ clusterName: 'prod' });
@@ -53,7 +54,7 @@ const listener = new TlsListener({
   ),
 });
 let server: SmallApiServer;
-let home: string;
+const home = temporaryFolder();
 /** Plain HTTP would load the Kubernetes client, which takes a busy machine longer than the fast path waits. */
 const serverUrl = () => `https://127.0.0.1:${server.tlsPort}`;
 
@@ -70,7 +71,6 @@ beforeAll(async () => {
     cluster: { name: 'prod', apiServers: [{ url: serverUrl() }] },
     nodes: [{ name: 'cp1', addresses: ['127.0.0.1'], port: listener.port }],
   };
-  home = mkdtempSync('/tmp/kbq-');
   mkdirSync(join(home, '.kube/kubectl-etcd'), { recursive: true, mode: 0o700 });
   writeFileSync(join(home, '.kube/kubectl-etcd/prod.json'), JSON.stringify(access), { mode: 0o600 });
   const cluster = { server: serverUrl(), 'insecure-skip-tls-verify': true };
@@ -85,7 +85,6 @@ beforeAll(async () => {
 afterAll(async () => {
   await server[Symbol.asyncDispose]();
   await listener.close();
-  rmSync(home, { recursive: true, force: true });
 });
 
 const get = async () => {

@@ -1,9 +1,8 @@
 /** Which access file belongs to an API server at a new address. Each machine has a loopback address of its own. */
 import { once } from 'node:events';
-import { mkdtemp, rm, writeFile } from 'node:fs/promises';
+import { writeFile } from 'node:fs/promises';
 import type { Http2Server } from 'node:http2';
 import { createServer } from 'node:https';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { duplexPair } from 'node:stream';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -28,6 +27,7 @@ import { apiServerFromUrl, apiServerOf } from '../../../plugin/connect/kubeconfi
 import { loadKubeConfig } from '../../../plugin/connect/kubeconfig/connection.ts';
 import { recognizeServer } from '../../../plugin/connect/recognize-server.ts';
 import { freePort } from '../../support/local/free-ports.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 const [clusterCa, agentsCa, otherCa] = ['kubernetes', 'prod', 'other'].map((clusterName) =>
   createCertificateAuthority({ clusterName }),
@@ -143,7 +143,7 @@ test.each<[string, Case]>([
 
 async function lookUp(given: Case) {
   await using cleanup = new AsyncDisposableStack();
-  const directory = cleanup.adopt(await mkdtemp(join(tmpdir(), 'access-')), (path) => rm(path, { recursive: true }));
+  const directory = temporaryFolder();
   const [port, apiPort] = [await freePort(), await freePort()];
   const url = `https://${addressOf(given.server)}:${apiPort}`;
   const records = (nodes: Nodes) =>

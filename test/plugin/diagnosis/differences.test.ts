@@ -1,8 +1,7 @@
 /** From real files, in a folder that stands for a node's disk, to doctor's words. The node has no kubeadm to run. */
-import { afterEach, beforeEach, expect, test } from '@jest/globals';
+import { beforeEach, expect, test } from '@jest/globals';
 import { existsSync } from 'node:fs';
-import { mkdir, mkdtemp, readdir, readFile, rename, rm, utimes, writeFile } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { mkdir, readdir, readFile, rename, rm, utimes, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import * as v from 'valibot';
 import { stringify } from 'yaml';
@@ -14,6 +13,7 @@ import { createLocalEtcdAccessor } from '../../../agent/setups/local-etcd.ts';
 import { type ConfigurationReport, configurationReport } from '../../../core/base/protocol/configuration.ts';
 import { withDifferences } from '../../../plugin/diagnosis/differences.ts';
 import type { Finding } from '../../../plugin/diagnosis/finding.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 import { controlPlaneOf, type Troubles } from '../repairs/config-repair/control-planes.ts';
 import { diagnose } from './checked.ts';
 import { certificates, inspected, found } from './inspections.ts';
@@ -80,11 +80,10 @@ async function doctor(troubles: Troubles = { 'kube-apiserver': { state: 'exiting
 }
 
 beforeEach(async () => {
-  disk = await mkdtemp(join(tmpdir(), 'differences-'));
+  disk = temporaryFolder();
   for (const [path, content] of Object.entries(files)) await write(path, content);
   await ageAllFiles();
 });
-afterEach(() => rm(disk, { recursive: true }));
 
 test('shows nothing about untouched files, and leaves nothing on the node', async () => {
   expect((await doctor()).evidence).not.toMatch(/differs|changed|missing/);

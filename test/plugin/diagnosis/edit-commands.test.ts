@@ -1,14 +1,13 @@
 /** @integration */
 import { execFileSync } from 'node:child_process';
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { afterAll, expect, test } from '@jest/globals';
+import { expect, test } from '@jest/globals';
 import { removeFlagCommand, replacePathCommand } from '../../../plugin/diagnosis/edit-commands.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
-const work = mkdtempSync(join(tmpdir(), 'kubectl-etcd-edit-'));
+const work = temporaryFolder();
 const file = join(work, 'my etcd.yaml');
-afterAll(() => rmSync(work, { recursive: true }));
 
 function edit(command: string, line: string): string {
   writeFileSync(file, line);

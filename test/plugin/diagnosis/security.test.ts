@@ -1,4 +1,4 @@
-import { chmodSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { chmodSync, writeFileSync } from 'node:fs';
 import { expect, test } from '@jest/globals';
 import { parseFlagsToMap } from '../../../agent/config-files/flags.ts';
 import { readMemberConfiguration } from '../../../agent/config-files/options.ts';
@@ -6,6 +6,7 @@ import { HostFilesystem } from '../../../agent/host/fs/root.ts';
 import { findSecurityExposure, unauthenticatedListeners } from '../../../agent/inspect/exposure.ts';
 import { insecureListenersRule, looseFilePermissionsRule } from '../../../plugin/diagnosis/rules/security.ts';
 import { asText } from '../../support/local/as-text.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 import { inspected } from './inspections.ts';
 
 test.each([
@@ -24,7 +25,7 @@ test.each([
   ['accepts a world-readable key in a private folder', 0o700, 0o644, 0],
   ['accepts a key that only its owner and group can read', 0o755, 0o640, 0],
 ])('%s', async (_, folderMode, fileMode, times) => {
-  const folder = mkdtempSync('/tmp/kex-');
+  const folder = temporaryFolder();
   const key = `${folder}/server.key`;
   writeFileSync(key, '');
   chmodSync(key, fileMode);
@@ -32,7 +33,6 @@ test.each([
   const member = readMemberConfiguration(new Map(), (path) => path);
   const found = { ...member, etcd: { ...member.etcd, host: 'process', source: '' } as const };
   const { readable } = await findSecurityExposure(found, [key], new HostFilesystem('/'));
-  rmSync(folder, { recursive: true });
   expect(readable).toHaveLength(times);
 });
 

@@ -1,15 +1,13 @@
-import { afterEach, beforeEach, expect, test } from '@jest/globals';
+import { beforeEach, expect, test } from '@jest/globals';
 import { randomBytes } from 'node:crypto';
-import { mkdtempSync, readFileSync, readdirSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { readFileSync, readdirSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { gunzipSync } from 'node:zlib';
 import { snapshotFileName, writeEtcdManagerBackup } from '../../../plugin/distributions/deliver.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 let work: string;
-beforeEach(() => {
-  work = mkdtempSync('/tmp/khd-');
-});
-afterEach(() => rmSync(work, { recursive: true, force: true }));
+beforeEach(() => void (work = temporaryFolder()));
 
 test.each([
   ['/backups/prod-eu1-20261121T081500Z.db.zst.age', 'prod-eu1-20261121T081500Z.db'],

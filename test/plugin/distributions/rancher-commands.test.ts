@@ -2,10 +2,9 @@
  * Runs the printed steps in a real shell, on a folder with each server's files. Only k3s, RKE2 and systemctl are stand-ins.
  * @integration
  */
-import { afterEach, beforeEach, expect, test } from '@jest/globals';
+import { beforeEach, expect, test } from '@jest/globals';
 import { execFileSync } from 'node:child_process';
-import { existsSync, globSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { existsSync, globSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { parse } from 'yaml';
 import { inspectDistribution } from '../../../agent/distributions/restore-service.ts';
@@ -13,6 +12,7 @@ import { HostFilesystem } from '../../../agent/host/fs/root.ts';
 import type { EtcdSetup } from '../../../core/base/protocol/messages.ts';
 import type { Instructions, ControlPlaneServer } from '../../../plugin/distributions/guide.ts';
 import { distributionGuides } from '../../../plugin/distributions/guides.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 type Files = Readonly<Record<string, string>>;
 
@@ -78,10 +78,7 @@ const setups: readonly Setup[] = [
 ];
 
 let folder: string;
-beforeEach(() => {
-  folder = mkdtempSync(join(tmpdir(), 'rancher-'));
-});
-afterEach(() => rmSync(folder, { recursive: true, force: true }));
+beforeEach(() => void (folder = temporaryFolder()));
 
 function write(root: string, files: Files): void {
   for (const [path, text] of Object.entries(files)) {

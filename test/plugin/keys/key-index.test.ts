@@ -1,8 +1,7 @@
 import { appendFileSync } from 'node:fs';
-import { mkdtemp, readdir, readFile, rename, rm, stat, utimes, writeFile } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { readdir, readFile, rename, stat, utimes, writeFile } from 'node:fs/promises';
 import * as path from 'node:path';
-import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
+import { describe, expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import { Database } from '../../../core/data/bbolt/database.ts';
 import { openFile } from '../../../core/base/files/source.ts';
@@ -11,15 +10,10 @@ import { readKey, readKeys, type KeyRecord } from '../../../core/data/keyspace/k
 import { readKeyUsingIndex, readKeysUsingIndex, KeyIndex, writeKeyIndex } from '../../../plugin/keys/indexed-keys.ts';
 import { SeededRandom } from '../../bench/seeded-random.ts';
 import { flipped, readFixture, temporaryFile } from '../../core/data/snapshot/fixtures/fixtures.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 import { runs } from '../../support/local/tier.ts';
 
-let directory = '';
-beforeAll(async () => {
-  directory = await mkdtemp(path.join(tmpdir(), 'key-index-'));
-});
-afterAll(async () => {
-  await rm(directory, { recursive: true, force: true });
-});
+const directory = temporaryFolder();
 
 async function gathered(records: AsyncIterable<KeyRecord>): Promise<KeyRecord[]> {
   const found: KeyRecord[] = [];

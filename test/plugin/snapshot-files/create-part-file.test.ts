@@ -1,24 +1,13 @@
 /** @integration */
-import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
+import { beforeEach, describe, expect, test } from '@jest/globals';
 import { execFileSync } from 'node:child_process';
-import {
-  mkdirSync,
-  mkdtempSync,
-  readFileSync,
-  readdirSync,
-  rmSync,
-  statSync,
-  utimesSync,
-  writeFileSync,
-} from 'node:fs';
+import { mkdirSync, readFileSync, readdirSync, rmSync, statSync, utimesSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { createPartFile } from '../../../plugin/snapshot-files/create-part-file.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 let directory: string;
-beforeEach(() => {
-  directory = mkdtempSync('/tmp/part-file-');
-});
-afterEach(() => rmSync(directory, { recursive: true, force: true }));
+beforeEach(() => void (directory = temporaryFolder()));
 
 const once = { expectedBytes: 10, replace: false };
 const path = () => join(directory, 'x.db');

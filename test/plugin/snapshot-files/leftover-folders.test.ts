@@ -1,14 +1,14 @@
 /** @integration */
 import { spawnSync } from 'node:child_process';
-import { mkdirSync, mkdtempSync, readdirSync, rmSync, utimesSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readdirSync, utimesSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { afterEach, beforeEach, expect, test } from '@jest/globals';
+import { beforeEach, expect, test } from '@jest/globals';
 import { removeLeftoverFolders, tempFolderPrefix } from '../../../plugin/snapshot-files/leftover-folders.ts';
 import { pluginProgram } from '../../support/local/local-cluster.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 let base = '';
-beforeEach(() => void (base = mkdtempSync('/tmp/kelf-')));
-afterEach(() => rmSync(base, { recursive: true }));
+beforeEach(() => void (base = temporaryFolder()));
 
 const endedPid = spawnSync('true').pid;
 const runningPrefix = await tempFolderPrefix();

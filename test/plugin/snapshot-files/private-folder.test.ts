@@ -1,9 +1,10 @@
-import { existsSync, mkdtempSync, readdirSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { existsSync, readdirSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { expect, test } from '@jest/globals';
 import { PrivateTempDirectory } from '../../../plugin/snapshot-files/private-folder.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 test('the private folder has mode 0700, and is deleted with its contents even after a failure', async () => {
-  const base = mkdtempSync('/tmp/kepf-');
+  const base = temporaryFolder();
   let path = '';
   await expect(
     (async () => {
@@ -15,18 +16,16 @@ test('the private folder has mode 0700, and is deleted with its contents even af
     })(),
   ).rejects.toThrow('in the middle');
   expect(existsSync(path)).toBe(false);
-  rmSync(base, { recursive: true });
 });
 
 test('reports lack of space before writing', async () => {
-  const base = mkdtempSync('/tmp/kepf-');
+  const base = temporaryFolder();
   await expect(PrivateTempDirectory.create(2 ** 60, base)).rejects.toMatchObject({ reason: 'disk-full', exit: 5 });
   expect(readdirSync(base)).toEqual([]);
-  rmSync(base, { recursive: true });
 });
 
 test('reports a missing TMPDIR as a problem of this machine', async () => {
-  const gone = mkdtempSync('/tmp/kepf-');
+  const gone = temporaryFolder();
   rmSync(gone, { recursive: true });
   await expect(PrivateTempDirectory.create(0, gone)).rejects.toMatchObject({
     reason: 'directory-missing',

@@ -1,9 +1,8 @@
 /** Lays out backups as their owners have them, and checks which one is chosen, in a folder, an archive and a store. */
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, utimesSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { mkdirSync, readFileSync, symlinkSync, utimesSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { gzipSync, zstdCompressSync } from 'node:zlib';
-import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
+import { beforeEach, describe, expect, test } from '@jest/globals';
 import { tarBlockPadding, tarHeaderOf } from '../../../core/base/files/archive/write-tar.ts';
 import { openStore } from '../../../core/backups/store/open-store.ts';
 import { Progress } from '../../../plugin/report/progress.ts';
@@ -15,6 +14,7 @@ import { DirectStore, StoreConnections } from '../../../plugin/stores/store-conn
 import { zipOf } from '../../core/base/files/archive/zip-of.ts';
 import { flipped } from '../../core/data/snapshot/fixtures/fixtures.ts';
 import { History, hoursAgo, uids } from '../../core/backups/survey/histories.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 /** In the order in which they were written or copied. */
 type Files = Readonly<Record<string, History | Buffer>>;
@@ -52,8 +52,7 @@ const tar = (files: Files) =>
   ]);
 
 let folder: string;
-beforeEach(() => void (folder = mkdtempSync(join(tmpdir(), 'choose-'))));
-afterEach(() => rmSync(folder, { recursive: true }));
+beforeEach(() => void (folder = temporaryFolder()));
 
 function layOut(files: Files): string {
   for (const { path, bytes, modifiedAt } of dated(files)) {

@@ -1,18 +1,17 @@
-import { chmod, mkdtemp, rm, writeFile } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { chmod, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { inspect } from 'node:util';
-import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
+import { beforeEach, describe, expect, test } from '@jest/globals';
 import { armor, Encrypter, generateX25519Identity, identityToRecipient } from 'age-encryption';
 import { readIdentityFile } from '../../../plugin/snapshot-source/identity-file.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 let directory: string;
 let path: string;
-beforeEach(async () => {
-  directory = await mkdtemp(join(tmpdir(), 'kubectl-etcd-identity-'));
+beforeEach(() => {
+  directory = temporaryFolder();
   path = join(directory, 'key');
 });
-afterEach(() => rm(directory, { recursive: true, force: true }));
 
 const write = (text: string, mode = 0o600) => writeFile(path, text, { mode });
 

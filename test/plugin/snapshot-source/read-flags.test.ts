@@ -1,13 +1,12 @@
 /** @integration */
-import { chown, mkdir, mkdtemp, rm } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { chown, mkdir } from 'node:fs/promises';
 import { join } from 'node:path';
-import { afterEach, beforeEach, expect, test } from '@jest/globals';
+import { beforeEach, expect, test } from '@jest/globals';
 import { resolveKeyIndexOptions } from '../../../plugin/snapshot-source/read-flags.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 let home: string;
-beforeEach(async () => void (home = await mkdtemp(join(tmpdir(), 'index-'))));
-afterEach(() => rm(home, { recursive: true }));
+beforeEach(() => void (home = temporaryFolder()));
 
 test("caches indexes in the user's own home directory, never in another user's", async () => {
   await mkdir(join(home, 'cache'));

@@ -1,5 +1,5 @@
 /** Accesses a node's directory through the agent's real routes, in this process and on a real disk. */
-import { mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readdirSync, writeFileSync } from 'node:fs';
 import { duplexPair } from 'node:stream';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, jest, test } from '@jest/globals';
@@ -21,6 +21,7 @@ import { storeApi } from '../../../core/api/routes/stores.ts';
 import { askAnyAgent } from '../../../plugin/connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../../plugin/connect/agent/connection.ts';
 import { AgentProxiedStore } from '../../../plugin/stores/through-agent.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 const node = 'cp1';
 
@@ -65,30 +66,20 @@ function startAgent(stateDirectory: string): { backups: BackupService; connectio
 }
 
 test('deletes more snapshots than an agent accepts in one request', async () => {
-  const work = mkdtempSync('/tmp/kst-');
-  try {
-    const directory = join(work, 'backups');
-    mkdirSync(directory);
-    const names = Array.from({ length: 1050 }, (_, at) => `prod-${at}.db`);
-    for (const name of [...names, 'stays.db']) {
-      for (const file of [name, `${name}.json`]) writeFileSync(join(directory, file), '{}');
-    }
-    const { connection } = startAgent(join(work, 'state'));
-    const [agent] = connection.nodes;
-    if (agent === undefined) throw new Error('no agent');
-    const url = `node://${directory}`;
-    const store = new AgentProxiedStore({
-      connection,
-      agent,
-      url,
-      reference: { definition: { url } },
-      locality: 'node',
-    });
-    expect(await store.delete(names, AbortSignal.timeout(60_000))).toEqual(names);
-    expect(readdirSync(directory)).toEqual(['stays.db', 'stays.db.json']);
-  } finally {
-    rmSync(work, { recursive: true, force: true });
+  const work = temporaryFolder();
+  const directory = join(work, 'backups');
+  mkdirSync(directory);
+  const names = Array.from({ length: 1050 }, (_, at) => `prod-${at}.db`);
+  for (const name of [...names, 'stays.db']) {
+    for (const file of [name, `${name}.json`]) writeFileSync(join(directory, file), '{}');
   }
+  const { connection } = startAgent(join(work, 'state'));
+  const [agent] = connection.nodes;
+  if (agent === undefined) throw new Error('no agent');
+  const url = `node://${directory}`;
+  const store = new AgentProxiedStore({ connection, agent, url, reference: { definition: { url } }, locality: 'node' });
+  expect(await store.delete(names, AbortSignal.timeout(60_000))).toEqual(names);
+  expect(readdirSync(directory)).toEqual(['stays.db', 'stays.db.json']);
 }, 120_000);
 
 describe('the agent leaves the store as it is', () => {
@@ -97,7 +88,7 @@ describe('the agent leaves the store as it is', () => {
   let agent: ReturnType<typeof startAgent>;
   let store: { definition: { url: string } };
   beforeEach(() => {
-    work = mkdtempSync('/tmp/kst-');
+    work = temporaryFolder();
     mkdirSync(join(work, 'backups'));
     for (const file of files) writeFileSync(join(work, 'backups', file), '{}');
     store = { definition: { url: `node://${work}/backups` } };
@@ -105,7 +96,6 @@ describe('the agent leaves the store as it is', () => {
   });
   afterEach(() => {
     const remaining = readdirSync(join(work, 'backups'));
-    rmSync(work, { recursive: true, force: true });
     expect(remaining).toEqual(files);
   });
   const signal = new AbortController().signal;

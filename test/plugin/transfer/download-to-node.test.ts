@@ -1,5 +1,4 @@
-import { createReadStream, mkdtempSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { createReadStream } from 'node:fs';
 import { join } from 'node:path';
 import { Readable } from 'node:stream';
 import { text } from 'node:stream/consumers';
@@ -16,9 +15,10 @@ import type { Store } from '../../../core/backups/store/store.ts';
 import type { AgentSession } from '../../../plugin/connect/agent/agent-session.ts';
 import { isUnusableBackupFailure, decryptBackupFileKeys } from '../../../plugin/transfer/download-to-node.ts';
 import { manifestOf } from '../../agent/backup/stored-backups.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 const { signal } = new AbortController();
-const folder = mkdtempSync(join(tmpdir(), 'on-node-'));
+const folder = temporaryFolder();
 let store: Store;
 let identity: string;
 let full: NamedBackup;
@@ -48,10 +48,7 @@ beforeAll(async () => {
   plain = await publish('plain', []);
   await publish('other', recipients);
 });
-afterAll(async () => {
-  await store.close();
-  rmSync(folder, { recursive: true });
-});
+afterAll(() => store.close());
 
 /** The node answers each request with the header of the next file in `sent`, whichever file was asked for. */
 function unwrap(links: readonly NamedBackup[], sent: string[], identities: DecryptionKeys = [identity]) {

@@ -1,20 +1,18 @@
 import { createHash } from 'node:crypto';
-import { chmod, mkdir, mkdtemp, readFile, rm, utimes, writeFile } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { chmod, mkdir, readFile, utimes, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { afterAll, beforeAll, expect, test } from '@jest/globals';
+import { beforeAll, expect, test } from '@jest/globals';
 import { pluginContent, writeArchive } from '../../../krew/archive.ts';
 import { lockedNode } from '../../../krew/node-binary.ts';
 import { type Header, list } from 'tar';
 import nodePackages from '../../../plugin/deliver/program/node-packages.json' with { type: 'json' };
 import { checkIntegrity } from '../../../plugin/deliver/program/node-program.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
-let directory: string;
+const directory = temporaryFolder();
 beforeAll(async () => {
-  directory = await mkdtemp(join(tmpdir(), 'krew-archive-'));
   for (const name of ['launcher', 'program']) await writeFile(join(directory, name), `${name}\n`);
 });
-afterAll(() => rm(directory, { recursive: true }));
 
 const write = (name: string, content: Readonly<Record<string, string>>): Promise<string> =>
   writeArchive({ file: join(directory, `${name}.tar.gz`), content, scratch: join(directory, name) });

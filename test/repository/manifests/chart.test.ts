@@ -1,7 +1,7 @@
 /** Lints the chart, and checks what Helm makes of it. @integration @micromamba */
 import { beforeAll, expect, test } from '@jest/globals';
 import { generateIdentity, identityToRecipient } from 'age-encryption';
-import { globSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { globSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { parse, parseAllDocuments } from 'yaml';
 import { readConfiguration } from '../../../agent/configuration.ts';
@@ -14,6 +14,7 @@ import { attempt } from '../../lab/command.ts';
 import { helmProgram } from '../../lab/fetch-helm.ts';
 import { checkout } from '../../lab/where.ts';
 import { done } from '../../support/local/expect-code.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 interface Pod {
   metadata: { labels: Record<string, string>; annotations: Record<string, string> };
@@ -34,14 +35,10 @@ const values = example.replace('age1...', recipient);
 beforeAll(helmProgram, 120_000);
 
 async function helm(command: 'lint' | 'template', ...argv: readonly string[]) {
-  const folder = mkdtempSync('/tmp/kubectl-etcd-chart-');
-  try {
-    writeFileSync(join(folder, 'values.yaml'), values);
-    const own = ['-n', 'kubectl-etcd', '-f', join(folder, 'values.yaml')];
-    return await attempt([await helmProgram(), command, chart, ...own, ...argv], { env: { HOME: folder } });
-  } finally {
-    rmSync(folder, { recursive: true });
-  }
+  const folder = temporaryFolder();
+  writeFileSync(join(folder, 'values.yaml'), values);
+  const own = ['-n', 'kubectl-etcd', '-f', join(folder, 'values.yaml')];
+  return await attempt([await helmProgram(), command, chart, ...own, ...argv], { env: { HOME: folder } });
 }
 
 async function rendered(...argv: readonly string[]): Promise<Rendered[]> {

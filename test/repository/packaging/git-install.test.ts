@@ -4,20 +4,20 @@
  */
 import { execFile } from 'node:child_process';
 import { once } from 'node:events';
-import { cp, mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises';
+import { cp, mkdir, mkdtemp, writeFile } from 'node:fs/promises';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, expect } from '@jest/globals';
 import { create } from 'tar';
 import manifest from '../../../package.json' with { type: 'json' };
 import { checkout } from '../../support/environment/projects.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 import { everything, testEach } from '../../support/local/tier.ts';
 
 const nodePackage = `node-linux-${process.arch}`;
-const work = await mkdtemp(join(tmpdir(), 'kubectl-etcd-git-install-'));
+const work = temporaryFolder();
 const repository = join(work, 'repository');
 const published = new Map<string, string | Buffer>();
 /** The npm commands that downloaded Node.js, in order. */
@@ -68,10 +68,7 @@ beforeAll(async () => {
   await run('npm', 'install', '--package-lock-only');
   await run('git', 'init');
 });
-afterAll(async () => {
-  registry.close();
-  await rm(work, { recursive: true });
-});
+afterAll(() => void registry.close());
 
 testEach(['--install-links', '--no-install-links'], ['--install-links'])(
   'a global install with %s unpacks Node.js only after the clone is prepared',

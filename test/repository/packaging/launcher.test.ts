@@ -6,19 +6,17 @@ import {
   copyFile,
   cp,
   mkdir,
-  mkdtemp,
   readdir,
   readFile,
   realpath,
-  rm,
   stat,
   symlink,
   writeFile,
 } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
+import { beforeEach, describe, expect, test } from '@jest/globals';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 const launcher = join(import.meta.dirname, '../../../packaging/launcher.sh');
 /** A fake program that prints the path of the Node running it, its own path and its arguments. */
@@ -26,13 +24,12 @@ const program = 'console.log(JSON.stringify([process.execPath, __filename, ...pr
 
 let directory: string;
 beforeEach(async () => {
-  directory = await realpath(await mkdtemp(join(tmpdir(), 'launcher-')));
+  directory = await realpath(temporaryFolder());
   for (const name of ['store', 'bin', 'home']) await mkdir(join(directory, name));
   await copyFile(launcher, join(directory, 'store/kubectl-etcd'));
   await chmod(join(directory, 'store/kubectl-etcd'), 0o755);
   await writeFile(join(directory, 'store/kubectl-etcd.cjs'), program);
 });
-afterEach(() => rm(directory, { recursive: true }));
 
 interface Said {
   readonly stdout: string;

@@ -3,13 +3,13 @@
  * @integration
  */
 import { execFileSync, spawnSync } from 'node:child_process';
-import { appendFileSync, existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { appendFileSync, existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, beforeEach, expect, test } from '@jest/globals';
 import { installPackages } from '../../lab/packages.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
-const work = mkdtempSync(join(tmpdir(), 'official-node-'));
+const work = temporaryFolder();
 const [release, output] = [join(work, 'v24.0.0'), join(work, 'output')];
 const shell = (script: string) =>
   execFileSync('bash', ['-ec', script], { cwd: work, env: { ...process.env, GNUPGHOME: work }, stdio: 'pipe' });
@@ -42,10 +42,7 @@ beforeEach(() => {
   pack('Node.js');
   sign('releaser');
 });
-afterAll(() => {
-  shell('gpgconf --kill gpg-agent');
-  rmSync(work, { recursive: true });
-});
+afterAll(() => void shell('gpgconf --kill gpg-agent'));
 
 test('unpacks builds that match the signed checksums', () => {
   expect(download().status).toBe(0);

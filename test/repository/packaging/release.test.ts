@@ -2,14 +2,14 @@
  * Checks what can be checked before tagging a release: the release scripts run, and the workflows use only pinned
  * dependencies. @integration
  */
-import { cp, mkdtemp, readdir, readFile, rm } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { cp, readdir, readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect, test } from '@jest/globals';
 import * as v from 'valibot';
 import { parse } from 'yaml';
 import { programVersion } from '../../../core/base/versions/version.ts';
 import { attempt } from '../../lab/command.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 const root = join(import.meta.dirname, '../../..');
 const step = v.looseObject({ uses: v.optional(v.string()), run: v.optional(v.string()) });
@@ -33,35 +33,31 @@ test('all files have the version of package.json', async () => {
 });
 
 test("another owner's release is refused until its links and images have moved", async () => {
-  const cwd = await mkdtemp(join(tmpdir(), 'kubectl-etcd-release-'));
+  const cwd = temporaryFolder();
   const inCopy = (command: string) => attempt(['sh', '-c', command], { cwd });
   const check = () => inCopy(`hack/release names v${programVersion} Some-One/etcd.tools`);
   const textOf = (name: string) => readFile(join(cwd, name), 'utf8');
-  try {
-    for (const name of ['hack/release', 'package.json', 'CHANGELOG.md', 'SECURITY.md', 'krew', 'manifests']) {
-      await cp(join(root, name), join(cwd, name), { recursive: true });
-    }
-    await inCopy('git init && git add .');
-    expect(await inCopy('hack/release move Some-One')).toMatchObject({ code: 1 });
-    // First nothing has moved, and then all but one file.
-    for (const left of ['.', 'package.json', 'krew/etcd.yaml', 'manifests/chart/values.yaml']) {
-      await inCopy(`git checkout -- ${left}`);
-      const { code, stderr } = await check();
-      expect({ left, code }).toEqual({ left, code: 1 });
-      await inCopy(/hack\/release move .*/.exec(stderr)?.[0] ?? '');
-      expect(await check()).toMatchObject({ code: 0, stderr: '' });
-    }
-    expect(await textOf('package.json')).toContain('github.com/Some-One/etcd.tools.git"');
-    expect(await textOf('krew/etcd.yaml')).toContain('github.com/Some-One/etcd.tools/releases/');
-    expect(await textOf('SECURITY.md')).toContain('--repo Some-One/etcd.tools\n');
-    expect(await textOf('manifests/daemonset.yaml')).toContain('image: ghcr.io/some-one/');
-  } finally {
-    await rm(cwd, { recursive: true });
+  for (const name of ['hack/release', 'package.json', 'CHANGELOG.md', 'SECURITY.md', 'krew', 'manifests']) {
+    await cp(join(root, name), join(cwd, name), { recursive: true });
   }
+  await inCopy('git init && git add .');
+  expect(await inCopy('hack/release move Some-One')).toMatchObject({ code: 1 });
+  // First nothing has moved, and then all but one file.
+  for (const left of ['.', 'package.json', 'krew/etcd.yaml', 'manifests/chart/values.yaml']) {
+    await inCopy(`git checkout -- ${left}`);
+    const { code, stderr } = await check();
+    expect({ left, code }).toEqual({ left, code: 1 });
+    await inCopy(/hack\/release move .*/.exec(stderr)?.[0] ?? '');
+    expect(await check()).toMatchObject({ code: 0, stderr: '' });
+  }
+  expect(await textOf('package.json')).toContain('github.com/Some-One/etcd.tools.git"');
+  expect(await textOf('krew/etcd.yaml')).toContain('github.com/Some-One/etcd.tools/releases/');
+  expect(await textOf('SECURITY.md')).toContain('--repo Some-One/etcd.tools\n');
+  expect(await textOf('manifests/daemonset.yaml')).toContain('image: ghcr.io/some-one/');
 }, 30_000);
 
 test('a tag is refused until every story of the release run has passed on its code, and the record is committed', async () => {
-  const cwd = await mkdtemp(join(tmpdir(), 'kubectl-etcd-release-'));
+  const cwd = temporaryFolder();
   const inCopy = (command: string) => attempt(['sh', '-ec', command], { cwd });
   const commit = 'git add -A; git -c user.name=a -c user.email=a@example.com commit -qm change';
   const checkAfter = (change: string) => inCopy(`${change}; hack/release check v${programVersion}`);
@@ -69,18 +65,14 @@ test('a tag is refused until every story of the release run has passed on its co
     const record = new r.TestRecord(r.recordFile, r.treeOfCommit());
     for (const story of releaseStories) record.add(story, { passed: true, seconds: 1 });`;
   const refused = (text: string) => ({ code: 1, stderr: expect.stringContaining(text) });
-  try {
-    const names = 'hack core krew manifests test/e2e test/support/environment package.json CHANGELOG.md';
-    await inCopy(`tar -cC '${root}' ${names} | tar -x; ln -s '${root}/node_modules' .; : > test/release-run.txt`);
-    expect(await checkAfter(`git init -q; ${commit}`)).toMatchObject(refused('test/e2e/restore.test.ts'));
-    const recorded = `hack/node --input-type=module -e "${passAll}"`;
-    expect(await checkAfter(recorded)).toMatchObject(refused('commit test/release-run.txt first'));
-    expect(await checkAfter(`echo >> CHANGELOG.md; ${commit}`)).toMatchObject({ code: 0 });
-    expect(await checkAfter('echo >> core/base/errors/failure.ts')).toMatchObject(refused('commit or stash'));
-    expect(await checkAfter(commit)).toMatchObject(refused('has not passed on this code'));
-  } finally {
-    await rm(cwd, { recursive: true });
-  }
+  const names = 'hack core krew manifests test/e2e test/support/environment package.json CHANGELOG.md';
+  await inCopy(`tar -cC '${root}' ${names} | tar -x; ln -s '${root}/node_modules' .; : > test/release-run.txt`);
+  expect(await checkAfter(`git init -q; ${commit}`)).toMatchObject(refused('test/e2e/restore.test.ts'));
+  const recorded = `hack/node --input-type=module -e "${passAll}"`;
+  expect(await checkAfter(recorded)).toMatchObject(refused('commit test/release-run.txt first'));
+  expect(await checkAfter(`echo >> CHANGELOG.md; ${commit}`)).toMatchObject({ code: 0 });
+  expect(await checkAfter('echo >> core/base/errors/failure.ts')).toMatchObject(refused('commit or stash'));
+  expect(await checkAfter(commit)).toMatchObject(refused('has not passed on this code'));
 }, 60_000);
 
 test("the release notes are that version's section of the changelog", async () => {

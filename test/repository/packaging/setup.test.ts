@@ -1,18 +1,17 @@
 /** Runs hack/setup.sh in a temporary checkout, with a fake `npm` that simulates an unreliable registry. @integration */
 import { execFile, spawnSync } from 'node:child_process';
-import { copyFile, mkdir, mkdtemp, readFile, rm, symlink, writeFile } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { copyFile, mkdir, readFile, symlink, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { afterEach, beforeEach, expect, test } from '@jest/globals';
+import { beforeEach, expect, test } from '@jest/globals';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 let work: string;
 beforeEach(async () => {
-  work = await mkdtemp(join(tmpdir(), 'kubectl-etcd-setup-'));
+  work = temporaryFolder();
   for (const name of ['hack', 'bin']) await mkdir(join(work, name));
   await copyFile(join(import.meta.dirname, '../../../hack/setup.sh'), join(work, 'hack/setup.sh'));
   await writeFile(join(work, 'package-lock.json'), '{}');
 });
-afterEach(() => rm(work, { recursive: true }));
 
 /** @param failures how many times the registry fails. */
 async function setUp(failures: number) {

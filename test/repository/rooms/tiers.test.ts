@@ -1,14 +1,14 @@
 /** No test file is left out of both CI and the release run, and the release run's record can't vouch for other code. */
-import { existsSync, globSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { existsSync, globSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { afterAll, expect, test } from '@jest/globals';
+import { expect, test } from '@jest/globals';
 import { allStories, releaseStories } from '../../../hack/release-stories.ts';
 import { allFiles, secondTier } from '../../../hack/test-files.ts';
 import { recordFile, TestRecord } from '../../../hack/test-record.ts';
 import { batchesOf, shareOf } from '../../../hack/test-release.ts';
 import { filesToRetry } from '../../../hack/test-run.ts';
 import { checkout, hasTag, readSource } from '../../support/environment/projects.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 test('every test file runs in CI or in the release run', () => {
   const files = globSync('{agent,core,plugin,hack,krew,packaging,test}/**/*.{test,spec}.*', { cwd: checkout });
@@ -39,8 +39,7 @@ test('only a failed file of the lab is run again', () => {
   expect(filesToRetry(results)).toEqual(['test/e2e/restore.test.ts']);
 });
 
-const folder = mkdtempSync(join(tmpdir(), 'test-record-'));
-afterAll(() => rmSync(folder, { recursive: true }));
+const folder = temporaryFolder();
 const file = join(folder, 'record.txt');
 const story = { path: 'test/a.test.ts' };
 const passed = { passed: true, seconds: 1 };

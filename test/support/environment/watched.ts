@@ -1,7 +1,6 @@
 /**
- * The Jest environment for tests that start processes. It adds the project's time scale and a watchdog to the Node
- * environment. Jest's timeouts can end a test that waits, but not a test that blocks its own process or a file that
- * never reaches its tests.
+ * The Jest environment for tests that start processes. It adds a watchdog, because Jest's timeouts can end a test that
+ * waits, but not a test that blocks its own process or a file that never reaches its tests.
  */
 import { Worker } from 'node:worker_threads';
 import { FastEnvironment } from './fast.ts';
@@ -11,10 +10,6 @@ export default class WatchedEnvironment extends FastEnvironment {
 
   constructor(...of: ConstructorParameters<typeof FastEnvironment>) {
     super(...of);
-    // The programs that a test starts inherit this.
-    this.global.process.env['KUBECTL_ETCD_TEST_TIME_SCALE'] = String(
-      of[0].projectConfig.testEnvironmentOptions['timeScale'],
-    );
     this.#watchdog = new Worker(new URL('watchdog.ts', import.meta.url), {
       workerData: { file: of[1].testPath, ...of[0].projectConfig.testEnvironmentOptions },
     });

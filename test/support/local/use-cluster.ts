@@ -1,8 +1,8 @@
 import { afterAll, beforeAll } from '@jest/globals';
-import { mkdtemp, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { directoryOfEtcd } from '../../lab/etcd-packages.ts';
 import { startLocalCluster, type LocalCluster, type LocalOptions } from './local-cluster.ts';
+import { temporaryFolder } from './temporary-folder.ts';
 
 interface Ready {
   readonly cluster: LocalCluster;
@@ -18,7 +18,7 @@ export function useLocalCluster(
 ): void {
   const cleanup = new AsyncDisposableStack();
   beforeAll(async () => {
-    const work = cleanup.adopt(await mkdtemp('/tmp/kel-'), (path) => rm(path, { recursive: true, force: true }));
+    const work = temporaryFolder();
     const etcdDirectory = await directoryOfEtcd();
     const cluster = cleanup.use(await startLocalCluster({ ...options, directory: join(work, 'c'), etcdDirectory }));
     await onReady({ cluster, work, etcdDirectory });

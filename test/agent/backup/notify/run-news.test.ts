@@ -1,21 +1,17 @@
 /** @integration because the notification program really runs. */
-import { chmodSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { chmodSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { afterAll, beforeAll, expect, test } from '@jest/globals';
+import { expect, test } from '@jest/globals';
 import { runNotifyProgram } from '../../../../agent/backup/notify/send-notification.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 
 const message = { text: 'prod: it fails', event: 'failed', cluster: 'prod', schedule: 'main', store: 'eu', at: 'now' };
-let folder: string;
+const folder = temporaryFolder();
 const put = (name: string, script: string, mode = 0o755) => {
   writeFileSync(join(folder, name), `#!/bin/sh\n${script}\n`);
   chmodSync(join(folder, name), mode);
 };
 const run = (name: string) => runNotifyProgram(`exec://${name}`, message, { hostRoot: '/', folder });
-
-beforeAll(() => {
-  folder = mkdtempSync('/tmp/notify-');
-});
-afterAll(() => rmSync(folder, { recursive: true }));
 
 test('passes the message to the notification program on standard input', async () => {
   put('mail', `cat > ${folder}/got`);

@@ -1,15 +1,15 @@
 /** Tests finding a file's lock holder, with real locks. @integration */
-import { afterAll, expect, test } from '@jest/globals';
+import { expect, test } from '@jest/globals';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { findLockHolderPid } from '../../../../agent/host/fs/lock-holder.ts';
 import { HostFilesystem } from '../../../../agent/host/fs/root.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 import { scratchRoot } from './scratch-root.ts';
 
-const work = mkdtempSync('/tmp/holder-');
-afterAll(() => rmSync(work, { recursive: true, force: true }));
+const work = temporaryFolder();
 const root = new HostFilesystem('/');
 
 async function held(file: string, ...flags: string[]): Promise<{ pid: number } & AsyncDisposable> {

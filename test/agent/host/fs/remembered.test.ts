@@ -1,12 +1,11 @@
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { afterEach, beforeEach, expect, test } from '@jest/globals';
+import { beforeEach, expect, test } from '@jest/globals';
 import { PersistentCache } from '../../../../agent/host/fs/persistent-cache.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 
 let directory: string;
-beforeEach(() => void (directory = mkdtempSync(join(tmpdir(), 'remembered-'))));
-afterEach(() => rmSync(directory, { recursive: true }));
+beforeEach(() => void (directory = temporaryFolder()));
 
 test("the agent's key-value file keeps values across a restart, including values written concurrently", async () => {
   const path = join(directory, 'state/known.json');

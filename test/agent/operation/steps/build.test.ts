@@ -1,14 +1,15 @@
 /** Builds new data with etcd's own tool when etcd's directories are gone, and checks its ownership. @integration */
-import { chownSync, lstatSync, mkdirSync, mkdtempSync, readdirSync, rmSync } from 'node:fs';
+import { chownSync, lstatSync, mkdirSync, readdirSync } from 'node:fs';
 import { copyFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { afterEach, beforeEach, expect, test } from '@jest/globals';
+import { beforeEach, expect, test } from '@jest/globals';
 import { HostFilesystem } from '../../../../agent/host/fs/root.ts';
 import { buildDataDirStep } from '../../../../agent/operation/steps/build.ts';
 import { swapDataDirStep } from '../../../../agent/operation/steps/exchange.ts';
 import type { StepContext } from '../../../../agent/operation/steps/step.ts';
 import { restoredClusterIdentity } from '../../../../core/cluster/operation/identity.ts';
 import { fixtures } from '../../../core/data/snapshot/fixtures/fixtures.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 import { realEtcd } from '../../etcd-tools/real-etcd.ts';
 
 /** Only root can chown to another user; other users chown to themselves. */
@@ -16,12 +17,11 @@ const [uid, gid] = process.getuid?.() === 0 ? [4021, 4022] : [process.getuid?.()
 
 let work: string;
 beforeEach(() => {
-  work = mkdtempSync('/tmp/build-');
+  work = temporaryFolder();
   mkdirSync(join(work, 'operation'));
   mkdirSync(join(work, 'home'), { mode: 0o755 });
   chownSync(join(work, 'home'), uid, gid);
 });
-afterEach(() => rmSync(work, { recursive: true, force: true }));
 
 test("recreates wiped directories with mode 0700 and the parent directory's owner", async () => {
   const { folder: etcdFolder, version: etcdVersion } = await realEtcd('3.5');

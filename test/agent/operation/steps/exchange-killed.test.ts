@@ -2,17 +2,17 @@
  * Runs the exchange in a child process and really kills it. exchange.test.ts simulates thousands of kills; this runs a
  * few without mocks. @integration
  */
-import { afterAll, expect, test } from '@jest/globals';
+import { expect, test } from '@jest/globals';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { operationDataPaths } from '../../../../agent/operation/steps/step.ts';
 import type { StepOfKind } from '../../../../core/cluster/operation/steps.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 import { testAll } from '../../../support/local/tier.ts';
 
-const work = mkdtempSync('/tmp/killed-');
-afterAll(() => rmSync(work, { recursive: true, force: true }));
+const work = temporaryFolder();
 
 const places = {
   dataDir: '/etcd',

@@ -1,22 +1,14 @@
 /** Copies etcd's CA and key onto a node: resumable, undoable, readable only by root, and only the CA in the plan. */
-import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
+import { beforeEach, describe, expect, test } from '@jest/globals';
 import { createHash, X509Certificate } from 'node:crypto';
-import {
-  existsSync,
-  mkdirSync,
-  mkdtempSync,
-  readdirSync,
-  readFileSync,
-  rmSync,
-  statSync,
-  writeFileSync,
-} from 'node:fs';
+import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { HostFilesystem } from '../../../../agent/host/fs/root.ts';
 import { copyCaFromPeerStep } from '../../../../agent/operation/steps/fetch-authority.ts';
 import type { StepContext } from '../../../../agent/operation/steps/step.ts';
 import { createCertificateAuthority } from '../../../../core/cluster/access/certificates.ts';
 import type { StepOfKind } from '../../../../core/cluster/operation/steps.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 
 const pki = '/etc/kubernetes/pki/etcd';
 const authority = createCertificateAuthority({ clusterName: 'etcd' });
@@ -39,11 +31,10 @@ describe("copying etcd's CA to a node", () => {
   let asked = 0;
   const at = (path: string) => join(root, path);
   beforeEach(() => {
-    root = mkdtempSync('/tmp/fau-');
+    root = temporaryFolder();
     mkdirSync(at('/operation'));
     asked = 0;
   });
-  afterEach(() => rmSync(root, { recursive: true, force: true }));
 
   const context = (given = authority) =>
     ({

@@ -1,28 +1,26 @@
 /** Tests that the member list is saved atomically before a member is added, because undo depends on it. @integration */
 import { once } from 'node:events';
-import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, watch, writeFileSync } from 'node:fs';
+import { mkdirSync, readdirSync, readFileSync, watch, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterEach, beforeEach, expect, test } from '@jest/globals';
 import { memberAddStep } from '../../../../agent/operation/steps/member-add.ts';
 import type { ConnectedStepContext } from '../../../../agent/operation/steps/step.ts';
 import type { StepOfKind } from '../../../../core/cluster/operation/steps.ts';
 import { freePort } from '../../../support/local/free-ports.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 import { realEtcd, startEtcd, type RunningEtcd } from '../../etcd-tools/real-etcd.ts';
 
 let work = '';
 let etcd: RunningEtcd;
 beforeEach(async () => {
-  work = mkdtempSync('/tmp/member-add-');
+  work = temporaryFolder();
   const { folder } = await realEtcd('3.5');
   const argv = [join(folder, 'etcd')];
   const peerUrl = `http://127.0.0.1:${await freePort()}`;
   etcd = await startEtcd({ argv, folder, dataDirectory: join(work, 'data'), name: 'n1', peerUrl });
   mkdirSync(join(work, 'operation'));
 }, 60_000);
-afterEach(async () => {
-  await etcd[Symbol.asyncDispose]();
-  rmSync(work, { recursive: true, force: true });
-});
+afterEach(async () => etcd[Symbol.asyncDispose]());
 
 const step: StepOfKind<'member-add'> = {
   kind: 'member-add',

@@ -3,7 +3,7 @@
  * first.
  */
 import { afterAll, afterEach, beforeAll, describe, expect, jest, test } from '@jest/globals';
-import { globSync, linkSync, lstatSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import { globSync, linkSync, lstatSync, mkdirSync, symlinkSync, writeFileSync } from 'node:fs';
 import { copyFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { HostFilesystem } from '../../../../agent/host/fs/root.ts';
@@ -20,8 +20,9 @@ import { Etcd, type Member } from '../../../safeguards/etcd.ts';
 import { readSource } from '../../../support/environment/projects.ts';
 import { freePort } from '../../../support/local/free-ports.ts';
 import { reachWithoutAgents } from '../../../support/local/reach.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 
-const work = mkdtempSync('/tmp/kepre-');
+const work = temporaryFolder();
 const at = (path: string) => join(work, path);
 const resources = new AsyncDisposableStack();
 const etcd = new Etcd();
@@ -54,10 +55,7 @@ afterEach(() => {
   jest.restoreAllMocks();
   etcd.reset();
 });
-afterAll(async () => {
-  await resources.disposeAsync();
-  rmSync(work, { recursive: true, force: true });
-});
+afterAll(() => resources.disposeAsync());
 
 /** The commands and workload changes that steps have asked for. None of them is carried out. */
 const requests: unknown[] = [];

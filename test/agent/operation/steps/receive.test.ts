@@ -1,16 +1,6 @@
-import { afterAll, beforeEach, describe, expect, jest, test } from '@jest/globals';
+import { beforeEach, describe, expect, jest, test } from '@jest/globals';
 import { createHash } from 'node:crypto';
-import {
-  existsSync,
-  mkdirSync,
-  mkdtempSync,
-  readdirSync,
-  readFileSync,
-  renameSync,
-  rmSync,
-  statSync,
-  writeFileSync,
-} from 'node:fs';
+import { existsSync, mkdirSync, readdirSync, readFileSync, renameSync, statSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { receiveFile } from '../../../../agent/host/fs/receive-file.ts';
 import { ReceivedFileHashes } from '../../../../agent/operation/received-file-hashes.ts';
@@ -18,13 +8,13 @@ import { receiveSnapshotStep } from '../../../../agent/operation/steps/receive.t
 import type { StepContext } from '../../../../agent/operation/steps/step.ts';
 import { examineSnapshot } from '../../../../core/backups/examine.ts';
 import { inMemorySource } from '../../../../core/base/files/source.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 
 const snapshot = readFileSync(resolve(import.meta.dirname, '../../../core/data/snapshot/fixtures/etcd-3.5.db'));
 const sha256Of = (bytes: Buffer) => createHash('sha256').update(bytes).digest('hex');
 const step = { kind: 'receive', file: 'snapshot.db', sizeBytes: snapshot.length, sha256: sha256Of(snapshot) } as const;
 
-const work = mkdtempSync('/tmp/receive-');
-afterAll(() => rmSync(work, { recursive: true, force: true }));
+const work = temporaryFolder();
 let count = 0;
 let folder = '';
 let asked = 0;

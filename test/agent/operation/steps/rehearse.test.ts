@@ -6,22 +6,20 @@ import { dryRunDataSwapStep } from '../../../../agent/operation/steps/exchange.t
 import type { StepContext } from '../../../../agent/operation/steps/step.ts';
 import { catchFailure } from '../../../../core/base/errors/failure.ts';
 import type { StepOfKind } from '../../../../core/cluster/operation/steps.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 import { kubelet, manifests, pod, runtimeSocket } from '../../control/pod-host.ts';
 import { fakeRuntime, type FakeRuntime } from '../../runtime/fake-runtime.ts';
 
 let root = '';
 let runtime: FakeRuntime | undefined;
 beforeEach(async () => {
-  root = mkdtempSync('/tmp/rehearse-');
+  root = temporaryFolder();
   for (const [path, text] of Object.entries(kubelet(`--pod-manifest-path=${manifests}`))) put(path, text);
   runtime = await fakeRuntime(join(root, runtimeSocket), 'v1', { ListPodSandbox: { items: [pod] } });
   put('/etcd/member/snap/db', 'db');
   put('/etc/kubernetes/manifests/etcd.yaml', 'apiVersion: v1\nkind: Pod\n');
 });
-afterEach(async () => {
-  await runtime?.[Symbol.asyncDispose]();
-  rmSync(root, { recursive: true, force: true });
-});
+afterEach(async () => runtime?.[Symbol.asyncDispose]());
 
 function put(path: string, text: string): void {
   mkdirSync(dirname(join(root, path)), { recursive: true });

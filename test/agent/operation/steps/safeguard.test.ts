@@ -1,17 +1,17 @@
 /** Saves the current data before an operation changes anything. */
-import { afterAll, beforeEach, describe, expect, test } from '@jest/globals';
-import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { beforeEach, describe, expect, test } from '@jest/globals';
+import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { HostFilesystem } from '../../../../agent/host/fs/root.ts';
 import type { ConnectedStepContext } from '../../../../agent/operation/steps/step.ts';
 import { Failure } from '../../../../core/base/errors/failure.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 import { Killed, stoppable } from './stoppable-files.ts';
 
 const stop = stoppable();
 const { safetySnapshotStep } = await import('../../../../agent/operation/steps/safeguard.ts');
 
-const work = mkdtempSync('/tmp/safeguard-');
-afterAll(() => rmSync(work, { recursive: true, force: true }));
+const work = temporaryFolder();
 let count = 0;
 let folder = '';
 let root = '';

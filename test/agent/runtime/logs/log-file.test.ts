@@ -1,19 +1,18 @@
 /** @slow */
-import { appendFile, mkdtemp, rename, rm, truncate, writeFile } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { appendFile, rename, truncate, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
+import { beforeEach, describe, expect, test } from '@jest/globals';
 import { lastErrorInLog, lastFailureInLog } from '../../../../agent/runtime/logs/last-error.ts';
 import { readLog } from '../../../../agent/runtime/logs/log-file.ts';
 import { containerLogDecoder, plainLogDecoder } from '../../../../agent/runtime/logs/log-lines.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 
 let folder = '';
 let path = '';
-beforeEach(async () => {
-  folder = await mkdtemp(join(tmpdir(), 'log-'));
+beforeEach(() => {
+  folder = temporaryFolder();
   path = join(folder, '0.log');
 });
-afterEach(async () => rm(folder, { recursive: true }));
 
 const never = new AbortController().signal;
 async function tail(tailLines: number | undefined): Promise<string> {

@@ -1,5 +1,4 @@
 /** Checks that a real etcd honors the conditions of our changes. @integration */
-import { mkdtempSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, expect, test } from '@jest/globals';
 import type { Reason } from '../../../../core/base/errors/reasons.ts';
@@ -12,15 +11,13 @@ import { memberKeyRoutes } from '../../../../core/api/member/key-routes.ts';
 import { memberMaintenanceRoutes } from '../../../../core/api/member/maintenance-routes.ts';
 import { handlerOf } from '../../../support/local/raw-endpoints.ts';
 import { realEtcd, startEtcd } from '../../../agent/etcd-tools/real-etcd.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 
-const work = mkdtempSync('/tmp/kecon-');
+const work = temporaryFolder();
 const { folder } = await realEtcd('3.5');
 const peerUrl = `http://127.0.0.1:${await freePort()}`;
 const etcd = await startEtcd({ argv: [join(folder, 'etcd')], folder, dataDirectory: work, name: 'n1', peerUrl });
-afterAll(async () => {
-  await etcd[Symbol.asyncDispose]();
-  rmSync(work, { recursive: true, force: true });
-});
+afterAll(async () => etcd[Symbol.asyncDispose]());
 
 const endpoint = { url: etcd.clientUrl, credentials: {} };
 const own = () => Promise.resolve(endpoint);

@@ -1,5 +1,4 @@
-import { mkdir, mkdtemp, readFile, readdir, rm, stat, symlink, writeFile } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { mkdir, readFile, readdir, stat, symlink, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { beforeAll, describe, expect, test } from '@jest/globals';
 import { generateX25519Identity, identityToRecipient } from 'age-encryption';
@@ -9,6 +8,7 @@ import { Failure } from '../../../../core/base/errors/failure.ts';
 import { compressAndEncrypt } from '../../../../core/backups/seal/seal.ts';
 import { recoveryBundleFileName } from '../../../../core/data/snapshot/store-names.ts';
 import { extractBundle } from '../../../../plugin/backups/extract-bundle.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 
 let identity: string;
 let encryptTo: string[];
@@ -95,24 +95,20 @@ describe('a recovery bundle', () => {
 
 describe('extracting a recovery bundle', () => {
   test('writes private files and directories, and only into an empty directory', async () => {
-    const directory = await mkdtemp(join(tmpdir(), 'kubectl-etcd-bundle-'));
-    try {
-      const into = join(directory, 'new');
-      const written = await extractBundle(each(files), into);
-      expect(written).toEqual(files.map(({ path }) => join(into, path)));
-      expect((await stat(join(into, 'etc/kubernetes/pki'))).mode & 0o777).toBe(0o700);
-      expect((await stat(join(into, long))).mode & 0o777).toBe(0o600);
-      expect(await readFile(join(into, 'etc/kubernetes/pki/ca.key'), 'utf8')).toBe('secret');
-      expect(await reasonOf(extractBundle(each(files), into))).toBe('directory-not-empty');
-      await mkdir(join(directory, 'elsewhere'));
-      await symlink(join(directory, 'elsewhere'), join(directory, 'link'));
-      expect(await reasonOf(extractBundle(each(files), join(directory, 'link')))).toBe('directory-not-empty');
-      expect(await readdir(join(directory, 'elsewhere'))).toEqual([]);
-      await writeFile(join(directory, 'file'), '');
-      expect(await reasonOf(extractBundle(each(files), join(directory, 'file')))).toBe('directory-not-empty');
-      expect(await reasonOf(extractBundle(each(files), join(directory, 'no/such')))).toBe('bundle-not-extracted');
-    } finally {
-      await rm(directory, { recursive: true });
-    }
+    const directory = temporaryFolder();
+    const into = join(directory, 'new');
+    const written = await extractBundle(each(files), into);
+    expect(written).toEqual(files.map(({ path }) => join(into, path)));
+    expect((await stat(join(into, 'etc/kubernetes/pki'))).mode & 0o777).toBe(0o700);
+    expect((await stat(join(into, long))).mode & 0o777).toBe(0o600);
+    expect(await readFile(join(into, 'etc/kubernetes/pki/ca.key'), 'utf8')).toBe('secret');
+    expect(await reasonOf(extractBundle(each(files), into))).toBe('directory-not-empty');
+    await mkdir(join(directory, 'elsewhere'));
+    await symlink(join(directory, 'elsewhere'), join(directory, 'link'));
+    expect(await reasonOf(extractBundle(each(files), join(directory, 'link')))).toBe('directory-not-empty');
+    expect(await readdir(join(directory, 'elsewhere'))).toEqual([]);
+    await writeFile(join(directory, 'file'), '');
+    expect(await reasonOf(extractBundle(each(files), join(directory, 'file')))).toBe('directory-not-empty');
+    expect(await reasonOf(extractBundle(each(files), join(directory, 'no/such')))).toBe('bundle-not-extracted');
   });
 });

@@ -4,7 +4,7 @@
  */
 import { afterEach, beforeEach, expect, test } from '@jest/globals';
 import { once } from 'node:events';
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { writeFileSync } from 'node:fs';
 import { createServer, type IncomingMessage, type RequestListener, type Server } from 'node:http';
 import { createServer as createTlsServer } from 'node:https';
 import type { AddressInfo } from 'node:net';
@@ -13,6 +13,7 @@ import { issueKeyPair } from '../../../../core/cluster/certificates/issue-pair.t
 import { createCertificateAuthority } from '../../../../core/cluster/access/certificates.ts';
 import type { StoreConnectionConfig } from '../../../../core/backups/store/definition.ts';
 import { openStore } from '../../../../core/backups/store/open-store.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 import { listed } from '../../../support/suites/store.ts';
 
 const environment = { ...process.env };
@@ -20,7 +21,7 @@ let work: string;
 const servers: Server[] = [];
 let asked: IncomingMessage[] = [];
 beforeEach(() => {
-  work = mkdtempSync('/tmp/azure-');
+  work = temporaryFolder();
   asked = [];
 });
 afterEach(() => {
@@ -29,7 +30,6 @@ afterEach(() => {
     server.closeAllConnections();
     server.close();
   }
-  rmSync(work, { recursive: true });
 });
 
 async function listening(server: Server): Promise<string> {

@@ -1,12 +1,11 @@
-import { afterAll, expect, test } from '@jest/globals';
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { expect, test } from '@jest/globals';
+import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { openAzureSession } from '../../../../core/backups/store/azure/azure-client.ts';
 import type { StoreOptions } from '../../../../core/backups/store/definition.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 
-const folder = mkdtempSync(join(tmpdir(), 'azure-keys-'));
-afterAll(() => rmSync(folder, { recursive: true }));
+const folder = temporaryFolder();
 const place = { kind: 'azure', url: 'azure://acct/etcd', account: 'acct', bucket: 'etcd', prefix: '' } as const;
 
 /** Opens a store whose credentials file contains `text`. This sends no request. */

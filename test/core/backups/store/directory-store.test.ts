@@ -3,22 +3,17 @@ import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
 import { execFileSync, spawn } from 'node:child_process';
 import type { ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
-import { chmod, mkdir, mkdtemp, readdir, rm, stat, symlink, truncate, utimes, writeFile } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { chmod, mkdir, readdir, stat, symlink, truncate, utimes, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { DirectoryStore } from '../../../../core/backups/store/directory/directory-store.ts';
 import type { Store } from '../../../../core/backups/store/store.ts';
 import { until } from '../../../lab/command.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 import { inPieces, listed, readAll, storeSuite, withUrl } from '../../../support/suites/store.ts';
 
 const never = new AbortController().signal;
 let scratch: string;
-beforeEach(async () => {
-  scratch = await mkdtemp(join(tmpdir(), 'store-'));
-});
-afterEach(async () => {
-  await rm(scratch, { recursive: true, force: true });
-});
+beforeEach(() => void (scratch = temporaryFolder()));
 
 const open = (directory: string, hostRoot?: string) =>
   DirectoryStore.open({ url: `file://${directory}`, directory, locality: 'shared', hostRoot });

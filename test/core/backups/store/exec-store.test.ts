@@ -1,11 +1,11 @@
 /** The store's own checks, in front of a scripted program. program-store.test.ts runs a real one. */
-import { afterAll, beforeAll, describe, expect, jest, test } from '@jest/globals';
-import { chmodSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { beforeAll, describe, expect, jest, test } from '@jest/globals';
+import { chmodSync, mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { PassThrough, Readable } from 'node:stream';
 import { findExecStoreProgram } from '../../../../core/backups/store/exec/find-program.ts';
 import * as programs from '../../../../core/backups/store/exec/run-program.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 import { inPieces, listed, readAll } from '../../../support/suites/store.ts';
 
 /** What the program prints in each run. After a `!` it fails. */
@@ -53,10 +53,8 @@ test.each<[string, () => Promise<unknown>, string[], string]>([
 describe('findExecStoreProgram', () => {
   const find = (program: string) =>
     findExecStoreProgram({ url: `exec://${program}`, program }, { folder: join(work, 'etc') });
-  let work = '';
-  afterAll(() => rmSync(work, { recursive: true }));
+  const work = temporaryFolder();
   beforeAll(() => {
-    work = mkdtempSync(join(tmpdir(), 'programs-'));
     mkdirSync(join(work, 'etc'), { mode: 0o755 });
     for (const name of ['good', 'open', 'plain']) writeFileSync(join(work, 'etc', name), '');
     chmodSync(join(work, 'etc/good'), 0o755);

@@ -5,7 +5,7 @@
 import { afterAll, afterEach, beforeAll, describe, expect, test } from '@jest/globals';
 import { generateKeyPairSync, randomBytes, verify } from 'node:crypto';
 import { once } from 'node:events';
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { writeFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
@@ -15,6 +15,7 @@ import { openStore } from '../../../../core/backups/store/open-store.ts';
 import { freePort } from '../../../support/local/free-ports.ts';
 import { startHttpProxy } from '../../../integration/stores/fault-proxy.ts';
 import { startGoogleServer, type GoogleServer } from '../../../integration/stores/google-server.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 import { inPieces, listed, readAll, storeSuite } from '../../../support/suites/store.ts';
 
 const never = new AbortController().signal;
@@ -109,13 +110,7 @@ test('distinguishes bad credentials, a missing bucket and an unreachable server'
 }, 60_000);
 
 describe('credentials', () => {
-  let work: string;
-  beforeAll(() => {
-    work = mkdtempSync('/tmp/google-');
-  });
-  afterAll(() => {
-    rmSync(work, { recursive: true });
-  });
+  const work = temporaryFolder();
 
   test('come from a file on the node, which is reread when renewed', async () => {
     const path = join(work, 'key.json');

@@ -1,8 +1,8 @@
 import { expect, test } from '@jest/globals';
-import { mkdtemp, readdir, rm } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { readdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { openStore } from '../../../../core/backups/store/open-store.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 import { inPieces } from '../../../support/suites/store.ts';
 
 const { signal } = new AbortController();
@@ -16,15 +16,11 @@ test.each([
 });
 
 test("opens a node:// store relative to the host's root directory", async () => {
-  const root = await mkdtemp(join(tmpdir(), 'host-'));
-  try {
-    const store = await openStore({ url: 'node:///backups' }, { signal, onNode: true, hostRoot: root });
-    expect(store).toMatchObject({ url: 'node:///backups', locality: 'node' });
-    await store.write('one', inPieces(Buffer.from('x')), {}, signal);
-    expect(await readdir(join(root, 'backups'))).toEqual(['one']);
-  } finally {
-    await rm(root, { recursive: true });
-  }
+  const root = temporaryFolder();
+  const store = await openStore({ url: 'node:///backups' }, { signal, onNode: true, hostRoot: root });
+  expect(store).toMatchObject({ url: 'node:///backups', locality: 'node' });
+  await store.write('one', inPieces(Buffer.from('x')), {}, signal);
+  expect(await readdir(join(root, 'backups'))).toEqual(['one']);
 });
 
 test('rejects an unsupported URL', async () => {

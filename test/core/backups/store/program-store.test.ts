@@ -1,19 +1,15 @@
 /** Marked @integration because these tests really run the store's program. */
-import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
-import { chmodSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { describe, expect, test } from '@jest/globals';
+import { chmodSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { ExecStore } from '../../../../core/backups/store/exec/exec-store.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 import { inPieces, storeSuite } from '../../../support/suites/store.ts';
 
 const { signal } = new AbortController();
 const environment = process.env;
 const examples = join(import.meta.dirname, '../../../../manifests/examples/stores');
-let work = '';
-beforeAll(() => {
-  work = mkdtempSync(join(tmpdir(), 'programs-'));
-});
-afterAll(() => rmSync(work, { recursive: true }));
+const work = temporaryFolder();
 
 function written(name: string, text: string): string {
   const path = join(work, name);

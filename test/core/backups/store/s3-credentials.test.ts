@@ -1,14 +1,14 @@
 /** Credentials renewed while a store is open must be used for the next request. */
 import { afterEach, beforeEach, expect, jest, test } from '@jest/globals';
 import { once } from 'node:events';
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { writeFileSync } from 'node:fs';
 import { createServer, type Server } from 'node:http';
 import type { AddressInfo } from 'node:net';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { StoreConnectionConfig } from '../../../../core/backups/store/definition.ts';
 import { openStore } from '../../../../core/backups/store/open-store.ts';
 import { startRoleServer } from '../../../integration/stores/role-server.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 import { listed } from '../../../support/suites/store.ts';
 
 const environment = { ...process.env };
@@ -17,7 +17,7 @@ let file: string;
 let server: Server;
 let keys: (string | undefined)[] = [];
 beforeEach(async () => {
-  work = mkdtempSync(join(tmpdir(), 's3-keys-'));
+  work = temporaryFolder();
   file = join(work, 'credentials');
   process.env = { PATH: environment['PATH'], AWS_EC2_METADATA_DISABLED: 'true', AWS_SHARED_CREDENTIALS_FILE: file };
   keys = [];
@@ -33,7 +33,6 @@ afterEach(() => {
   process.env = environment;
   server.closeAllConnections();
   server.close();
-  rmSync(work, { recursive: true });
 });
 
 const renew = (key: string) => {

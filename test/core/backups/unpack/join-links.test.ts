@@ -1,7 +1,5 @@
-import { mkdtemp, readdir, rm } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
-import { afterEach, beforeEach, expect, test } from '@jest/globals';
+import { readdir } from 'node:fs/promises';
+import { beforeEach, expect, test } from '@jest/globals';
 import { Database } from '../../../../core/data/bbolt/database.ts';
 import { revisionKey } from '../../../../core/data/database/revision.ts';
 import { readKeys } from '../../../../core/data/keyspace/keyspace.ts';
@@ -10,14 +8,12 @@ import { createIncrementalBackupStream } from '../../../../core/data/snapshot/in
 import type { SnapshotManifest, NamedBackup } from '../../../../core/data/snapshot/manifest.ts';
 import { mergeBackupChain } from '../../../../core/backups/unpack/join-links.ts';
 import { ProtobufWriter } from '../../../bench/protobuf-writer.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 import { writeSnapshot } from '../../data/snapshot/fixtures/bbolt-writer.ts';
 import { flipped, inMemory } from '../../data/snapshot/fixtures/fixtures.ts';
 
 let folder: string;
-beforeEach(async () => {
-  folder = await mkdtemp(join(tmpdir(), 'join-'));
-});
-afterEach(() => rm(folder, { recursive: true }));
+beforeEach(() => void (folder = temporaryFolder()));
 
 /**
  * Builds a database from writes by revision: `a=1` puts, `a` deletes.

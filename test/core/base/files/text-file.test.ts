@@ -1,13 +1,10 @@
-import { afterAll, beforeAll, expect, test } from '@jest/globals';
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { expect, test } from '@jest/globals';
+import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { readTextFile } from '../../../../core/base/files/text-file.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 
-let directory: string;
-beforeAll(() => {
-  directory = mkdtempSync('/tmp/kec-');
-});
-afterAll(() => rmSync(directory, { recursive: true }));
+const directory = temporaryFolder();
 
 const written = (bytes: Buffer) => {
   const file = join(directory, 'file');

@@ -1,13 +1,13 @@
 /** @posix */
-import { mkdtemp, rm, writeFile } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
+import { describe, expect, test } from '@jest/globals';
 import {
   freeChunksAfterUse,
   freeBuffer,
   readFileWithReusedBuffer,
 } from '../../../../core/base/protocol/block-buffers.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 
 test("frees a buffer the size of Node's shared pool, but not the pool itself", () => {
   const [own, slice, few] = [Buffer.allocUnsafeSlow(Buffer.poolSize), Buffer.alloc(33_000), Buffer.from('few')];
@@ -44,9 +44,7 @@ describe('givingBack()', () => {
 });
 
 describe('piecesOf()', () => {
-  let directory: string;
-  beforeAll(async () => (directory = await mkdtemp(join(tmpdir(), 'pieces-'))));
-  afterAll(() => rm(directory, { recursive: true }));
+  const directory = temporaryFolder();
 
   test.each([0, 1, 1_048_576, 1_048_577, 2_500_000])('reads a file of %i bytes', async (sizeBytes) => {
     const content = Buffer.from(Uint8Array.from({ length: sizeBytes }, (_, at) => (at * 31) % 251));

@@ -2,7 +2,7 @@
 import { describe, expect, test } from '@jest/globals';
 import { execFileSync } from 'node:child_process';
 import { generateKeyPairSync, X509Certificate } from 'node:crypto';
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import {
   dayMs,
@@ -11,6 +11,7 @@ import {
   generatePemKeyPair,
 } from '../../../../core/cluster/access/certificates.ts';
 import { readCertificate } from '../../../../core/cluster/access/read-certificate.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 
 const authority = createCertificateAuthority({ clusterName: 'prod-eu1' });
 const { publicKey } = generatePemKeyPair();
@@ -26,7 +27,7 @@ const agent = (options: { lifeMs?: number; nowMs?: number } = {}) =>
 
 /** Runs OpenSSL's strictest verification and returns its output. */
 function openssl(purpose: string, certificate: string, ca = authority.certificate): string {
-  const work = mkdtempSync('/tmp/kec-');
+  const work = temporaryFolder();
   try {
     writeFileSync(join(work, 'ca'), ca);
     writeFileSync(join(work, 'certificate'), certificate);
@@ -43,7 +44,6 @@ function openssl(purpose: string, certificate: string, ca = authority.certificat
   } catch (error) {
     return String((error as { stderr?: unknown }).stderr);
   } finally {
-    rmSync(work, { recursive: true, force: true });
   }
 }
 

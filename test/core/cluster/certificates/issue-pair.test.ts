@@ -1,13 +1,14 @@
 /** Verifies issued certificates with OpenSSL, which stands in for etcd and the API server. @integration */
-import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
+import { beforeAll, describe, expect, test } from '@jest/globals';
 import { execFileSync } from 'node:child_process';
 import { X509Certificate } from 'node:crypto';
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { issueKeyPair, newCertificateExpiryMs } from '../../../../core/cluster/certificates/issue-pair.ts';
 import { clientProfile, memberProfile } from '../../../../core/cluster/operation/certificate-profile.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 
-let work = '';
+const work = temporaryFolder();
 const openssl = (...words: string[]) => execFileSync('openssl', words, { cwd: work, encoding: 'utf8', stdio: 'pipe' });
 const read = (name: string) => readFileSync(join(work, name), 'utf8');
 const authority = (kind: string) => ({ certificate: read(`${kind}-ca.crt`), key: read(`${kind}-ca.key`) });
@@ -19,7 +20,6 @@ const kinds = {
 const profile = memberProfile('cp1', ['10.0.0.11', 'cp1.example']);
 
 beforeAll(() => {
-  work = mkdtempSync('/tmp/issue-');
   for (const [kind, newKey] of Object.entries(kinds)) {
     openssl(
       'req',
@@ -40,7 +40,6 @@ beforeAll(() => {
     );
   }
 });
-afterAll(() => rmSync(work, { recursive: true, force: true }));
 
 function verify(kind: string, certificate: string, ...words: string[]): string {
   writeFileSync(join(work, 'leaf.crt'), certificate);

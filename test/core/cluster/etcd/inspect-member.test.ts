@@ -2,9 +2,9 @@
  * Tests that a different member answering at a member's address is detected, such as when all advertise 127.0.0.1.
  * @integration
  */
-import { mkdtempSync, rmSync } from 'node:fs';
+import { rmSync } from 'node:fs';
 import { join } from 'node:path';
-import { afterEach, beforeEach, expect, test } from '@jest/globals';
+import { beforeEach, expect, test } from '@jest/globals';
 import * as v from 'valibot';
 import { inspectMembers } from '../../../../core/cluster/etcd/inspect-member.ts';
 import { memberListReply } from '../../../../core/cluster/etcd/messages.ts';
@@ -12,12 +12,10 @@ import { directoryOfDebianEtcd } from '../../../lab/etcd-packages.ts';
 import { freePort } from '../../../support/local/free-ports.ts';
 import { testAll } from '../../../support/local/tier.ts';
 import { realEtcd, startEtcd } from '../../../agent/etcd-tools/real-etcd.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 
 let work = '';
-beforeEach(() => {
-  work = mkdtempSync('/tmp/members-');
-});
-afterEach(() => rmSync(work, { recursive: true, force: true }));
+beforeEach(() => void (work = temporaryFolder()));
 
 test("doesn't report a member as healthy if another member answers at its address", async () => {
   const { folder } = await realEtcd('3.5');

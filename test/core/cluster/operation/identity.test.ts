@@ -5,7 +5,6 @@
 import { afterAll, describe, expect, test } from '@jest/globals';
 import { execFileSync, spawn, type ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdtempSync, rmSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import fc from 'fast-check';
@@ -18,8 +17,9 @@ import * as v from 'valibot';
 import { directoryOfEtcd } from '../../../lab/etcd-packages.ts';
 import { etcdVersions } from '../../../lab/where.ts';
 import { freePorts } from '../../../support/local/free-ports.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 
-const work = mkdtempSync('/tmp/identity-');
+const work = temporaryFolder();
 const running: ChildProcess[] = [];
 afterAll(async () => {
   for (const child of running) {
@@ -28,7 +28,6 @@ afterAll(async () => {
     child.kill('SIGKILL');
     await gone;
   }
-  rmSync(work, { recursive: true, force: true });
 });
 
 const fixtures = resolve(import.meta.dirname, '../../data/snapshot/fixtures');

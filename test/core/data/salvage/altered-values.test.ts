@@ -1,18 +1,18 @@
 /** @integration */
-import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
-import { afterAll, beforeAll, expect, test } from '@jest/globals';
+import { mkdtempSync, readFileSync } from 'node:fs';
+import { beforeAll, expect, test } from '@jest/globals';
 import { Database } from '../../../../core/data/bbolt/database.ts';
 import { inMemorySource } from '../../../../core/base/files/source.ts';
 import { findAlteredValues } from '../../../../core/data/salvage/altered-values.ts';
 import { freePort } from '../../../support/local/free-ports.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 import { describeEach } from '../../../support/local/tier.ts';
 import { segmentsOf, walInMemory } from '../wal/real-wal.ts';
 import { logInjuries, purged, type Files } from './injuries.ts';
 import { filesOf, salvaged } from './try-injury.ts';
 import { call, coded, restoredContent, seeded, started, work, type Worked } from './workload.ts';
 
-const scratch = mkdtempSync('/tmp/altered-');
-afterAll(() => rmSync(scratch, { recursive: true, force: true }));
+const scratch = temporaryFolder();
 
 describeEach(['3.4', '3.5'], ['3.5'])('comparing the database of etcd %s with its log', (version) => {
   let worked: Worked;

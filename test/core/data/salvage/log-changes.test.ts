@@ -1,16 +1,16 @@
 /** Compares the changes that are read from a real etcd's log with the writes that it accepted. @integration */
-import { afterAll, beforeAll, expect, test } from '@jest/globals';
-import { mkdtempSync, rmSync } from 'node:fs';
+import { beforeAll, expect, test } from '@jest/globals';
 import { join } from 'node:path';
 import { inMemorySource } from '../../../../core/base/files/source.ts';
 import { readChangesFromWal, type AppliedState } from '../../../../core/data/salvage/log-changes.ts';
 import { freePort } from '../../../support/local/free-ports.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 import { segmentsOf } from '../wal/real-wal.ts';
 import { purged } from './injuries.ts';
 import { call, coded, seeded, started } from './workload.ts';
 
 const { signal } = new AbortController();
-const scratch = mkdtempSync('/tmp/log-changes-');
+const scratch = temporaryFolder();
 /** What etcd accepted, oldest first, as `KEY VALUE REVISION`. Each value is unique. */
 const accepted: string[] = [];
 let segments: ReadonlyMap<string, Buffer>;
@@ -47,7 +47,6 @@ beforeAll(async () => {
   applied = { index, revision, alarms: [{ memberId: '1', alarm: 'NOSPACE' }], authEnabled: false };
   segments = segmentsOf(join(scratch, 'member/wal'));
 }, 120_000);
-afterAll(() => rmSync(scratch, { recursive: true, force: true }));
 
 /** Reads the log, without the bytes before `offset`. An estimated revision is shown as `~`. */
 async function changesFrom(offset: number): Promise<{ readonly from: number; readonly found: string[] }> {

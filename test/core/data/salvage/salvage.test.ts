@@ -1,6 +1,5 @@
 /** @integration */
 import { createHash } from 'node:crypto';
-import { mkdtempSync, rmSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
@@ -14,6 +13,7 @@ import { salvage } from '../../../../core/data/salvage/salvage.ts';
 import { createIncrementalBackupStream } from '../../../../core/data/snapshot/increment/increment.ts';
 import { mergeSnapshotAndIncrementals } from '../../../../core/data/snapshot/increment/join.ts';
 import { readEntries } from '../../../../core/data/wal/entries.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 import { describeEach, everything, nightly, testAll } from '../../../support/local/tier.ts';
 import { logInjuries, purged } from './injuries.ts';
 import { compareWithLessInput, readLiveObjects } from './more-input.ts';
@@ -21,12 +21,11 @@ import { Shares } from './shares.ts';
 import { checkedSalvage, filesOf, kinds, salvaged, tryInjury } from './try-injury.ts';
 import { restoredContent, restoredKeyCount, seeded, work, type Worked } from './workload.ts';
 
-const scratch = mkdtempSync('/tmp/salvage-');
+const scratch = temporaryFolder();
 const shares = new Shares();
 /** How many keys etcd found in each salvaged snapshot, keyed by the snapshot's hash. */
 const served = new Map<string, number>();
 afterAll(() => {
-  rmSync(scratch, { recursive: true, force: true });
   if (everything) process.stderr.write(`${shares.table()}\netcd started on ${served.size} distinct results\n`);
 });
 

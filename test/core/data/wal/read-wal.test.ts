@@ -1,6 +1,6 @@
 /** @integration @slow */
 import { execFileSync } from 'node:child_process';
-import { cpSync, mkdtempSync, openSync, rmSync, truncateSync, writeSync, closeSync } from 'node:fs';
+import { cpSync, openSync, truncateSync, writeSync, closeSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import fc from 'fast-check';
@@ -11,6 +11,7 @@ import { sortedSegments, segmentsFromRaftIndex } from '../../../../core/data/wal
 import { realEtcd, startEtcd } from '../../../agent/etcd-tools/real-etcd.ts';
 import { etcdVersions } from '../../../lab/where.ts';
 import { freePort } from '../../../support/local/free-ports.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 import { segmentsOf, walFolder, walInMemory, writtenWal, type WrittenWal } from './real-wal.ts';
 
 describe.each(etcdVersions)('the write-ahead log of etcd %s', (version) => {
@@ -206,13 +207,9 @@ test.each([
 });
 
 async function withCopy(written: WrittenWal, use: (dataDirectory: string) => Promise<void>): Promise<void> {
-  const copy = mkdtempSync('/tmp/wal-');
-  try {
-    cpSync(written.dataDirectory, join(copy, 'data'), { recursive: true });
-    await use(join(copy, 'data'));
-  } finally {
-    rmSync(copy, { recursive: true, force: true });
-  }
+  const copy = temporaryFolder();
+  cpSync(written.dataDirectory, join(copy, 'data'), { recursive: true });
+  await use(join(copy, 'data'));
 }
 
 /** Starts a real etcd on the data directory. @returns its revision. */

@@ -1,14 +1,14 @@
 /** Tests what a copy or save leaves behind when the store or the connection fails. */
 import { createHash } from 'node:crypto';
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
+import { beforeAll, describe, expect, test } from '@jest/globals';
 import { serializeManifest, type SnapshotManifest } from '../../../../core/data/snapshot/manifest.ts';
 import { recoveryBundleFileName, bundleSuffix, readmeName } from '../../../../core/data/snapshot/store-names.ts';
 import type { ReadRange, WriteOptions, WriteResult } from '../../../../core/backups/store/store.ts';
 import { uploadSnapshotToStore } from '../../../../plugin/backups/save/upload-to-store.ts';
 import { copySnapshotToStore } from '../../../../plugin/backups/save/run-copy.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 import { MemoryStore } from '../../../support/suites/memory-store.ts';
 import { manifestOf, prod } from '../../repairs/restore/facts.ts';
 
@@ -136,12 +136,10 @@ describe('copy', () => {
 });
 
 describe('save', () => {
-  let directory: string;
+  const directory = temporaryFolder();
   beforeAll(() => {
-    directory = mkdtempSync(join(tmpdir(), 'copy-'));
     writeFileSync(join(directory, 'snapshot.db'), snapshotBytes);
   });
-  afterAll(() => rmSync(directory, { recursive: true, force: true }));
 
   test.each<[what: string, store: SpoiltStore, reason: object]>([
     ['the store alters the snapshot', spoilt({ alters: '.db' }), { reason: 'snapshot-altered-by-store' }],

@@ -1,13 +1,11 @@
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { afterEach, beforeEach, expect, test } from '@jest/globals';
+import { beforeEach, expect, test } from '@jest/globals';
 import { saveSnapshot } from '../../../../plugin/backups/save/save.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 
 let work: string;
-beforeEach(() => {
-  work = mkdtempSync('/tmp/save-');
-});
-afterEach(() => rmSync(work, { recursive: true, force: true }));
+beforeEach(() => void (work = temporaryFolder()));
 
 const node = { name: 'cp1', addresses: [], agent: { pod: '', ready: true } };
 const save = (replace: boolean) =>

@@ -1,13 +1,12 @@
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { inspect } from 'node:util';
-import { afterAll, expect, test } from '@jest/globals';
+import { expect, test } from '@jest/globals';
 import { resolveWebhookUrls } from '../../../../core/backups/flags/schedule-flags.ts';
 import { catchFailure } from '../../../../core/base/errors/failure.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 
-const folder = mkdtempSync(join(tmpdir(), 'webhooks-'));
-afterAll(() => rmSync(folder, { recursive: true }));
+const folder = temporaryFolder();
 const url = 'https://hooks.example/T0/VERYSECRET?a=b#c';
 
 function fileWith(text: string): string {

@@ -1,13 +1,10 @@
-import { afterAll, beforeAll, expect, test } from '@jest/globals';
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { expect, test } from '@jest/globals';
+import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { readAccessFile } from '../../../../plugin/connect/agent/access-file.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 
-let directory: string;
-beforeAll(() => {
-  directory = mkdtempSync('/tmp/kec-');
-});
-afterAll(() => rmSync(directory, { recursive: true }));
+const directory = temporaryFolder();
 
 const access = { formatVersion: 1, cluster: { name: 'prod' }, nodes: [{ name: 'cp1', socket: 'cp1.sock' }] };
 const text = JSON.stringify(access, null, 2);

@@ -1,17 +1,9 @@
-import {
-  chmodSync,
-  mkdtempSync,
-  readdirSync,
-  readFileSync,
-  rmSync,
-  statSync,
-  symlinkSync,
-  writeFileSync,
-} from 'node:fs';
+import { chmodSync, readdirSync, readFileSync, rmSync, statSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
+import { beforeEach, describe, expect, test } from '@jest/globals';
 import type { NetworkAccessFile } from '../../../../plugin/connect/agent/access-file-format.ts';
 import { syncAccessFile, mergeReportedNodes } from '../../../../plugin/connect/agent/sync-access-file.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 
 /** Parses a node's name, addresses and port, such as `cp1 10.0.0.11,10.9.9.1 2378`. */
 const place = (line: string) => {
@@ -59,11 +51,10 @@ describe('the access file', () => {
   const nodesIn = (file: string) => (JSON.parse(readFileSync(file, 'utf8')) as NetworkAccessFile).nodes;
   const follow = () => syncAccessFile(path, access, { agentAddresses: places('cp1 b') });
   beforeEach(() => {
-    directory = mkdtempSync('/tmp/kfn-');
+    directory = temporaryFolder();
     path = join(directory, 'prod.json');
     writeFileSync(path, `${JSON.stringify(access, null, 2)}\n`, { mode: 0o600 });
   });
-  afterEach(() => rmSync(directory, { recursive: true, force: true }));
 
   test('is replaced with mode 0600, leaving no temporary file', async () => {
     await follow();

@@ -1,7 +1,6 @@
-import { chmodSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { chmodSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { afterEach, beforeEach, expect, test } from '@jest/globals';
+import { beforeEach, expect, test } from '@jest/globals';
 import {
   issueCertificate,
   createCertificateAuthority,
@@ -9,16 +8,16 @@ import {
 } from '../../../../core/cluster/access/certificates.ts';
 import type { NetworkAccessFile } from '../../../../plugin/connect/agent/access-file-format.ts';
 import { syncAccessFileStores } from '../../../../plugin/connect/agent/sync-access-stores.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 
 /** The access file's stores are kept current even when the agents are reached through the API server. */
 let directory: string;
 let path: string;
 beforeEach(() => {
-  directory = mkdtempSync(join(tmpdir(), 'follow-stores-'));
+  directory = temporaryFolder();
   path = join(directory, 'prod.json');
   writeFileSync(path, JSON.stringify(access), { mode: 0o600 });
 });
-afterEach(() => rmSync(directory, { recursive: true }));
 
 const apiServer = { url: 'https://10.0.0.11:6443', caFingerprint: 'a'.repeat(64) };
 const authority = createCertificateAuthority({ clusterName: 'prod' });

@@ -1,14 +1,12 @@
-import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { beforeEach, describe, expect, test } from '@jest/globals';
+import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { ConnectionFlags } from '../../../../plugin/connect/context.ts';
 import { loadKubeConfig, podKubeconfig } from '../../../../plugin/connect/kubeconfig/connection.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 
 let directory: string;
-beforeEach(() => {
-  directory = mkdtempSync('/tmp/connection-');
-});
-afterEach(() => rmSync(directory, { recursive: true, force: true }));
+beforeEach(() => void (directory = temporaryFolder()));
 
 function kubeconfig(name: string, server: string, current = name): string {
   const file = join(directory, `${name}-${server.replace(/\W/g, '')}`);

@@ -1,15 +1,12 @@
 /** Marked @integration because these tests run real login programs. */
-import { afterAll, beforeAll, beforeEach, expect, test } from '@jest/globals';
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { beforeEach, expect, test } from '@jest/globals';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { runExecCredentialPlugin } from '../../../../plugin/connect/kubeconfig/exec-plugin.ts';
 import { clearCachedLogins } from '../../../../plugin/connect/kubeconfig/logins.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 
-let work: string;
-beforeAll(() => {
-  work = mkdtempSync('/tmp/exec-plugin-');
-});
-afterAll(() => rmSync(work, { recursive: true, force: true }));
+const work = temporaryFolder();
 beforeEach(() => {
   clearCachedLogins();
   writeFileSync(join(work, 'runs'), '');

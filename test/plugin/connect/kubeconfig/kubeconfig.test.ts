@@ -4,20 +4,20 @@
  * @integration because a kubeconfig can name a login program.
  */
 import { afterAll, beforeAll, beforeEach, expect, test } from '@jest/globals';
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { stringify } from 'yaml';
 import { openExecStream } from '../../../../plugin/connect/agent/exec-stream.ts';
 import { KubernetesClusterClient } from '../../../../plugin/connect/kubeconfig/cluster.ts';
 import { loadKubeConfig } from '../../../../plugin/connect/kubeconfig/connection.ts';
 import { requestJson } from '../../../../plugin/connect/kubeconfig/request-json.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 import { SmallApiServer, type Asked } from './small-api-server.ts';
 
-let work: string;
+const work = temporaryFolder();
 let server: SmallApiServer;
 beforeAll(async () => {
   server = await SmallApiServer.start();
-  work = mkdtempSync('/tmp/kubeconfig-');
   mkdirSync(join(work, 'bin'));
   const files = {
     'ca.crt': server.authority.certificate,
@@ -27,10 +27,7 @@ beforeAll(async () => {
   for (const [name, text] of Object.entries(files)) writeFileSync(join(work, name), text);
   writeFileSync(join(work, 'token'), ' from-file \n\n');
 });
-afterAll(async () => {
-  await server[Symbol.asyncDispose]();
-  rmSync(work, { recursive: true, force: true });
-});
+afterAll(() => server[Symbol.asyncDispose]());
 beforeEach(() => {
   server.asked.length = 0;
   server.proxied.length = 0;

@@ -1,7 +1,7 @@
 /** Tests the `oidc` auth provider against an issuer on loopback that accepts each refresh-token only once. */
 import { afterAll, beforeAll, beforeEach, expect, test } from '@jest/globals';
 import { once } from 'node:events';
-import { mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { readFileSync, statSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:https';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
@@ -16,11 +16,12 @@ import { readKubeconfig } from '../../../../plugin/connect/kubeconfig/kubeconfig
 import { setImmediate } from 'node:timers/promises';
 import { clearCachedLogins } from '../../../../plugin/connect/kubeconfig/logins.ts';
 import { oidcToken } from '../../../../plugin/connect/kubeconfig/oidc-token.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 
 const authority = createCertificateAuthority({ clusterName: 'issuer' });
 const { key, publicKey } = generatePemKeyPair();
 const { certificate } = issueCertificate({ authority, publicKey, name: 'i', role: 'agent', dnsName: 'localhost' });
-let work: string;
+const work = temporaryFolder();
 let file: string;
 /** Whether the issuer expects the client ID and secret in a header or in the form body. */
 let takes: 'header' | 'form';
@@ -70,14 +71,12 @@ async function token(): Promise<string | undefined> {
 }
 
 beforeAll(async () => {
-  work = mkdtempSync('/tmp/oidc-');
   file = join(work, 'config');
   await once(issuer.listen(0, '127.0.0.1'), 'listening');
 });
 afterAll(() => {
   issuer.close();
   issuer.closeAllConnections();
-  rmSync(work, { recursive: true, force: true });
 });
 beforeEach(() => {
   clearCachedLogins();

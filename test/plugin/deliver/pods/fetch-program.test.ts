@@ -2,13 +2,14 @@
  * Runs a new node's fetch in a real shell. A script stands in for `kubectl exec`, and folders for the other nodes.
  * @integration
  */
-import { afterEach, beforeEach, expect, test } from '@jest/globals';
+import { beforeEach, expect, test } from '@jest/globals';
 import { execFileSync, spawnSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
-import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { machine, tmpdir } from 'node:os';
+import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { machine } from 'node:os';
 import { dirname, join } from 'node:path';
 import script from '../../../../plugin/deliver/pods/fetch-program.sh';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 
 type Files = Readonly<Record<string, string>>;
 
@@ -21,7 +22,7 @@ const genuine = withList({ empty: '', 'modules/a.mjs': '12\n\0binary', node: '#!
 
 let work: string;
 beforeEach(() => {
-  work = mkdtempSync(join(tmpdir(), 'fetch-'));
+  work = temporaryFolder();
   write('bin', {
     chroot: '#!/bin/sh\nshift\nexec "$@"\n',
     kubectl: `#!/bin/bash
@@ -35,7 +36,6 @@ exec "\${@//new\\/program/pods/$pod}"
   write('host', { 'etc/kubernetes/admin.conf': '' });
   mkdirSync(join(work, 'new/program'), { recursive: true });
 });
-afterEach(() => rmSync(work, { recursive: true, force: true }));
 
 function write(folder: string, files: Files): void {
   for (const [name, text] of Object.entries(files)) {

@@ -1,5 +1,4 @@
 import { expect, test } from '@jest/globals';
-import { mkdtempSync, rmSync } from 'node:fs';
 import { createConnection } from 'node:net';
 import { join } from 'node:path';
 import { createAgentServer, listenOnSocket } from '../../../../agent/http/server.ts';
@@ -7,6 +6,7 @@ import { emptyRegistry, defaultClusterName } from '../../../../core/cluster/acce
 import { accessApi } from '../../../../core/api/routes/access.ts';
 import { isForeignDeclaration } from '../../../../plugin/deliver/pods/foreign-declaration.ts';
 import { stubRoute } from '../../../support/local/raw-endpoints.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 
 test.each<[agents: string, isForeign: boolean, name: string | undefined, newName: string | undefined]>([
   ['of staging', true, 'staging', undefined],
@@ -16,7 +16,7 @@ test.each<[agents: string, isForeign: boolean, name: string | undefined, newName
   ['without a chosen name', false, defaultClusterName, undefined],
   ['that are not enrolled', false, undefined, undefined],
 ])("for agents %s, prod's declaration is foreign: %s", async (_agents, isForeign, name, newName) => {
-  const work = mkdtempSync('/tmp/whose-');
+  const work = temporaryFolder();
   const socket = join(work, 'agent.sock');
   const register = { ...emptyRegistry, ...(name && { cluster: { version: 1, name, apiServers: [] } }) };
   const json = { node: 'cp1', listening: true, register };
@@ -33,6 +33,5 @@ test.each<[agents: string, isForeign: boolean, name: string | undefined, newName
     expect(await isForeignDeclaration('clusterName: prod', { connection, newName }, signal)).toBe(isForeign);
   } finally {
     server.close();
-    rmSync(work, { recursive: true, force: true });
   }
 });

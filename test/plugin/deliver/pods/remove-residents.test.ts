@@ -1,8 +1,8 @@
 /** @integration */
 import { execFileSync } from 'node:child_process';
-import { mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readdirSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
-import { afterEach, beforeEach, expect, test } from '@jest/globals';
+import { beforeEach, expect, test } from '@jest/globals';
 import { backupRecordsFolder } from '../../../../agent/backup/records.ts';
 import { toolsFolder } from '../../../../agent/etcd-tools/cache-tools.ts';
 import {
@@ -17,12 +17,10 @@ import { etcdVersionFileName } from '../../../../agent/operation/tool-cache.ts';
 import { Failure } from '../../../../core/base/errors/failure.ts';
 import type { ClusterNodeInfo } from '../../../../plugin/connect/agent/connection.ts';
 import { manualRemovalCommands, removeInstalledAgents } from '../../../../plugin/deliver/pods/uninstall.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 
 let work: string;
-beforeEach(() => {
-  work = mkdtempSync('/tmp/by-hand-');
-});
-afterEach(() => rmSync(work, { recursive: true, force: true }));
+beforeEach(() => void (work = temporaryFolder()));
 
 const withPod = (name: string): ClusterNodeInfo => ({
   name,

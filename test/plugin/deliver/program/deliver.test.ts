@@ -11,19 +11,19 @@ import {
   truncateSync,
   writeFileSync,
 } from 'node:fs';
-import { cp, mkdtemp, rm } from 'node:fs/promises';
+import { cp, rm } from 'node:fs/promises';
 import { connect } from 'node:net';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { Duplex } from 'node:stream';
 import { buffer } from 'node:stream/consumers';
 import { gzipSync } from 'node:zlib';
-import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
+import { beforeEach, describe, expect, test } from '@jest/globals';
 import { packNode } from '../../../../packaging/pack-node.ts';
 import { programReceiverCommand, uploadProgram } from '../../../../plugin/deliver/program/deliver.ts';
 import type { PackedProgram } from '../../../../plugin/deliver/program/packed-program.ts';
 import { ProgramCache } from '../../../../plugin/deliver/program/program-cache.ts';
 import { checkout } from '../../../lab/where.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 
 let work: string;
 let built: string;
@@ -31,9 +31,9 @@ let disk: string;
 /** Commands that harden the node, in a mount namespace of its own. */
 let hardening: string | undefined;
 let said: string;
-beforeEach(async () => {
+beforeEach(() => {
   hardening = undefined;
-  work = await mkdtemp(join(tmpdir(), 'kubectl-etcd-deliver-'));
+  work = temporaryFolder();
   [built, disk] = [join(work, 'built'), join(work, 'disk/program')];
   mkdirSync(join(built, 'modules'), { recursive: true });
   for (const name of [
@@ -49,7 +49,6 @@ beforeEach(async () => {
   writeFileSync(join(built, 'node-linux-riscv.gz'), 'of no use to this node');
   nodeSays('echo v24.0.0');
 });
-afterEach(() => rm(work, { recursive: true, force: true }));
 
 /** Large and hard to compress, so that it is sent in several chunks. */
 const ballast = Array.from({ length: 200_000 }, (_, index) => Math.sin(index).toString(36)).join('\n');

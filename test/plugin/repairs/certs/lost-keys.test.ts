@@ -1,13 +1,14 @@
 /** Tests which keys are copied to a node that has lost its own, on the real files of three nodes. @posix */
-import { cpSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { cpSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { afterEach, beforeEach, expect, test } from '@jest/globals';
+import { beforeEach, expect, test } from '@jest/globals';
 import { findApiServer } from '../../../../agent/api-server/api-server.ts';
 import { controlPlaneCertificates } from '../../../../agent/api-server/control-plane-certificates.ts';
 import { HostFilesystem } from '../../../../agent/host/fs/root.ts';
 import { inspectSharedKeys } from '../../../../agent/inspect/shared-keys.ts';
 import { readManifests } from '../../../../agent/runtime/manifest-directory.ts';
 import { pki, writeKubeadmPki } from '../../../support/local/kubeadm-pki.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 import { diagnose } from '../../diagnosis/checked.ts';
 import { inspected } from '../../diagnosis/inspections.ts';
 
@@ -19,13 +20,12 @@ const copyFrom = (source: string, node: string, ...files: string[]) => {
 };
 
 beforeEach(() => {
-  disks = mkdtempSync('/tmp/lost-keys-');
+  disks = temporaryFolder();
   for (const node of ['cp1', 'foreign']) writeKubeadmPki(join(disks, node), node, 'none');
   for (const node of ['cp2', 'cp3']) {
     cpSync(join(disks, 'cp1'), join(disks, node), { recursive: true, verbatimSymlinks: true });
   }
 });
-afterEach(() => rmSync(disks, { recursive: true }));
 
 async function findLoss() {
   const nodes = ['cp1', 'cp2', 'cp3'].map(async (node) => {

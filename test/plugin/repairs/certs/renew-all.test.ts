@@ -4,7 +4,7 @@
  */
 import { type Cluster, clusterOf } from '../../../../plugin/cluster/cluster.ts';
 import { X509Certificate } from 'node:crypto';
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterEach, beforeEach, expect, jest, test } from '@jest/globals';
 import { findApiServer } from '../../../../agent/api-server/api-server.ts';
@@ -28,13 +28,13 @@ import { minimalRenewalScope } from '../../../../plugin/cluster/renew-command.ts
 import { planCaValidityExtensions } from '../../../../plugin/repairs/certs/extended-authorities.ts';
 import { planRenew } from '../../../../plugin/repairs/certs/plan-renew.ts';
 import { filesBelow, kubeletPem, pki, writeKubeadmPki } from '../../../support/local/kubeadm-pki.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 import { diagnose } from '../../diagnosis/checked.ts';
 import { exits, inspected } from '../../diagnosis/inspections.ts';
 import { nodeStateOf } from '../restore/facts.ts';
 
 let root = '';
-beforeEach(() => void (root = mkdtempSync('/tmp/renew-all-')));
-afterEach(() => rmSync(root, { recursive: true, force: true }));
+beforeEach(() => void (root = temporaryFolder()));
 afterEach(() => void jest.useRealTimers());
 const read = (file: string) => readFileSync(join(root, file), 'utf8');
 

@@ -1,19 +1,18 @@
 /** Runs `drill --rebuild` on a real API server's snapshot with a bundle next to it. @integration */
 import { spawnSync } from 'node:child_process';
-import { copyFileSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { copyFileSync, writeFileSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { afterAll, beforeAll, expect, test } from '@jest/globals';
+import { beforeAll, expect, test } from '@jest/globals';
 import { generateX25519Identity, identityToRecipient } from 'age-encryption';
 import { encodeBundle, type BundleFile } from '../../../../core/backups/bundle/bundle.ts';
 import { bundleFiles } from '../../../core/backups/bundle/bundle-files.ts';
 import { fixtures } from '../../../core/data/snapshot/fixtures/fixtures.ts';
 import { pluginProgram } from '../../../support/local/local-cluster.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 
-let work = '';
+const work = temporaryFolder();
 beforeAll(async () => {
-  work = mkdtempSync(join(tmpdir(), 'rebuild-'));
   const identity = await generateX25519Identity();
   writeFileSync(join(work, 'key.txt'), `${identity}\n`, { mode: 0o600 });
   copyFileSync(fixtures.kubernetes, join(work, 'old.db'));
@@ -30,7 +29,6 @@ beforeAll(async () => {
   const encryptTo = [await identityToRecipient(identity)];
   await writeFile(join(work, 'old.pki.tar.zst.age'), encodeBundle(files(), { encryptTo, at: new Date() }).bytes);
 });
-afterAll(() => rmSync(work, { recursive: true, force: true }));
 
 function drill(...words: string[]) {
   const argv = ['drill', ...words, '--rebuild', '--identity', 'key.txt'];

@@ -1,17 +1,17 @@
 /** Finds the cluster's keys in real archives and folders. @integration */
-import { afterAll, beforeAll, expect, test } from '@jest/globals';
+import { beforeAll, expect, test } from '@jest/globals';
 import { execSync } from 'node:child_process';
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, mkdtempSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { completeClusterKeys, findClusterKeys } from '../../../../plugin/repairs/rebuild/cluster-keys.ts';
 import { readFilesNearSnapshot, readSavedFiles } from '../../../../plugin/repairs/rebuild/saved-files.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 
 const [ours, theirs] = [completeClusterKeys(undefined).files, completeClusterKeys(undefined).files];
 const published = String(ours.get('ca.crt'));
 const options = { identities: [], signal: new AbortController().signal };
-let work = '';
+const work = temporaryFolder();
 beforeAll(() => {
-  work = mkdtempSync('/tmp/saved-');
   for (const [folder, files] of Object.entries({ ours, theirs })) {
     for (const [name, bytes] of files) {
       mkdirSync(dirname(join(work, folder, name)), { recursive: true });
@@ -19,7 +19,6 @@ beforeAll(() => {
     }
   }
 });
-afterAll(() => rmSync(work, { recursive: true }));
 
 /** Runs a script that saves the folder `pki` as `saved`. */
 function save(script: string): string {

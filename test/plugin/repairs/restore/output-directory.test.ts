@@ -1,13 +1,13 @@
 /** @posix */
-import { mkdtemp, readdir, readFile, rm, writeFile } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { readdir, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect, test } from '@jest/globals';
 import { createOutputDirectory } from '../../../../plugin/repairs/restore/output-directory.ts';
+import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 
 test('a restore neither replaces nor deletes the log of an etcd that has started meanwhile', async () => {
   await using stack = new AsyncDisposableStack();
-  const directory = stack.adopt(await mkdtemp(join(tmpdir(), 'wal-')), (path) => rm(path, { recursive: true }));
+  const directory = temporaryFolder();
   const undo = stack.use(new AsyncDisposableStack());
   const { partPath, commit } = await createOutputDirectory(directory, '--wal-dir', undo);
   await writeFile(join(partPath, '0.wal'), 'restored');

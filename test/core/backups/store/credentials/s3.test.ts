@@ -1,9 +1,9 @@
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { afterAll, expect, test } from '@jest/globals';
+import { expect, test } from '@jest/globals';
 import { createCertificateAuthority } from '../../../../../core/cluster/access/certificates.ts';
 import { redactStoreDefinition, type StoreOptions } from '../../../../../core/backups/store/definition.ts';
+import { temporaryFolder } from '../../../../support/local/temporary-folder.ts';
 import { refused, secret, taken, type Input } from './read.ts';
 
 const url = 's3://bucket/prod';
@@ -17,8 +17,7 @@ const k3s = `etcd-s3: true\netcd-s3-access-key: AK\netcd-s3-secret-key: "${secre
 const s3cmd = `[default]\naccess_key = AK\naccess_token = \nsecret_key = ${secret}\n`;
 const base64 = (text: string) => Buffer.from(text).toString('base64');
 const ca = createCertificateAuthority({ clusterName: 'test' }).certificate.trim();
-const folder = mkdtempSync(join(tmpdir(), 'credentials-'));
-afterAll(() => rmSync(folder, { recursive: true }));
+const folder = temporaryFolder();
 
 test.each<[string, Input]>([
   ['the default profile', `[other]\n${other}[default]\n${profile}`],
