@@ -5,14 +5,14 @@
 import { mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
-import { createServer, type AddressInfo } from 'node:net';
-import { once } from 'node:events';
+import { createServer } from 'node:net';
 import { stringify } from 'yaml';
 import { X509Certificate } from 'node:crypto';
 import type { NetworkAccessFile } from '../../plugin/connect/agent/access-file-format.ts';
 import { expectCode, done } from '../support/local/expect-code.ts';
 import { caseTimeoutMs, openStage, type Stage } from './stage.ts';
 import { until } from '../lab/command.ts';
+import { listenLocally } from '../support/local/listen-locally.ts';
 import { expectInTime } from '../support/local/time-limits.ts';
 import { testAll } from '../support/local/tier.ts';
 import { agentClock, fakeTimeLibrary } from './agent-clock.ts';
@@ -154,9 +154,8 @@ describe('permissions and kubeconfig', () => {
     const refused = await stage.plugin(['status', '--server', 'https://127.0.0.1:42399']);
     expect(refused).toMatchObject({ code: 1, stdout: '' });
     expect(refused.stderr).toMatch(/API server https:\/\/127\.0\.0\.1:42399 does not answer[^]*ECONNREFUSED/);
-    const mute = createServer(() => undefined).listen(0, '127.0.0.1');
-    await once(mute, 'listening');
-    const url = `https://127.0.0.1:${(mute.address() as AddressInfo).port}`;
+    const mute = createServer(() => undefined);
+    const url = `https://127.0.0.1:${await listenLocally(mute)}`;
     const silent = await stage.plugin(['status', '--server', url]);
     mute.close();
     expect(silent).toMatchObject({ code: 1, stdout: '' });

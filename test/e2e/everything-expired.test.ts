@@ -7,7 +7,7 @@ import { onLab } from '../faults/disasters/on-lab.ts';
 import { until } from '../lab/command.ts';
 import { done, expectCode } from '../support/local/expect-code.ts';
 import { expired } from '../support/local/expired-pki.ts';
-import { eventually } from '../support/local/local-kubernetes.ts';
+import { eventually } from '../support/local/until.ts';
 import { expireAndReboot, readAuthorities, type WhichCertificates } from './outages.ts';
 import { testEndsWhole } from './whole-cluster.ts';
 import { consent, openWorkerStage, storyTimeoutMs, type WorkerStage } from './with-worker.ts';

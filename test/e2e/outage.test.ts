@@ -2,7 +2,6 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, test, afterEach } from '@jest/globals';
 import { copyFileSync, mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { eventually } from '../support/local/local-kubernetes.ts';
 import { testAll } from '../support/local/tier.ts';
 import { encrypts } from './encrypts.ts';
 import {
@@ -17,6 +16,7 @@ import {
 import { caseTimeoutMs, type Stage, roles } from './stage.ts';
 import { expectInTime } from '../support/local/time-limits.ts';
 import { expectCode, done } from '../support/local/expect-code.ts';
+import { eventually } from '../support/local/until.ts';
 import { useStageToSpoil } from './own-lab.ts';
 
 let stage: Stage;

@@ -5,6 +5,7 @@ import type { Ran } from '../support/local/run-plugin.ts';
 import { clusterName, openStage } from './stage.ts';
 import type { Stage } from './stage.ts';
 import { done } from '../support/local/expect-code.ts';
+import { until } from '../support/local/until.ts';
 
 export const recoverCaseMs = 400_000;
 export const nodes = ['cp1', 'cp2', 'cp3'];
@@ -81,11 +82,7 @@ export class Recovering {
 
   /** Waits until quorum is lost. A leader that has lost its followers steps down within one election timeout. */
   async untilNoQuorum(status = () => this.plugin('status') as Promise<{ code: number | null }>): Promise<void> {
-    const endMs = Date.now() + 60_000;
-    while ((await status()).code !== 4) {
-      if (Date.now() > endMs) throw new Error('quorum is not lost');
-      await sleep(500);
-    }
+    await until(async () => (await status()).code === 4, { timeoutMs: 60_000, intervalMs: 500 });
   }
 
   /**

@@ -14,8 +14,8 @@ import { untilEtcd } from './injuries.ts';
 import { agentPod, caseTimeoutMs, type Stage, clusterName } from './stage.ts';
 import { expectInTime } from '../support/local/time-limits.ts';
 import { expectCode } from '../support/local/expect-code.ts';
-import { eventually } from '../support/local/local-kubernetes.ts';
 import { programVersion } from '../../core/base/versions/version.ts';
+import { eventually } from '../support/local/until.ts';
 import { useStageToSpoil } from './own-lab.ts';
 
 let stage: Stage;

@@ -1,6 +1,5 @@
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { dirname, join } from 'node:path';
-import { setTimeout as sleep } from 'node:timers/promises';
 import { attempt } from '../lab/command.ts';
 import { checkout } from '../lab/where.ts';
 import { pausedEtcd } from './injuries.ts';
@@ -8,6 +7,7 @@ import { caseTimeoutMs, clusterName, openStage, roles } from './stage.ts';
 import type { Stage } from './stage.ts';
 import { onlyWaits } from '../support/local/only-waits.ts';
 import { expectCode } from '../support/local/expect-code.ts';
+import { until } from '../support/local/until.ts';
 
 describe('status of a healthy cluster', () => {
   let stage: Stage;
@@ -108,9 +108,9 @@ const counters = ['dbSizeBytes', 'dbInUseBytes', 'raftTerm', 'raftIndex', 'revis
 const promised = ['leader', 'alarms', 'errors', 'endpoint', ...counters] as const;
 
 async function shown(output: { readonly stdout: string }, wanted: RegExp): Promise<void> {
-  const endMs = performance.now() + 30_000;
-  while (!wanted.test(output.stdout)) {
-    if (performance.now() > endMs) throw new Error(`not shown within 30 s: ${wanted.source}`);
-    await sleep(100);
-  }
+  await until(() => wanted.test(output.stdout), {
+    timeoutMs: 30_000,
+    intervalMs: 100,
+    why: () => `not shown within 30 s: ${wanted.source}`,
+  });
 }

@@ -7,12 +7,12 @@ import { randomBytes } from 'node:crypto';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { done, expectCode } from '../support/local/expect-code.ts';
-import { eventually } from '../support/local/local-kubernetes.ts';
 import { comparable, shopKinds, shopObjects, widgetDefinition } from '../support/local/shop.ts';
 import { testAll } from '../support/local/tier.ts';
 import { encrypts } from './encrypts.ts';
 import { type Stage, caseTimeoutMs } from './stage.ts';
 import { openSnapshot } from '../support/local/open-snapshot.ts';
+import { eventually } from '../support/local/until.ts';
 import { useStageToSpoil } from './own-lab.ts';
 
 const caseMs = 420_000;

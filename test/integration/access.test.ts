@@ -3,7 +3,6 @@ import { once } from 'node:events';
 import { chmodSync, cpSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { createServer, type Socket } from 'node:net';
 import { join } from 'node:path';
-import { setTimeout as sleep } from 'node:timers/promises';
 import { describe, expect, test } from '@jest/globals';
 import {
   issueCertificate,
@@ -27,6 +26,7 @@ import type { LocalCluster } from '../support/local/local-cluster.ts';
 import { onlyWaits } from '../support/local/only-waits.ts';
 import { runPlugin } from '../support/local/run-plugin.ts';
 import { expectInTime } from '../support/local/time-limits.ts';
+import { until } from '../support/local/until.ts';
 import { useLocalCluster } from '../support/local/use-cluster.ts';
 
 /** Allowance for starting the plugin and querying the healthy nodes. */
@@ -382,20 +382,15 @@ async function register(node: string) {
   return state.register;
 }
 
-async function until(isSo: () => Promise<boolean>, timeoutMs = 10_000): Promise<void> {
-  const endMs = Date.now() + timeoutMs;
-  while (!(await isSo())) {
-    if (Date.now() > endMs) throw new Error('it did not come about');
-    await sleep(100);
-  }
-}
-
 async function untilRevokedOn(node: string, holder: string): Promise<void> {
-  await until(async () => {
-    const { certificates, revocations } = await register(node);
-    const held = certificates.find(({ name }) => name === holder);
-    return revocations.some(({ serial }) => serial === held?.serial);
-  }, 25_000);
+  await until(
+    async () => {
+      const { certificates, revocations } = await register(node);
+      const held = certificates.find(({ name }) => name === holder);
+      return revocations.some(({ serial }) => serial === held?.serial);
+    },
+    { timeoutMs: 25_000 },
+  );
 }
 
 function inDays(days: number): string {

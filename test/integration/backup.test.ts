@@ -20,6 +20,7 @@ import { expectCode } from '../support/local/expect-code.ts';
 import type { LocalCluster } from '../support/local/local-cluster.ts';
 import { rawGet } from '../support/local/raw-endpoints.ts';
 import { runPlugin } from '../support/local/run-plugin.ts';
+import { until } from '../support/local/until.ts';
 import { snapshotFilesIn } from '../support/suites/snapshot-files.ts';
 import { useLocalCluster } from '../support/local/use-cluster.ts';
 
@@ -181,10 +182,7 @@ describe('an interrupted upload', () => {
     );
     for await (const event of telling) if (event.event === 'progress') break;
     stop.abort();
-    for (const endMs = Date.now() + 10_000; readdirSync(path).length > 0;) {
-      if (Date.now() > endMs) throw new Error(readdirSync(path).join());
-      await sleep(50);
-    }
+    await until(() => readdirSync(path).length === 0, { why: () => readdirSync(path).join() });
     const { underWay } = await ask('n1', backupApi.state.request());
     expect(underWay).toEqual([]);
   }, 60_000);
@@ -330,12 +328,8 @@ describe('stores and schedules', () => {
     const { told } = await ask('n1', scheduleApi.set.request({ body: { schedule } }));
     expect(told).toEqual(nodes);
     const snapshots = () => readdirSync(path).filter((name) => name.endsWith('.json'));
-    const wait = async (until: () => boolean | Promise<boolean>, ms: number) => {
-      for (const endMs = Date.now() + ms; !(await until());) {
-        if (Date.now() > endMs) throw new Error(`${snapshots().join()} after ${until.toString()}`);
-        await sleep(100);
-      }
-    };
+    const wait = (condition: () => boolean | Promise<boolean>, timeoutMs: number) =>
+      until(condition, { timeoutMs, intervalMs: 100, why: () => `${snapshots().join()} after ${String(condition)}` });
     await wait(() => snapshots().length === 1, 80_000);
     await wait(() => memberStatus('dbSize') < 5e6, 40_000);
     // Wait for the defrag operation to close on every agent, because an agent does nothing else until then.

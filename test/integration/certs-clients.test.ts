@@ -1,15 +1,14 @@
 /** `certs kubeconfig` and `certs workers`, with a real agent and a real sshd on copies of kubeadm's files. */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { X509Certificate } from 'node:crypto';
-import { once } from 'node:events';
 import { cpSync, mkdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:https';
-import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import { readKubeconfig } from '../../core/cluster/certificates/kubeconfig.ts';
 import { expectCode } from '../support/local/expect-code.ts';
 import { expired } from '../support/local/expired-pki.ts';
 import { kubeletPem, writeKubeadmPki } from '../support/local/kubeadm-pki.ts';
+import { listenLocally } from '../support/local/listen-locally.ts';
 import { LoneAgent } from '../support/local/lone-agent.ts';
 import { runPlugin } from '../support/local/run-plugin.ts';
 import { temporaryFolder } from '../support/local/temporary-folder.ts';
@@ -37,8 +36,7 @@ beforeAll(async () => {
     );
   });
   stack.defer(() => void api.close());
-  await once(api.listen(0, '127.0.0.1'), 'listening');
-  const ca = writeKubeadmPki(join(work, 'cp1'), 'w1', 'none', (api.address() as AddressInfo).port);
+  const ca = writeKubeadmPki(join(work, 'cp1'), 'w1', 'none', await listenLocally(api));
   api.setSecureContext({ cert: ca.certificate, key: ca.key });
   cpSync(join(work, 'cp1'), join(work, 'worker'), { recursive: true, verbatimSymlinks: true });
   for (const ofControlPlane of ['manifests', 'pki/etcd', 'pki/apiserver.crt']) {

@@ -1,6 +1,5 @@
 /** Corrupts a page that etcd has not read yet. The cases share one cluster and build on each other. @slow */
 import { createHash } from 'node:crypto';
-import { once } from 'node:events';
 import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { open } from 'node:fs/promises';
 import { createServer, type Server } from 'node:http';
@@ -18,6 +17,7 @@ import type { StatusDocument } from '../../plugin/status/document.ts';
 import { until } from '../lab/command.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { done, expectCode } from '../support/local/expect-code.ts';
+import { listenLocally } from '../support/local/listen-locally.ts';
 import { startLocalCluster, type LocalCluster } from '../support/local/local-cluster.ts';
 import { runPlugin } from '../support/local/run-plugin.ts';
 import { temporaryFolder } from '../support/local/temporary-folder.ts';
@@ -98,8 +98,8 @@ beforeAll(async () => {
       news.push(message);
       response.end();
     });
-  }).listen(0, '127.0.0.1');
-  await once(webhook, 'listening');
+  });
+  await listenLocally(webhook);
   cluster = await startLocalCluster({ directory: join(work, 'c'), etcdDirectory: await directoryOfEtcd(), tls: true });
   // Large enough that the agents read the member's file, as they do on a real cluster.
   for (let round = 0; round < 5; round += 1) await putHundred(`/things/${round}/`, 10_000);

@@ -19,9 +19,10 @@ import { checkout } from '../lab/where.ts';
 import { done, expectCode } from '../support/local/expect-code.ts';
 import { freePort } from '../support/local/free-ports.ts';
 import { agentProgram } from '../support/local/local-cluster.ts';
-import { eventually, LocalKubernetes } from '../support/local/local-kubernetes.ts';
+import { LocalKubernetes } from '../support/local/local-kubernetes.ts';
 import { runPlugin } from '../support/local/run-plugin.ts';
 import { testAll } from '../support/local/tier.ts';
+import { eventually } from '../support/local/until.ts';
 import { startHttpProxy } from './stores/fault-proxy.ts';
 import { makeBucket, startSwift } from './stores/swift-server.ts';
 

@@ -1,7 +1,6 @@
 /**
  * Two real agents whose CA ended a year ago, and access files near or past their end.
  */
-import { once } from 'node:events';
 import { mkdirSync, readFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
@@ -25,6 +24,7 @@ import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { until } from '../lab/command.ts';
 import { expectCode } from '../support/local/expect-code.ts';
 import { freePort } from '../support/local/free-ports.ts';
+import { listenLocally } from '../support/local/listen-locally.ts';
 import { startLocalCluster, type LocalCluster } from '../support/local/local-cluster.ts';
 import { LoneAgent } from '../support/local/lone-agent.ts';
 import { runPlugin } from '../support/local/run-plugin.ts';
@@ -86,7 +86,7 @@ beforeAll(async () => {
   metricsPort = await freePort();
   await cluster.killAgent('n2');
   await cluster.restartAgent('n2', { KUBECTL_ETCD_METRICS: `127.0.0.1:${metricsPort}` });
-  await once(webhook.listen(0, '127.0.0.1'), 'listening');
+  await listenLocally(webhook);
   mkdirSync(join(work, 'backups'));
   await plugin(`store add disk node://${work}/backups`);
   const url = `http://127.0.0.1:${(webhook.address() as AddressInfo).port}/`;

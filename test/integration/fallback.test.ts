@@ -1,7 +1,6 @@
 /** @slow @timed */
 import { execFileSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
-import { once } from 'node:events';
 import { chmodSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { createServer as createHttps } from 'node:https';
 import { createServer, type Server } from 'node:net';
@@ -18,6 +17,7 @@ import { writeAccessFile } from '../../plugin/deliver/enroll/issue-access.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { expectCode } from '../support/local/expect-code.ts';
 import { freePort } from '../support/local/free-ports.ts';
+import { listenLocally } from '../support/local/listen-locally.ts';
 import { startLocalCluster, type LocalCluster } from '../support/local/local-cluster.ts';
 import { runPlugin } from '../support/local/run-plugin.ts';
 import { temporaryFolder } from '../support/local/temporary-folder.ts';
@@ -76,10 +76,7 @@ const answering = (code: number, message: string, { key, certificate } = shown(a
 };
 const listening = async (server: Server): Promise<number> => {
   servers.push(server);
-  server.listen(0, '127.0.0.1');
-  await once(server, 'listening');
-  const address = server.address();
-  return typeof address === 'object' && address !== null ? address.port : 0;
+  return listenLocally(server);
 };
 
 test.each<[string, () => Promise<number>]>([

@@ -13,9 +13,10 @@ import { run } from '../lab/command.ts';
 import { helmProgram } from '../lab/fetch-helm.ts';
 import { checkout } from '../lab/where.ts';
 import { expectCode } from '../support/local/expect-code.ts';
-import { eventually, LocalKubernetes } from '../support/local/local-kubernetes.ts';
+import { LocalKubernetes } from '../support/local/local-kubernetes.ts';
 import { runPlugin } from '../support/local/run-plugin.ts';
 import { everything, testAll } from '../support/local/tier.ts';
+import { eventually } from '../support/local/until.ts';
 
 let kubernetes: LocalKubernetes;
 beforeAll(async () => {

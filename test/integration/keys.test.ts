@@ -7,8 +7,9 @@ import { randomBytes } from 'node:crypto';
 import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { done, expectCode } from '../support/local/expect-code.ts';
-import { eventually, LocalKubernetes } from '../support/local/local-kubernetes.ts';
+import { LocalKubernetes } from '../support/local/local-kubernetes.ts';
 import { runPlugin } from '../support/local/run-plugin.ts';
+import { eventually } from '../support/local/until.ts';
 
 jest.setTimeout(180_000);
 

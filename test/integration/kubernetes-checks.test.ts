@@ -16,9 +16,10 @@ import { MemberClient } from '../../core/cluster/etcd/member-client.ts';
 import { HostFilesystem } from '../../agent/host/fs/root.ts';
 import { kubeconfigText } from '../../core/cluster/certificates/kubeconfig.ts';
 import { Failure } from '../../core/base/errors/failure.ts';
-import { eventually, LocalKubernetes } from '../support/local/local-kubernetes.ts';
+import { LocalKubernetes } from '../support/local/local-kubernetes.ts';
 import { diagnose } from '../plugin/diagnosis/checked.ts';
 import { inspected } from '../plugin/diagnosis/inspections.ts';
+import { eventually } from '../support/local/until.ts';
 
 let kubernetes: LocalKubernetes;
 let root: HostFilesystem;

@@ -1,8 +1,7 @@
 /** Checks on three real members that an operation with a missing prerequisite is refused before it changes anything. */
 import { execFileSync } from 'node:child_process';
-import { once } from 'node:events';
 import { existsSync, mkdirSync, readFileSync, rmSync, statfsSync, statSync, writeFileSync } from 'node:fs';
-import { createServer, type AddressInfo } from 'node:net';
+import { createServer } from 'node:net';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { withFlags, type EtcdProcessSpec } from '../../agent/setups/process.ts';
@@ -14,6 +13,7 @@ import { createPhase } from '../../plugin/operation/plan-parts.ts';
 import { agentConnectionsOf, closeOperationOnAgents, openOperationOnAgents } from '../../plugin/operation/session.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { expectCode } from '../support/local/expect-code.ts';
+import { listenLocally } from '../support/local/listen-locally.ts';
 import { startLocalCluster, type LocalCluster } from '../support/local/local-cluster.ts';
 import { runPlugin } from '../support/local/run-plugin.ts';
 import { temporaryFolder } from '../support/local/temporary-folder.ts';
@@ -168,9 +168,8 @@ describe.each([
   });
 
   testForRestore("is refused if another process holds one of etcd's ports", async () => {
-    await using server = createServer().listen(0, '127.0.0.1');
-    await once(server, 'listening');
-    const { port } = server.address() as AddressInfo;
+    await using server = createServer();
+    const port = await listenLocally(server);
     using _ = reconfigured('n3', { 'listen-metrics-urls': `http://localhost:${port}` });
     await expectRefused([...command, '--dry-run'], new RegExp(`listens on port ${port}[^]*process ${process.pid} `));
   });

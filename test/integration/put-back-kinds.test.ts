@@ -6,10 +6,11 @@ import { afterAll, beforeAll, expect, jest, test } from '@jest/globals';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { done, expectCode } from '../support/local/expect-code.ts';
-import { eventually, type LocalKubernetes } from '../support/local/local-kubernetes.ts';
+import { type LocalKubernetes } from '../support/local/local-kubernetes.ts';
 import { definition, object, pods, sceneOn, startForPutBack } from '../support/local/put-back-scene.ts';
 import { comparable } from '../support/local/shop.ts';
 import { testAll } from '../support/local/tier.ts';
+import { eventually } from '../support/local/until.ts';
 import { usualKinds, usualObjects } from '../support/local/usual-objects.ts';
 
 jest.setTimeout(180_000);

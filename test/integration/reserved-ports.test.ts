@@ -8,8 +8,8 @@ import { expect, test } from '@jest/globals';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { freePort } from '../support/local/free-ports.ts';
 import { LoneAgent } from '../support/local/lone-agent.ts';
-import { eventually } from '../support/local/local-kubernetes.ts';
 import { temporaryFolder } from '../support/local/temporary-folder.ts';
+import { eventually } from '../support/local/until.ts';
 
 /** An address of its own, so that the test can use the real port numbers. */
 const host = `127.82.${(process.pid >> 8) & 255}.${(process.pid % 254) + 1}`;

@@ -3,15 +3,15 @@
  * role it needs.
  */
 import { describe, expect, test } from '@jest/globals';
-import { once } from 'node:events';
 import { mkdirSync } from 'node:fs';
-import { createServer, type AddressInfo } from 'node:net';
+import { createServer } from 'node:net';
 import { join } from 'node:path';
 import { PassThrough } from 'node:stream';
 import type { Command } from 'commander';
 import { kubectlEtcd } from '../../plugin/commands/program.ts';
 import { Terminal } from '../../plugin/report/terminal.ts';
 import { expectCode } from '../support/local/expect-code.ts';
+import { listenLocally } from '../support/local/listen-locally.ts';
 import type { LocalCluster } from '../support/local/local-cluster.ts';
 import { runPlugin } from '../support/local/run-plugin.ts';
 import { testEach, testRows } from '../support/local/tier.ts';
@@ -213,12 +213,11 @@ describe.each(roles)('with the role %s', (role) => {
 });
 
 test('names the role in the error if the role may not reach a store through the agents', async () => {
-  await using server = createServer((socket) => socket.destroy()).listen(0, '127.0.0.1');
-  await once(server, 'listening');
+  await using server = createServer((socket) => socket.destroy());
   const environment = {
     HOME: work,
     PATH: process.env['PATH'],
-    AWS_ENDPOINT_URL: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
+    AWS_ENDPOINT_URL: `http://127.0.0.1:${await listenLocally(server)}`,
     AWS_ACCESS_KEY_ID: 'test-id',
     AWS_SECRET_ACCESS_KEY: 'test-secret',
   };

@@ -11,6 +11,7 @@ import { compressAndEncrypt } from '../../core/backups/seal/seal.ts';
 import { decryptAndDecompress } from '../../core/backups/seal/unseal.ts';
 import { readIdentityFile } from '../../plugin/snapshot-source/identity-file.ts';
 import { installPackages } from '../lab/packages.ts';
+import { readAll } from '../support/local/pieces.ts';
 import { temporaryFolder } from '../support/local/temporary-folder.ts';
 
 const run = promisify(execFile);
@@ -31,11 +32,6 @@ beforeAll(async () => {
   recipient = (await run('age-keygen', ['-y', at('key')])).stdout.trim();
 }, 300_000);
 
-async function all(bytes: AsyncIterable<Buffer>): Promise<Buffer> {
-  const pieces: Buffer[] = [];
-  for await (const piece of bytes) pieces.push(Buffer.from(piece));
-  return Buffer.concat(pieces);
-}
 const file = (name: string): AsyncIterable<Buffer> => createReadStream(at(name));
 
 describe('the standard tools open our files', () => {
@@ -46,7 +42,7 @@ describe('the standard tools open our files', () => {
   ] as const)('decrypt and unpack a file with the compression "%s"', async (compress, [program, ...flags]) => {
     await writeFile(
       at('ours.age'),
-      await all(compressAndEncrypt(file('plain'), { compress, encryptTo: [recipient] }).bytes),
+      await readAll(compressAndEncrypt(file('plain'), { compress, encryptTo: [recipient] }).bytes),
     );
     await run('age', ['-d', '-i', at('key'), '-o', at('ours'), at('ours.age')]);
     await run('sh', ['-c', `${[program, ...flags].join(' ')} <"$1" >"$2"`, 'sh', at('ours'), at('opened')]);
@@ -62,7 +58,10 @@ describe("the commands in every store's README.txt", () => {
     ['.db.zst', 'zstd', false],
   ] as const)('open a file named NAME%s', async (suffix, compress, isEncrypted) => {
     const encryptTo = isEncrypted ? [recipient] : [];
-    await writeFile(at(`one${suffix}`), await all(compressAndEncrypt(file('plain'), { compress, encryptTo }).bytes));
+    await writeFile(
+      at(`one${suffix}`),
+      await readAll(compressAndEncrypt(file('plain'), { compress, encryptTo }).bytes),
+    );
     const line = readmeText.split('\n').find((candidate) => candidate.includes(` NAME${suffix} `)) ?? 'false';
     await run('sh', ['-c', line.replace('NAME', 'one').replace('key.txt', 'key')], { cwd: directory });
     expect((await readFile(at('snapshot.db'))).equals(plain)).toBe(true);
@@ -81,12 +80,12 @@ describe('we open files from the standard tools', () => {
     ['age without compression', 'age -r "$2" "$1"'],
   ])('opens a file written by %s', async (_, line) => {
     await run('sh', ['-c', `(${line}) >"$3"`, 'sh', at('plain'), recipient, at('theirs')]);
-    expect((await all(decryptAndDecompress(file('theirs'), { identities }).bytes)).equals(plain)).toBe(true);
+    expect((await readAll(decryptAndDecompress(file('theirs'), { identities }).bytes)).equals(plain)).toBe(true);
   });
 
   test('rejects a zstd window larger than 128 MiB', async () => {
     await run('sh', ['-c', 'head -c 300000000 /dev/zero | zstd -q --long=28 -c >"$1"', 'sh', at('wide')]);
-    await expect(all(decryptAndDecompress(file('wide'), { identities }).bytes)).rejects.toMatchObject({
+    await expect(readAll(decryptAndDecompress(file('wide'), { identities }).bytes)).rejects.toMatchObject({
       reason: 'seal-window-too-large',
     });
   });
@@ -97,7 +96,7 @@ describe('we open files from the standard tools', () => {
       'age-encryption.org/v1\n-> scrypt rF0/NwblUHHTpgQgRpe5CQ 10\ngUjEymFKMVXQEKdMMHL24oYexjE3TIC0O0zGSqJ2aUY\n';
     const text = `${header}--- IqQ6+TCYPQ9P8PQnUvbGuTDkEu7qvz1yqV6PnaaZv0s\n${'x'.repeat(100)}`;
     await writeFile(at('passphrase'), text);
-    await expect(all(decryptAndDecompress(file('passphrase'), { identities }).bytes)).rejects.toMatchObject({
+    await expect(readAll(decryptAndDecompress(file('passphrase'), { identities }).bytes)).rejects.toMatchObject({
       reason: 'seal-wrong-identity',
       why: expect.stringContaining('passphrase') as unknown,
     });

@@ -1,5 +1,4 @@
 /** Two of three machines die before any agent is installed, and come back after a recovery. @slow */
-import { once } from 'node:events';
 import { mkdir } from 'node:fs/promises';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
@@ -10,6 +9,7 @@ import { parse } from '../faults/disasters/generator/scenario.ts';
 import { openWorld, type World } from '../faults/disasters/generator/world.ts';
 import { until } from '../lab/command.ts';
 import { freePort } from '../support/local/free-ports.ts';
+import { listenLocally } from '../support/local/listen-locally.ts';
 
 const yes = '--yes --cluster-name local';
 const timeoutMs = 120_000;
@@ -65,7 +65,7 @@ test(
         return response.end();
       });
     });
-    await once(stack.use(webhook).listen(0, '127.0.0.1'), 'listening');
+    await listenLocally(stack.use(webhook));
     const folder = join(world.scene.cluster.directory, 'backups');
     await mkdir(folder);
     await world.scene.plugin('store', 'add', 'disk', `node://${folder}`);

@@ -3,10 +3,8 @@
  * store. The cases build on each other. @slow
  */
 import { expect, test } from '@jest/globals';
-import { once } from 'node:events';
 import { mkdirSync, readdirSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:http';
-import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import { PassThrough } from 'node:stream';
 import { json, text } from 'node:stream/consumers';
@@ -21,6 +19,7 @@ import { Terminal } from '../../plugin/report/terminal.ts';
 import { run, until } from '../lab/command.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { expectCode } from '../support/local/expect-code.ts';
+import { listenLocally } from '../support/local/listen-locally.ts';
 import type { LocalCluster } from '../support/local/local-cluster.ts';
 import { rawGet } from '../support/local/raw-endpoints.ts';
 import { runPlugin } from '../support/local/run-plugin.ts';
@@ -117,9 +116,7 @@ test('notifies a webhook once about failing backups, and reports a webhook that 
       answer.writeHead(isWell ? 200 : 410).end();
     });
   });
-  server.listen(0, '127.0.0.1');
-  await once(server, 'listening');
-  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/a-secret`;
+  const url = `http://127.0.0.1:${await listenLocally(server)}/a-secret`;
   writeFileSync(join(work, 'webhook.txt'), `${url}\n`);
   // Make the schedule yearly, so that no automatic backup interferes with the ones counted below.
   const yearly = ['--cron', '0 0 1 1 *'];

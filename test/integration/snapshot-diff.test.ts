@@ -5,7 +5,7 @@
 import { execFileSync } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync, renameSync } from 'node:fs';
-import { connect, createServer, type AddressInfo, type Socket } from 'node:net';
+import { connect, createServer, type Socket } from 'node:net';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { openLiveKeyStream } from '../../core/cluster/etcd/live-keys.ts';
@@ -20,6 +20,7 @@ import { RemoteSession, type AgentSession } from '../../plugin/connect/agent/age
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { etcdVersions } from '../lab/where.ts';
 import { expectCode } from '../support/local/expect-code.ts';
+import { listenLocally } from '../support/local/listen-locally.ts';
 import { startLocalCluster, type LocalCluster, type LocalMember } from '../support/local/local-cluster.ts';
 import { onlyWaits } from '../support/local/only-waits.ts';
 import { handlerOf, stubRoute } from '../support/local/raw-endpoints.ts';
@@ -219,9 +220,8 @@ describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
       const etcd = {
         endpoint: () => Promise.resolve({ url: member.clientUrl, credentials: {} }),
       } as unknown as LocalEtcdAccessor;
-      const listener = createServer().listen(0, '127.0.0.1');
-      await once(listener, 'listening');
-      const near = connect((listener.address() as AddressInfo).port, '127.0.0.1');
+      const listener = createServer();
+      const near = connect(await listenLocally(listener), '127.0.0.1');
       const [far] = (await once(listener, 'connection')) as [Socket];
       listener.close();
       createAgentServer(change(agentRoutes(etcd, 'n1')), 'n1').emit('connection', far);

@@ -11,10 +11,11 @@ import { protobufMagic } from '../../core/data/kubernetes/object.ts';
 import { ProtobufWriter } from '../bench/protobuf-writer.ts';
 import { expectCode } from '../support/local/expect-code.ts';
 import { pluginProgram } from '../support/local/local-cluster.ts';
-import { eventually, LocalKubernetes } from '../support/local/local-kubernetes.ts';
+import { LocalKubernetes } from '../support/local/local-kubernetes.ts';
 import { openSnapshot } from '../support/local/open-snapshot.ts';
 import { runPlugin } from '../support/local/run-plugin.ts';
 import { testAll, testRows } from '../support/local/tier.ts';
+import { eventually } from '../support/local/until.ts';
 
 type Content = (message: ProtobufWriter) => unknown;
 

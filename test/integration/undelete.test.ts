@@ -6,9 +6,10 @@ import { afterAll, beforeAll, expect, jest, test } from '@jest/globals';
 import { readdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { done, expectCode } from '../support/local/expect-code.ts';
-import { eventually, LocalKubernetes } from '../support/local/local-kubernetes.ts';
+import { LocalKubernetes } from '../support/local/local-kubernetes.ts';
 import { testAll } from '../support/local/tier.ts';
 import { comparable, shopKinds, shopObjects, widgetDefinition } from '../support/local/shop.ts';
+import { eventually } from '../support/local/until.ts';
 
 jest.setTimeout(240_000);
 

@@ -7,8 +7,9 @@ import { join } from 'node:path';
 import { afterAll, afterEach, beforeAll, expect } from '@jest/globals';
 import { checkout } from '../lab/where.ts';
 import { done, expectCode } from '../support/local/expect-code.ts';
-import { eventually, LocalKubernetes } from '../support/local/local-kubernetes.ts';
+import { LocalKubernetes } from '../support/local/local-kubernetes.ts';
 import { everything, testAll } from '../support/local/tier.ts';
+import { eventually } from '../support/local/until.ts';
 
 const caseMs = 120_000;
 const inNamespace = ['-n', 'kubectl-etcd'];

@@ -1,7 +1,7 @@
 /** An API server with one control-plane node and the agents' namespace, but no pods. It records every write. */
-import { once } from 'node:events';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
+import { listenLocally } from '../support/local/listen-locally.ts';
 
 const kinds = {
   '/api/v1': { namespaces: 'Namespace', configmaps: 'ConfigMap', persistentvolumeclaims: 'PersistentVolumeClaim' },
@@ -23,7 +23,7 @@ export class ApiServer {
       response.writeHead(typeof reply === 'number' ? reply : 200, { 'content-type': 'application/json' });
       response.end(JSON.stringify(typeof reply === 'number' ? { kind: 'Status', message: `status ${reply}` } : reply));
     });
-    await once(server.listen(0, '127.0.0.1'), 'listening');
+    await listenLocally(server);
     resources.defer(() => server.close().closeAllConnections());
     this.url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
     this.kubeconfig = JSON.stringify({

@@ -2,7 +2,6 @@
  * Three etcd members in this process. They speak etcd's gRPC protocol, share one set of keys, and record every request
  * that would change something. They have no history and no raft: a test sets the state that it needs.
  */
-import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { createServer, type ServerHttp2Stream } from 'node:http2';
 import type { AddressInfo } from 'node:net';
@@ -10,6 +9,7 @@ import { buffer } from 'node:stream/consumers';
 import { loadSync } from '@grpc/proto-loader';
 import { findMethod } from '../../core/cluster/grpc/definitions.ts';
 import { checkout } from '../support/environment/projects.ts';
+import { listenLocally } from '../support/local/listen-locally.ts';
 
 const snapshotFixture = `${checkout}/test/core/data/snapshot/fixtures/etcd-3.5.db`;
 const definitions = loadSync(`${checkout}/node_modules/etcd3/proto/rpc.proto`, {
@@ -68,7 +68,7 @@ export class Etcd {
       const server = createServer().on('sessionError', () => undefined);
       server.on('session', (session) => resources.defer(() => session.destroy()));
       server.on('stream', (stream, headers) => void this.#serve(stream, headers[':path'] ?? '', index));
-      await once(server.listen(0, '127.0.0.1'), 'listening');
+      await listenLocally(server);
       resources.defer(() => void server.close());
       this.urls.push(`http://127.0.0.1:${(server.address() as AddressInfo).port}`);
     }

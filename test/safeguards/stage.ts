@@ -1,6 +1,6 @@
 /** The real plugin and three real agents in this process, in front of a simulated etcd and API server. */
 import { mkdirSync, readdirSync, readFileSync, rmSync, statSync, utimesSync, writeFileSync } from 'node:fs';
-import { dirname, join, relative } from 'node:path';
+import { join, relative } from 'node:path';
 import { readConfiguration } from '../../agent/configuration.ts';
 import { createAgent, serveOnSocket, type Agent } from '../../agent/run-agent.ts';
 import { createLocalEtcdAccessor } from '../../agent/setups/local-etcd.ts';
@@ -14,6 +14,7 @@ import { enrollNodes } from '../../plugin/deliver/enroll/enroll.ts';
 import { renderFailure } from '../../plugin/report/failure.ts';
 import { openScreen } from '../plugin/report/screen.ts';
 import { freePort } from '../support/local/free-ports.ts';
+import { putFile } from '../support/local/put-file.ts';
 import { ApiServer } from './api-server.ts';
 import { Etcd } from './etcd.ts';
 import { backupsOf } from './rows.ts';
@@ -58,8 +59,7 @@ export class Stage implements AsyncDisposable {
 
   /** @param path relative to the stage's folder, in which `work` is the user's and `n1` is a node's root. */
   write(path: string, content: string | Buffer): void {
-    mkdirSync(dirname(join(this.folder, path)), { recursive: true });
-    writeFileSync(join(this.folder, path), content, { mode: 0o600 });
+    putFile(join(this.folder, path), content, { mode: 0o600 });
   }
 
   /** Flips a byte in the middle of a file, until the test ends. */

@@ -1,5 +1,4 @@
 /** Tests which client certificate is sent to the API server, using a server that authorizes just one of them. */
-import { once } from 'node:events';
 import { createServer, type Server } from 'node:https';
 import type { AddressInfo } from 'node:net';
 import { TLSSocket } from 'node:tls';
@@ -8,6 +7,7 @@ import { sendApiServerRequest } from '../../../agent/api-server/send-request.ts'
 import { createCertificateAuthority } from '../../../core/cluster/access/certificates.ts';
 import { issueKeyPair } from '../../../core/cluster/certificates/issue-pair.ts';
 import { clientProfile, memberProfile } from '../../../core/cluster/operation/certificate-profile.ts';
+import { listenLocally } from '../../support/local/listen-locally.ts';
 import { scratchRoot } from '../host/fs/scratch-root.ts';
 
 const authority = createCertificateAuthority({ clusterName: 'kubernetes', nowMs: Date.now() });
@@ -25,8 +25,8 @@ beforeAll(async () => {
     // Longer than an idle connection is kept.
     const delayMs = request.url === '/slow' ? 1_200 : 0;
     setTimeout(() => response.writeHead(name === administrator ? 201 : 403).end(name), delayMs);
-  }).listen(0, '127.0.0.1');
-  await once(server, 'listening');
+  });
+  await listenLocally(server);
 });
 afterAll(() => void server.close());
 

@@ -13,6 +13,7 @@ import type { SnapshotOwner } from '../../../core/backups/retention/ownership.ts
 import { signManifest } from '../../../core/backups/seal/sign.ts';
 import { serializeManifest, type SnapshotManifest } from '../../../core/data/snapshot/manifest.ts';
 import { DirectoryStore } from '../../../core/backups/store/directory/directory-store.ts';
+import { manifestOf as unverifiedManifestOf } from '../../core/data/snapshot/fixtures/manifest.ts';
 
 const content = 'file';
 
@@ -44,25 +45,13 @@ export async function storedBackups() {
 }
 
 export function manifestOf(name: string, more: Partial<SnapshotManifest> = {}): SnapshotManifest {
-  return {
-    format: 'kubectl-etcd.snapshot/v1',
-    sha256: 'a'.repeat(64),
-    sizeBytes: 20_512,
-    revision: 7,
+  return unverifiedManifestOf(name, {
     raftIndex: (more.revision ?? 7) + 5,
-    raftTerm: 2,
-    etcdVersion: '3.5.16',
     cluster: { name: 'prod', uid: 'uid-1', etcdClusterId: 'cdf8' },
-    members: [],
-    time: '2026-11-27T11:59:00.000Z',
-    node: 'cp1',
-    memberId: '8e9e',
-    pluginVersion: '0.1.0',
-    confirmed: { revision: 7 },
     stored: { name, sizeBytes: content.length, sha256: 'b'.repeat(64), compress: 'none', encryptTo: [] },
     verified: { at: '2026-11-27T12:00:00.000Z', how: 'read-back' },
     ...more,
-  };
+  });
 }
 
 /** An installation: a CA and an agent that signs manifests. */

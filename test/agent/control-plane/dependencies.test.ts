@@ -1,6 +1,5 @@
 /** @slow */
-import { once } from 'node:events';
-import { type AddressInfo, connect, createServer, type Server } from 'node:net';
+import { connect, createServer, type Server } from 'node:net';
 import { createServer as createTlsServer } from 'node:tls';
 import { afterAll, expect, test } from '@jest/globals';
 import { findComponents } from '../../../agent/control-plane/components.ts';
@@ -14,6 +13,7 @@ import {
 } from '../../../core/cluster/access/certificates.ts';
 import { kubeconfigText } from '../../../core/cluster/certificates/kubeconfig.ts';
 import { Failure } from '../../../core/base/errors/failure.ts';
+import { listenLocally } from '../../support/local/listen-locally.ts';
 import { scratchRoot } from '../host/fs/scratch-root.ts';
 
 const authority = createCertificateAuthority({ clusterName: 'one' });
@@ -26,8 +26,7 @@ afterAll(() => servers.forEach((server) => server.close()));
 
 async function portOf(server: Server): Promise<number> {
   servers.push(server.on('connection', (socket) => socket.on('error', () => undefined)));
-  await once(server.listen(0, '127.0.0.1'), 'listening');
-  return (server.address() as AddressInfo).port;
+  return listenLocally(server);
 }
 const answering = (text: string) => createServer((socket) => socket.once('data', () => socket.write(text)));
 

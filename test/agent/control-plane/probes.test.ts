@@ -4,11 +4,12 @@ import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { parseManifest } from '../../../agent/config-files/static-manifest.ts';
 import { findAnsweringUrl, probesOf, sendProbes } from '../../../agent/control-plane/history/probes.ts';
+import { listenLocally } from '../../support/local/listen-locally.ts';
 
 const server = createServer(({ url = '', headers }, response) => {
   response.writeHead(headers.authorization === 'secret' ? 200 : Number(url.slice(1).replace('health', '200'))).end();
 });
-beforeAll(() => once(server.listen(0, '127.0.0.1'), 'listening'));
+beforeAll(() => listenLocally(server));
 afterAll(() => void server.close());
 
 async function send(livenessProbe: unknown, { port } = server.address() as AddressInfo) {
@@ -38,7 +39,7 @@ test.each([
 
 test('recognizes a port on which nothing listens', async () => {
   const gone = createServer();
-  await once(gone.listen(0, '127.0.0.1'), 'listening');
+  await listenLocally(gone);
   const was = gone.address() as AddressInfo;
   await once(gone.close(), 'close');
   expect(await send({ httpGet: address }, was)).toEqual(['closed']);

@@ -1,19 +1,14 @@
 import { expect, test } from '@jest/globals';
 import { findRepeatedErrors, findSlowSyncs, readRecentLog } from '../../../agent/control-plane/evidence/recent-log.ts';
 import { errorForPod } from '../../../agent/control-plane/log-errors.ts';
+import { etcdPod } from '../control/etcd-pod.ts';
 import { scratchRoot } from '../host/fs/scratch-root.ts';
 
 const klog = (text: string, level = 'E') => `${level}1231 10:00:00.000000       1 a.go:1] ${text}`;
 /** One line a second, the last of them `ago` seconds before the time 0. */
 const repeat = (count: number, ago: number, text: (at: number) => string) =>
   Array.from({ length: count }, (_, at) => ({ atMs: (at + 1 - count - ago) * 1000, text: text(at) }));
-const pod = {
-  by: 'static-pod',
-  file: '/m/etcd.yaml',
-  namespace: 'kube-system',
-  pod: 'etcd-cp1',
-  container: 'etcd',
-} as const;
+const pod = { ...etcdPod, file: '/m/etcd.yaml' };
 
 test('counts errors by their cause, and skips routine ones and those that have ended', () => {
   const log = [

@@ -4,16 +4,7 @@ import { beforeEach, expect, jest, test } from '@jest/globals';
 import { holdPodWithoutRuntime } from '../../../agent/control/hold-pod.ts';
 import { HostFilesystem } from '../../../agent/host/fs/root.ts';
 import { temporaryFolder } from '../../support/local/temporary-folder.ts';
-
-const pod = {
-  by: 'static-pod',
-  component: 'etcd',
-  file: '/etc/kubernetes/manifests/etcd.yaml',
-  aside: '/etc/kubernetes/kubectl-etcd/f-23456/etcd.yaml',
-  namespace: 'kube-system',
-  pod: 'etcd-cp1',
-  container: 'etcd',
-} as const;
+import { etcdPod as pod } from './etcd-pod.ts';
 
 let folder: string;
 const run = jest.fn<(argv: readonly string[]) => Promise<string>>(() => Promise.resolve(''));

@@ -1,24 +1,17 @@
-import { mkdirSync, writeFileSync } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { join } from 'node:path';
 import { expect, test } from '@jest/globals';
 import { StaticPodControl } from '../../../agent/control/static-pod-control.ts';
 import { HostFilesystem } from '../../../agent/host/fs/root.ts';
+import { putFile } from '../../support/local/put-file.ts';
 import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 import { scratchRoot } from '../host/fs/scratch-root.ts';
 import { fakeRuntime } from '../runtime/fake-runtime.ts';
+import { etcdPod } from './etcd-pod.ts';
 import { runtimeSocket } from './pod-host.ts';
 
 const file = '/etc/kubernetes/manifests/etcd.yaml';
 const aside = '/etc/kubernetes/kubectl-etcd/r-23456/etcd.yaml';
-const pod = {
-  by: 'static-pod',
-  component: 'etcd',
-  file,
-  aside,
-  namespace: 'kube-system',
-  pod: 'etcd-cp1',
-  container: 'etcd',
-} as const;
+const pod = { ...etcdPod, file, aside };
 const edit = (text: string) => text.replace('state=new', 'state=existing');
 
 test.each<[what: string, placed: string, reason: RegExp]>([
@@ -33,8 +26,7 @@ test.each<[what: string, placed: string, reason: RegExp]>([
     [file, placed],
     [aside, 'state=new'],
   ] as const) {
-    mkdirSync(dirname(join(root, path)), { recursive: true });
-    writeFileSync(join(root, path), text);
+    putFile(join(root, path), text);
   }
   const control = new StaticPodControl(pod, {
     node: 'cp1',

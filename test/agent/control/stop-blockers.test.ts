@@ -7,18 +7,11 @@ import { findFullDisks } from '../../../agent/host/fs/full-disks.ts';
 import { HostFilesystem } from '../../../agent/host/fs/root.ts';
 import { Failure } from '../../../core/base/errors/failure.ts';
 import type { Workload } from '../../../core/cluster/operation/workload.ts';
+import { etcdPod } from './etcd-pod.ts';
 import { kubelet, manifests, podHost } from './pod-host.ts';
 
 const file = `${manifests}/etcd.yaml`;
-const etcd: Workload = {
-  by: 'static-pod',
-  component: 'etcd',
-  file,
-  aside: '/etc/kubernetes/kubectl-etcd/etcd.yaml',
-  namespace: 'kube-system',
-  pod: 'etcd-n1',
-  container: 'etcd',
-};
+const etcd: Workload = { ...etcdPod, file, aside: '/etc/kubernetes/kubectl-etcd/etcd.yaml', pod: 'etcd-n1' };
 const noSystemd = () => Promise.reject(new Error('systemd is not asked'));
 const placed = { [file]: '' };
 const byFlag = `--pod-manifest-path=${manifests}`;

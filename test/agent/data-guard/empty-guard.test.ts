@@ -1,5 +1,4 @@
 /** The guard keeps etcd from starting without its data. It must never take real data for an empty folder. */
-import { once } from 'node:events';
 import { copyFileSync, globSync, mkdirSync, statSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
@@ -12,6 +11,7 @@ import { HostFilesystem } from '../../../agent/host/fs/root.ts';
 import { openFile } from '../../../core/base/files/source.ts';
 import type { EtcdProcess, EtcdSetup } from '../../../core/base/protocol/messages.ts';
 import { fixtures } from '../../core/data/snapshot/fixtures/fixtures.ts';
+import { listenLocally } from '../../support/local/listen-locally.ts';
 import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 let work: string;
@@ -45,7 +45,7 @@ async function inspect({ state = 'exited', etcd, member, peers = [undefined] }: 
   await using server = createServer((_, response) =>
     response.setHeader('x-etcd-cluster-id', 'c1').end(JSON.stringify(lists.shift()?.map((id) => ({ id })))),
   );
-  await once(server.listen(0, '127.0.0.1'), 'listening');
+  await listenLocally(server);
   const { uid, gid } = statSync(work);
   const guard = new EmptyDataGuard({
     node: 'n1',

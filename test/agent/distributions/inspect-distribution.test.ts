@@ -1,20 +1,17 @@
 import { beforeEach, expect, test } from '@jest/globals';
 import { createHash } from 'node:crypto';
-import { mkdirSync, writeFileSync } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { join } from 'node:path';
 import { hashOfToken, inspectDistribution } from '../../../agent/distributions/restore-service.ts';
 import { HostFilesystem } from '../../../agent/host/fs/root.ts';
 import type { EtcdSetup, Installer } from '../../../core/base/protocol/messages.ts';
+import { putFile } from '../../support/local/put-file.ts';
 import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 let host: string;
 beforeEach(() => void (host = temporaryFolder()));
 
 function write(files: Readonly<Record<string, string>>): void {
-  for (const [path, text] of Object.entries(files)) {
-    mkdirSync(dirname(join(host, path)), { recursive: true });
-    writeFileSync(join(host, path), text);
-  }
+  for (const [path, text] of Object.entries(files)) putFile(join(host, path), text);
 }
 
 async function inspect(installer: Installer, found: Partial<EtcdSetup> = {}) {

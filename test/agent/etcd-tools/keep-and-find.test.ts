@@ -11,6 +11,7 @@ import { HostFilesystem } from '../../../agent/host/fs/root.ts';
 import { directoryOfDebianEtcd } from '../../lab/etcd-packages.ts';
 import { sharedLibraries } from '../../lab/shared-libraries.ts';
 import { freePort } from '../../support/local/free-ports.ts';
+import { putFile } from '../../support/local/put-file.ts';
 import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 import { startEtcd, versionIn, type RunningEtcd } from './real-etcd.ts';
 
@@ -127,10 +128,7 @@ describe('caching the programs of a containerized etcd on the host:', () => {
 
 /** Scripts that print a version stand in for releases that aren't available here. */
 describe('choosing etcdutl or etcdctl for a restore', () => {
-  const place = (path: string, said: string) => {
-    mkdirSync(dirname(join(work, path)), { recursive: true });
-    writeFileSync(join(work, path), `#!/bin/sh\n${said}\n`, { mode: 0o755 });
-  };
+  const place = (path: string, said: string) => putFile(join(work, path), `#!/bin/sh\n${said}\n`, { mode: 0o755 });
   const find = (version: string, needsBump = false) =>
     findRestoreTool({
       version,

@@ -1,8 +1,7 @@
-import { once } from 'node:events';
 import { createServer } from 'node:http';
-import type { AddressInfo } from 'node:net';
 import { expect, test } from '@jest/globals';
 import { probePeer } from '../../../agent/etcd/ask-peer.ts';
+import { listenLocally } from '../../support/local/listen-locally.ts';
 
 test("tests a silent peer's port while the request is still waiting", async () => {
   const events: string[] = [];
@@ -10,8 +9,7 @@ test("tests a silent peer's port while the request is still waiting", async () =
     events.push('opened');
     socket.once('end', () => events.push('closed'));
   });
-  await once(server.listen(0, '127.0.0.1'), 'listening');
-  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+  const url = `http://127.0.0.1:${await listenLocally(server)}`;
   expect(await probePeer(url, {})).toMatchObject({ result: 'silent' });
   expect(events.slice(0, 3)).toEqual(['opened', 'opened', 'closed']);
 });

@@ -1,5 +1,4 @@
 import { describe, expect, test } from '@jest/globals';
-import { once } from 'node:events';
 import { connect } from 'node:http2';
 import type { AddressInfo } from 'node:net';
 import { json } from 'node:stream/consumers';
@@ -8,11 +7,7 @@ import { accessRoutes } from '../../../agent/access/routes.ts';
 import { createAgentServer } from '../../../agent/http/server.ts';
 import { TlsListener } from '../../../agent/http/tls-listener.ts';
 import { installedAgentRoutes } from '../../../agent/install/routes.ts';
-import {
-  createCertificateAuthority,
-  generatePemKeyPair,
-  issueCertificate,
-} from '../../../core/cluster/access/certificates.ts';
+import { createCertificateAuthority } from '../../../core/cluster/access/certificates.ts';
 import { dialAgent } from '../../../core/cluster/access/dial.ts';
 import type { Role } from '../../../core/cluster/access/read-certificate.ts';
 import { accessRole, accessRoleOf, certificateRoleNames } from '../../../core/cluster/access/roles.ts';
@@ -24,6 +19,8 @@ import { type FactName, facts } from '../../../core/api/facts.ts';
 import { assertCallerAuthorized, assertMayReadFact, mayReadSecrets } from '../../../core/api/server/permissions.ts';
 import { type Caller, callerOf } from '../../../core/api/server/request.ts';
 import type { Routes } from '../../../core/api/server/route.ts';
+import { issueCredentials } from '../../support/local/agent-credentials.ts';
+import { listenLocally } from '../../support/local/listen-locally.ts';
 import { stubRoute } from '../../support/local/raw-endpoints.ts';
 
 const caller = (role: Role): Caller => ({ by: 'network', role, name: 'anna', serial: '01', expiresAtMs: Infinity });
@@ -113,12 +110,6 @@ test('each role of an access file has its own name in certificates', () => {
 
 describe("the agent's server", () => {
   const authority = createCertificateAuthority({ clusterName: 'x' });
-  function credentials(role: Role) {
-    const { key, publicKey } = generatePemKeyPair();
-    const dnsName = role === 'agent' ? 'cp1.agents.kubectl-etcd' : undefined;
-    const { certificate } = issueCertificate({ authority, publicKey, role, name: 'cp1', dnsName });
-    return { authority: authority.certificate, certificate, key };
-  }
   const nameOf = ({ method, path }: EndpointAddress) => `${method} ${path}`;
 
   /** Sends one request to each endpoint, over mutual TLS unless `role` is `socket`. @returns the replies. */
@@ -127,17 +118,17 @@ describe("the agent's server", () => {
     const http2 = createAgentServer(routes, 'cp1');
     const openSession = async () => {
       if (role === 'socket') {
-        await once(stack.use(http2).listen(0, '127.0.0.1'), 'listening');
+        await listenLocally(stack.use(http2));
         return connect(`http://127.0.0.1:${(http2.address() as AddressInfo).port}`);
       }
-      const own = credentials('agent');
+      const own = issueCredentials(authority, 'agent');
       const options = { node: 'cp1', host: '127.0.0.1', port: 0, http2 };
       const listener = new TlsListener({ ...options, credentials: () => own, isRevoked: () => false });
       stack.defer(() => listener.close());
       listener.refresh();
       while (listener.port === undefined) await sleep(5);
       const target = { node: 'cp1', addresses: ['127.0.0.1'], port: listener.port };
-      const socket = await dialAgent(target, credentials(role), AbortSignal.timeout(20_000));
+      const socket = await dialAgent(target, issueCredentials(authority, role), AbortSignal.timeout(20_000));
       return connect('https://agent', { createConnection: () => socket });
     };
     const session = stack.adopt(await openSession(), (session) => session.destroy());

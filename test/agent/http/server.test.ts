@@ -6,6 +6,7 @@ import type { AddressInfo } from 'node:net';
 import { text } from 'node:stream/consumers';
 import type { Routes } from '../../../core/api/server/route.ts';
 import { createAgentServer } from '../../../agent/http/server.ts';
+import { listenLocally } from '../../support/local/listen-locally.ts';
 import { stubRoute } from '../../support/local/raw-endpoints.ts';
 
 test('lets a client upload a megabyte per round trip, instead of the default 64 KiB', async () => {
@@ -36,9 +37,8 @@ test('frees a bulk upload as it is read, and leaves the connection usable', asyn
       return { json: { sha256: hash.digest('hex'), firstChunkBytes: first?.length } };
     }),
   ];
-  await using server = createAgentServer(routes, 'cp1').listen(0, '127.0.0.1');
-  await once(server, 'listening');
-  const client = connect(`http://127.0.0.1:${(server.address() as AddressInfo).port}`);
+  await using server = createAgentServer(routes, 'cp1');
+  const client = connect(`http://127.0.0.1:${await listenLocally(server)}`);
   const send = () => text(client.request({ ':method': 'PUT', ':path': '/v1/n' }).end(upload));
   const expected = JSON.stringify({ sha256: createHash('sha256').update(upload).digest('hex'), firstChunkBytes: 0 });
   try {

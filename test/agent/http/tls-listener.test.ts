@@ -4,21 +4,24 @@ import { connect } from 'node:http2';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { createAgentServer } from '../../../agent/http/server.ts';
 import { TlsListener } from '../../../agent/http/tls-listener.ts';
-import {
-  issueCertificate,
-  createCertificateAuthority,
-  generatePemKeyPair,
-} from '../../../core/cluster/access/certificates.ts';
+import { createCertificateAuthority } from '../../../core/cluster/access/certificates.ts';
 import { dialAgent } from '../../../core/cluster/access/dial.ts';
 import { readCertificate } from '../../../core/cluster/access/read-certificate.ts';
+import { issueCredentials } from '../../support/local/agent-credentials.ts';
 import { stubRoute } from '../../support/local/raw-endpoints.ts';
+import { until } from '../../support/local/until.ts';
 
 const authority = createCertificateAuthority({ clusterName: 'x' });
-function credentials(role: 'agent' | 'plugin', by = authority) {
-  const { key, publicKey } = generatePemKeyPair();
-  const dnsName = role === 'agent' ? 'cp1.agents.kubectl-etcd' : undefined;
-  const { certificate } = issueCertificate({ authority: by, publicKey, role, name: 'cp1', dnsName });
-  return { authority: by.certificate, certificate, key };
+const credentials = (role: 'agent' | 'plugin', by = authority) => issueCredentials(by, role);
+
+type Options = ConstructorParameters<typeof TlsListener>[0];
+
+async function listen(options: Partial<Options> & Pick<Options, 'credentials'>) {
+  const [node, host, http2] = ['cp1', '127.0.0.1', createAgentServer([], 'cp1')];
+  const listener = new TlsListener({ node, host, port: 0, http2, isRevoked: () => false, ...options });
+  listener.refresh();
+  await until(() => listener.port !== undefined);
+  return { listener, target: { node, addresses: [host], port: listener.port ?? 0 } };
 }
 
 const idleMs = 300;
@@ -28,21 +31,14 @@ test.each([
   ['closes an idle connection that sends no pings', undefined, true],
 ])('%s', async (_, pingEveryMs, closed) => {
   const own = credentials('agent');
-  const listener = new TlsListener({
-    node: 'cp1',
-    host: '127.0.0.1',
-    port: 0,
+  const { listener, target } = await listen({
     http2: createAgentServer(
       [stubRoute('/v1/follow', () => Promise.resolve({ headers: {}, bytes: silence() }))],
       'cp1',
     ),
     credentials: () => own,
-    isRevoked: () => false,
     idleMs,
   });
-  listener.refresh();
-  while (listener.port === undefined) await sleep(10);
-  const target = { node: 'cp1', addresses: ['127.0.0.1'], port: listener.port };
   const socket = await dialAgent(target, credentials('plugin'), AbortSignal.timeout(2_000));
   const session = connect('https://agent', { createConnection: () => socket });
   session.on('error', () => undefined);
@@ -64,17 +60,7 @@ test('keeps a connection open for the response when a user revokes their own cer
   const person = credentials('plugin');
   const { serial } = readCertificate(person.certificate);
   let isWithdrawn = false;
-  const listener = new TlsListener({
-    node: 'cp1',
-    host: '127.0.0.1',
-    port: 0,
-    http2: createAgentServer([], 'cp1'),
-    credentials: () => own,
-    isRevoked: () => isWithdrawn,
-  });
-  listener.refresh();
-  while (listener.port === undefined) await sleep(10);
-  const target = { node: 'cp1', addresses: ['127.0.0.1'], port: listener.port };
+  const { listener, target } = await listen({ credentials: () => own, isRevoked: () => isWithdrawn });
   const dial = () => dialAgent(target, person, AbortSignal.timeout(10_000));
   const socket = await dial();
   const gone = once(socket.resume(), 'close');
@@ -93,18 +79,11 @@ test('makes users, but not agents, wait until revocations are synced from the ot
   const person = credentials('plugin');
   const ready = Promise.withResolvers<unknown>();
   let isWithdrawn = false;
-  const listener = new TlsListener({
-    node: 'cp1',
-    host: '127.0.0.1',
-    port: 0,
-    http2: createAgentServer([], 'cp1'),
+  const { listener, target } = await listen({
     credentials: () => own,
     isRevoked: () => isWithdrawn,
     readyForUsers: ready.promise,
   });
-  listener.refresh();
-  while (listener.port === undefined) await sleep(10);
-  const target = { node: 'cp1', addresses: ['127.0.0.1'], port: listener.port };
   const asked = dialAgent(target, person, AbortSignal.timeout(10_000));
   (await dialAgent(target, credentials('agent'), AbortSignal.timeout(10_000))).destroy();
   isWithdrawn = true;
@@ -115,17 +94,7 @@ test('makes users, but not agents, wait until revocations are synced from the ot
 
 test('closes existing connections when the CA is replaced', async () => {
   let own = credentials('agent');
-  const listener = new TlsListener({
-    node: 'cp1',
-    host: '127.0.0.1',
-    port: 0,
-    http2: createAgentServer([], 'cp1'),
-    credentials: () => own,
-    isRevoked: () => false,
-  });
-  listener.refresh();
-  while (listener.port === undefined) await sleep(10);
-  const target = { node: 'cp1', addresses: ['127.0.0.1'], port: listener.port };
+  const { listener, target } = await listen({ credentials: () => own });
   const socket = await dialAgent(target, credentials('agent'), AbortSignal.timeout(10_000));
   const gone = once(socket.resume(), 'close');
   own = credentials('agent', createCertificateAuthority({ clusterName: 'x' }));

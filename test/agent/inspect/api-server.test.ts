@@ -9,6 +9,7 @@ import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { waitForApiServerReady } from '../../../agent/api-server/send-request.ts';
 import { HostFilesystem } from '../../../agent/host/fs/root.ts';
 import { inspectApiServer } from '../../../agent/inspect/api-server.ts';
+import { listenLocally } from '../../support/local/listen-locally.ts';
 
 const failing = (path: string) =>
   `[+]ping ok\n[+]log ok\n[-]etcd failed: reason withheld\n[+]poststarthook/storage-readiness ok\n${path} check failed\n`;
@@ -25,7 +26,7 @@ const server = createServer(({ url = '' }, response) => {
 const root = new HostFilesystem('/nonexistent');
 const place = () => ({ url: `http://127.0.0.1:${(server.address() as AddressInfo).port}` });
 
-beforeAll(() => once(server.listen(0, '127.0.0.1'), 'listening'));
+beforeAll(() => listenLocally(server));
 afterAll(() => void server.close());
 
 test.each<[string, typeof answers, object]>([

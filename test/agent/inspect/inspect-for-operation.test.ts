@@ -3,8 +3,8 @@
  * @integration because the inspection asks etcd's tools for their versions.
  */
 import { beforeEach, describe, expect, test } from '@jest/globals';
-import { chmodSync, mkdirSync, symlinkSync, writeFileSync } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { chmodSync, mkdirSync, symlinkSync } from 'node:fs';
+import { join } from 'node:path';
 import { Readable } from 'node:stream';
 import { parseManifest } from '../../../agent/config-files/static-manifest.ts';
 import { HostFilesystem } from '../../../agent/host/fs/root.ts';
@@ -14,6 +14,7 @@ import * as v from 'valibot';
 import { parseMountPoints } from '../../../core/base/files/mount-table.ts';
 import { nodeStateReply } from '../../../core/cluster/operation/messages.ts';
 import type { EtcdSetup } from '../../../core/base/protocol/messages.ts';
+import { putFile } from '../../support/local/put-file.ts';
 import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 let root = '';
@@ -22,10 +23,7 @@ beforeEach(() => {
   mkdirSync(join(root, 'state'));
 });
 
-function put(path: string, text: string): void {
-  mkdirSync(dirname(join(root, path)), { recursive: true });
-  writeFileSync(join(root, path), text);
-}
+const put = (path: string, text: string) => putFile(join(root, path), text);
 
 const mounted = (...points: string[]) =>
   points.map((point, at) => `${20 + at} 1 0:${at} / ${point} rw,relatime shared:1 - ext4 /dev/vda rw`).join('\n');

@@ -8,6 +8,7 @@ import { removeCachedState, removeEndedAgent, removeInstalledAgent } from '../..
 import { backupRecordFiles } from '../../../core/backups/record-files.ts';
 import { historyFile } from '../../../core/data/snapshot/lineage.ts';
 import { checkout } from '../../lab/where.ts';
+import { putFile } from '../../support/local/put-file.ts';
 import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 let work: string;
@@ -110,10 +111,7 @@ test.each([
   ['deletes a history that the agent wrote after its keys were removed', [historyFile], false],
   ['keeps the history if the keys were kept', [historyFile, 'access/register.json'], true],
 ])('the last clean-up %s', async (_, files, isKept) => {
-  for (const file of files) {
-    mkdirSync(dirname(join(work, 'state', file)), { recursive: true });
-    writeFileSync(join(work, 'state', file), '{}');
-  }
+  for (const file of files) putFile(join(work, 'state', file), '{}');
   await removeCachedState(join(work, 'state'));
   expect(existsSync(join(work, 'state', historyFile))).toBe(isKept);
 });

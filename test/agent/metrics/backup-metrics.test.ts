@@ -3,16 +3,9 @@ import { computeScheduleMetrics } from '../../../agent/metrics/backup-metrics.ts
 import type { RunRecord } from '../../../core/backups/node-state.ts';
 import type { ScheduleRecord } from '../../../core/backups/schedule.ts';
 import type { Reason } from '../../../core/base/errors/reasons.ts';
+import { hourly } from '../../core/backups/hourly.ts';
 
-const schedule: ScheduleRecord = {
-  version: 1,
-  name: 'nightly',
-  cron: '0 2 * * *',
-  store: 'eu',
-  keep: {},
-  by: 'anna@laptop',
-  at: '2026-11-01T00:00:00.000Z',
-};
+const schedule = { ...hourly, name: 'nightly', cron: '0 2 * * *', store: 'eu', by: 'anna@laptop' };
 const run = (wanted: Partial<RunRecord>): RunRecord => ({
   kind: 'backup',
   node: 'cp1',

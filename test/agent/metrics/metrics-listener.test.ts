@@ -1,7 +1,7 @@
 import { expect, test } from '@jest/globals';
 import { createServer } from 'node:http';
-import { once } from 'node:events';
 import { MetricsListener } from '../../../agent/metrics/open-metrics.ts';
+import { listenLocally } from '../../support/local/listen-locally.ts';
 
 test('serves only GET /metrics, and caches the result briefly', async () => {
   let looks = 0;
@@ -32,10 +32,8 @@ test("returns HTTP 500 if collecting the metrics fails, and doesn't cache the fa
 });
 
 test('reports a port that is in use, without failing', async () => {
-  const other = createServer().listen(0, '127.0.0.1');
-  await once(other, 'listening');
-  const address = other.address();
-  const port = typeof address === 'object' ? (address?.port ?? 0) : 0;
+  const other = createServer();
+  const port = await listenLocally(other);
   const ended = new AbortController();
   const listener = new MetricsListener(() => Promise.resolve(''));
   const listening = listener.listen({ host: '127.0.0.1', port }, ended.signal);

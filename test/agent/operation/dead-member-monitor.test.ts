@@ -4,7 +4,7 @@ import { AsnConvert } from '@peculiar/asn1-schema';
 import { Certificate } from '@peculiar/asn1-x509';
 import { X509Certificate } from 'node:crypto';
 import { once } from 'node:events';
-import { createServer, type AddressInfo } from 'node:net';
+import { createServer } from 'node:net';
 import { createServer as createTlsServer } from 'node:tls';
 import { DeadMemberMonitor, hasOtherCa } from '../../../agent/operation/dead-member-monitor.ts';
 import {
@@ -13,6 +13,7 @@ import {
   issueCertificate,
 } from '../../../core/cluster/access/certificates.ts';
 import { distinguishedNameOf, signCertificate } from '../../../core/cluster/access/sign-certificate.ts';
+import { listenLocally } from '../../support/local/listen-locally.ts';
 
 test.concurrent.each([
   ['has just returned', 0],
@@ -27,15 +28,13 @@ test.concurrent.each([
       setTimeout(() => socket.end('HTTP/1.0 200 OK\r\n\r\n'), responseDelayMs);
       socket.once('close', () => server.emit('responded'));
     });
-    await once(server.listen(0, '127.0.0.1'), 'listening');
-    const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+    const url = `http://127.0.0.1:${await listenLocally(server)}`;
     const monitor = new DeadMemberMonitor();
     expect(await monitor.respondsAt(url)).toBe(false);
 
     // The second monitor has its own server. Otherwise we couldn't tell which monitor has had a response.
     const silentServer = createServer((socket) => socket.on('error', () => undefined).resume()).unref();
-    await once(silentServer.listen(0, '127.0.0.1'), 'listening');
-    const silentUrl = `http://127.0.0.1:${(silentServer.address() as AddressInfo).port}`;
+    const silentUrl = `http://127.0.0.1:${await listenLocally(silentServer)}`;
     const firstCheck = new DeadMemberMonitor().respondsAt(silentUrl).then(() => 'the new probe ended first');
     expect(await Promise.race([firstCheck, monitor.respondsAt(url)])).toBe(false);
     silentServer.close();
@@ -80,7 +79,6 @@ test.each([
   await using server = createTlsServer({ cert: certificate, key }, (socket) =>
     socket.on('error', () => undefined).resume(),
   );
-  await once(server.listen(0, '127.0.0.1'), 'listening');
-  const url = `https://127.0.0.1:${(server.address() as AddressInfo).port}`;
+  const url = `https://127.0.0.1:${await listenLocally(server)}`;
   expect(await hasOtherCa(url, { ca: Buffer.from(ours.certificate) })).toBe(isOther);
 });

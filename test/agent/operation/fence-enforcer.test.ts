@@ -2,7 +2,7 @@
  * A fenced node in a scratch directory, with a fake kubelet and container runtime: a component runs once its manifest
  * is in place. Creating a new keeper simulates an agent restart.
  */
-import { existsSync, mkdirSync, readdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, readdirSync, readFileSync, renameSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
@@ -14,7 +14,9 @@ import { readManifests } from '../../../agent/runtime/manifest-directory.ts';
 import type { FenceRecord } from '../../../core/cluster/access/register.ts';
 import { Failure } from '../../../core/base/errors/failure.ts';
 import type { Workload } from '../../../core/cluster/operation/workload.ts';
+import { putFile } from '../../support/local/put-file.ts';
 import { temporaryFolder } from '../../support/local/temporary-folder.ts';
+import { until } from '../../support/local/until.ts';
 
 const folder = '/etc/kubernetes/manifests';
 const aside = '/etc/kubernetes/kubectl-etcd/r-2345';
@@ -45,10 +47,7 @@ beforeEach(() => {
 });
 afterEach(() => ended.abort());
 
-function put(path: string, text: string): void {
-  mkdirSync(dirname(join(root, path)), { recursive: true });
-  writeFileSync(join(root, path), text);
-}
+const put = (path: string, text: string) => putFile(join(root, path), text);
 
 function place(component: string, text: string): void {
   const container = { name: component, image: 'x', command: [component, `--comment=${text}`] };
@@ -102,14 +101,6 @@ function startAgent(): FenceEnforcer {
   });
   void keeper.run(ended.signal);
   return keeper;
-}
-
-async function until(what: () => boolean): Promise<void> {
-  const endMs = performance.now() + 20_000;
-  while (!what()) {
-    if (performance.now() > endMs) throw new Error('it does not come to that');
-    await sleep(5);
-  }
 }
 
 const allStopped = () => until(() => running.size === 0);

@@ -1,6 +1,6 @@
 import { beforeEach, describe, expect, test } from '@jest/globals';
 import { copyFileSync, existsSync, mkdirSync, readdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { join } from 'node:path';
 import { HostFilesystem } from '../../../agent/host/fs/root.ts';
 import type { FenceEnforcer } from '../../../agent/operation/fence-enforcer.ts';
 import { deleteRetainedData, listRetainedData } from '../../../agent/operation/retained-data.ts';
@@ -14,6 +14,7 @@ import type { StepOfKind } from '../../../core/cluster/operation/steps.ts';
 import type { Workload } from '../../../core/cluster/operation/workload.ts';
 import { planOf } from '../../core/cluster/operation/plans.ts';
 import { fixtures } from '../../core/data/snapshot/fixtures/fixtures.ts';
+import { putFile } from '../../support/local/put-file.ts';
 import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 const aside = '/etc/kubernetes/kubectl-etcd';
@@ -67,8 +68,7 @@ beforeEach(async () => {
 
 function put(path: string, bytes = 10): void {
   const here = join(work, 'host', path);
-  mkdirSync(dirname(here), { recursive: true });
-  writeFileSync(here, Buffer.alloc(bytes));
+  putFile(here, Buffer.alloc(bytes));
 }
 
 /** Creates the named kinds of files that an operation can leave on a node. */

@@ -15,6 +15,7 @@ import type { StepEvent } from '../../../core/cluster/operation/messages.ts';
 import type { Plan, NodeStep } from '../../../core/cluster/operation/plan.ts';
 import { planOf } from '../../core/cluster/operation/plans.ts';
 import { temporaryFolder } from '../../support/local/temporary-folder.ts';
+import { until } from '../../support/local/until.ts';
 
 const snapshot = readFileSync(resolve(import.meta.dirname, '../../core/data/snapshot/fixtures/etcd-3.5.db'));
 const receive = (file: string): NodeStep => ({
@@ -83,14 +84,6 @@ async function lastOf(events: AsyncIterable<StepEvent>): Promise<StepEvent | und
   let last: StepEvent | undefined;
   for await (const event of events) last = event;
   return last;
-}
-
-async function until(condition: () => boolean): Promise<void> {
-  const endMs = Date.now() + 10_000;
-  while (!condition()) {
-    if (Date.now() > endMs) throw new Error('it does not happen');
-    await turn();
-  }
 }
 
 /** Yields to the event loop long enough for any unwanted action to happen. */

@@ -2,7 +2,7 @@
 import { afterAll, afterEach, beforeAll, describe, expect, jest, test } from '@jest/globals';
 import { createHash } from 'node:crypto';
 import { mkdirSync, writeFileSync } from 'node:fs';
-import { createServer, type AddressInfo, type Server } from 'node:net';
+import { createServer, type Server } from 'node:net';
 import { join } from 'node:path';
 import { HostFilesystem } from '../../../agent/host/fs/root.ts';
 import { DeadMemberMonitor } from '../../../agent/operation/dead-member-monitor.ts';
@@ -15,6 +15,7 @@ import {
   type PlanAssumption,
 } from '../../../core/cluster/operation/assumptions.ts';
 import { Etcd } from '../../safeguards/etcd.ts';
+import { listenLocally } from '../../support/local/listen-locally.ts';
 import { reachWithoutAgents } from '../../support/local/reach.ts';
 import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
@@ -30,8 +31,7 @@ beforeAll(async () => {
   mkdirSync(join(root, 'proc'));
   writeFileSync(join(root, 'proc/locks'), '');
   listening = createServer((socket) => socket.destroy());
-  await new Promise<void>((resolve) => listening.listen(0, '127.0.0.1', resolve));
-  url = `https://127.0.0.1:${(listening.address() as AddressInfo).port}`;
+  url = `https://127.0.0.1:${await listenLocally(listening)}`;
   await etcd.start(resources);
   etcd.set('n1', { name: 'cp1' });
   etcd.set('n2', { name: '', isLearner: true });

@@ -1,8 +1,8 @@
 import { describe, expect, test } from '@jest/globals';
-import { once } from 'node:events';
-import { createServer, type AddressInfo } from 'node:net';
+import { createServer } from 'node:net';
 import { detectEtcd } from '../../../agent/setups/detect.ts';
 import { Failure } from '../../../core/base/errors/failure.ts';
+import { listenLocally } from '../../support/local/listen-locally.ts';
 import { kubeadm120, podWith } from '../config-files/manifests.ts';
 import { scratchRoot } from '../host/fs/scratch-root.ts';
 
@@ -121,9 +121,8 @@ describe('detecting etcd as a static pod', () => {
   });
 
   test("doesn't go by the CA if the API server's port may belong to a proxy", async () => {
-    await using proxy = createServer((socket) => socket.destroy()).listen(0, '127.0.0.1');
-    await once(proxy, 'listening');
-    const url = `https://127.0.0.1:${(proxy.address() as AddressInfo).port}`;
+    await using proxy = createServer((socket) => socket.destroy());
+    const url = `https://127.0.0.1:${await listenLocally(proxy)}`;
     await expect(
       find({ [manifest]: kubeadm120, '/etc/kubernetes/manifests/a.yaml': apiServer(url) }),
     ).rejects.toMatchObject({ reason: 'etcd-not-found' });

@@ -2,27 +2,7 @@ import { describe, expect, test } from '@jest/globals';
 import { Failure } from '../../../core/base/errors/failure.ts';
 import { iterateSnapshots, listSnapshots, type ListableStore } from '../../../core/backups/catalog.ts';
 import { serializeManifest, type SnapshotManifest } from '../../../core/data/snapshot/manifest.ts';
-
-function manifestOf(name: string, more: Partial<SnapshotManifest> = {}): SnapshotManifest {
-  return {
-    format: 'kubectl-etcd.snapshot/v1',
-    sha256: 'a'.repeat(64),
-    sizeBytes: 20_512,
-    revision: 7,
-    raftIndex: 12,
-    raftTerm: 2,
-    etcdVersion: '3.5.16',
-    cluster: { name: 'prod', etcdClusterId: 'cdf8' },
-    members: [],
-    time: '2026-11-27T11:59:00.000Z',
-    node: 'cp1',
-    memberId: '8e9e',
-    pluginVersion: '0.1.0',
-    confirmed: { revision: 7 },
-    stored: { name, sizeBytes: 4, sha256: 'b'.repeat(64), compress: 'zstd', encryptTo: [] },
-    ...more,
-  };
-}
+import { manifestOf } from '../data/snapshot/fixtures/manifest.ts';
 
 let stores = 0;
 

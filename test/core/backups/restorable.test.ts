@@ -4,25 +4,16 @@ import { backupNoticeFor } from '../../../agent/backup/notify/notifier.ts';
 import { computeScheduleMetrics } from '../../../agent/metrics/backup-metrics.ts';
 import type { BackupState, BackupChainStatus, RunRecord } from '../../../core/backups/node-state.ts';
 import { restorePointStatusOf } from '../../../core/backups/restorable.ts';
-import type { ScheduleRecord } from '../../../core/backups/schedule.ts';
 import { judgeBackups } from '../../../core/backups/verdict.ts';
 import { formatScheduleStatus } from '../../../plugin/commands/schedule/run-status.ts';
 import { summarizeBackups } from '../../../plugin/status/assess.ts';
 import { diagnose } from '../../plugin/diagnosis/checked.ts';
 import { inspected } from '../../plugin/diagnosis/inspections.ts';
+import { hourly } from './hourly.ts';
 
 const { nowMs } = inspected([{}]);
 const ago = (minutes: number) => new Date(nowMs - minutes * 60_000).toISOString();
-const schedule: ScheduleRecord = {
-  version: 1,
-  name: 'main',
-  cron: '0 0 29 2 *',
-  store: 'nas',
-  keep: {},
-  incrementMinutes: 1,
-  by: 'anna',
-  at: ago(600),
-};
+const schedule = { ...hourly, cron: '0 0 29 2 *', incrementMinutes: 1, at: ago(600) };
 const point = (minutes: number) => ({
   name: `${minutes}m`,
   store: 'nas',

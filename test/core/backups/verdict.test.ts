@@ -8,7 +8,6 @@ import {
   type BackupState,
   type RunRecord,
 } from '../../../core/backups/node-state.ts';
-import type { ScheduleRecord } from '../../../core/backups/schedule.ts';
 import { judgeBackups, type BackupProblemKind } from '../../../core/backups/verdict.ts';
 import { emptyHistory } from '../../../core/data/snapshot/lineage.ts';
 import { formatScheduleStatus } from '../../../plugin/commands/schedule/run-status.ts';
@@ -16,18 +15,11 @@ import { summarizeBackups } from '../../../plugin/status/assess.ts';
 import { everySignal } from '../../agent/metrics/every-signal.ts';
 import { diagnose } from '../../plugin/diagnosis/checked.ts';
 import { inspected } from '../../plugin/diagnosis/inspections.ts';
+import { hourly } from './hourly.ts';
 
 const { nowMs } = inspected([{}]);
 const ago = (minutes: number) => new Date(nowMs - minutes * 60_000).toISOString();
-const schedule: ScheduleRecord = {
-  version: 1,
-  name: 'main',
-  cron: '0 * * * *',
-  store: 'nas',
-  keep: { last: 3 },
-  by: 'anna',
-  at: ago(600),
-};
+const schedule = { ...hourly, keep: { last: 3 }, at: ago(600) };
 const failure = { reason: 'store-forbidden', what: 'no permission' } as const;
 const unclaimed = [{ name: 'x.db', node: 'cp3', writer: '0123456789ab', number: 9 }];
 const month = 30 * 24 * 60;

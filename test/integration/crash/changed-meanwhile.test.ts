@@ -11,6 +11,7 @@ import { runAtTerminal } from '../../support/local/run-at-terminal.ts';
 import { consent, Scene } from './scene.ts';
 import { expectCode } from '../../support/local/expect-code.ts';
 import { testAll, testEach } from '../../support/local/tier.ts';
+import { eventually } from '../../support/local/until.ts';
 
 const minutes = 60_000;
 
@@ -35,15 +36,7 @@ async function typedLate(scene: Scene, argv: readonly string[], meanwhile: () =>
  * Retries a write after a member died. That member may have been the leader, and writes sent to a dead leader are lost.
  */
 async function untilWritten(scene: Scene, name: string, key: string): Promise<void> {
-  for (const endMs = Date.now() + 30_000; ;) {
-    try {
-      scene.etcdctl(name, 'put', key, 'x');
-      return;
-    } catch (error) {
-      if (Date.now() > endMs) throw error;
-      await sleep(200);
-    }
-  }
+  await eventually(() => scene.etcdctl(name, 'put', key, 'x'), 30_000);
 }
 
 const idsOn = (scene: Scene, name: string) =>

@@ -14,6 +14,7 @@ import type { LocalCluster } from '../../support/local/local-cluster.ts';
 import { runAtTerminal } from '../../support/local/run-at-terminal.ts';
 import { runPlugin } from '../../support/local/run-plugin.ts';
 import { describeEach, testAll } from '../../support/local/tier.ts';
+import { until } from '../../support/local/until.ts';
 import { consent, Scene } from './scene.ts';
 import { writeKeys } from './write-keys.ts';
 
@@ -283,10 +284,7 @@ describeEach(versions, ['3.5'])('--method restore with the survivor stopped, etc
       });
       expect(existsSync(copy)).toBe(true);
       await cluster.restartAgent('n1');
-      for (const endMs = Date.now() + 20_000; leftBehind().length > 0;) {
-        if (Date.now() > endMs) throw new Error(`there is still ${leftBehind().join(', ')}`);
-        await sleep(50);
-      }
+      await until(() => leftBehind().length === 0, { why: () => `there is still ${leftBehind().join(', ')}` });
       await savedOnly();
     },
     120_000,
@@ -431,11 +429,10 @@ function killedAt(step: string, version: EtcdVersion): void {
 }
 
 async function untilHealthy(name: string): Promise<void> {
-  const endMs = Date.now() + 20_000;
-  while ((await write(name, '/healthy/', 1, 1_000)).length === 0) {
-    if (Date.now() > endMs) throw new Error(`${name} takes no writes`);
-    await sleep(100);
-  }
+  await until(async () => (await write(name, '/healthy/', 1, 1_000)).length > 0, {
+    intervalMs: 100,
+    why: () => `${name} takes no writes`,
+  });
 }
 
 testAll(

@@ -14,6 +14,7 @@ import { pluginCoordinates } from '../../support/local/plugin-coordinates.ts';
 import { runPlugin, type Ran, type RunOptions } from '../../support/local/run-plugin.ts';
 import { expectCode } from '../../support/local/expect-code.ts';
 import { etcdVersionFileName } from '../../../agent/operation/tool-cache.ts';
+import { until } from '../../support/local/until.ts';
 
 export const consent = ['--yes', '--cluster-name', 'local'];
 const beginsTimeoutMs = 60_000;
@@ -210,10 +211,7 @@ export class Scene {
   /** Waits until every agent has seen its etcd running and has cached its version and tools. */
   async untilToolsAreKept(): Promise<void> {
     const isKept = (name: string) => existsSync(join(this.folder(name), 'state', etcdVersionFileName));
-    for (const endMs = Date.now() + 30_000; !this.names.every(isKept);) {
-      if (Date.now() > endMs) throw new Error("the agents do not keep etcd's tools");
-      await sleep(20);
-    }
+    await until(() => this.names.every(isKept), { timeoutMs: 30_000 });
   }
 
   /** Waits until `status` finds nothing wrong. */

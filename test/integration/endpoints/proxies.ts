@@ -1,13 +1,13 @@
 /** Load balancers, etcd's gRPC proxy and a slow link, to put in front of etcd. Each resolves to its loopback port. */
 import { spawn } from 'node:child_process';
-import { once } from 'node:events';
 import { connect as connectHttp2, createServer as createHttp2Server } from 'node:http2';
-import { connect, createServer, type AddressInfo, type Server, type Socket } from 'node:net';
+import { connect, createServer, type Server, type Socket } from 'node:net';
 import { join } from 'node:path';
 import type { SecureContextOptions } from 'node:tls';
 import { MemberClient } from '../../../core/cluster/etcd/member-client.ts';
 import { keepPolling, pollUntil } from '../../../core/base/time/poll.ts';
 import { freePort } from '../../support/local/free-ports.ts';
+import { listenLocally } from '../../support/local/listen-locally.ts';
 
 async function listen(server: Server, stack: AsyncDisposableStack): Promise<number> {
   const sockets = new Set<Socket>();
@@ -16,8 +16,7 @@ async function listen(server: Server, stack: AsyncDisposableStack): Promise<numb
     server.close();
     for (const socket of sockets) socket.destroy();
   });
-  await once(server.listen(0, '127.0.0.1'), 'listening');
-  return (server.address() as AddressInfo).port;
+  return listenLocally(server);
 }
 
 /** Sends each connection to the next URL. A connection stalls once etcd has sent `maxBytes` over it. */

@@ -1,6 +1,5 @@
 /** `snapshot restore` as a user without root, with real etcds on what it writes. */
 import { execFileSync } from 'node:child_process';
-import { once } from 'node:events';
 import {
   cpSync,
   existsSync,
@@ -12,11 +11,12 @@ import {
   watch,
   writeFileSync,
 } from 'node:fs';
-import { createServer, type AddressInfo } from 'node:net';
+import { createServer } from 'node:net';
 import { join } from 'node:path';
 import { afterAll, beforeAll, beforeEach, expect, jest, test } from '@jest/globals';
 import { parseManifest } from '../../../core/data/snapshot/manifest.ts';
 import { directoryOfEtcd } from '../../lab/etcd-packages.ts';
+import { listenLocally } from '../../support/local/listen-locally.ts';
 import { runPlugin } from '../../support/local/run-plugin.ts';
 import { initialClusterOf, makeOpenFolder, outputOf, planMembers, runLine, startMembers } from './stage.ts';
 
@@ -106,9 +106,8 @@ test('restores an encrypted increment that is named by its path, with the log in
 
 test('fills an empty directory whose parent is read-only, keeps the data private, and connects to nothing', async () => {
   let connections = 0;
-  await using server = createServer((socket) => void (socket.destroy(), (connections += 1))).listen(0, '127.0.0.1');
-  await once(server, 'listening');
-  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+  await using server = createServer((socket) => void (socket.destroy(), (connections += 1)));
+  const url = `http://127.0.0.1:${await listenLocally(server)}`;
   const line = `etcdctl --endpoints=${url} --cacert=gone.crt --cert=gone.crt --key=gone.key snapshot restore ${work}/snapshot.db --data-dir lib/etcd`;
   expect(await ours(`mkdir -p lib/etcd; chmod 555 lib; ${line}; code=$?; chmod 755 lib; exit $code`)).toMatchObject({
     code: 0,

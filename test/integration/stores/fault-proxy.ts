@@ -1,11 +1,11 @@
 /** A proxy between a store and its server that injects network and server faults. */
-import { once } from 'node:events';
 import { createServer, request } from 'node:http';
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { createServer as createTlsServer } from 'node:https';
 import { connect, createServer as createTcpServer } from 'node:net';
 import type { AddressInfo, Socket } from 'node:net';
 import { pipeline, Transform } from 'node:stream';
+import { listenLocally } from '../../support/local/listen-locally.ts';
 
 export type Fault =
   /** Respond with this error without forwarding the request. */
@@ -87,8 +87,7 @@ export async function startHttpProxy(
       await new Promise((resolve) => server.close(resolve));
     },
   };
-  server.listen(0, '127.0.0.1');
-  await once(server, 'listening');
+  await listenLocally(server);
   const scheme = tls === undefined ? 'http' : 'https';
   return Object.assign(proxy, { endpoint: `${scheme}://127.0.0.1:${(server.address() as AddressInfo).port}` });
 }
@@ -146,8 +145,7 @@ export async function startTcpProxy(
     (uplinkBytesPerMs === undefined ? from : from.pipe(limitedTo(uplinkBytesPerMs))).pipe(to);
     to.pipe(from);
   });
-  server.listen(0, '127.0.0.1');
-  await once(server, 'listening');
+  await listenLocally(server);
   const cut = () => {
     for (const socket of sockets) socket.destroy();
   };

@@ -4,11 +4,10 @@
  * https://cloud.google.com/storage/docs/performing-resumable-uploads.
  */
 import { createHash, randomUUID } from 'node:crypto';
-import { once } from 'node:events';
 import { createServer } from 'node:http';
 import type { IncomingHttpHeaders, IncomingMessage, ServerResponse } from 'node:http';
-import type { AddressInfo } from 'node:net';
 import { buffer } from 'node:stream/consumers';
+import { listenLocally } from '../../support/local/listen-locally.ts';
 
 interface Made {
   readonly name: string;
@@ -161,9 +160,7 @@ export async function startGoogleServer(
       json(answer, { error: { code: status, message } }, status);
     });
   });
-  server.listen(0, '127.0.0.1');
-  await once(server, 'listening');
-  const endpoint = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+  const endpoint = `http://127.0.0.1:${await listenLocally(server)}`;
   const stop = async () => {
     server.closeAllConnections();
     await new Promise((resolve) => server.close(resolve));

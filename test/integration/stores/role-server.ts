@@ -2,11 +2,11 @@
  * Fakes the AWS credential services, following their documentation: instance metadata (IMDSv2), the container endpoint
  * (ECS, EKS Pod Identity), and STS AssumeRoleWithWebIdentity (IAM roles for service accounts).
  */
-import { once } from 'node:events';
 import { createServer } from 'node:http';
 import type { IncomingMessage } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { text } from 'node:stream/consumers';
+import { listenLocally } from '../../support/local/listen-locally.ts';
 
 export interface RoleServer {
   readonly endpoint: string;
@@ -48,8 +48,7 @@ export async function startRoleServer(keys: Keys, proof: string): Promise<RoleSe
   const server = createServer((request, reply) => {
     void answerTo(request).then((answer) => reply.writeHead(answer === undefined ? 403 : 200).end(answer));
   });
-  server.listen(0, '127.0.0.1');
-  await once(server, 'listening');
+  await listenLocally(server);
   return {
     endpoint: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
     stop: async () => {

@@ -1,9 +1,9 @@
 import { expect, test } from '@jest/globals';
-import { once } from 'node:events';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { isEtcdFailing } from '../../../plugin/connect/api-server-etcd.ts';
 import { loadKubeConfig } from '../../../plugin/connect/kubeconfig/connection.ts';
+import { listenLocally } from '../../support/local/listen-locally.ts';
 
 test.each([
   [
@@ -23,8 +23,8 @@ test.each([
   const server = createServer(({ url }, response) => {
     const isLivez = url === '/livez';
     response.writeHead(isLivez ? status : 200).end(isLivez ? said : 'ok');
-  }).listen(0, '127.0.0.1');
-  await once(server, 'listening');
+  });
+  await listenLocally(server);
   const signal = AbortSignal.timeout(20_000);
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
   const config = loadKubeConfig({ server: url }, { environment: { KUBECONFIG: '/nonexistent' }, signal });

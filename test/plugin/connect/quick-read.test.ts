@@ -6,28 +6,19 @@ import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { createAgentServer } from '../../../agent/http/server.ts';
 import { keysReply } from '../../../core/api/server/stream-replies.ts';
 import { TlsListener } from '../../../agent/http/tls-listener.ts';
-import {
-  issueCertificate,
-  createCertificateAuthority,
-  generatePemKeyPair,
-} from '../../../core/cluster/access/certificates.ts';
+import { createCertificateAuthority } from '../../../core/cluster/access/certificates.ts';
 import { agentApi } from '../../../core/api/routes/agent.ts';
 import { KeyRecordWriter } from '../../../core/base/protocol/key-records.ts';
 import type { NetworkAccessFile } from '../../../plugin/connect/agent/access-file-format.ts';
 import { ProtobufWriter } from '../../bench/protobuf-writer.ts';
+import { issueCredentials } from '../../support/local/agent-credentials.ts';
 import { stubRoute } from '../../support/local/raw-endpoints.ts';
 import { runPlugin } from '../../support/local/run-plugin.ts';
 import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 import { SmallApiServer } from './kubeconfig/small-api-server.ts';
 
 const authority = createCertificateAuthority({ clusterName: 'prod' });
-const shown = (role: 'agent' | 'plugin') => {
-  const { key, publicKey } = generatePemKeyPair();
-  const dnsName = role === 'agent' ? 'cp1.agents.kubectl-etcd' : undefined;
-  const { certificate } = issueCertificate({ authority, publicKey, role, name: 'cp1', dnsName });
-  return { authority: authority.certificate, certificate, key };
-};
-const agent = shown('agent');
+const agent = issueCredentials(authority, 'agent');
 
 async function* records() {
   const writer = new KeyRecordWriter();
@@ -64,7 +55,7 @@ beforeAll(async () => {
   while (listener.port === undefined) await sleep(10);
   const access: NetworkAccessFile = {
     formatVersion: 1,
-    ...shown('plugin'),
+    ...issueCredentials(authority, 'plugin'),
     holder: 'anna',
     issuedAt: '',
     expiresAt: '2100-01-01T00:00:00Z',

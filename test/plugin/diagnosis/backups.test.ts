@@ -5,18 +5,11 @@ import type { ScheduleRecord } from '../../../core/backups/schedule.ts';
 import type { Reason } from '../../../core/base/errors/reasons.ts';
 import type { InspectedNode } from '../../../plugin/cluster/cluster.ts';
 import { renderDiagnosis } from '../../../plugin/commands/doctor/view.ts';
+import { hourly } from '../../core/backups/hourly.ts';
 import { diagnose } from './checked.ts';
 import { inDays, inspected } from './inspections.ts';
 
-const main: ScheduleRecord = {
-  version: 1,
-  name: 'main',
-  cron: '0 3 * * *',
-  store: 'nas',
-  keep: {},
-  by: 'anna',
-  at: inDays(-9),
-};
+const main = { ...hourly, cron: '0 3 * * *', at: inDays(-9) };
 const increments: ScheduleRecord = { ...main, incrementMinutes: 5 };
 const hour = 1 / 24;
 

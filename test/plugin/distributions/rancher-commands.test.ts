@@ -4,14 +4,15 @@
  */
 import { beforeEach, expect, test } from '@jest/globals';
 import { execFileSync } from 'node:child_process';
-import { existsSync, globSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { existsSync, globSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { parse } from 'yaml';
 import { inspectDistribution } from '../../../agent/distributions/restore-service.ts';
 import { HostFilesystem } from '../../../agent/host/fs/root.ts';
 import type { EtcdSetup } from '../../../core/base/protocol/messages.ts';
 import type { Instructions, ControlPlaneServer } from '../../../plugin/distributions/guide.ts';
 import { distributionGuides } from '../../../plugin/distributions/guides.ts';
+import { putFile } from '../../support/local/put-file.ts';
 import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 type Files = Readonly<Record<string, string>>;
@@ -81,10 +82,7 @@ let folder: string;
 beforeEach(() => void (folder = temporaryFolder()));
 
 function write(root: string, files: Files): void {
-  for (const [path, text] of Object.entries(files)) {
-    mkdirSync(dirname(join(root, path)), { recursive: true });
-    writeFileSync(join(root, path), text, { mode: 0o755 });
-  }
+  for (const [path, text] of Object.entries(files)) putFile(join(root, path), text, { mode: 0o755 });
 }
 
 async function setUpServer(

@@ -4,7 +4,6 @@
  */
 import { once } from 'node:events';
 import { createServer } from 'node:http';
-import type { AddressInfo } from 'node:net';
 import { readFile } from 'node:fs/promises';
 import * as path from 'node:path';
 import { buffer } from 'node:stream/consumers';
@@ -12,6 +11,7 @@ import { expect, test } from '@jest/globals';
 import { decodeObject } from '../../../core/data/kubernetes/object.ts';
 import type { ConnectionFlags } from '../../../plugin/connect/context.ts';
 import { decodeViaApiServer } from '../../../plugin/keys/decode-via-server.ts';
+import { listenLocally } from '../../support/local/listen-locally.ts';
 
 const fixture = path.join(import.meta.dirname, '../../core/data/snapshot/fixtures/unknown-kind.json');
 const { stored, served } = JSON.parse(await readFile(fixture, 'utf8')) as {
@@ -36,9 +36,7 @@ async function serverOf(answers: readonly { readonly code: number; readonly body
       response.writeHead(answer.code, { 'content-type': 'application/json' }).end(JSON.stringify(answer.body));
     });
   });
-  server.listen(0, '127.0.0.1');
-  await once(server, 'listening');
-  const { port } = server.address() as AddressInfo;
+  const port = await listenLocally(server);
   return {
     asked,
     flags: { server: `http://127.0.0.1:${port}` },

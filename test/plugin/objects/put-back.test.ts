@@ -11,6 +11,7 @@ import { revisionKey } from '../../../core/data/database/revision.ts';
 import { ProtobufWriter } from '../../bench/protobuf-writer.ts';
 import { writeSnapshot } from '../../core/data/snapshot/fixtures/bbolt-writer.ts';
 import { temporaryFile } from '../../core/data/snapshot/fixtures/fixtures.ts';
+import { listenLocally } from '../../support/local/listen-locally.ts';
 import { runPlugin } from '../../support/local/run-plugin.ts';
 
 type Content = (object: ProtobufWriter) => unknown;
@@ -68,7 +69,7 @@ async function apiServer() {
       response.writeHead(code, { 'content-type': 'application/json' }).end(JSON.stringify(answered));
     });
   });
-  await once(server.listen(0, '127.0.0.1'), 'listening');
+  await listenLocally(server);
   return {
     applied,
     url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,

@@ -5,7 +5,6 @@
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import type { Http2Server, ServerHttp2Session } from 'node:http2';
 import { join } from 'node:path';
-import { setTimeout as sleep } from 'node:timers/promises';
 import type { FencedNodeRegistry } from '../../../agent/access/fences.ts';
 import type { StreamingPeerRequestFn } from '../../../agent/access/open-access.ts';
 import { readConfiguration } from '../../../agent/configuration.ts';
@@ -26,6 +25,7 @@ import { getNodeByName, openSession, type ClusterConnection } from '../../../plu
 import type { CommandContext } from '../../../plugin/connect/context.ts';
 import { pluginCoordinates } from '../../support/local/plugin-coordinates.ts';
 import { handlerOf, stubRoute } from '../../support/local/raw-endpoints.ts';
+import { until } from '../../support/local/until.ts';
 import { openScreen } from '../report/screen.ts';
 
 const noEtcd = () => Promise.reject(new Failure({ reason: 'etcd-not-found', what: 'there is no etcd on this node' }));
@@ -183,11 +183,7 @@ export class Agents implements AsyncDisposable {
   }
 
   async until(condition: () => boolean | Promise<boolean>): Promise<void> {
-    const endMs = Date.now() + 15_000;
-    while (!(await condition())) {
-      if (Date.now() > endMs) throw new Error(`it does not happen: ${this.fetched.join(', ')}`);
-      await sleep(10);
-    }
+    await until(condition, { why: () => `it does not happen: ${this.fetched.join(', ')}` });
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

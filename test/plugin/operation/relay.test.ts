@@ -10,33 +10,22 @@ import { assertCallerAuthorized } from '../../../core/api/server/permissions.ts'
 import type { Routes } from '../../../core/api/server/route.ts';
 import { createAgentServer } from '../../../agent/http/server.ts';
 import { TlsListener } from '../../../agent/http/tls-listener.ts';
-import {
-  issueCertificate,
-  createCertificateAuthority,
-  generatePemKeyPair,
-} from '../../../core/cluster/access/certificates.ts';
+import { createCertificateAuthority } from '../../../core/cluster/access/certificates.ts';
 import { dialAgent } from '../../../core/cluster/access/dial.ts';
-import { agentServerName } from '../../../core/cluster/access/names.ts';
 import { relayApi } from '../../../core/api/routes/access.ts';
 import { freeChunksAfterUse, joinChunks } from '../../../core/base/protocol/block-buffers.ts';
 import type { ClusterConnection } from '../../../plugin/connect/agent/connection.ts';
 import { AgentConnectionRelay } from '../../../plugin/operation/coordination/relay.ts';
+import { issueCredentials } from '../../support/local/agent-credentials.ts';
 import { stubRoute } from '../../support/local/raw-endpoints.ts';
 
 const host = '127.0.0.1';
 const file = randomBytes(6e6);
 const authority = createCertificateAuthority({ clusterName: 'x' });
 
-function credentialsOf(role: 'agent' | 'plugin', name: string) {
-  const { key, publicKey } = generatePemKeyPair();
-  const dnsName = role === 'agent' ? agentServerName(name) : undefined;
-  const { certificate } = issueCertificate({ authority, publicKey, role, name, dnsName });
-  return { authority: authority.certificate, certificate, key };
-}
-
 function agentOf(node: string) {
   const relays = new RelayConnections();
-  const credentials = credentialsOf('agent', node);
+  const credentials = issueCredentials(authority, 'agent', node);
   const routes: Routes = [
     ...relays.routes({ host, port: () => listener.port }),
     stubRoute('/file', () => Promise.resolve({ headers: {}, bytes: Readable.from([file]) })),
@@ -62,7 +51,11 @@ const connection: ClusterConnection = {
   nodes: ['n1', 'n2', 'n3'].map((name) => ({ name, addresses: [], agent: { pod: '', ready: true } })),
   open: ({ name }, signal) => {
     const { node, listener } = name === 'n1' ? n1 : n2;
-    return dialAgent({ node, addresses: [host], port: listener.port ?? 0 }, credentialsOf('plugin', 'anna'), signal);
+    return dialAgent(
+      { node, addresses: [host], port: listener.port ?? 0 },
+      issueCredentials(authority, 'plugin', 'anna'),
+      signal,
+    );
   },
 };
 

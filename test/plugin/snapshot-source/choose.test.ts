@@ -1,6 +1,6 @@
 /** Lays out backups as their owners have them, and checks which one is chosen, in a folder, an archive and a store. */
-import { mkdirSync, readFileSync, symlinkSync, utimesSync, writeFileSync } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { readFileSync, symlinkSync, utimesSync } from 'node:fs';
+import { join } from 'node:path';
 import { gzipSync, zstdCompressSync } from 'node:zlib';
 import { beforeEach, describe, expect, test } from '@jest/globals';
 import { tarBlockPadding, tarHeaderOf } from '../../../core/base/files/archive/write-tar.ts';
@@ -14,6 +14,7 @@ import { DirectStore, StoreConnections } from '../../../plugin/stores/store-conn
 import { zipOf } from '../../core/base/files/archive/zip-of.ts';
 import { flipped } from '../../core/data/snapshot/fixtures/fixtures.ts';
 import { History, hoursAgo, uids } from '../../core/backups/survey/histories.ts';
+import { putFile } from '../../support/local/put-file.ts';
 import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 /** In the order in which they were written or copied. */
@@ -56,8 +57,7 @@ beforeEach(() => void (folder = temporaryFolder()));
 
 function layOut(files: Files): string {
   for (const { path, bytes, modifiedAt } of dated(files)) {
-    mkdirSync(dirname(join(folder, path)), { recursive: true });
-    writeFileSync(join(folder, path), bytes);
+    putFile(join(folder, path), bytes);
     utimesSync(join(folder, path), modifiedAt, modifiedAt);
   }
   return folder;

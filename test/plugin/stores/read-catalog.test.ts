@@ -3,22 +3,11 @@ import { expect, test } from '@jest/globals';
 import { findStoredSnapshot, readCatalog } from '../../../plugin/stores/catalog/stored-snapshot.ts';
 import type { SignatureChecker } from '../../../plugin/stores/catalog/trust.ts';
 import { StoreConnections } from '../../../plugin/stores/store-connections.ts';
-import type { CatalogEntry, StoreConnection } from '../../../plugin/stores/store-connection.ts';
-import { MemoryStore } from '../../support/suites/memory-store.ts';
+import type { CatalogEntry } from '../../../plugin/stores/store-connection.ts';
+import { store } from '../backups/catalogs.ts';
 import { manifestOf, prod } from '../repairs/restore/facts.ts';
 
 const { signal } = new AbortController();
-const store: StoreConnection = {
-  url: 's3://b',
-  node: undefined,
-  viaNode: undefined,
-  files: new MemoryStore(),
-  list: () => (async function* () {})(),
-  exists: () => Promise.resolve(true),
-  read: () => (async function* () {})(),
-  delete: (names) => Promise.resolve(names),
-  [Symbol.asyncDispose]: () => Promise.resolve(),
-};
 
 const unnamed = { definition: undefined };
 

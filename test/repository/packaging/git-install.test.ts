@@ -3,7 +3,6 @@
  * tiny packages come from a registry on loopback. @integration
  */
 import { execFile } from 'node:child_process';
-import { once } from 'node:events';
 import { cp, mkdir, mkdtemp, writeFile } from 'node:fs/promises';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
@@ -13,6 +12,7 @@ import { afterAll, beforeAll, expect } from '@jest/globals';
 import { create } from 'tar';
 import manifest from '../../../package.json' with { type: 'json' };
 import { checkout } from '../../support/environment/projects.ts';
+import { listenLocally } from '../../support/local/listen-locally.ts';
 import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 import { everything, testEach } from '../../support/local/tier.ts';
 
@@ -49,7 +49,7 @@ async function commitProgram(output: string): Promise<void> {
 }
 
 beforeAll(async () => {
-  await once(registry.listen(0, '127.0.0.1'), 'listening');
+  await listenLocally(registry);
   const optionalDependencies = { [nodePackage]: '24.0.0' };
   for (const [name, version] of Object.entries({ ...manifest.dependencies, ...optionalDependencies })) {
     await publish(name, version);

@@ -3,8 +3,8 @@
  * story, and is judged only by what can be seen from outside.
  */
 import { createHash, randomBytes } from 'node:crypto';
-import { setTimeout as sleep } from 'node:timers/promises';
 import { expect } from '@jest/globals';
+import { eventually } from '../local/until.ts';
 
 /** One way to back up. Each method throws if one of its commands fails. */
 export interface BackupSetup {
@@ -163,17 +163,3 @@ class Life {
 const databaseSuffix = /\.db(\.zst|\.gz)?(\.age)?$/;
 const isDatabase = (name: string) => databaseSuffix.test(name);
 const digestOf = (value: Buffer) => createHash('sha256').update(value).digest('hex');
-
-/** Retries a check, because a command may return before a socket is closed, or while the agents take a backup. */
-async function eventually(check: () => Promise<void>): Promise<void> {
-  for (const endMs = Date.now() + 60_000; Date.now() < endMs;) {
-    try {
-      await check();
-      return;
-    } catch {
-      // The last attempt reports the failure.
-    }
-    await sleep(250);
-  }
-  await check();
-}

@@ -17,6 +17,7 @@ import { attempt } from '../../lab/command.ts';
 import { callEtcd } from './call-etcd.ts';
 import { makeEtcdPki, healthOverTls } from './etcd-pki.ts';
 import { freePorts } from './free-ports.ts';
+import { until } from './until.ts';
 
 const root = resolve(import.meta.dirname, '../../..');
 export const pluginProgram = join(root, 'dist/kubectl-etcd');
@@ -476,9 +477,8 @@ async function killDescribed(file: string): Promise<void> {
 }
 
 async function untilSocket(socketPath: string): Promise<void> {
-  const endMs = Date.now() + 30_000;
-  while (!(await isSocketListening(socketPath))) {
-    if (Date.now() > endMs) throw new Error(`no agent listens on ${socketPath}`);
-    await sleep(50);
-  }
+  await until(() => isSocketListening(socketPath), {
+    timeoutMs: 30_000,
+    why: () => `no agent listens on ${socketPath}`,
+  });
 }

@@ -4,13 +4,13 @@ import { generateKeyPairSync, randomUUID } from 'node:crypto';
 import { once } from 'node:events';
 import { mkdtempSync, openSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { directoryOfEtcd } from '../../lab/etcd-packages.ts';
 import { controlPlaneBinary, kubernetesBinaries, type KubernetesBinaries } from '../../lab/kubernetes-build.ts';
 import { startLocalCluster, type LocalCluster } from './local-cluster.ts';
 import { runPlugin, type Ran } from './run-plugin.ts';
 import { freePort } from './free-ports.ts';
+import { eventually } from './until.ts';
 
 const run = promisify(execFile);
 
@@ -143,21 +143,5 @@ export class LocalKubernetes implements AsyncDisposable {
   #start(name: string, flags: readonly string[]): void {
     const log = openSync(join(this.directory, `${name}.log`), 'a');
     this.#processes.push(spawn(controlPlaneBinary(this.#binaries, name), flags, { stdio: ['ignore', log, log] }));
-  }
-}
-
-/**
- * Repeats a check until it passes, because controllers take a moment. On timeout, rejects with the check's last error.
- */
-export async function eventually(check: () => unknown, timeoutMs = 60_000): Promise<void> {
-  const endMs = Date.now() + timeoutMs;
-  for (;;) {
-    try {
-      await check();
-      return;
-    } catch (error) {
-      if (Date.now() > endMs) throw error;
-      await sleep(250);
-    }
   }
 }

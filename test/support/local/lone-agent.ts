@@ -3,7 +3,6 @@ import { spawn, type ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdtempSync, openSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { setTimeout as sleep } from 'node:timers/promises';
 import { isSocketListening } from '../../../agent/runtime/socket.ts';
 import { generatePemKeyPair, type CertificateAndKey } from '../../../core/cluster/access/certificates.ts';
 import { accessApi } from '../../../core/api/routes/access.ts';
@@ -13,6 +12,7 @@ import type { ClusterConnection } from '../../../plugin/connect/agent/connection
 import { enrollNodes } from '../../../plugin/deliver/enroll/enroll.ts';
 import { freePort } from './free-ports.ts';
 import { agentProgram } from './local-cluster.ts';
+import { until } from './until.ts';
 
 export interface Person extends CertificateAndKey {
   readonly authority: string;
@@ -57,11 +57,10 @@ export class LoneAgent implements AsyncDisposable {
       stdio: ['ignore', log, log],
     });
     await once(process_, 'spawn');
-    const endMs = Date.now() + 30_000;
-    while (!(await isSocketListening(join(directory, 'agent.sock')))) {
-      if (Date.now() > endMs) throw new Error(readFileSync(join(directory, 'agent.log'), 'utf8'));
-      await sleep(20);
-    }
+    await until(() => isSocketListening(join(directory, 'agent.sock')), {
+      timeoutMs: 30_000,
+      why: () => readFileSync(join(directory, 'agent.log'), 'utf8'),
+    });
     const file = join(directory, 'sockets.json');
     const cluster = { name: 'local' };
     writeFileSync(file, JSON.stringify({ formatVersion: 1, cluster, nodes: [{ name: node, socket: 'agent.sock' }] }));

@@ -6,7 +6,8 @@ import { expect } from '@jest/globals';
 import { existsSync, mkdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { done } from './expect-code.ts';
-import { eventually, LocalKubernetes } from './local-kubernetes.ts';
+import { LocalKubernetes } from './local-kubernetes.ts';
+import { eventually } from './until.ts';
 
 export const definition = (group: string, kind: string, scope: string) => ({
   apiVersion: 'apiextensions.k8s.io/v1',

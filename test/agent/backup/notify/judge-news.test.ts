@@ -1,19 +1,10 @@
 import { expect, test } from '@jest/globals';
 import { backupNoticeFor } from '../../../../agent/backup/notify/notifier.ts';
 import type { BackupState, LastNotification, RunRecord } from '../../../../core/backups/node-state.ts';
-import type { ScheduleRecord } from '../../../../core/backups/schedule.ts';
 import { judgeBackups } from '../../../../core/backups/verdict.ts';
+import { hourly } from '../../../core/backups/hourly.ts';
 
-const schedule: ScheduleRecord = {
-  version: 1,
-  name: 'main',
-  cron: '0 * * * *',
-  store: 'eu',
-  keep: {},
-  by: 'anna',
-  at: '2026-11-01T00:00:00.000Z',
-  limitSeconds: 600,
-};
+const schedule = { ...hourly, store: 'eu', limitSeconds: 600 };
 const run = (node: string, clock: string, result: RunRecord['result']): RunRecord => ({
   kind: 'backup',
   node,

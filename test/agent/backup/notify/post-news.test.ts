@@ -1,8 +1,7 @@
-import { once } from 'node:events';
 import { createServer } from 'node:http';
-import type { AddressInfo } from 'node:net';
 import { expect, test } from '@jest/globals';
 import { webhookBodyFor, postWebhook } from '../../../../agent/backup/notify/send-notification.ts';
+import { listenLocally } from '../../../support/local/listen-locally.ts';
 
 const message = { text: 'prod: it fails', event: 'failed', cluster: 'prod', schedule: 'main', store: 'eu', at: 'now' };
 
@@ -25,9 +24,7 @@ test("doesn't wait for an endless response body, and omits the URL from errors",
   const server = createServer((request, answer) => {
     answer.writeHead(request.url === '/good' ? 200 : 403).write('and so on');
   });
-  server.listen(0, '127.0.0.1');
-  await once(server, 'listening');
-  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+  const url = `http://127.0.0.1:${await listenLocally(server)}`;
   await postWebhook(`${url}/good`, message);
   await expect(postWebhook(`${url}/a-secret`, message)).rejects.toThrow(/^127\.0\.0\.1 answers 403$/);
   server.close();

@@ -1,9 +1,10 @@
 /** The verdict about the recovery bundles of a kubeadm node. @slow */
-import { mkdirSync, renameSync, writeFileSync } from 'node:fs';
+import { renameSync } from 'node:fs';
 import * as files from 'node:fs/promises';
-import { dirname, join } from 'node:path';
+import { join } from 'node:path';
 import { expect, jest, test } from '@jest/globals';
 import { bundleFiles } from '../../../core/backups/bundle/bundle-files.ts';
+import { putFile } from '../../../support/local/put-file.ts';
 import { quickDisk } from './quick-disk.ts';
 import { dayMs, hourMs } from './simulated-time.ts';
 
@@ -21,10 +22,7 @@ test('the verdict is red while rebuild would refuse the bundle, and the agents r
   const { production, ledger, judge } = world;
   const storedNames = () => ledger.backups.filter(ledger.isStored).map(({ name }) => name);
   const pathOf = (file: string) => join(production.machines[0]?.stateDirectory ?? '', 'root', file);
-  for (const [file, bytes] of bundleFiles()) {
-    mkdirSync(dirname(pathOf(file)), { recursive: true });
-    writeFileSync(pathOf(file), bytes);
-  }
+  for (const [file, bytes] of bundleFiles()) putFile(pathOf(file), bytes);
   await world.install();
   await world.pass(1.5 * dayMs);
   // The simulation's snapshots have no objects to read, and sound files alone must not promise a rebuild.

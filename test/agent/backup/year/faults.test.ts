@@ -1,12 +1,12 @@
 /** Failures that were found in generated years, each reduced to its cause. @slow */
-import { mkdirSync, writeFileSync } from 'node:fs';
 import * as files from 'node:fs/promises';
-import { dirname, join } from 'node:path';
+import { join } from 'node:path';
 import { expect, jest, test } from '@jest/globals';
 import { scheduleApi } from '../../../../core/api/routes/backups.ts';
 import { testRows } from '../../../support/local/tier.ts';
 import { parseTimeFromName } from '../../../../core/data/snapshot/store-names.ts';
 import { Chance } from '../../../faults/simulation/chance.ts';
+import { putFile } from '../../../support/local/put-file.ts';
 import { quickDisk } from './quick-disk.ts';
 import { dayMs, hourMs, minuteMs } from './simulated-time.ts';
 import type { World } from './world.ts';
@@ -295,8 +295,7 @@ async function withExternalEtcd(index: number) {
   for (const machine of machines) {
     const file = machine === machines[index] ? 'etc/kubernetes/pki/sa.key' : 'etc/etcd/ca.key';
     const path = join(machine.stateDirectory, 'root', file);
-    mkdirSync(dirname(path), { recursive: true });
-    writeFileSync(path, 'key');
+    putFile(path, 'key');
   }
   await world.install();
   await world.pass(1.5 * dayMs);

@@ -1,8 +1,9 @@
 /** The events that fork a cluster's history, set it back, or begin a new one. */
-import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { rmSync } from 'node:fs';
+import { join } from 'node:path';
 import { historyAfterRebuild, historyFile } from '../../../../core/data/snapshot/lineage.ts';
 import type { Chance } from '../../../faults/simulation/chance.ts';
+import { putFile } from '../../../support/local/put-file.ts';
 import { EtcdData, type Content } from './busy-member.ts';
 import type { Backup } from './ledger.ts';
 import { ScheduledAgents } from './scheduled-agents.ts';
@@ -256,8 +257,7 @@ async function rebuild(world: World, chance: Chance, cluster: ScheduledAgents, b
   cluster.isChangePending = true;
   for (const machine of cluster.machines) {
     const path = join(machine.stateDirectory, historyFile);
-    mkdirSync(dirname(path), { recursive: true });
-    writeFileSync(path, history);
+    putFile(path, history);
     // The agents take no backups while the operation is open, so they start here when it is done.
     machine.operation = operation;
   }

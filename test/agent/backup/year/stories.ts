@@ -1,7 +1,7 @@
 /** The first steps of a story that is written by hand. */
-import { mkdirSync, writeFileSync } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { join } from 'node:path';
 import { Chance } from '../../../faults/simulation/chance.ts';
+import { putFile } from '../../../support/local/put-file.ts';
 import { eventKinds } from './events.ts';
 import { makeKeys } from './play.ts';
 import { dayMs } from './simulated-time.ts';
@@ -17,8 +17,7 @@ export async function dailyBackups(
   const world = new World(await makeKeys(), schedule, size);
   for (const file of files) {
     const path = join(world.production.machines[0]?.stateDirectory ?? '', 'root', file);
-    mkdirSync(dirname(path), { recursive: true });
-    writeFileSync(path, 'key');
+    putFile(path, 'key');
   }
   await world.install();
   await world.pass(1.5 * dayMs);

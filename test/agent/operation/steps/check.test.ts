@@ -3,12 +3,12 @@
  * @integration
  */
 import { afterAll, beforeAll, expect, jest, test } from '@jest/globals';
-import { once } from 'node:events';
-import { createServer, type AddressInfo } from 'node:net';
+import { createServer } from 'node:net';
 import { MemberClient } from '../../../../core/cluster/etcd/member-client.ts';
 import { checkClusterStep } from '../../../../agent/operation/steps/check.ts';
 import type { ConnectedStepContext } from '../../../../agent/operation/steps/step.ts';
 import type { StepOfKind } from '../../../../core/cluster/operation/steps.ts';
+import { listenLocally } from '../../../support/local/listen-locally.ts';
 import { names, ThreeEtcds } from './three-etcds.ts';
 import { reachWithoutAgents } from '../../../support/local/reach.ts';
 
@@ -62,9 +62,8 @@ test.each([
 ])(
   'with %d keys, the check gives up on a member that is still starting after %d s',
   async (liveKeys, seconds) => {
-    await using starting = createServer((socket) => socket.destroy()).listen(0, '127.0.0.1');
-    await once(starting, 'listening');
-    const endpoints = [{ name: 'n2', url: `http://127.0.0.1:${(starting.address() as AddressInfo).port}` }];
+    await using starting = createServer((socket) => socket.destroy());
+    const endpoints = [{ name: 'n2', url: `http://127.0.0.1:${await listenLocally(starting)}` }];
     let waitedMs = 0;
     using _clock = jest.spyOn(performance, 'now').mockImplementation(() => waitedMs);
     const progress = () => void (waitedMs += 50_000);

@@ -12,7 +12,7 @@ import {
   writeFileSync,
 } from 'node:fs';
 import { once } from 'node:events';
-import { dirname, join } from 'node:path';
+import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Worker } from 'node:worker_threads';
 import { HostFilesystem } from '../../../../agent/host/fs/root.ts';
@@ -27,6 +27,7 @@ import {
   createCertificateAuthority,
   generatePemKeyPair,
 } from '../../../../core/cluster/access/certificates.ts';
+import { putFile } from '../../../support/local/put-file.ts';
 import { everything } from '../../../support/local/tier.ts';
 
 let root = '';
@@ -225,8 +226,7 @@ test.each([
 ])('replacing certificates overwrites nothing if %s', async (_, meddle, reason) => {
   await issueCertificatesStep.apply(issue, context());
   const kept = at(`${pki}/.kubectl-etcd/c-test1/old/server.key`);
-  mkdirSync(dirname(kept), { recursive: true });
-  writeFileSync(kept, read(`${pki}/server.key`));
+  putFile(kept, read(`${pki}/server.key`));
   rmSync(at(`${pki}/server.key`));
   meddle();
   await expect(swapInStagedCertificatesStep.apply(had(), context())).rejects.toMatchObject({ reason });

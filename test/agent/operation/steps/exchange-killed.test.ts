@@ -5,10 +5,11 @@
 import { expect, test } from '@jest/globals';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { readdirSync, readFileSync, statSync } from 'node:fs';
+import { join } from 'node:path';
 import { operationDataPaths } from '../../../../agent/operation/steps/step.ts';
 import type { StepOfKind } from '../../../../core/cluster/operation/steps.ts';
+import { putFile } from '../../../support/local/put-file.ts';
 import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 import { testAll } from '../../../support/local/tier.ts';
 
@@ -34,10 +35,7 @@ const after = { '/etcd/member/snap/db': 'new db', '/wal/0.wal': 'new 0.wal' };
 let count = 0;
 function setUp(): string {
   const root = join(work, String((count += 1)));
-  for (const [path, text] of Object.entries({ ...before, '/proc/locks': '' })) {
-    mkdirSync(dirname(join(root, path)), { recursive: true });
-    writeFileSync(join(root, path), text);
-  }
+  for (const [path, text] of Object.entries({ ...before, '/proc/locks': '' })) putFile(join(root, path), text);
   return root;
 }
 

@@ -6,11 +6,12 @@ import { afterAll, beforeEach, describe, expect, jest, test } from '@jest/global
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { cpSync, existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { join } from 'node:path';
 import fc from 'fast-check';
 import { HostFilesystem } from '../../../../agent/host/fs/root.ts';
 import { operationDataPaths, type StepContext } from '../../../../agent/operation/steps/step.ts';
 import type { DataDirectories } from '../../../../core/cluster/operation/locations.ts';
+import { putFile } from '../../../support/local/put-file.ts';
 import { Killed, stoppable } from './stoppable-files.ts';
 import { testAll } from '../../../support/local/tier.ts';
 
@@ -51,10 +52,7 @@ function walName(number: number): string {
   return `${String(number).padStart(16, '0')}-${String(number * 100).padStart(16, '0')}.wal`;
 }
 
-function put(path: string, text: string): void {
-  mkdirSync(dirname(join(root, path)), { recursive: true });
-  writeFileSync(join(root, path), text);
-}
+const put = (path: string, text: string) => putFile(join(root, path), text);
 
 /** Creates a node whose new data has been built. */
 function setUp({ log, old, built }: Node): void {

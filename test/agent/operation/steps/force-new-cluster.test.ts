@@ -17,6 +17,7 @@ import { operationDataPaths, type StepContext } from '../../../../agent/operatio
 import type { StepOfKind } from '../../../../core/cluster/operation/steps.ts';
 import { etcdVersions } from '../../../lab/where.ts';
 import { describeEach, testAll, testEach } from '../../../support/local/tier.ts';
+import { eventually } from '../../../support/local/until.ts';
 import { names, ThreeEtcds, type Name } from './three-etcds.ts';
 
 const root = new HostFilesystem('/');
@@ -169,15 +170,10 @@ describeEach(etcdVersions, ['3.4', '3.5'])('forcing a new cluster from one membe
 
 /** etcd rejects membership changes until the members have been connected for five seconds. */
 async function addLearner(cluster: ThreeEtcds): Promise<void> {
-  for (const endMs = Date.now() + 20_000; ;) {
-    try {
-      cluster.ctl('n1', 'member', 'add', 'n4', '--learner', '--peer-urls=http://127.0.0.1:1');
-      return;
-    } catch (error) {
-      if (Date.now() > endMs) throw error;
-      await sleep(500);
-    }
-  }
+  await eventually(
+    () => cluster.ctl('n1', 'member', 'add', 'n4', '--learner', '--peer-urls=http://127.0.0.1:1'),
+    20_000,
+  );
 }
 
 describe('forcing a new cluster from one member', () => {

@@ -1,11 +1,12 @@
-import { existsSync, mkdirSync, mkdtempSync, readdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { existsSync, mkdtempSync, readdirSync, rmSync, symlinkSync } from 'node:fs';
+import { join } from 'node:path';
 import { afterEach, beforeEach, expect, test } from '@jest/globals';
 import { HostFilesystem } from '../../../../agent/host/fs/root.ts';
 import { dryRunDataSwapStep } from '../../../../agent/operation/steps/exchange.ts';
 import type { StepContext } from '../../../../agent/operation/steps/step.ts';
 import { catchFailure } from '../../../../core/base/errors/failure.ts';
 import type { StepOfKind } from '../../../../core/cluster/operation/steps.ts';
+import { putFile } from '../../../support/local/put-file.ts';
 import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 import { kubelet, manifests, pod, runtimeSocket } from '../../control/pod-host.ts';
 import { fakeRuntime, type FakeRuntime } from '../../runtime/fake-runtime.ts';
@@ -21,10 +22,7 @@ beforeEach(async () => {
 });
 afterEach(async () => runtime?.[Symbol.asyncDispose]());
 
-function put(path: string, text: string): void {
-  mkdirSync(dirname(join(root, path)), { recursive: true });
-  writeFileSync(join(root, path), text);
-}
+const put = (path: string, text: string) => putFile(join(root, path), text);
 
 const context = () =>
   ({

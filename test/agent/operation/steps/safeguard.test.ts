@@ -1,10 +1,11 @@
 /** Saves the current data before an operation changes anything. */
 import { beforeEach, describe, expect, test } from '@jest/globals';
-import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { mkdirSync, readdirSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { HostFilesystem } from '../../../../agent/host/fs/root.ts';
 import type { ConnectedStepContext } from '../../../../agent/operation/steps/step.ts';
 import { Failure } from '../../../../core/base/errors/failure.ts';
+import { putFile } from '../../../support/local/put-file.ts';
 import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 import { Killed, stoppable } from './stoppable-files.ts';
 
@@ -26,10 +27,7 @@ beforeEach(() => {
   mkdirSync(folder, { recursive: true });
 });
 
-function put(path: string, text: string): void {
-  mkdirSync(dirname(join(root, path)), { recursive: true });
-  writeFileSync(join(root, path), text);
-}
+const put = (path: string, text: string) => putFile(join(root, path), text);
 
 const context = () =>
   ({

@@ -3,11 +3,12 @@
  * mix with the old ones.
  */
 import { afterAll, describe, expect, jest, test } from '@jest/globals';
-import { existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
+import { join } from 'node:path';
 import { HostFilesystem } from '../../../../agent/host/fs/root.ts';
 import type { StepContext } from '../../../../agent/operation/steps/step.ts';
 import type { DataDirectories } from '../../../../core/cluster/operation/locations.ts';
+import { putFile } from '../../../support/local/put-file.ts';
 import { everything } from '../../../support/local/tier.ts';
 import { Killed, stoppable } from './stoppable-files.ts';
 
@@ -69,8 +70,7 @@ class Scene {
   }
 
   put(path: string, text: string): void {
-    mkdirSync(dirname(join(this.root, path)), { recursive: true });
-    writeFileSync(join(this.root, path), text);
+    putFile(join(this.root, path), text);
   }
 
   files(at = ''): [path: string, text: string][] {

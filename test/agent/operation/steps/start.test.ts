@@ -2,7 +2,6 @@
  * Tests switching an API server under systemd to new etcd members and back. Uses scratch files; the lab tests cover
  * real systemd.
  */
-import { once } from 'node:events';
 import { readFile } from 'node:fs/promises';
 import { createServer } from 'node:http';
 import { createServer as createListener, type AddressInfo } from 'node:net';
@@ -15,6 +14,8 @@ import { startWorkloadsStep, stopWorkloadsStep } from '../../../../agent/operati
 import type { ConnectedStepContext } from '../../../../agent/operation/steps/step.ts';
 import type { StepOfKind } from '../../../../core/cluster/operation/steps.ts';
 import type { Workload } from '../../../../core/cluster/operation/workload.ts';
+import { listenLocally } from '../../../support/local/listen-locally.ts';
+import { etcdPod } from '../../control/etcd-pod.ts';
 import { scratchRoot } from '../../host/fs/scratch-root.ts';
 
 const file = '/etc/systemd/system/kube-apiserver.service';
@@ -64,7 +65,7 @@ test('waits until etcd responds, not just until its port is open', async () => {
   // Like etcd, accept connections long before responding to them.
   const listener = createListener((socket) => (isServing ? server.emit('connection', socket) : undefined));
   let isServing = false;
-  await once(listener.listen(0, '127.0.0.1'), 'listening');
+  await listenLocally(listener);
   const context = {
     signal: new AbortController().signal,
     progress: () => undefined,
@@ -85,15 +86,7 @@ test.each([
   ['a member start is complete once the manifest is back', 'u-23456', true],
   ['any other operation fails', 'r-23456', false],
 ])('if no pod starts, the rollback of %s', async (_, operation, succeeds) => {
-  const pod = {
-    by: 'static-pod',
-    component: 'etcd',
-    file: '/etc/kubernetes/manifests/etcd.yaml',
-    aside: `/etc/kubernetes/kubectl-etcd/${operation}/etcd.yaml`,
-    namespace: 'kube-system',
-    pod: 'etcd-cp1',
-    container: 'etcd',
-  } as const;
+  const pod = { ...etcdPod, aside: `/etc/kubernetes/kubectl-etcd/${operation}/etcd.yaml` };
   await using host = await scratchRoot({
     [pod.aside]: 'kind: Pod',
     '/etc/kubernetes/manifests/.keep': '',
@@ -137,15 +130,7 @@ test.each([
 
 test('a draft neither replaces nor deletes the manifest that was set aside', async () => {
   const [file, aside] = ['/etc/kubernetes/manifests/etcd.yaml', '/etc/kubernetes/kubectl-etcd/r-23456/etcd.yaml'];
-  const pod = {
-    by: 'static-pod',
-    component: 'etcd',
-    file,
-    aside,
-    namespace: 'kube-system',
-    pod: 'etcd-cp1',
-    container: 'etcd',
-  } as const;
+  const pod = { ...etcdPod, file, aside };
   await using host = await scratchRoot({ [aside]: 'the only copy' });
   const control = new StaticPodControl(pod, { node: 'cp1', root: host.root, run: () => Promise.resolve('') } as never);
   await control.writeDraft('a draft');

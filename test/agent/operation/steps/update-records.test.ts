@@ -1,6 +1,5 @@
 /** Tests the step that updates the nodes and addresses recorded in Kubernetes, against a small fake API server. */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
-import { once } from 'node:events';
 import { createServer, type Server } from 'node:https';
 import type { AddressInfo } from 'node:net';
 import { text } from 'node:stream/consumers';
@@ -12,6 +11,7 @@ import { createCertificateAuthority } from '../../../../core/cluster/access/cert
 import { issueKeyPair } from '../../../../core/cluster/certificates/issue-pair.ts';
 import { httpStatusOf } from '../../../../core/data/kubernetes/api-status.ts';
 import { memberProfile } from '../../../../core/cluster/operation/certificate-profile.ts';
+import { listenLocally } from '../../../support/local/listen-locally.ts';
 import { scratchRoot } from '../../host/fs/scratch-root.ts';
 
 const nodes = '/api/v1/nodes';
@@ -53,8 +53,8 @@ beforeAll(async () => {
       if (method === 'PATCH') objects.set(url, { ...found, ...(JSON.parse(body) as object) });
       return response.writeHead(200).end(JSON.stringify(objects.get(url) ?? {}));
     });
-  }).listen(0, '127.0.0.1');
-  await once(server, 'listening');
+  });
+  await listenLocally(server);
 });
 afterAll(() => void server.close());
 

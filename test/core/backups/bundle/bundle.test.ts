@@ -4,10 +4,10 @@ import { beforeAll, describe, expect, test } from '@jest/globals';
 import { generateX25519Identity, identityToRecipient } from 'age-encryption';
 import { Header } from 'tar';
 import { readBundle, encodeBundle, type BundleFile } from '../../../../core/backups/bundle/bundle.ts';
-import { Failure } from '../../../../core/base/errors/failure.ts';
 import { compressAndEncrypt } from '../../../../core/backups/seal/seal.ts';
 import { recoveryBundleFileName } from '../../../../core/data/snapshot/store-names.ts';
 import { extractBundle } from '../../../../plugin/backups/extract-bundle.ts';
+import { reasonOf } from '../../../support/local/failures.ts';
 import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 
 let identity: string;
@@ -24,12 +24,6 @@ async function* each<Item>(items: readonly Item[]): AsyncGenerator<Item, void, u
   }
 }
 
-async function all<Item>(items: AsyncIterable<Item>): Promise<Item[]> {
-  const found: Item[] = [];
-  for await (const item of items) found.push(item);
-  return found;
-}
-
 const long = `/etc/kubernetes/${'long-folder/'.repeat(25)}ключ.key`;
 const files: readonly BundleFile[] = [
   { path: '/etc/kubernetes/pki/ca.key', mode: 0o600, bytes: Buffer.from('secret') },
@@ -38,17 +32,8 @@ const files: readonly BundleFile[] = [
   { path: long, mode: 0o640, bytes: Buffer.alloc(100_000, 'y') },
 ];
 const sealed = async (of = files) =>
-  Buffer.concat(await all(encodeBundle(each(of), { encryptTo, at: new Date(0) }).bytes));
-const read = (stored: Buffer) => all(readBundle(each([stored]), { identities: [identity] }));
-
-async function reasonOf(work: Promise<unknown> | (() => unknown)): Promise<string> {
-  try {
-    await (typeof work === 'function' ? work() : work);
-    return 'none';
-  } catch (error) {
-    return error instanceof Failure ? error.reason : String(error);
-  }
-}
+  Buffer.concat(await Array.fromAsync(encodeBundle(each(of), { encryptTo, at: new Date(0) }).bytes));
+const read = (stored: Buffer) => Array.fromAsync(readBundle(each([stored]), { identities: [identity] }));
 
 describe('a recovery bundle', () => {
   test('is encrypted, and reads back unchanged', async () => {
@@ -88,7 +73,9 @@ describe('a recovery bundle', () => {
     const linkpath = type === 'SymbolicLink' || type === 'Link' ? { linkpath: '/etc/shadow' } : {};
     new Header({ path, type, size: 0, mode: 0o644, mtime: new Date(0), ...linkpath }).encode(block);
     const archive = Buffer.concat([block, Buffer.alloc(1024)]);
-    const stored = Buffer.concat(await all(compressAndEncrypt(each([archive]), { compress: 'zstd', encryptTo }).bytes));
+    const stored = Buffer.concat(
+      await Array.fromAsync(compressAndEncrypt(each([archive]), { compress: 'zstd', encryptTo }).bytes),
+    );
     expect(await reasonOf(read(stored))).toBe('bundle-unusable');
   });
 });

@@ -3,13 +3,14 @@ import { createHash, randomBytes } from 'node:crypto';
 import { constants, gzipSync, zstdCompressSync } from 'node:zlib';
 import fc from 'fast-check';
 import { generateX25519Identity, identityToRecipient } from 'age-encryption';
-import { Failure } from '../../../../core/base/errors/failure.ts';
 import {
   compressAndEncrypt,
   encodedFileExtension,
   type BackupEncodingOptions,
 } from '../../../../core/backups/seal/seal.ts';
 import { decryptAndDecompress } from '../../../../core/backups/seal/unseal.ts';
+import { reasonOf } from '../../../support/local/failures.ts';
+import { inPieces, readAll } from '../../../support/local/pieces.ts';
 import { runs, testEach } from '../../../support/local/tier.ts';
 
 let identity: string;
@@ -20,33 +21,11 @@ beforeAll(async () => {
   recipient = await identityToRecipient(identity);
 });
 
-async function* inPieces(bytes: Buffer, sizeBytes: number): AsyncGenerator<Buffer, void, undefined> {
-  for (let at = 0; at < bytes.length; at += sizeBytes) {
-    await Promise.resolve();
-    yield bytes.subarray(at, at + sizeBytes);
-  }
-}
-
-async function all(bytes: AsyncIterable<Buffer>): Promise<Buffer> {
-  const pieces: Buffer[] = [];
-  for await (const piece of bytes) pieces.push(Buffer.from(piece));
-  return Buffer.concat(pieces);
-}
-
 const sealed = async (plain: Buffer, options: BackupEncodingOptions, pieceBytes = 100_000) =>
-  await all(compressAndEncrypt(inPieces(plain, pieceBytes), options).bytes);
+  await readAll(compressAndEncrypt(inPieces(plain, pieceBytes), options).bytes);
 const unsealed = async (stored: Buffer, identities = [identity], pieceBytes = 70_001) =>
-  await all(decryptAndDecompress(inPieces(stored, pieceBytes), { identities }).bytes);
+  await readAll(decryptAndDecompress(inPieces(stored, pieceBytes), { identities }).bytes);
 const sha256 = (bytes: Buffer) => createHash('sha256').update(bytes).digest('hex');
-
-async function reasonOf(work: Promise<unknown>): Promise<string> {
-  try {
-    await work;
-    return 'none';
-  } catch (error) {
-    return error instanceof Failure ? error.reason : `not a Failure: ${String(error)}`;
-  }
-}
 
 const compressions = ['zstd', 'gzip', 'none'] as const;
 /** Compressible, but still several age chunks long after compression. */
@@ -63,12 +42,12 @@ describe('sealing (compressing and encrypting)', () => {
     for (const sizeBytes of [1, 31, 65_535, 65_536, 65_537, 131_072, half.length]) {
       const plain = half.subarray(half.length - sizeBytes);
       const sealing = compressAndEncrypt(inPieces(plain, 50_000), options);
-      const stored = await all(sealing.bytes);
+      const stored = await readAll(sealing.bytes);
       const end = sealing.end();
       expect(end.plain).toMatchObject({ sizeBytes, sha256: sha256(plain) });
       expect(end.stored).toEqual({ sizeBytes: stored.length, sha256: sha256(stored) });
       const unsealing = decryptAndDecompress(inPieces(stored, 33_333), { identities: [stranger, identity] });
-      expect((await all(unsealing.bytes)).equals(plain)).toBe(true);
+      expect((await readAll(unsealing.bytes)).equals(plain)).toBe(true);
       expect(unsealing.stored()).toEqual(end.stored);
       expect(unsealing.layers()).toEqual([
         ...(each.encrypt ? ['age'] : []),
@@ -127,7 +106,7 @@ describe('sealing (compressing and encrypting)', () => {
       }
     }
     for (const compress of compressions) {
-      const stored = await all(compressAndEncrypt(reusing(), { compress, encryptTo: [recipient] }).bytes);
+      const stored = await readAll(compressAndEncrypt(reusing(), { compress, encryptTo: [recipient] }).bytes);
       expect((await unsealed(stored)).equals(half)).toBe(true);
     }
   });
@@ -141,9 +120,11 @@ describe('sealing (compressing and encrypting)', () => {
     for (const compress of compressions) {
       for (const encryptTo of [[], [recipient]]) {
         const sealing = compressAndEncrypt(failing(), { compress, encryptTo });
-        await expect(all(sealing.bytes)).rejects.toThrow('etcd is gone');
+        await expect(readAll(sealing.bytes)).rejects.toThrow('etcd is gone');
         expect(() => sealing.end()).toThrow('not ended');
-        await expect(all(decryptAndDecompress(failing(), { identities: [] }).bytes)).rejects.toThrow('etcd is gone');
+        await expect(readAll(decryptAndDecompress(failing(), { identities: [] }).bytes)).rejects.toThrow(
+          'etcd is gone',
+        );
       }
     }
   });
@@ -322,13 +303,13 @@ describe('recipients', () => {
       yield half;
     }
     expect(
-      await reasonOf(all(compressAndEncrypt(source(), { compress: 'none', encryptTo: [recipient, bad] }).bytes)),
+      await reasonOf(readAll(compressAndEncrypt(source(), { compress: 'none', encryptTo: [recipient, bad] }).bytes)),
     ).toBe('bad-recipient');
     expect(read).toBe(false);
   });
 
   test('refuses a private key without quoting it', async () => {
-    const work = all(compressAndEncrypt(inPieces(half, 1000), { compress: 'none', encryptTo: [identity] }).bytes);
+    const work = readAll(compressAndEncrypt(inPieces(half, 1000), { compress: 'none', encryptTo: [identity] }).bytes);
     const failure = await work.catch((error: unknown) => error);
     expect(failure).toMatchObject({ reason: 'bad-recipient' });
     expect(JSON.stringify(failure) + String(failure)).not.toContain(identity.slice(16));

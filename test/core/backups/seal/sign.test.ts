@@ -10,6 +10,7 @@ import type { Role } from '../../../../core/cluster/access/read-certificate.ts';
 import { Failure } from '../../../../core/base/errors/failure.ts';
 import { canonicalJson, checkSignature, signManifest } from '../../../../core/backups/seal/sign.ts';
 import { serializeManifest, parseManifest, type SnapshotManifest } from '../../../../core/data/snapshot/manifest.ts';
+import { manifestOf } from '../../data/snapshot/fixtures/manifest.ts';
 
 const nowMs = Date.parse('2026-11-27T12:00:00Z');
 const authority = createCertificateAuthority({ clusterName: 'prod', nowMs });
@@ -28,29 +29,10 @@ function issued(role: Role, name: string, by = authority, atMs = nowMs) {
   return { certificate, key, serial };
 }
 
-const manifest: SnapshotManifest = {
-  format: 'kubectl-etcd.snapshot/v1',
-  sha256: 'a'.repeat(64),
-  sizeBytes: 20_512,
-  revision: 7,
-  raftIndex: 12,
-  raftTerm: 2,
-  etcdVersion: '3.5.16',
+const manifest = manifestOf('prod-20261127T115900Z.db.zst', {
   cluster: { name: 'prod', uid: 'u', etcdClusterId: 'cdf8' },
   members: [{ id: '8e9e', name: 'cp1', learner: false, peerUrls: ['https://10.0.0.1:2380'], clientUrls: [] }],
-  time: '2026-11-27T11:59:00.000Z',
-  node: 'cp1',
-  memberId: '8e9e',
-  pluginVersion: '0.1.0',
-  confirmed: { revision: 7 },
-  stored: {
-    name: 'prod-20261127T115900Z.db.zst',
-    sizeBytes: 900,
-    sha256: 'b'.repeat(64),
-    compress: 'zstd',
-    encryptTo: [],
-  },
-};
+});
 
 function reasonOf(work: () => unknown): string {
   try {

@@ -3,16 +3,15 @@
  * real server.
  */
 import { afterEach, beforeEach, expect, test } from '@jest/globals';
-import { once } from 'node:events';
 import { writeFileSync } from 'node:fs';
 import { createServer, type IncomingMessage, type RequestListener, type Server } from 'node:http';
 import { createServer as createTlsServer } from 'node:https';
-import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import { issueKeyPair } from '../../../../core/cluster/certificates/issue-pair.ts';
 import { createCertificateAuthority } from '../../../../core/cluster/access/certificates.ts';
 import type { StoreConnectionConfig } from '../../../../core/backups/store/definition.ts';
 import { openStore } from '../../../../core/backups/store/open-store.ts';
+import { listenLocally } from '../../../support/local/listen-locally.ts';
 import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 import { listed } from '../../../support/suites/store.ts';
 
@@ -34,9 +33,7 @@ afterEach(() => {
 
 async function listening(server: Server): Promise<string> {
   servers.push(server);
-  server.listen(0, '127.0.0.1');
-  await once(server, 'listening');
-  return `127.0.0.1:${(server.address() as AddressInfo).port}`;
+  return `127.0.0.1:${await listenLocally(server)}`;
 }
 
 const emptyList: RequestListener = (request, answer) => {

@@ -12,6 +12,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import ssh2 from 'ssh2';
 import type { StoreConnectionConfig } from '../../../../core/backups/store/definition.ts';
 import { openStore } from '../../../../core/backups/store/open-store.ts';
+import { listenLocally } from '../../../support/local/listen-locally.ts';
 import { readAll } from '../../../support/suites/store.ts';
 
 const never = new AbortController().signal;
@@ -28,7 +29,7 @@ async function listen(server: Server) {
     server.close();
     for (const socket of sockets) socket.destroy();
   });
-  await once(server.listen(0, '127.0.0.1'), 'listening');
+  await listenLocally(server);
   const untilAllClosed = async () => {
     while (sockets.some(({ destroyed }) => !destroyed)) await sleep(10);
   };
@@ -80,7 +81,7 @@ describe('SFTP', () => {
         }),
       );
     });
-    await once(ssh.listen(0, '127.0.0.1'), 'listening');
+    await listenLocally(ssh);
     cleanup.defer(() => void ssh.close());
     const relay = await listen(
       createTcpServer({ allowHalfOpen: true }, (near) => {

@@ -4,7 +4,6 @@
  */
 import { afterAll, afterEach, beforeAll, describe, expect, test } from '@jest/globals';
 import { generateKeyPairSync, randomBytes, verify } from 'node:crypto';
-import { once } from 'node:events';
 import { writeFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
@@ -15,6 +14,7 @@ import { openStore } from '../../../../core/backups/store/open-store.ts';
 import { freePort } from '../../../support/local/free-ports.ts';
 import { startHttpProxy } from '../../../integration/stores/fault-proxy.ts';
 import { startGoogleServer, type GoogleServer } from '../../../integration/stores/google-server.ts';
+import { listenLocally } from '../../../support/local/listen-locally.ts';
 import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 import { inPieces, listed, readAll, storeSuite } from '../../../support/suites/store.ts';
 
@@ -135,8 +135,8 @@ describe('credentials', () => {
           .writeHead(status, { 'content-type': 'application/json', connection: 'close' })
           .end(JSON.stringify(reply));
       });
-    }).listen(0, '127.0.0.1');
-    await once(server, 'listening');
+    });
+    await listenLocally(server);
     const list = async (port: number, secret = privateKey) => {
       const pem = secret.export({ type: 'pkcs8', format: 'pem' });
       const key = JSON.stringify({ ...account, private_key: pem, token_uri: `http://127.0.0.1:${port}/token` });
@@ -167,9 +167,7 @@ describe('credentials', () => {
         .writeHead(200, { 'metadata-flavor': 'Google', 'content-type': 'application/json' })
         .end(isToken ? token : '{}');
     });
-    metadata.listen(0, '127.0.0.1');
-    await once(metadata, 'listening');
-    const { port } = metadata.address() as AddressInfo;
+    const port = await listenLocally(metadata);
     process.env = { PATH: environment['PATH'], HOME: work, GCE_METADATA_HOST: `127.0.0.1:${port}` };
     process.env['METADATA_SERVER_DETECTION'] = 'assume-present';
     const definition = { url: 'gs://etcd/machine', options: { endpoint: google.endpoint } };

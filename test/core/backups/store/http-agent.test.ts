@@ -1,8 +1,6 @@
 /** @integration because it takes ten seconds of real time. */
 import { createHash } from 'node:crypto';
-import { once } from 'node:events';
 import { createServer } from 'node:https';
-import type { AddressInfo } from 'node:net';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, test } from '@jest/globals';
 import { createCertificateAuthority } from '../../../../core/cluster/access/certificates.ts';
@@ -10,6 +8,7 @@ import { issueKeyPair } from '../../../../core/cluster/certificates/issue-pair.t
 import { requestText } from '../../../../core/base/network/http.ts';
 import { memberProfile } from '../../../../core/cluster/operation/certificate-profile.ts';
 import { createHttpAgent } from '../../../../core/backups/store/http-agent.ts';
+import { listenLocally } from '../../../support/local/listen-locally.ts';
 
 const mebibyte = 1024 * 1024;
 
@@ -30,8 +29,7 @@ test('a slow but steady HTTPS upload outlasts the idle timeout, and arrives inta
       response.end(hash.digest('hex'));
     })().catch(() => undefined);
   });
-  await once(server.listen(0, '127.0.0.1'), 'listening');
-  const url = `https://127.0.0.1:${(server.address() as AddressInfo).port}`;
+  const url = `https://127.0.0.1:${await listenLocally(server)}`;
   const agent = createHttpAgent(url, authority.certificate, true);
   const { text } = await requestText(url, { method: 'PUT', body, agent, timeout: 4_000 }).finally(() =>
     agent.destroy(),

@@ -1,17 +1,17 @@
 /** Errors and quirks of gateways, consoles and S3 providers, simulated by loopback servers. */
 import '../../../integration/stores/one-realm.ts';
 import { afterEach, beforeEach, expect, test } from '@jest/globals';
-import { once } from 'node:events';
 import { createServer } from 'node:http';
 import type { RequestListener, Server } from 'node:http';
 import { createServer as createTlsServer } from 'node:https';
 import { createServer as createTcpServer } from 'node:net';
-import type { AddressInfo, Server as TcpServer } from 'node:net';
+import type { Server as TcpServer } from 'node:net';
 import { issueKeyPair } from '../../../../core/cluster/certificates/issue-pair.ts';
 import { createCertificateAuthority } from '../../../../core/cluster/access/certificates.ts';
 import type { StoreOptions } from '../../../../core/backups/store/definition.ts';
 import { openStore } from '../../../../core/backups/store/open-store.ts';
 import { listSnapshots } from '../../../../core/backups/catalog.ts';
+import { listenLocally } from '../../../support/local/listen-locally.ts';
 import { inPieces, listed, readAll } from '../../../support/suites/store.ts';
 
 const never = new AbortController().signal;
@@ -29,9 +29,7 @@ afterEach(() => {
 
 async function listening(server: Server | TcpServer): Promise<string> {
   servers.push(server);
-  server.listen(0, '127.0.0.1');
-  await once(server, 'listening');
-  return `127.0.0.1:${(server.address() as AddressInfo).port}`;
+  return `127.0.0.1:${await listenLocally(server)}`;
 }
 
 const open = (options: StoreOptions) =>

@@ -1,6 +1,5 @@
 /** Credentials renewed while a store is open must be used for the next request. */
 import { afterEach, beforeEach, expect, jest, test } from '@jest/globals';
-import { once } from 'node:events';
 import { writeFileSync } from 'node:fs';
 import { createServer, type Server } from 'node:http';
 import type { AddressInfo } from 'node:net';
@@ -8,6 +7,7 @@ import { join } from 'node:path';
 import type { StoreConnectionConfig } from '../../../../core/backups/store/definition.ts';
 import { openStore } from '../../../../core/backups/store/open-store.ts';
 import { startRoleServer } from '../../../integration/stores/role-server.ts';
+import { listenLocally } from '../../../support/local/listen-locally.ts';
 import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 import { listed } from '../../../support/suites/store.ts';
 
@@ -25,8 +25,7 @@ beforeEach(async () => {
     keys.push(/Credential=(\w+)/.exec(request.headers.authorization ?? '')?.[1]);
     answer.writeHead(200, { 'content-type': 'application/xml' }).end('<ListBucketResult/>');
   });
-  server.listen(0, '127.0.0.1');
-  await once(server, 'listening');
+  await listenLocally(server);
 });
 afterEach(() => {
   jest.restoreAllMocks();

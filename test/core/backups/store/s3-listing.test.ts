@@ -2,8 +2,8 @@
 import { afterEach, expect, test } from '@jest/globals';
 import { createServer } from 'node:http';
 import type { Server } from 'node:http';
-import type { AddressInfo } from 'node:net';
 import { openStore } from '../../../../core/backups/store/open-store.ts';
+import { listenLocally } from '../../../support/local/listen-locally.ts';
 
 const { signal } = new AbortController();
 const names = Array.from({ length: 25 }, (_, index) => `prod-${String(index).padStart(2, '0')}.db`);
@@ -34,8 +34,7 @@ async function open(isStuck = false) {
       `<ListBucketResult><IsTruncated>${String(left.length > pageSize)}</IsTruncated>${page.join('')}</ListBucketResult>`,
     );
   });
-  await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
-  const endpoint = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+  const endpoint = `http://127.0.0.1:${await listenLocally(server)}`;
   const credentials = { kind: 's3', accessKeyId: 'anna', secretAccessKey: 'only-for-this-test' } as const;
   const options = { endpoint, region: 'us-east-1', pathStyle: true };
   return await openStore({ url: 's3://bucket', credentials, options }, { signal, onNode: false });

@@ -2,12 +2,11 @@
 import '../../../integration/stores/one-realm.ts';
 import { afterEach, expect, test } from '@jest/globals';
 import { ListObjectsV2Command, S3Client } from '@aws-sdk/client-s3';
-import { once } from 'node:events';
 import { createServer } from 'node:http';
 import type { Server, ServerResponse } from 'node:http';
-import type { AddressInfo } from 'node:net';
 import { rejectNonS3Responses } from '../../../../core/backups/store/s3/non-s3-response.ts';
 import { retryDuringOutage } from '../../../../core/backups/store/s3/s3-client.ts';
+import { listenLocally } from '../../../support/local/listen-locally.ts';
 
 let server: Server;
 afterEach(() => void server.close());
@@ -22,9 +21,7 @@ const unavailable = (answer: ServerResponse) =>
 async function ask(answers: readonly ((answer: ServerResponse) => unknown)[], requests: number): Promise<unknown[]> {
   const left = [...answers];
   server = createServer((_request, answer) => void (left.shift() ?? well)(answer));
-  server.listen(0, '127.0.0.1');
-  await once(server, 'listening');
-  const endpoint = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+  const endpoint = `http://127.0.0.1:${await listenLocally(server)}`;
   const credentials = { accessKeyId: 'anna', secretAccessKey: 'only-for-this-test' };
   // Disable the SDK's retries, so that only ours are tested.
   const client = new S3Client({ endpoint, region: 'eu', credentials, forcePathStyle: true, maxAttempts: 1 });

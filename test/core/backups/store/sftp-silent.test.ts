@@ -1,10 +1,9 @@
 /** SSH servers that must not be trusted, and ones with a hung file system that answer only keepalives. */
 import { afterEach, expect, jest, test } from '@jest/globals';
-import { once } from 'node:events';
-import type { AddressInfo } from 'node:net';
 import ssh2 from 'ssh2';
 import type { SFTPWrapper } from 'ssh2';
 import { openStore } from '../../../../core/backups/store/open-store.ts';
+import { listenLocally } from '../../../support/local/listen-locally.ts';
 import { inPieces } from '../../../support/suites/store.ts';
 
 const { STATUS_CODE: status } = ssh2.utils.sftp;
@@ -36,9 +35,7 @@ async function storeOn(serve: (begin: () => SFTPWrapper) => void, pinnedKey?: st
       accept().on('sftp', serve);
     });
   });
-  server.listen(0, '127.0.0.1');
-  await once(server, 'listening');
-  const url = `sftp://backup@127.0.0.1:${(server.address() as AddressInfo).port}/backups`;
+  const url = `sftp://backup@127.0.0.1:${await listenLocally(server)}/backups`;
   const hostKeys = [(pinnedKey ?? publicKey).split(' ').slice(0, 2).join(' ')];
   return openStore(
     { url, credentials: { kind: 'sftp', password: 'x' }, options: { hostKeys } },

@@ -3,10 +3,11 @@ import { tmpdir } from 'node:os';
 import { gzipSync, zstdCompressSync } from 'node:zlib';
 import { beforeAll, describe, expect, test } from '@jest/globals';
 import { generateX25519Identity, identityToRecipient } from 'age-encryption';
-import { Failure } from '../../../../core/base/errors/failure.ts';
 import { writeTar } from '../../../../core/base/files/archive/write-tar.ts';
 import { compressAndEncrypt } from '../../../../core/backups/seal/seal.ts';
 import { extractThirdPartySnapshot } from '../../../../core/backups/unpack/read-foreign.ts';
+import { reasonOf } from '../../../support/local/failures.ts';
+import { inPieces, readAll } from '../../../support/local/pieces.ts';
 import { zipOf } from '../../base/files/archive/zip-of.ts';
 import { readFixture } from '../../data/snapshot/fixtures/fixtures.ts';
 
@@ -19,19 +20,6 @@ beforeAll(async () => {
   encryptTo = [await identityToRecipient(identity)];
 });
 
-async function* inPieces(bytes: Buffer, sizeBytes: number): AsyncGenerator<Buffer, void, undefined> {
-  for (let at = 0; at < bytes.length; at += sizeBytes) {
-    await Promise.resolve();
-    yield bytes.subarray(at, at + sizeBytes);
-  }
-}
-
-async function all(bytes: AsyncIterable<Buffer>): Promise<Buffer> {
-  const pieces: Buffer[] = [];
-  for await (const piece of bytes) pieces.push(Buffer.from(piece));
-  return Buffer.concat(pieces);
-}
-
 async function tar(files: Readonly<Record<string, Buffer | string>>): Promise<Buffer> {
   async function* each() {
     for (const [path, text] of Object.entries(files)) {
@@ -39,20 +27,13 @@ async function tar(files: Readonly<Record<string, Buffer | string>>): Promise<Bu
       yield { path, mode: 0o644, bytes: Buffer.from(text) };
     }
   }
-  return await all(writeTar(each(), { modifiedAt: new Date(0) }));
+  return await readAll(writeTar(each(), { modifiedAt: new Date(0) }));
 }
 
 async function reading(stored: Buffer, { entry, pieceBytes = 10_000 }: { entry?: string; pieceBytes?: number } = {}) {
   const foreign = extractThirdPartySnapshot(inPieces(stored, pieceBytes), { identities: [identity], entry });
-  const bytes = await all(foreign.bytes);
+  const bytes = await readAll(foreign.bytes);
   return { whole: bytes.equals(database), bytes: bytes.length, ...foreign.location() };
-}
-
-async function reasonOf(work: Promise<unknown>): Promise<string> {
-  return await work.then(
-    () => 'none',
-    (error: unknown) => (error instanceof Failure ? error.reason : String(error)),
-  );
 }
 
 const others = { 'README.md': 'backups', 'pki/ca.crt': 'x'.repeat(3000) };
@@ -80,7 +61,9 @@ describe('snapshots from other tools', () => {
     [
       '.tar.zst.age',
       async () =>
-        all(compressAndEncrypt(inPieces(await tar({ 'x.db': database }), 999), { compress: 'zstd', encryptTo }).bytes),
+        readAll(
+          compressAndEncrypt(inPieces(await tar({ 'x.db': database }), 999), { compress: 'zstd', encryptTo }).bytes,
+        ),
       ['age', 'zstd', 'tar'],
       'x.db',
     ],
@@ -118,7 +101,7 @@ describe('snapshots from other tools', () => {
     const bomb = zipOf({ 'x.db': Buffer.concat([database, Buffer.alloc(30_000_000)]) });
     const maxBytes = database.length + 1_000_000;
     const bounded = extractThirdPartySnapshot(inPieces(bomb, 1000), { identities: [], maxBytes });
-    expect(await reasonOf(all(bounded.bytes))).toBe('import-too-large');
+    expect(await reasonOf(readAll(bounded.bytes))).toBe('import-too-large');
     expect(readdirSync(tmpdir()).filter((name) => name.startsWith('kubectl-etcd-zip-'))).toEqual([]);
   });
 
@@ -133,7 +116,7 @@ describe('snapshots from other tools', () => {
   test('stops unpacking a file that exceeds the size limit', async () => {
     const bomb = gzipSync(Buffer.alloc(3_000_000));
     const bounded = extractThirdPartySnapshot(inPieces(bomb, 1000), { identities: [], maxBytes: 1_000_000 });
-    expect(await reasonOf(all(bounded.bytes))).toBe('import-too-large');
+    expect(await reasonOf(readAll(bounded.bytes))).toBe('import-too-large');
   });
 
   test("closes the source if the reader stops early, and passes on the source's error", async () => {
@@ -154,8 +137,8 @@ describe('snapshots from other tools', () => {
       yield* inPieces(stored.subarray(0, 9000), 1000);
       throw new Error('the disk is gone');
     }
-    expect(await reasonOf(all(extractThirdPartySnapshot(failing(), { identities: [] }).bytes))).toBe(
-      'Error: the disk is gone',
+    expect(await reasonOf(readAll(extractThirdPartySnapshot(failing(), { identities: [] }).bytes))).toBe(
+      'not a Failure: Error: the disk is gone',
     );
   });
 });

@@ -8,6 +8,7 @@ import { writeTar } from '../../../../core/base/files/archive/write-tar.ts';
 import { extractThirdPartySnapshot } from '../../../../core/backups/unpack/read-foreign.ts';
 import { autoDecryptAndDecompress } from '../../../../core/backups/unpack/unwrap.ts';
 import { installPackages } from '../../../lab/packages.ts';
+import { recut } from '../../../support/local/pieces.ts';
 import { flipped, readFixture } from '../../data/snapshot/fixtures/fixtures.ts';
 
 beforeAll(() => installPackages(['xz-utils', 'bzip2']), 300_000);
@@ -15,10 +16,7 @@ beforeAll(() => installPackages(['xz-utils', 'bzip2']), 300_000);
 const plain = Buffer.concat([randomBytes(150_000), Buffer.alloc(300_000), Buffer.from('YZ'.repeat(100))]);
 const packed = (program: string, input: Buffer, ...flags: string[]) => execFileSync(program, flags, { input });
 
-function inPieces(bytes: Buffer, sizeBytes = 10_000): Readable {
-  const count = Math.ceil(bytes.length / sizeBytes);
-  return Readable.from(Array.from({ length: count }, (_, at) => bytes.subarray(at * sizeBytes, (at + 1) * sizeBytes)));
-}
+const inPieces = (bytes: Buffer, sizeBytes = 10_000) => Readable.from(recut(bytes, [sizeBytes]));
 
 const read = (stored: Buffer, pieceBytes?: number) =>
   buffer(autoDecryptAndDecompress(inPieces(stored, pieceBytes), { identities: [] }).bytes);

@@ -1,10 +1,11 @@
 import { once } from 'node:events';
 import { connect as connectHttp2 } from 'node:http2';
-import { createServer, type AddressInfo, type Server, type Socket } from 'node:net';
+import { createServer, type Server, type Socket } from 'node:net';
 import { connect as connectTls } from 'node:tls';
 import { gunzipSync, gzipSync, zstdDecompressSync } from 'node:zlib';
 import { afterAll, expect, test } from '@jest/globals';
 import { messageOf } from '../../../../core/base/errors/failure.ts';
+import { listenLocally } from '../../../support/local/listen-locally.ts';
 
 const servers: Server[] = [];
 afterAll(() => servers.forEach((server) => server.close()));
@@ -12,8 +13,7 @@ afterAll(() => servers.forEach((server) => server.close()));
 async function listen(onData: (socket: Socket) => void): Promise<number> {
   const server = createServer((socket) => socket.on('error', () => undefined).once('data', () => onData(socket)));
   servers.push(server);
-  await once(server.listen(0, '127.0.0.1'), 'listening');
-  return (server.address() as AddressInfo).port;
+  return listenLocally(server);
 }
 
 async function errorOf(emitter: NodeJS.EventEmitter): Promise<string> {

@@ -1,16 +1,14 @@
-import { once } from 'node:events';
 import { createServer } from 'node:http';
-import type { AddressInfo } from 'node:net';
 import { afterAll, expect, test } from '@jest/globals';
 import { requestText } from '../../../../core/base/network/http.ts';
+import { listenLocally } from '../../../support/local/listen-locally.ts';
 
 const server = createServer((request, response) => {
   if (request.url === '/echo') request.pipe(response.writeHead(418));
   if (request.url === '/large') response.write(Buffer.alloc(2048));
   if (request.url === '/cut') response.write('half', () => response.destroy());
-}).listen(0, '127.0.0.1');
-await once(server, 'listening');
-const base = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+});
+const base = `http://127.0.0.1:${await listenLocally(server)}`;
 afterAll(() => server.close().closeAllConnections());
 
 test('sends the body, and returns the response regardless of its status', async () => {

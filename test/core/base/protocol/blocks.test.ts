@@ -8,6 +8,7 @@ import { writeBlocks } from '../../../../core/base/protocol/block-writer.ts';
 import { failureToRecord } from '../../../../core/base/protocol/failure-record.ts';
 import { blockKind } from '../../../../core/base/protocol/block-format.ts';
 import type { Compression } from '../../../../core/base/protocol/block-format.ts';
+import { recut } from '../../../support/local/pieces.ts';
 import { runs } from '../../../support/local/tier.ts';
 
 const from = { what: 'the test stream', node: 'cp1' };
@@ -45,17 +46,6 @@ async function read(chunks: readonly Buffer[]): Promise<Buffer> {
 
 async function* feed(chunks: readonly Buffer[]): AsyncGenerator<Buffer, void, undefined> {
   for (const chunk of chunks) yield await Promise.resolve(chunk);
-}
-
-/** Splits the bytes into chunks of different sizes, as a network would. */
-function recut(bytes: Buffer, sizes: readonly number[]): Buffer[] {
-  const chunks: Buffer[] = [];
-  for (let at = 0, index = 0; at < bytes.length; index += 1) {
-    const size = sizes[index % sizes.length] ?? 1;
-    chunks.push(bytes.subarray(at, at + size));
-    at += size;
-  }
-  return chunks;
 }
 
 describe('the block stream format', () => {

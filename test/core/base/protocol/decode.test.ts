@@ -6,6 +6,7 @@ import { Failure } from '../../../../core/base/errors/failure.ts';
 import { decode, decodeJson } from '../../../../core/base/protocol/decode.ts';
 import { failureFromRecord, failureToRecord } from '../../../../core/base/protocol/failure-record.ts';
 import * as messages from '../../../../core/base/protocol/messages.ts';
+import { failureOf } from '../../../support/local/failures.ts';
 
 const schemas = {
   failureRecord: messages.failureRecord,
@@ -108,13 +109,3 @@ describe("decoding an agent's response", () => {
     ).toEqual({ previous: false, follow: false, tailLines: undefined });
   });
 });
-
-function failureOf(run: () => unknown): Failure {
-  try {
-    run();
-  } catch (error) {
-    if (error instanceof Failure) return error;
-    throw error;
-  }
-  throw new Error('it did not fail');
-}

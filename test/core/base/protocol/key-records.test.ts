@@ -5,6 +5,7 @@ import { Failure } from '../../../../core/base/errors/failure.ts';
 import { writeBlocks } from '../../../../core/base/protocol/block-writer.ts';
 import { KeyRecordReader, KeyRecordWriter, readKeyStream } from '../../../../core/base/protocol/key-records.ts';
 import type { LiveKey } from '../../../../core/base/protocol/key-records.ts';
+import { recut } from '../../../support/local/pieces.ts';
 
 const from = { what: 'the list of keys', node: 'cp1' };
 
@@ -24,16 +25,6 @@ function read(pieces: readonly Buffer[]): LiveKey[] {
   const keys = pieces.flatMap((piece) => [...reader.push(piece)]);
   reader.end();
   return keys;
-}
-
-function recut(bytes: Buffer, sizes: readonly number[]): Buffer[] {
-  const pieces: Buffer[] = [];
-  for (let at = 0, turn = 0; at < bytes.length; turn += 1) {
-    const size = sizes[turn % sizes.length] ?? 1;
-    pieces.push(bytes.subarray(at, at + size));
-    at += size;
-  }
-  return pieces;
 }
 
 /** Sorted keys of arbitrary bytes, with revisions up to the largest safe integer. */

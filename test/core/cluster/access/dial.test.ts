@@ -1,5 +1,4 @@
-import { once } from 'node:events';
-import { createServer as createSilent, type AddressInfo } from 'node:net';
+import { createServer as createSilent } from 'node:net';
 import { createServer } from 'node:tls';
 import { afterEach, beforeEach, expect, test } from '@jest/globals';
 import {
@@ -9,6 +8,7 @@ import {
 } from '../../../../core/cluster/access/certificates.ts';
 import { dialAgent } from '../../../../core/cluster/access/dial.ts';
 import { agentServerName } from '../../../../core/cluster/access/names.ts';
+import { listenLocally } from '../../../support/local/listen-locally.ts';
 
 const before = process.env['NODE_TLS_REJECT_UNAUTHORIZED'];
 beforeEach(() => void (process.env['NODE_TLS_REJECT_UNAUTHORIZED'] = '0'));
@@ -32,9 +32,7 @@ test.each([
   const { certificate: cert, key } = of(whose === 'own' ? own : foreign, 'agent');
   const server = createServer({ cert, key, ALPNProtocols: ['h2'] }, (socket) => socket.write('hello'));
   server.on('tlsClientError', () => undefined);
-  server.listen(0, '127.0.0.1');
-  await once(server, 'listening');
-  const { port } = server.address() as AddressInfo;
+  const port = await listenLocally(server);
   const credentials = { ...of(own, 'plugin'), authority: own.certificate };
   const dialled = dialAgent({ node: 'cp1', addresses: ['127.0.0.1'], port }, credentials, AbortSignal.timeout(5_000));
   try {
@@ -50,8 +48,7 @@ test("another node's agent at the address counts as no answer", async () => {
   const { key, publicKey } = generatePemKeyPair();
   const own = issueCertificate({ authority, publicKey, role: 'agent', name: 'cp1', dnsName: agentServerName('cp1') });
   const server = createServer({ cert: own.certificate, key, ALPNProtocols: ['h2'] }, (socket) => socket.write('hello'));
-  await once(server.listen(0, '127.0.0.1'), 'listening');
-  const target = { node: 'cp2', addresses: ['127.0.0.1'], port: (server.address() as AddressInfo).port };
+  const target = { node: 'cp2', addresses: ['127.0.0.1'], port: await listenLocally(server) };
   try {
     await expect(
       dialAgent(target, { key, ...own, authority: authority.certificate }, AbortSignal.timeout(5_000)),
@@ -66,9 +63,8 @@ test('refuses an agent that speaks only TLS 1.2', async () => {
   const { key, publicKey } = generatePemKeyPair();
   const own = issueCertificate({ authority, publicKey, role: 'agent', name: 'cp1', dnsName: agentServerName('cp1') });
   const options = { cert: own.certificate, key, ALPNProtocols: ['h2'], maxVersion: 'TLSv1.2' as const };
-  const server = createServer(options, (socket) => socket.write('hello')).listen(0, '127.0.0.1');
-  await once(server, 'listening');
-  const target = { node: 'cp1', addresses: ['127.0.0.1'], port: (server.address() as AddressInfo).port };
+  const server = createServer(options, (socket) => socket.write('hello'));
+  const target = { node: 'cp1', addresses: ['127.0.0.1'], port: await listenLocally(server) };
   try {
     await expect(
       dialAgent(target, { key, ...own, authority: authority.certificate }, AbortSignal.timeout(5_000)),
@@ -82,9 +78,8 @@ test("times out on a server that accepts the connection but sends nothing, even 
   const authority = createCertificateAuthority({ clusterName: 'prod' });
   const { key, publicKey } = generatePemKeyPair();
   const own = issueCertificate({ authority, publicKey, role: 'agent', name: 'cp2' });
-  const server = createSilent().listen(0, '127.0.0.1');
-  await once(server, 'listening');
-  const { port } = server.address() as AddressInfo;
+  const server = createSilent();
+  const port = await listenLocally(server);
   const credentials = { key, ...own, authority: authority.certificate };
   const target = { node: 'cp1', addresses: ['127.0.0.1'], port };
   try {

@@ -4,6 +4,7 @@
 import { createServer, type Server } from 'node:http';
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { parseHistogram, readMetrics, sumMetric } from '../../../../core/cluster/etcd/metrics.ts';
+import { listenLocally } from '../../../support/local/listen-locally.ts';
 
 const text = `# HELP etcd_disk_wal_fsync_duration_seconds x
 etcd_disk_wal_fsync_duration_seconds_bucket{le="0.001"} 10
@@ -58,9 +59,7 @@ describe("fetching etcd's metrics", () => {
       response.writeHead(request.url === '/metrics' && body !== '' ? 200 : 404);
       response.end(body);
     });
-    await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
-    const address = server.address();
-    url = `http://127.0.0.1:${typeof address === 'object' ? (address?.port ?? 0) : 0}`;
+    url = `http://127.0.0.1:${await listenLocally(server)}`;
   });
   afterAll(() => {
     server.closeAllConnections();

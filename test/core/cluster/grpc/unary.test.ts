@@ -2,18 +2,17 @@
 import { afterEach, describe, expect, test } from '@jest/globals';
 import { once } from 'node:events';
 import { createServer as createHttp2, type ServerHttp2Stream } from 'node:http2';
-import { createServer, type AddressInfo, type Server, type Socket } from 'node:net';
+import { createServer, type Server, type Socket } from 'node:net';
 import { etcdProtoDefinitions } from '../../../../core/cluster/etcd/messages.ts';
 import { UnaryGrpcClient } from '../../../../core/cluster/grpc/unary.ts';
+import { listenLocally } from '../../../support/local/listen-locally.ts';
 
 const servers: Server[] = [];
 afterEach(() => servers.splice(0).forEach((server) => server.close()));
 
 async function listening(server: Server): Promise<string> {
   servers.push(server);
-  server.listen(0, '127.0.0.1');
-  await once(server, 'listening');
-  return `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+  return `http://127.0.0.1:${await listenLocally(server)}`;
 }
 
 const endpoint = (url: string) => new UnaryGrpcClient({ url, credentials: {}, definitions: etcdProtoDefinitions });

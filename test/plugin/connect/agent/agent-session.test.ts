@@ -1,6 +1,6 @@
 import { afterEach, describe, expect, test } from '@jest/globals';
 import { once } from 'node:events';
-import { connect, createServer, type AddressInfo } from 'node:net';
+import { connect, createServer } from 'node:net';
 import type { Http2Server } from 'node:http2';
 import type { Duplex } from 'node:stream';
 import * as v from 'valibot';
@@ -13,6 +13,7 @@ import { backupDiscoveryApi } from '../../../../core/api/routes/node-files.ts';
 import { operationApi } from '../../../../core/api/routes/operations.ts';
 import { type AgentRequest, ignoringReply } from '../../../../core/api/routes/endpoint.ts';
 import { RemoteSession, type AgentSession } from '../../../../plugin/connect/agent/agent-session.ts';
+import { listenLocally } from '../../../support/local/listen-locally.ts';
 import { rawGet, stubRoute } from '../../../support/local/raw-endpoints.ts';
 
 /** The tests connect the plugin's real session to the agent's real server. */
@@ -22,9 +23,8 @@ afterEach(() => opened.splice(0).forEach((end) => end.destroy()));
 async function joined(
   routes: Routes,
 ): Promise<{ session: AgentSession; near: Duplex; far: Duplex; server: Http2Server }> {
-  const listener = createServer().listen(0, '127.0.0.1');
-  await once(listener, 'listening');
-  const near = connect((listener.address() as AddressInfo).port, '127.0.0.1');
+  const listener = createServer();
+  const near = connect(await listenLocally(listener), '127.0.0.1');
   const [far] = (await once(listener, 'connection')) as [Duplex];
   listener.close();
   opened.push(near, far);
@@ -231,9 +231,8 @@ describe('requests to an agent', () => {
   });
 
   test('detects a peer that goes silent without closing, even during a request', async () => {
-    const listener = createServer().listen(0, '127.0.0.1');
-    await once(listener, 'listening');
-    const near = connect((listener.address() as AddressInfo).port, '127.0.0.1');
+    const listener = createServer();
+    const near = connect(await listenLocally(listener), '127.0.0.1');
     opened.push(near);
     using session = new RemoteSession(near, 'cp1', { pingIntervalMs: 50 });
     await expect(session.stream(rawGet('/v1/snapshot'), never)).rejects.toMatchObject({

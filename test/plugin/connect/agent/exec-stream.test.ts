@@ -9,6 +9,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { WebSocketServer } from 'ws';
 import type { WebSocket } from 'ws';
 import { openExecStream } from '../../../../plugin/connect/agent/exec-stream.ts';
+import { listenLocally } from '../../../support/local/listen-locally.ts';
 
 /**
  * The far side is a real WebSocket server that speaks Kubernetes' channel protocol as the API server does: the same subprotocols, the channel
@@ -53,9 +54,7 @@ async function farSide(
       );
     });
   });
-  server.listen(0, '127.0.0.1');
-  await once(server, 'listening');
-  return { url: `ws://127.0.0.1:${(server.address() as AddressInfo).port}/exec`, accepted };
+  return { url: `ws://127.0.0.1:${await listenLocally(server)}/exec`, accepted };
 }
 
 async function opened(far: FarSide): Promise<{ stream: Duplex; peer: WebSocket; failed: Promise<unknown> }> {
@@ -88,9 +87,7 @@ async function openedWith(first: Buffer): Promise<{ stream: Duplex; failed: Prom
       .write(Buffer.concat([Buffer.from(`${acceptance.join('\r\n')}\r\n\r\n`), frame]));
     upgraded.push(socket);
   });
-  server.listen(0, '127.0.0.1');
-  await once(server, 'listening');
-  const url = `ws://127.0.0.1:${(server.address() as AddressInfo).port}/`;
+  const url = `ws://127.0.0.1:${await listenLocally(server)}/`;
   const stream = await openExecStream({ url, options: {}, node: 'cp1' }, new AbortController().signal);
   return { stream, failed: new Promise((resolve) => stream.once('error', resolve)) };
 }
@@ -157,8 +154,7 @@ describe('exec over WebSocket', () => {
     const server = createServer();
     servers.push(server);
     server.on('upgrade', () => undefined);
-    server.listen(0, '127.0.0.1');
-    await once(server, 'listening');
+    await listenLocally(server);
     const abort = new AbortController();
     const url = `ws://127.0.0.1:${(server.address() as AddressInfo).port}/`;
     const opening = openExecStream({ url, options: {}, node: 'cp1' }, abort.signal);

@@ -1,11 +1,11 @@
 import { expect, test } from '@jest/globals';
-import { once } from 'node:events';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { catchFailure } from '../../../../core/base/errors/failure.ts';
 import { isNoResponseFailure } from '../../../../plugin/connect/kubeconfig/api-failure.ts';
 import { KubernetesClusterClient } from '../../../../plugin/connect/kubeconfig/cluster.ts';
 import { loadKubeConfig } from '../../../../plugin/connect/kubeconfig/connection.ts';
+import { listenLocally } from '../../../support/local/listen-locally.ts';
 
 const denial = (user: string, what: string) => JSON.stringify({ message: `forbidden: User "${user}" cannot ${what}` });
 
@@ -36,8 +36,8 @@ async function discover(answer: (url: string) => readonly [status: number, body:
   const server = createServer(({ url = '' }, response) => {
     const [status, body] = answer(url);
     response.writeHead(status).end(body);
-  }).listen(0, '127.0.0.1');
-  await once(server, 'listening');
+  });
+  await listenLocally(server);
   const signal = AbortSignal.timeout(20_000);
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
   const config = loadKubeConfig({ server: url }, { environment: { KUBECONFIG: '/nonexistent' }, signal });

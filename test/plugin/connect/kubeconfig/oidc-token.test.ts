@@ -1,6 +1,5 @@
 /** Tests the `oidc` auth provider against an issuer on loopback that accepts each refresh-token only once. */
 import { afterAll, beforeAll, beforeEach, expect, test } from '@jest/globals';
-import { once } from 'node:events';
 import { readFileSync, statSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:https';
 import type { AddressInfo } from 'node:net';
@@ -16,6 +15,7 @@ import { readKubeconfig } from '../../../../plugin/connect/kubeconfig/kubeconfig
 import { setImmediate } from 'node:timers/promises';
 import { clearCachedLogins } from '../../../../plugin/connect/kubeconfig/logins.ts';
 import { oidcToken } from '../../../../plugin/connect/kubeconfig/oidc-token.ts';
+import { listenLocally } from '../../../support/local/listen-locally.ts';
 import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 
 const authority = createCertificateAuthority({ clusterName: 'issuer' });
@@ -72,7 +72,7 @@ async function token(): Promise<string | undefined> {
 
 beforeAll(async () => {
   file = join(work, 'config');
-  await once(issuer.listen(0, '127.0.0.1'), 'listening');
+  await listenLocally(issuer);
 });
 afterAll(() => {
   issuer.close();

@@ -11,6 +11,7 @@ import {
   generatePemKeyPair,
   type CertificateAndKey,
 } from '../../../../core/cluster/access/certificates.ts';
+import { listenLocally } from '../../../support/local/listen-locally.ts';
 
 export interface Asked {
   readonly path: string;
@@ -64,7 +65,7 @@ export class SmallApiServer implements AsyncDisposable {
   static async start(): Promise<SmallApiServer> {
     const server = new SmallApiServer();
     const servers = [server.#tls, server.#plain, server.#proxy];
-    await Promise.all(servers.map((server) => once(server.listen(0, '127.0.0.1'), 'listening')));
+    await Promise.all(servers.map((server) => listenLocally(server)));
     return server;
   }
 

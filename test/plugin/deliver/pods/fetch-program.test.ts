@@ -5,10 +5,11 @@
 import { beforeEach, expect, test } from '@jest/globals';
 import { execFileSync, spawnSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
-import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { machine } from 'node:os';
-import { dirname, join } from 'node:path';
+import { join } from 'node:path';
 import script from '../../../../plugin/deliver/pods/fetch-program.sh';
+import { putFile } from '../../../support/local/put-file.ts';
 import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 
 type Files = Readonly<Record<string, string>>;
@@ -38,10 +39,7 @@ exec "\${@//new\\/program/pods/$pod}"
 });
 
 function write(folder: string, files: Files): void {
-  for (const [name, text] of Object.entries(files)) {
-    mkdirSync(dirname(join(work, folder, name)), { recursive: true });
-    writeFileSync(join(work, folder, name), text, { mode: 0o755 });
-  }
+  for (const [name, text] of Object.entries(files)) putFile(join(work, folder, name), text, { mode: 0o755 });
 }
 
 function fetchProgram(architecture = machine()) {

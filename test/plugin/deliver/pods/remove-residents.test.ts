@@ -1,7 +1,7 @@
 /** @integration */
 import { execFileSync } from 'node:child_process';
-import { mkdirSync, readdirSync, writeFileSync } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { readdirSync } from 'node:fs';
+import { join } from 'node:path';
 import { beforeEach, expect, test } from '@jest/globals';
 import { backupRecordsFolder } from '../../../../agent/backup/records.ts';
 import { toolsFolder } from '../../../../agent/etcd-tools/cache-tools.ts';
@@ -17,6 +17,7 @@ import { etcdVersionFileName } from '../../../../agent/operation/tool-cache.ts';
 import { Failure } from '../../../../core/base/errors/failure.ts';
 import type { ClusterNodeInfo } from '../../../../plugin/connect/agent/connection.ts';
 import { manualRemovalCommands, removeInstalledAgents } from '../../../../plugin/deliver/pods/uninstall.ts';
+import { putFile } from '../../../support/local/put-file.ts';
 import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 
 let work: string;
@@ -55,8 +56,7 @@ test("the manual commands remove the agent but keep operations' data and people'
     ...['runs.jsonl', 'mine.db'].map((name) => `${backupRecordsFolder}/${name}`),
   ].map((file) => `${state}/${file}`);
   for (const path of [...folders, ...files, unitPath, commandSymlinkPath, `${state}/operations/r-2222/plan.json`]) {
-    mkdirSync(dirname(join(work, path)), { recursive: true });
-    writeFileSync(join(work, path), '');
+    putFile(join(work, path), '');
   }
   const here = String(manualRemovalCommands)
     .replace(/^systemctl [^;]*;/, '')

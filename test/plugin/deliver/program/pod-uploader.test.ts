@@ -1,13 +1,13 @@
 /** @slow */
 import { once } from 'node:events';
 import { createServer } from 'node:http';
-import type { AddressInfo } from 'node:net';
 import { afterEach, expect, test } from '@jest/globals';
 import { WebSocketServer } from 'ws';
 import type { ClusterNodeInfo } from '../../../../plugin/connect/agent/connection.ts';
 import type { KubernetesClusterClient } from '../../../../plugin/connect/kubeconfig/cluster.ts';
 import { PodProgramUploader } from '../../../../plugin/deliver/program/pod-uploader.ts';
 import type { ProgramCache } from '../../../../plugin/deliver/program/program-cache.ts';
+import { listenLocally } from '../../../support/local/listen-locally.ts';
 
 /** An API server whose kubelet does not answer: every exec is refused. */
 const server = createServer();
@@ -32,9 +32,7 @@ test('retries the delivery while a kubelet or the API server restarts, until the
     else if (status !== undefined) socket.end(`HTTP/1.1 ${status}\r\ncontent-length: 0\r\nconnection: close\r\n\r\n`);
     else sockets.handleUpgrade(request, socket, head, (peer) => peer.send(podIsUnknown, () => peer.close()));
   });
-  server.listen(0, '127.0.0.1');
-  await once(server, 'listening');
-  const url = `ws://127.0.0.1:${(server.address() as AddressInfo).port}/exec`;
+  const url = `ws://127.0.0.1:${await listenLocally(server)}/exec`;
   const clusterClient = {
     execTarget: () => Promise.resolve({ url, options: {}, node: 'cp1' }),
   } as unknown as KubernetesClusterClient;

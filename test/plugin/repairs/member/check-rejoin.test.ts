@@ -1,6 +1,5 @@
 /** Tests whether a node can rejoin, and with which phases. */
 import { describe, expect, test } from '@jest/globals';
-import { Failure } from '../../../../core/base/errors/failure.ts';
 import type { NodeState } from '../../../../core/cluster/operation/messages.ts';
 import type { PeerProbe } from '../../../../core/base/protocol/node-data.ts';
 import { clusterOf } from '../../../../plugin/cluster/cluster.ts';
@@ -9,22 +8,15 @@ import { buildRejoinPhases } from '../../../../plugin/repairs/member/plan-rejoin
 import { details } from '../../diagnosis/inspections.ts';
 import { nodeStateOf, readyOf } from '../restore/facts.ts';
 import { inspectionOf, memberOf, raftOf, type ClusterSetup } from './inspections.ts';
+import { shown } from './join-plans.ts';
 
 const gib = 1024 ** 3;
 
-function outcome(cluster: ClusterSetup, target = 'cp3'): string {
-  try {
+const outcome = (cluster: ClusterSetup, target = 'cp3') =>
+  shown(() => {
     const { planInput } = checkRejoin(target, inspectionOf(cluster));
-    const phases = buildRejoinPhases({ ...planInput, id: 'j-23456', by: 'anna@laptop' });
-    return phases
-      .map(({ name, steps }) => `${name}@${[...new Set(steps.map(({ node }) => node))].join('+')}`)
-      .join(' ');
-  } catch (error) {
-    if (!(error instanceof Failure)) throw error;
-    expect(error.exit).toBe(5);
-    return error.reason;
-  }
-}
+    return { phases: buildRejoinPhases({ ...planInput, id: 'j-23456', by: 'anna@laptop' }) };
+  });
 
 const back = 'start-etcd@cp3 catch-up@cp3 promote@cp1 start-control-plane@cp3';
 const usual = `stop@cp3 set-aside@cp3 remove@cp1 add@cp1 ${back}`;

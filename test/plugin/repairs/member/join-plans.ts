@@ -65,7 +65,7 @@ export const common = {
   divergenceWarnings: [],
 };
 
-export function shown(make: () => Plan): string {
+export function shown(make: () => Pick<Plan, 'phases'>): string {
   try {
     return make()
       .phases.map(({ name, steps }) => `${name}@${[...new Set(steps.map(({ node }) => node))].join('+')}`)

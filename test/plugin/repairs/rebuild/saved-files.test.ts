@@ -1,10 +1,11 @@
 /** Finds the cluster's keys in real archives and folders. @integration */
 import { beforeAll, expect, test } from '@jest/globals';
 import { execSync } from 'node:child_process';
-import { mkdirSync, mkdtempSync, writeFileSync } from 'node:fs';
+import { mkdirSync, mkdtempSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { completeClusterKeys, findClusterKeys } from '../../../../plugin/repairs/rebuild/cluster-keys.ts';
 import { readFilesNearSnapshot, readSavedFiles } from '../../../../plugin/repairs/rebuild/saved-files.ts';
+import { putFile } from '../../../support/local/put-file.ts';
 import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 
 const [ours, theirs] = [completeClusterKeys(undefined).files, completeClusterKeys(undefined).files];
@@ -13,10 +14,7 @@ const options = { identities: [], signal: new AbortController().signal };
 const work = temporaryFolder();
 beforeAll(() => {
   for (const [folder, files] of Object.entries({ ours, theirs })) {
-    for (const [name, bytes] of files) {
-      mkdirSync(dirname(join(work, folder, name)), { recursive: true });
-      writeFileSync(join(work, folder, name), bytes);
-    }
+    for (const [name, bytes] of files) putFile(join(work, folder, name), bytes);
   }
 });
 

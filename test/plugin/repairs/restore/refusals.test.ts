@@ -4,6 +4,7 @@ import type { NodeState } from '../../../../core/cluster/operation/messages.ts';
 import type { Reason } from '../../../../core/base/errors/reasons.ts';
 import { selectNodes } from '../../../../plugin/repairs/restore/node-selection.ts';
 import { requireRestorableNodes, type RestoreInspection } from '../../../../plugin/repairs/restore/refusals.ts';
+import { failureOf } from '../../../support/local/failures.ts';
 import { manifestOf, prod, snapshotWith, nodeStateOf, test7, without } from './facts.ts';
 
 const cp = (number: number, more: Partial<NodeState> = {}) => nodeStateOf(`cp${number}`, more);
@@ -26,15 +27,7 @@ function inspection(more: Partial<RestoreInspection> = {}): RestoreInspection {
   };
 }
 
-function refusalOf(looked: RestoreInspection): Failure {
-  try {
-    requireRestorableNodes(looked);
-  } catch (error) {
-    if (error instanceof Failure) return error;
-    throw error;
-  }
-  throw new Error('it is not refused');
-}
+const refusalOf = (looked: RestoreInspection) => failureOf(() => requireRestorableNodes(looked));
 
 describe('fenced nodes', () => {
   const fenced = [2, 3].map((number) => without(cp(number, { fencedBy: 'r-2345' }), 'status'));
