@@ -1,3 +1,4 @@
+/** @jest-environment-options {"timeScale": 0.1} */
 import { mkdir, readdir, readFile, rename, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect, test } from '@jest/globals';

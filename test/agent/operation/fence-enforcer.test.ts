@@ -1,6 +1,7 @@
 /**
  * A fenced node in a scratch directory, with a fake kubelet and container runtime: a component runs once its manifest
  * is in place. Creating a new keeper simulates an agent restart.
+ * @jest-environment-options {"timeScale": 0.05}
  */
 import { existsSync, mkdirSync, readdirSync, readFileSync, renameSync } from 'node:fs';
 import { dirname, join } from 'node:path';

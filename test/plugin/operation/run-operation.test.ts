@@ -66,6 +66,9 @@ describe('running an operation', () => {
     ended.catch(() => undefined);
     await until(() => agents.fetched.includes('n2 b'));
     await agents.stopOne('n2');
+    // Progress is logged only once a phase has taken five seconds.
+    const now = performance.now.bind(performance);
+    using _clock = jest.spyOn(performance, 'now').mockImplementation(() => now() + 5_000);
     await until(() => agents.screen.written.stderr.includes('waiting for it'));
     interrupted.abort(new Error('interrupted'));
     await expect(ended).rejects.toMatchObject({

@@ -1,6 +1,5 @@
-import { describe, expect, test } from '@jest/globals';
+import { describe, expect, jest, test } from '@jest/globals';
 import { createHash, randomBytes } from 'node:crypto';
-import { setTimeout as sleep } from 'node:timers/promises';
 import fc from 'fast-check';
 import { Failure } from '../../../../core/base/errors/failure.ts';
 import { readBlocks } from '../../../../core/base/protocol/block-reader.ts';
@@ -78,16 +77,21 @@ describe('the block stream format', () => {
 
   test('starts compressing if the connection is slow, but not if the source is slow', async () => {
     const piece = Buffer.alloc(1 << 20, 'kubernetes.io/registry/pods/');
+    let nowMs = 0;
+    using _clock = jest.spyOn(performance, 'now').mockImplementation(() => nowMs);
     const kindsWhere = async (slow: 'reader' | 'source') => {
       async function* source(): AsyncGenerator<Buffer, void, undefined> {
-        for (let at = 0; at < 80; at++) yield await sleep(slow === 'source' ? 15 : 0, piece);
+        for (let at = 0; at < 80; at++) {
+          if (slow === 'source') nowMs += 40;
+          yield await Promise.resolve(piece);
+        }
       }
       const kinds: number[] = [];
       const end = () => ({ lengthBytes: 80 * piece.length, sha256: '0'.repeat(64) });
       const failure = (error: unknown) => failureToRecord(error, 'cp1');
       for await (const block of writeBlocks(source(), { compression: 'when-slow', end, failure })) {
         kinds.push(block[0] ?? -1);
-        if (slow === 'reader') await sleep(40);
+        if (slow === 'reader') nowMs += 40;
       }
       return kinds.slice(0, -1);
     };

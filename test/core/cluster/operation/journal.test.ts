@@ -2,6 +2,7 @@ import { expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import { parseJournal } from '../../../../core/cluster/operation/journal.ts';
 import type { JournalRecord } from '../../../../core/cluster/operation/journal.ts';
+import { runs } from '../../../support/local/tier.ts';
 
 const step = fc.string({ unit: 'grapheme', maxLength: 12 });
 const at = fc.constant('2026-11-21T08:00:00.000Z');
@@ -38,7 +39,7 @@ test('returns the complete records of a journal truncated at any byte', () => {
         expect(parseJournal(torn.toString('utf8'))).toEqual(plain(records.slice(0, count)));
       }
     }),
-    { numRuns: 30 },
+    { numRuns: runs(30) },
   );
 });
 
