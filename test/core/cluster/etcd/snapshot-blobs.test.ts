@@ -86,11 +86,13 @@ describe("the decoder of etcd's gRPC snapshot stream", () => {
   test('either rejects random bytes or yields no more than it was given', () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 200 }), (bytes) => {
+        let lengthBytes = 0;
         try {
-          expect(blobsOf(Buffer.from(bytes), [7]).length).toBeLessThanOrEqual(bytes.length);
+          lengthBytes = blobsOf(Buffer.from(bytes), [7]).length;
         } catch (error) {
           expect(error).toBeInstanceOf(Error);
         }
+        expect(lengthBytes).toBeLessThanOrEqual(bytes.length);
       }),
       { numRuns: 3000 },
     );
