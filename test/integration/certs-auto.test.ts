@@ -2,7 +2,7 @@
 import { afterEach, expect, jest, test } from '@jest/globals';
 import { X509Certificate } from 'node:crypto';
 import { once } from 'node:events';
-import { readFileSync, renameSync, rmSync } from 'node:fs';
+import { readFileSync, renameSync } from 'node:fs';
 import { join } from 'node:path';
 import { until } from '../lab/command.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
@@ -19,7 +19,6 @@ const dayMs = 24 * 3_600_000;
 let cluster: LocalCluster;
 afterEach(async () => {
   await cluster.stop();
-  rmSync(cluster.directory, { recursive: true, force: true });
 });
 
 const plugin = (...words: string[]) => runPlugin(words, { environment: cluster.environment });

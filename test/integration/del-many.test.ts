@@ -1,7 +1,7 @@
 /** Deletes a flood of objects from a real etcd. The cases build on each other. */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { createHash } from 'node:crypto';
-import { readdirSync, rmSync } from 'node:fs';
+import { readdirSync } from 'node:fs';
 import { MemberClient } from '../../core/cluster/etcd/member-client.ts';
 import { deleteRanges } from '../../core/api/member/delete-ranges.ts';
 import { createEtcd3Client, type Etcd3 } from '../../core/api/member/etcd3-client.ts';
@@ -27,7 +27,6 @@ beforeAll(async () => {
 afterAll(async () => {
   etcd.close();
   await cluster.stop();
-  rmSync(cluster.directory, { recursive: true, force: true });
 });
 
 const reports = '/registry/example.io/reports/';

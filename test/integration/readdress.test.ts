@@ -1,6 +1,6 @@
 /** Uses the built program to move real etcd members between loopback addresses. */
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
-import { readFile, rm, writeFile } from 'node:fs/promises';
+import { readFile, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { run } from '../lab/command.ts';
 import { etcdBinaries } from '../lab/etcd-packages.ts';
@@ -39,10 +39,7 @@ function clusterOf(members: number) {
     cluster = await startLocalCluster({ directory, etcdDirectory, members, etcdTls: true });
     await etcdctl('n1', '127.0.0.1', 'put', '/kept', 'through every move');
   }, caseMs);
-  afterAll(async () => {
-    await cluster.stop();
-    await rm(cluster.directory, { recursive: true, force: true });
-  });
+  afterAll(() => cluster.stop());
   return {
     plugin,
     /** Stops etcd, and edits its flags as someone would by hand. */

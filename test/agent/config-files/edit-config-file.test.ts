@@ -82,3 +82,8 @@ describe("editing etcd's configuration file", () => {
     );
   });
 });
+
+test("editing etcd's configuration file leaves a number unquoted, because etcd rejects a string there", () => {
+  const edited = setConfigFileOptions('snapshot-count: 100 # few\n', new Map([['snapshot-count', '500']]), 'etcd.yaml');
+  expect(edited).toBe('snapshot-count: 500 # few\n');
+});

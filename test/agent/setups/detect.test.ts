@@ -1,10 +1,15 @@
 import { describe, expect, test } from '@jest/globals';
 import { createServer } from 'node:net';
+import { findApiServer } from '../../../agent/api-server/api-server.ts';
+import { findComponents } from '../../../agent/control-plane/components.ts';
+import { createWorkloadControl } from '../../../agent/control/control.ts';
+import { findWorkloadStopBlockers } from '../../../agent/control/stop-blockers.ts';
 import { detectEtcd } from '../../../agent/setups/detect.ts';
 import { Failure } from '../../../core/base/errors/failure.ts';
 import { listenLocally } from '../../support/local/listen-locally.ts';
 import { kubeadm120, podWith } from '../config-files/manifests.ts';
 import { scratchRoot } from '../host/fs/scratch-root.ts';
+import { service, setUps } from './setups.ts';
 
 const manifest = '/etc/kubernetes/manifests/etcd.yaml';
 const find = async (files: Readonly<Record<string, string>>, processDirectory?: string) => {
@@ -281,4 +286,70 @@ describe('detecting etcd as a plain process', () => {
   ])('fails if the process description (etcd.json) %s', async (_, files: Readonly<Record<string, string>>, reason) => {
     await expect(find(files, '/run/a')).rejects.toMatchObject({ reason });
   });
+});
+
+test.each(Object.entries(setUps))('detects etcd %s', async (_, { files, etcd, certFile, obstacles = [] }) => {
+  await using scratch = await scratchRoot(files);
+  const found = await (await detectEtcd({ root: scratch.root, node: 'n7' })).find();
+  const absent = Object.fromEntries(Object.keys(etcd).map((field) => [field, undefined]));
+  expect({ ...absent, ...found.etcd }).toMatchObject(etcd);
+  if (certFile !== undefined) expect(found.tls?.certFile).toBe(certFile);
+  expect((found.obstacles ?? []).map(({ reason, exit }) => ({ reason, exit }))).toEqual(
+    obstacles.map((reason) => ({ reason, exit: 5 })),
+  );
+});
+
+const unit = (name: string) => ({
+  [`/etc/systemd/system/snap.${name}.service`]: service(`ExecStart=/usr/bin/snap run ${name}`),
+});
+const units = { ...unit('k8s.etcd'), ...unit('k8s.kube-apiserver') };
+
+test("reads a stopped etcd and API server from Canonical Kubernetes' argument files", async () => {
+  await using scratch = await scratchRoot({
+    ...units,
+    '/var/snap/k8s/common/args/etcd': '--data-dir="$SNAP_COMMON/data"\n# a note\n--name="a"\n',
+    '/var/snap/k8s/common/args/kube-apiserver': '--etcd-servers="http://localhost:2379"\n',
+  });
+  const on = { root: scratch.root, node: 'n1' };
+  const { etcd } = await (await detectEtcd(on)).find();
+  expect(etcd).toMatchObject({
+    name: 'a',
+    dataDir: '/var/snap/k8s/common/data',
+    program: '/snap/k8s/current/bin/etcd',
+  });
+  expect((await findApiServer(undefined, on))?.etcdServers).toBe('http://localhost:2379');
+  const components = await findComponents({ ...on, etcd: await detectEtcd(on) });
+  expect(components.map(({ runsAs }) => runsAs)).toContainEqual({
+    by: 'systemd',
+    unit: 'snap.k8s.kube-apiserver.service',
+  });
+});
+
+test('finds no etcd on a worker, which has the units but no arguments', async () => {
+  await using scratch = await scratchRoot(units);
+  await expect(detectEtcd({ root: scratch.root, node: 'n1' })).rejects.toMatchObject({ reason: 'etcd-not-found' });
+});
+
+test("finds another snap's etcd while it runs", async () => {
+  await using scratch = await scratchRoot({
+    ...unit('etcd.etcd'),
+    '/sys/fs/cgroup/system.slice/snap.etcd.etcd.service/cgroup.procs': '42\n',
+    '/proc/42/cmdline': '/snap/etcd/9/bin/etcd\0--name=b\0',
+  });
+  expect((await (await detectEtcd({ root: scratch.root, node: 'n1' })).find()).etcd.name).toBe('b');
+});
+
+test("refuses to stop a snap's service, even if a plan asks for it", async () => {
+  await using scratch = await scratchRoot(units);
+  const parts = {
+    root: scratch.root,
+    node: 'n1',
+    processDirectory: undefined,
+    run: () => Promise.reject(new Error('ran')),
+  };
+  const workload = { by: 'systemd', component: 'etcd', unit: 'snap.k8s.etcd.service' } as const;
+  const options = { signal: new AbortController().signal, progress: () => undefined };
+  const refusal = { reason: 'managed-elsewhere' };
+  expect((await findWorkloadStopBlockers([workload], parts))[0]).toMatchObject(refusal);
+  await expect(createWorkloadControl(workload, parts).stop(0, options)).rejects.toMatchObject(refusal);
 });

@@ -10,8 +10,8 @@ import { join } from 'node:path';
 import { cached } from '../../lab/cache.ts';
 import { downloading } from '../../lab/closed-network.ts';
 import { run } from '../../lab/command.ts';
-import { end } from './service.ts';
 import { freePorts } from '../../support/local/free-ports.ts';
+import { killAndWait } from '../../support/local/kill-and-wait.ts';
 
 const version = '3.37.0';
 /** A small package that is installed anyway. It is substituted for the packages that we don't need. */
@@ -52,7 +52,7 @@ export async function startAzurite(): Promise<Azurite> {
     detached: true,
   });
   const stop = async () => {
-    await end(child);
+    await killAndWait(child);
     await rm(directory, { recursive: true, force: true });
   };
   for await (const said of child.stdout) if (String(said).includes('successfully listens')) break;

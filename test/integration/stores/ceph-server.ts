@@ -10,8 +10,9 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { run } from '../../lab/command.ts';
 import { installPackages } from '../../lab/packages.ts';
-import { answers, end } from './service.ts';
+import { answers } from './service.ts';
 import { freePorts } from '../../support/local/free-ports.ts';
+import { killAndWait } from '../../support/local/kill-and-wait.ts';
 
 export const cephPackages = ['ceph-mon', 'ceph-osd', 'ceph-common', 'radosgw'];
 
@@ -46,7 +47,7 @@ export async function startCeph(): Promise<CephServer> {
     children.push(spawn(program, whole, { stdio: 'ignore', detached: true }));
   };
   const stop = async () => {
-    await Promise.all(children.map(end));
+    await Promise.all(children.map(killAndWait));
     await rm(directory, { recursive: true, force: true });
   };
   const addUser = async (name: string) => {

@@ -7,8 +7,9 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { cached } from '../../lab/cache.ts';
 import { installFromCondaForge } from '../../lab/packages.ts';
-import { answers, end } from './service.ts';
+import { answers } from './service.ts';
 import { freePorts } from '../../support/local/free-ports.ts';
+import { killAndWait } from '../../support/local/kill-and-wait.ts';
 
 const version = '2025.01.20.14.49.07';
 
@@ -45,7 +46,7 @@ export async function startMinio(parent: string, address = '127.0.0.1'): Promise
     detached: true,
   });
   const stop = async () => {
-    await end(child);
+    await killAndWait(child);
     await rm(directory, { recursive: true, force: true });
   };
   const endpoint = `http://${address}:${port}`;

@@ -1,5 +1,4 @@
 import type { ChildProcess } from 'node:child_process';
-import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
 
 /** Waits until the URL responds successfully. Throws if one of the children exits first. */
@@ -13,12 +12,4 @@ export async function answers(url: string, children: readonly ChildProcess[]): P
     if (Date.now() > endMs) throw new Error(`${url} does not answer`);
     await sleep(100);
   }
-}
-
-/** Kills the process and waits for it to exit. */
-export async function end(child: ChildProcess): Promise<void> {
-  if (child.pid === undefined || child.exitCode !== null || child.signalCode !== null) return;
-  const ended = once(child, 'exit');
-  child.kill('SIGKILL');
-  await ended;
 }

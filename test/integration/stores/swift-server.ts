@@ -11,7 +11,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { run } from '../../lab/command.ts';
 import { installPackages } from '../../lab/packages.ts';
-import { answers, end } from './service.ts';
+import { answers } from './service.ts';
 import { mountForAttributes } from './mount-for-attributes.ts';
 
 export const swiftPackages = ['swift-proxy', 'swift-account', 'swift-container', 'swift-object', 'memcached'];
@@ -51,7 +51,7 @@ export async function startSwift(
   const port = options.port ?? proxyPort;
   const children: ChildProcess[] = [];
   const stop = async () => {
-    await Promise.all(children.map(end));
+    await Promise.all(children.map(killAndWait));
     await unmount();
     await rm(directory, { recursive: true, force: true });
   };
@@ -168,3 +168,4 @@ for service, port in zip(('account', 'container', 'object'), sys.argv[2:]):
     builder.get_ring().save(sys.argv[1] + '/' + service + '.ring.gz')
 `;
 import { freePorts } from '../../support/local/free-ports.ts';
+import { killAndWait } from '../../support/local/kill-and-wait.ts';

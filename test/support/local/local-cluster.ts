@@ -17,6 +17,7 @@ import { attempt } from '../../lab/command.ts';
 import { callEtcd } from './call-etcd.ts';
 import { makeEtcdPki, healthOverTls } from './etcd-pki.ts';
 import { freePorts } from './free-ports.ts';
+import { killAndWait } from './kill-and-wait.ts';
 import { until } from './until.ts';
 
 const root = resolve(import.meta.dirname, '../../..');
@@ -210,7 +211,7 @@ export class LocalCluster implements AsyncDisposable {
   /** Sends SIGKILL to the member's etcd, even if an agent started it, and waits for it to exit. */
   async killEtcd(name: string): Promise<void> {
     const { etcd, directory } = this.member(name);
-    await killed(etcd);
+    await killAndWait(etcd);
     await killDescribed(join(directory, 'etcd.json'));
   }
 
@@ -259,7 +260,7 @@ export class LocalCluster implements AsyncDisposable {
   }
 
   async killAgent(name: string): Promise<void> {
-    await killed(this.#agents.get(name));
+    await killAndWait(this.#agents.get(name));
   }
 
   /** Kills the agent and etcd, including an etcd that the agent started. */
@@ -279,7 +280,7 @@ export class LocalCluster implements AsyncDisposable {
   }
 
   async stop(): Promise<void> {
-    await Promise.all(this.members.flatMap(({ name, etcd }) => [this.killAgent(name), killed(etcd)]));
+    await Promise.all(this.members.flatMap(({ name, etcd }) => [this.killAgent(name), killAndWait(etcd)]));
     // After a restore, the running etcd processes are the ones that the agents started.
     await Promise.all(this.members.map(({ directory }) => killDescribed(join(directory, 'etcd.json'))));
   }
@@ -441,13 +442,6 @@ async function start(
   });
   await once(child, 'spawn');
   return child;
-}
-
-async function killed(child: ChildProcess | undefined): Promise<void> {
-  if (child === undefined || child.exitCode !== null || child.signalCode !== null) return;
-  const gone = once(child, 'exit');
-  child.kill('SIGKILL');
-  await gone;
 }
 
 /** The process that this etcd.json describes, if it still runs. */

@@ -11,6 +11,7 @@ import { askAnyAgent } from '../../../plugin/connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../../plugin/connect/agent/connection.ts';
 import { enrollNodes } from '../../../plugin/deliver/enroll/enroll.ts';
 import { freePort } from './free-ports.ts';
+import { killAndWait } from './kill-and-wait.ts';
 import { agentProgram } from './local-cluster.ts';
 import { until } from './until.ts';
 
@@ -97,11 +98,7 @@ export class LoneAgent implements AsyncDisposable {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    if (this.process.exitCode === null && this.process.signalCode === null) {
-      const gone = once(this.process, 'exit');
-      this.process.kill('SIGKILL');
-      await gone;
-    }
+    await killAndWait(this.process);
     rmSync(this.directory, { recursive: true, force: true });
   }
 }

@@ -43,7 +43,6 @@ function openssl(purpose: string, certificate: string, ca = authority.certificat
     return execFileSync('openssl', argv, { encoding: 'utf8', stdio: 'pipe' });
   } catch (error) {
     return String((error as { stderr?: unknown }).stderr);
-  } finally {
   }
 }
 

@@ -4,7 +4,6 @@
  */
 import { afterAll, describe, expect, test } from '@jest/globals';
 import { execFileSync, spawn, type ChildProcess } from 'node:child_process';
-import { once } from 'node:events';
 import { join, resolve } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import fc from 'fast-check';
@@ -17,18 +16,12 @@ import * as v from 'valibot';
 import { directoryOfEtcd } from '../../../lab/etcd-packages.ts';
 import { etcdVersions } from '../../../lab/where.ts';
 import { freePorts } from '../../../support/local/free-ports.ts';
+import { killAndWait } from '../../../support/local/kill-and-wait.ts';
 import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 
 const work = temporaryFolder();
 const running: ChildProcess[] = [];
-afterAll(async () => {
-  for (const child of running) {
-    const gone = once(child, 'exit');
-    if (child.exitCode !== null || child.signalCode !== null) continue;
-    child.kill('SIGKILL');
-    await gone;
-  }
-});
+afterAll(() => Promise.all(running.map(killAndWait)));
 
 const fixtures = resolve(import.meta.dirname, '../../data/snapshot/fixtures');
 const environment = { ...process.env, ETCDCTL_API: '3' };

@@ -2,7 +2,13 @@
 import { expect, test } from '@jest/globals';
 import type { EncodingSettings } from '../../../../core/backups/encoding.ts';
 import type { StoreDefinition } from '../../../../core/backups/store/definition.ts';
-import { inheritStoreAccess, inheritEncodingSettings } from '../../../../plugin/backups/store/run-add.ts';
+import type { AddFlags } from '../../../../plugin/backups/store/flags.ts';
+import {
+  inheritStoreAccess,
+  inheritEncodingSettings,
+  storeAccessFromFlags,
+} from '../../../../plugin/backups/store/run-add.ts';
+import type { CommandContext } from '../../../../plugin/connect/context.ts';
 import { asText } from '../../../support/local/as-text.ts';
 
 const before: StoreDefinition = {
@@ -89,4 +95,31 @@ test.each([
 ])('with host keys from %s', (_from, usesLocalKnownHosts, expected) => {
   const access = { credentials: undefined, options: { hostKeys: ['other'] }, notes: [], usesLocalKnownHosts };
   expect(inheritStoreAccess(access, { options: { hostKeys: ['pinned'] } }).options.hostKeys).toEqual(expected);
+});
+
+const options = async (flags: AddFlags) =>
+  (await storeAccessFromFlags({ url: 's3://bucket/prod', flags, context: { environment: {} } as CommandContext }))
+    .options;
+
+test('passes on the checksum and storage class options', async () => {
+  const flags = { checksums: 'supported', storageClass: 'STANDARD_IA' };
+  expect(await options(flags)).toEqual(flags);
+  expect(await options({})).toEqual({});
+});
+
+test.each<[AddFlags, string]>([
+  [{ checksums: 'md5' }, '--checksums "md5"'],
+  [{ storageClass: 'standard ia' }, '--storage-class "standard ia"'],
+  [{ serverSideEncryption: 'rot13' }, '--server-side-encryption "rot13"'],
+  [{ endpoint: 'https://s3.example/bucket' }, '--endpoint "https://s3.example/bucket": use only http(s)://HOST[:PORT]'],
+])('rejects %j and names the flag', async (flags, what) => {
+  await expect(options(flags)).rejects.toMatchObject({ exit: 2, what: expect.stringContaining(what) as unknown });
+});
+
+test.each([
+  ['minio.example:9000', '--endpoint https://minio.example:9000'],
+  ['10.0.0.7', '--endpoint https://10.0.0.7'],
+  ['http://s3.example/bucket/', '--endpoint http://s3.example'],
+])('rejects the endpoint %s and suggests the corrected flag', async (endpoint, next) => {
+  await expect(options({ endpoint })).rejects.toMatchObject({ exit: 2, next });
 });

@@ -1,7 +1,6 @@
 /** Plans for adding a member on a new node, or replacing another node's member. */
 import { describe, expect, test } from '@jest/globals';
 import * as v from 'valibot';
-import { Failure } from '../../../../core/base/errors/failure.ts';
 import type { MemberHostState } from '../../../../core/cluster/operation/member-host.ts';
 import { plan as planSchema, type Plan } from '../../../../core/cluster/operation/plan.ts';
 import { checkRejoin } from '../../../../plugin/repairs/member/check-rejoin.ts';
@@ -13,6 +12,7 @@ import { podOf, nodeStateOf } from '../restore/facts.ts';
 import { inspectionOf, memberOf, type ClusterSetup } from './inspections.ts';
 import { complete, bare, type Case, truthful, added, replaced, common, shown, unlisted, on } from './join-plans.ts';
 import type { Cluster } from '../../../../plugin/cluster/cluster.ts';
+import { failureOf } from '../../../support/local/failures.ts';
 
 describe('adding a member', () => {
   test.each<[what: string, cluster: Case, phases: string]>([
@@ -153,14 +153,7 @@ describe('adding a member', () => {
   test('says where to change a peer URL that is already taken', () => {
     const etcd = { ...etcdOf('cp3'), peerUrls: ['https://10.0.0.1:2380'] };
     const at = '/etc/kubernetes/kubectl-etcd/m-1/etcd.yaml';
-    const next = (more: Case) => {
-      try {
-        added({ ...unlisted, nodeStates: { cp3: { etcd } }, ...more });
-      } catch (error) {
-        return error instanceof Failure ? error.next : undefined;
-      }
-      return undefined;
-    };
+    const next = (more: Case) => failureOf(() => added({ ...unlisted, nodeStates: { cp3: { etcd } }, ...more })).next;
     expect(next({})).toMatch(/in \/etc\/kubernetes\/manifests\/etcd\.yaml$/);
     expect(next({ parked: [{ ...podOf('etcd', 'cp3'), aside: at } as MemberHostState['parked'][number]] })).toMatch(at);
     expect(next({ setup: bare })).toContain('--peer-url https://ADDRESS:2380');

@@ -6,6 +6,7 @@ import { parseMachineInspection, roleOfMachine, type Machine } from '../../../..
 import { machineBlockers } from '../../../../plugin/repairs/rebuild/machine-blockers.ts';
 import { filesNeededOnMachines } from '../../../../plugin/repairs/rebuild/survey.ts';
 import { lostCluster } from './lost-cluster.ts';
+import { oldMachine } from './old-machine.ts';
 
 const said = (name: string, address: string) => `name ${name}
 time 1000
@@ -23,22 +24,8 @@ const cluster = {
   kubelet: undefined,
   nodes: [{ name: 'cp1', addresses: ['10.0.0.11'], ...node }],
 };
-const old = {
-  name: 'cp1',
-  address: '10.0.0.11',
-  hosts: [],
-  member: { name: 'cp1', peerUrls: '', hosts: [] },
-  peerHosts: new Map(),
-  virtualAddresses: [],
-  port: 6443,
-  pki: '/etc/kubernetes/pki',
-  dataDir: '/var/lib/etcd',
-  units: [],
-  kubeletConf: '/etc/kubernetes/kubelet.conf',
-  kubeletClient: { certificateFile: '/client.crt', keyFile: '/client.key' },
-  images: ['registry.example/etcd:1'],
-  endpoint: 'api:6443',
-};
+const member = { name: 'cp1', peerUrls: '', hosts: [] };
+const old = { ...oldMachine, address: '10.0.0.11', hosts: [], member, images: ['registry.example/etcd:1'] };
 const containerd: RuntimeReport = {
   name: 'containerd',
   criVersion: 'v1',

@@ -3,6 +3,7 @@ import * as v from 'valibot';
 import { allSteps, hadNoData, plan as planSchema } from '../../../../core/cluster/operation/plan.ts';
 import { planRebuild } from '../../../../plugin/repairs/rebuild/plan-rebuild.ts';
 import { factsOf, nodeStateOf, without } from '../restore/facts.ts';
+import { oldMachine as old } from './old-machine.ts';
 
 const role = 'node-role.kubernetes.io/control-plane';
 const oldNode = (name: string) => ({
@@ -12,22 +13,6 @@ const oldNode = (name: string) => ({
   labels: { [role]: '' },
   taints: [{ key: role, effect: 'NoSchedule' }],
 });
-const old = {
-  name: 'cp1',
-  address: '10.0.0.1',
-  hosts: ['cp1', '10.0.0.1'],
-  member: { name: 'cp1', peerUrls: 'https://10.0.0.1:2380', hosts: ['10.0.0.1'] },
-  peerHosts: new Map(),
-  virtualAddresses: [],
-  port: 6443,
-  pki: '/etc/kubernetes/pki',
-  dataDir: '/var/lib/etcd',
-  units: [],
-  kubeletConf: '/etc/kubernetes/kubelet.conf',
-  kubeletClient: { certificateFile: '/client.crt', keyFile: '/client.key' },
-  images: [],
-  endpoint: 'api:6443',
-};
 /** The agents find only etcd's draft, because the other control-plane manifests are parked. */
 const nodeStates = ['cp1', 'new2'].map((node) => {
   const nodeState = nodeStateOf(node);

@@ -14,18 +14,10 @@ import {
 } from '../../../../plugin/repairs/restore/node-selection.ts';
 import { planRestore } from '../../../../plugin/repairs/restore/plan-restore.ts';
 import { requireRestorableNodes } from '../../../../plugin/repairs/restore/refusals.ts';
+import { failureOf } from '../../../support/local/failures.ts';
 import { raftOf as storedRaftOf } from '../recover/facts.ts';
 import { factsOf, prod, snapshotWith, nodeStateOf, without } from './facts.ts';
 import { names, listOf, knownNodes, words, inspection } from './node-lists.ts';
-
-function thrownBy(action: () => unknown): unknown {
-  try {
-    action();
-  } catch (error) {
-    return error;
-  }
-  throw new Error('it is not refused');
-}
 
 describe('restoring on only some nodes', () => {
   test.each<[what: string, members: number, nodes: string | undefined, dead: string, up: string, refused: string]>([
@@ -187,7 +179,7 @@ describe('restoring on only some nodes', () => {
 describe('wrong usage: exit code 2', () => {
   test('refuses a node that is in both --nodes and --dead', () => {
     const flags = { nodes: ['cp1', 'cp2'], dead: ['cp2'] };
-    expect(thrownBy(() => parseNodeSelection(flags))).toMatchObject({ reason: 'wrong-usage', exit: 2 });
+    expect(failureOf(() => parseNodeSelection(flags))).toMatchObject({ reason: 'wrong-usage', exit: 2 });
   });
 
   test.each<[what: string, asked: NodeSelectionFlags, reason: Reason]>([
@@ -195,7 +187,7 @@ describe('wrong usage: exit code 2', () => {
     ['an unknown node in --dead', { nodes: ['cp1'], dead: ['cp9'] }, 'unknown-node'],
     ['--dead for all nodes', { nodes: undefined, dead: names(3) }, 'wrong-usage'],
   ])('refuses %s', (_what, selectionFlags, reason) => {
-    expect(thrownBy(() => selectNodes(selectionFlags, inspection(3, ['cp1'])))).toMatchObject({ reason, exit: 2 });
+    expect(failureOf(() => selectNodes(selectionFlags, inspection(3, ['cp1'])))).toMatchObject({ reason, exit: 2 });
   });
 });
 
