@@ -42,7 +42,11 @@ export default {
   coverageReporters: ['json'],
   collectCoverageFrom: ['{core,agent,plugin}/**/*.ts', '!**/*.d.ts', '!**/*.generated.ts'],
   projects: [
-    project('unit', { testEnvironment: '<rootDir>/test/support/environment/no-processes.ts' }),
+    project('unit', {
+      // With --all, one case of a simulation may take hours.
+      ...watched({ silentMinutes: everything ? 24 * 60 : 3, timeScale: 1 }),
+      testEnvironment: '<rootDir>/test/support/environment/no-processes.ts',
+    }),
     project('story', watched({ silentMinutes: 6, timeScale: 1 })),
     project('integration', watched({ silentMinutes: 6, timeScale: 0.25 })),
     project('e2e', watched({ silentMinutes: 20, timeScale: 1 })),

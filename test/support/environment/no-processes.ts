@@ -1,14 +1,13 @@
 /**
- * The Jest environment for unit tests. It is the Node environment, except that starting a process fails the test. This
- * keeps unit tests fast and portable.
+ * The Jest environment for unit tests. Starting a process fails the test, which keeps unit tests fast and portable.
  */
 import childProcess from 'node:child_process';
-import { FastEnvironment } from './fast.ts';
+import WatchedEnvironment, { type TestEvent } from './watched.ts';
 
 const starters = ['exec', 'execFile', 'execFileSync', 'execSync', 'fork', 'spawn', 'spawnSync'] as const;
 const real = Object.fromEntries(starters.map((name) => [name, childProcess[name]]));
 
-export default class NoProcessesEnvironment extends FastEnvironment {
+export default class NoProcessesEnvironment extends WatchedEnvironment {
   #refusal: Error | undefined;
 
   override async setup(): Promise<void> {
@@ -23,7 +22,8 @@ export default class NoProcessesEnvironment extends FastEnvironment {
   }
 
   /** Fails the test even if the code under test caught the error from starting a process and carried on. */
-  handleTestEvent(event: { readonly name: string; readonly test?: { readonly errors: unknown[] } }): void {
+  override handleTestEvent(event: TestEvent): void {
+    super.handleTestEvent(event);
     if (event.name !== 'test_done' || this.#refusal === undefined) return;
     event.test?.errors.push(this.#refusal);
     this.#refusal = undefined;

@@ -9,8 +9,8 @@ function hang(how: string) {
   const script = `
     const { execFileSync } = require('node:child_process');
     const { Worker } = require('node:worker_threads');
-    const workerData = { file: 'some.test.ts', silentForMs: 300 };
-    new Worker(${JSON.stringify(watchdog)}, { workerData }).once('online', function hangs() { ${how} });`;
+    const worker = new Worker(${JSON.stringify(watchdog)}).once('online', function hangs() { ${how} });
+    worker.postMessage({ file: 'some.test.ts', silentForMs: 300 });`;
   const { signal, stderr } = spawnSync(process.execPath, ['-e', script], { encoding: 'utf8', timeout: 20_000 });
   return { signal, lines: stderr.split('\n') };
 }

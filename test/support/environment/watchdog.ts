@@ -1,18 +1,26 @@
 /**
- * A worker thread that watches one test file. If no test starts or ends for too long, it reports what the process is
- * doing and kills it, which fails the file.
+ * A worker thread that watches the test files of one process. If no test starts or ends for too long, it reports what
+ * the process is doing and kills it, which fails the file.
  */
-import { readFileSync, writeSync } from 'node:fs';
+import { existsSync, readFileSync, writeSync } from 'node:fs';
 import { Session, type Debugger } from 'node:inspector';
-import { parentPort, workerData } from 'node:worker_threads';
+import { parentPort } from 'node:worker_threads';
 
-const { file, silentForMs } = workerData as { readonly file: string; readonly silentForMs: number };
+export interface Watch {
+  readonly file: string;
+  readonly silentForMs: number;
+}
+
 const stackTimeoutMs = 2_000;
 
-const bark = setTimeout(() => void end(), silentForMs);
-parentPort?.on('message', () => bark.refresh());
+let timer: NodeJS.Timeout | undefined;
+// Each message restarts the timer, except for an empty one, which says that the file has ended.
+parentPort?.on('message', (watch: Watch | undefined) => {
+  clearTimeout(timer);
+  if (watch !== undefined) timer = setTimeout(() => void end(watch), watch.silentForMs);
+});
 
-async function end(): Promise<never> {
+async function end({ file, silentForMs }: Watch): Promise<never> {
   const found = [
     `${file}: no test has begun or ended for ${silentForMs / 1000} s, so its process is killed`,
     ...children().map((child) => `  it runs ${child}`),
@@ -25,6 +33,7 @@ async function end(): Promise<never> {
 }
 
 function children(): string[] {
+  if (!existsSync(`/proc/self/task/${process.pid}/children`)) return [];
   const read = (path: string) => readFileSync(`/proc/${path}`, 'utf8');
   return read(`self/task/${process.pid}/children`)
     .split(' ')

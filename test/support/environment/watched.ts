@@ -1,28 +1,53 @@
 /**
- * The Jest environment for tests that start processes. It adds a watchdog, because Jest's timeouts can end a test that
- * waits, but not a test that blocks its own process or a file that never reaches its tests.
+ * The Jest environment of every test. It adds a time scale, faster globals and a watchdog to the Node environment.
+ * Jest's timeouts can end a test that waits, but not a test that blocks its own process or a file that never reaches
+ * its tests.
  */
+import { runInContext } from 'node:vm';
 import { Worker } from 'node:worker_threads';
-import { FastEnvironment } from './fast.ts';
+import { TestEnvironment } from 'jest-environment-node';
+import { removeTemporaryFolders } from '../local/temporary-folder.ts';
+import type { Watch } from './watchdog.ts';
 
-export default class WatchedEnvironment extends FastEnvironment {
-  readonly #watchdog: Worker;
+export interface TestEvent {
+  readonly name: string;
+  readonly test?: { readonly errors: unknown[] };
+}
 
-  constructor(...of: ConstructorParameters<typeof FastEnvironment>) {
+/**
+ * Each test file gets a new context, and reading a global, even `Math`, calls out of it, which makes a tight loop a
+ * hundred times as slow. So these become constants. Leave out any global that a test replaces, such as `Date`.
+ */
+const constantGlobals = `Array, ArrayBuffer, BigInt, Boolean, Buffer, DataView, Error, Int32Array, JSON, Map, Math, Number, Object,
+  Promise, Reflect, RegExp, Set, String, Symbol, Uint32Array, Uint8Array, WeakMap, WeakSet`;
+
+const watchdog = new Worker(new URL('watchdog.ts', import.meta.url));
+watchdog.unref();
+
+export default class WatchedEnvironment extends TestEnvironment {
+  readonly #watch: Watch;
+
+  constructor(...of: ConstructorParameters<typeof TestEnvironment>) {
     super(...of);
-    this.#watchdog = new Worker(new URL('watchdog.ts', import.meta.url), {
-      workerData: { file: of[1].testPath, ...of[0].projectConfig.testEnvironmentOptions },
-    });
-    this.#watchdog.unref();
+    const { timeScale, silentForMs } = of[0].projectConfig.testEnvironmentOptions;
+    // The programs that a test starts inherit this.
+    this.global.process.env['KUBECTL_ETCD_TEST_TIME_SCALE'] = String(timeScale);
+    this.#watch = { file: of[1].testPath, silentForMs: Number(silentForMs) };
+    watchdog.postMessage(this.#watch);
   }
 
-  /** Jest calls this whenever a test or hook starts or ends. */
-  handleTestEvent(): void {
-    this.#watchdog.postMessage('alive');
+  override async setup(): Promise<void> {
+    await super.setup();
+    if (this.context !== null) runInContext(`const { ${constantGlobals} } = globalThis;`, this.context);
+  }
+
+  handleTestEvent({ name }: TestEvent): void {
+    if (name === 'hook_start' || name === 'test_fn_start' || name === 'test_done') watchdog.postMessage(this.#watch);
   }
 
   override async teardown(): Promise<void> {
-    await this.#watchdog.terminate();
+    watchdog.postMessage(undefined);
+    removeTemporaryFolders(this.global);
     await super.teardown();
   }
 }
