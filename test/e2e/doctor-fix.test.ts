@@ -2,7 +2,7 @@
  * `doctor --fix` and `config set` on one kubeadm node: first as a static pod, then as a systemd unit. The cases build
  * on each other.
  */
-import { expect } from '@jest/globals';
+import { expect, jest } from '@jest/globals';
 import type { ChildProcess } from 'node:child_process';
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -16,7 +16,7 @@ import { clusterName, type Stage } from './stage.ts';
 import { testEndsWhole } from './whole-cluster.ts';
 import { useStageToSpoil } from './own-lab.ts';
 
-const caseMs = 480_000;
+jest.setTimeout(480_000);
 const consent = ['--yes', '--cluster-name', clusterName];
 const manifest = '/etc/kubernetes/manifests/etcd.yaml';
 const mib = 1024 ** 2;
@@ -83,24 +83,19 @@ testAll(
     done(await stage.plugin(['del', key, ...consent]));
     await until('listing to work', async () => (await list()).code === 0 || 'it fails', { timeoutMs: 90_000 });
   },
-  caseMs,
 );
 
-testAll(
-  "doctor works while the API server's certificate has expired",
-  async () => {
-    const file = { node: 'cp1', path: '/etc/kubernetes/pki/apiserver.crt' };
-    await using expired = await replaced(stage, { ...file, content: await expiredCertificate(stage, file) });
-    const isRejected = async () => (await stage.lab.kubectl(['version'])).stderr.includes('expired') || 'it works';
-    await until('kubectl to reject it', isRejected, { timeoutMs: 90_000 });
-    const { stdout, stderr } = await stage.plugin(['doctor']);
-    expect(stderr).toContain('has an expired certificate or CA; reaching the agents directly');
-    expect(stdout).toMatch(/apiserver\.crt.*kubectl etcd certs renew --all/s);
-    await expired.undo();
-    await stage.lab.untilHealthy({ timeoutMs: 150_000 });
-  },
-  caseMs,
-);
+testAll("doctor works while the API server's certificate has expired", async () => {
+  const file = { node: 'cp1', path: '/etc/kubernetes/pki/apiserver.crt' };
+  await using expired = await replaced(stage, { ...file, content: await expiredCertificate(stage, file) });
+  const isRejected = async () => (await stage.lab.kubectl(['version'])).stderr.includes('expired') || 'it works';
+  await until('kubectl to reject it', isRejected, { timeoutMs: 90_000 });
+  const { stdout, stderr } = await stage.plugin(['doctor']);
+  expect(stderr).toContain('has an expired certificate or CA; reaching the agents directly');
+  expect(stdout).toMatch(/apiserver\.crt.*kubectl etcd certs renew --all/s);
+  await expired.undo();
+  await stage.lab.untilHealthy({ timeoutMs: 150_000 });
+});
 
 testAll(
   'doctor --fix restarts an etcd that has hung until the controllers lost their leases, and they lead again',
@@ -119,65 +114,48 @@ testAll(
       });
     }
   },
-  caseMs,
 );
 
-testAll(
-  'config set edits the manifest and kubeadm-config',
-  async () => {
-    await onNode(`set -e; ${disableLeaderElection}`);
-    done(await set('quota=16MiB', 'initial-cluster-state=existing'));
-    expect(await onNode(`cat ${manifest}`)).toContain(`--quota-backend-bytes=${16 * mib}`);
-    expect(await kubeadmConfig()).toMatch(/name: initial-cluster-state\s+value: "?existing/);
-    await onNode(`kubectl --kubeconfig /etc/kubernetes/admin.conf get configmap kubeadm-config -n kube-system \\
+testAll('config set edits the manifest and kubeadm-config', async () => {
+  await onNode(`set -e; ${disableLeaderElection}`);
+  done(await set('quota=16MiB', 'initial-cluster-state=existing'));
+  expect(await onNode(`cat ${manifest}`)).toContain(`--quota-backend-bytes=${16 * mib}`);
+  expect(await kubeadmConfig()).toMatch(/name: initial-cluster-state\s+value: "?existing/);
+  await onNode(`kubectl --kubeconfig /etc/kubernetes/admin.conf get configmap kubeadm-config -n kube-system \\
       -o jsonpath='{.data.ClusterConfiguration}' > /root/kubeadm.yaml && kubeadm config validate --config /root/kubeadm.yaml`);
-    expect(done(await stage.plugin(['config', 'get', 'quota'])).stdout).toContain('16.0 MiB');
-  },
-  caseMs,
-);
+  expect(done(await stage.plugin(['config', 'get', 'quota'])).stdout).toContain('16.0 MiB');
+});
 
-testAll(
-  'doctor --fix raises the quota when live data fills the database',
-  async () => {
-    const stdinFile = join(stage.work, 'ballast');
-    await writeFile(stdinFile, 'x'.repeat(300_000));
-    const ran: string[] = [];
-    // Repeat, because in the first rounds a defragmentation may free enough space.
-    for (let at = 0; ran.length < 3 && !ran.some((remedy) => remedy.startsWith('config')); ran.push(...(await fix()))) {
-      while ((await stage.lab.etcdctl('cp1', ['put', `/ballast/${at}`], { stdinFile })).code === 0) at += 1;
-    }
-    expect(ran.at(-1)).toMatch(/^config set quota-backend-bytes=3\dMiB$/);
-    expect(await kubeadmConfig()).not.toContain(String(16 * mib));
-  },
-  caseMs,
-);
+testAll('doctor --fix raises the quota when live data fills the database', async () => {
+  const stdinFile = join(stage.work, 'ballast');
+  await writeFile(stdinFile, 'x'.repeat(300_000));
+  const ran: string[] = [];
+  // Repeat, because in the first rounds a defragmentation may free enough space.
+  for (let at = 0; ran.length < 3 && !ran.some((remedy) => remedy.startsWith('config')); ran.push(...(await fix()))) {
+    while ((await stage.lab.etcdctl('cp1', ['put', `/ballast/${at}`], { stdinFile })).code === 0) at += 1;
+  }
+  expect(ran.at(-1)).toMatch(/^config set quota-backend-bytes=3\dMiB$/);
+  expect(await kubeadmConfig()).not.toContain(String(16 * mib));
+});
 
-testAll('config set rolls back if the pod does not come back', () => expectRollback(manifest), caseMs);
+testAll('config set rolls back if the pod does not come back', () => expectRollback(manifest));
 
-testAll(
-  'doctor --fix starts a stopped systemd unit',
-  async () => {
-    await onNode(`${becomesUnit} && systemctl start etcd && systemctl stop etcd`);
-    expect(await fix()).toEqual(['member start cp1']);
-  },
-  caseMs,
-);
+testAll('doctor --fix starts a stopped systemd unit', async () => {
+  await onNode(`${becomesUnit} && systemctl start etcd && systemctl stop etcd`);
+  expect(await fix()).toEqual(['member start cp1']);
+});
 
-testAll(
-  "config set edits a unit's variables, and doctor --fix finishes it after Ctrl-C",
-  async () => {
-    let plugin: ChildProcess | undefined;
-    const [interrupted] = await Promise.all([
-      stage.plugin(['config', 'set', 'snapshot-count=5000', ...consent], { meanwhile: (child) => (plugin = child) }),
-      onNode(`until grep -q 'COUNT.*5000' ${variables}; do sleep 0.1; done`).then(() => plugin?.kill('SIGINT')),
-    ]);
-    expect(interrupted.stderr).toContain('kubectl etcd operation resume');
-    expect(await fix()).toEqual([expect.stringContaining('operation resume')]);
-    expect(await onNode(`cat ${variables}`)).toMatch(/^ETCD_SNAPSHOT_COUNT="?5000/m);
-  },
-  caseMs,
-);
+testAll("config set edits a unit's variables, and doctor --fix finishes it after Ctrl-C", async () => {
+  let plugin: ChildProcess | undefined;
+  const [interrupted] = await Promise.all([
+    stage.plugin(['config', 'set', 'snapshot-count=5000', ...consent], { meanwhile: (child) => (plugin = child) }),
+    onNode(`until grep -q 'COUNT.*5000' ${variables}; do sleep 0.1; done`).then(() => plugin?.kill('SIGINT')),
+  ]);
+  expect(interrupted.stderr).toContain('kubectl etcd operation resume');
+  expect(await fix()).toEqual([expect.stringContaining('operation resume')]);
+  expect(await onNode(`cat ${variables}`)).toMatch(/^ETCD_SNAPSHOT_COUNT="?5000/m);
+});
 
-testAll('config set rolls back if the unit does not come back', () => expectRollback(variables), caseMs);
+testAll('config set rolls back if the unit does not come back', () => expectRollback(variables));
 
 testEndsWhole(() => ({ lab: stage.lab, run: stage.plugin }));

@@ -2,7 +2,7 @@
  * Rebuilds a hardened cluster on a machine unlike the old one, and lets kubeadm go on with it. The cluster has a second
  * network, AlwaysPullImages, serverTLSBootstrap, edited manifests, no controlPlaneEndpoint, and a webhook that fails closed.
  */
-import { afterAll, beforeAll, expect } from '@jest/globals';
+import { afterAll, beforeAll, expect, jest } from '@jest/globals';
 import { copyFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { until } from '../lab/command.ts';
@@ -19,6 +19,7 @@ import { consent } from './restoring.ts';
 import { labJoinFlags } from './join.ts';
 
 const storyMs = 900_000;
+jest.setTimeout(storyMs);
 const [first, spare] = [nodeNumber(1), spareOf({ count: 1 })];
 const shell = (script: string, node = first) =>
   runOnNode(node, ['sh', '-ec', `export KUBECONFIG=/etc/kubernetes/admin.conf; cd /root; ${script}`], {
@@ -197,46 +198,38 @@ async function expectKubeadmToGoOn(): Promise<void> {
   expect(stdout.match(/(?<=, started, )\w+(?=.*false$)/gm)?.sort()).toEqual([spare.name, 'new1']);
 }
 
-testAll(
-  'rebuilds from an etcdctl snapshot on the machine, once that machine is fit',
-  async () => {
-    await loseControlPlane();
-    await copyFile(join(story.stage.work, 'nightly.db'), join(first.root, 'root/nightly.db'));
-    const source = ['node://new1/root/nightly.db', '--pki', 'pki.tar.gz'];
-    const containerd = (edit: string) => `sed -i '${edit}' /etc/containerd/config.toml; systemctl restart containerd`;
-    await shell(`${containerd('1i disabled_plugins = ["io.containerd.grpc.v1.cri"]')}
+testAll('rebuilds from an etcdctl snapshot on the machine, once that machine is fit', async () => {
+  await loseControlPlane();
+  await copyFile(join(story.stage.work, 'nightly.db'), join(first.root, 'root/nightly.db'));
+  const source = ['node://new1/root/nightly.db', '--pki', 'pki.tar.gz'];
+  const containerd = (edit: string) => `sed -i '${edit}' /etc/containerd/config.toml; systemctl restart containerd`;
+  await shell(`${containerd('1i disabled_plugins = ["io.containerd.grpc.v1.cri"]')}
       sysctl net.ipv4.ip_forward=0; mount --bind -o ro /usr /usr`);
-    const { stderr } = expectCode(await rebuild(...source), 5);
-    expect(stderr).toMatch(/does not serve CRI[^]*IP forwarding is off[^]*static pods mount .*\/usr\/libexec/);
-    expect(await shell('find /etc /var/lib -maxdepth 2 -name "kubectl-etcd*"')).toBe('');
+  const { stderr } = expectCode(await rebuild(...source), 5);
+  expect(stderr).toMatch(/does not serve CRI[^]*IP forwarding is off[^]*static pods mount .*\/usr\/libexec/);
+  expect(await shell('find /etc /var/lib -maxdepth 2 -name "kubectl-etcd*"')).toBe('');
 
-    // It also lacks an image, has a second runtime's socket, and keeps its read-only /usr.
-    const image = `k8s.gcr.io/etcd:${story.stage.lab.etcdVersion}-0`;
-    await shell(`${containerd('1d')}; ${/sysctl -w .*/.exec(stderr)?.[0] ?? 'false'}
+  // It also lacks an image, has a second runtime's socket, and keeps its read-only /usr.
+  const image = `k8s.gcr.io/etcd:${story.stage.lab.etcdVersion}-0`;
+  await shell(`${containerd('1d')}; ${/sysctl -w .*/.exec(stderr)?.[0] ?? 'false'}
       ctr -n k8s.io images rm ${image}
       umount -l /usr; mkdir -p /lib/modules /usr/libexec/kubernetes/kubelet-plugins/volume/exec; mount --bind -o ro /usr /usr
       ln -s containerd/containerd.sock /run/cri-dockerd.sock`);
-    const ran = expectCode(await rebuild(...source), 3);
-    expect(ran.stderr).toContain(`has to pull ${image}`);
-    await shell('rm /run/cri-dockerd.sock');
-    await followAdvice(ran.stderr);
-    await expectNewSettings();
-    await expectWholeAtNewAddresses(story.stage);
-    await expectKubeadmToGoOn();
-  },
-  storyMs,
-);
+  const ran = expectCode(await rebuild(...source), 3);
+  expect(ran.stderr).toContain(`has to pull ${image}`);
+  await shell('rm /run/cri-dockerd.sock');
+  await followAdvice(ran.stderr);
+  await expectNewSettings();
+  await expectWholeAtNewAddresses(story.stage);
+  await expectKubeadmToGoOn();
+});
 
-testAll(
-  'rebuilds from a recovery bundle',
-  async () => {
-    await loseControlPlane();
-    // A rebuild without the bundle has replaced the access file, whose CA has signed the backup.
-    await copyFile(join(story.stage.work, 'access.json'), story.stage.accessFile);
-    await followAdvice(expectCode(await rebuild('./copies/', '--identity', 'key.txt'), 3).stderr);
-    await expectNewSettings();
-    await expectWholeAtNewAddresses(story.stage);
-    if (nightly) await expectKubeadmToGoOn();
-  },
-  storyMs,
-);
+testAll('rebuilds from a recovery bundle', async () => {
+  await loseControlPlane();
+  // A rebuild without the bundle has replaced the access file, whose CA has signed the backup.
+  await copyFile(join(story.stage.work, 'access.json'), story.stage.accessFile);
+  await followAdvice(expectCode(await rebuild('./copies/', '--identity', 'key.txt'), 3).stderr);
+  await expectNewSettings();
+  await expectWholeAtNewAddresses(story.stage);
+  if (nightly) await expectKubeadmToGoOn();
+});

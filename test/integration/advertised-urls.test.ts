@@ -5,7 +5,7 @@
 import { execFileSync } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { afterAll, beforeAll, expect, test } from '@jest/globals';
+import { afterAll, beforeAll, expect, jest, test } from '@jest/globals';
 import { issueKeyPair } from '../../core/cluster/certificates/issue-pair.ts';
 import { memberProfile, type CertificateProfile } from '../../core/cluster/operation/certificate-profile.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
@@ -17,6 +17,7 @@ import { temporaryFolder } from '../support/local/temporary-folder.ts';
 const work = temporaryFolder();
 const names = ['n1', 'n2', 'n3'];
 const timeoutMs = 120_000;
+jest.setTimeout(timeoutMs);
 let etcdDirectory = '';
 let cluster: LocalCluster;
 
@@ -58,46 +59,30 @@ beforeAll(async () => {
 
 afterAll(() => cluster.stop());
 
-test(
-  'restore is refused before anything stops if no way leads to a member',
-  async () => {
-    const listProcesses = () =>
-      Promise.all(cluster.members.map(({ directory }) => describedProcess(join(directory, 'etcd.json'))));
-    const before = await listProcesses();
-    reissue('n3', { usages: ['client'] });
-    const ran = await repair('restore', 'saved.db').finally(() => reissue('n3'));
-    expect(expectCode(ran, 5).stderr).toMatch(/cannot query n3 at https:[^]*n3\/pki\/server\.crt/);
-    expect(await listProcesses()).toEqual(before);
-    expectEveryMemberToServe('changed');
-  },
-  timeoutMs,
-);
+test('restore is refused before anything stops if no way leads to a member', async () => {
+  const listProcesses = () =>
+    Promise.all(cluster.members.map(({ directory }) => describedProcess(join(directory, 'etcd.json'))));
+  const before = await listProcesses();
+  reissue('n3', { usages: ['client'] });
+  const ran = await repair('restore', 'saved.db').finally(() => reissue('n3'));
+  expect(expectCode(ran, 5).stderr).toMatch(/cannot query n3 at https:[^]*n3\/pki\/server\.crt/);
+  expect(await listProcesses()).toEqual(before);
+  expectEveryMemberToServe('changed');
+});
 
-test(
-  'restore checks each member through its agent',
-  async () => {
-    expectCode(await repair('restore', 'saved.db'), 0);
-    expectEveryMemberToServe('saved');
-  },
-  timeoutMs,
-);
+test('restore checks each member through its agent', async () => {
+  expectCode(await repair('restore', 'saved.db'), 0);
+  expectEveryMemberToServe('saved');
+});
 
-test(
-  'member rejoin brings a member back',
-  async () => {
-    await cluster.loseData('n3');
-    expectCode(await repair('member', 'rejoin', 'n3'), 0);
-    expectEveryMemberToServe('saved');
-  },
-  timeoutMs,
-);
+test('member rejoin brings a member back', async () => {
+  await cluster.loseData('n3');
+  expectCode(await repair('member', 'rejoin', 'n3'), 0);
+  expectEveryMemberToServe('saved');
+});
 
-test(
-  'recover brings all members back',
-  async () => {
-    for (const name of ['n2', 'n3']) await cluster.loseData(name);
-    expectCode(await repair('recover'), 0);
-    expectEveryMemberToServe('saved');
-  },
-  timeoutMs,
-);
+test('recover brings all members back', async () => {
+  for (const name of ['n2', 'n3']) await cluster.loseData(name);
+  expectCode(await repair('recover'), 0);
+  expectEveryMemberToServe('saved');
+});

@@ -1,5 +1,5 @@
 /** Real agents enroll each other through a real etcd. A node is replaced by deleting its agent's state. */
-import { afterAll, beforeAll, expect, test } from '@jest/globals';
+import { afterAll, beforeAll, expect, jest, test } from '@jest/globals';
 import { appendFileSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -15,6 +15,8 @@ import { asking } from '../support/local/ask-agents.ts';
 import { startLocalCluster, type LocalCluster, type LocalOptions } from '../support/local/local-cluster.ts';
 import { temporaryFolder } from '../support/local/temporary-folder.ts';
 import { testAll } from '../support/local/tier.ts';
+
+jest.setTimeout(90_000);
 
 const allowed = { KUBECTL_ETCD_AUTO_ENROLL: 'true', KUBECTL_ETCD_CLUSTER_NAME: 'local' };
 /** Longer than an agent's round, which takes 1.25 s in tests. */
@@ -95,7 +97,7 @@ test('a new node is enrolled only once the enrolled nodes allow it, and gets the
   expect(state.authority).toEqual((await stage.stateOf('n1')).authority);
   expect(state.register.schedules).toEqual(schedules);
   expect((await stage.ask('n2', backupApi.history.request())).history?.writers).toEqual({ abcdef012345: 7 });
-}, 90_000);
+});
 
 test("the exchange leaves no keys behind, and etcd's history doesn't reveal the CA's key", async () => {
   while ((await enrollmentKeys(client)).length > 0) await sleep(100);
@@ -107,7 +109,7 @@ test("the exchange leaves no keys behind, and etcd's history doesn't reveal the 
   expect(replies).not.toEqual([]);
   for (const reply of replies) expect(reply).toContain('age-encryption.org/v1');
   expect(history.join()).not.toContain(key.split('\n')[1]);
-}, 90_000);
+});
 
 test('forgets a replaced machine, but not a fenced one or one that Kubernetes still lists', async () => {
   for (const name of ['n1', 'listed']) await client.put(`/registry/minions/${name}`, 'a node', 5_000);
@@ -119,7 +121,7 @@ test('forgets a replaced machine, but not a fenced one or one that Kubernetes st
     state.register.nodes.some(({ removed }) => removed === true),
   );
   expect(activeNodeRecords(register).map(({ name }) => name)).toEqual(['fenced', 'listed', 'n1', 'n2']);
-}, 90_000);
+});
 
 test("refuses a newcomer that knows etcd's address and CA, but has no certificate from it", async () => {
   const stranger = await start({ etcdTls: true, members: 1, tls: false });
@@ -132,32 +134,24 @@ test("refuses a newcomer that knows etcd's address and CA, but has no certificat
   expect(state.problem).toMatchObject({ reason: 'etcd-silent' });
   expect(state.authority).toBeUndefined();
   expect(await enrollmentKeys(client)).toEqual([]);
-}, 90_000);
+});
 
-testAll(
-  'refuses a newcomer with the name of a fenced node',
-  async () => {
-    await stage.replace('n2', {});
-    await stage.tell('n1', { fences: [{ node: 'n2', operation: 'r-2', at: new Date().toISOString(), by: 'anna' }] });
-    await stage.restart('n2', allowed);
-    const state = await until(stage, 'n2', ({ problem }) => problem !== undefined);
-    expect(state.problem).toMatchObject({
-      why: 'operation r-2 left out a node named n2, whose etcd must stay stopped',
-      next: 'enroll the agent yourself: kubectl etcd install',
-    });
-    expect(state.authority).toBeUndefined();
-  },
-  90_000,
-);
+testAll('refuses a newcomer with the name of a fenced node', async () => {
+  await stage.replace('n2', {});
+  await stage.tell('n1', { fences: [{ node: 'n2', operation: 'r-2', at: new Date().toISOString(), by: 'anna' }] });
+  await stage.restart('n2', allowed);
+  const state = await until(stage, 'n2', ({ problem }) => problem !== undefined);
+  expect(state.problem).toMatchObject({
+    why: 'operation r-2 left out a node named n2, whose etcd must stay stopped',
+    next: 'enroll the agent yourself: kubectl etcd install',
+  });
+  expect(state.authority).toBeUndefined();
+});
 
-testAll(
-  'refuses everybody if etcd serves clients without a certificate',
-  async () => {
-    const open = await start({ etcdTls: false });
-    await Promise.all([open.restart('n1', allowed), open.replace('n2')]);
-    const state = await until(open, 'n2', ({ problem }) => problem !== undefined);
-    expect(state.problem).toMatchObject({ reason: 'etcd-open-to-all' });
-    expect(state.authority).toBeUndefined();
-  },
-  90_000,
-);
+testAll('refuses everybody if etcd serves clients without a certificate', async () => {
+  const open = await start({ etcdTls: false });
+  await Promise.all([open.restart('n1', allowed), open.replace('n2')]);
+  const state = await until(open, 'n2', ({ problem }) => problem !== undefined);
+  expect(state.problem).toMatchObject({ reason: 'etcd-open-to-all' });
+  expect(state.authority).toBeUndefined();
+});

@@ -8,7 +8,7 @@ import { join } from 'node:path';
 import { Readable } from 'node:stream';
 import { json } from 'node:stream/consumers';
 import { finished } from 'node:stream/promises';
-import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
+import { afterAll, beforeAll, describe, expect, jest, test } from '@jest/globals';
 import type { MemberEndpoint } from '../../core/cluster/etcd/member-client.ts';
 import { openSnapshot } from '../../core/cluster/etcd/snapshot.ts';
 import type { SnapshotManifest } from '../../core/data/snapshot/manifest.ts';
@@ -25,6 +25,7 @@ import { testAll, testRows } from '../support/local/tier.ts';
 import { snapshotFilesIn } from '../support/suites/snapshot-files.ts';
 
 const caseMs = 180_000;
+jest.setTimeout(caseMs);
 const nodes = ['n1', 'n2', 'n3'];
 const consent = ['--yes', '--cluster-name', 'local'];
 const pageBytes = 4096;
@@ -117,35 +118,27 @@ afterAll(async () => {
 
 const stored = () => snapshotFilesIn(join(work, 'backups'));
 
-test(
-  'a burst of writes and a compaction raise no alarm, and retention deletes the older backup',
-  async () => {
-    let revision = '';
-    for (let round = 0; round < 20; round += 1) ({ revision } = (await putHundred('/burst/', 14_000)).header);
-    await putHundred('/burst/', 1);
-    const full = await outputOf<SnapshotManifest>('schedule', 'run', 'main');
-    ({ revision } = (await etcd('put', { key: base64('/last') })).header);
-    await etcd('compaction', { revision, physical: true });
-    done(await plugin('defrag', ...consent));
-    const after = await outputOf<SnapshotManifest & { name: string }>('schedule', 'run', 'main');
-    expect(after.inUseBytes).toBeLessThan((full.inUseBytes ?? 0) / 4);
-    expect(after).toMatchObject({ pagesChecked: true, unleased: { keys: 601 } });
-    expect(after.holdsLess).toBeUndefined();
-    expect(stored()).toEqual([after.name, `${after.name}.json`]);
-  },
-  caseMs,
-);
+test('a burst of writes and a compaction raise no alarm, and retention deletes the older backup', async () => {
+  let revision = '';
+  for (let round = 0; round < 20; round += 1) ({ revision } = (await putHundred('/burst/', 14_000)).header);
+  await putHundred('/burst/', 1);
+  const full = await outputOf<SnapshotManifest>('schedule', 'run', 'main');
+  ({ revision } = (await etcd('put', { key: base64('/last') })).header);
+  await etcd('compaction', { revision, physical: true });
+  done(await plugin('defrag', ...consent));
+  const after = await outputOf<SnapshotManifest & { name: string }>('schedule', 'run', 'main');
+  expect(after.inUseBytes).toBeLessThan((full.inUseBytes ?? 0) / 4);
+  expect(after).toMatchObject({ pagesChecked: true, unleased: { keys: 601 } });
+  expect(after.holdsLess).toBeUndefined();
+  expect(stored()).toEqual([after.name, `${after.name}.json`]);
+});
 
-testAll(
-  'a store whose parent directory is missing is an error, and the agent keeps running',
-  async () => {
-    const ran = expectCode(await plugin('snapshot', 'save', `node://${work}/missing/parent/dir`, '--from', 'n1'), 1);
-    expect(ran.stderr).toContain('there is no directory');
-    done(await plugin('snapshot', 'save', 'alive.db', '--from', 'n1'));
-    expect(cluster.member('n1').agent.exitCode).toBeNull();
-  },
-  caseMs,
-);
+testAll('a store whose parent directory is missing is an error, and the agent keeps running', async () => {
+  const ran = expectCode(await plugin('snapshot', 'save', `node://${work}/missing/parent/dir`, '--from', 'n1'), 1);
+  expect(ran.stderr).toContain('there is no directory');
+  done(await plugin('snapshot', 'save', 'alive.db', '--from', 'n1'));
+  expect(cluster.member('n1').agent.exitCode).toBeNull();
+});
 
 describe('a member selected with --from', () => {
   testRows<[how: 'page' | 'record', to: string]>({
@@ -172,29 +165,24 @@ describe('a member selected with --from', () => {
       done(await plugin('snapshot', 'save', 'repaired.db', '--from', 'n2', '--force'));
       expect(await damagedByDoctor()).toEqual([]);
     },
-    caseMs,
   );
 
-  test(
-    'can be saved with --allow-damaged, but import and copy refuse the damaged snapshot',
-    async () => {
-      const repair = await spoil('n2');
-      expectCode(await plugin('snapshot', 'save', 'damaged.db', '--from', 'n2', '--allow-damaged'), 3);
-      await repair();
-      done(await plugin('snapshot', 'save', 'sound.db', '--from', 'n2'));
-      expect(existsSync(join(work, 'damaged.db.json'))).toBe(false);
-      expect(expectCode(await plugin('snapshot', 'import', 'damaged.db', './other'), 5).stderr).toContain('is damaged');
-      // Write the manifest that an older version would have written.
-      const bytes = readFileSync(join(work, 'damaged.db'));
-      const sound = JSON.parse(readFileSync(join(work, 'sound.db.json'), 'utf8')) as SnapshotManifest;
-      const sha256 = createHash('sha256').update(bytes).digest('hex');
-      const manifest = { ...sound, sha256, sizeBytes: bytes.length, pagesChecked: undefined };
-      writeFileSync(join(work, 'damaged.db.json'), JSON.stringify(manifest));
-      expect(expectCode(await plugin('snapshot', 'copy', 'damaged.db', './other'), 5).stderr).toContain('is damaged');
-      expect(existsSync(join(work, 'other'))).toBe(false);
-    },
-    caseMs,
-  );
+  test('can be saved with --allow-damaged, but import and copy refuse the damaged snapshot', async () => {
+    const repair = await spoil('n2');
+    expectCode(await plugin('snapshot', 'save', 'damaged.db', '--from', 'n2', '--allow-damaged'), 3);
+    await repair();
+    done(await plugin('snapshot', 'save', 'sound.db', '--from', 'n2'));
+    expect(existsSync(join(work, 'damaged.db.json'))).toBe(false);
+    expect(expectCode(await plugin('snapshot', 'import', 'damaged.db', './other'), 5).stderr).toContain('is damaged');
+    // Write the manifest that an older version would have written.
+    const bytes = readFileSync(join(work, 'damaged.db'));
+    const sound = JSON.parse(readFileSync(join(work, 'sound.db.json'), 'utf8')) as SnapshotManifest;
+    const sha256 = createHash('sha256').update(bytes).digest('hex');
+    const manifest = { ...sound, sha256, sizeBytes: bytes.length, pagesChecked: undefined };
+    writeFileSync(join(work, 'damaged.db.json'), JSON.stringify(manifest));
+    expect(expectCode(await plugin('snapshot', 'copy', 'damaged.db', './other'), 5).stderr).toContain('is damaged');
+    expect(existsSync(join(work, 'other'))).toBe(false);
+  });
 });
 
 testAll(
@@ -214,7 +202,6 @@ testAll(
     expect(await read(endpoint)).toBeUndefined();
     await repair();
   },
-  caseMs,
 );
 
 test(
@@ -290,25 +277,20 @@ testAll(
     done(await plugin('schedule', 'set', 'main', '--no-increments'));
     await repair();
   },
-  caseMs,
 );
 
-test(
-  'every member is damaged: no backup is taken, none is deleted, and restore latest brings the cluster back',
-  async () => {
-    const before = stored();
-    for (const node of nodes) await spoil(node, 'record');
-    expect(expectCode(await plugin('schedule', 'run', 'main'), 1).stderr).toContain('database is damaged');
-    expect(stored()).toEqual(before);
-    expect(await damagedByDoctor()).toEqual(nodes);
-    const restored = expectCode(await plugin('restore', 'latest', '--store', 'disk', ...consent), 0);
-    expect(restored.stderr).toMatch(/warning: the database of n\d was damaged .* cannot be restored/);
-    const kept = (await plugin('kept', 'list', '-o', 'json')).stdout;
-    expect(kept.match(/before\.db[.\w]*/g)).toEqual(['before.db.damaged']);
-    expect(await damagedByDoctor()).toEqual([]);
-    for (const node of nodes) {
-      expect(await etcd('range', { key: base64('/things/1/50.') }, node)).toMatchObject({ count: '1' });
-    }
-  },
-  caseMs,
-);
+test('every member is damaged: no backup is taken, none is deleted, and restore latest brings the cluster back', async () => {
+  const before = stored();
+  for (const node of nodes) await spoil(node, 'record');
+  expect(expectCode(await plugin('schedule', 'run', 'main'), 1).stderr).toContain('database is damaged');
+  expect(stored()).toEqual(before);
+  expect(await damagedByDoctor()).toEqual(nodes);
+  const restored = expectCode(await plugin('restore', 'latest', '--store', 'disk', ...consent), 0);
+  expect(restored.stderr).toMatch(/warning: the database of n\d was damaged .* cannot be restored/);
+  const kept = (await plugin('kept', 'list', '-o', 'json')).stdout;
+  expect(kept.match(/before\.db[.\w]*/g)).toEqual(['before.db.damaged']);
+  expect(await damagedByDoctor()).toEqual([]);
+  for (const node of nodes) {
+    expect(await etcd('range', { key: base64('/things/1/50.') }, node)).toMatchObject({ count: '1' });
+  }
+});

@@ -1,5 +1,5 @@
 /** Tests that `doctor` finds a better copy of a real etcd's data, and only then. The cases build on each other. */
-import { expect, test } from '@jest/globals';
+import { expect, jest, test } from '@jest/globals';
 import { cpSync, readFileSync, writeFileSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Scene } from '../faults/disasters/scene.ts';
@@ -9,7 +9,7 @@ import type { LocalCluster } from '../support/local/local-cluster.ts';
 import { testAll } from '../support/local/tier.ts';
 import { useLocalCluster } from '../support/local/use-cluster.ts';
 
-const caseMs = 180_000;
+jest.setTimeout(180_000);
 const confirmed = ['--yes', '--cluster-name', 'local'];
 const fix = ['doctor', '--fix', ...confirmed];
 let cluster: LocalCluster;
@@ -58,111 +58,81 @@ useLocalCluster({ members: 1, tls: true }, async (ready) => {
   await put('configmaps/shop/a', 'configmaps/shop/b', 'minions/a', 'minions/b');
 });
 
-test(
-  'ignores purged events, an emptied namespace, and objects that were deleted one by one',
-  async () => {
-    await remove('events');
-    await remove('configmaps/shop');
-    for (const name of ['a', 'b']) await call('kv/deleterange', { key: base64(`/registry/minions/${name}`) });
-    expect(await dataFindings()).toEqual([]);
-  },
-  caseMs,
-);
+test('ignores purged events, an emptied namespace, and objects that were deleted one by one', async () => {
+  await remove('events');
+  await remove('configmaps/shop');
+  for (const name of ['a', 'b']) await call('kv/deleterange', { key: base64(`/registry/minions/${name}`) });
+  expect(await dataFindings()).toEqual([]);
+});
 
-test(
-  'names a mass deletion, even after objects of that kind were created again',
-  async () => {
-    // Otherwise the emptied namespace would count as the first batch.
-    await compact();
-    const revision = await remove('secrets');
-    await put('secrets/kube-system/new');
-    expect(await dataFindings()).toEqual([`all secrets were deleted directly in etcd, at revision ${revision}`]);
-  },
-  caseMs,
-);
+test('names a mass deletion, even after objects of that kind were created again', async () => {
+  // Otherwise the emptied namespace would count as the first batch.
+  await compact();
+  const revision = await remove('secrets');
+  await put('secrets/kube-system/new');
+  expect(await dataFindings()).toEqual([`all secrets were deleted directly in etcd, at revision ${revision}`]);
+});
 
-testAll(
-  'refuses a revision that the history lacks',
-  async () => {
-    expect(expectCode(await scene.plugin('salvage', '--revision', '2'), 1).stderr).toContain('no longer holds');
-    expect(expectCode(await scene.plugin('salvage', '--revision', '9999'), 1).stderr).toContain('does not have');
-  },
-  caseMs,
-);
+testAll('refuses a revision that the history lacks', async () => {
+  expect(expectCode(await scene.plugin('salvage', '--revision', '2'), 1).stderr).toContain('no longer holds');
+  expect(expectCode(await scene.plugin('salvage', '--revision', '9999'), 1).stderr).toContain('does not have');
+});
 
-testAll(
-  'goes back to just before the deletion, but only with consent',
-  async () => {
-    expect((await scene.plugin(...fix)).stderr).toContain('--allow-data-loss');
-    expect(await count('secrets')).toBe(1);
-    await scene.plugin(...fix, '--allow-data-loss');
-    expect([await count('secrets'), await count('events')]).toEqual([3, 0]);
-    // The old data that the restore has kept raises no alarm.
-    expect(await dataFindings()).toEqual([]);
-  },
-  caseMs,
-);
+testAll('goes back to just before the deletion, but only with consent', async () => {
+  expect((await scene.plugin(...fix)).stderr).toContain('--allow-data-loss');
+  expect(await count('secrets')).toBe(1);
+  await scene.plugin(...fix, '--allow-data-loss');
+  expect([await count('secrets'), await count('events')]).toEqual([3, 0]);
+  // The old data that the restore has kept raises no alarm.
+  expect(await dataFindings()).toEqual([]);
+});
 
-testAll(
-  'brings back the writes in the folder that etcd used before it went back to a stale one',
-  async () => {
-    const [stale, moved, description] = [
-      scene.path('n1', 'data'),
-      scene.path('n1', 'srv/etcd'),
-      scene.path('n1', 'etcd.json'),
-    ];
-    const original = readFileSync(description, 'utf8');
-    const restartIn = async (folder: string, meanwhile?: () => void) => {
-      await cluster.killEtcd('n1');
-      meanwhile?.();
-      writeFileSync(description, original.replaceAll(stale, folder));
-      await cluster.launchDescribed('n1');
-      await cluster.untilHealthy('n1');
-    };
-    await restartIn(moved, () => cpSync(stale, moved, { recursive: true }));
-    await put(...Array.from({ length: 20 }, (_, index) => `configmaps/shop/${index}`));
-    // etcd commits to its database every 100 ms.
-    await sleep(500);
-    // The stale folder is older than the served one.
-    expect((await dataFindings()).join()).not.toContain('is back on');
-    await restartIn(stale);
-    expect(await dataFindings()).toEqual([expect.stringContaining(`lacks the writes in ${moved}`)]);
-    await scene.plugin(...fix, '--allow-data-loss');
-    expect(await count('configmaps/shop')).toBe(20);
-    expect(await dataFindings()).toEqual([]);
-  },
-  caseMs,
-);
+testAll('brings back the writes in the folder that etcd used before it went back to a stale one', async () => {
+  const [stale, moved, description] = [
+    scene.path('n1', 'data'),
+    scene.path('n1', 'srv/etcd'),
+    scene.path('n1', 'etcd.json'),
+  ];
+  const original = readFileSync(description, 'utf8');
+  const restartIn = async (folder: string, meanwhile?: () => void) => {
+    await cluster.killEtcd('n1');
+    meanwhile?.();
+    writeFileSync(description, original.replaceAll(stale, folder));
+    await cluster.launchDescribed('n1');
+    await cluster.untilHealthy('n1');
+  };
+  await restartIn(moved, () => cpSync(stale, moved, { recursive: true }));
+  await put(...Array.from({ length: 20 }, (_, index) => `configmaps/shop/${index}`));
+  // etcd commits to its database every 100 ms.
+  await sleep(500);
+  // The stale folder is older than the served one.
+  expect((await dataFindings()).join()).not.toContain('is back on');
+  await restartIn(stale);
+  expect(await dataFindings()).toEqual([expect.stringContaining(`lacks the writes in ${moved}`)]);
+  await scene.plugin(...fix, '--allow-data-loss');
+  expect(await count('configmaps/shop')).toBe(20);
+  expect(await dataFindings()).toEqual([]);
+});
 
-testAll(
-  'undoes all batches of a deletion',
-  async () => {
-    await putManySecrets();
-    done(await scene.plugin('del', '/registry/secrets/', '--prefix', '--allow-dangerous', ...confirmed));
-    expect(await dataFindings()).toEqual([
-      expect.stringContaining('secrets were deleted directly in etcd, in batches'),
-    ]);
-    await scene.plugin(...fix, '--allow-data-loss');
-    expect(await count('secrets')).toBe(5_200);
-  },
-  caseMs,
-);
+testAll('undoes all batches of a deletion', async () => {
+  await putManySecrets();
+  done(await scene.plugin('del', '/registry/secrets/', '--prefix', '--allow-dangerous', ...confirmed));
+  expect(await dataFindings()).toEqual([expect.stringContaining('secrets were deleted directly in etcd, in batches')]);
+  await scene.plugin(...fix, '--allow-data-loss');
+  expect(await count('secrets')).toBe(5_200);
+});
 
-testAll(
-  'names the backup that has the batches from before the last compaction',
-  async () => {
-    await putManySecrets();
-    await scene.backUp();
-    await remove('secrets/apps');
-    await put('leases/kube-system/a');
-    await compact();
-    await remove('secrets');
-    const { stdout } = expectCode(await scene.plugin(...fix, '--allow-data-loss'), 1);
-    expect(stdout).toMatch(/about (499\d|5000) keys were already missing .* the backup \S+ in disk has them/);
-    expect(await count('secrets')).toBe(0);
-    const [, restore = ''] = /kubectl etcd (restore .*)/.exec(stdout) ?? [];
-    done(await scene.plugin(...restore.split(' '), ...confirmed));
-    expect(await count('secrets')).toBe(5_200);
-  },
-  caseMs,
-);
+testAll('names the backup that has the batches from before the last compaction', async () => {
+  await putManySecrets();
+  await scene.backUp();
+  await remove('secrets/apps');
+  await put('leases/kube-system/a');
+  await compact();
+  await remove('secrets');
+  const { stdout } = expectCode(await scene.plugin(...fix, '--allow-data-loss'), 1);
+  expect(stdout).toMatch(/about (499\d|5000) keys were already missing .* the backup \S+ in disk has them/);
+  expect(await count('secrets')).toBe(0);
+  const [, restore = ''] = /kubectl etcd (restore .*)/.exec(stdout) ?? [];
+  done(await scene.plugin(...restore.split(' '), ...confirmed));
+  expect(await count('secrets')).toBe(5_200);
+});

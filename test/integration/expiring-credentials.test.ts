@@ -6,7 +6,7 @@ import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import { json } from 'node:stream/consumers';
-import { afterAll, beforeAll, expect, test } from '@jest/globals';
+import { afterAll, beforeAll, expect, jest, test } from '@jest/globals';
 import {
   createCertificateAuthority,
   dayMs,
@@ -31,6 +31,7 @@ import { runPlugin } from '../support/local/run-plugin.ts';
 import { temporaryFolder } from '../support/local/temporary-folder.ts';
 
 const timeoutMs = 90_000;
+jest.setTimeout(timeoutMs);
 const authority = createCertificateAuthority({ clusterName: 'local', nowMs: Date.now() - 11 * 365 * dayMs });
 const events: string[] = [];
 const webhook = createServer((request, response) => {
@@ -101,53 +102,41 @@ afterAll(async () => {
   webhook.close();
 });
 
-test(
-  'reports an expiring file everywhere, until the printed command has renewed it',
-  async () => {
-    expect(await plugin('status')).toContain('the access file of safe expires in 4 days');
-    expect(await plugin('doctor -o json', 3)).toContain('the access file of safe expires in 4 days');
-    expect(await (await fetch(`http://127.0.0.1:${metricsPort}/metrics`)).text()).toContain(
-      'access_file_needs_renewal{node="n2",owner="safe",role="admin"} 1',
-    );
-    await untilNotified(1);
-    const [renew = ''] = /access save [^;"]+/.exec(await plugin('status --access safe.json -o json')) ?? [];
-    await plugin(renew);
-    expect(await plugin('status --access safe.json')).not.toContain('access file');
-    await untilNotified(2);
-    expect(events).toEqual(['access-expiring', 'access-ok']);
-  },
-  timeoutMs,
-);
+test('reports an expiring file everywhere, until the printed command has renewed it', async () => {
+  expect(await plugin('status')).toContain('the access file of safe expires in 4 days');
+  expect(await plugin('doctor -o json', 3)).toContain('the access file of safe expires in 4 days');
+  expect(await (await fetch(`http://127.0.0.1:${metricsPort}/metrics`)).text()).toContain(
+    'access_file_needs_renewal{node="n2",owner="safe",role="admin"} 1',
+  );
+  await untilNotified(1);
+  const [renew = ''] = /access save [^;"]+/.exec(await plugin('status --access safe.json -o json')) ?? [];
+  await plugin(renew);
+  expect(await plugin('status --access safe.json')).not.toContain('access file');
+  await untilNotified(2);
+  expect(events).toEqual(['access-expiring', 'access-ok']);
+});
 
-test(
-  "never renews a file through another cluster's agent",
-  async () => {
-    await using other = await LoneAgent.start({}, 'cp1');
-    await other.enroll();
-    const before = read('old.json');
-    expect(
-      await plugin('access save old.json --overwrite --access old.json', 2, join(other.directory, 'agent.sock')),
-    ).toContain('has expired');
-    expect(read('old.json')).toEqual(before);
-  },
-  timeoutMs,
-);
+test("never renews a file through another cluster's agent", async () => {
+  await using other = await LoneAgent.start({}, 'cp1');
+  await other.enroll();
+  const before = read('old.json');
+  expect(
+    await plugin('access save old.json --overwrite --access old.json', 2, join(other.directory, 'agent.sock')),
+  ).toContain('has expired');
+  expect(read('old.json')).toEqual(before);
+});
 
-test(
-  'an expired file verifies signatures but cannot sign, and a revocation survives the loss of all nodes',
-  async () => {
-    await plugin('schedule run main');
-    await plugin('snapshot save plain.db');
-    for (const signer of ['bob', 'old']) {
-      mkdirSync(join(work, signer));
-      await plugin(`snapshot import plain.db ./${signer} --access ${signer}.json`);
-    }
-    await plugin('access revoke bob --access safe.json');
-    await cluster.stop();
-    expect(read('old.json').authority).toBe(authority.certificate);
-    expect(await plugin('snapshot list ./backups --access old.json -o json')).toContain('"verdict": "good"');
-    expect(await plugin('snapshot list ./old --access old.json -o json')).toContain('"verdict": "unsigned"');
-    expect(await plugin('snapshot list ./bob --access safe.json -o json')).toContain('"verdict": "revoked"');
-  },
-  timeoutMs,
-);
+test('an expired file verifies signatures but cannot sign, and a revocation survives the loss of all nodes', async () => {
+  await plugin('schedule run main');
+  await plugin('snapshot save plain.db');
+  for (const signer of ['bob', 'old']) {
+    mkdirSync(join(work, signer));
+    await plugin(`snapshot import plain.db ./${signer} --access ${signer}.json`);
+  }
+  await plugin('access revoke bob --access safe.json');
+  await cluster.stop();
+  expect(read('old.json').authority).toBe(authority.certificate);
+  expect(await plugin('snapshot list ./backups --access old.json -o json')).toContain('"verdict": "good"');
+  expect(await plugin('snapshot list ./old --access old.json -o json')).toContain('"verdict": "unsigned"');
+  expect(await plugin('snapshot list ./bob --access safe.json -o json')).toContain('"verdict": "revoked"');
+});

@@ -4,7 +4,7 @@
  */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { afterAll, beforeAll, expect } from '@jest/globals';
+import { afterAll, beforeAll, expect, jest } from '@jest/globals';
 import { parseAllDocuments } from 'yaml';
 import { inspect } from '../../plugin/cluster/inspect.ts';
 import { clusterApiPauseAdvice, findClusterApiOwner } from '../../plugin/repairs/cluster-api.ts';
@@ -17,6 +17,8 @@ import { LocalKubernetes } from '../support/local/local-kubernetes.ts';
 import { runPlugin } from '../support/local/run-plugin.ts';
 import { everything, testAll } from '../support/local/tier.ts';
 import { eventually } from '../support/local/until.ts';
+
+jest.setTimeout(120_000);
 
 let kubernetes: LocalKubernetes;
 beforeAll(async () => {
@@ -82,82 +84,66 @@ testAll(
   180_000,
 );
 
-testAll(
-  'status and the overview say the same, and do not advise an install that would be refused',
-  async () => {
-    const options = { environment: { ...kubernetes.environment, KUBECTL_ETCD_ACCESS: '' } };
-    for (const [metadata, nodeInfo, says] of unsupported.filter(([, , { source }]) => /SQLite|EKS/.test(source))) {
-      await withOnlyNode(metadata, nodeInfo);
-      const [status, overview] = await Promise.all([runPlugin(['status'], options), runPlugin([], options)]);
-      for (const { stdout } of [expectCode(status, 1), expectCode(overview, 0)]) {
-        expect(stdout).toMatch(says);
-        expect(stdout).not.toMatch(/: kubectl etcd install$/m);
-      }
+testAll('status and the overview say the same, and do not advise an install that would be refused', async () => {
+  const options = { environment: { ...kubernetes.environment, KUBECTL_ETCD_ACCESS: '' } };
+  for (const [metadata, nodeInfo, says] of unsupported.filter(([, , { source }]) => /SQLite|EKS/.test(source))) {
+    await withOnlyNode(metadata, nodeInfo);
+    const [status, overview] = await Promise.all([runPlugin(['status'], options), runPlugin([], options)]);
+    for (const { stdout } of [expectCode(status, 1), expectCode(overview, 0)]) {
+      expect(stdout).toMatch(says);
+      expect(stdout).not.toMatch(/: kubectl etcd install$/m);
     }
-  },
-  120_000,
-);
+  }
+});
 
-testAll(
-  'the advice to pause Cluster API names the cluster that the Nodes in etcd belong to',
-  async () => {
-    const signal = AbortSignal.timeout(60_000);
-    const connection = await connectByAccessFile(kubernetes.cluster.accessFile, signal);
-    const { nodeStates } = await inspect(connection, ['state'], { signal });
-    const advice = async () => String(clusterApiPauseAdvice(await findClusterApiOwner(connection, nodeStates, signal)));
-    await withOnlyNode({ labels: controlPlane });
-    expect(await advice()).toBe('');
-    const annotations = { 'cluster.x-k8s.io/cluster-name': 'prod', 'cluster.x-k8s.io/cluster-namespace': 'fleet' };
-    await withOnlyNode({ labels: controlPlane, annotations });
-    expect(await advice()).toContain(
-      `kubectl -n fleet patch clusters.cluster.x-k8s.io prod --type merge -p '{"spec":{"paused":true}}'\n`,
-    );
-  },
-  120_000,
-);
+testAll('the advice to pause Cluster API names the cluster that the Nodes in etcd belong to', async () => {
+  const signal = AbortSignal.timeout(60_000);
+  const connection = await connectByAccessFile(kubernetes.cluster.accessFile, signal);
+  const { nodeStates } = await inspect(connection, ['state'], { signal });
+  const advice = async () => String(clusterApiPauseAdvice(await findClusterApiOwner(connection, nodeStates, signal)));
+  await withOnlyNode({ labels: controlPlane });
+  expect(await advice()).toBe('');
+  const annotations = { 'cluster.x-k8s.io/cluster-name': 'prod', 'cluster.x-k8s.io/cluster-namespace': 'fleet' };
+  await withOnlyNode({ labels: controlPlane, annotations });
+  expect(await advice()).toContain(
+    `kubectl -n fleet patch clusters.cluster.x-k8s.io prod --type merge -p '{"spec":{"paused":true}}'\n`,
+  );
+});
 
-testAll(
-  '--dry-run creates nothing, and prints objects that the API server accepts',
-  async () => {
-    await withOnlyNode({ labels: controlPlane });
-    const dryRun = async (...flags: string[]) => {
-      const ran = await kubernetes.plugin('install', '--name', 'prod', '--dry-run', ...flags);
-      expectCode(ran, 0);
-      return ran.stdout;
-    };
-    expect(await dryRun()).toMatch(/^Would install the agents of prod on n1\n[^]*\nDaemonSet +kubectl-etcd /);
-    const yaml = await dryRun('-o', 'yaml', '--port', '4711');
-    expect(yaml).toMatch(/image: example.com\/pause:3.10[^]*value: "4711"/);
-    const list = JSON.parse(await dryRun('-o', 'json')) as { items: { kind: string }[] };
-    expect(list.items.map(({ kind }) => kind)).toEqual(parseAllDocuments(yaml).map((each) => each.get('kind')));
-    expectCode(await kubernetes.plugin('install', '-o', 'yaml'), 2);
-    expectCode(await kubernetes.plugin('install', '--dry-run', '--ssh', 'root@127.0.0.1'), 2);
-    await expectNothingCreated();
+testAll('--dry-run creates nothing, and prints objects that the API server accepts', async () => {
+  await withOnlyNode({ labels: controlPlane });
+  const dryRun = async (...flags: string[]) => {
+    const ran = await kubernetes.plugin('install', '--name', 'prod', '--dry-run', ...flags);
+    expectCode(ran, 0);
+    return ran.stdout;
+  };
+  expect(await dryRun()).toMatch(/^Would install the agents of prod on n1\n[^]*\nDaemonSet +kubectl-etcd /);
+  const yaml = await dryRun('-o', 'yaml', '--port', '4711');
+  expect(yaml).toMatch(/image: example.com\/pause:3.10[^]*value: "4711"/);
+  const list = JSON.parse(await dryRun('-o', 'json')) as { items: { kind: string }[] };
+  expect(list.items.map(({ kind }) => kind)).toEqual(parseAllDocuments(yaml).map((each) => each.get('kind')));
+  expectCode(await kubernetes.plugin('install', '-o', 'yaml'), 2);
+  expectCode(await kubernetes.plugin('install', '--dry-run', '--ssh', 'root@127.0.0.1'), 2);
+  await expectNothingCreated();
 
-    writeFileSync(join(kubernetes.directory, 'objects.yaml'), yaml);
-    expect(await kubernetes.kubectl('apply', '-f', 'objects.yaml')).toContain('kubectl-etcd-agent created');
-  },
-  120_000,
-);
+  writeFileSync(join(kubernetes.directory, 'objects.yaml'), yaml);
+  expect(await kubernetes.kubectl('apply', '-f', 'objects.yaml')).toContain('kubectl-etcd-agent created');
+});
 
-testAll(
-  '--auto-enroll stays on until --no-auto-enroll, and is refused with --ssh',
-  async () => {
-    await withOnlyNode({ labels: controlPlane });
-    const objectsWith = async (...flags: string[]) =>
-      (await kubernetes.plugin('install', '--name', 'prod', '--dry-run', '-o', 'yaml', ...flags)).stdout;
-    const settingIn = (yaml: string) => /name: KUBECTL_ETCD_AUTO_ENROLL\s+value: "(\w+)"/.exec(yaml)?.[1];
-    expect(settingIn(await objectsWith())).toBe('false');
-    writeFileSync(join(kubernetes.directory, 'objects.yaml'), await objectsWith('--auto-enroll'));
-    await kubernetes.kubectl('apply', '-f', 'objects.yaml');
-    expect(settingIn(await objectsWith())).toBe('true');
-    expect(settingIn(await objectsWith('--no-auto-enroll'))).toBe('false');
-    const bySsh = await kubernetes.plugin('install', '--auto-enroll', '--ssh', 'root@127.0.0.1');
-    expectCode(bySsh, 2);
-    expect(bySsh.stderr).toContain('--auto-enroll cannot be combined with --ssh');
-  },
-  120_000,
-);
+testAll('--auto-enroll stays on until --no-auto-enroll, and is refused with --ssh', async () => {
+  await withOnlyNode({ labels: controlPlane });
+  const objectsWith = async (...flags: string[]) =>
+    (await kubernetes.plugin('install', '--name', 'prod', '--dry-run', '-o', 'yaml', ...flags)).stdout;
+  const settingIn = (yaml: string) => /name: KUBECTL_ETCD_AUTO_ENROLL\s+value: "(\w+)"/.exec(yaml)?.[1];
+  expect(settingIn(await objectsWith())).toBe('false');
+  writeFileSync(join(kubernetes.directory, 'objects.yaml'), await objectsWith('--auto-enroll'));
+  await kubernetes.kubectl('apply', '-f', 'objects.yaml');
+  expect(settingIn(await objectsWith())).toBe('true');
+  expect(settingIn(await objectsWith('--no-auto-enroll'))).toBe('false');
+  const bySsh = await kubernetes.plugin('install', '--auto-enroll', '--ssh', 'root@127.0.0.1');
+  expectCode(bySsh, 2);
+  expect(bySsh.stderr).toContain('--auto-enroll cannot be combined with --ssh');
+});
 
 testAll(
   "the chart's test waits for a node that is up, and tolerates that node's other taints",

@@ -1,5 +1,5 @@
 /** Compares doctor's idea of the manifest that kubeadm would write with what the real kubeadm writes. */
-import { expect } from '@jest/globals';
+import { expect, jest } from '@jest/globals';
 import { execFileSync } from 'node:child_process';
 import { mkdir, mkdtempDisposable, readFile, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
@@ -11,6 +11,8 @@ import { diagnose } from '../../plugin/diagnosis/diagnose.ts';
 import { kubernetesBinaries, minorOf } from '../lab/kubernetes-build.ts';
 import { details, inspected } from '../plugin/diagnosis/inspections.ts';
 import { testAll } from '../support/local/tier.ts';
+
+jest.setTimeout(300_000);
 
 interface Manifest {
   readonly dataDir: string;
@@ -65,40 +67,32 @@ async function createNode() {
 
 const quota = { 'quota-backend-bytes': '4294967296' };
 
-testAll(
-  'a manifest that kubeadm has written is not reported, with or without extra flags and patches',
-  async () => {
-    await using node = await createNode();
-    const usual = node.configurationWith();
-    for (const configuration of [usual, withExtraArgs(node.configurationWith({ dataDir: '/data/etcd' }), quota)]) {
-      expect(await node.findingsFor(await node.runKubeadm(configuration), configuration)).toEqual([]);
-    }
-    const patch = [
-      { op: 'add', path: '/spec/containers/0/command/-', value: '--quota-backend-bytes=4294967296' },
-      { op: 'replace', path: '/spec/volumes/1/hostPath/path', value: '/data/etcd' },
-    ];
-    await node.write('srv/patches/etcd0+json.json', JSON.stringify(patch));
-    const patched = await node.runKubeadm(usual, '/srv/patches');
-    expect(await node.findingsFor(patched, usual)).toHaveLength(2);
-    await node.write('etc/kubernetes/kubeadm-config.yaml', stringify({ patches: { directory: '/srv/patches' } }));
-    expect(await node.findingsFor(patched, usual)).toEqual([]);
-  },
-  300_000,
-);
+testAll('a manifest that kubeadm has written is not reported, with or without extra flags and patches', async () => {
+  await using node = await createNode();
+  const usual = node.configurationWith();
+  for (const configuration of [usual, withExtraArgs(node.configurationWith({ dataDir: '/data/etcd' }), quota)]) {
+    expect(await node.findingsFor(await node.runKubeadm(configuration), configuration)).toEqual([]);
+  }
+  const patch = [
+    { op: 'add', path: '/spec/containers/0/command/-', value: '--quota-backend-bytes=4294967296' },
+    { op: 'replace', path: '/spec/volumes/1/hostPath/path', value: '/data/etcd' },
+  ];
+  await node.write('srv/patches/etcd0+json.json', JSON.stringify(patch));
+  const patched = await node.runKubeadm(usual, '/srv/patches');
+  expect(await node.findingsFor(patched, usual)).toHaveLength(2);
+  await node.write('etc/kubernetes/kubeadm-config.yaml', stringify({ patches: { directory: '/srv/patches' } }));
+  expect(await node.findingsFor(patched, usual)).toEqual([]);
+});
 
-testAll(
-  "after the advised steps, kubeadm keeps etcd's data directory and quota",
-  async () => {
-    await using node = await createNode();
-    const usual = node.configurationWith();
-    const edited = { dataDir: '/data/etcd', values: { ...(await node.runKubeadm(usual)).values, ...quota } };
-    const [dataDirFinding, settingsFinding] = await node.findingsFor(edited, usual);
-    expect(settingsFinding?.commands[0]).toContain('config set quota-backend-bytes=4294967296');
-    const recorded = withExtraArgs(usual, quota);
-    const patchCommand = dataDirFinding?.advice[0]?.run ?? '';
-    execFileSync('sh', ['-c', patchCommand.replaceAll('/etc/kubernetes', `${node.path}/etc/kubernetes`)]);
-    expect(await node.runKubeadm(recorded, '/etc/kubernetes/patches')).toEqual(edited);
-    expect(await node.findingsFor(edited, recorded)).toEqual([]);
-  },
-  300_000,
-);
+testAll("after the advised steps, kubeadm keeps etcd's data directory and quota", async () => {
+  await using node = await createNode();
+  const usual = node.configurationWith();
+  const edited = { dataDir: '/data/etcd', values: { ...(await node.runKubeadm(usual)).values, ...quota } };
+  const [dataDirFinding, settingsFinding] = await node.findingsFor(edited, usual);
+  expect(settingsFinding?.commands[0]).toContain('config set quota-backend-bytes=4294967296');
+  const recorded = withExtraArgs(usual, quota);
+  const patchCommand = dataDirFinding?.advice[0]?.run ?? '';
+  execFileSync('sh', ['-c', patchCommand.replaceAll('/etc/kubernetes', `${node.path}/etc/kubernetes`)]);
+  expect(await node.runKubeadm(recorded, '/etc/kubernetes/patches')).toEqual(edited);
+  expect(await node.findingsFor(edited, recorded)).toEqual([]);
+});

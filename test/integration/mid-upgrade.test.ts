@@ -5,7 +5,7 @@
 import { execFileSync } from 'node:child_process';
 import { readFileSync, renameSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { afterEach, beforeEach, expect } from '@jest/globals';
+import { afterEach, beforeEach, expect, jest } from '@jest/globals';
 import { until } from '../lab/command.ts';
 import { directoryOfDebianEtcd, directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { done, expectCode } from '../support/local/expect-code.ts';
@@ -13,6 +13,7 @@ import { testAll } from '../support/local/tier.ts';
 import { consent, Scene } from './crash/scene.ts';
 
 const timeoutMs = 300_000;
+jest.setTimeout(timeoutMs);
 const nodeKey = '/registry/minions/n1';
 const pauseCommand = `kubectl -n fleet patch clusters.cluster.x-k8s.io prod --type merge -p '{"spec":{"paused":true}}'`;
 
@@ -83,42 +84,33 @@ testAll(
     done(await scene.plugin('member', 'rejoin', 'n3', ...consent));
     expect(keysOnAll()).toEqual(onAll('/kept', nodeKey));
   },
-  timeoutMs,
 );
 
-testAll(
-  '--method restore brings back the older members as they are',
-  async () => {
-    scene.etcdctl('n1', 'put', '/kept', 'x');
-    for (const name of ['n2', 'n3']) await scene.cluster.loseData(name);
-    const offersMethod = async () => {
-      const { stdout, stderr } = await scene.plugin('recover', '--dry-run');
-      return stdout.includes('Or use --method restore') || stdout + stderr;
-    };
-    await until('the plan to offer --method restore', offersMethod, { timeoutMs: 60_000 });
-    done(await scene.plugin('recover', '--method', 'restore', ...consent));
-    expect(keysOnAll()).toEqual(onAll('/kept'));
-  },
-  timeoutMs,
-);
+testAll('--method restore brings back the older members as they are', async () => {
+  scene.etcdctl('n1', 'put', '/kept', 'x');
+  for (const name of ['n2', 'n3']) await scene.cluster.loseData(name);
+  const offersMethod = async () => {
+    const { stdout, stderr } = await scene.plugin('recover', '--dry-run');
+    return stdout.includes('Or use --method restore') || stdout + stderr;
+  };
+  await until('the plan to offer --method restore', offersMethod, { timeoutMs: 60_000 });
+  done(await scene.plugin('recover', '--method', 'restore', ...consent));
+  expect(keysOnAll()).toEqual(onAll('/kept'));
+});
 
-testAll(
-  'an older member rejoins while another remains, but the last one must be upgraded first',
-  async () => {
-    scene.etcdctl('n1', 'put', '/kept', 'x');
-    await scene.cluster.loseData('n3');
-    await scene.cluster.untilHealthy('n1', 'n2');
-    done(await scene.plugin('member', 'rejoin', 'n3', ...consent));
+testAll('an older member rejoins while another remains, but the last one must be upgraded first', async () => {
+  scene.etcdctl('n1', 'put', '/kept', 'x');
+  await scene.cluster.loseData('n3');
+  await scene.cluster.untilHealthy('n1', 'n2');
+  done(await scene.plugin('member', 'rejoin', 'n3', ...consent));
 
-    await upgrade('n2');
-    await scene.cluster.loseData('n3');
-    await scene.cluster.untilHealthy('n1', 'n2');
-    expectCode(await scene.plugin('member', 'rejoin', 'n3', ...consent), 5);
-    expect(scene.membersOn('n1')).toEqual(['n1', 'n2', 'n3']);
-    expect((await scene.plugin('doctor')).stdout.match(/on n3: replace /g)).toHaveLength(1);
-    installNewerEtcd('n3');
-    done(await scene.plugin('member', 'rejoin', 'n3', ...consent));
-    expect(keysOnAll()).toEqual(onAll('/kept'));
-  },
-  timeoutMs,
-);
+  await upgrade('n2');
+  await scene.cluster.loseData('n3');
+  await scene.cluster.untilHealthy('n1', 'n2');
+  expectCode(await scene.plugin('member', 'rejoin', 'n3', ...consent), 5);
+  expect(scene.membersOn('n1')).toEqual(['n1', 'n2', 'n3']);
+  expect((await scene.plugin('doctor')).stdout.match(/on n3: replace /g)).toHaveLength(1);
+  installNewerEtcd('n3');
+  done(await scene.plugin('member', 'rejoin', 'n3', ...consent));
+  expect(keysOnAll()).toEqual(onAll('/kept'));
+});

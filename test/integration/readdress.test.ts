@@ -1,5 +1,5 @@
 /** Uses the built program to move real etcd members between loopback addresses. */
-import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
+import { afterAll, beforeAll, describe, expect, jest, test } from '@jest/globals';
 import { readFile, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { run } from '../lab/command.ts';
@@ -14,6 +14,7 @@ import { useUnreachableAddress } from '../support/local/unreachable-address.ts';
 
 const consent = ['--yes', '--cluster-name', 'local'];
 const caseMs = 180_000;
+jest.setTimeout(caseMs);
 const lost = useUnreachableAddress(7);
 const lostByN2 = useUnreachableAddress(8);
 const lostByN3 = useUnreachableAddress(9);
@@ -68,73 +69,51 @@ function clusterOf(members: number) {
 describe('a single member', () => {
   const { plugin, reconfigure, listAt, expectAt } = clusterOf(1);
 
-  test(
-    'refuses an address that the machine does not have, and an invalid address',
-    async () => {
-      const ran = await plugin('readdress', `n1=${lost}`, ...consent);
-      expect([ran.code, ran.stderr]).toEqual([5, expect.stringContaining('is not an address of this node')]);
-      expect((await plugin('readdress', 'n1=cp1')).code).toBe(2);
-      expect(done(await plugin('readdress')).stdout).toContain('Nothing to move');
-      await expectAt('127.0.0.1');
-    },
-    caseMs,
-  );
+  test('refuses an address that the machine does not have, and an invalid address', async () => {
+    const ran = await plugin('readdress', `n1=${lost}`, ...consent);
+    expect([ran.code, ran.stderr]).toEqual([5, expect.stringContaining('is not an address of this node')]);
+    expect((await plugin('readdress', 'n1=cp1')).code).toBe(2);
+    expect(done(await plugin('readdress')).stdout).toContain('Nothing to move');
+    await expectAt('127.0.0.1');
+  });
 
-  test(
-    'a mistyped address is no move: readdress refuses, and doctor --fix corrects the flags',
-    async () => {
-      await reconfigure('n1', '127.0.0.1', lost);
-      const refused = await plugin('readdress', ...consent);
-      expect([refused.code, refused.stderr]).toEqual([5, expect.stringContaining('config repair n1 etcd')]);
-      const { ran } = JSON.parse((await plugin('doctor', '--fix', '-o', 'json', ...consent)).stdout) as {
-        ran: unknown;
-      };
-      expect(ran).toEqual([{ args: ['config', 'repair', 'n1', 'etcd'] }]);
-      await expectAt('127.0.0.1');
-    },
-    caseMs,
-  );
+  test('a mistyped address is no move: readdress refuses, and doctor --fix corrects the flags', async () => {
+    await reconfigure('n1', '127.0.0.1', lost);
+    const refused = await plugin('readdress', ...consent);
+    expect([refused.code, refused.stderr]).toEqual([5, expect.stringContaining('config repair n1 etcd')]);
+    const { ran } = JSON.parse((await plugin('doctor', '--fix', '-o', 'json', ...consent)).stdout) as { ran: unknown };
+    expect(ran).toEqual([{ args: ['config', 'repair', 'n1', 'etcd'] }]);
+    await expectAt('127.0.0.1');
+  });
 
-  test(
-    'doctor reports the lost address, recover refuses, and readdress repairs the member',
-    async () => {
-      await listAt(lost);
-      await reconfigure('n1', '127.0.0.1', lost);
-      expect((await plugin('doctor')).stdout).toContain(`n1 lacks ${lost}`);
-      const refused = await plugin('recover', ...consent);
-      expect([refused.code, refused.stderr]).toEqual([5, expect.stringContaining('kubectl etcd readdress')]);
-      done(await plugin('readdress', 'n1=127.0.0.21', ...consent));
-      await expectAt('127.0.0.21');
-    },
-    caseMs,
-  );
+  test('doctor reports the lost address, recover refuses, and readdress repairs the member', async () => {
+    await listAt(lost);
+    await reconfigure('n1', '127.0.0.1', lost);
+    expect((await plugin('doctor')).stdout).toContain(`n1 lacks ${lost}`);
+    const refused = await plugin('recover', ...consent);
+    expect([refused.code, refused.stderr]).toEqual([5, expect.stringContaining('kubectl etcd readdress')]);
+    done(await plugin('readdress', 'n1=127.0.0.21', ...consent));
+    await expectAt('127.0.0.21');
+  });
 });
 
 describe('three members', () => {
   const { plugin, reconfigure, expectAt, killAt } = clusterOf(3);
 
-  test(
-    'moves one member while the others keep quorum, and resumes after being killed',
-    async () => {
-      await killAt('start-n2', 'readdress', 'n2=127.0.0.12', ...consent);
-      done(await plugin('readdress', 'n2=127.0.0.12', ...consent));
-      await expectAt('127.0.0.1', '127.0.0.12', '127.0.0.1');
-    },
-    caseMs,
-  );
+  test('moves one member while the others keep quorum, and resumes after being killed', async () => {
+    await killAt('start-n2', 'readdress', 'n2=127.0.0.12', ...consent);
+    done(await plugin('readdress', 'n2=127.0.0.12', ...consent));
+    await expectAt('127.0.0.1', '127.0.0.12', '127.0.0.1');
+  });
 
-  testAll(
-    'moves all members without a quorum, and resumes after being killed',
-    async () => {
-      await Promise.all([
-        reconfigure('n1', '127.0.0.1', lost),
-        reconfigure('n2', '127.0.0.12', lostByN2),
-        reconfigure('n3', '127.0.0.1', lostByN3),
-      ]);
-      await killAt('force-new-cluster', 'readdress', 'n1=127.0.0.31', 'n2=127.0.0.32', 'n3=127.0.0.33', ...consent);
-      done(await plugin('readdress', ...consent));
-      await expectAt('127.0.0.31', '127.0.0.32', '127.0.0.33');
-    },
-    caseMs,
-  );
+  testAll('moves all members without a quorum, and resumes after being killed', async () => {
+    await Promise.all([
+      reconfigure('n1', '127.0.0.1', lost),
+      reconfigure('n2', '127.0.0.12', lostByN2),
+      reconfigure('n3', '127.0.0.1', lostByN3),
+    ]);
+    await killAt('force-new-cluster', 'readdress', 'n1=127.0.0.31', 'n2=127.0.0.32', 'n3=127.0.0.33', ...consent);
+    done(await plugin('readdress', ...consent));
+    await expectAt('127.0.0.31', '127.0.0.32', '127.0.0.33');
+  });
 });

@@ -1,5 +1,5 @@
 /** Gives a rebuild's settings to the real kubeadm and to a real API server. @micromamba */
-import { expect } from '@jest/globals';
+import { expect, jest } from '@jest/globals';
 import { execFileSync } from 'node:child_process';
 import { X509Certificate } from 'node:crypto';
 import { mkdtempDisposable, readFile, writeFile } from 'node:fs/promises';
@@ -20,6 +20,8 @@ import { kubernetesBinaries, minorOf } from '../lab/kubernetes-build.ts';
 import { LocalKubernetes } from '../support/local/local-kubernetes.ts';
 import { testAll } from '../support/local/tier.ts';
 import { lostCluster, newMachine } from '../plugin/repairs/rebuild/lost-cluster.ts';
+
+jest.setTimeout(300_000);
 
 testAll(
   'kubeadm generates files without a lost value from the configuration, and none of them counts as edited',
@@ -45,7 +47,6 @@ testAll(
       expect(findHandEdits({ name, text: edited }, stored)).toEqual(['--v']);
     }
   },
-  300_000,
 );
 
 testAll(
@@ -102,5 +103,4 @@ testAll(
       [],
     ]);
   },
-  300_000,
 );

@@ -1,7 +1,7 @@
 /** etcd uses a private network, and the default route leads somewhere else. @slow */
 import { readFile, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
-import { afterEach, describe, expect } from '@jest/globals';
+import { afterEach, describe, expect, jest } from '@jest/globals';
 import type { AgentRegistry } from '../../core/cluster/access/register.ts';
 import type { NetworkAccessFile } from '../../plugin/connect/agent/access-file-format.ts';
 import { run, until } from '../lab/command.ts';
@@ -14,6 +14,7 @@ import { createTwoNetworks, type NetworkLayout } from '../support/local/two-netw
 
 const yes = '--yes --cluster-name local';
 const timeoutMs = 240_000;
+jest.setTimeout(timeoutMs);
 const names = ['n1', 'n2', 'n3'];
 const privateAddress = (number: number) => `10.77.0.${number}/24`;
 const vagrant: NetworkLayout = { privateAddress, publicAddress: () => '10.0.2.15/24' };
@@ -72,18 +73,14 @@ async function editJson<Value>(file: string, edit: (value: Value) => Value): Pro
         { privateAddress: (number) => `fd77::${number}/64`, publicAddress: (number) => `2001:db8:1::${number}/64` },
       ],
     ],
-  })(
-    'two lost nodes are left out and fenced, if the default route is %s',
-    async (_, layout) => {
-      const { cluster, plugin, loseTwo, returnAndBeFenced } = await startCluster(layout);
-      await cluster.powerOff('n3');
-      expect(await plugin('doctor', 1, 3)).not.toContain('not every agent');
-      await loseTwo();
-      expect(await plugin(`recover --dead n2,n3 ${yes}`, 0)).toContain('left out and fenced');
-      await returnAndBeFenced();
-    },
-    timeoutMs,
-  );
+  })('two lost nodes are left out and fenced, if the default route is %s', async (_, layout) => {
+    const { cluster, plugin, loseTwo, returnAndBeFenced } = await startCluster(layout);
+    await cluster.powerOff('n3');
+    expect(await plugin('doctor', 1, 3)).not.toContain('not every agent');
+    await loseTwo();
+    expect(await plugin(`recover --dead n2,n3 ${yes}`, 0)).toContain('left out and fenced');
+    await returnAndBeFenced();
+  });
 
   testAll(
     'a closed port is reported beforehand, no fence is promised, and the advice stops the returning node',
@@ -117,7 +114,6 @@ async function editJson<Value>(file: string, edit: (value: Value) => Value): Pro
       await plugin(`member fence ${sockets} ${yes}`, 0);
       expect(await describedProcess(join(cluster.directory, 'n3/etcd.json'))).toBeUndefined();
     },
-    timeoutMs,
   );
 
   testAll(
@@ -142,6 +138,5 @@ async function editJson<Value>(file: string, edit: (value: Value) => Value): Pro
       const { nodes } = JSON.parse(await readFile(cluster.accessFile, 'utf8')) as NetworkAccessFile;
       expect(nodes.map(({ addresses }) => addresses[0])).toEqual(['10.77.0.1', '10.77.0.2', '10.77.0.3']);
     },
-    timeoutMs,
   );
 });

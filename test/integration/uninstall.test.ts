@@ -4,7 +4,7 @@
  */
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { afterAll, afterEach, beforeAll, expect } from '@jest/globals';
+import { afterAll, afterEach, beforeAll, expect, jest } from '@jest/globals';
 import { checkout } from '../lab/where.ts';
 import { done, expectCode } from '../support/local/expect-code.ts';
 import { LocalKubernetes } from '../support/local/local-kubernetes.ts';
@@ -12,6 +12,7 @@ import { everything, testAll } from '../support/local/tier.ts';
 import { eventually } from '../support/local/until.ts';
 
 const caseMs = 120_000;
+jest.setTimeout(caseMs);
 const inNamespace = ['-n', 'kubectl-etcd'];
 
 let kubernetes: LocalKubernetes;
@@ -79,62 +80,49 @@ testAll(
     expect((await uninstall()).stderr).not.toContain('Left in place');
     expect(await namespaces()).not.toContain('kubectl-etcd');
   },
-  caseMs,
 );
 
-testAll(
-  'gives back a namespace that existed before install, with its own labels',
-  async () => {
-    await kubernetes.kubectl('create', 'namespace', 'kubectl-etcd');
-    await kubernetes.kubectl('label', 'namespace', 'kubectl-etcd', 'team=platform');
-    const labels = () => kubernetes.kubectl('get', 'namespace', 'kubectl-etcd', '-o', 'jsonpath={.metadata.labels}');
-    const before = await labels();
-    await kubernetes.plugin('install', '--name', 'prod', '--image', 'example.com/agent:v1', '--timeout', '1');
-    expect(await labels()).toContain('privileged');
-    expect((await uninstall()).stderr).toContain('the namespace kubectl-etcd, because install did not create it\n');
-    expect(await labels()).toBe(before);
-  },
-  caseMs,
-);
+testAll('gives back a namespace that existed before install, with its own labels', async () => {
+  await kubernetes.kubectl('create', 'namespace', 'kubectl-etcd');
+  await kubernetes.kubectl('label', 'namespace', 'kubectl-etcd', 'team=platform');
+  const labels = () => kubernetes.kubectl('get', 'namespace', 'kubectl-etcd', '-o', 'jsonpath={.metadata.labels}');
+  const before = await labels();
+  await kubernetes.plugin('install', '--name', 'prod', '--image', 'example.com/agent:v1', '--timeout', '1');
+  expect(await labels()).toContain('privileged');
+  expect((await uninstall()).stderr).toContain('the namespace kubectl-etcd, because install did not create it\n');
+  expect(await labels()).toBe(before);
+});
 
-testAll(
-  'keeps the namespace if some kinds cannot be listed',
-  async () => {
-    await applyManifests();
-    const name = 'v1.broken.example.com';
-    const spec = { group: 'broken.example.com', version: 'v1', groupPriorityMinimum: 1, versionPriority: 1 };
-    await kubernetes.create('default', {
-      apiVersion: 'apiregistration.k8s.io/v1',
-      kind: 'APIService',
-      metadata: { name },
-      spec: { ...spec, service: { namespace: 'default', name: 'missing' } },
-    });
-    await eventually(async () => expect(await kubernetes.kubectl('get', '--raw', '/apis')).toContain(spec.group));
-    const { stderr } = await uninstall().finally(() => kubernetes.kubectl('delete', 'apiservice', name));
-    expect(stderr).toMatch(/not everything in it could be listed\n.*broken\.example\.com/);
-    expect(await namespaces()).toContain('kubectl-etcd');
-  },
-  caseMs,
-);
+testAll('keeps the namespace if some kinds cannot be listed', async () => {
+  await applyManifests();
+  const name = 'v1.broken.example.com';
+  const spec = { group: 'broken.example.com', version: 'v1', groupPriorityMinimum: 1, versionPriority: 1 };
+  await kubernetes.create('default', {
+    apiVersion: 'apiregistration.k8s.io/v1',
+    kind: 'APIService',
+    metadata: { name },
+    spec: { ...spec, service: { namespace: 'default', name: 'missing' } },
+  });
+  await eventually(async () => expect(await kubernetes.kubectl('get', '--raw', '/apis')).toContain(spec.group));
+  const { stderr } = await uninstall().finally(() => kubernetes.kubectl('delete', 'apiservice', name));
+  expect(stderr).toMatch(/not everything in it could be listed\n.*broken\.example\.com/);
+  expect(await namespaces()).toContain('kubectl-etcd');
+});
 
-testAll(
-  'install changes a DaemonSet from plain manifests only as far as its flags say',
-  async () => {
-    await applyManifests();
-    const template = () =>
-      kubernetes.kubectl(...inNamespace, 'get', 'daemonset/kubectl-etcd-agent', '-o', 'jsonpath={.spec.template}');
-    const install = (...flags: string[]) => kubernetes.plugin('install', '--name', 'prod', '--timeout', '1', ...flags);
-    const applied = await template();
-    expect(done(await install('--dry-run', '--port', '4711')).stderr).toContain('would change only KUBECTL_ETCD_PORT');
-    expect(expectCode(await install('--port', '2378'), 1).stderr).toMatch(/leaves its objects alone[^]*n1: no pod/);
-    expect(await template()).toBe(applied);
+testAll('install changes a DaemonSet from plain manifests only as far as its flags say', async () => {
+  await applyManifests();
+  const template = () =>
+    kubernetes.kubectl(...inNamespace, 'get', 'daemonset/kubectl-etcd-agent', '-o', 'jsonpath={.spec.template}');
+  const install = (...flags: string[]) => kubernetes.plugin('install', '--name', 'prod', '--timeout', '1', ...flags);
+  const applied = await template();
+  expect(done(await install('--dry-run', '--port', '4711')).stderr).toContain('would change only KUBECTL_ETCD_PORT');
+  expect(expectCode(await install('--port', '2378'), 1).stderr).toMatch(/leaves its objects alone[^]*n1: no pod/);
+  expect(await template()).toBe(applied);
 
-    expect((await install('--port', '4711')).stderr).toContain('Make the same change in your manifests');
-    expect((await template()).replace(/(_INSTALLED"),"value":"[^"]*"/, '$1')).toBe(applied.replace('"2378"', '"4711"'));
-    await install('--image', 'example.com/agent:v1');
-    expect((await template()).match(/example\.com\/agent:v1/g)).toHaveLength(2);
-    await applyManifests();
-    expect(await template()).toBe(applied);
-  },
-  caseMs,
-);
+  expect((await install('--port', '4711')).stderr).toContain('Make the same change in your manifests');
+  expect((await template()).replace(/(_INSTALLED"),"value":"[^"]*"/, '$1')).toBe(applied.replace('"2378"', '"4711"'));
+  await install('--image', 'example.com/agent:v1');
+  expect((await template()).match(/example\.com\/agent:v1/g)).toHaveLength(2);
+  await applyManifests();
+  expect(await template()).toBe(applied);
+});

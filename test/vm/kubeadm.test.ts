@@ -1,7 +1,7 @@
 /**
  * Runs the main commands on a kubeadm node with cgroup v2 and the systemd cgroup driver.
  */
-import { afterAll, beforeAll, expect, test } from '@jest/globals';
+import { afterAll, beforeAll, expect, jest, test } from '@jest/globals';
 import { appendFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { run } from '../lab/command.ts';
@@ -14,6 +14,7 @@ import { program } from './disk-image.ts';
 import { VirtualNode } from './virtual-node.ts';
 
 const timeoutMs = 3_600_000;
+jest.setTimeout(timeoutMs);
 
 const systemdDriver = `
 [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc]
@@ -47,28 +48,20 @@ beforeAll(async () => {
 }, timeoutMs);
 afterAll(() => node.remove());
 
-test(
-  'install starts an agent outside its pod',
-  async () => {
-    expect(await shell('stat -fc %T /sys/fs/cgroup')).toBe('cgroup2fs\n');
-    expect(await shell('kubectl-etcd install --name virtual')).toContain('1 of 1 healthy');
-    const agent = 'systemctl show --value -p MainPID kubectl-etcd-agent';
-    expect(await cgroupOf(agent)).toBe('0::/system.slice/kubectl-etcd-agent.service\n');
-  },
-  timeoutMs,
-);
+test('install starts an agent outside its pod', async () => {
+  expect(await shell('stat -fc %T /sys/fs/cgroup')).toBe('cgroup2fs\n');
+  expect(await shell('kubectl-etcd install --name virtual')).toContain('1 of 1 healthy');
+  const agent = 'systemctl show --value -p MainPID kubectl-etcd-agent';
+  expect(await cgroupOf(agent)).toBe('0::/system.slice/kubectl-etcd-agent.service\n');
+});
 
-test(
-  'restore brings back what snapshot save has saved',
-  async () => {
-    const before = await cgroupOf('pidof etcd');
-    expect(before).toMatch(/^0::\/kubepods\.slice\/.*\.scope\n$/);
-    await shell('kubectl create configmap saved; kubectl-etcd snapshot save one.db; kubectl create configmap later');
-    await shell('kubectl-etcd restore one.db --yes --cluster-name virtual');
-    const configMaps = await shell('kubectl get configmaps -o name');
-    expect(configMaps).toContain('configmap/saved');
-    expect(configMaps).not.toContain('configmap/later');
-    expect(await cgroupOf('pidof etcd')).not.toBe(before);
-  },
-  timeoutMs,
-);
+test('restore brings back what snapshot save has saved', async () => {
+  const before = await cgroupOf('pidof etcd');
+  expect(before).toMatch(/^0::\/kubepods\.slice\/.*\.scope\n$/);
+  await shell('kubectl create configmap saved; kubectl-etcd snapshot save one.db; kubectl create configmap later');
+  await shell('kubectl-etcd restore one.db --yes --cluster-name virtual');
+  const configMaps = await shell('kubectl get configmaps -o name');
+  expect(configMaps).toContain('configmap/saved');
+  expect(configMaps).not.toContain('configmap/later');
+  expect(await cgroupOf('pidof etcd')).not.toBe(before);
+});

@@ -1,5 +1,5 @@
 /** Cuts the power of a virtual node during backups, restores and renewals. Every round starts from the same checkpoint. */
-import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
+import { afterAll, beforeAll, describe, expect, jest, test } from '@jest/globals';
 import { randomUUID } from 'node:crypto';
 import { SeededRandom } from '../bench/seeded-random.ts';
 import { until } from '../lab/command.ts';
@@ -14,6 +14,7 @@ import type { VirtualNode } from './virtual-node.ts';
 
 const seed = process.env['POWER_CUT_SEED'] ?? (nightly ? randomUUID().slice(0, 8) : '1');
 const timeoutMs = 30 * 60_000;
+jest.setTimeout(timeoutMs);
 const consent = ['--yes', '--cluster-name', clusterName];
 
 const commands = {
@@ -130,14 +131,10 @@ describe.each(plans)('a $kind survives', ({ kind, cuts }) => {
       const share = (index + random.below(1000) / 1000) / count;
       // Every run rolls an exchange back here, and resumes one after an emulated boot below.
       const prefersRollback = (phase === 'exchange' ? index : (turn += 1)) % 2 === 0;
-      test(
-        `power cut ${index + 1} in the phase ${phase}`,
-        async () => {
-          await node.rewind();
-          await play({ kind, phase, share, prefersRollback });
-        },
-        timeoutMs,
-      );
+      test(`power cut ${index + 1} in the phase ${phase}`, async () => {
+        await node.rewind();
+        await play({ kind, phase, share, prefersRollback });
+      });
     }
   }
 });
@@ -150,29 +147,21 @@ test.each([
     call: 'await file[0-9]*.datasync()',
     error: /the reported renewal is not done/,
   },
-] as const)(
-  'the checks of a $kind fail without the fsync of $of',
-  async ({ kind, call, error }) => {
-    await node.rewind();
-    await node.shell(`
+] as const)('the checks of a $kind fail without the fsync of $of', async ({ kind, call, error }) => {
+  await node.rewind();
+  await node.shell(`
     files=$(grep -rl '${call}' /var/lib/kubectl-etcd/program/current/modules)
     sed -i 's/${call}/void 0/g' $files
     sync
     systemctl restart kubectl-etcd-agent`);
-    await untilSucceeds(node, ['status']);
-    await expect(play({ kind, phase: reported, share: 0, prefersRollback: true })).rejects.toThrow(error);
-  },
-  timeoutMs,
-);
+  await untilSucceeds(node, ['status']);
+  await expect(play({ kind, phase: reported, share: 0, prefersRollback: true })).rejects.toThrow(error);
+});
 
 test.each([
   { kind: 'restore', phase: 'exchange' },
   ...(nightly ? [{ kind: 'backup', phase: reported } as const] : []),
-] as const)(
-  'a $kind survives a power cut when the next boot is emulated too',
-  async ({ kind, phase }) => {
-    await node.rewind();
-    await play({ kind, phase, share: new SeededRandom(seed).below(1000) / 1000, bootsEmulated: true });
-  },
-  timeoutMs,
-);
+] as const)('a $kind survives a power cut when the next boot is emulated too', async ({ kind, phase }) => {
+  await node.rewind();
+  await play({ kind, phase, share: new SeededRandom(seed).below(1000) / 1000, bootsEmulated: true });
+});

@@ -3,7 +3,7 @@
  * cluster state `existing`, like joined kubeadm nodes. A new MemberPositionTracker on the same state directory simulates an
  * agent restart. @integration
  */
-import { afterAll, beforeAll, beforeEach, describe, expect, test } from '@jest/globals';
+import { afterAll, beforeAll, beforeEach, describe, expect, jest, test } from '@jest/globals';
 import { execFileSync } from 'node:child_process';
 import {
   existsSync,
@@ -26,6 +26,8 @@ import type { EtcdSetup } from '../../../core/base/protocol/messages.ts';
 import { freePort } from '../../support/local/free-ports.ts';
 import { realEtcd, startEtcd } from '../etcd-tools/real-etcd.ts';
 import { names, ThreeEtcds } from '../operation/steps/three-etcds.ts';
+
+jest.setTimeout(60_000);
 
 let cluster: ThreeEtcds;
 /** Overrides for what n1's agent detects. */
@@ -145,7 +147,7 @@ test("reads etcd's configuration again only once its log stops growing", async (
   expect(await remembered()).toBe(cluster.place('n1').dataDir);
   await looked(memory);
   expect(await remembered()).toBe(elsewhere);
-}, 60_000);
+});
 
 test('reports no loss once an only member is back on its original data', async () => {
   const { folder } = await realEtcd('3.5');
@@ -164,7 +166,7 @@ test('reports no loss once an only member is back on its original data', async (
   expect(await runOn('original')).toBeUndefined();
   expect(await runOn('empty')).toBeDefined();
   expect(await runOn('original')).toBeUndefined();
-}, 60_000);
+});
 
 describe('a member that lost its disk', () => {
   test('is kept from starting by the first check after its growing log has gone', async () => {
@@ -172,7 +174,7 @@ describe('a member that lost its disk', () => {
     await using _ = await emptied();
     await memory.inspect();
     expect(memory.keptStopped()).toMatchObject({ reason: 'data-gone' });
-  }, 60_000);
+  });
 
   test('is reported after it rejoins, with its former raft log position and a note that no entry was lost', async () => {
     await remember();
@@ -188,7 +190,7 @@ describe('a member that lost its disk', () => {
     expect(next.setBack).toEqual(memory.setBack);
     await resetDataGuard(dataDir(), { root, stateDirectory: stateDirectory() });
     expect((await remember(next)).setBack).toBeUndefined();
-  }, 60_000);
+  });
 
   test('is reported when it restarts from an older copy of its data', async () => {
     await remember();
@@ -202,7 +204,7 @@ describe('a member that lost its disk', () => {
     renameSync(copy, member());
     await startWiped();
     expect((await remember()).setBack).toMatchObject({ missing: 'nothing' });
-  }, 60_000);
+  });
 
   test('is kept from starting if the agent notices first, until an operation releases it', async () => {
     await remember();
@@ -219,7 +221,7 @@ describe('a member that lost its disk', () => {
     await looked(next);
     expect(next.keptStopped()).toBeUndefined();
     expect(existsSync(member())).toBe(false);
-  }, 60_000);
+  });
 
   test('is kept from restarting after the leader rejected it', async () => {
     await remember();
@@ -227,26 +229,22 @@ describe('a member that lost its disk', () => {
     mkdirSync(join(member(), 'snap'), { recursive: true });
     expect((await looked()).keptStopped()).toMatchObject({ reason: 'data-gone' });
     expect(await start()).toBe(false);
-  }, 60_000);
+  });
 
   test.each([
     ['a small database without a log', 'truncate -s 512K snap/db; rm -r wal'],
     ['a truncated database without a log', 'truncate -s 12K snap/db; rm -r wal'],
     ['a log with a zeroed start', 'rm snap/db; dd if=/dev/zero of="$(ls wal/*.wal)" bs=512 count=1 conv=notrunc'],
-  ])(
-    'keeps %s',
-    async (_what, damage) => {
-      await remember();
-      await using _ = await emptied();
-      execFileSync('cp', ['-a', `${dataDir()}.aside`, dataDir()]);
-      execFileSync('sh', ['-ec', `rm -f snap/*.snap*; ${damage}`], { cwd: member(), stdio: 'pipe' });
-      const files = readdirSync(dataDir(), { recursive: true });
-      await looked();
-      await resetDataGuard(dataDir(), { root, stateDirectory: stateDirectory() });
-      expect(readdirSync(dataDir(), { recursive: true })).toEqual(files);
-    },
-    60_000,
-  );
+  ])('keeps %s', async (_what, damage) => {
+    await remember();
+    await using _ = await emptied();
+    execFileSync('cp', ['-a', `${dataDir()}.aside`, dataDir()]);
+    execFileSync('sh', ['-ec', `rm -f snap/*.snap*; ${damage}`], { cwd: member(), stdio: 'pipe' });
+    const files = readdirSync(dataDir(), { recursive: true });
+    await looked();
+    await resetDataGuard(dataDir(), { root, stateDirectory: stateDirectory() });
+    expect(readdirSync(dataDir(), { recursive: true })).toEqual(files);
+  });
 });
 
 describe('the data guard raises no alarm and lets etcd start', () => {
@@ -266,24 +264,20 @@ describe('the data guard raises no alarm and lets etcd start', () => {
     isWell(await looked());
     found = {};
     expect(await start()).toBe(true);
-  }, 60_000);
+  });
 
   test.each<[what: string, finds: () => Partial<EtcdSetup>, runs: typeof state]>([
     ['etcd is configured with another data directory', () => ({ dataDir: join(cluster.work, 'new') }), 'exited'],
     ['a distribution manages etcd', () => ({ managedBy: 'rke2' }), 'exited'],
     ['etcd is still running after its directory was removed', () => ({}), 'running'],
-  ])(
-    'when %s',
-    async (_what, finds, runs) => {
-      await remember();
-      await using _ = await emptied();
-      [found, state] = [finds(), runs];
-      isWell(await looked());
-      expect(existsSync(member())).toBe(false);
-      found = {};
-    },
-    60_000,
-  );
+  ])('when %s', async (_what, finds, runs) => {
+    await remember();
+    await using _ = await emptied();
+    [found, state] = [finds(), runs];
+    isWell(await looked());
+    expect(existsSync(member())).toBe(false);
+    found = {};
+  });
 
   test("when the agent's saved record of the member is invalid", async () => {
     await remember();
@@ -293,7 +287,7 @@ describe('the data guard raises no alarm and lets etcd start', () => {
     await using _ = await emptied();
     isWell(await looked());
     expect(existsSync(member())).toBe(false);
-  }, 60_000);
+  });
 
   test('when an administrator removes the file that blocks etcd from starting', async () => {
     await remember();
@@ -304,7 +298,7 @@ describe('the data guard raises no alarm and lets etcd start', () => {
     mkdirSync(member());
     isWell(await looked(memory));
     expect(statSync(member()).isDirectory()).toBe(true);
-  }, 60_000);
+  });
 
   test('when an administrator restored a snapshot with the same IDs', async () => {
     await remember();
@@ -315,7 +309,7 @@ describe('the data guard raises no alarm and lets etcd start', () => {
     const own = [`--initial-advertise-peer-urls=${cluster.place('n1').peerUrl}`, `--data-dir=${dataDir()}`];
     execFileSync(join(cluster.folder, 'etcdutl'), [...words, ...own], { stdio: 'ignore' });
     isWell(await looked());
-  }, 60_000);
+  });
 
   test('once a missing file system is mounted again', async () => {
     const { dataDir: path } = cluster.place('n1');
@@ -346,7 +340,7 @@ describe('the data guard raises no alarm and lets etcd start', () => {
     } finally {
       rmSync(mounted, { recursive: true });
     }
-  }, 60_000);
+  });
 
   test('once the other members confirm that the member was removed', async () => {
     await remember();
@@ -359,5 +353,5 @@ describe('the data guard raises no alarm and lets etcd start', () => {
     cluster.ctl('n2', 'member', 'remove', members.find(({ name }) => name === 'n1')?.id ?? '');
     isWell(await looked(memory));
     expect(existsSync(member())).toBe(false);
-  }, 60_000);
+  });
 });

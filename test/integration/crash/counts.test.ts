@@ -2,10 +2,12 @@
  * Restores clusters of one and five members in local mode, also with the plugin killed midway and then resumed or
  * rolled back. @slow
  */
-import { afterEach, beforeEach, expect, test } from '@jest/globals';
+import { afterEach, beforeEach, expect, jest, test } from '@jest/globals';
 import { consent, Scene } from './scene.ts';
 import { expectCode } from '../../support/local/expect-code.ts';
 import { describeEach, testAll } from '../../support/local/tier.ts';
+
+jest.setTimeout(120_000);
 
 describeEach(['1', '5'], ['1'])('a %s-member cluster', (count) => {
   const members = Number(count);
@@ -22,27 +24,19 @@ describeEach(['1', '5'], ['1'])('a %s-member cluster', (count) => {
   test('restores exactly the snapshot on every member', async () => {
     expectCode(await scene.plugin(...restore), 0);
     await expectKeys('/kept');
-  }, 120_000);
+  });
 
-  testAll(
-    "resumes after the plugin is killed while the last member's data is being replaced",
-    async () => {
-      const id = await scene.killPluginAt(last, restore);
-      expectCode(await scene.plugin('operation', 'resume', id), 0);
-      await expectKeys('/kept');
-    },
-    120_000,
-  );
+  testAll("resumes after the plugin is killed while the last member's data is being replaced", async () => {
+    const id = await scene.killPluginAt(last, restore);
+    expectCode(await scene.plugin('operation', 'resume', id), 0);
+    await expectKeys('/kept');
+  });
 
-  testAll(
-    "rolls back after the plugin is killed while the last member's data is being replaced",
-    async () => {
-      const id = await scene.killPluginAt(last, restore);
-      expectCode(await scene.plugin('operation', 'rollback', id, ...consent), 0);
-      await expectKeys('/kept', '/later');
-    },
-    120_000,
-  );
+  testAll("rolls back after the plugin is killed while the last member's data is being replaced", async () => {
+    const id = await scene.killPluginAt(last, restore);
+    expectCode(await scene.plugin('operation', 'rollback', id, ...consent), 0);
+    await expectKeys('/kept', '/later');
+  });
 
   async function expectKeys(...keys: string[]): Promise<void> {
     await scene.untilWell();

@@ -2,13 +2,15 @@
  * A node dies permanently during a restore in local mode. The other nodes continue without it or roll back. If the node
  * returns after all, there is still only one cluster. @slow
  */
-import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
+import { afterEach, beforeEach, describe, expect, jest, test } from '@jest/globals';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { pluginCoordinates } from '../../support/local/plugin-coordinates.ts';
 import { printedWay } from '../../support/local/printed-ways.ts';
 import { consent, Scene } from './scene.ts';
 import { expectCode } from '../../support/local/expect-code.ts';
 import { testAll, testEach } from '../../support/local/tier.ts';
+
+jest.setTimeout(120_000);
 
 let scene: Scene;
 let snapshot: string;
@@ -82,25 +84,20 @@ describe('resuming without the dead node', () => {
       await expectFencedWhenBack(dead, id);
       await expectRestoredOn(...living);
     },
-    120_000,
   );
 
-  testAll(
-    'remembers --dead when the resume is itself killed and resumed',
-    async () => {
-      const id = await restoreUntil('exchange.n3.exchange', 'n3');
-      await scene.during(
-        ['operation', 'resume', id, '--dead', 'n3'],
-        (child) => {
-          void scene.until('begun', 'start-etcd.n2.start').then(() => child.kill('SIGKILL'));
-        },
-        pluginCoordinates,
-      );
-      expectCode(await scene.plugin('operation', 'resume', id), 0);
-      await expectRestoredOn('n1', 'n2');
-    },
-    120_000,
-  );
+  testAll('remembers --dead when the resume is itself killed and resumed', async () => {
+    const id = await restoreUntil('exchange.n3.exchange', 'n3');
+    await scene.during(
+      ['operation', 'resume', id, '--dead', 'n3'],
+      (child) => {
+        void scene.until('begun', 'start-etcd.n2.start').then(() => child.kill('SIGKILL'));
+      },
+      pluginCoordinates,
+    );
+    expectCode(await scene.plugin('operation', 'resume', id), 0);
+    await expectRestoredOn('n1', 'n2');
+  });
 });
 
 describe('when the coordinator loses power just as stopping begins', () => {
@@ -140,40 +137,31 @@ describe('when the coordinator loses power just as stopping begins', () => {
       if (way.startsWith('resume')) await expectRestoredOn(...nodes);
       else for (const name of nodes) expect(scene.keysOn(name)).toEqual(['/kept', '/later', '/meanwhile']);
     },
-    120_000,
   );
 });
 
 describe('rolling back', () => {
-  testAll(
-    'refuses to resume but rolls back if nothing was stopped yet',
-    async () => {
-      const id = await restoreUntil('prepare.n3.build', 'n3');
-      const refused = expectCode(await scene.plugin('operation', 'resume', id, '--dead', 'n3'), 5);
-      expect(refused.stderr).toContain(`operation rollback ${id} --dead n3`);
-      expectCode(await scene.plugin('operation', 'rollback', id, '--dead', 'n3', ...consent), 0);
-      expect(scene.keysOn('n1')).toEqual(['/kept', '/later']);
-      expectCode(await scene.plugin('restore', snapshot, '--dead', 'n3', ...consent), 0);
-      await expectRestoredOn('n1', 'n2');
-    },
-    120_000,
-  );
+  testAll('refuses to resume but rolls back if nothing was stopped yet', async () => {
+    const id = await restoreUntil('prepare.n3.build', 'n3');
+    const refused = expectCode(await scene.plugin('operation', 'resume', id, '--dead', 'n3'), 5);
+    expect(refused.stderr).toContain(`operation rollback ${id} --dead n3`);
+    expectCode(await scene.plugin('operation', 'rollback', id, '--dead', 'n3', ...consent), 0);
+    expect(scene.keysOn('n1')).toEqual(['/kept', '/later']);
+    expectCode(await scene.plugin('restore', snapshot, '--dead', 'n3', ...consent), 0);
+    await expectRestoredOn('n1', 'n2');
+  });
 
-  testAll(
-    'serves the old data from the two remaining nodes, and rolls back the third when it returns',
-    async () => {
-      const id = await restoreUntil('exchange.n3.exchange', 'n3');
-      const back = expectCode(await scene.plugin('operation', 'rollback', id, '--dead', 'n3', ...consent), 0);
-      expect(back.stderr).toContain(`n3 may have the new data, and still has ${id} open`);
-      for (const name of ['n1', 'n2']) expect(scene.keysOn(name)).toEqual(['/kept', '/later']);
-      await scene.cluster.restartAgent('n3');
-      const fixed = await scene.plugin('doctor', '--fix', ...consent);
-      expect(fixed.stderr).toContain(`Remedy: kubectl etcd operation rollback ${id}`);
-      await scene.untilWell();
-      for (const name of scene.names) expect(scene.keysOn(name)).toEqual(['/kept', '/later']);
-    },
-    120_000,
-  );
+  testAll('serves the old data from the two remaining nodes, and rolls back the third when it returns', async () => {
+    const id = await restoreUntil('exchange.n3.exchange', 'n3');
+    const back = expectCode(await scene.plugin('operation', 'rollback', id, '--dead', 'n3', ...consent), 0);
+    expect(back.stderr).toContain(`n3 may have the new data, and still has ${id} open`);
+    for (const name of ['n1', 'n2']) expect(scene.keysOn(name)).toEqual(['/kept', '/later']);
+    await scene.cluster.restartAgent('n3');
+    const fixed = await scene.plugin('doctor', '--fix', ...consent);
+    expect(fixed.stderr).toContain(`Remedy: kubectl etcd operation rollback ${id}`);
+    await scene.untilWell();
+    for (const name of scene.names) expect(scene.keysOn(name)).toEqual(['/kept', '/later']);
+  });
 
   test('with two of three nodes dead, refuses to resume, then rolls back and restores onto one node', async () => {
     const id = await restoreUntil('exchange.n3.exchange', 'n2', 'n3');
@@ -188,24 +176,18 @@ describe('rolling back', () => {
     await expectRestoredOn('n1');
     await expectFencedWhenBack('n2', id, operation);
     await expectRestoredOn('n1');
-  }, 120_000);
+  });
 
-  testAll(
-    'refuses --dead for a node whose agent responds',
-    async () => {
-      const id = await restoreUntil('exchange.n3.exchange');
-      for (const way of ['resume', 'rollback']) {
-        expect(
-          expectCode(
-            await scene.plugin('operation', way, id, '--dead', 'n3', ...(way === 'rollback' ? consent : [])),
-            5,
-          ).stderr,
-        ).toMatch(/listed in --dead, but its agent answers\n +node +n3/);
-      }
-      expectCode(await scene.plugin('operation', 'resume', id, '--dead', 'n9'), 2);
-      expectCode(await scene.plugin('operation', 'resume', id), 0);
-      await expectRestoredOn(...scene.names);
-    },
-    120_000,
-  );
+  testAll('refuses --dead for a node whose agent responds', async () => {
+    const id = await restoreUntil('exchange.n3.exchange');
+    for (const way of ['resume', 'rollback']) {
+      expect(
+        expectCode(await scene.plugin('operation', way, id, '--dead', 'n3', ...(way === 'rollback' ? consent : [])), 5)
+          .stderr,
+      ).toMatch(/listed in --dead, but its agent answers\n +node +n3/);
+    }
+    expectCode(await scene.plugin('operation', 'resume', id, '--dead', 'n9'), 2);
+    expectCode(await scene.plugin('operation', 'resume', id), 0);
+    await expectRestoredOn(...scene.names);
+  });
 });

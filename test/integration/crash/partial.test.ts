@@ -5,13 +5,15 @@
 import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
+import { afterEach, beforeEach, describe, expect, jest, test } from '@jest/globals';
 import { scaledDelayMs } from '../../../core/base/time/time-scale.ts';
 import { connectByAccessFile } from '../../../plugin/connect/agent/access-file.ts';
 import { enrollNodes } from '../../../plugin/deliver/enroll/enroll.ts';
 import { expectCode } from '../../support/local/expect-code.ts';
 import { testAll, testEach } from '../../support/local/tier.ts';
 import { consent, Scene } from './scene.ts';
+
+jest.setTimeout(120_000);
 
 const stoppedTimeoutMs = 10_000;
 /** Longer than the interval at which the agent checks its fence. */
@@ -98,7 +100,7 @@ describe('restoring two of three nodes', () => {
     expectCode(await restore('--nodes', 'n1,n2'), 0);
     expect(runs('n3')).toBe(false);
     expect(scene.keysOn('n1')).toEqual(['/kept']);
-  }, 120_000);
+  });
 
   testEach(['uninterrupted', 'resumed after the plugin is killed while lifting the fence'], ['uninterrupted'])(
     'stops a frozen node when it wakes up; rejoin lifts the fence, and the new etcd keeps running (%s)',
@@ -121,7 +123,6 @@ describe('restoring two of three nodes', () => {
       expect(expectCode(await scene.plugin('status'), 0).stdout).toMatch(/MEMBERS 3 of 3 healthy/);
       expect((await scene.plugin('operation', 'list')).stderr).not.toMatch(/fenced/);
     },
-    120_000,
   );
 
   testEach(['the plugin', 'the agent'], [])(
@@ -137,7 +138,6 @@ describe('restoring two of three nodes', () => {
       await scene.cluster.restartAgent('n3');
       await untilStopped('n3');
     },
-    120_000,
   );
 
   test('rollback lifts the fence without starting etcd, and status explains the next step', async () => {
@@ -159,7 +159,7 @@ describe('restoring two of three nodes', () => {
     await sleep(nextPollMs);
     expect(runs('n3')).toBe(true);
     expect(scene.keysOn('n3')).toEqual(['/kept', '/later']);
-  }, 120_000);
+  });
 });
 
 test('restores one of three nodes only after the others are down and declared dead', async () => {
@@ -191,7 +191,7 @@ test('restores one of three nodes only after the others are down and declared de
   await Promise.all(['n2', 'n3'].map((name) => untilStopped(name)));
   for (const name of ['n2', 'n3']) await expectOldData(name);
   expect(scene.membersOn('n1')).toEqual(['n1']);
-}, 120_000);
+});
 
 testAll(
   'rollback lifts the fence and restores the old cluster, even if a node that recorded the fence has died too',
@@ -207,7 +207,6 @@ testAll(
     expect(runs('n3')).toBe(true);
     expect(scene.keysOn('n3')).toEqual(['/kept', '/later']);
   },
-  120_000,
 );
 
 /** Restores the snapshot onto n1 only, with the other nodes powered off. */
@@ -216,62 +215,54 @@ async function restoreOntoFirst(): Promise<void> {
   expectCode(await restore('--nodes', 'n1', '--dead', 'n2,n3'), 0);
 }
 
-testAll(
-  'restores onto the fenced nodes if the restored node is lost before they rejoin',
-  async () => {
-    await restoreOntoFirst();
-    for (const name of ['n2', 'n3']) await scene.cluster.launchEtcd(name);
-    for (const name of ['n2', 'n3']) await scene.cluster.restartAgent(name);
-    await Promise.all(['n2', 'n3'].map((name) => untilStopped(name)));
-    await scene.cluster.powerOff('n1');
-    expect(expectCode(await restore('--nodes', 'n2,n3'), 5).stderr).toMatch(
-      /list them in --dead to restore to the fenced nodes/,
-    );
+testAll('restores onto the fenced nodes if the restored node is lost before they rejoin', async () => {
+  await restoreOntoFirst();
+  for (const name of ['n2', 'n3']) await scene.cluster.launchEtcd(name);
+  for (const name of ['n2', 'n3']) await scene.cluster.restartAgent(name);
+  await Promise.all(['n2', 'n3'].map((name) => untilStopped(name)));
+  await scene.cluster.powerOff('n1');
+  expect(expectCode(await restore('--nodes', 'n2,n3'), 5).stderr).toMatch(
+    /list them in --dead to restore to the fenced nodes/,
+  );
 
-    // A rollback fences the nodes again. That must not cause them to abandon the operation being rolled back.
-    const id = await scene.killPluginAt('lift-fence', ['restore', snapshot, ...consent, '--dead', 'n1'], 'done');
-    expectCode(await scene.plugin('operation', 'rollback', id, ...consent), 0);
-    expect(await scene.openOperations()).toEqual([]);
-    expect(expectCode(await scene.plugin('operation', 'list'), 0).stderr).toMatch(/n2 has been fenced since/);
+  // A rollback fences the nodes again. That must not cause them to abandon the operation being rolled back.
+  const id = await scene.killPluginAt('lift-fence', ['restore', snapshot, ...consent, '--dead', 'n1'], 'done');
+  expectCode(await scene.plugin('operation', 'rollback', id, ...consent), 0);
+  expect(await scene.openOperations()).toEqual([]);
+  expect(expectCode(await scene.plugin('operation', 'list'), 0).stderr).toMatch(/n2 has been fenced since/);
 
-    expectCode(await restore('--dead', 'n1'), 0);
-    await sleep(nextPollMs);
-    for (const name of ['n2', 'n3']) {
-      expect(scene.keysOn(name)).toEqual(['/kept']);
-      expect(scene.membersOn(name)).toEqual(['n2', 'n3']);
-    }
-  },
-  120_000,
-);
+  expectCode(await restore('--dead', 'n1'), 0);
+  await sleep(nextPollMs);
+  for (const name of ['n2', 'n3']) {
+    expect(scene.keysOn(name)).toEqual(['/kept']);
+    expect(scene.membersOn(name)).toEqual(['n2', 'n3']);
+  }
+});
 
-testAll(
-  "doesn't stop a reinstalled member that has the same name as a fenced node",
-  async () => {
-    await restoreOntoFirst();
-    const directory = scene.folder('n2');
-    for (const each of ['data', 'state']) rmSync(join(directory, each), { recursive: true });
-    const [first, own] = ['n1', 'n2'].map((name) => scene.flagOf(name, 'initial-advertise-peer-urls') ?? '');
-    scene.etcdctl('n1', 'member', 'add', 'n2', `--peer-urls=${own ?? ''}`);
-    const described = readFileSync(join(directory, 'etcd.json'), 'utf8');
-    const joining = `--initial-cluster=n1=${first ?? ''},n2=${own ?? ''}","--initial-cluster-state=existing"`;
-    writeFileSync(join(directory, 'etcd.json'), described.replace(/--initial-cluster=[^"]*"/, joining));
-    await scene.cluster.launchDescribed('n2');
-    await scene.cluster.restartAgent('n2');
-    await scene.cluster.untilHealthy('n2');
+testAll("doesn't stop a reinstalled member that has the same name as a fenced node", async () => {
+  await restoreOntoFirst();
+  const directory = scene.folder('n2');
+  for (const each of ['data', 'state']) rmSync(join(directory, each), { recursive: true });
+  const [first, own] = ['n1', 'n2'].map((name) => scene.flagOf(name, 'initial-advertise-peer-urls') ?? '');
+  scene.etcdctl('n1', 'member', 'add', 'n2', `--peer-urls=${own ?? ''}`);
+  const described = readFileSync(join(directory, 'etcd.json'), 'utf8');
+  const joining = `--initial-cluster=n1=${first ?? ''},n2=${own ?? ''}","--initial-cluster-state=existing"`;
+  writeFileSync(join(directory, 'etcd.json'), described.replace(/--initial-cluster=[^"]*"/, joining));
+  await scene.cluster.launchDescribed('n2');
+  await scene.cluster.restartAgent('n2');
+  await scene.cluster.untilHealthy('n2');
 
-    const signal = AbortSignal.timeout(20_000);
-    const connection = await connectByAccessFile(scene.cluster.socketAccessFile, signal);
-    const { addedNodes } = await enrollNodes({ connection, clusterName: 'local', apiServer: undefined, signal });
-    expect(addedNodes).toEqual(['n2']);
-    await sleep(nextPollMs);
-    expect(runs('n2')).toBe(true);
-    expect(scene.membersOn('n1')).toEqual(['n1', 'n2']);
-    const list = expectCode(await scene.plugin('operation', 'list'), 0);
-    expect(list.stderr).toMatch(/n3 has been fenced/);
-    expect(list.stderr).not.toMatch(/n2 has been fenced/);
-  },
-  120_000,
-);
+  const signal = AbortSignal.timeout(20_000);
+  const connection = await connectByAccessFile(scene.cluster.socketAccessFile, signal);
+  const { addedNodes } = await enrollNodes({ connection, clusterName: 'local', apiServer: undefined, signal });
+  expect(addedNodes).toEqual(['n2']);
+  await sleep(nextPollMs);
+  expect(runs('n2')).toBe(true);
+  expect(scene.membersOn('n1')).toEqual(['n1', 'n2']);
+  const list = expectCode(await scene.plugin('operation', 'list'), 0);
+  expect(list.stderr).toMatch(/n3 has been fenced/);
+  expect(list.stderr).not.toMatch(/n2 has been fenced/);
+});
 
 testAll(
   'plans a full restore when --nodes lists every node',

@@ -3,7 +3,7 @@
  * everything that the survivor knew to be committed, at revisions higher than any seen before. Excluded nodes are
  * stopped when they come back. @slow
  */
-import { afterEach, describe, expect, test } from '@jest/globals';
+import { afterEach, describe, expect, jest, test } from '@jest/globals';
 import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -17,6 +17,8 @@ import { describeEach, testAll } from '../../support/local/tier.ts';
 import { until } from '../../support/local/until.ts';
 import { consent, Scene } from './scene.ts';
 import { writeKeys } from './write-keys.ts';
+
+jest.setTimeout(120_000);
 
 const versions: readonly EtcdVersion[] = ['3.5', '3.4'];
 const names = ['n1', 'n2', 'n3'];
@@ -127,7 +129,7 @@ describe.each(versions)('two of three nodes lost permanently, etcd %s', (version
     await expectAlone('n1', before, keys);
     // n2 and n3 together form a quorum of the old cluster.
     await expectFencedWhenBack('n2', 'n3');
-  }, 120_000);
+  });
 
   (version === '3.5' ? test : testAll)(
     'recovers from the disk of a killed survivor, including the last acknowledged write',
@@ -159,7 +161,7 @@ describeEach(versions, ['3.5'])('all nodes went down and one came back, etcd %s'
     expect(await savedOnly()).toMatch(/Restore local-recover-.*\.db/);
     expectCode(await recover('--dead', 'n2,n3'), 0);
     await expectAlone('n1', before, keys);
-  }, 120_000);
+  });
 });
 
 /** Deletes a member's data, as if its disk had been replaced. */
@@ -261,34 +263,30 @@ describeEach(versions, ['3.5'])('--method restore with the survivor stopped, etc
     expect(identity('n1').clusterId).not.toBe(before.clusterId);
     expect(identity('n1').members).toHaveLength(1);
     expect(keysOn('n1')).toEqual([...keys].sort());
-  }, 120_000);
+  });
 
-  testAll(
-    'removes the temporary data copy and the etcd running on it when a killed agent restarts',
-    async () => {
-      await start(version);
-      await write('n1', '/kept/', 50);
-      await powerOff('n2', 'n3');
-      await cluster.killEtcd('n1');
-      const copy = join(work, 'c/n1/data-kubectl-etcd/snapshot-of-stopped/data/member');
-      await runPlugin(['recover', '--method', 'restore', '--dead', 'n2,n3'], {
-        environment: cluster.environment,
-        cwd: work,
-        meanwhile: (child) => {
-          void (async () => {
-            while (!existsSync(join(copy, 'snap/db'))) await sleep(2);
-            await cluster.killAgent('n1');
-            child.kill('SIGKILL');
-          })();
-        },
-      });
-      expect(existsSync(copy)).toBe(true);
-      await cluster.restartAgent('n1');
-      await until(() => leftBehind().length === 0, { why: () => `there is still ${leftBehind().join(', ')}` });
-      await savedOnly();
-    },
-    120_000,
-  );
+  testAll('removes the temporary data copy and the etcd running on it when a killed agent restarts', async () => {
+    await start(version);
+    await write('n1', '/kept/', 50);
+    await powerOff('n2', 'n3');
+    await cluster.killEtcd('n1');
+    const copy = join(work, 'c/n1/data-kubectl-etcd/snapshot-of-stopped/data/member');
+    await runPlugin(['recover', '--method', 'restore', '--dead', 'n2,n3'], {
+      environment: cluster.environment,
+      cwd: work,
+      meanwhile: (child) => {
+        void (async () => {
+          while (!existsSync(join(copy, 'snap/db'))) await sleep(2);
+          await cluster.killAgent('n1');
+          child.kill('SIGKILL');
+        })();
+      },
+    });
+    expect(existsSync(copy)).toBe(true);
+    await cluster.restartAgent('n1');
+    await until(() => leftBehind().length === 0, { why: () => `there is still ${leftBehind().join(', ')}` });
+    await savedOnly();
+  });
 });
 
 test('keeps every write acknowledged before, during and after the recovery', async () => {
@@ -311,7 +309,7 @@ test('keeps every write acknowledged before, during and after the recovery', asy
   expect(acknowledged.length).toBeGreaterThan(beforehand + 20);
   const there = new Set(keysOn('n1'));
   expect(acknowledged.filter((key) => !there.has(key))).toEqual([]);
-}, 120_000);
+});
 
 test('refuses while quorum exists, refuses a member that has less data, and recovers from the newer one', async () => {
   await start();
@@ -342,24 +340,20 @@ test('refuses while quorum exists, refuses a member that has less data, and reco
   await expectWhole(later);
 }, 180_000);
 
-testAll(
-  'stops nothing if quorum returns during the confirmation prompt',
-  async () => {
-    await start();
-    for (const name of ['n2', 'n3']) await cluster.killEtcd(name);
-    const meanwhile = async () => {
-      for (const name of ['n2', 'n3']) await cluster.launchEtcd(name);
-      await cluster.untilHealthy(...names);
-    };
-    const types = [{ when: /Type the name of the cluster/, type: 'local\r', meanwhile }];
-    const { code, screen } = await runAtTerminal(['recover'], { environment: cluster.environment, cwd: work, types });
-    expect(screen).toMatch(/quorum is not lost/);
-    expect(code).toBe(5);
-    expect(names.filter(runs)).toEqual(names);
-    expect(scene.operationsOn('n1').map((id) => scene.journalOf('n1', id).at(-1)?.event)).toEqual(['closed']);
-  },
-  120_000,
-);
+testAll('stops nothing if quorum returns during the confirmation prompt', async () => {
+  await start();
+  for (const name of ['n2', 'n3']) await cluster.killEtcd(name);
+  const meanwhile = async () => {
+    for (const name of ['n2', 'n3']) await cluster.launchEtcd(name);
+    await cluster.untilHealthy(...names);
+  };
+  const types = [{ when: /Type the name of the cluster/, type: 'local\r', meanwhile }];
+  const { code, screen } = await runAtTerminal(['recover'], { environment: cluster.environment, cwd: work, types });
+  expect(screen).toMatch(/quorum is not lost/);
+  expect(code).toBe(5);
+  expect(names.filter(runs)).toEqual(names);
+  expect(scene.operationsOn('n1').map((id) => scene.journalOf('n1', id).at(-1)?.event)).toEqual(['closed']);
+});
 
 const steps = [
   'stop-etcd.n1.stop',
@@ -415,17 +409,13 @@ function killedAt(step: string, version: EtcdVersion): void {
     // Data that was in use before the rollback is kept, and the old data is back in place.
     const beside = join(work, 'c/n1/data-kubectl-etcd', id);
     expect(existsSync(beside) ? readdirSync(beside) : []).toEqual(existsSync(beside) ? ['undone'] : []);
-  }, 120_000);
+  });
 
-  testAll(
-    'continues after the agent is killed and restarted',
-    async () => {
-      await lost();
-      expectCode(await scene.killAgentAt(step, recovering), 0);
-      await expectAlone('n1', before, keys);
-    },
-    120_000,
-  );
+  testAll('continues after the agent is killed and restarted', async () => {
+    await lost();
+    expectCode(await scene.killAgentAt(step, recovering), 0);
+    await expectAlone('n1', before, keys);
+  });
 }
 
 async function untilHealthy(name: string): Promise<void> {
@@ -435,14 +425,10 @@ async function untilHealthy(name: string): Promise<void> {
   });
 }
 
-testAll(
-  'recovers an etcd that has never had a key',
-  async () => {
-    await start();
-    expect(revisionOn('n1')).toBe(1);
-    await powerOff('n2', 'n3');
-    expectCode(await recover('--dead', 'n2,n3'), 0);
-    expect(revisionOn('n1')).toBeGreaterThan(1);
-  },
-  120_000,
-);
+testAll('recovers an etcd that has never had a key', async () => {
+  await start();
+  expect(revisionOn('n1')).toBe(1);
+  await powerOff('n2', 'n3');
+  expectCode(await recover('--dead', 'n2,n3'), 0);
+  expect(revisionOn('n1')).toBeGreaterThan(1);
+});

@@ -2,7 +2,7 @@
  * Rejoins a member in local mode, killing the plugin or agent at every step. Each case ends with three voting members,
  * and the rejoined member has every acknowledged write.
  */
-import { afterAll, beforeAll, beforeEach, expect, test } from '@jest/globals';
+import { afterAll, beforeAll, beforeEach, expect, jest, test } from '@jest/globals';
 import { openSync, readdirSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -11,6 +11,8 @@ import type { Ran } from '../../support/local/run-plugin.ts';
 import { describeEach, testAll, testEach } from '../../support/local/tier.ts';
 import { consent, Scene } from './scene.ts';
 import { writeKeys } from './write-keys.ts';
+
+jest.setTimeout(90_000);
 
 const names = ['n1', 'n2', 'n3'];
 
@@ -136,7 +138,6 @@ describeEach(['3.5', '3.4'], ['3.5'])('member rejoin, etcd %s', (version) => {
       const id = await rejoinKilledAt(phase);
       await expectBack(await plugin('operation', 'resume', id));
     },
-    90_000,
   );
 
   testEach(version === '3.5' ? canGoBack : [], ['set-aside'])(
@@ -148,7 +149,6 @@ describeEach(['3.5', '3.4'], ['3.5'])('member rejoin, etcd %s', (version) => {
       await scene.untilWell();
       expect(etcdctl('n1', 'member', 'list')).toBe(before);
     },
-    90_000,
   );
 
   test('refuses rollback but allows resume once the old member has been removed', async () => {
@@ -157,36 +157,27 @@ describeEach(['3.5', '3.4'], ['3.5'])('member rejoin, etcd %s', (version) => {
     expect(back).toMatchObject({ code: 5 });
     expect(back.stderr).toMatch(/the old member has left the cluster/);
     await expectBack(await plugin('operation', 'resume', id));
-  }, 90_000);
+  });
 
-  testAll(
-    'starts over after a rejoin was abandoned with the member added but never started',
-    async () => {
-      const id = await rejoinKilledAt('start-etcd');
-      done(await plugin('operation', 'abandon', id, ...consent));
-      await expectBack(await rejoin());
-    },
-    90_000,
-  );
+  testAll('starts over after a rejoin was abandoned with the member added but never started', async () => {
+    const id = await rejoinKilledAt('start-etcd');
+    done(await plugin('operation', 'abandon', id, ...consent));
+    await expectBack(await rejoin());
+  });
 
-  testAll(
-    'member promote gives a vote to the learner that an abandoned rejoin has left',
-    async () => {
-      done(await plugin('operation', 'abandon', await scene.killPluginAt('start-etcd', rejoining, 'done'), ...consent));
-      const learners = () => etcdctl('n1', 'member', 'list').match(/, true$/gm) ?? [];
-      expect(learners()).toHaveLength(1);
-      await expectBack(await plugin('member', 'promote', 'n3'));
-      expect(learners()).toEqual([]);
-    },
-    90_000,
-  );
+  testAll('member promote gives a vote to the learner that an abandoned rejoin has left', async () => {
+    done(await plugin('operation', 'abandon', await scene.killPluginAt('start-etcd', rejoining, 'done'), ...consent));
+    const learners = () => etcdctl('n1', 'member', 'list').match(/, true$/gm) ?? [];
+    expect(learners()).toHaveLength(1);
+    await expectBack(await plugin('member', 'promote', 'n3'));
+    expect(learners()).toEqual([]);
+  });
 
   testEach(version === '3.5' ? phases : changeMembership, ['remove'])(
     'continues after the agent is killed and restarted during the %s phase',
     async (phase) => {
       await expectBack(await scene.killAgentAt(phase, rejoining));
     },
-    90_000,
   );
 });
 

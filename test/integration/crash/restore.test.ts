@@ -2,7 +2,7 @@
  * Restores in local mode, killing the plugin or agent at every step. Each case ends with all members serving either the
  * snapshot or the previous data, and nothing is lost.
  */
-import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
+import { afterAll, beforeAll, describe, expect, jest, test } from '@jest/globals';
 import type { ChildProcess } from 'node:child_process';
 import { globSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -13,6 +13,8 @@ import type { Ran } from '../../support/local/run-plugin.ts';
 import { testAll, testEach } from '../../support/local/tier.ts';
 import { writeKeys } from './write-keys.ts';
 import { consent, Scene } from './scene.ts';
+
+jest.setTimeout(90_000);
 
 const names = ['n1', 'n2', 'n3'];
 
@@ -112,15 +114,11 @@ describe('an interrupted restore', () => {
     60_000,
   );
 
-  testEach(stopped, ['start-etcd.n1.start'])(
-    'resumes after the plugin is killed during the step %s',
-    async (step) => {
-      const later = writeLater();
-      const id = await restoreKilledAt(step);
-      await expectRestored(await plugin('operation', 'resume', id), later);
-    },
-    90_000,
-  );
+  testEach(stopped, ['start-etcd.n1.start'])('resumes after the plugin is killed during the step %s', async (step) => {
+    const later = writeLater();
+    const id = await restoreKilledAt(step);
+    await expectRestored(await plugin('operation', 'resume', id), later);
+  });
 
   testAll(
     "resumes a restore that hadn't stopped anything yet without a confirmation only if nothing has been written since",
@@ -138,7 +136,6 @@ describe('an interrupted restore', () => {
       });
       await expectAsBefore(await plugin('operation', 'rollback', second), last);
     },
-    90_000,
   );
 
   testEach(steps, ['exchange.n2.exchange'])(
@@ -148,7 +145,6 @@ describe('an interrupted restore', () => {
       const id = await restoreKilledAt(step);
       await expectAsBefore(await plugin('operation', 'rollback', id, ...consent), later);
     },
-    90_000,
   );
 
   testEach(steps, ['prepare.n2.build', 'exchange.n2.exchange'])(
@@ -157,7 +153,6 @@ describe('an interrupted restore', () => {
       const later = writeLater();
       await expectRestored(await scene.killAgentAt(step, ['restore', snapshot, ...consent]), later);
     },
-    90_000,
   );
 
   /** Starts a restore that a node coordinates, and calls `fault` with the plugin's process when `step` begins. */
@@ -183,7 +178,6 @@ describe('an interrupted restore', () => {
       if (way === 'rollback') expect(next.stderr).toMatch(/n1 n2 n3 +start etcd as before/);
       await (way === 'resume' ? expectRestored : expectAsBefore)(next, later);
     },
-    90_000,
   );
 
   test('rolls back after Ctrl-C with --rollback-on-failure', async () => {
@@ -191,32 +185,28 @@ describe('an interrupted restore', () => {
     const ran = await restoreUntil('stop-etcd', pressCtrlC, '--rollback-on-failure');
     expect(ran).toMatchObject({ code: 130, result: { outcome: 'rolled-back' } });
     await expectAsBefore(await plugin('operation', 'list'), later);
-  }, 90_000);
+  });
 
-  testAll(
-    'offers a rollback after Ctrl-C at a terminal',
-    async () => {
-      const later = writeLater();
-      const known = new Set(scene.operationsOn('n1'));
-      const types = [
-        { when: /to continue/, type: 'local\n' },
-        {
-          when: /coordinates/,
-          meanwhile: () => scene.until('begun', 'stop-etcd', known).then(() => undefined),
-          type: '\x03',
-        },
-        { when: /start etcd as before[^]*to roll back now/, type: 'local\n' },
-      ];
-      const ran = await runAtTerminal(['restore', snapshot], {
-        environment: scene.cluster.environment,
-        cwd: scene.work,
-        types,
-      });
-      expect(ran).toMatchObject({ code: 130, screen: expect.stringContaining('was rolled back') });
-      await expectAsBefore(await plugin('operation', 'list'), later);
-    },
-    90_000,
-  );
+  testAll('offers a rollback after Ctrl-C at a terminal', async () => {
+    const later = writeLater();
+    const known = new Set(scene.operationsOn('n1'));
+    const types = [
+      { when: /to continue/, type: 'local\n' },
+      {
+        when: /coordinates/,
+        meanwhile: () => scene.until('begun', 'stop-etcd', known).then(() => undefined),
+        type: '\x03',
+      },
+      { when: /start etcd as before[^]*to roll back now/, type: 'local\n' },
+    ];
+    const ran = await runAtTerminal(['restore', snapshot], {
+      environment: scene.cluster.environment,
+      cwd: scene.work,
+      types,
+    });
+    expect(ran).toMatchObject({ code: 130, screen: expect.stringContaining('was rolled back') });
+    await expectAsBefore(await plugin('operation', 'list'), later);
+  });
 
   test('prints a result with -o json if it is refused', async () => {
     const { stdout } = expectCode(await plugin('restore', snapshot, '-o', 'json'), 5);
@@ -247,7 +237,6 @@ describe('an interrupted restore', () => {
       const later = writeLater();
       await expectRestored(await plugin('operation', 'show', await leaveAt(step)), later);
     },
-    90_000,
   );
 
   testEach(stopped, [])(
@@ -260,27 +249,22 @@ describe('an interrupted restore', () => {
       });
       await expectRestored(await plugin('operation', 'show', id), later);
     },
-    90_000,
   );
 
-  testAll(
-    'is taken over by the plugin while the coordinating agent stays away',
-    async () => {
-      const later = writeLater();
-      const begun = scene.until('begun', 'stop-etcd', new Set(scene.operationsOn('n1')));
-      const ran = await scene.during(['restore', snapshot, ...consent], (child, output) => {
-        const coordinator = () => /(n\d) coordinates/.exec(output.stderr)?.[1] ?? '';
-        void begun.then(() => scene.cluster.killAgent(coordinator()));
-        child.stderr?.on(
-          'data',
-          (text: Buffer) => text.includes('it takes over') && void scene.cluster.restartAgent(coordinator()),
-        );
-      });
-      expect(ran.stderr).toContain('it takes over');
-      await expectRestored(ran, later);
-    },
-    90_000,
-  );
+  testAll('is taken over by the plugin while the coordinating agent stays away', async () => {
+    const later = writeLater();
+    const begun = scene.until('begun', 'stop-etcd', new Set(scene.operationsOn('n1')));
+    const ran = await scene.during(['restore', snapshot, ...consent], (child, output) => {
+      const coordinator = () => /(n\d) coordinates/.exec(output.stderr)?.[1] ?? '';
+      void begun.then(() => scene.cluster.killAgent(coordinator()));
+      child.stderr?.on(
+        'data',
+        (text: Buffer) => text.includes('it takes over') && void scene.cluster.restartAgent(coordinator()),
+      );
+    });
+    expect(ran.stderr).toContain('it takes over');
+    await expectRestored(ran, later);
+  });
 
   test('runs one of two concurrent restores and refuses the other', async () => {
     const later = writeLater();
@@ -289,5 +273,5 @@ describe('an interrupted restore', () => {
     const refused = both.find(({ code }) => code === 5);
     expect(refused?.stderr).toMatch(/is not finished/);
     await expectRestored(both.find(({ code }) => code === 0) ?? both[0], later);
-  }, 90_000);
+  });
 });

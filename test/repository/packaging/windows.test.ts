@@ -4,7 +4,7 @@
  */
 import { copyFile, mkdir, readdir } from 'node:fs/promises';
 import { join } from 'node:path';
-import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
+import { afterAll, beforeAll, describe, expect, jest, test } from '@jest/globals';
 import { programVersion } from '../../../core/base/versions/version.ts';
 import { pluginContent, writeArchive } from '../../../krew/archive.ts';
 import { nodeBinary } from '../../../krew/node-binary.ts';
@@ -14,7 +14,7 @@ import { checkout } from '../../lab/where.ts';
 import { everything } from '../../support/local/tier.ts';
 import { inCmd, wineSystem } from './wine.ts';
 
-const caseMs = 300_000;
+jest.setTimeout(300_000);
 let scene: Scene;
 let system: string;
 let laptop: string;
@@ -49,46 +49,30 @@ const onCluster = (line: string) => typed(`${line} --access access.json`);
   }, 900_000);
   afterAll(() => scene.close());
 
-  test(
-    'starts from a folder with a space, and passes on exit codes',
-    async () => {
-      expect(await typed('--version')).toContain(programVersion);
-      expect(await typed('status --no-such-flag', 2)).toContain('--no-such-flag');
-    },
-    caseMs,
-  );
+  test('starts from a folder with a space, and passes on exit codes', async () => {
+    expect(await typed('--version')).toContain(programVersion);
+    expect(await typed('status --no-such-flag', 2)).toContain('--no-such-flag');
+  });
 
-  test(
-    'reaches the agents with an access file',
-    async () => {
-      const { members } = JSON.parse(await onCluster('status -o json')) as { members: unknown };
-      expect(members).toMatchObject(scene.names.map((node) => ({ node })));
-    },
-    caseMs,
-  );
+  test('reaches the agents with an access file', async () => {
+    const { members } = JSON.parse(await onCluster('status -o json')) as { members: unknown };
+    expect(members).toMatchObject(scene.names.map((node) => ({ node })));
+  });
 
-  test(
-    'saves, verifies and restores a snapshot at a Windows path',
-    async () => {
-      const file = '"Z:\\work\\my backups\\before.db"';
-      scene.etcdctl('n1', 'put', '/kept', 'x');
-      await onCluster(`snapshot save ${file}`);
-      scene.etcdctl('n1', 'put', '/later', 'x');
-      await typed(`snapshot verify ${file}`);
-      await onCluster(`restore ${file} ${consent.join(' ')}`);
-      for (const name of scene.names) expect(scene.keysOn(name)).toEqual(['/kept']);
-    },
-    caseMs,
-  );
+  test('saves, verifies and restores a snapshot at a Windows path', async () => {
+    const file = '"Z:\\work\\my backups\\before.db"';
+    scene.etcdctl('n1', 'put', '/kept', 'x');
+    await onCluster(`snapshot save ${file}`);
+    scene.etcdctl('n1', 'put', '/later', 'x');
+    await typed(`snapshot verify ${file}`);
+    await onCluster(`restore ${file} ${consent.join(' ')}`);
+    for (const name of scene.names) expect(scene.keysOn(name)).toEqual(['/kept']);
+  });
 
-  test(
-    'writes a data directory at a Windows path',
-    async () => {
-      await onCluster('snapshot save local.db');
-      await typed('snapshot restore local.db --data-dir "Z:\\work\\my backups\\new\\data" --wal-dir log');
-      expect(await readdir(join(laptop, 'my backups/new/data/member/snap'))).toContain('db');
-      expect(await readdir(join(laptop, 'log'))).toEqual([expect.stringMatching(/\.wal$/)]);
-    },
-    caseMs,
-  );
+  test('writes a data directory at a Windows path', async () => {
+    await onCluster('snapshot save local.db');
+    await typed('snapshot restore local.db --data-dir "Z:\\work\\my backups\\new\\data" --wal-dir log');
+    expect(await readdir(join(laptop, 'my backups/new/data/member/snap'))).toContain('db');
+    expect(await readdir(join(laptop, 'log'))).toEqual([expect.stringMatching(/\.wal$/)]);
+  });
 });

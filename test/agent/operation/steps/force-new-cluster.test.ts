@@ -7,7 +7,7 @@ import { once } from 'node:events';
 import { existsSync, mkdirSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { describe, expect, test } from '@jest/globals';
+import { describe, expect, jest, test } from '@jest/globals';
 import { readMemberFileState } from '../../../../agent/data-dir/member-files.ts';
 import { findLockHolderPid } from '../../../../agent/host/fs/lock-holder.ts';
 import { HostFilesystem } from '../../../../agent/host/fs/root.ts';
@@ -19,6 +19,8 @@ import { etcdVersions } from '../../../lab/where.ts';
 import { describeEach, testAll, testEach } from '../../../support/local/tier.ts';
 import { eventually } from '../../../support/local/until.ts';
 import { names, ThreeEtcds, type Name } from './three-etcds.ts';
+
+jest.setTimeout(120_000);
 
 const root = new HostFilesystem('/');
 
@@ -104,7 +106,6 @@ describeEach(etcdVersions, ['3.4', '3.5'])('forcing a new cluster from one membe
       await cluster.untilHealthy('n1');
       expect(cluster.keys('n1')).toHaveLength(written.length);
     },
-    120_000,
   );
 
   test('keeps uncommitted raft entries, and reports how many there were', async () => {
@@ -131,41 +132,33 @@ describeEach(etcdVersions, ['3.4', '3.5'])('forcing a new cluster from one membe
     await serve(cluster, step);
     expect(cluster.keys('n1').filter((key) => key.startsWith('/lost/'))).toHaveLength(5);
     expect(cluster.keys('n1')).toHaveLength(25);
-  }, 120_000);
+  });
 
-  testAll(
-    'works with a separate WAL directory',
-    async () => {
-      await using cluster = await ThreeEtcds.start(version, { walDir: true });
-      for (let key = 0; key < 20; key += 1) await cluster.put('n1', `/key/${key}`);
-      await powerOff(cluster);
-      const step = await stepFor(cluster, 'n1');
-      await forceNewClusterStep.apply(step, contextOf(cluster));
-      await serve(cluster, step);
-      expect(cluster.keys('n1')).toHaveLength(20);
-      expect(cluster.members('n1').members).toHaveLength(1);
-    },
-    120_000,
-  );
+  testAll('works with a separate WAL directory', async () => {
+    await using cluster = await ThreeEtcds.start(version, { walDir: true });
+    for (let key = 0; key < 20; key += 1) await cluster.put('n1', `/key/${key}`);
+    await powerOff(cluster);
+    const step = await stepFor(cluster, 'n1');
+    await forceNewClusterStep.apply(step, contextOf(cluster));
+    await serve(cluster, step);
+    expect(cluster.keys('n1')).toHaveLength(20);
+    expect(cluster.members('n1').members).toHaveLength(1);
+  });
 
-  testAll(
-    'removes a leftover learner too, and leaves nothing behind on undo',
-    async () => {
-      await using cluster = await ThreeEtcds.start(version);
-      await cluster.put('n1', '/key');
-      await addLearner(cluster);
-      await sleep(300);
-      await powerOff(cluster);
-      const step = await stepFor(cluster, 'n1');
-      await forceNewClusterStep.apply(step, contextOf(cluster));
-      await forceNewClusterStep.undo(step, contextOf(cluster));
-      expect(existsSync(`${cluster.place('n1').dataDir}-kubectl-etcd`)).toBe(false);
-      await forceNewClusterStep.apply(step, contextOf(cluster));
-      await serve(cluster, step);
-      expect(cluster.members('n1').members.map(({ name }) => name)).toEqual(['n1']);
-    },
-    120_000,
-  );
+  testAll('removes a leftover learner too, and leaves nothing behind on undo', async () => {
+    await using cluster = await ThreeEtcds.start(version);
+    await cluster.put('n1', '/key');
+    await addLearner(cluster);
+    await sleep(300);
+    await powerOff(cluster);
+    const step = await stepFor(cluster, 'n1');
+    await forceNewClusterStep.apply(step, contextOf(cluster));
+    await forceNewClusterStep.undo(step, contextOf(cluster));
+    expect(existsSync(`${cluster.place('n1').dataDir}-kubectl-etcd`)).toBe(false);
+    await forceNewClusterStep.apply(step, contextOf(cluster));
+    await serve(cluster, step);
+    expect(cluster.members('n1').members.map(({ name }) => name)).toEqual(['n1']);
+  });
 });
 
 /** etcd rejects membership changes until the members have been connected for five seconds. */

@@ -2,7 +2,7 @@
  * Tests that apply and rollback both wait for the other members before they stop a member. Uses three real etcd
  * members. @integration
  */
-import { afterAll, beforeAll, expect, test } from '@jest/globals';
+import { afterAll, beforeAll, expect, jest, test } from '@jest/globals';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { isOwnMemberOut, waitForMembersStep } from '../../../../agent/operation/steps/settle.ts';
 import { startWorkloadsStep } from '../../../../agent/operation/steps/start.ts';
@@ -12,6 +12,8 @@ import { scaledDelayMs } from '../../../../core/base/time/time-scale.ts';
 import { testAll } from '../../../support/local/tier.ts';
 import { names, ThreeEtcds } from './three-etcds.ts';
 import { reachWithoutAgents } from '../../../support/local/reach.ts';
+
+jest.setTimeout(60_000);
 
 let cluster: ThreeEtcds;
 beforeAll(async () => {
@@ -46,22 +48,18 @@ test.each([
     () => waitForMembersStep.undo(step(), context()),
     false,
   ],
-])(
-  '%s',
-  async (_, run, waits) => {
-    await cluster.kill('n3');
-    waiting.length = 0;
-    const ended = run().then(() => 'ended');
-    const first = await Promise.race([ended, new Promise((resolve) => setTimeout(resolve, 1_500, 'waits'))]);
-    expect(first).toBe(waits ? 'waits' : 'ended');
-    // The remaining members may hold an election first.
-    while (waits && !/^waiting for the members: n3 does not answer/.test(waiting.at(-1) ?? '')) await sleep(50);
-    cluster.launch('n3');
-    await ended;
-    await cluster.untilHealthy('n3');
-  },
-  60_000,
-);
+])('%s', async (_, run, waits) => {
+  await cluster.kill('n3');
+  waiting.length = 0;
+  const ended = run().then(() => 'ended');
+  const first = await Promise.race([ended, new Promise((resolve) => setTimeout(resolve, 1_500, 'waits'))]);
+  expect(first).toBe(waits ? 'waits' : 'ended');
+  // The remaining members may hold an election first.
+  while (waits && !/^waiting for the members: n3 does not answer/.test(waiting.at(-1) ?? '')) await sleep(50);
+  cluster.launch('n3');
+  await ended;
+  await cluster.untilHealthy('n3');
+});
 
 test('never accepts a wiped member that serves its own cluster at the same address', async () => {
   await cluster.kill('n3');
@@ -79,20 +77,16 @@ test('never accepts a wiped member that serves its own cluster at the same addre
   await cluster.kill('n3');
   cluster.launch('n3');
   expect(await ended).toBe('ended');
-}, 60_000);
+});
 
-testAll(
-  'with a quorum as its goal, waits for a member that served before',
-  async () => {
-    await cluster.kill('n3');
-    const ended = waitForMembersStep.apply(step({ quorum: { size: 2, including: ['n3'] } }), context());
-    const afterGraceMs = scaledDelayMs(20_000) + 4_000;
-    expect(await Promise.race([ended, sleep(afterGraceMs, 'waits')])).toBe('waits');
-    cluster.launch('n3');
-    expect(await ended).toBeUndefined();
-  },
-  60_000,
-);
+testAll('with a quorum as its goal, waits for a member that served before', async () => {
+  await cluster.kill('n3');
+  const ended = waitForMembersStep.apply(step({ quorum: { size: 2, including: ['n3'] } }), context());
+  const afterGraceMs = scaledDelayMs(20_000) + 4_000;
+  expect(await Promise.race([ended, sleep(afterGraceMs, 'waits')])).toBe('waits');
+  cluster.launch('n3');
+  expect(await ended).toBeUndefined();
+});
 
 test('if only a quorum is needed, names the member that stays down and skips its API server', async () => {
   await cluster.kill('n1');
@@ -105,4 +99,4 @@ test('if only a quorum is needed, names the member that stays down and skips its
   cluster.launch('n1');
   await cluster.untilHealthy('n1');
   expect(await isOwnMemberOut(context())).toBe(false);
-}, 60_000);
+});
