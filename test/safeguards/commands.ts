@@ -201,23 +201,37 @@ export const commands: Readonly<Record<string, Row>> = {
   'salvage now.db --to out.db': {
     asksNothing: true,
     acts: /^wrote work\/out\.db mode 600/,
-    guards: { 'if the file exists': [/file-exists/, file('work/out.db')] },
+    guards: {
+      'if the file exists': [/file-exists/, file('work/out.db')],
+      'if the member still runs': [/data-in-use/, asIs, { line: 'salvage --node n1 --to out.db' }],
+    },
   },
   rebuild: { elsewhere: { 'a rebuild': 'confirmations' } },
   readdress: { elsewhere: { 'moving only workers': 'confirmations' } },
   'certs renew': { elsewhere: { 'rechecks the other members from another node': 'certs/plan-renew' } },
+  'certs kubeconfig admin.conf': { guards: { 'if the file exists': [/exists[^]*exit 5$/, file('work/admin.conf')] } },
   'certs publish': { elsewhere: { planPublish: 'new-control-plane' } },
   doctor: { elsewhere: { 'never loses data without permission': 'fix' } },
   'operation resume': { elsewhere: { "requires the cluster's name to resume": 'run-operation' } },
   'operation rollback': { elsewhere: { 'refuses rollback once an API server may have served': 'run-operation' } },
   'operation abandon': { elsewhere: { "requires the cluster's name to abandon": 'run-operation' } },
-  'kept delete': { elsewhere: { 'deletes nothing if any named operation is open': 'retained-data' } },
+  'kept delete': {
+    elsewhere: {
+      'deletes nothing if any named operation is open': 'retained-data',
+      'deleting old data': 'confirmations',
+    },
+  },
   undelete: { elsewhere: { 'overwrites nothing without --overwrite': 'put-back-refusals' } },
   'snapshot put-back': { elsewhere: { 'overwrites nothing without --overwrite': 'put-back-refusals' } },
   'snapshot save new.db': {
     acts: /^wrote work\/new\.db mode 600/,
     guards: {
       'if the file exists': [/file-exists/, file('work/new.db')],
+      "if the file for a stopped member's data exists": [
+        /file-exists/,
+        file('work/new.db'),
+        { line: 'snapshot save new.db --stopped' },
+      ],
       "if another file has the manifest's name": [/file-exists/, file('work/new.db.json')],
       'if the snapshot lacks confirmed writes': [/snapshot-behind/, staleSnapshot],
       'if private keys would be stored unencrypted': [
@@ -253,6 +267,11 @@ export const commands: Readonly<Record<string, Row>> = {
     acts: /^wrote work\/data\/member/,
     guards: {
       'if the directory holds something': [/exit 5$/, file('work/data/precious')],
+      "if the log's directory holds something": [
+        /exit 5$/,
+        file('work/wal/precious'),
+        { line: 'snapshot restore now.db --data-dir data --wal-dir wal' },
+      ],
       'if the file is damaged': [/exit [15]$/, (stage) => stage.damage('work/now.db')],
     },
   },
@@ -348,7 +367,7 @@ export const harmlessCommands: readonly string[] = Object.values({
     ['etcdctl endpoint status', 'etcdctl endpoint hashkv'],
   ],
   'they work on temporary data': ['check', 'drill', 'snapshot open', 'store test'],
-  'they only add files': ['snapshot import', 'bundle extract', 'certs kubeconfig', 'schedule run'],
+  'they only add files': ['snapshot import', 'bundle extract', 'schedule run'],
   'they change a setting, and lose no data': [
     'schedule set',
     'schedule remove',

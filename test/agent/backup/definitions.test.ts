@@ -55,7 +55,7 @@ async function agent() {
     const reply = await put({ schedule: wish }, scheduleApi.set);
     return decode(scheduleReply, 'json' in reply ? reply.json : undefined, { what: 'the reply' });
   };
-  return { put, schedule, recipients: () => stores.definitions()[0]?.encryptTo };
+  return { access, put, schedule, recipients: () => stores.definitions()[0]?.encryptTo };
 }
 
 const store = { name: 'offsite', url: 's3://bucket/prod' };
@@ -130,4 +130,22 @@ test("doesn't guess the key if a store's schedules encrypt to different ones", (
   const holders = ['age1a', 'age1b'].map((recipient) => ({ title: 'a schedule', encryptTo: [recipient] }));
   expect(() => chooseEncoding({}, undefined, holders)).toThrow('cannot tell which key to encrypt to');
   expect(chooseEncoding({}, undefined, holders.slice(1)).encryptTo).toEqual(['age1b']);
+});
+
+test.each<[what: string, body: object, endpoint: EndpointAddress]>([
+  ['change a store', { store }, storeApi.set],
+  [
+    'change a schedule',
+    { schedule: { name: 'main', store: 'offsite', cron: '@daily', keep: { last: 1 } } },
+    scheduleApi.set,
+  ],
+  ['remove a schedule', { name: 'main' }, scheduleApi.remove],
+])("a command can't %s that the chart's values declare", async (_, body, endpoint) => {
+  const { access, put } = await agent();
+  const origin = { version: 1, by: 'helm', at: '2026-11-21T08:00:00Z', declared: 'values' };
+  const schedules = [{ ...origin, name: 'main', store: 'offsite', cron: '@hourly', keep: { last: 9 } }];
+  await access.merge({ ...emptyRegistry, stores: [{ ...origin, ...store }], schedules });
+  const before = access.register;
+  await expect(put(body, endpoint)).rejects.toMatchObject({ reason: 'declared' });
+  expect(access.register).toEqual(before);
 });

@@ -87,6 +87,13 @@ test.each<[what: string, old: ObjectToApply, live: ObjectToApply[], reason: Reas
     [objectOf('Namespace', {}, deleting)],
     'being-deleted',
   ],
+  ['a volume whose claim is being deleted', volumeOf('shop'), [objectOf(claim.kind, {}, deleting)], 'being-deleted'],
+  [
+    'a volume whose namespace is being deleted',
+    volumeOf('shop'),
+    [objectOf('Namespace', {}, deleting)],
+    'being-deleted',
+  ],
   ['a volume that another claim has now', volumeOf('shop'), [volumeOf('other')], 'volume-taken'],
   ["a StatefulSet that would delete replicas' claims", statefulSet(1), [statefulSet(3)], 'put-back-harmful'],
   ['a finished Pod', objectOf('Pod', finished), [], 'put-back-harmful'],
@@ -125,8 +132,11 @@ test.each([
   expect(output).toContain(expectedLine);
 });
 
-test("creates a claim, but doesn't take its volume back from another claim", async () => {
-  expect(await putBack([toRestore(claim)], [volumeOf('other')])).toMatchObject({
+test.each([
+  ['back from another claim', volumeOf('other')],
+  ['if that is being deleted', objectOf('PersistentVolume', {}, deleting)],
+])("creates a claim, but doesn't take its volume %s", async (_, volume) => {
+  expect(await putBack([toRestore(claim)], [volume])).toMatchObject({
     failure: { reason: 'not-all-put-back' },
     written: ['PersistentVolumeClaim'],
   });

@@ -51,7 +51,15 @@ jest.unstable_mockModule('../../../plugin/repairs/rebuild/prepare-rebuild.ts', (
   prepareRebuild: () => ({ rebuild: { name: 'prod', backup: { snapshot: { revision: 1 } } }, lines: '' }),
 }));
 await replace('repairs/rebuild/bring-up.ts', { pullMissingImages: change });
+await replace('operation/retained-data.ts', {
+  readLiveCluster: () => ({}),
+  requestRetainedData: (...[, , deletion]: unknown[]) =>
+    deletion
+      ? change()
+      : { connection, items: [{ node: 'n1', operation: 'r-1', what: '', sizeBytes: 1, since: '2026', path: '' }] },
+});
 
+const { runRetainedDataDelete } = await import('../../../plugin/commands/kept/run-kept.ts');
 const { runRepair } = await import('../../../plugin/operation/run-repair.ts');
 const { defineRepair } = await import('../../../plugin/operation/propose.ts');
 const { proposeFence } = await import('../../../plugin/repairs/member/fence.ts');
@@ -86,6 +94,7 @@ function inputNaming(clusterName: string, differences: object = {}): Input {
 test.each<[what: string, run: (input: Input) => Promise<unknown>]>([
   ['fencing a former member', repair(proposeFence)],
   ['moving only workers', repair(proposeReaddress)],
+  ['deleting old data', (input) => runRetainedDataDelete({ ...input, ids: ['r-1'] })],
   [
     "doctor's setup of a machine",
     repair(

@@ -136,7 +136,10 @@ const table: { readonly [Kind in StepKind]: Row<Kind> } = {
       reason: 'members-differ',
     },
   ],
-  'force-new-cluster': ['force-new-cluster.test.ts: refuses a running member, and a member that differs from the plan'],
+  'force-new-cluster': [
+    { when: 'etcd is using the data', step: () => ({ places }) as never, context: smallNode, reason: 'data-in-use' },
+    'force-new-cluster.test.ts: refuses a running member, and a member that differs from the plan',
+  ],
   rehearse: [
     'rehearse.test.ts: detects a missing container runtime',
     'rehearse.test.ts: reports a move across file systems',
@@ -168,6 +171,13 @@ const table: { readonly [Kind in StepKind]: Row<Kind> } = {
     {
       when: 'etcd is using the data',
       step: () => ({ places, hadMember: true }),
+      context: smallNode,
+      reason: 'data-in-use',
+    },
+    {
+      when: 'etcd is using the new data',
+      way: 'undo',
+      step: () => ({ places: { ...places, besideData: '/moved' }, hadMember: true }),
       context: smallNode,
       reason: 'data-in-use',
     },

@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import { expect, test } from '@jest/globals';
 import { createWorkloadControl } from '../../../../agent/control/control.ts';
 import { dryRunFlagEdit } from '../../../../agent/control/etcd-configuration.ts';
+import { holdPodWithoutRuntime } from '../../../../agent/control/hold-pod.ts';
 import type { Workload } from '../../../../core/cluster/operation/workload.ts';
 import { kubeadm131 } from '../../config-files/manifests.ts';
 import { scratchRoot } from '../../host/fs/scratch-root.ts';
@@ -38,6 +39,9 @@ test.each<[who: string, workload: Workload, etcd: string]>([
     () => control.undoStart(1, options),
     () => control.writeDraft('x'),
     () => dryRunFlagEdit(workload, { 'initial-cluster-state': 'existing' }, host.root),
+    ...(workload.by === 'static-pod'
+      ? [() => holdPodWithoutRuntime([workload], { node: 'n1', root: host.root, run })]
+      : []),
   ];
   for (const act of acts) await expect(act()).rejects.toMatchObject({ reason: 'managed-elsewhere', exit: 5 });
   expect((await readdir(join(host.folder, folder))).sort()).toEqual(['etcd.yaml', 'kube-apiserver.yaml']);

@@ -252,6 +252,19 @@ test.each([
   expect(`${given.said()}${diagnosis.findings[0]?.evidence.join()}`).toMatch(message);
 });
 
+test('doctor --fix asks before it runs a remedy that has no plan to show', async () => {
+  const run = jest.fn<Repairer['run']>(() => Promise.resolve(exitCode.done));
+  const fix = { ...fixing({ run }), flags: {} };
+  Object.defineProperty(fix.terminal, 'canAsk', { value: true });
+  fix.terminal.ask = () => {
+    throw new Error('asked');
+  };
+  const findings = [{ ...finding, remedies: [{ kind: 'disarm' } as const] }];
+  const inspectAndDiagnose = () => Promise.resolve({ inspection: inspected(), findings });
+  await expect(applyRemedies({ ...fix, inspectAndDiagnose })).rejects.toThrow('asked');
+  expect(run.mock.calls.map(([{ kind }]) => kind)).not.toContain('disarm');
+});
+
 test('doctor --fix leaves the confirmation to a rollback, which shows its steps first', async () => {
   const run = jest.fn<Repairer['run']>(() => Promise.resolve(exitCode.done));
   const fix = { ...fixing({ run }), flags: {} };
