@@ -135,35 +135,32 @@ function fromRuntime<Words extends unknown[], Reply>(reply: (...words: Words) =>
         );
 }
 
+class ContainerRuntime {
+  version = fromRuntime(() => ({ runtimeName: 'containerd' }));
+  cgroupSettings = fromRuntime(() => ({ announcedDriver: 'systemd' }));
+  imageId = fromRuntime((image: string) =>
+    image.includes(machine.fault.missingImage ?? '?') ? undefined : 'sha256:1',
+  );
+  imageFolder = fromRuntime(() => undefined);
+  podSandboxes = fromRuntime(() => []);
+  containers = fromRuntime(({ 'io.kubernetes.container.name': id = '' }: Record<string, string>) => {
+    const isRunning = machine.runs(id);
+    if (!pods.some((pod) => pod === id) || (!isRunning && machine.errorOf(id) === undefined)) return [];
+    return [{ id, metadata: { attempt: isRunning ? 0 : 4 }, state: isRunning ? 'running' : 'exited', createdAt: 0n }];
+  });
+  containerStatus = fromRuntime((id: string) => ({
+    ...(machine.runs(id)
+      ? { state: 'running', pid: 99, startedAt: nanoseconds(machine.startedMs), finishedAt: 0n, exitCode: 0 }
+      : { state: 'exited', startedAt: nanoseconds(now - 30_000), finishedAt: nanoseconds(now - 29_000), exitCode: 1 }),
+    reason: '',
+    message: '',
+    logPath: logOf(id),
+  }));
+  [Symbol.dispose] = () => undefined;
+}
 standIn('../../../agent/runtime/cri.ts', {
-  ContainerRuntime: class {
-    version = fromRuntime(() => ({ runtimeName: 'containerd' }));
-    cgroupSettings = fromRuntime(() => ({ announcedDriver: 'systemd' }));
-    imageId = fromRuntime((image: string) =>
-      image.includes(machine.fault.missingImage ?? '?') ? undefined : 'sha256:1',
-    );
-    imageFolder = fromRuntime(() => undefined);
-    podSandboxes = fromRuntime(() => []);
-    containers = fromRuntime(({ 'io.kubernetes.container.name': id = '' }: Record<string, string>) => {
-      const isRunning = machine.runs(id);
-      if (!pods.some((pod) => pod === id) || (!isRunning && machine.errorOf(id) === undefined)) return [];
-      return [{ id, metadata: { attempt: isRunning ? 0 : 4 }, state: isRunning ? 'running' : 'exited', createdAt: 0n }];
-    });
-    containerStatus = fromRuntime((id: string) => ({
-      ...(machine.runs(id)
-        ? { state: 'running', pid: 99, startedAt: nanoseconds(machine.startedMs), finishedAt: 0n, exitCode: 0 }
-        : {
-            state: 'exited',
-            startedAt: nanoseconds(now - 30_000),
-            finishedAt: nanoseconds(now - 29_000),
-            exitCode: 1,
-          }),
-      reason: '',
-      message: '',
-      logPath: logOf(id),
-    }));
-    [Symbol.dispose] = () => undefined;
-  },
+  ContainerRuntime,
+  openRuntime: () => Promise.resolve(new ContainerRuntime()),
 });
 const listeners = await import('../../../agent/inspect/needs/listeners.ts');
 standIn<typeof listeners>('../../../agent/inspect/needs/listeners.ts', {

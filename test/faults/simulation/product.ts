@@ -151,7 +151,10 @@ standIn<typeof blockBuffers>('../../../core/base/protocol/block-buffers.ts', {
 standIn<typeof blockReader>('../../../core/base/protocol/block-reader.ts', { readBlocks });
 standIn<typeof blockWriter>('../../../core/base/protocol/block-writer.ts', { writeBlocks });
 standIn<typeof source>('../../../core/base/files/source.ts', { openFile: tools.openFile });
-standIn<typeof summary>('../../../core/data/database/summary.ts', { readSummary: tools.readSummary });
+standIn<typeof summary>('../../../core/data/database/summary.ts', {
+  readSummary: tools.readSummary,
+  readFileSummary: async (file: string) => tools.readSummary(await tools.openFile(file)),
+});
 standIn<typeof hashSource>('../../../core/data/database/hash-source.ts', { hashSource: tools.verifySnapshot });
 standIn<typeof verify>('../../../core/data/snapshot/verify.ts', { verifySnapshot: tools.verifySnapshot });
 standIn<typeof inspectFiles>('../../../agent/inspect/inspect-files.ts', {
@@ -174,7 +177,10 @@ standIn<typeof memberClient>('../../../core/cluster/etcd/member-client.ts', {
 standIn<typeof snapshot>('../../../core/cluster/etcd/snapshot.ts', { openSnapshot: tools.openSnapshot });
 standIn<typeof etcdContainer>('../../../agent/runtime/etcd-container.ts', { readContainerState: containerState });
 standIn<typeof hostCommands>('../../../agent/host/host-commands.ts', { createHostCommandRunner: () => runOnHost });
-standIn<typeof cri>('../../../agent/runtime/cri.ts', { ContainerRuntime: SimulatedRuntime });
+standIn<typeof cri>('../../../agent/runtime/cri.ts', {
+  ContainerRuntime: SimulatedRuntime,
+  openRuntime: () => Promise.resolve(new SimulatedRuntime()),
+});
 standIn<typeof socket>('../../../agent/runtime/socket.ts', { findRuntimeSocket: () => Promise.resolve('') });
 standIn<typeof apiServer>('../../../agent/api-server/send-request.ts', {
   waitForApiServerReady: tools.untilReady,
