@@ -2,24 +2,30 @@
  * Every command that can delete, overwrite, stop or reveal something, with its guards. `{newest}` and `@n1` are
  * explained at `Stage.run`. The confirmation and the dry run need no entry: they follow from the command's flags.
  */
-import { rmSync } from 'node:fs';
+import { readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { runBackup } from '../../agent/backup/run-backup.ts';
 import { AtRestEncryptionKeys } from '../../core/data/keyspace/decrypt.ts';
 import { parseEncryptionConfiguration } from '../../core/data/keyspace/encryption-configuration.ts';
-import { generateAgeIdentity } from '../../core/backups/seal/new-identity.ts';
 import {
   alarm,
   all,
   asIs,
+  damagedDatabase,
+  damagedNewest,
   down,
+  encryptedBackupIn,
   file,
   keepBackups,
   meanwhile,
   members,
   noQuorum,
+  recipient,
   type Row,
   type SetUp,
+  widgetDefinitions,
+  widgets,
+  wrongManifest,
 } from './rows.ts';
 import type { Stage } from './stage.ts';
 
@@ -79,6 +85,13 @@ export const commands: Readonly<Record<string, Row>> = {
       "if an object's age is unknown": [/nothing-found/, asIs, { line: 'del /shapes --prefix --older-than 1h' }],
     },
   },
+  'del widgets -A': {
+    guards: {
+      'if two API groups have such objects': [/several API groups/, widgets],
+      'if two API groups define the resource': [/several API groups/, all(widgets, widgetDefinitions)],
+    },
+  },
+  'get /colour --print-value-only': { guards: { 'if the value may be stale': [/no-quorum/, noQuorum] } },
   'get /registry/secrets/shop/login': {
     given: encryptedSecret,
     acts: /hunter2/,
@@ -186,6 +199,7 @@ export const commands: Readonly<Record<string, Row>> = {
     acts: opens('config-set'),
     guards: {
       'if etcd would reject the settings': [/bad-setting/, asIs, { line: 'config set heartbeat-interval=900' }],
+      'if the quota would be full': [/quota-too-small/, asIs, { line: 'config set quota-backend-bytes=260MiB' }],
       'if a member is down': [/exit 5$/, down('n3')],
     },
   },
@@ -203,6 +217,7 @@ export const commands: Readonly<Record<string, Row>> = {
     acts: /^wrote work\/out\.db mode 600/,
     guards: {
       'if the file exists': [/file-exists/, file('work/out.db')],
+      'if the file is its input': [/file-exists/, asIs, { line: 'salvage now.db --to now.db --overwrite' }],
       'if the member still runs': [/data-in-use/, asIs, { line: 'salvage --node n1 --to out.db' }],
     },
   },
@@ -232,6 +247,7 @@ export const commands: Readonly<Record<string, Row>> = {
         file('work/new.db'),
         { line: 'snapshot save new.db --stopped' },
       ],
+      "if the members' databases are damaged": [/member-damaged/, damagedDatabase],
       "if another file has the manifest's name": [/file-exists/, file('work/new.db.json')],
       'if the snapshot lacks confirmed writes': [/snapshot-behind/, staleSnapshot],
       'if private keys would be stored unencrypted': [
@@ -242,11 +258,13 @@ export const commands: Readonly<Record<string, Row>> = {
     },
   },
   'snapshot save node:///sealed --node n1': {
+    guards: { 'if the store holds encrypted backups': [/store-is-encrypted/, encryptedBackupIn('sealed')] },
+  },
+  'schedule set plain --store locked --cron @yearly': {
     guards: {
       'if the store holds encrypted backups': [
         /store-is-encrypted/,
-        async (stage) =>
-          stage.run(`snapshot save node:///sealed --encrypt-to ${(await generateAgeIdentity()).recipient}`),
+        all(encryptedBackupIn('locked'), (stage) => stage.run('store add locked node:///locked')),
       ],
     },
   },
@@ -272,6 +290,11 @@ export const commands: Readonly<Record<string, Row>> = {
         file('work/wal/precious'),
         { line: 'snapshot restore now.db --data-dir data --wal-dir wal' },
       ],
+      'if the file has no checksum': [
+        /cannot verify/,
+        (stage) => stage.write('work/cut.db', readFileSync('now.db').subarray(0, -32)),
+        { line: 'snapshot restore cut.db --data-dir data' },
+      ],
       'if the file is damaged': [/exit [15]$/, (stage) => stage.damage('work/now.db')],
     },
   },
@@ -284,6 +307,11 @@ export const commands: Readonly<Record<string, Row>> = {
     guards: {
       'if another file has that name': [/exit [135]$/, file('work/out/now.db')],
       'if the source is damaged': [/exit [15]$/, (stage) => stage.damage('work/now.db')],
+      "if the source to encrypt doesn't match its manifest": [
+        /snapshot-altered/,
+        wrongManifest,
+        { line: `snapshot copy other.db ./out --encrypt-to ${recipient}` },
+      ],
     },
   },
   'snapshot delete disk {oldest}': {
@@ -296,6 +324,9 @@ export const commands: Readonly<Record<string, Row>> = {
   'snapshot prune disk --keep-last 1': {
     given: keepBackups,
     acts: /^(?:deleted n1\/backups\/prod-nightly-2025.*\n?){2}$/,
+  },
+  'snapshot prune ./out --keep-last 1': {
+    guards: { 'if the newest snapshot has been damaged': [/it is damaged/, damagedNewest] },
   },
   'store add spare node:///spare --no-encryption': {
     acts: /register\.json/,
@@ -368,13 +399,7 @@ export const harmlessCommands: readonly string[] = Object.values({
   ],
   'they work on temporary data': ['check', 'drill', 'snapshot open', 'store test'],
   'they only add files': ['snapshot import', 'bundle extract', 'schedule run'],
-  'they change a setting, and lose no data': [
-    'schedule set',
-    'schedule remove',
-    'certs auto',
-    'certs workers',
-    'access revoke',
-  ],
+  'they change a setting, and lose no data': ['schedule remove', 'certs auto', 'certs workers', 'access revoke'],
   'scripts rely on them to do just what etcdctl does': ['put', 'del', 'compaction', 'alarm disarm'].map(
     (name) => `etcdctl ${name}`,
   ),

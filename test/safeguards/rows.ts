@@ -1,6 +1,8 @@
-/** The shape of a row, and the states that several rows need. */
-import { cpSync, readdirSync, rmSync } from 'node:fs';
+/** The shape of a row, and the states that the rows need. */
+import { hash } from 'node:crypto';
+import { cpSync, mkdirSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
+import { generateAgeIdentity } from '../../core/backups/seal/new-identity.ts';
 import type { Member } from './etcd.ts';
 import type { Stage } from './stage.ts';
 
@@ -64,3 +66,30 @@ export function keepBackups({ folder, undo }: Stage): void {
   move(store, copy);
   undo.defer(() => move(copy, store));
 }
+
+/** A page is damaged, but the checksum matches, as when etcd itself has a damaged database. */
+export const damagedDatabase: SetUp = ({ etcd: { snapshot } }) => {
+  const pages = snapshot.subarray(0, -32).fill(1, 2 * 4096);
+  hash('sha256', pages, 'buffer').copy(snapshot, pages.length);
+};
+const groups = ['a.example', 'b.example'];
+export const widgets: SetUp = ({ etcd }) => groups.map((group) => etcd.put(`/registry/${group}/widgets/shop/one`));
+export const widgetDefinitions: SetUp = ({ etcd }) =>
+  groups.map((group) => etcd.put(`/registry/apiextensions.k8s.io/customresourcedefinitions/widgets.${group}`));
+export const { recipient } = await generateAgeIdentity();
+export const encryptedBackupIn = (folder: string) => (stage: Stage) =>
+  stage.run(`snapshot save node:///${folder} --encrypt-to ${recipient}`);
+
+/** Saves other.db, with the manifest of another snapshot. */
+export const wrongManifest: SetUp = (stage) => {
+  const manifest = JSON.parse(readFileSync('now.db.json', 'utf8')) as object;
+  stage.write('work/other.db', readFileSync('now.db'));
+  stage.write('work/other.db.json', JSON.stringify({ ...manifest, sha256: '0'.repeat(64) }));
+};
+
+/** Saves two snapshots in ./out, and damages the newer one. */
+export const damagedNewest: SetUp = async (stage) => {
+  mkdirSync('out');
+  for (const name of ['old', 'new']) await stage.run(`snapshot save out/${name}.db`);
+  stage.write('work/out/new.db', readFileSync('out/new.db').reverse());
+};

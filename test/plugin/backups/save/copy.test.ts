@@ -141,20 +141,21 @@ describe('save', () => {
     writeFileSync(join(directory, 'snapshot.db'), snapshotBytes);
   });
 
-  test.each<[what: string, store: SpoiltStore, reason: object]>([
+  test.each<[what: string, store: SpoiltStore, reason: object, sha256?: string]>([
+    ['the file has changed since it was checked', spoilt({}), { reason: 'snapshot-altered' }, '0'.repeat(64)],
     ['the store alters the snapshot', spoilt({ alters: '.db' }), { reason: 'snapshot-altered-by-store' }],
     [
       'the response to storing the manifest is lost',
       spoilt({ breaksAfter: '.json' }),
       { message: 'the connection broke' },
     ],
-  ])('fails and removes only its own files if %s', async (_what, store, reason) => {
+  ])('fails and removes only its own files if %s', async (...[, store, reason, sha256 = plain.sha256]) => {
     // A bundle from another snapshot taken in the same second.
     await store.write(bundleName, once(bundleBytes), {}, new AbortController().signal);
     const put = uploadSnapshotToStore({
       store,
       file: join(directory, 'snapshot.db'),
-      manifest: plain,
+      manifest: { ...plain, sha256 },
       signer: undefined,
       seal: { compress: 'none', encryptTo: [] },
       signal: new AbortController().signal,

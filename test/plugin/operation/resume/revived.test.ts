@@ -1,8 +1,14 @@
 import { expect, test } from '@jest/globals';
 import { catchFailure } from '../../../../core/base/errors/failure.ts';
+import type { Plan } from '../../../../core/cluster/operation/plan.ts';
 import { operationStateOf } from '../../../../core/cluster/operation/state.ts';
-import { assertRollbackKeepsQuorum } from '../../../../plugin/operation/resume/ways.ts';
+import {
+  assertCanResume,
+  assertCanRollBack,
+  assertRollbackKeepsQuorum,
+} from '../../../../plugin/operation/resume/ways.ts';
 import { planRestore } from '../../../../plugin/repairs/restore/plan-restore.ts';
+import { journalsOf, planOf } from '../../../core/cluster/operation/plans.ts';
 import { clusterWith } from '../../cluster/clusters.ts';
 import { leftOver, raftOf } from '../../repairs/recover/facts.ts';
 import { factsOf, nodeStateOf } from '../../repairs/restore/facts.ts';
@@ -49,4 +55,25 @@ test('waits for the end of an election', async () => {
   await expect(assertRollbackKeepsQuorum({ plan, state }, inspect, signal)).rejects.toMatchObject({
     reason: 'would-lose-quorum',
   });
+});
+
+function openOperation(plan: Plan, words: Record<string, string>) {
+  const journals = journalsOf(words);
+  const state = operationStateOf(plan, journals);
+  return { plan, plans: new Map(), journals, open: true, state, nodesWithoutRecord: [], unreached: new Map() };
+}
+
+test('refuses to resume an operation that was abandoned on one node', () => {
+  const resume = (n2: string) => () =>
+    assertCanResume(openOperation(planOf('stop!: n1 n2'), { n1: 'stop done', n2 }), []);
+  expect(resume('stop begun')).not.toThrow();
+  expect(resume('closed abandoned')).toThrow('was abandoned on n2');
+});
+
+test('refuses to roll back a rejoin once the old member has left the cluster', () => {
+  const steps = [{ id: 'remove.n1', node: 'n1', does: { kind: 'member-remove' } }];
+  const plan = { ...planOf('remove!: n1'), kind: 'rejoin', phases: [{ name: 'remove', touches: true, steps }] };
+  const rollBack = (n1: string) => () => assertCanRollBack(openOperation(plan as Plan, { n1 }), { force: true }, []);
+  expect(rollBack('remove failed')).not.toThrow();
+  expect(rollBack('remove done')).toThrow('the old member has left');
 });

@@ -39,6 +39,18 @@ test('refuses a rollback if the quorum comes back during the confirmation', asyn
   expect((await journals()).join()).not.toContain('turned back');
 });
 
+test("withdraws a prepared restore if the cluster is written to after the resume's first check", async () => {
+  const atRevision = (revision: number) =>
+    plan.nodes.map((node) => nodeStateOf(node, { raft: raftOf(node, '5000/7.5000', { revision }) }));
+  await gated.takeUpAll(plan);
+  const record = { step: 'a.n1', at: plan.createdAt, tookMs: 1, result: { revision: 7, clusterId: 'c0ffee' } };
+  for (const event of ['begun', 'done'] as const) await gated.agents.store('n1').append(plan.id, { ...record, event });
+  // The second inspection looks for kubeadm.
+  answers = [atRevision(7), up, atRevision(8)];
+  await expect(runResume({ ...parts(plan.id), flags: {} })).rejects.toMatchObject({ reason: 'cluster-changed' });
+  expect((await journals()).join()).not.toContain('begun b');
+});
+
 const upgrading = [nodeStateOf('cp1', { kubeadm: { command: 'upgrade apply', pid: 42, ageSeconds: 5 } })];
 
 test.each([

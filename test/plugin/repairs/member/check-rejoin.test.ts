@@ -69,6 +69,14 @@ describe('rejoining a node', () => {
     ['the node has the only healthy member of two', { nodes: 2, standings: { cp1: 'down' } }, 'no-quorum'],
     ["the node's agent does not answer", { standings: { cp3: 'off' } }, 'node-not-reached'],
     ['there is already a learner', { more: [memberOf('cp4', 'unstarted')] }, 'learner-left'],
+    [
+      "the node's data is from a larger cluster, so the running one may have started empty",
+      {
+        standings: { cp2: 'unlisted', cp3: 'unlisted' },
+        nodeStates: { cp3: { raft: { ...raftOf('cp3'), clusterId: 'real' } } },
+      },
+      'larger-cluster',
+    ],
     ['another operation is open', { nodeStates: { cp2: { openOperation: 'r-23456' } } }, 'operation-open'],
     [
       "the node's certificate has expired",

@@ -234,3 +234,12 @@ test.each([
   ]);
   expect(planned?.phases.map(({ name }) => name)).toContain(isUpdated ? 'update-member-cp1' : 'force-new-cluster');
 });
+
+test('refuses to recover from a member whose database lists removed members', async () => {
+  const { memberId, clusterId } = raftOf('cp1', '5000/7.5000');
+  const own = { ...copy(0, { 7: 5000 }), memberId, clusterId, members: cp1.state.members, hasGhostMembers: true };
+  const survivor = { ...stopped(cp1), data: { own, setAside: [], listenPeerUrls: [], peers: [] } };
+  await expect(plan('cp1=10.1.0.1 cp2=10.1.0.2 cp3=10.1.0.3', [survivor, stopped(cp2), stopped(cp3)])).rejects.toThrow(
+    'has left removed members',
+  );
+});

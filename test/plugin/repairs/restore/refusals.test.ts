@@ -100,6 +100,12 @@ describe('individual refusals', () => {
       /^cp3: there is no etcd here/,
     ],
     [
+      'snapshot-wants-user',
+      'the snapshot has authentication enabled',
+      { snapshot: snapshotWith({ authEnabled: true }) },
+      /would refuse API servers/,
+    ],
+    [
       'no-etcd-tool',
       'a node has no etcd restore tool',
       {
