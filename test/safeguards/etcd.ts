@@ -170,8 +170,9 @@ export class Etcd {
         return { deleted: keys.length };
       }
       case 'Alarm':
-        if (request.action !== 'GET') this.changes.push('etcd: Disarm');
-        return { alarms };
+        // etcd3's definitions spell these values differently from etcd's.
+        if (request.action !== 'Get') this.changes.push('etcd: Disarm');
+        return { alarms: alarms.map((each) => ({ ...each, alarm: each.alarm === 'NOSPACE' ? 'Nospace' : 'Corrupt' })) };
       default:
         if (method === 'Defragment') this.onDefragment?.();
         this.changes.push(`etcd: ${method} via ${member.name}`);
