@@ -1,9 +1,8 @@
 /** Edits a configuration file temporarily, keeping the original. */
-import { link, readFile } from 'node:fs/promises';
-import { dirname } from 'node:path';
+import { readFile } from 'node:fs/promises';
 import { decodeYaml, encodeLikeOriginal } from '../../core/base/files/yaml-encoding.ts';
-import { writeDurably, renameDurably, syncDirectory } from '../../core/base/files/durable.ts';
-import { pathExists, makeFolders } from '../host/fs/paths.ts';
+import { linkDurably, writeDurably, renameDurably } from '../../core/base/files/durable.ts';
+import { pathExists } from '../host/fs/paths.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 
 /** The host paths of a file and of its backup. */
@@ -20,11 +19,7 @@ export async function editFileWithBackup(
   root: HostFilesystem,
 ): Promise<void> {
   const { file, aside } = await resolvePaths(paths, root);
-  if (!(await pathExists(aside))) {
-    await makeFolders(dirname(aside));
-    await link(file, aside);
-    await syncDirectory(dirname(aside));
-  }
+  if (!(await pathExists(aside))) await linkDurably(file, aside);
   const original = await readFile(aside);
   await writeDurably(file, encodeLikeOriginal(original, edit(decodeYaml(original))), { permissionsFrom: aside });
 }

@@ -1,9 +1,9 @@
-import { chmod, link, rename, rm, stat } from 'node:fs/promises';
+import { chmod, rename, rm, stat } from 'node:fs/promises';
 import { posix } from 'node:path';
 import { advise, Failure } from '../../../core/base/errors/failure.ts';
 import type { StepOfKind } from '../../../core/cluster/operation/plan.ts';
-import { renameDurably, syncFile, syncDirectory } from '../../../core/base/files/durable.ts';
-import { isSameFile, pathExists, makeFolders } from '../../host/fs/paths.ts';
+import { linkDurably, renameDurably, syncFile, syncDirectory } from '../../../core/base/files/durable.ts';
+import { isSameFile, pathExists } from '../../host/fs/paths.ts';
 import type { StepContext, StepDriver } from './step.ts';
 
 /**
@@ -117,12 +117,6 @@ async function restoreOldFile({ file, stagedFile, oldFile, had }: FileSwap): Pro
   // rename() does nothing if both names are links to the same file.
   if (await isSameFile(file, oldFile)) await rm(oldFile);
   else await renameDurably(oldFile, file);
-}
-
-async function linkDurably(from: string, to: string): Promise<void> {
-  await makeFolders(posix.dirname(to));
-  await link(from, to);
-  await syncDirectory(posix.dirname(to));
 }
 
 function fileReappearedFailure(hostPath: string, node: string): Failure {

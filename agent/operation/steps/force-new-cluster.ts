@@ -18,7 +18,7 @@ import { findEtcdProgram } from '../../etcd-tools/find-etcd.ts';
 import { findRestoreTool } from '../../etcd-tools/find-tool.ts';
 import { stopStandaloneMember, withStandaloneMember } from '../../etcd-tools/standalone-member.ts';
 import type { MemberClient } from '../../../core/cluster/etcd/member-client.ts';
-import { renameDurably, syncTree } from '../../../core/base/files/durable.ts';
+import { renameDurably, syncParents, syncTree } from '../../../core/base/files/durable.ts';
 import { deleteStagedDataDirs, assertMembersAsPlanned } from './build.ts';
 import { findMemberByPeerUrls } from '../../../core/api/member/membership.ts';
 import { assertDatabaseNotLocked } from './move-data.ts';
@@ -56,6 +56,7 @@ export const forceNewClusterStep: StepDriver<'force-new-cluster'> = {
     context.progress('flushing it to disk');
     for (const folder of [paths.dataDir, ...(paths.walDir === undefined ? [] : [paths.walDir])]) {
       await syncTree(folder);
+      await syncParents(folder);
     }
     const entriesAboveCommit = fileState.wal.last.index - commitIndex;
     return {

@@ -1,9 +1,9 @@
 /** The renames that move a member's data aside and back. Each is atomic and safe to retry. */
 import { mkdir, rename, rmdir } from 'node:fs/promises';
-import { join, posix } from 'node:path';
+import { join } from 'node:path';
 import { advise, Failure, refusalFailure, systemErrorCode } from '../../../core/base/errors/failure.ts';
 import type { DataDirectories } from '../../../core/cluster/operation/plan.ts';
-import { renameDurably, syncDirectory } from '../../../core/base/files/durable.ts';
+import { renameDurably, syncDirectory, syncParents } from '../../../core/base/files/durable.ts';
 import { pathExists, hasMemberFolder, listDirectory } from '../../host/fs/paths.ts';
 import { findLockHolderPid } from '../../host/fs/lock-holder.ts';
 import type { HostFilesystem } from '../../host/fs/root.ts';
@@ -43,7 +43,7 @@ async function assertPathUnused(path: string): Promise<void> {
 
 export async function makeFolder(path: string): Promise<void> {
   await mkdir(path, { recursive: true, mode: 0o700 });
-  await syncDirectory(posix.dirname(path));
+  await syncParents(path);
 }
 
 /** Removes a directory if it is empty, and leaves it if someone else put files there. */

@@ -3,7 +3,7 @@
  * sync the directory (the law "Survive a crash").
  */
 import { constants } from 'node:fs';
-import { type FileHandle, lstat, mkdir, open, readdir, rename, rm, stat, unlink } from 'node:fs/promises';
+import { type FileHandle, link, lstat, mkdir, open, readdir, rename, rm, stat, unlink } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
 import { type Failure, fallbackOn } from '../errors/failure.ts';
 import { renameWithoutOverwrite } from './rename-without-overwrite.ts';
@@ -153,7 +153,20 @@ interface WriteOptions extends Permissions {
 export async function writeDurably(path: string, content: string | Buffer, options: WriteOptions = {}): Promise<void> {
   await mkdir(dirname(path), { recursive: true, mode: 0o700 });
   await replaceFile(path, content, options);
-  for (let folder = dirname(path), level = 0; level < maxNewParents; folder = dirname(folder), level += 1) {
+  await syncParents(dirname(path));
+}
+
+/** Gives a file a second name, and creates missing directories. Both paths must be on one file system. */
+export async function linkDurably(from: string, to: string): Promise<void> {
+  await mkdir(dirname(to), { recursive: true, mode: 0o700 });
+  await link(from, to);
+  await syncDirectory(dirname(to));
+  await syncParents(dirname(to));
+}
+
+/** Syncs the parents of a directory that may be new. Until then, a power cut can remove it with all its content. */
+export async function syncParents(directory: string): Promise<void> {
+  for (let folder = directory, level = 0; level < maxNewParents; folder = dirname(folder), level += 1) {
     // We can't have created anything in a directory that we can't access.
     await syncDirectory(dirname(folder)).catch(fallbackOn(['EACCES', 'EPERM', 'EROFS'], undefined));
   }
