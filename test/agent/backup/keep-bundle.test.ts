@@ -1,7 +1,7 @@
 /** @jest-environment-options {"timeScale": 0.1} */
 import { mkdir, readdir, readFile, rename, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { expect, test } from '@jest/globals';
+import { expect, jest, test } from '@jest/globals';
 import { generateIdentity, identityToRecipient } from 'age-encryption';
 import { bytesByPath, type BundleSource } from '../../../agent/backup/collect-bundle.ts';
 import { writeRecoveryBundle } from '../../../agent/backup/take.ts';
@@ -51,6 +51,18 @@ test('stores a recovery bundle that the age key alone can open, and deletes it w
   }
   expect(found.get('/etc/kubernetes/pki/ca.key')).toBe('the key of the cluster');
   await deleteSnapshot(store, name, signal);
+  expect(await readdir(directory)).toEqual([]);
+});
+
+test('deletes a recovery bundle that the store has altered, and fails', async () => {
+  await using scratch = await scratchRoot(node);
+  const directory = temporaryFolder();
+  const store = await DirectoryStore.open({ url: 'file://s', directory, locality: 'shared' });
+  jest.spyOn(store, 'read').mockReturnValue(pieces(join(scratch.folder, '/etc/kubernetes/pki/ca.crt')));
+  const encryptTo = [await identityToRecipient(await generateIdentity())];
+  const source = { root: scratch.root, ...noOperation };
+  const kept = writeRecoveryBundle({ store, name, encryptTo, at: new Date(), source, node: 'cp1', signal });
+  await expect(kept).rejects.toMatchObject({ reason: 'backup-altered' });
   expect(await readdir(directory)).toEqual([]);
 });
 

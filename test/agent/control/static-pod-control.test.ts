@@ -1,5 +1,5 @@
 import { join } from 'node:path';
-import { expect, test } from '@jest/globals';
+import { expect, jest, test } from '@jest/globals';
 import { isKubeletStuck, StaticPodControl } from '../../../agent/control/static-pod-control.ts';
 import { HostFilesystem } from '../../../agent/host/fs/root.ts';
 import { putFile } from '../../support/local/put-file.ts';
@@ -54,6 +54,21 @@ test('stopping etcd also stops a container that the kubelet starts a second late
   const control = new StaticPodControl(pod, { node: 'cp1', root: host.root } as never);
   await control.stop(0, { signal: new AbortController().signal, progress: () => undefined });
   expect(isStopped).toBe(true);
+});
+
+test.each([
+  ['stop', { [file]: 'rewritten', [aside]: 'original' }, 'manifest-came-back'],
+  ['undoStart', { [file]: 'edited', [aside]: 'original' }, 'not-stopped'],
+] as const)("%s keeps the original manifest, and doesn't succeed while etcd runs", async (action, files, reason) => {
+  await using host = await scratchRoot(files);
+  const containers = [{ id: 'stuck', metadata: { attempt: 1 }, state: 'CONTAINER_RUNNING' }];
+  await using _runtime = await fakeRuntime(join(host.folder, runtimeSocket), 'v1', { ListContainers: { containers } });
+  let nowMs = 0;
+  using _clock = jest.spyOn(performance, 'now').mockImplementation(() => (nowMs += 100_000));
+  const control = new StaticPodControl(pod, { node: 'cp1', root: host.root } as never);
+  const options = { signal: AbortSignal.timeout(10_000), progress: () => undefined };
+  await expect(control[action](0, options)).rejects.toMatchObject({ reason });
+  expect(await host.root.readText(aside)).toBe('original');
 });
 
 const aged = (seconds: number, hasStartedPods = true) => ({ ageMs: seconds * 1000, hasStartedPods });

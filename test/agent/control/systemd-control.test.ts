@@ -7,6 +7,7 @@ import { join } from 'node:path';
 import { afterEach, expect, jest, test } from '@jest/globals';
 import { createEtcdFlagEditor } from '../../../agent/control/etcd-configuration.ts';
 import { SystemdControl } from '../../../agent/control/systemd-control.ts';
+import { wrapCommandForHost } from '../../../agent/host/host-commands.ts';
 import type { Workload } from '../../../core/cluster/operation/workload.ts';
 import { scratchRoot } from '../host/fs/scratch-root.ts';
 
@@ -52,6 +53,23 @@ test('stops the unit, starts it with new variables, and undoes that, with every 
   expect(await read(hold)).toBeDefined();
   await control.start(options);
   expect([await read(file), await read(hold)]).toEqual([before, undefined]);
+});
+
+test('fails if the unit is still active after it was stopped', async () => {
+  await using host = await scratchRoot({});
+  const control = new SystemdControl(unit, {
+    node: 'cp1',
+    root: host.root,
+    run: () => Promise.resolve('active\n'),
+  } as never);
+  await expect(control.stop(2, { progress: () => undefined } as never)).rejects.toMatchObject({
+    reason: 'not-stopped',
+  });
+});
+
+test("builds no command for this machine if the host's root is only a copy of a node's files", async () => {
+  await using host = await scratchRoot({});
+  await expect(wrapCommandForHost(host.folder, ['true'])).rejects.toMatchObject({ reason: 'host-command-failed' });
 });
 
 afterEach(() => {

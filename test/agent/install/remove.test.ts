@@ -5,8 +5,11 @@ import { setImmediate as nextTurn } from 'node:timers/promises';
 import { undeployedMarker } from '../../../agent/backup/records.ts';
 import { readConfiguration } from '../../../agent/configuration.ts';
 import { removeCachedState, removeEndedAgent, removeInstalledAgent } from '../../../agent/install/remove.ts';
+import { installedAgentRoutes } from '../../../agent/install/routes.ts';
+import { OperationStore } from '../../../agent/operation/store.ts';
 import { backupRecordFiles } from '../../../core/backups/record-files.ts';
 import { historyFile } from '../../../core/data/snapshot/lineage.ts';
+import { planOf } from '../../core/cluster/operation/plans.ts';
 import { checkout } from '../../lab/where.ts';
 import { putFile } from '../../support/local/put-file.ts';
 import { temporaryFolder } from '../../support/local/temporary-folder.ts';
@@ -77,6 +80,21 @@ test('an agent that ran in its pod loses its keys, although the node has no serv
   });
   await removeEndedAgent(configuration, () => undefined);
   expect(existsSync(join(stateDirectory, 'access'))).toBe(false);
+});
+
+test('an agent is not removed while an operation needs it', async () => {
+  putFile(join(work, 'state/access/ca.key'), 'x');
+  const configuration = readConfiguration({
+    KUBECTL_ETCD_HOST_ROOT: work,
+    KUBECTL_ETCD_STATE: join(work, 'state'),
+    KUBECTL_ETCD_SOCKET: join(work, 'run/agent.sock'),
+  });
+  await new OperationStore(configuration).begin(planOf('all: n1'));
+  await expect(removeEndedAgent(configuration, () => undefined)).rejects.toThrow('is not finished');
+  const [route] = installedAgentRoutes(configuration, { openOperation: () => Promise.resolve('r-2345') } as never);
+  const request = { caller: { by: 'socket' }, query: new URLSearchParams() };
+  await expect(route?.handle(request as never)).rejects.toMatchObject({ reason: 'operation-open' });
+  expect(existsSync(join(work, 'state/access/ca.key'))).toBe(true);
 });
 
 test('a deleted deployment leaves the CA and the history of the backups, but no program', async () => {

@@ -1,5 +1,5 @@
 /** What closing an operation deletes, and what it keeps. */
-import { beforeEach, describe, expect, test } from '@jest/globals';
+import { beforeEach, describe, expect, jest, test } from '@jest/globals';
 import { createHash, X509Certificate } from 'node:crypto';
 import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -12,11 +12,13 @@ import { NodeOperationService } from '../../../agent/operation/operations.ts';
 import { copyCaFromPeerStep } from '../../../agent/operation/steps/fetch-authority.ts';
 import type { StepContext } from '../../../agent/operation/steps/step.ts';
 import { createCertificateAuthority } from '../../../core/cluster/access/certificates.ts';
+import { stagedManifestsFolder } from '../../../core/cluster/operation/paths.ts';
 import { clientProfile } from '../../../core/cluster/operation/certificate-profile.ts';
 import type { OperationOutcome } from '../../../core/cluster/operation/journal.ts';
 import type { Plan, Step } from '../../../core/cluster/operation/plan.ts';
 import type { StepOfKind } from '../../../core/cluster/operation/steps.ts';
 import { planOf } from '../../core/cluster/operation/plans.ts';
+import { putFile } from '../../support/local/put-file.ts';
 import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 
 const pki = '/etc/kubernetes/pki/etcd';
@@ -117,6 +119,19 @@ test.each<[string, string, Partial<Plan>, boolean]>([
   fencedBy = [{ operation, node: 'n1', at, by: 'anna' }];
   await closeOperationOnFencedNode(operations, operation);
   expect(await operations.store.read(plan.id)).toMatchObject({ closed });
+});
+
+test.each<[when: string, setUp: () => unknown]>([
+  [
+    'the node is fenced',
+    () => jest.spyOn(operations.fenceEnforcer, 'fence', 'get').mockReturnValue({ operation: 'r-2222' }),
+  ],
+  ['the node is being rebuilt', () => putFile(join(work, 'host', stagedManifestsFolder, 'kube-apiserver.yaml'), '')],
+  ['a restore is open', () => operations.store.begin({ ...plan, id: 'r-2222' })],
+])('backups and retention are held back while %s', async (_, setUp) => {
+  expect(await operations.holds()).toEqual([]);
+  await setUp();
+  expect(await operations.holds()).toMatchObject([{ on: 'data' }]);
 });
 
 describe('an etcd CA key that an operation copied to a node', () => {

@@ -2,117 +2,51 @@
  * Calls each step directly with a precondition that doesn't hold, because in an operation an earlier check would refuse
  * first.
  */
-import { afterAll, afterEach, beforeAll, describe, expect, jest, test } from '@jest/globals';
-import { globSync, linkSync, lstatSync, mkdirSync, symlinkSync, writeFileSync } from 'node:fs';
-import { copyFile } from 'node:fs/promises';
-import { join } from 'node:path';
+import { describe, expect, jest, test } from '@jest/globals';
+import { globSync, writeFileSync } from 'node:fs';
 import { HostFilesystem } from '../../../../agent/host/fs/root.ts';
 import { toExecutableStep } from '../../../../agent/operation/steps/drivers.ts';
-import type { ConnectedStepContext } from '../../../../agent/operation/steps/step.ts';
+import { changeMembership } from '../../../../core/api/member/membership.ts';
+import { GrpcError } from '../../../../core/cluster/grpc/session.ts';
 import { createCertificateAuthority } from '../../../../core/cluster/access/certificates.ts';
-import { Failure } from '../../../../core/base/errors/failure.ts';
-import type { Reason } from '../../../../core/base/errors/reasons.ts';
 import { memberProfile } from '../../../../core/cluster/operation/certificate-profile.ts';
 import { restoredClusterIdentity } from '../../../../core/cluster/operation/identity.ts';
-import type { Step, StepKind, StepOfKind } from '../../../../core/cluster/operation/steps.ts';
-import { fixtures } from '../../../core/data/snapshot/fixtures/fixtures.ts';
-import { Etcd, type Member } from '../../../safeguards/etcd.ts';
+import type { Step, StepKind } from '../../../../core/cluster/operation/steps.ts';
+import { flipped, resealed, structuresOf } from '../../../core/data/snapshot/fixtures/fixtures.ts';
 import { readSource } from '../../../support/environment/projects.ts';
-import { freePort } from '../../../support/local/free-ports.ts';
-import { reachWithoutAgents } from '../../../support/local/reach.ts';
-import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
-
-const work = temporaryFolder();
-const at = (path: string) => join(work, path);
-const resources = new AsyncDisposableStack();
-const etcd = new Etcd();
-await etcd.start(resources);
-const [
-  {
-    peerURLs,
-    clientURLs: [clientUrl = ''],
-  },
-] = etcd.members as [Member];
-const peerUrls = [...peerURLs];
-const endpoint = { url: clientUrl, credentials: {} };
-const nobody = `http://127.0.0.1:${await freePort()}`;
-
-beforeAll(async () => {
-  for (const folder of ['operation', 'files', 'empty', 'proc']) mkdirSync(at(folder));
-  mkdirSync(at('data/member/snap'), { recursive: true });
-  writeFileSync(at('data/member/snap/db'), '');
-  const { dev, ino } = lstatSync(at('data/member/snap/db'));
-  const device = `${((dev >> 8) & 0xfff).toString(16)}:${((dev & 0xff) | ((dev >> 12) & 0xfff00)).toString(16)}`;
-  writeFileSync(at('proc/locks'), `1: FLOCK ADVISORY WRITE 77 ${device}:${ino} 0 EOF\n`);
-  for (const file of ['plain', 'linked']) writeFileSync(at(`files/${file}`), 'text', { mode: 0o400 });
-  symlinkSync(at('files/plain'), at('files/symlink'));
-  linkSync(at('files/linked'), at('files/hard-link'));
-  writeFileSync(at('files/ca.crt'), createCertificateAuthority({ clusterName: 'a' }).certificate);
-  await copyFile(fixtures.etcd35, at('operation/snapshot.db'));
-  mkdirSync(at('moved/old'), { recursive: true });
-});
-afterEach(() => {
-  jest.restoreAllMocks();
-  etcd.reset();
-});
-afterAll(() => resources.disposeAsync());
-
-/** The commands and workload changes that steps have asked for. None of them is carried out. */
-const requests: unknown[] = [];
-const record = (request: unknown) => Promise.resolve(String(requests.push(request)));
-
-function contextWith(more: Partial<ConnectedStepContext> = {}): ConnectedStepContext {
-  const parts = {
-    node: 'n1',
-    operation: 'r-2345',
-    root: new HostFilesystem('/'),
-    folder: at('operation'),
-    stateDirectory: at('state'),
-    signal: AbortSignal.timeout(20_000),
-    progress: () => undefined,
-    run: record,
-    control: (workload: unknown) => ({ stop: () => record(workload) }),
-    etcd: () => Promise.resolve(endpoint),
-    reach: reachWithoutAgents(),
-    etcdProcess: () => Promise.resolve({ state: 'running' }),
-    findEtcd: () => Promise.resolve({ name: 'n1' }),
-  };
-  return { ...parts, ...more } as unknown as ConnectedStepContext;
-}
-
-/** Everything that a refused step must leave as it was. */
-function observe() {
-  const files = globSync(['files/**', 'empty/**', 'data/member/snap/db'], { cwd: work }).map((name) => {
-    const { ino, mode, uid } = lstatSync(at(name));
-    return { name, ino, mode, uid };
-  });
-  return { etcd: [...etcd.changes], files, requests: [...requests] };
-}
-
-interface Refusal<Kind extends StepKind> {
-  readonly when: string;
-  readonly step: () => Omit<StepOfKind<Kind>, 'kind'>;
-  readonly reason: Reason;
-  readonly way?: 'undo';
-  readonly context?: Partial<ConnectedStepContext>;
-  /** Set if the step first waits for the precondition. The test skips that wait. */
-  readonly waits?: true;
-}
+import { putFile } from '../../../support/local/put-file.ts';
+import {
+  at,
+  contextWith,
+  endpoint,
+  endpoints,
+  etcd,
+  nobody,
+  observe,
+  peerUrls,
+  type Refusal,
+  skipWaits,
+  withSplinter,
+  clientUrl,
+  places,
+  withWal,
+  oldAndNew,
+  exchangeRefusal,
+  after,
+  dataInUse,
+  restored,
+  unhealthy,
+  removeLeader,
+  smallNode,
+  otherHash,
+  ownData,
+  refusing,
+} from './simulated-node.ts';
 
 /** A file in this folder, and the title of a test in which the step refuses. */
 type Elsewhere = `${string}.test.ts: ${string}`;
 type Row<Kind extends StepKind> = readonly (Refusal<Kind> | Elsewhere)[] | { readonly hasNoPrecondition: string };
 
-const places = { dataDir: '/data', besideData: '/beside' };
-/** A node that has no programs, and whose etcd has locked its database. */
-const smallNode = { root: new HostFilesystem(work) };
-const otherHash = '0'.repeat(64);
-const ownData = (name: string) => () => ({
-  uid: 4021,
-  gid: 4021,
-  files: [{ path: at(`files/${name}`), uid: 0, mode: 0 }],
-});
-const refusing = (reason: Reason) => () => Promise.reject(new Failure({ reason, what: 'it is refused' }));
 const patchesObjects = { hasNoPrecondition: 'it reads each object just before it patches it' };
 
 /** The type requires a row for every kind of step. */
@@ -168,38 +102,21 @@ const table: { readonly [Kind in StepKind]: Row<Kind> } = {
     'start.test.ts: refuses to stop etcd if its files were moved after planning',
   ],
   exchange: [
-    {
-      when: 'etcd is using the data',
-      step: () => ({ places, hadMember: true }),
-      context: smallNode,
-      reason: 'data-in-use',
-    },
-    {
-      when: 'etcd is using the new data',
-      way: 'undo',
-      step: () => ({ places: { ...places, besideData: '/moved' }, hadMember: true }),
-      context: smallNode,
-      reason: 'data-in-use',
-    },
-    "exchange.test.ts: doesn't move new data away while it is in use",
-    "exchange.test.ts: doesn't start if the new data directory is gone",
-    "exchange.test.ts: doesn't overwrite the data of an etcd that was started by hand",
-    'exchange.test.ts: refuses to apply once the undo has begun',
+    ...dataInUse,
+    exchangeRefusal('the undo has begun', 'being-rolled-back', [...oldAndNew, 'beside/undone/member/db']),
+    exchangeRefusal('the new data is gone', 'data-lost', ['data/member/db']),
+    exchangeRefusal('the new data has vanished from its final place', 'data-lost', ['beside/old/member/db']),
+    exchangeRefusal('the new WAL is gone', 'data-lost', [...oldAndNew, 'wal/0.wal'], withWal),
+    exchangeRefusal('etcd was started by hand', 'data-came-back', [...oldAndNew, 'beside/old/member/db']),
+    exchangeRefusal(
+      'it would overwrite the old WAL',
+      'data-came-back',
+      [...oldAndNew, 'wal/0.wal', 'beside/old-wal/0.wal', 'beside/kubectl-etcd-new-wal/0.wal'],
+      withWal,
+    ),
   ],
   'set-aside': [
-    {
-      when: 'etcd is using the data',
-      step: () => ({ places, hadMember: true }),
-      context: smallNode,
-      reason: 'data-in-use',
-    },
-    {
-      when: 'etcd is using the new data',
-      way: 'undo',
-      step: () => ({ places: { ...places, besideData: '/moved' }, hadMember: true }),
-      context: smallNode,
-      reason: 'data-in-use',
-    },
+    ...dataInUse,
     'set-aside.test.ts: refuses to apply once the undo has begun',
     'set-aside.test.ts: fails if the member directory vanished after planning',
   ],
@@ -210,14 +127,29 @@ const table: { readonly [Kind in StepKind]: Row<Kind> } = {
   'member-remove': [
     {
       when: 'no quorum would remain',
-      step: () => {
-        etcd.set('n3', { state: 'down' });
-        return { member: { id: '1', name: 'n1', peerUrls } };
-      },
+      step: after('n3', { state: 'down' }, removeLeader),
       waits: true,
       reason: 'would-lose-quorum',
     },
-    'member-remove.test.ts: refuses to remove a healthy member while another one is down',
+    {
+      when: 'a remaining voter has no leader',
+      step: after('n3', { state: 'cut-off' }, removeLeader),
+      waits: true,
+      reason: 'would-lose-quorum',
+    },
+    {
+      when: "another member answers at a voter's address",
+      step: after('n3', { answersAs: 2 }, removeLeader),
+      waits: true,
+      reason: 'would-lose-quorum',
+    },
+    {
+      when: 'no quorum confirms the member list',
+      step: after('n1', { state: 'cut-off' }, removeLeader),
+      waits: true,
+      reason: 'no-quorum',
+    },
+    { when: 'the member remains the leader', step: () => removeLeader, waits: true, reason: 'leader-not-moved' },
   ],
   'member-add': [
     {
@@ -235,6 +167,12 @@ const table: { readonly [Kind in StepKind]: Row<Kind> } = {
   ],
   'member-promote': [
     { when: 'the learner is gone', step: () => ({ name: 'n2', peerUrls: [nobody] }), reason: 'member-gone' },
+    {
+      when: "the promoted member doesn't serve",
+      step: after('n2', { state: 'down', peerURLs: [nobody] }, { name: 'n2', peerUrls: [nobody] }),
+      waits: true,
+      reason: 'member-not-well',
+    },
   ],
   'catch-up': [
     {
@@ -267,6 +205,22 @@ const table: { readonly [Kind in StepKind]: Row<Kind> } = {
       step: () => ({ endpoints: [], neededToUndo: [{ name: 'n2', url: nobody }] }),
       waits: true,
       reason: 'members-not-healthy',
+    },
+    { when: 'a member has a cluster of its own', step: () => ({ endpoints: withSplinter }), ...unhealthy },
+    {
+      when: 'a quorum is back, but a member has a cluster of its own',
+      step: () => ({ endpoints: withSplinter, quorum: { size: 2, including: [] } }),
+      ...unhealthy,
+    },
+    {
+      when: 'too few members are back',
+      step: after('n3', { state: 'down' }, { endpoints, quorum: { size: 3, including: [] } }),
+      ...unhealthy,
+    },
+    {
+      when: 'the quorum lacks a required member',
+      step: after('n3', { state: 'down' }, { endpoints, quorum: { size: 2, including: ['n3'] } }),
+      ...unhealthy,
     },
     'settle.test.ts: never accepts a wiped member',
   ],
@@ -321,7 +275,14 @@ const table: { readonly [Kind in StepKind]: Row<Kind> } = {
   ],
   'exchange-certificates': ['exchange-certificates.test.ts: certificate-not-issued'],
   'fetch-authority': ['fetch-authority.test.ts: changes nothing if the node has a different key'],
-  check: ['check.test.ts: fails if a key is missing', 'check.test.ts: fails if the revision is too low'],
+  check: [
+    { when: 'a key is missing', step: () => ({ ...restored, liveKeys: 5 }), reason: 'keys-differ' },
+    { when: "the members' data differs", step: after('n3', { hash: 2 }, restored), reason: 'members-differ' },
+    { when: 'the revision is too low', step: () => ({ ...restored, revisionAtLeast: 15 }), ...unhealthy },
+    { when: 'a member is still in the old cluster', step: after('n3', { clusterId: 8 }, restored), ...unhealthy },
+    { when: 'two nodes run the same member', step: after('n3', { answersAs: 2 }, restored), ...unhealthy },
+    { when: 'a member has another member list', step: () => ({ ...restored, endpoints: withSplinter }), ...unhealthy },
+  ],
   write: [
     {
       when: "etcd doesn't take the write",
@@ -332,7 +293,7 @@ const table: { readonly [Kind in StepKind]: Row<Kind> } = {
   ],
   start: ["watch-exits.test.ts: ends a wait with the component's own error if it rejects a flag"],
   'update-records': ['update-records.test.ts: fails if a new Node is deleted before it gets its role'],
-  disarm: ['member-remove.test.ts: never clears the CORRUPT alarm of a current member'],
+  disarm: ['preconditions.test.ts: never clears the CORRUPT alarm of a current member'],
   'list-members': { hasNoPrecondition: 'it repeats the `start` step' },
   'draft-configuration': ['start.test.ts: a draft neither replaces nor deletes'],
   'replace-addresses': { hasNoPrecondition: 'it keeps the originals' },
@@ -375,11 +336,11 @@ describe.each(Object.entries(table))('the step %s', (kind, row) => {
       });
       continue;
     }
-    const { when, step, reason, way = 'apply', context, waits } = entry;
+    const { when, files = [], step, reason, way = 'apply', context, waits } = entry;
     test(`refuses to ${way} if ${when}`, async () => {
+      for (const file of files) putFile(at(`files/node/${file}`), '');
       const before = observe();
-      let nowMs = performance.now();
-      if (waits) jest.spyOn(performance, 'now').mockImplementation(() => (nowMs += 400_000));
+      if (waits) skipWaits();
       const executable = toExecutableStep({ kind, ...step() } as Step);
       await expect(executable[way](contextWith(context))).rejects.toMatchObject({ reason });
       expect(observe()).toEqual(before);
@@ -400,5 +361,40 @@ test("undoing `member-add` or `member-promote` never removes a member that the o
   const priorIds = `operation/before-${Buffer.from(nobody).toString('hex')}.json`;
   writeFileSync(at(priorIds), JSON.stringify(['1', '2', '3']));
   await undoBoth();
+  expect(observe()).toEqual(before);
+});
+
+test('`disarm` never clears the CORRUPT alarm of a current member', async () => {
+  etcd.alarms.push({ memberID: 2, alarm: 'CORRUPT' });
+  const before = observe();
+  await toExecutableStep({ kind: 'disarm', all: true }).apply(contextWith());
+  expect(observe()).toEqual(before);
+});
+
+test("`safeguard` doesn't pass a damaged database off as a safety snapshot", async () => {
+  const [structure] = await structuresOf(etcd.snapshot);
+  etcd.snapshot = Buffer.from(resealed(flipped(etcd.snapshot, structure?.offset ?? 0)));
+  await toExecutableStep({ kind: 'safeguard', file: 'before.db', places }).apply(contextWith());
+  expect(globSync('before.db*', { cwd: at('operation') })).toEqual(['before.db.damaged']);
+});
+
+test('a change of the membership is never sent twice if its outcome is unclear', async () => {
+  skipWaits(11_000);
+  const send = jest.fn(() => Promise.reject(new GrpcError(14, 'etcdserver: request timed out')));
+  const change = changeMembership({ what: 'adding n4', send, isDone: () => false }, contextWith());
+  await expect(change).rejects.toMatchObject({ reason: 'membership-unclear' });
+  expect(send).toHaveBeenCalledTimes(1);
+});
+
+test.each([
+  ['a backup is reading the database', () => undefined, () => Promise.resolve(), 'member-busy'],
+  ['the cluster can no longer spare the member', () => ({}), refusing('members-not-healthy'), 'members-not-healthy'],
+])("`defragment` doesn't begin if %s", async (_, tryExclusive, verifyAgain, reason) => {
+  skipWaits();
+  const admission = { askReadersToLeave: () => false, tryExclusive };
+  const own = () => Promise.resolve({ ...endpoint, admission } as never);
+  const before = observe();
+  const step = toExecutableStep({ kind: 'defragment', endpoints: endpoints.slice(0, 1) });
+  await expect(step.apply(contextWith({ etcd: own, verifyAgain }))).rejects.toMatchObject({ reason });
   expect(observe()).toEqual(before);
 });
