@@ -221,7 +221,7 @@ export const commands: Readonly<Record<string, Row>> = {
       'if the member still runs': [/data-in-use/, asIs, { line: 'salvage --node n1 --to out.db' }],
     },
   },
-  rebuild: { elsewhere: { 'a rebuild': 'confirmations' } },
+  rebuild: { elsewhere: { 'a rebuild': 'confirmations', 'rebuild --yes': 'on-machines' } },
   readdress: { elsewhere: { 'moving only workers': 'confirmations' } },
   'certs renew': { elsewhere: { 'rechecks the other members from another node': 'certs/plan-renew' } },
   'certs kubeconfig admin.conf': { guards: { 'if the file exists': [/exists[^]*exit 5$/, file('work/admin.conf')] } },

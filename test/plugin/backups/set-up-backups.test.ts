@@ -1,5 +1,9 @@
+import { readdirSync, readFileSync, statSync } from 'node:fs';
+import { join } from 'node:path';
 import { expect, test } from '@jest/globals';
-import { checkBackupFlags } from '../../../plugin/backups/set-up-backups.ts';
+import { checkBackupFlags, setUpBackups } from '../../../plugin/backups/set-up-backups.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
+import { openScreen } from '../report/screen.ts';
 
 test.each([
   ['a directory on this machine', { backupTo: '/var/backups' }, /--backup-to node:\/\/\/var\/backups$/],
@@ -13,4 +17,21 @@ test.each([
 test('accepts a node directory, or no backup flags', () => {
   checkBackupFlags({ backupTo: 'node:///var/backups', every: '2h' });
   checkBackupFlags({});
+});
+
+test("keeps the backups' key private, and never replaces it", async () => {
+  const directory = temporaryFolder();
+  const ask = ({ json }: { readonly json?: object }) =>
+    json ? Promise.reject(new Error('the test ends here')) : Promise.resolve({ stores: [], schedules: [] });
+  const openInPlugin = () => ({ ask, [Symbol.dispose]: () => undefined });
+  const connection = { cluster: { name: 'prod' }, nodes: [{ name: 'cp1', agent: {} }], openInPlugin };
+  const context = { terminal: openScreen().terminal, environment: {}, signal: new AbortController().signal };
+  const setUp = async () => {
+    const options = { url: 'node:///backups', flags: {}, clusterName: 'prod', connection, context, directory };
+    await expect(setUpBackups(options as never)).rejects.toThrow('the test ends here');
+    const file = join(directory, readdirSync(directory).join());
+    return { key: readFileSync(file, 'utf8'), isPrivate: (statSync(file).mode & 0o077) === 0 };
+  };
+  const { key } = await setUp();
+  expect(await setUp()).toEqual({ key, isPrivate: true });
 });

@@ -5,9 +5,12 @@
 import { readFileSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { beforeEach, describe, expect, jest, test } from '@jest/globals';
+import { agentApi } from '../../../core/api/routes/agent.ts';
 import { certificateApi } from '../../../core/api/routes/certificates.ts';
+import { controlPlaneApi } from '../../../core/api/routes/control-plane.ts';
 import { inspectionApi } from '../../../core/api/routes/inspection.ts';
 import { installerApi } from '../../../core/api/routes/installer.ts';
+import { nodeStateApi } from '../../../core/api/routes/node-state.ts';
 import { operationApi } from '../../../core/api/routes/operations.ts';
 import { catchFailure, Failure } from '../../../core/base/errors/failure.ts';
 import { createCertificateAuthority } from '../../../core/cluster/access/certificates.ts';
@@ -18,6 +21,7 @@ import { bundleFiles } from '../../core/backups/bundle/bundle-files.ts';
 import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 import { clusterWith } from '../cluster/clusters.ts';
 import { openScreen } from '../report/screen.ts';
+import { controlPlaneOf, edited } from './config-repair/control-planes.ts';
 import { inspectionOf } from './member/inspections.ts';
 import { healthy, known, leftOver, raftOf } from './recover/facts.ts';
 import { nodeStateOf, prod, snapshotWith, test7 } from './restore/facts.ts';
@@ -39,6 +43,14 @@ async function replace(path: string, exports: object): Promise<void> {
   const original = (await import(`../../../plugin/${path}`)) as object;
   jest.unstable_mockModule(`../../../plugin/${path}`, () => ({ ...original, ...exports }));
 }
+await replace('connect/agent/access-directory.ts', {
+  loadAccessFiles: () => ({ files: [{ access: { cluster: { ...test7, apiServers: [apiServer] } } }] }),
+});
+await replace('connect/agent/direct.ts', { connectDirectly: () => commandInput().open() });
+await replace('deliver/enroll/enroll-and-save.ts', {
+  enrollNodesAndSaveAccessFile: ({ directory = 'the usual folder' }) =>
+    Promise.reject(new Failure({ reason: 'interrupted', what: `the access file goes to ${directory}` })),
+});
 const inspect = () => Promise.resolve(given.cluster ?? inspectionOf());
 const disposable = { [Symbol.dispose]: () => undefined };
 await replace('cluster/inspect.ts', { inspect });
@@ -51,9 +63,18 @@ await replace('transfer/checked-snapshot.ts', {
 });
 await replace('repairs/rebuild/read-backup.ts', { readBackup: () => ({ ...disposable, ...backup, ...given.backup }) });
 await replace('repairs/rebuild/survey.ts', {
-  surveyMachines: () => ({ machines: [{ ...machine, ...given.machine }], workers: [], keys: { generated: ['ca'] } }),
+  surveyMachines: () => ({
+    machines: [{ ...machine, ...given.machine }],
+    workers: [],
+    keys: given.backup && { generated: ['ca'] },
+  }),
 });
-await replace('repairs/rebuild/machine-runtime.ts', { withRuntime: (inspected: object) => inspected });
+await replace('repairs/rebuild/machine-runtime.ts', {
+  withRuntime: (inspected: object) => inspected,
+  retireTemporaryAgent: () => undefined,
+});
+const apiServer = { url: 'https://api.example:6443', caFingerprint: 'ours' };
+await replace('deliver/start-agents.ts', { startAgents: () => ({ agents: [{ node: { name: 'new1' }, apiServer }] }) });
 await replace('repairs/rebuild/machine-ports.ts', { inspectPorts: () => undefined });
 
 const { defineRepair } = await import('../../../plugin/operation/propose.ts');
@@ -61,6 +82,7 @@ const { runRepair } = await import('../../../plugin/operation/run-repair.ts');
 const { proposeKubeconfig } = await import('../../../plugin/repairs/certs/kubeconfig.ts');
 const { proposeRenew } = await import('../../../plugin/repairs/certs/renew.ts');
 const { printRenewalScript } = await import('../../../plugin/repairs/certs/workers.ts');
+const { proposeConfigRepair } = await import('../../../plugin/repairs/config-repair/repair.ts');
 const { proposeRejoin } = await import('../../../plugin/repairs/member/join.ts');
 const { draftKubeadmJoin } = await import('../../../plugin/repairs/member/kubeadm-join.ts');
 const { proposeRemove } = await import('../../../plugin/repairs/member/remove.ts');
@@ -86,7 +108,7 @@ function commandInput({ terminal } = openScreen()) {
   };
 }
 
-/** Runs a repair up to its confirmation. @returns `planned`, or the refusal. */
+/** Runs a repair, by default as a dry run. @returns `planned`, or the refusal. */
 const dryRun =
   <Request>(propose: Propose<Request>, request: Request, consent = {}) =>
   async () => {
@@ -97,14 +119,14 @@ const recover = dryRun(proposeRecover, { ignoreSnapshots: true });
 const remove = dryRun(proposeRemove, { member: 'cp3' });
 const rejoin = dryRun(proposeRejoin, { node: 'cp3' });
 const restore = dryRun(proposeRestore, { snapshot: 'prod.db' });
-const rebuild = () => {
-  const request = { snapshotRef: 'prod.db', destinations: ['root@new1'], flags: { yes: true } };
+const rebuild = (flags: object = {}) => {
+  const request = { snapshotRef: 'prod.db', destinations: ['root@new1'], flags: { yes: true, ...flags } };
   return dryRun(proposeRebuild, { ...request, context: commandInput().context } as never)();
 };
 
 const withEtcd = (node: string, more: object) => ({ etcd: { ...nodeStateOf(node).etcd, ...more } }) as NodeState;
 /** All members are stopped, and cp1 has the newest data. */
-function stopped(more: Partial<NodeState> = {}): Given {
+function stopped(more: Partial<NodeState> = {}) {
   const members = known.map(({ name, addresses }, at) => ({
     id: `a00${at + 1}`,
     name,
@@ -255,11 +277,30 @@ test.each<[what: string, run: () => Promise<string>, given: Given, refusal: stri
   expect(await run()).toContain(refusal);
 });
 
-test('member start fails if etcd exits again', async () => {
-  given = { ...stopped(), replies: { [inspectionApi.details.path]: { process: { state: 'exited' } } } };
+test("a rebuild creates no second CA while the old agents answer, and a rehearsal's access file stays apart", async () => {
+  const flags = { dryRun: false, yes: true, clusterName: 'kubernetes' };
+  given = { flags, replies: { [agentApi.report.path]: {} } };
+  expect(await rebuild()).toContain('already has an agent on cp1');
+  given = { ...given, flags: { ...flags, clusterName: 'kubernetes-rehearsal' } };
+  expect(await rebuild({ rehearse: true })).toMatch(/the access file goes to .*rehearsals$/);
+});
+
+test.each<[repair: string, propose: Propose<{ readonly node: string }>, tickMs: number]>([
+  ['member start', proposeStart, 1_000],
+  ['config repair', proposeConfigRepair, 60_000],
+])('%s fails if etcd exits again', async (_, propose, tickMs) => {
+  const { cluster } = stopped();
+  const replies = {
+    [inspectionApi.details.path]: { process: { state: 'exited' } },
+    [controlPlaneApi.report.path]: controlPlaneOf({ etcd: { state: 'exiting', earlier: edited } }),
+    [nodeStateApi.earlier.path]: { ...cluster.nodeStates[0] },
+  };
+  given = { cluster, replies };
   const { context, open } = commandInput();
   const sources = { ...(context as object), open, progress: { wait: () => undefined }, consent: {} };
-  const proposal = await proposeStart({ node: 'cp1' }, sources as never);
+  const proposal = await propose({ node: 'cp1' }, sources as never);
+  let nowMs = performance.now();
+  using _clock = jest.spyOn(performance, 'now').mockImplementation(() => (nowMs += tickMs));
   const outcome = proposal.is === 'operation' ? proposal.afterSuccess?.({ context } as never, 0) : proposal;
   await expect(outcome).rejects.toMatchObject({ reason: 'not-started' });
 });

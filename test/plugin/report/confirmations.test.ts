@@ -30,7 +30,11 @@ const formerMemberOn = (name: string) => [{ name, machine: { name, details: {} }
 const returnedMembers = jest.fn(() => formerMemberOn('n3'));
 await replace('cluster/returned-members.ts', { returnedMembers });
 await replace('cluster/strangers.ts', { strangers: () => [{ name: 'theirs', inPlaceOf: 'n2', why: '' }] });
-await replace('cluster/inspect.ts', { inspect: () => Promise.resolve(findings) });
+await replace('cluster/inspect.ts', {
+  // `member fence` asks for these facts to see whether the node has stopped. It never does.
+  inspect: (_: unknown, facts: readonly string[]) =>
+    Promise.resolve(facts.join() === 'details,report' ? { nodes: [{ name: 'n3', unread: {} }] } : findings),
+});
 await replace('cluster/survivors/unreadable-data.ts', { inspectUntilDataReadable: () => Promise.resolve(findings) });
 await replace('cluster/inspect-workers.ts', { inspectWorkers: ({ ssh }: typeof connection) => ssh.workers });
 await replace('connect/agent/ask-agents.ts', { askEachAgent: () => new Map([['n1', details]]) });
@@ -142,4 +146,11 @@ test.each<[what: string, propose: Propose<object>, differences: object, reason: 
 test("consent to fence one node doesn't cover another that has taken its place during the prompt", async () => {
   returnedMembers.mockReturnValueOnce(formerMemberOn('n4'));
   await expect(repair(proposeFence)(inputNaming('prod'))).rejects.toMatchObject({ reason: 'cluster-changed' });
+});
+
+test("member fence fails if the node doesn't confirm that it has stopped", async () => {
+  let nowMs = performance.now();
+  using _clock = jest.spyOn(performance, 'now').mockImplementation(() => (nowMs += 120_000));
+  const input = inputNaming('prod', { nodes: [], toInstall: undefined });
+  await expect(repair(proposeFence)(input)).rejects.toMatchObject({ reason: 'not-stopped', node: 'n3' });
 });

@@ -54,6 +54,8 @@ test('gives a new machine the shared files and its own manifests, but no files t
       '/srv/enc/config.yaml',
     ].sort(),
   );
+  const readableByAll = made.files.filter(({ mode }) => (mode & 0o077) !== 0).map(({ path }) => path);
+  expect(readableByAll.filter((path) => !/\.(?:crt|pub)$/.test(path))).toEqual([]);
   const kubeadm = texts.get(`${stagedManifestsFolder}/kubeadm.yaml`) ?? '';
   expect(kubeadm).toContain('localAPIEndpoint: {advertiseAddress: "10.1.0.1", bindPort: 6443}');
   expect(kubeadm).toContain('\ncontrolPlaneEndpoint: new.example:6443\n');

@@ -106,6 +106,7 @@ test('reissues a certificate for the new machine, keeping the key that also sign
     '/etc/kubernetes/kubelet.conf',
     '/etc/kubernetes/admin.conf',
   ]);
+  expect(issued.slice(1).map(({ mode }) => mode)).toEqual([0o600, 0o600]);
   const certificate = new X509Certificate(issued[0]?.bytes ?? '');
   expect([certificate.checkIP('10.1.0.2'), certificate.checkHost('api.example')]).toEqual(['10.1.0.2', 'api.example']);
   expect(certificate.checkPrivateKey(createPrivateKey(server.key))).toBe(true);

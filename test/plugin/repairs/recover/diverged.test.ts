@@ -9,7 +9,7 @@ import { checkRecoverable } from '../../../../plugin/repairs/recover/refusals.ts
 import { review } from '../../../../plugin/safety/review.ts';
 import { clusterWith } from '../../cluster/clusters.ts';
 import { prod } from '../restore/facts.ts';
-import { known, leftOver } from './facts.ts';
+import { healthy, known, leftOver } from './facts.ts';
 
 /** A stopped member whose log ends with a committed write. */
 function endingAt(
@@ -80,4 +80,14 @@ test("warns about the survivor's corrupt values, and gives the salvage that corr
   expect(shown).toMatch(
     /this keeps 2 corrupt values .* cp1; .*: kubectl etcd salvage --node cp1 --restore --dead=cp3$/m,
   );
+});
+
+test("doesn't replace the running cluster that the agents were installed for with an older cluster's data", () => {
+  const ofNewCluster = (node: string) => ({
+    ...endingAt(node, 2, 2_000, { uid: '91fe22b0' }, { origin: 'empty' }),
+    status: healthy(node).status,
+  });
+  const nodeStates = [endingAt('cp1', 7, 9_000, { uid: 'older' }), ofNewCluster('cp2'), ofNewCluster('cp3')];
+  const cluster = clusterWith({ nodes: known, nodeStates, unreachableNodes: new Map() });
+  expect(() => checkRecoverable({ from: undefined, dead: [] }, cluster)).toThrow('the data of an older cluster');
 });
