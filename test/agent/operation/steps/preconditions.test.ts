@@ -388,13 +388,20 @@ test('a change of the membership is never sent twice if its outcome is unclear',
 
 test.each([
   ['a backup is reading the database', () => undefined, () => Promise.resolve(), 'member-busy'],
-  ['the cluster can no longer spare the member', () => ({}), refusing('members-not-healthy'), 'members-not-healthy'],
+  [
+    'the cluster can no longer spare the member',
+    () => new DisposableStack(),
+    refusing('members-not-healthy'),
+    'members-not-healthy',
+  ],
 ])("`defragment` doesn't begin if %s", async (_, tryExclusive, verifyAgain, reason) => {
   skipWaits();
   const admission = { askReadersToLeave: () => false, tryExclusive };
   const own = () => Promise.resolve({ ...endpoint, admission } as never);
   const before = observe();
   const step = toExecutableStep({ kind: 'defragment', endpoints: endpoints.slice(0, 1) });
-  await expect(step.apply(contextWith({ etcd: own, verifyAgain }))).rejects.toMatchObject({ reason });
+  await expect(
+    step.apply(contextWith({ etcd: own, verifyAgain, requireNeeds: () => Promise.resolve() })),
+  ).rejects.toMatchObject({ reason });
   expect(observe()).toEqual(before);
 });
