@@ -28,7 +28,7 @@ interface MonitoredUrl {
 /**
  * Checks whether members that were declared dead respond. Several phases in a row check this, and each would wait for a
  * probe to time out. So we keep probing between the checks, and a check waits only for the next probe to end. Results
- * are never cached: a member counts as silent only if a probe ends without a response during the check.
+ * are never cached: a member counts as silent only if a probe fails during the check.
  */
 export class DeadMemberMonitor {
   readonly #monitoredUrls = new Map<string, MonitoredUrl>();
@@ -51,7 +51,7 @@ export class DeadMemberMonitor {
     const isActive = () => this.#monitoredUrls.get(url) === monitored;
     this.#monitoredUrls.set(url, monitored);
     while (isActive() && performance.now() < monitored.untilMs) {
-      const pendingProbe: Promise<boolean> = probeForWholeTimeout(url).then((hasResponded) => {
+      const pendingProbe: Promise<boolean> = probe(url).then((hasResponded) => {
         pendingProbes.delete(pendingProbe);
         if (hasResponded && isActive()) this.#monitoredUrls.delete(url);
         return hasResponded;
@@ -61,15 +61,6 @@ export class DeadMemberMonitor {
     }
     if (isActive()) this.#monitoredUrls.delete(url);
   }
-}
-
-/**
- * Reports a failed probe only when its time is up. If a machine on the local network is off, the kernel fails all
- * pending connections together every three seconds. A check right after that would find no older probe to wait for.
- */
-async function probeForWholeTimeout(url: string): Promise<boolean> {
-  const timeout = sleep(probeTimeoutMs, false, { ref: false });
-  return (await probe(url)) || (await timeout);
 }
 
 /** Notices that another cluster's machine has taken a dead member's address. In doubt, an answer is the member's. */
