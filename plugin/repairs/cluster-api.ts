@@ -30,9 +30,7 @@ export async function findClusterApiOwner(
   signal: AbortSignal,
 ): Promise<ClusterApiOwner | undefined> {
   const ownerInFiles = nodeStates.find(({ clusterApi }) => clusterApi !== undefined)?.clusterApi;
-  // Skip members whose files were read. They have no leader, so etcd would give the same answer after a timeout.
-  const liveStates = nodeStates.filter(({ status, dataVersion }) => status !== undefined && dataVersion === undefined);
-  const nodes = connection.nodes.filter(({ name }) => liveStates.some(({ node }) => node === name));
+  const nodes = connection.nodes.filter(({ name }) => nodeStates.some(({ node, status }) => node === name && status));
   if (ownerInFiles !== undefined || nodes.length === 0) return ownerInFiles;
   const keys = connection.nodes.map(({ name }) => nodeKeyPrefix + name);
   using deadline = new Deadline(lookupTimeoutMs, signal);
