@@ -179,7 +179,7 @@ const describeByKind: Readonly<
       evidence: [`the last one is ${question.name}, from ${question.time}`],
       next: [
         { note: 'to see them', args: ['snapshot', 'list', store] },
-        ...(mayBeRunning ? ['if this cluster is a copy of the data one, give it a folder of its own'] : []),
+        ...(mayBeRunning ? ['if this cluster is a copy of that one, give it a folder of its own'] : []),
         ...adoptStep(question, name),
         ...answerStep('to keep them permanently', name, question.intended),
       ],

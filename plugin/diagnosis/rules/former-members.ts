@@ -55,7 +55,7 @@ export const formerMemberRule: Rule = (cluster) => {
     ],
     commands: [
       ...(mayBeOriginal
-        ? ['if this cluster is a copy of the data one, stop nothing: block its traffic to those addresses instead']
+        ? ['if this cluster is a copy of that one, stop nothing: block its traffic to those addresses instead']
         : []),
       ...(isAnyReachable
         ? [
