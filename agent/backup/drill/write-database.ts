@@ -24,7 +24,9 @@ export async function writeDatabase(options: {
   const writer = new SequentialFileWriter(handle);
   let receivedBytes = 0;
   // Another thread writes each block while the next one is decompressed and hashed.
-  await using blocks = joinChunks(plain, new BufferRing(2, blockBytes));
+  const blocks = joinChunks(plain, new BufferRing(2, blockBytes));
+  // Don't wait for the source to close: if it has stalled, the file would keep a full disk full.
+  using _closeSource = { [Symbol.dispose]: () => void blocks.return().catch(() => undefined) };
   for (let block = await blocks.next(); block.done !== true;) {
     signal.throwIfAborted();
     receivedBytes += block.value.length;
