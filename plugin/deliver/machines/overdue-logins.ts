@@ -82,7 +82,9 @@ export class OverdueLogins {
     this.#skippedLogins = undefined;
     if (skippedLogins.size > 0) {
       context.signal.throwIfAborted();
-      const timer = setTimeout(() => attempt.status === 'fulfilled' && onLongWait?.(attempt.value), longWaitMs);
+      const timer = setTimeout(() => {
+        if (attempt.status === 'fulfilled' && !this.#terminal.isAsking) onLongWait?.(attempt.value);
+      }, longWaitMs);
       const isConfirmed = await areAllUnreachable(skippedLogins, context).finally(() => clearTimeout(timer));
       // Repeat failed work too, so that its error quotes the real reason why a login failed.
       if (!isConfirmed || attempt.status === 'rejected') return await work();

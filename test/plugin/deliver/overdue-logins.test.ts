@@ -68,6 +68,15 @@ test.each([
   expect(atMs).toBe(timeoutMs);
 });
 
+test('prints no provisional result into the prompt of a late login', async () => {
+  const { context, connect } = startLogins([200, 'up'], [14_000, 'up']);
+  using prompts = new DisposableStack();
+  setTimeout(() => prompts.use(context.terminal.holdLive()), 1_500);
+  const show = jest.fn();
+  await finish(whileLoginsFinish(context, connect, show));
+  expect(show).not.toHaveBeenCalled();
+});
+
 test('waits for a login while the user is at a prompt', async () => {
   const { context, connect, connectedAtMs } = startLogins([200, 'up'], [14_000, 'up']);
   using _prompt = context.terminal.holdLive();
