@@ -1,7 +1,18 @@
+import { once } from 'node:events';
+import { createServer } from 'node:net';
+import { join } from 'node:path';
 import { expect, jest, test } from '@jest/globals';
+import { AgentIdentity } from '../../../agent/access/agent-identity.ts';
+import { createAccessServices } from '../../../agent/access/open-access.ts';
+import { AccessStateStore } from '../../../agent/access/store.ts';
+import { readConfiguration } from '../../../agent/configuration.ts';
 import { choosePort } from '../../../agent/metrics/open-metrics.ts';
 import { ReservedPorts } from '../../../agent/setups/reserved-ports.ts';
 import { listEtcdsAndInstallers, type NodeEtcdInventory } from '../../../agent/setups/detect.ts';
+import { createCertificateAuthority } from '../../../core/cluster/access/certificates.ts';
+import { emptyRegistry } from '../../../core/cluster/access/register.ts';
+import { freePort } from '../../support/local/free-ports.ts';
+import { temporaryFolder } from '../../support/local/temporary-folder.ts';
 import { scratchRoot } from '../host/fs/scratch-root.ts';
 import { service } from '../setups/setups.ts';
 
@@ -65,6 +76,28 @@ test('calls a listener only once the ports are known, even if it is added later'
   await readOnce(reserved);
   reserved.onRead(listener);
   expect(wasReserved).toEqual([true, true]);
+});
+
+test('an agent leaves its own port free if a stopped etcd is configured to use it', async () => {
+  const [host, port, state] = ['127.0.0.1', await freePort(), temporaryFolder()];
+  await using scratch = await scratchRoot({
+    '/etc/systemd/system/etcd.service': service(`ExecStart=/usr/bin/etcd --listen-client-urls=http://${host}:${port}`),
+  });
+  const identity = new AgentIdentity({ node: 'n7', store: new AccessStateStore(join(state, 'access')) });
+  await identity.adopt({ ...createCertificateAuthority({ clusterName: 'prod' }), register: emptyRegistry });
+  const configuration = readConfiguration({
+    NODE_NAME: 'n7',
+    KUBECTL_ETCD_HOST_ROOT: scratch.folder,
+    KUBECTL_ETCD_STATE: state,
+    KUBECTL_ETCD_LISTEN: host,
+    KUBECTL_ETCD_PORT: String(port),
+  });
+  const log = jest.fn();
+  const services = await createAccessServices(configuration, log, () => []);
+  await using _agent = { [Symbol.asyncDispose]: services.close };
+  await using etcd = createServer().listen({ host, port });
+  await once(etcd, 'listening');
+  expect(log).toHaveBeenCalledWith(expect.stringContaining('etcd.service needs that port'));
 });
 
 test.each<[string, number, number[], number | undefined, RegExp]>([

@@ -11,7 +11,7 @@ import { justifiedBy } from '../../../plugin/repairs/justification.ts';
 import { findWrongAddresses } from '../../../plugin/repairs/readdress/address-evidence.ts';
 import { review } from '../../../plugin/safety/review.ts';
 import { controlPlaneOf } from '../repairs/config-repair/control-planes.ts';
-import { copy, facts, inspectionOf, members, node, type Node } from '../repairs/nodes-with-data.ts';
+import { copy, type Copy, facts, inspectionOf, members, node, type Node } from '../repairs/nodes-with-data.ts';
 import { diagnose } from './checked.ts';
 import { certificate, certificates, details, found, inDays, rulesIn } from './inspections.ts';
 import { withWeighedRemedies } from './weighed.ts';
@@ -37,6 +37,7 @@ interface Machine {
   /** The result of connecting to its own URL in the member list. */
   readonly probe?: PeerProbe['result'];
   readonly isOldAgent?: true;
+  readonly data?: Partial<Copy>;
 }
 
 /** A node as its agent reports it, given its machine and its files. */
@@ -81,7 +82,7 @@ function machine(at: number, how: Parameters<typeof node>[1], setup: Machine = {
       },
     }),
   };
-  const plain = node(at, how, copy(at, { 2: 100 }));
+  const plain = node(at, how, { ...copy(at, { 2: 100 }), ...setup.data });
   const peers = setup.probe === undefined ? [] : [{ url: `https://${listedAt(at)}:2380`, result: setup.probe }];
   const data = { ...plain.data, peers };
   return { seen: { ...plain.seen, ...seen }, state: { ...plain.state, etcd, data }, data };
@@ -247,6 +248,14 @@ test('a move without a quorum shows why nothing smaller helps', () => {
     "cp3 no longer has 10.0.0.13, its address in etcd's member list",
     'without cp2, cp3, too few members can start to update the member list',
   ]);
+});
+
+test('leaves a move without a quorum to the user while it is unclear which cluster is the real one', () => {
+  const alone = (at: number) => moved(at, { data: { clusterId: `c${at}`, members: members.slice(at, at + 1) } });
+  const divided = inspectionOf([alone(0), alone(1), alone(2)]);
+  expect(divided.view.verdict).toBe('divided');
+  expect(remediesOf(divided)).toEqual([]);
+  expect(remediesOf(inspectionOf([moved(0), moved(1), moved(2)]))).toEqual([expect.stringMatching(/^readdress/)]);
 });
 
 test('leaves an unproven move to the user, after the edit that would undo it', () => {

@@ -102,3 +102,12 @@ test("rejects an increment whose writes differ from the full snapshot's at the s
     reason: 'increment-of-another-history',
   });
 });
+
+test("rejects an increment whose writes differ from the previous increment's at the same revisions", async () => {
+  const earlier = [await whole({ 2: 'a=1' }), await since(2, databaseOf({ 2: 'a=1', 3: 'b=1', 4: 'c=1' }))];
+  const lastWith = (write: string) => since(2, databaseOf({ 2: 'a=1', 3: 'b=1', 4: write, 5: 'd=1' }));
+  expect(await joined(...earlier, await lastWith('c=1'))).toEqual(['a@2', 'b@3', 'c@4', 'd@5']);
+  await expect(joined(...earlier, await lastWith('x=1'))).rejects.toMatchObject({
+    reason: 'increment-of-another-history',
+  });
+});
