@@ -4,7 +4,7 @@ import type { MemberListReply, RaisedAlarm, StatusReply } from '../../../core/cl
 import { noAnswerError } from '../../../core/base/protocol/no-answer.ts';
 import { quorumSize } from '../../../core/cluster/view/majority.ts';
 import { hashAt, keysIn, touchedBy, voters, type Entry, type Member } from './log.ts';
-import { GrpcError, grpcStatus } from './network.ts';
+import { connectionRefused, GrpcError, grpcStatus } from './network.ts';
 import { current, operation, outsideWithin } from './programs.ts';
 import type { Etcd } from './raft.ts';
 import { world } from './stage.ts';
@@ -190,7 +190,10 @@ export class SimulatedClient implements Client {
     const { clock, random } = world();
     await clock.sleep(random.below(4));
     const found = world().etcdAt(this.#url, current()?.node ?? '');
-    if (found === 'refused') throw new GrpcError(grpcStatus.unavailable, `connect ECONNREFUSED ${this.#url}`);
+    if (found === 'refused') {
+      const refusal = connectionRefused(this.#url);
+      throw new GrpcError(grpcStatus.unavailable, refusal.message, refusal);
+    }
     if (found !== undefined && found.hasServed) return found;
     await clock.sleep(timeoutMs);
     const cause = noAnswerError(timeoutMs);

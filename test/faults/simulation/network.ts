@@ -16,6 +16,11 @@ export class GrpcError extends Error {
   }
 }
 
+/** Like Node's error, whose code tells a closed port from a machine that is off. */
+export function connectionRefused(address: string): Error {
+  return Object.assign(new Error(`connect ECONNREFUSED ${address}`), { code: 'ECONNREFUSED' });
+}
+
 /**
  * A simulated connection. A machine that is off never responds. A running machine refuses the connection if nothing
  * listens, and otherwise sends data immediately.
@@ -28,7 +33,7 @@ class Connection extends EventEmitter {
     if (found.every((each) => each === undefined)) return;
     const isThere = found.some((candidate) => typeof candidate === 'object');
     const events = isThere ? ['connect', 'secureConnect', 'data'] : ['error'];
-    world().clock.after(1, () => events.forEach((event) => this.emit(event, new Error('connect ECONNREFUSED'))));
+    world().clock.after(1, () => events.forEach((event) => this.emit(event, connectionRefused(`${host}:${port}`))));
   }
 
   write(): void {
