@@ -50,7 +50,9 @@ test('reads the raft log position of a running, a hung and a killed member', asy
   expect(partitioned.raft?.lastEntry).toEqual({ term: status.raftTerm, index });
 
   // While etcd is writing, a read could be inconsistent.
-  const writes = setInterval(() => utimesSync(join(dataDirectory, 'member/snap/db'), new Date(), new Date()), 100);
+  const write = () => utimesSync(join(dataDirectory, 'member/snap/db'), new Date(), new Date());
+  using writes = setInterval(write, 100);
+  write();
   process.kill(etcd.pid, 'SIGSTOP');
   expect(await readRaftState({ dataDir: dataDirectory }, undefined, look)).toMatchObject({
     noRaft: { reason: 'data-in-use', node: 'n1' },
