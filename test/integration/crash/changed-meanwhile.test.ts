@@ -78,8 +78,9 @@ describe('a cluster of three', () => {
       const id = await scene.killPluginAt('settle', ['member', 'remove', 'n3', ...consent]);
       await scene.cluster.killEtcd('n2');
       expect(expectCode(await scene.plugin('operation', 'resume', id), 5).stderr).toContain(
-        'had not stopped anything yet',
+        'has not stopped anything yet',
       );
+      expect((await scene.plugin('operation', 'resume', id, ...consent)).code).not.toBe(0);
       await untilWritten(scene, 'n1', '/written');
       expectCode(await scene.plugin('operation', 'rollback', id), 0);
       await scene.cluster.restartEtcd('n2');
