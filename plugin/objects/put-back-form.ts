@@ -166,7 +166,7 @@ export function prepareForReplace(objectToApply: ObjectToApply, liveObject: Obje
   const allocatedFields = ['clusterIP', 'clusterIPs', 'healthCheckNodePort'].map((name) => ['spec', name]);
   const isHeadless = (service: ObjectToApply) => getStringAtPath(service, 'spec', 'clusterIP') === 'None';
   const isSameType = getStringAtPath(objectToApply, 'spec', 'type') === getStringAtPath(liveObject, 'spec', 'type');
-  const storageClassPath = ['spec', 'storageClassName'];
+  const claimDefaults = ['storageClassName', 'volumeName'].map((name) => ['spec', name]);
   // Don't restore Kubernetes' own finalizers, because it adds and removes them as needed.
   const missingFinalizers = (objectToApply.metadata.finalizers ?? []).filter(
     (finalizer) => !/(^|\.)kubernetes\.io\//.test(finalizer),
@@ -183,8 +183,8 @@ export function prepareForReplace(objectToApply: ObjectToApply, liveObject: Obje
       ...(kind === 'Service' && isSameType && isHeadless(objectToApply) === isHeadless(liveObject)
         ? allocatedFields
         : []),
-      ...(kind === 'PersistentVolumeClaim' && getValueAtPath(objectToApply, storageClassPath) === undefined
-        ? [storageClassPath]
+      ...(kind === 'PersistentVolumeClaim'
+        ? claimDefaults.filter((path) => getValueAtPath(objectToApply, path) === undefined)
         : []),
     ],
   );

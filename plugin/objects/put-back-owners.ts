@@ -110,7 +110,7 @@ export async function assertNamespaceNotTerminating(name: string | undefined, ap
 }
 
 /** Tolerates HTTP 403, because a user may be allowed to restore an object but not to read related objects. */
-async function unknownIfForbidden<Result>(request: Promise<Result>): Promise<Result | 'unknown'> {
+export async function unknownIfForbidden<Result>(request: Promise<Result>): Promise<Result | 'unknown'> {
   return await request.catch((error: unknown) => {
     if (httpStatusOf(error) === 403) return 'unknown' as const;
     throw error;

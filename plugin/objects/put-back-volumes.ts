@@ -3,12 +3,18 @@
  * releases the volume and applies its reclaim policy. A `claimRef` without a UID only reserves the volume, which is
  * always safe.
  */
+import * as v from 'valibot';
 import { omitUndefined } from '../../core/base/encoding/defined.ts';
 import { advise, refusalFailure } from '../../core/base/errors/failure.ts';
 import { getStringAtPath, getValueAtPath } from '../../core/data/kubernetes/fields.ts';
 import type { ObjectToRestore } from './old-object.ts';
 import { userSettableFields, listFieldDifferences, withFieldValue, type ObjectToApply } from './put-back-form.ts';
-import { assertNamespaceNotTerminating, assertNotTerminating, readLiveObject } from './put-back-owners.ts';
+import {
+  assertNamespaceNotTerminating,
+  assertNotTerminating,
+  readLiveObject,
+  unknownIfForbidden,
+} from './put-back-owners.ts';
 import type { AdaptedObject, ObjectRestoreContext } from './put-back-result.ts';
 
 const claimKind = { apiVersion: 'v1', kind: 'PersistentVolumeClaim' };
@@ -63,6 +69,45 @@ export async function pointVolumeAtClaim(
     incomplete: incompleteReasons,
     notes: isWaitingForClaim ? [`reserved for its claim ${formatClaimName(claimName)}: ${restoreClaimCommand}`] : [],
   };
+}
+
+const volumeListSchema = v.object({
+  items: v.array(
+    v.object({
+      metadata: v.object({ name: v.string() }),
+      spec: v.object({ claimRef: v.optional(v.record(v.string(), v.unknown())) }),
+    }),
+  ),
+});
+
+/**
+ * Fills in the volume of a claim that was still Pending in the old state. Kubernetes writes the volume's `claimRef`
+ * first, so a volume may have the old claim's UID although the claim doesn't name it. That volume would stay Released.
+ */
+export async function withPendingVolume(
+  claim: ObjectToRestore,
+  { api, isCopy }: ObjectRestoreContext,
+): Promise<ObjectToRestore> {
+  const volumeNamePath = ['spec', 'volumeName'];
+  if (isCopy || getStringAtPath(claim.object, ...volumeNamePath) !== undefined) {
+    return claim;
+  }
+  const withNote = (text: string) => ({ ...claim, notes: [`it was not bound to a volume yet; ${text}`] });
+  const list = await unknownIfForbidden(api.get('list the volumes', '/api/v1/persistentvolumes', volumeListSchema));
+  if (list === 'unknown') return withNote('you may not list volumes, so none was looked for');
+  const { name, namespace, uid } = claim.object.metadata;
+  const volumes = list.items.filter(
+    ({ spec: { claimRef } }) =>
+      claimRef?.['name'] === name && claimRef['namespace'] === namespace && claimRef['uid'] !== undefined,
+  );
+  if (volumes.length === 0) return claim;
+  const [volume, secondVolume] = volumes.filter(({ spec }) => spec.claimRef?.['uid'] === uid);
+  if (volume === undefined || secondVolume !== undefined) {
+    const volumeNames = volumes.map(({ metadata }) => metadata.name).join(', ');
+    return withNote(`these volumes name a claim called ${name}, but were left as they are: ${volumeNames}`);
+  }
+  const withVolume = (object: ObjectToApply) => withFieldValue(object, volumeNamePath, volume.metadata.name);
+  return { ...claim, object: withVolume(claim.object), complete: async () => withVolume(await claim.complete()) };
 }
 
 /**

@@ -20,7 +20,7 @@ import {
 import { adaptObjectForRestore } from './put-back-kinds.ts';
 import { assertNotTerminating, ownerDisplayName, readLiveObject, withLiveOwners } from './put-back-owners.ts';
 import type { AdaptedObject, ObjectRestoreContext, ObjectRestoreResult } from './put-back-result.ts';
-import { reserveVolume } from './put-back-volumes.ts';
+import { reserveVolume, withPendingVolume } from './put-back-volumes.ts';
 
 /**
  * How many times we try a write that fails with a conflict. Controllers update objects all the time, especially right
@@ -35,9 +35,11 @@ const maxAttempts = 8;
  * @throws {Failure} the API server's error, or a refusal if restoring the object would do harm.
  */
 export async function restoreObject(
-  objectToRestore: ObjectToRestore,
+  oldObject: ObjectToRestore,
   context: ObjectRestoreContext,
 ): Promise<{ readonly result: ObjectRestoreResult; readonly lostOwners: readonly Owner[] }> {
+  const isClaim = groupQualifiedKind(oldObject.object) === 'PersistentVolumeClaim';
+  const objectToRestore = isClaim ? await withPendingVolume(oldObject, context) : oldObject;
   const decodedObject = await objectToRestore.complete();
   return await retryOnConflict(async () => {
     const liveObject = await readLiveObject(context.api, decodedObject, decodedObject.metadata);
@@ -56,10 +58,7 @@ export async function restoreObject(
         lostOwners: [],
       };
     }
-    const bindingProblems =
-      groupQualifiedKind(objectToApply) === 'PersistentVolumeClaim'
-        ? await bindClaim(objectToRestore, liveObject, context)
-        : [];
+    const bindingProblems = isClaim ? await bindClaim(objectToRestore, liveObject, context) : [];
     // Don't overwrite a claim that can't get its old volume: it is using another volume, or is waiting for the user.
     const overwrite = context.overwrite && bindingProblems.length === 0;
     let applyResult: ApplyResult;

@@ -86,6 +86,19 @@ describe('volumes', () => {
     },
   );
 
+  testAllConcurrent('rebinds the volume of a claim that was still Pending in the snapshot', async () => {
+    const here = await scene('pending');
+    await here.create(here.claim('data'));
+    await here.save();
+    await here.create(here.volume('Retain'));
+    await here.untilBound('data');
+    await here.kubectl('delete', 'namespace/pending');
+    await here.until('pv/pending', '{.status.phase}', 'Released');
+    expect(done(await here.putBack('namespace/pending')).stdout).toContain('persistentvolumes/pending rebound');
+    await here.untilBound('data');
+    expect(done(await here.putBack('pvc/data')).stdout).toBe('persistentvolumeclaims/data unchanged\n');
+  });
+
   test.concurrent('a volume is never taken from another claim', async () => {
     const here = await withBoundClaim('taken', 'Retain');
     await here.kubectl('delete', 'pvc/data');

@@ -47,6 +47,7 @@ async function putBack(objects: readonly ObjectToRestore[], live: readonly Objec
     .mockImplementation(({ kind }) =>
       Promise.resolve([...live, objectOf('Namespace')].find((each) => each.kind === kind)),
     );
+  jest.spyOn(api, 'get').mockResolvedValue({ items: live.filter(({ kind }) => kind === 'PersistentVolume') });
   jest.spyOn(api, 'merge').mockImplementation(({ kind = '' }) => Promise.resolve(void written.push(kind)));
   for (const verb of ['create', 'replace'] as const) {
     jest.spyOn(api, verb).mockImplementation((object, { dryRun }) => {
@@ -140,6 +141,42 @@ test.each([
     failure: { reason: 'not-all-put-back' },
     written: ['PersistentVolumeClaim'],
   });
+});
+
+const pendingClaim = objectOf('PersistentVolumeClaim', { spec: {} }, { uid: 'old' });
+const releasedVolume = (uid: string, name = 'disk') =>
+  objectOf(
+    'PersistentVolume',
+    {
+      spec: { claimRef: { namespace: 'shop', name: 'shop', uid }, persistentVolumeReclaimPolicy: 'Retain' },
+      status: { phase: 'Released' },
+    },
+    { name },
+  );
+
+test('gives a claim that was still Pending the volume that has its old UID', async () => {
+  expect(await putBack([toRestore(pendingClaim)], [releasedVolume('old')])).toMatchObject({
+    failure: 0,
+    written: ['PersistentVolume', 'PersistentVolumeClaim'],
+    output: expect.stringContaining('persistentvolumes/disk rebound'),
+  });
+  expect(jest.spyOn(KubernetesApi.prototype, 'create').mock.lastCall?.[0]).toMatchObject({
+    spec: { volumeName: 'disk' },
+  });
+});
+
+test.each([
+  ['a volume with the UID of another claim', [releasedVolume('other')], 'disk'],
+  ['two volumes with its old UID', [releasedVolume('old'), releasedVolume('old', 'twin')], 'disk, twin'],
+])("reports, but doesn't give a claim that was still Pending, %s", async (_, volumes, names) => {
+  expect(await putBack([toRestore(pendingClaim)], volumes)).toMatchObject({
+    written: ['PersistentVolumeClaim'],
+    output: expect.stringContaining(`were left as they are: ${names}\n`),
+  });
+});
+
+test('a claim that was still Pending keeps the volume that it has been bound to since', async () => {
+  expect(await putBack([toRestore(pendingClaim)], [claim])).toMatchObject({ failure: 0, written: [] });
 });
 
 test("doesn't start a StatefulSet on empty volumes if its claim couldn't be put back", async () => {
