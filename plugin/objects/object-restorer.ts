@@ -9,6 +9,7 @@ import { advise, exitCode, Failure } from '../../core/base/errors/failure.ts';
 import { httpStatusOf, ignoreNotFound } from '../../core/data/kubernetes/api-status.ts';
 import { getStringAtPath, getValueAtPath } from '../../core/data/kubernetes/fields.ts';
 import { isNoResponseFailure, verboseAdvice } from '../connect/kubeconfig/api-failure.ts';
+import { formatCount } from '../report/format-count.ts';
 import type { Progress } from '../report/progress.ts';
 import type { Terminal } from '../report/terminal.ts';
 import type { ObjectsToRestore, PutBackCommandInput } from './find-old-objects.ts';
@@ -87,7 +88,7 @@ export class ObjectRestorer {
   printCaveats(): void {
     if (this.#unvalidatedObjects.length > 0) {
       this.#terminal.note(
-        formatUnvalidatedWarning(
+        formatUnvalidatedNote(
           this.#unvalidatedObjects,
           this.#newNamespaces.size > 0
             ? `namespace ${[...this.#newNamespaces].join(', ')}`
@@ -223,13 +224,13 @@ export class ObjectRestorer {
   }
 }
 
-/** Warns about the objects that a dry run couldn't validate, because their namespace or CRD doesn't exist yet. */
-function formatUnvalidatedWarning(unvalidatedObjects: readonly ObjectToRestore[], missingPrerequisite: string): string {
+/** Counts the objects that a dry run couldn't validate, because their namespace or CRD doesn't exist yet. */
+function formatUnvalidatedNote(unvalidatedObjects: readonly ObjectToRestore[], missingPrerequisite: string): string {
   const undecodedNames = unvalidatedObjects
     .filter(({ unknownFields }) => unknownFields.length > 0)
     .map(objectDisplayName);
   return [
-    `warning: not tried, as there is no ${missingPrerequisite} yet: ${unvalidatedObjects.length} ${unvalidatedObjects.length === 1 ? 'object' : 'objects'}`,
+    `A dry run doesn't create the ${missingPrerequisite}, so the API server will validate ${formatCount(unvalidatedObjects.length, 'object')} only in the real run.`,
     ...(undecodedNames.length === 0
       ? []
       : [`  the API server will also have to decode fields unknown to this program: ${undecodedNames.join(', ')}`]),

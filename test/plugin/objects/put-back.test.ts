@@ -90,7 +90,9 @@ test('restores a deleted namespace, including fields that only the API server ca
   expect(await runPlugin([...command, '--dry-run'], { environment })).toMatchObject({
     code: 0,
     stdout: 'namespaces/shop would be created\nconfigmaps/conf would be created\n',
-    stderr: expect.stringMatching(/not tried.* no namespace shop yet: 1 object\n.*decode.*: configmaps\/conf\n/),
+    stderr: expect.stringMatching(
+      /^A dry run doesn't create the namespace shop, .* 1 object only .*\n.*decode.*: configmaps\/conf\n/,
+    ),
   });
   expect([...server.applied]).toEqual([]);
 
