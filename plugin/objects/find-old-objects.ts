@@ -152,7 +152,7 @@ class OldObjectFinder {
    * password or an empty volume.
    */
   async dependentsOf(owners: readonly ObjectToRestore[]): Promise<ObjectToRestore[]> {
-    const { flags, resource, name, context } = this.#options;
+    const { flags, resource, name, context, history } = this.#options;
     const ownerNamespaces = new Set(owners.map(({ object }) => object.metadata.namespace));
     // A cluster-scoped custom resource usually owns namespaced objects. Built-in cluster-scoped kinds hardly ever do.
     const mayOwnInAnyNamespace = owners.some(
@@ -169,6 +169,7 @@ class OldObjectFinder {
       reader: this.#reader,
       candidates,
       decrypt: (keys) => this.#toServedVersion(keys),
+      laterValueOf: (key) => history?.laterValueOf(key),
     });
     const unreadableKeys = searchResult.unreadable
       .filter((key) => mayHoldUserData(parseObjectKey(decodeKeyAsUtf8(key), this.#prefix)))
@@ -273,15 +274,16 @@ interface DependentSearch {
   readonly candidates: readonly ListedKey[];
   /** Returns the same keys, decrypted where possible. */
   readonly decrypt: (keys: readonly KeyWithValue[]) => Promise<readonly KeyWithValue[]>;
+  readonly laterValueOf: (key: ListedKey) => Buffer | undefined;
 }
 
 /**
  * Searches the candidates for dependents of the given owners. Kubernetes deletes dependents along with their owners.
- * @returns the direct and indirect dependents, and the candidates whose owner references can't be read.
+ * @returns the direct and indirect dependents, and the unreadable candidates that may be dependents too.
  */
 async function findDependents(
   ownerUids: readonly string[],
-  { reader, candidates, decrypt }: DependentSearch,
+  { reader, candidates, decrypt, laterValueOf }: DependentSearch,
 ): Promise<{ readonly dependents: KeyWithValue[]; readonly unreadable: ListedKey[] }> {
   const dependentsByOwnerUid = new Map<string, { readonly key: string; readonly uid: string }[]>();
   const unreadableKeys: ListedKey[] = [];
@@ -311,5 +313,12 @@ async function findDependents(
   }
   const dependents = decryptedEntries.filter(({ key }) => keys.delete(key));
   for await (const value of reader.withValues(candidates.filter(({ key }) => keys.has(key)))) dependents.push(value);
-  return { dependents, unreadable: unreadableKeys };
+  // For most deleted objects, a history search reads only the last version. If that version belongs to none of these
+  // owners, the object was deleted for another reason.
+  const mayBeDependent = (key: ListedKey) => {
+    const laterValue = laterValueOf(key);
+    const metadata = laterValue && metadataOf(laterValue);
+    return metadata === undefined || parseOwnerReferences(metadata).some(({ uid }) => uids.has(uid));
+  };
+  return { dependents, unreadable: unreadableKeys.filter(mayBeDependent) };
 }

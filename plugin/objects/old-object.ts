@@ -4,7 +4,7 @@ import { parseObjectKey } from '../../core/data/kubernetes/key-name.ts';
 import { decodeObject } from '../../core/data/kubernetes/object.ts';
 import type { CommandInput, ClusterAccessFlags } from '../connect/context.ts';
 import { decodeViaApiServer } from '../keys/decode-via-server.ts';
-import { decodeKeyAsUtf8, type KeyWithValue } from '../keys/reader.ts';
+import { decodeKeyAsUtf8, type KeyWithValue, type ListedKey } from '../keys/reader.ts';
 import { prepareForCreate, withFieldValue, type ObjectToApply } from './put-back-form.ts';
 
 /** An object from a snapshot or an older revision. */
@@ -48,6 +48,8 @@ export interface DecodeContext extends CommandInput<ClusterAccessFlags & { reado
      */
     readonly revision: number;
     readonly caveatsOf: (key: string) => readonly string[] | undefined;
+    /** A later value of an object whose value at `revision` is unknown. */
+    readonly laterValueOf: (key: ListedKey) => Buffer | undefined;
   };
 }
 

@@ -85,6 +85,7 @@ testAll('restores the last accepted value, not one that etcd refused during an a
 
 test('restores a namespace and its CRD from the log, without rerunning a finished Job', async () => {
   const before = await contents('shop');
+  await kubernetes.create('default', { apiVersion: 'v1', kind: 'Node', metadata: { name: 'replaced' } });
   await kubectl('delete namespace/shop');
   await kubectl('delete crd/widgets.example.com');
   await compact();
@@ -92,11 +93,14 @@ test('restores a namespace and its CRD from the log, without rerunning a finishe
   expect(brief).toMatch(/^NAMESPACE.*\nshop .* namespaces\/shop [^]*\nNot shown: .*pods/);
   const listed = done(await plugin('history --deleted -n shop -o wide')).stdout;
   expect(listed).toMatch(/^shop +StatefulSet db +pods\/db-0 .* log on n\d +found$/m);
+  await kubectl('cordon replaced');
+  await kubectl('delete node/replaced');
   expect(done(await plugin('undelete namespace/shop --dry-run')).stdout).toContain('widgets.example.com/big would be');
   const { stdout, stderr } = done(await plugin('undelete namespace/shop -y'));
   expect(stderr).toMatch(
     /^Using namespaces\/shop .* from: .*log on n\d[^]*\nPut back \d+ objects.* Kubernetes recreates \d+ others .*\n$/m,
   );
+  expect(stderr).not.toContain('minions/replaced');
   expect(brief + stdout).not.toContain('pods/db-0');
   await untilBound();
   expect(await contents('shop')).toEqual(before);

@@ -68,7 +68,7 @@ export async function runUndelete(input: Options): Promise<ExitCode> {
   const objectsToRestore = await readObjectsToRestore(reader, {
     ...options,
     resource: resourceName,
-    history: { revision, caveatsOf },
+    history: { revision, caveatsOf, laterValueOf: (key) => states.get(decodeKeyAsUtf8(key))?.laterVersion?.value?.() },
   });
   const sourceTitles = objectsToRestore.all
     .flatMap((restore) => states.get(restore.key)?.version ?? [])

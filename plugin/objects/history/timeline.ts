@@ -23,6 +23,8 @@ export interface KeyStateAtRevision {
   readonly version: KeyVersion | undefined;
   /** False if the key may have changed after this version. */
   readonly isExact: boolean;
+  /** If `version` is undefined, the next known version of the same object. */
+  readonly laterVersion?: KeyVersion;
 }
 
 export class KeyHistoryTimeline {
@@ -145,7 +147,7 @@ export class KeyHistoryTimeline {
       const version = versions.findLast((version) => version.revision <= revision && isTrusted(version));
       if (version?.value !== undefined) return [{ key, version, isExact: this.knownUntil(version, next) >= revision }];
       const existed = next !== undefined && next.previous !== 0 && this.covers(revision, next.revision);
-      return existed ? [{ key, version: undefined, isExact: false }] : [];
+      return existed ? [{ key, version: undefined, isExact: false, laterVersion: next }] : [];
     });
   }
 
