@@ -8,12 +8,13 @@ const writeOutPattern = /^(?:simple|json|table|fields|protobuf)$/;
 /**
  * Renames two flags of etcdctl whose names mean something else here:
  * - `-w` is `--watch` for `status`. Followed by a format, it becomes `--write-out`.
- * - `--cluster` takes the name of a kubeconfig cluster. Without a name, it becomes `--all-members`.
+ * - `--cluster` takes the name of a kubeconfig cluster. Without a name, or beside etcdctl's connection flags, it
+ *   becomes `--all-members`.
  */
 export function renameEtcdctlFlags(args: readonly string[]): string[] {
   const end = args.includes('--') ? args.indexOf('--') : args.length;
   const knowsAllMembers = args.includes('endpoint') || args.includes('defrag');
-  const hasEndpoints = args.some((word) => word.startsWith('--endpoints'));
+  const hasEndpoints = args.some((word) => /^--(?:endpoints|cacert|cert|key)(?:=|$)/.test(word));
   const renamed = args.slice(0, end).map((word, index) => {
     const next = args[index + 1] ?? '-';
     if (word === '-w' && writeOutPattern.test(next)) return '--write-out';
@@ -23,7 +24,8 @@ export function renameEtcdctlFlags(args: readonly string[]): string[] {
     const [, value = ''] = /^--cluster=(.*)$/.exec(word) ?? [];
     // Without --endpoints, `1` or `t` may be the name of a kubeconfig cluster.
     if (switchValuePattern.test(value) && (value.length > 1 || hasEndpoints)) return `--all-members=${value}`;
-    return word === '--cluster' && /^(?:-|(?:endpoint|status|health|defrag)$)/.test(next) ? '--all-members' : word;
+    if (word !== '--cluster') return word;
+    return hasEndpoints || /^(?:-|(?:endpoint|status|health|defrag)$)/.test(next) ? '--all-members' : word;
   });
   return [...renamed, ...args.slice(end)];
 }

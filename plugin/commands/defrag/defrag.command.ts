@@ -5,7 +5,7 @@ export const defrag = defineCommand({
   name: 'defrag',
   summary: "Free unused space in etcd's databases",
   details:
-    'Defragments one member at a time, the leader last, and only while the others keep quorum. If a database has reached its quota, also compacts the history and clears the NOSPACE alarm, so that the cluster accepts writes again.',
+    'Defragments one member at a time, the leader last, and only while the others keep quorum. If a database has reached its quota, also compacts the history and clears the NOSPACE alarm, so that the cluster accepts writes again. With --endpoints, covers only the given members, unless you add --cluster, which then takes no name.',
   arguments: { '[node...]': 'Nodes to defragment, even if it frees little space; default: all where it is worthwhile' },
   connect: 'operation',
   flags: { ...allMembersFlag, ...etcdSelectorFlag, ...consentFlags, ...dryRunFlag, ...outputFlag('json or yaml') },

@@ -153,10 +153,13 @@ function selectMembersToDefragment(
   const nodeNames = inspection.nodes.map(({ name }) => name);
   const unknownNode = requestedNodes.find((name) => !nodeNames.includes(name));
   if (unknownNode !== undefined) {
+    const isMember = inspection.members.some(({ name, isUnreached }) => name === unknownNode && isUnreached === true);
     throw wrongUsageFailure({
       reason: 'unknown-node',
-      what: `there is no control-plane node "${unknownNode}"`,
-      next: `use one of: ${nodeNames.join(', ')}`,
+      what: isMember ? `no given endpoint reaches ${unknownNode}` : `there is no control-plane node "${unknownNode}"`,
+      next: isMember
+        ? 'add its address to --endpoints, or end the command with --cluster'
+        : `use one of: ${nodeNames.join(', ')}`,
     });
   }
   const silentNode = requestedNodes.find((name) => !inspection.respondingNodes.some((node) => node.name === name));

@@ -85,6 +85,7 @@ test.each<[line: string, flags: Record<string, unknown>]>([
   ['status --context a --context b', { context: 'b' }],
   ['status --as-group cn=a,ou=b --as-group c', { asGroup: ['cn=a,ou=b', 'c'] }],
   ['defrag --cluster prod', { cluster: 'prod' }],
+  ['defrag --cluster prod --certificate-authority a', { cluster: 'prod' }],
   ['restore x --dead a,\tb', { dead: ['a', 'b'] }],
   ['schedule set x --no-notify --notify https://a', { notify: ['https://a'] }],
   ['recover --from a --node a', { from: 'a' }],
@@ -161,6 +162,8 @@ test.each([
   ['endpoint health', 'endpoint health --cluster=false'],
   ['defrag --all-members', 'defrag --cluster'],
   ['defrag --endpoints a --all-members', 'defrag --endpoints a --cluster=1'],
+  ['defrag cp1 cp2 --endpoints a --all-members', '--endpoints=a defrag --cluster cp1 cp2'],
+  ['defrag cp1 --cacert a --all-members', 'defrag --cluster cp1 --cacert a'],
   ['del x --prefix', '--prefix=True -y=false del x'],
   ['put -- x y', 'put -- x --yes=true'],
 ])('"%s" can be written as "%s"', async (shown, other) => {

@@ -6,6 +6,7 @@ import { plan as planSchema } from '../../../../core/cluster/operation/plan.ts';
 import { planDefrag } from '../../../../plugin/repairs/defrag/plan-defrag.ts';
 import { review } from '../../../../plugin/safety/review.ts';
 import { asText } from '../../../support/local/as-text.ts';
+import { failureOf } from '../../../support/local/failures.ts';
 import { agentSilent, exits, member, inspected, type Change } from '../../diagnosis/inspections.ts';
 
 const mib = 1024 ** 2;
@@ -206,6 +207,17 @@ describe('with only cp1 in --endpoints', () => {
     const origin = { id: 'd-7kq2m', now: new Date(0), by: 'anna@laptop' };
     return planDefrag({ ...origin, inspection, requestedNodes: ['cp1'], otherMembers, needsKnownQuorum });
   };
+
+  test('suggests --cluster for another member, but not for an unknown name', () => {
+    const cluster = inspected([]);
+    const members = cluster.members.map((each) => ({ ...each, isUnreached: each.name !== 'cp1' }));
+    const inspection = { ...cluster, members, nodes: cluster.nodes.slice(0, 1) };
+    const adviceFor = (node: string) =>
+      failureOf(() => planDefrag({ id: 'd-7kq2m', now: new Date(0), by: 'anna', inspection, requestedNodes: [node] }))
+        .next;
+    expect(adviceFor('cp2')).toContain('--cluster');
+    expect(adviceFor('cp9')).toBe('use one of: cp1');
+  });
 
   test('goes ahead if the others are healthy, and refuses if one is down', () => {
     expect(planFor(['up', 'up'], true)?.warnings).toEqual([]);
