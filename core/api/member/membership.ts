@@ -93,6 +93,8 @@ export async function changeMembership(
     readonly what: string;
     readonly send: (client: MemberClient) => Promise<unknown>;
     readonly isDone: (members: readonly ListedMember[]) => boolean;
+    /** Replaces the general advice for a refusal, unless it is empty. */
+    readonly adviceFor?: (refusal: GrpcError) => readonly Message[];
   },
   context: MembershipContext,
 ): Promise<void> {
@@ -112,12 +114,13 @@ export async function changeMembership(
         return undefined;
       }
       if (!isWorthRetrying(error) || hasTimedOut()) {
+        const advice = options.adviceFor?.(error) ?? [];
         throw new Failure({
           reason: 'membership-refused',
           what: `${what}: etcd refuses this change`,
           node,
           why: error.message,
-          next: advise`$ kubectl etcd member list; $ kubectl etcd status`,
+          next: advice.length > 0 ? advice : advise`$ kubectl etcd member list; $ kubectl etcd status`,
           cause: error,
         });
       }

@@ -152,8 +152,24 @@ function checkPeerUrls(peerUrls: readonly string[], members: Members, ownId?: st
     reason: 'peer-url-taken',
     what: `the cluster already has a member with the peer URL ${owner.peerUrls.join(', ')}`,
     why: `that member is ${nameOf(owner)}`,
-    next: advise`${nothingTouched}; to replace that member, remove it first: $ kubectl etcd member remove ${owner.id}`,
+    next: [advise`${nothingTouched}; check --peer-urls for a typo`, ...removalAdvice(owner)],
   });
+}
+
+/** Offers to remove a member that is in the way, but only if it is known to be unhealthy. */
+function removalAdvice(member: SurveyedMember): Message[] {
+  if (presumeHealthy(member).isHealthy) return [];
+  return [advise`if ${nameOf(member)} is no longer needed, remove it: $ kubectl etcd member remove ${member.id}`];
+}
+
+/** What to do once etcd has refused another learner. We can't refuse earlier, because its limit is configurable. */
+export function learnerLimitAdvice(members: Members): Message[] {
+  return members
+    .filter(({ learner }) => learner)
+    .flatMap((learner) => [
+      advise`${nameOf(learner)} at ${learner.peerUrls.join(', ')} is already a learner. Once it has started and caught up, promote it: $ kubectl etcd member promote ${learner.id}`,
+      ...removalAdvice(learner),
+    ]);
 }
 
 function findMember({ member: nameOrId, isId = false }: MemberChoice, members: Members): SurveyedMember {
@@ -241,6 +257,7 @@ async function send(
           what: `adding ${name}`,
           send: (client) => client.addMember({ peerUrls, learner: member.learner }, timeoutMs),
           isDone: (members) => findMemberByPeerUrls(members, peerUrls) !== undefined,
+          adviceFor: ({ message }) => (/too many learner/.test(message) ? learnerLimitAdvice(survey.members) : []),
         },
         context,
       );

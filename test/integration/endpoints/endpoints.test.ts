@@ -140,6 +140,12 @@ test('reads and changes keys, but only after a confirmation', async () => {
   );
 });
 
+test('defrag needs --cluster for a member that was not given, and takes it before the names', async () => {
+  const defrag = `etcdctl --endpoints=${urlOf('n1')} ${tls} defrag --dry-run`;
+  expect(await run(`${defrag} n2`)).toMatchObject({ code: 2, stderr: expect.stringContaining('with --cluster') });
+  expect(await succeed(`${defrag} --cluster n2 n3`)).toContain('Defragment 2 members');
+});
+
 describe('behind a load balancer', () => {
   const urls = () => trio.members.map(({ clientUrl }) => clientUrl);
 
@@ -243,6 +249,12 @@ test('grows from one member to three and shrinks again, although all members adv
   const addition = await succeed(`${member} add m3 --learner --peer-urls ${m3.peerUrl} ${consent}`);
   const promote = `${member} promote ${/Its ID is (\w+)/.exec(addition)?.[1] ?? ''}`;
   expect(await run(promote)).toMatchObject({ code: 5, stderr: expect.stringContaining('never started') });
+  expect(await run(`${member} add m4 --learner --peer-urls http://127.0.0.1:1 ${consent}`)).toMatchObject({
+    code: 1,
+    stderr: expect.stringMatching(
+      `too many learner members[^]*at ${m3.peerUrl} is already a learner[^]*member promote`,
+    ),
+  });
   const [third] = await startAdded(m3, addition);
   await succeed(promote);
   expect(await list()).toMatch(/ m3, .*false$/m);

@@ -1,4 +1,4 @@
-import { expect, test } from '@jest/globals';
+import { describe, expect, test } from '@jest/globals';
 import { Failure } from '../../../../core/base/errors/failure.ts';
 import type { MemberStatus, MemberWithStatus } from '../../../../core/base/protocol/messages.ts';
 import { MemberDialer } from '../../../../plugin/connect/endpoints/member-dialer.ts';
@@ -6,8 +6,10 @@ import { judgeMembers } from '../../../../plugin/connect/endpoints/survey-member
 import {
   checkMemberChange,
   clearLeftoverAlarms,
+  learnerLimitAdvice,
   type MemberChange,
 } from '../../../../plugin/repairs/member/change-without-node.ts';
+import { failureOf } from '../../../support/local/failures.ts';
 
 const status: MemberStatus = {
   version: '3.5.21',
@@ -25,7 +27,7 @@ const status: MemberStatus = {
 const answers = { up: { status }, down: { error: 'refused' }, unasked: { isUnreached: true } };
 
 /** @param states one word for each of n1, n2 and so on: a key of `answers`, with `+` for a learner. */
-function outcomeOf(change: MemberChange, states: string, liveIds?: readonly string[]): string {
+function surveyOf(states: string, liveIds?: readonly string[]) {
   const members = states
     .split(' ')
     .map((state, index): MemberWithStatus => ({
@@ -36,9 +38,12 @@ function outcomeOf(change: MemberChange, states: string, liveIds?: readonly stri
       learner: state.endsWith('+'),
       ...Object.entries(answers).find(([name]) => state.startsWith(name))?.[1],
     }));
+  return { clusterId: 'c', viaId: 'a1', leaderId: 'a1', members: judgeMembers(members, 'a1', liveIds) };
+}
+
+function outcomeOf(change: MemberChange, states: string, liveIds?: readonly string[]): string {
   try {
-    const survey = { clusterId: 'c', viaId: 'a1', leaderId: 'a1', members: judgeMembers(members, 'a1', liveIds) };
-    const { changed, warnings } = checkMemberChange(change, survey);
+    const { changed, warnings } = checkMemberChange(change, surveyOf(states, liveIds));
     return `${changed ? 'allowed' : 'unchanged'}${warnings.length > 0 ? ', with a warning' : ''}`;
   } catch (error) {
     if (error instanceof Failure) return error.reason;
@@ -90,6 +95,24 @@ test.each<[MemberChange, string, string]>([
   [lead('n1'), 'up up', 'unchanged'],
 ])('%j with members that are %s: %s', (change, states, outcome) => {
   expect(outcomeOf(change, states)).toBe(outcome);
+});
+
+describe.each([
+  ['up', false],
+  ['unasked', false],
+  ['down', true],
+])('if the member in the way is %s, its removal is offered: %s', (state, isOffered) => {
+  test.each([update('n3', 'http://n2:2380'), add(true, 'http://n2:2380')])('$does with its peer URL', (change) => {
+    const { next = '' } = failureOf(() => checkMemberChange(change, surveyOf(`up ${state} up`)));
+    expect(next).toContain('check --peer-urls for a typo');
+    expect(next.includes('member remove a2')).toBe(isOffered);
+  });
+
+  test('add of one learner too many', () => {
+    const advice = learnerLimitAdvice(surveyOf(`up ${state}+ up`).members).join();
+    expect(advice).toMatch(/^n2 at http:\/\/n2:2380 is already a learner.*member promote a2/);
+    expect(advice.includes('member remove a2')).toBe(isOffered);
+  });
 });
 
 test("etcd's metrics decide only about the members that we couldn't ask", () => {
