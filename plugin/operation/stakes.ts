@@ -53,7 +53,10 @@ export function describeStops(phases: readonly Phase[]): string {
     return `${what} on ${names.sort().join(', ')}`;
   });
   if (componentsByNode.size > 1 && mostDown === 1) stops.push('one node at a time');
-  if (turns.flat().some(({ does }) => does.kind === 'defragment')) stops.push('each member, while it is defragmented');
+  const [first, ...others] = turns.flat().filter(({ does }) => does.kind === 'defragment');
+  if (first !== undefined) {
+    stops.push(`${others.length === 0 ? `the member on ${first.node}` : 'each member'}, while it is defragmented`);
+  }
   return stops.join('; ') || 'nothing';
 }
 

@@ -85,7 +85,7 @@ function formatDefragPlan({ plan, members, hasNoSpaceAlarm, warnings }: DefragPl
   return joinAdvice(
     [
       title,
-      `  during its turn, each member and its API server are unavailable: a few seconds per GiB in use`,
+      `  ${members.length === 1 ? 'meanwhile, the' : 'during its turn, each'} member and its API server are unavailable: a few seconds per GiB in use`,
       ...(hasNoSpaceAlarm
         ? [
             '  alarm NOSPACE: history is removed first, and the alarm cleared at the end, so that the cluster accepts writes again',

@@ -20,7 +20,9 @@ export function formatJoinPlan(plan: Plan, joinSpec: JoinSpec, checkResult: Rejo
   return joinWithNewlines([
     titleOf(joinSpec, node.name, plan.cluster.name),
     staleMembersText === '' ? '  no member is listed for it' : `  a new member replaces ${staleMembersText}`,
-    `  ${healthyCount} of the ${otherVoters.length} others are healthy, and keep running`,
+    healthyCount === 1 && otherVoters.length === 1
+      ? '  the other member is healthy, and keeps running'
+      : `  ${healthyCount} of the ${otherVoters.length} others are healthy, and keep running`,
     ...(node.fencedBy === undefined
       ? []
       : [

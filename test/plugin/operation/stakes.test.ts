@@ -1,6 +1,7 @@
 import { expect, test } from '@jest/globals';
+import { defragPhases } from '../../../core/cluster/operation/defrag.ts';
 import type { Proposal } from '../../../plugin/operation/propose.ts';
-import { stakesOf } from '../../../plugin/operation/stakes.ts';
+import { describeStops, stakesOf } from '../../../plugin/operation/stakes.ts';
 import { unseenLosses } from '../../../plugin/repairs/restore/consequences.ts';
 import { formatStakes } from '../../../plugin/report/ask.ts';
 import { wrapAtSpaces } from '../../../plugin/report/text.ts';
@@ -52,6 +53,12 @@ test.each<[Kind, stops: string, loses: string]>([
   ['defrag', 'each member, while it is defragmented', 'no data'],
 ])('the question for %s says what stops and what is lost', async (kind, stops, loses) => {
   expect(stakesOf(await proposalOf(kind))).toEqual({ cluster: 'prod', stops, loses });
+});
+
+test('names the member if only one is defragmented', () => {
+  const member = { name: 'cp2', url: 'https://cp2:2379', quotaBytes: 1 };
+  const phases = defragPhases([{ node: 'cp2', member, what: '', otherVoters: [] }], []);
+  expect(describeStops(phases)).toBe('the member on cp2, while it is defragmented');
 });
 
 test("a guard's loss overrules a planner that found none", async () => {

@@ -6,6 +6,7 @@ import { plan as planSchema, type Plan } from '../../../../core/cluster/operatio
 import { checkRejoin } from '../../../../plugin/repairs/member/check-rejoin.ts';
 import { planJoin } from '../../../../plugin/repairs/member/plan-join.ts';
 import { findLeavingMember } from '../../../../plugin/repairs/member/plan-replace.ts';
+import { formatJoinPlan } from '../../../../plugin/repairs/member/show-join-plan.ts';
 import { asText } from '../../../support/local/as-text.ts';
 import { clusterWith } from '../../cluster/clusters.ts';
 import { podOf, nodeStateOf } from '../restore/facts.ts';
@@ -56,6 +57,17 @@ describe('adding a member', () => {
     ],
   ])('%s', (_, cluster, phases) => {
     expect(shown(() => added(cluster))).toBe(phases);
+  });
+
+  test.each([
+    [2, 'the other member is healthy, and keeps running'],
+    [3, '2 of the 2 others are healthy, and keep running'],
+  ])('the plan for member number %i says: %s', (nodes, line) => {
+    const inspection = truthful({ nodes, standings: { [`cp${nodes}`]: 'unlisted' } }, nodes);
+    const host = { setup: complete, parked: [] };
+    const checkResult = checkRejoin(`cp${nodes}`, inspection, { replaces: 'none', host });
+    const spec = { kind: 'member-add', leavingMember: undefined } as const;
+    expect(formatJoinPlan(planJoin(spec, { ...common, checkResult, inspection }), spec, checkResult)).toContain(line);
   });
 
   test("starts etcd from a manifest that was set aside, and doesn't let a rollback start it", () => {
