@@ -62,11 +62,15 @@ export async function kubernetesBinaries(release?: KubernetesRelease): Promise<K
       next: 'install micromamba, or use --kubernetes 1.20 or --binaries DIR',
     });
   }
-  const version = canDownload ? condaVersions[release ?? '1.34'] : debianVersion;
+  return await kubernetesOfVersion(canDownload ? condaVersions[release ?? '1.34'] : debianVersion);
+}
+
+/** @param version one that `kubernetesBinaries` has returned. Needs no micromamba once it is cached. */
+export async function kubernetesOfVersion(version: string): Promise<KubernetesBinaries> {
   const path = await cached({
     name: `kubernetes-${version}-1`,
     what: `Kubernetes ${version}`,
-    make: canDownload ? (workshop) => download(version, workshop) : build,
+    make: version === debianVersion ? build : (workshop) => download(version, workshop),
   });
   return kubernetesAt(path, version);
 }

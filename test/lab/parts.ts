@@ -5,10 +5,11 @@ import { containerdSeed } from './containerd-seed.ts';
 import { etcdBinaries, withoutTools } from './etcd-packages.ts';
 import type { EtcdBinaries } from './etcd-packages.ts';
 import { givenEtcd, givenKubernetes } from './given-binaries.ts';
-import { kubernetesBinaries } from './kubernetes-build.ts';
+import { kubernetesBinaries, kubernetesOfVersion } from './kubernetes-build.ts';
 import type { KubernetesBinaries } from './kubernetes-build.ts';
 import type { LabShape } from './lab-shape.ts';
 import { installPackages, labPackages } from './packages.ts';
+import type { LabState } from './state.ts';
 import { withWorkerPrograms } from './worker/programs.ts';
 
 export interface Parts {
@@ -39,9 +40,11 @@ export async function etcdOf({ etcd, binaries }: Pick<LabShape, 'etcd' | 'binari
   return (binaries === undefined ? undefined : await givenEtcd(binaries)) ?? (await etcdBinaries(etcd));
 }
 
-export async function kubernetesOf({
-  kubernetes,
-  binaries,
-}: Pick<LabShape, 'kubernetes' | 'binaries'>): Promise<KubernetesBinaries> {
-  return binaries === undefined ? kubernetesBinaries(kubernetes) : givenKubernetes(binaries);
+/** A lab that is up keeps its version, because the default depends on the caller's PATH. */
+export async function kubernetesOf(
+  lab: Partial<Pick<LabState, 'kubernetes' | 'binaries' | 'kubernetesVersion' | 'phase'>>,
+): Promise<KubernetesBinaries> {
+  if (lab.binaries !== undefined) return givenKubernetes(lab.binaries);
+  if (lab.phase === 'ready' && lab.kubernetesVersion !== undefined) return kubernetesOfVersion(lab.kubernetesVersion);
+  return kubernetesBinaries(lab.kubernetes);
 }

@@ -15,6 +15,8 @@ const schema = object({
   etcd: picklist(etcdVersions),
   probes: optional(picklist(probeStyles), 'health'),
   kubernetes: optional(picklist(kubernetesReleases)),
+  /** The version that runs, such as `v1.34.3`. While `starting`, it may be left over from the previous lab. */
+  kubernetesVersion: optional(string()),
   binaries: optional(string()),
   containerd2: optional(boolean()),
   onlyEtcd: optional(boolean()),

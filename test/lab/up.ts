@@ -73,7 +73,7 @@ async function bringUp(shape: LabShape): Promise<void> {
   await untilScheduling(nodes, { timeoutMs: 60_000 });
   if (shape.worker === true) await untilWorkloadsWork(kubectlOnFirstNode);
   await writeKubeconfig(nodes);
-  await writeState({ ...shape, phase: 'ready' });
+  await writeState({ ...shape, kubernetesVersion: made.kubernetes.version, phase: 'ready' });
   say(`up: ${describeShape(shape)}; to reach the nodes, put hack/closed-network in front of a command`);
 }
 
