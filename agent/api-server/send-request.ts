@@ -2,6 +2,8 @@ import { clientTlsContext } from '../../core/base/network/tls-context.ts';
 import { Agent } from 'node:https';
 import { advise, Failure, messageOf } from '../../core/base/errors/failure.ts';
 import { requestText } from '../../core/base/network/http.ts';
+import { tryParseJson } from '../../core/base/protocol/decode.ts';
+import { getStringAtPath } from '../../core/data/kubernetes/fields.ts';
 import type { ApiServerEndpoint } from '../../core/cluster/operation/plan.ts';
 import { keepPolling, pollUntil } from '../../core/base/time/poll.ts';
 import type { HostNode } from '../host/fs/root.ts';
@@ -151,8 +153,9 @@ async function sendWithKeyPair(
   return { status, body: text };
 }
 
-/** Extracts the failed checks from a response, such as `[-]etcd failed: reason withheld`. */
+/** Extracts the failed checks from a response, such as `[-]etcd failed: reason withheld`, or a refusal's message. */
 export function extractFailedHealthChecks(body: string): string {
   const failedChecks = body.split('\n').filter((line) => line.startsWith('[-]'));
-  return (failedChecks.length > 0 ? failedChecks.join(', ') : body.trim()).slice(0, 200);
+  const message = getStringAtPath(tryParseJson(body), 'message') ?? body.trim();
+  return (failedChecks.length > 0 ? failedChecks.join(', ') : message).slice(0, 200);
 }

@@ -3,7 +3,7 @@ import { createServer, type Server } from 'node:https';
 import type { AddressInfo } from 'node:net';
 import { TLSSocket } from 'node:tls';
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
-import { sendApiServerRequest } from '../../../agent/api-server/send-request.ts';
+import { extractFailedHealthChecks, sendApiServerRequest } from '../../../agent/api-server/send-request.ts';
 import { createCertificateAuthority } from '../../../core/cluster/access/certificates.ts';
 import { issueKeyPair } from '../../../core/cluster/certificates/issue-pair.ts';
 import { clientProfile, memberProfile } from '../../../core/cluster/operation/certificate-profile.ts';
@@ -86,4 +86,12 @@ test('sends no certificate if none is readable', async () => {
     { root: host.root, signal: AbortSignal.timeout(5_000) },
   );
   expect(answer.body).toBe('nobody');
+});
+
+test.each([
+  ['[+]ping ok\n[-]etcd failed: reason withheld\n', '[-]etcd failed: reason withheld'],
+  ['{"kind":"Status","status":"Failure","message":"forbidden: no access","code":403}\n', 'forbidden: no access'],
+  ['{"kind":"Sta', '{"kind":"Sta'],
+])('explains the readiness response %j', (body, explanation) => {
+  expect(extractFailedHealthChecks(body)).toBe(explanation);
 });
