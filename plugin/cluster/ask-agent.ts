@@ -4,6 +4,7 @@ import { Deadline } from '../../core/base/time/deadline.ts';
 import { accessApi } from '../../core/api/routes/access.ts';
 import { agentApi } from '../../core/api/routes/agent.ts';
 import { asFailure, Failure } from '../../core/base/errors/failure.ts';
+import { connectionCauseOf } from '../../core/base/errors/system-errors.ts';
 import type { AgentReport, MembersReply } from '../../core/base/protocol/messages.ts';
 import { isAuthErrorText, authRequiredDetails } from '../../core/base/protocol/auth-required.ts';
 import type { AgentSession } from '../connect/agent/agent-session.ts';
@@ -74,9 +75,8 @@ export async function queryNodeAgent<Answer>(
 }
 
 export function noAnswerFailure(error: unknown, node: string, timeoutMs = reportTimeoutMs): Failure {
-  return asFailure(error, {
-    reason: 'agent-silent',
-    what: `the agent does not answer within ${timeoutMs / 1000} s`,
-    node,
-  });
+  const what = `the agent does not answer within ${timeoutMs / 1000} s`;
+  const details = { reason: 'agent-silent', what, node } as const;
+  // A timeout's own message would only repeat ours.
+  return connectionCauseOf(error) === 'timeout' ? new Failure({ ...details, cause: error }) : asFailure(error, details);
 }

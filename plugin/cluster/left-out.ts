@@ -6,5 +6,5 @@
  */
 export function installerWarning(nodes: readonly string[]): string {
   const [verb, pronoun] = nodes.length === 1 ? ['has', 'it'] : ['have', 'them'];
-  return `don't run the installer, such as Kubespray, until ${nodes.join(', ')} ${verb} rejoined or left its inventory: adding ${pronoun} again can cost the quorum`;
+  return `don't run the installer that set up the cluster until ${nodes.join(', ')} ${verb} rejoined or left its inventory, because adding ${pronoun} again can cost the quorum`;
 }

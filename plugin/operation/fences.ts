@@ -62,8 +62,12 @@ export function cutOffFollowUp(
  * @param member a node of the cluster, through which the new agent is enrolled.
  */
 export function rejoinWithoutAgentAdvice(node: NodeAddresses, member: NodeAddresses): Message {
+  return advise`keep it off, or ${switchOnAloneAdvice(node, member)}`;
+}
+
+function switchOnAloneAdvice(node: NodeAddresses, member: NodeAddresses): Message {
   const sshDestinations = guessSshDestinations([member, node]);
-  return advise`keep it off, or switch ${node.name} on while any other left-out node stays off; then: $ kubectl etcd doctor --fix --ssh ${sshDestinations}`;
+  return advise`switch ${node.name} on while any other left-out node stays off; then: $ kubectl etcd doctor --fix --ssh ${sshDestinations}`;
 }
 
 export function describeStranger({ name, inPlaceOf }: Stranger): string {
@@ -76,6 +80,8 @@ export function strangerAdvice({ name }: Stranger): Message {
 
 export interface DescribedFence {
   readonly fence: FenceRecord;
+  /** How to bring the node back if it is off. */
+  readonly rejoin: Message;
   /** Set if no agent is known to enforce the fence. */
   readonly unenforced?: { readonly what: string; readonly next: Message };
 }
@@ -93,10 +99,30 @@ export function describeFences({ register: registry }: AccessState, states: read
       (state) => state.node === node && activeFences(state.register).some((ownFence) => ownFence.node === node),
     );
     const isEnrolled = hasEnrolledAgent(registry, node);
-    if (isEnrolled && (knowsFence || canFenceReach(node, states))) return { fence };
+    if (isEnrolled && (knowsFence || canFenceReach(node, states))) {
+      return { fence, rejoin: advise`switch ${node} on or reconnect it; then: $ kubectl etcd doctor --fix` };
+    }
     const what = isEnrolled ? cutOffNodesText(node) : unfencedNodesText(node);
     const oldMachine = nodeAtUrls(node, formerMemberOn(node, registry)?.peerUrls);
-    const next = rejoinWithoutAgentAdvice(oldMachine, unfencedNode ?? nodeAtUrls('NODE'));
-    return { fence, unenforced: { what, next } };
+    const member = unfencedNode ?? nodeAtUrls('NODE');
+    const next = rejoinWithoutAgentAdvice(oldMachine, member);
+    return { fence, rejoin: switchOnAloneAdvice(oldMachine, member), unenforced: { what, next } };
   });
+}
+
+/** The fences of nodes that the cluster still expects to rejoin. */
+export function fencesOfMissingNodes(
+  state: AccessState,
+  states: readonly AccessState[],
+  memberNodes: readonly (string | null)[],
+): DescribedFence[] {
+  // Skip retired machines. They stay fenced in case they return, but the user has nothing to do about them.
+  const retiredNodes = new Set(state.register.nodes.filter(({ removed }) => removed === true).map(({ name }) => name));
+  const fences = describeFences(state, states)
+    .filter(({ fence }) => !retiredNodes.has(fence.node))
+    // Skip a fence if a new machine has joined under the same name. The fence is lifted when that machine gets an
+    // agent.
+    .filter(({ fence, unenforced }) => unenforced === undefined || !memberNodes.includes(fence.node));
+  // Report one fence per node.
+  return [...new Map(fences.map((fence) => [fence.fence.node, fence])).values()];
 }

@@ -1,11 +1,10 @@
 /** What `status` says about the nodes that an operation has left out. */
-import type { AccessState } from '../../core/cluster/access/messages.ts';
 import { Failure, advise } from '../../core/base/errors/failure.ts';
 import { recordedAdvice } from '../../core/base/protocol/failure-record.ts';
 import type { AgentReport } from '../../core/base/protocol/messages.ts';
 import { installerWarning } from '../cluster/left-out.ts';
 import type { AccessInspection, Problem } from '../diagnosis/access.ts';
-import { type DescribedFence, describeFences } from '../operation/fences.ts';
+import { type DescribedFence, fencesOfMissingNodes } from '../operation/fences.ts';
 import type { MemberRow } from './document.ts';
 
 /** Reports nodes fenced by a restore, from the answering agent's registry and from each node's own report. */
@@ -21,38 +20,17 @@ export function fencedNodeProblems(
   const registeredProblems =
     state === undefined
       ? []
-      : registeredFences(state, states, memberNodes)
-          .map((fence) => fenceProblem(fence, reports.get(fence.fence.node)))
-          .map((problem, index, problems) =>
-            index < problems.length - 1
-              ? problem
-              : {
-                  ...problem,
-                  what: `${problem.what}; ${installerWarning(problems.flatMap(({ node }) => node ?? []))}`,
-                },
-          );
+      : fencesOfMissingNodes(state, states, memberNodes).map((fence) =>
+          fenceProblem(fence, reports.get(fence.fence.node)),
+        );
   const reportedProblems = [...reports].flatMap(([node, { keptStopped }]) =>
     keptStopped === undefined || registeredProblems.some((problem) => problem.node === node)
       ? []
       : [{ node, what: keptStopped.what, next: recordedAdvice(keptStopped) ?? null }],
   );
-  return [...registeredProblems, ...reportedProblems];
-}
-
-function registeredFences(
-  state: AccessState,
-  states: readonly AccessState[],
-  memberNodes: readonly (string | null)[],
-): DescribedFence[] {
-  // Skip retired machines. They stay fenced in case they return, but the user has nothing to do about them.
-  const retiredNodes = new Set(state.register.nodes.filter(({ removed }) => removed === true).map(({ name }) => name));
-  const fences = describeFences(state, states)
-    .filter(({ fence }) => !retiredNodes.has(fence.node))
-    // Skip a fence if a new machine has joined under the same name. The fence is lifted when that machine gets an
-    // agent.
-    .filter(({ fence, unenforced }) => unenforced === undefined || !memberNodes.includes(fence.node));
-  // Report one fence per node.
-  return [...new Map(fences.map((fence) => [fence.fence.node, fence])).values()];
+  const leftOutNodes = registeredProblems.flatMap(({ node }) => node ?? []);
+  const warnings = leftOutNodes.length === 0 ? [] : [{ node: null, what: installerWarning(leftOutNodes), next: null }];
+  return [...registeredProblems, ...reportedProblems, ...warnings];
 }
 
 /** Says that a node is stopped only if its own agent says so. */
@@ -72,7 +50,7 @@ function fenceProblem(
     return { node, what, next: advise`$ kubectl etcd doctor` };
   }
   if (unenforced !== undefined) {
-    return { node, what: `left out by operation ${operation}; ${unenforced.what}`, next: unenforced.next };
+    return { node, what: `${node} was left out by operation ${operation}; ${unenforced.what}`, next: unenforced.next };
   }
   return {
     node,

@@ -117,10 +117,12 @@ function isExplained(row: MemberRow, { health }: StatusSummary, verdicts: readon
 }
 
 /** Repeats the row's status, which the table may have cut. Finding its cause takes the facts that `doctor` asks for. */
-function rowProblem({ node, name, status }: MemberRow): Problem {
+function rowProblem({ node, name, status, agent }: MemberRow): Problem {
   // A member usually has its node's name, so don't repeat it.
   const what = name === node ? status : `member ${name}: ${status}`;
-  return { node, what, next: node === null ? null : advise`$ kubectl etcd logs ${node}` };
+  if (node === null) return { node, what, next: null };
+  // `logs` needs the node's agent.
+  return { node, what, next: agent?.ready === false ? askDoctor : advise`$ kubectl etcd logs ${node}` };
 }
 
 /** Points out a row whose database is nearly full. Only `doctor` can tell whether `defrag` would help. */

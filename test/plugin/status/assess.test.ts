@@ -258,6 +258,7 @@ test('reports a node fenced by a restore, whether known from the register or fro
       next: 'kubectl etcd operation show r-2345',
     },
     { node: 'cp4', what: 'the fence was lifted', next: 'mv a b' },
+    { node: null, what: expect.stringMatching(/^don't run the installer[^:]* cp3 has rejoined[^:]*$/), next: null },
   ]);
 });
 

@@ -5,7 +5,7 @@ import { fencedNodeProblems } from '../../../plugin/status/fenced-nodes.ts';
 import { assessed, inspected, membersOf, nodesNamed } from './cluster.ts';
 
 test.each([
-  ['reports a fenced node', false, ['etcd3']],
+  ['reports a fenced node', false, ['etcd3', null]],
   ['leaves out a fenced node that has been retired', true, []],
 ])('status %s', (_what, removed, reported) => {
   const fences = [{ node: 'etcd3', operation: 'v-1', at: '2026-11-21T10:00:00Z', by: 'anna' }];
@@ -38,6 +38,7 @@ test.each<[string, string[], Partial<AgentReport> | undefined, string]>([
   const reports = new Map(report === undefined ? [] : [['cp3', report as AgentReport]]);
   expect(fencedNodeProblems({ state: { node: 'cp1', listening: true, register, reached } }, reports)).toMatchObject([
     { what: expect.stringContaining(what) },
+    { node: null, what: expect.not.stringContaining('Kubespray') },
   ]);
 });
 

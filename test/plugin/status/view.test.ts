@@ -1,6 +1,7 @@
 import { expect, test } from '@jest/globals';
 import { parse } from 'yaml';
 import { Failure } from '../../../core/base/errors/failure.ts';
+import { noAnswerFailure } from '../../../plugin/cluster/ask-agent.ts';
 import { renderStatus } from '../../../plugin/status/show.ts';
 import { assessed, membersOf, nodesNamed, inspected, reportOf } from './cluster.ts';
 
@@ -38,6 +39,20 @@ test('suggests a first command when quorum is lost', () => {
       'cp3: etcd exits: "walpb: crc mismatch" (6 restarts): kubectl etcd logs cp3',
     ),
   );
+});
+
+test('for a machine that is off, reports the timeout in our words and does not suggest its logs', () => {
+  const timeout = new DOMException('The operation was aborted due to timeout', 'TimeoutError');
+  const reply = membersOf(['cp1 leader', 'cp2 follower', 'cp3 down']);
+  const { document } = assessed(inspected(reply, three, [['cp3', noAnswerFailure(timeout, 'cp3')]]));
+  expect(
+    String(renderStatus(document, { format: 'table' }))
+      .split('\n')
+      .slice(-3, -1),
+  ).toEqual([
+    'cp3: does not answer (connection refused): kubectl etcd doctor',
+    'cp3: the agent is not ready: the agent does not answer within 3 s',
+  ]);
 });
 
 test('prints no number of voters if no member list is known', () => {
