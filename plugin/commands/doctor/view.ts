@@ -303,7 +303,7 @@ function headline({ cluster, quorum }: Diagnosis, problems: readonly Problem[]):
     ];
     return `${name}: ${counts.join(', ')}`;
   }
-  const votingSummary = `${quorum.voting} of ${formatCount(quorum.voters, 'member')} vote`;
+  const votingSummary = quorum.voters === 1 ? '1 voting member' : `${quorum.voting} of ${quorum.voters} members vote`;
   return [`${name}: no problems found (${votingSummary})`, ...notes].join('; ');
 }
 
@@ -358,7 +358,8 @@ function unprovenLines(finding: ReportedFinding): string[] {
   if (isHeadlineOnly || !isUnprovenFailure(finding)) return [...lastError];
   return [
     ...lastError,
-    'the cause is unknown: neither an error nor a check shows it',
+    // This finding already names the members that can't be reached, which explain the outage.
+    ...(finding.rule === 'quorum-unseen' ? [] : ['the cause is unknown: neither an error nor a check shows it']),
     ...(ruledOut.length === 0 ? [] : [`ruled out: ${ruledOut.join('; ')}`]),
   ];
 }

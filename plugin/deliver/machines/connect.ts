@@ -113,11 +113,14 @@ function nodesOf({ nodes, unknownNodes }: FoundMachines, enrolledNodes: readonly
   ];
 }
 
-function noLoginFailure({ name, why, needsLogin }: UnknownNode, discovery: FoundMachines): Failure {
+export function noLoginFailure(
+  { name, why, needsLogin }: UnknownNode,
+  discovery: Pick<FoundMachines, 'nodes' | 'unknownNodes'>,
+): Failure {
   const step =
     needsLogin === true
       ? 'SSH answers there, so name a user who can log in and use sudo'
-      : 'if the node is up, run this from a machine with SSH access to that node';
+      : 'if the node is up, then on a machine with SSH access to it';
   return new Failure({
     reason: 'no-agent',
     what: "cannot log in over SSH, so the node's state is unknown",

@@ -1,5 +1,5 @@
 /** Rules for single members while the cluster has quorum. Without quorum, quorum-lost.ts reports them in one finding. */
-import type { Advice } from '../../../core/base/errors/advice.ts';
+import { type Advice, withCondition } from '../../../core/base/errors/advice.ts';
 import { nodeByAddress } from '../../../core/cluster/view/node-of-member.ts';
 import { etcdAuthHint, authRequiredText } from '../../../core/base/protocol/auth-required.ts';
 import { canAddMemberWithVotersDown, quorumSize } from '../../../core/cluster/view/majority.ts';
@@ -16,6 +16,7 @@ import {
   type ReachableNode,
 } from '../../cluster/cluster.ts';
 import { guessSshDestination, guessSshDestinations } from '../../connect/ssh/guess-destinations.ts';
+import { type DescribedFence, fencesOfMissingNodes } from '../../operation/fences.ts';
 import { drasticStep, justifiedBy } from '../../repairs/justification.ts';
 import { repairStep } from '../../repairs/repair.ts';
 import { evenMemberCountWarning } from '../../report/even-count.ts';
@@ -269,20 +270,37 @@ export const evenVoterCountRule: Rule = (cluster) => {
   const { voters, main: mainGroup } = cluster;
   if (mainGroup === undefined || mainGroup.nodes.length === 0 || voters % 2 === 1) return [];
   const isExternal = reachableNodes(cluster).some(({ details }) => details.noEtcd?.reason === 'etcd-external');
-  return {
+  const addSteps: Advice[] = isExternal
+    ? [{ note: 'add an etcd machine', args: ['member', 'add', 'NAME', '--ssh', guessSshDestination('NAME')] }]
+    : [
+        { note: 'add a control-plane node, and install its agent', args: ['install'] },
+        repairStep({ kind: 'add', node: 'NODE' }),
+      ];
+  const finding: Finding = {
     severity: voters === 2 ? 'warning' : 'info',
     rule: 'even-number',
     what: evenMemberCountWarning(voters),
     where: [],
     evidence: [`quorum needs ${quorumSize(voters)} of ${voters}`],
-    commands: isExternal
-      ? [{ note: 'add an etcd machine', args: ['member', 'add', 'NAME', '--ssh', guessSshDestination('NAME')] }]
-      : [
-          { note: 'add a control-plane node, and install its agent', args: ['install'] },
-          repairStep({ kind: 'add', node: 'NODE' }),
-        ],
+    commands: addSteps,
+  };
+  const leftOut = findSilentLeftOutNode(cluster);
+  if (leftOut === undefined) return finding;
+  const { node, operation } = leftOut.fence;
+  return {
+    ...finding,
+    evidence: [...finding.evidence, `operation ${operation} left ${node} out, and ${node} has not rejoined`],
+    commands: [leftOut.rejoin, ...addSteps.map((step) => withCondition(`if ${node} is gone for good`, step))],
   };
 };
+
+function findSilentLeftOutNode(cluster: Cluster): DescribedFence | undefined {
+  const states = cluster.nodes.flatMap(({ access }) => access ?? []);
+  const memberNodes = cluster.members.map(memberDisplayName);
+  return states
+    .flatMap((state) => fencesOfMissingNodes(state, states, memberNodes))
+    .find(({ fence: { node } }) => !memberNodes.includes(node) && reachableNode(cluster, node) === undefined);
+}
 
 /** etcd's authentication rejects the agents. The setting is cluster-wide, so there is one finding. */
 export const authRequiredRule: Rule = (cluster) => {

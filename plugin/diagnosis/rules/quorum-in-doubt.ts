@@ -25,6 +25,8 @@ import {
 } from '../quorum-evidence.ts';
 import { canRestartWithData } from '../why-stopped.ts';
 
+const describeVoter = ({ node, text }: UnresponsiveVoter) => `${node}: ${text}`;
+
 /**
  * Enough members respond, but there is no leader. That points to the network or overload, and recovery wouldn't help.
  */
@@ -45,7 +47,7 @@ export const noLeaderRule: Rule = (cluster) => {
     where: [],
     evidence: [
       ...describeMembers(cluster),
-      ...unresponsiveVoters.map(({ node, text }) => `${node}: ${text}`),
+      ...unresponsiveVoters.map(describeVoter),
       'they cannot reach each other at their peer URLs, or an election is in progress, which takes seconds',
       ...(justification === undefined
         ? ['no recovery or restore is needed: enough members are up, with their data']
@@ -80,7 +82,7 @@ function soleMemberFinding(cluster: Cluster): Finding {
     rule: 'no-leader',
     what: 'etcd cannot accept writes: its only member is running, but does not serve requests',
     where: [],
-    evidence: findUnresponsiveVoters(cluster).map(({ node, text }) => `${node}: ${text}`),
+    evidence: findUnresponsiveVoters(cluster).map(describeVoter),
     commands: [
       ...safetySnapshotAdvice(snapshotSourceNodes(cluster)),
       { note: 'it may be starting or overloaded, so wait a few seconds', args: ['doctor'] },
@@ -114,10 +116,12 @@ export const noReachableQuorumRule: Rule = (cluster) => {
     ...proveQuorumLoss(cluster),
     what: `etcd cannot accept writes on ${respondingNames.join(', ')}; cannot tell whether ${unresponsiveVoters.map(({ node }) => node).join(', ')} ${unresponsiveVoters.length === 1 ? 'still has' : 'still have'} quorum`,
     where: unresponsiveVoters.map(({ node }) => node),
+    // The user may declare these machines dead, so even a short report must say why each of them is listed.
+    cautions: unresponsiveVoters.filter(({ mayBeOff }) => mayBeOff).map(describeVoter),
     evidence: [
       `${cluster.aliveVoters} of ${cluster.voters} voting members answer, ${cluster.quorumSize} needed`,
       ...describeMembers(cluster),
-      ...unresponsiveVoters.map(({ node, text }) => `${node}: ${text}`),
+      ...unresponsiveVoters.map(describeVoter),
       ...apiServerEvidenceLines(cluster),
     ],
     commands: [
@@ -139,7 +143,7 @@ export const quorumUnknownRule: Rule = (cluster) => {
       rule: 'quorum-unseen',
       what: 'etcd has no quorum: its members cannot find each other',
       where: unresponsiveVoters.map(({ node }) => node),
-      evidence: unresponsiveVoters.map(({ node, text }) => `${node}: ${text}`),
+      evidence: unresponsiveVoters.map(describeVoter),
       commands: reinspectionAdvice(unresponsiveVoters, cluster),
     };
   }
@@ -152,7 +156,7 @@ export const quorumUnknownRule: Rule = (cluster) => {
       ? 'cannot tell whether etcd works: it runs on other machines, which have no agent'
       : `cannot tell whether etcd works: its state on ${unresponsiveVoters.map(({ node }) => node).join(', ')} is unknown`,
     where: isExternal ? [] : unresponsiveVoters.map(({ node }) => node),
-    evidence: [...unresponsiveVoters.map(({ node, text }) => `${node}: ${text}`), ...apiServerEvidenceLines(cluster)],
+    evidence: [...unresponsiveVoters.map(describeVoter), ...apiServerEvidenceLines(cluster)],
     commands: isExternal
       ? [
           { args: ['status'] },
