@@ -227,7 +227,10 @@ describe('a cluster of three', () => {
     'rolls back the addition of a voting member without losing quorum',
     async () => {
       for (const name of ['n3', 'n2']) expectCode(await scene.plugin('member', 'remove', name, ...consent), 0);
-      const id = await scene.killPluginAt('promote', ['member', 'add', 'n2', ...consent], 'done');
+      // The plugin closes the operation right after this last step, so kill it earlier. The agent finishes the step.
+      const earlierIds = new Set(scene.names.flatMap((name) => scene.operationsOn(name)));
+      const id = await scene.killPluginAt('promote', ['member', 'add', 'n2', ...consent]);
+      await scene.until('done', 'promote', earlierIds);
       expectCode(await scene.plugin('operation', 'rollback', id, ...consent, '--force'), 0);
       scene.etcdctl('n1', 'put', '/alone', 'x');
       expect(idsOn(scene, 'n1')).toHaveLength(1);
