@@ -66,7 +66,7 @@ useLocalCluster({ members: 1, tls: true }, async (ready) => {
 test('at 80 by 24, the question of doctor --fix shows the cluster, what stops, and the only statement of the loss', async () => {
   await cluster.loseData('n1');
   const { code, screen } = await runAtTerminal(['doctor', '--fix'], {
-    // A dumb terminal gets no spinner, so each line that is written is a row of the screen.
+    // A dumb terminal gets no spinner, so each line of output is one row on the screen.
     environment: { ...cluster.environment, TERM: 'dumb' },
     cwd: work,
     window: { columns: 80, rows: 24 },
@@ -138,7 +138,7 @@ testAll('--fix restores a data directory that was renamed by hand, unless any us
     remedies: [],
   });
   chmodSync(onNode('data.bak'), 0o700);
-  // The directory has this backup's last write, so the later date is only that of a copy.
+  // The directory has this backup's last write, so the later date only shows when it was copied.
   leave('var/backups/etcd/later.db', readFileSync(onNode('var/backups/etcd/night 3.db')), 0);
   await scene.plugin('doctor', '--fix', '--allow-data-loss', ...consent);
   expect(await keys()).toBe(55);

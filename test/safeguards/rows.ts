@@ -16,7 +16,7 @@ export interface Row {
   readonly given?: SetUp;
   /** Default: runs the row's name as a command line. */
   readonly run?: (stage: Stage) => Promise<unknown>;
-  /** What changes in that state, or else the output. Absent if the simulation can't run the command that far. */
+  /** The expected changes, or the output if nothing changes. Absent if the simulation can't get that far. */
   readonly acts?: RegExp;
   /** Set if this form of the command needs no confirmation. */
   readonly asksNothing?: true;

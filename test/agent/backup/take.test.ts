@@ -95,7 +95,7 @@ describe("a store on the node's disk", () => {
 
   test('takes no backup once its volume is unmounted', async () => {
     await using stored = await storedBackups();
-    // Like a real volume, the directory is on another device than /proc.
+    // Like a real volume, the directory is on a different device from /proc.
     let rootDisk = '/proc';
     const store = await storesOn(stored.directory, () => rootDisk).open();
     await store.write('mounted', newBytes(), {}, signal);

@@ -275,7 +275,7 @@ test('grows from one member to three and shrinks again, although all members adv
   await put({ ...m1, directory: cwd }, '/alone', 'yes');
 });
 
-test('a full etcd: an interrupted save leaves no file, and defrag ends the alarm', async () => {
+test('a full etcd: an interrupted save leaves no file, and defrag clears the alarm', async () => {
   const member = plain.member('n1');
   const consent = await consentFor(member);
   const fill = async () => {

@@ -1,6 +1,6 @@
 import { Failure } from '../../../core/base/errors/failure.ts';
 
-/** The reason with which the work fails, or `none`. */
+/** The reason for the failure, or `none` if the work succeeds. */
 export async function reasonOf(work: Promise<unknown> | (() => unknown)): Promise<string> {
   try {
     await (typeof work === 'function' ? work() : work);

@@ -138,7 +138,7 @@ test('in the last week, automatic renewal accepts a risk, but not a member that 
 
 type WantedFacts = readonly FactName[] | ((node: InspectedNode) => readonly FactName[]);
 const inspect = jest.fn<(connection: unknown, facts: WantedFacts, options: { tryWrite?: boolean }) => Cluster>();
-/** Ends the renewal as soon as its checks have passed. */
+/** Stops the renewal as soon as its checks have passed. */
 const planRenew = jest.fn<(input: { readonly inspection: Cluster }) => never>(() => {
   throw new Error('planned');
 });
@@ -146,7 +146,7 @@ jest.unstable_mockModule('../../../../plugin/cluster/inspect.ts', () => ({ ...in
 jest.unstable_mockModule('../../../../plugin/repairs/certs/plan-renew.ts', () => ({ planRenew }));
 const { proposeRenew } = await import('../../../../plugin/repairs/certs/renew.ts');
 
-/** Starts the automatic renewal of cp1, whose `facts` are found only if the renewal asks for them. */
+/** Starts the automatic renewal of cp1. The inspection returns only those `facts` that the renewal requests. */
 function renew(daysLeft: number, facts: Partial<InspectedNode>): Promise<string> {
   const ca = changed('etcd-ca', { ...valid(-300, 3000), key: 'matches' });
   const cp1 = { certificates: [ca, changed('etcd-peer', valid(-300, daysLeft))], sharedKeys: [{} as never] };

@@ -63,7 +63,7 @@ test("a machine gets etcd's files and a drop-in that keeps etcd stopped, but not
 
 const usual = { backupOf: 'ours', installed: '3.5.21', confirmed: 'prod', state: {} };
 
-/** Restores to the reinstalled machine etcd1. @returns `restored`, `skipped`, or the reason of the refusal. */
+/** Restores to the reinstalled machine etcd1. @returns `restored`, `skipped`, or the reason for the refusal. */
 async function setUpAndRestore({ backupOf, installed, confirmed, state }: typeof usual): Promise<unknown> {
   const login = { root: { run: () => Promise.resolve({ stdout: `etcd Version: ${installed}` }) } };
   const cluster = { name: 'prod', uid: 'ours' };
