@@ -220,7 +220,10 @@ testAll('rebuilds from an etcdctl snapshot on the machine, once that machine is 
   await shell('rm /run/cri-dockerd.sock');
   await followAdvice(ran.stderr);
   await expectNewSettings();
-  await expectWholeAtNewAddresses(story.stage);
+  // With /usr read-only, there is no link in /usr/local/bin.
+  const plugin = '/var/lib/kubectl-etcd/program/current/kubectl-etcd';
+  const run = (argv: string[]) => story.stage.lab.on('cp1', [plugin, ...argv], { timeoutMs: 60_000 });
+  await expectWholeAtNewAddresses(story.stage, { run });
   await expectKubeadmToGoOn();
 });
 
