@@ -2,7 +2,8 @@
 import { readFile, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect } from '@jest/globals';
-import { until } from '../lab/command.ts';
+import { run, until } from '../lab/command.ts';
+import { bridge } from '../lab/where.ts';
 import { done } from '../support/local/expect-code.ts';
 import { testAll } from '../support/local/tier.ts';
 import { expireKeptProgram, keptProgramFolder } from './kept-program.ts';
@@ -28,7 +29,7 @@ useOwnLab(
   },
 );
 
-const story = (title: string, run: () => Promise<void>) => testAll(title, run, caseTimeoutMs);
+const story = (title: string, play: () => Promise<void>) => testAll(title, play, caseTimeoutMs);
 const onAll = (line: string) => Promise.all(user.names.map((node) => user.shell(node, line)));
 const expireAll = () => Promise.all(user.names.map((node) => expireKeptProgram(user, node)));
 const keptCounts = async () => (await onAll(`ls -A ${keptProgramFolder} 2> /dev/null | wc -l`)).map(Number);
@@ -44,11 +45,17 @@ async function bytesOverSsh(command: string): Promise<number> {
   return (await stat(inputFile())).size;
 }
 
+/** Asks `ip`, because /sys/class/net shows the machine's own interfaces, not those of the lab's network namespace. */
+async function bytesSentToLab(): Promise<number> {
+  const links = await run(['ip', '-json', '-stats', 'link', 'show', bridge.name]);
+  const [link] = JSON.parse(links) as [{ stats64: { tx: { bytes: number } } }];
+  return link.stats64.tx.bytes;
+}
+
 async function bytesThroughApi(...argv: string[]): Promise<number> {
-  const sentBytes = async () => Number(await readFile('/sys/class/net/labbr/statistics/tx_bytes', 'utf8'));
-  const before = await sentBytes();
+  const before = await bytesSentToLab();
   done(await user.plugin(argv));
-  return (await sentBytes()) - before;
+  return (await bytesSentToLab()) - before;
 }
 
 async function expectNoListener(): Promise<void> {
