@@ -155,13 +155,16 @@ function profileOf(
       ([, value = '']) => renameHost(value) ?? [],
     );
   const hosts = [...new Set([...valuesOf(subjectAltName, '(?:DNS|IP Address):'), ...names])];
+  const namedUsages = allUsages.filter((usage) => keyUsage.includes(usageOids[usage]));
   return {
     commonName: valuesOf(subject, 'CN=')[0] ?? '',
     organizations: valuesOf(subject, 'O='),
     dnsNames: hosts.filter((host) => isIP(host) === 0),
     ipAddresses: hosts.filter((host) => isIP(host) !== 0),
-    usages: (['server', 'client'] as const).filter((usage) => keyUsage.includes(usageOids[usage])),
+    // A certificate that names no usage is good for all of them, but an empty list would allow none.
+    usages: namedUsages.length > 0 ? namedUsages : [...allUsages],
   };
 }
 
+const allUsages = ['server', 'client'] as const;
 const usageOids = { server: '1.3.6.1.5.5.7.3.1', client: '1.3.6.1.5.5.7.3.2' } as const;

@@ -4,7 +4,12 @@ import { expect, test } from '@jest/globals';
 import { kubeadmIssuedFiles } from '../../../../core/backups/bundle/missing-items.ts';
 import { issueKeyPair } from '../../../../core/cluster/certificates/issue-pair.ts';
 import { memberProfile } from '../../../../core/cluster/operation/certificate-profile.ts';
-import { hasKubeadm, issuePkiFiles, findMissingPkiInput } from '../../../../plugin/repairs/rebuild/issue-files.ts';
+import {
+  hasKubeadm,
+  issueKubeletClientCert,
+  issuePkiFiles,
+  findMissingPkiInput,
+} from '../../../../plugin/repairs/rebuild/issue-files.ts';
 import { readBackedUpNode } from '../../../../plugin/repairs/rebuild/old-node.ts';
 import { bundleFiles } from '../../../core/backups/bundle/bundle-files.ts';
 import { lostCluster, newMachine } from './lost-cluster.ts';
@@ -56,6 +61,14 @@ test('issues certificates for the new name and address from their original CAs',
     ]);
     expect(certificate.checkHost('new.example') !== undefined).toBe(name === 'apiserver');
   }
+});
+
+test('a certificate that names no usage is replaced by one that is good for servers and clients', () => {
+  const unrestricted = files.get(`${pki}/ca.crt`) ?? Buffer.alloc(0);
+  expect(new X509Certificate(unrestricted).keyUsage).toBeUndefined();
+  const all = new Map(files).set(`${pki}/apiserver-kubelet-client.crt`, unrestricted);
+  const [certificate] = issueKubeletClientCert({ files: all, oldNode: old });
+  expect(new X509Certificate(certificate?.bytes ?? '').keyUsage).toEqual(['1.3.6.1.5.5.7.3.1', '1.3.6.1.5.5.7.3.2']);
 });
 
 test('writes kubeconfigs with the new endpoints and the original groups', () => {
