@@ -21,6 +21,7 @@ import { dataFacts, inspect, type InspectOptions } from '../../cluster/inspect.t
 import { mapMembersToNodes } from '../../cluster/member-nodes.ts';
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
 import { getNodeByName, type ClusterConnection } from '../../connect/agent/connection.ts';
+import { formatCount } from '../../report/format-count.ts';
 import { etcdAuthRefusal } from '../../safety/refusals.ts';
 import type { MembershipApiNode } from './plan-rejoin.ts';
 
@@ -259,7 +260,7 @@ export function quorumLossRefusal(
     node,
     what: `without ${leavingName} the others would lose quorum`,
     why: [
-      `${remainingVoters.length - unhealthyVoters.length} of the ${remainingVoters.length} remaining members are healthy, and ${quorumSize(remainingVoters.length)} are needed`,
+      `that would leave ${formatCount(remainingVoters.length - unhealthyVoters.length, 'healthy member')} of ${remainingVoters.length}, and a quorum needs ${quorumSize(remainingVoters.length)}`,
       ...unhealthyVoters.map(
         (member) => `${nameOf(member)}: ${member.error ?? 'it answers, but does not serve consistent reads'}`,
       ),

@@ -82,7 +82,7 @@ describe('removing a member', () => {
     const inspection = inspectionOf({ nodes: 5, standings: { cp4: 'off', cp5: 'down' } });
     expect(() => checkRemove('cp3', inspection)).toThrow(
       expect.objectContaining({
-        why: '2 of the 4 remaining members are healthy, and 3 are needed\ncp4: connection refused\ncp5: connection refused',
+        why: 'that would leave 2 healthy members of 4, and a quorum needs 3\ncp4: connection refused\ncp5: connection refused',
         next: 'nothing was touched; if the unhealthy members are only busy, run this again; otherwise bring back or remove cp4, cp5 first',
       }),
     );
