@@ -185,6 +185,9 @@ describe.each(externalSetups)('external etcd (%s)', (externalEtcd) => {
     await run('member', 'replace', 'etcd2', '--ssh', 'deploy@ssh-etcd2', ...consent);
     await expectMembers('etcd1', 'etcd2', 'etcd4');
     expect(await configMaps()).toContain('last');
+    // etcd3 has been off since the recovery. Follow doctor's advice for a machine that is gone for good.
+    expect(expectCode(await plugin('doctor'), 3).stdout).toMatch(/etcd3 has no member[^]*kubectl etcd install\n/);
+    await run('install');
     const machines = possibleMachinesOf(stage.lab.shape).filter(({ name }) => /^(?:cp1|etcd[124])$/.test(name));
     await expectWholeCluster({ lab: stage.lab, run: (argv) => plugin(...argv), machines });
   });

@@ -60,6 +60,8 @@ async function expectMoved(): Promise<void> {
   expect((await stage.plugin(['status', '--access', stage.accessFile])).stdout).toContain(
     `${nodes.length} of ${nodes.length} healthy`,
   );
+  // The user's own kubeconfig is left to the user. This is the command that doctor advises.
+  await stage.kubectl('config', 'set-cluster', 'kubernetes', '--server', `https://${addresses.get('cp1')}:6443`);
 }
 
 testAll(
