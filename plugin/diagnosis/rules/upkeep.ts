@@ -3,6 +3,7 @@ import { activeFences } from '../../../core/cluster/access/register.ts';
 import { activeNodeRecords } from '../../../core/cluster/access/register.ts';
 import { splitLines } from '../../../core/base/errors/advice.ts';
 import { Failure, formatFailureSummary, isOneOf } from '../../../core/base/errors/failure.ts';
+import { isMisconfigured } from '../../../core/base/protocol/control-plane.ts';
 import { recordedAdvice } from '../../../core/base/protocol/failure-record.ts';
 import type { NodeDetails } from '../../../core/base/protocol/inspection.ts';
 import { decodeWarnings, isAgentTooOld } from '../../../core/base/protocol/older-agents.ts';
@@ -196,12 +197,15 @@ export const unfinishedOperationRule: Rule = (cluster) => {
     if (operation === undefined) return [];
     const stoppedApiServers = group.filter(({ hasStoppedApiServer }) => hasStoppedApiServer).map(({ name }) => name);
     const isOutage = stoppedApiServers.length > 0 && !cluster.nodes.some(hasReadyApiServer);
+    const waitsForRepair = group.some(({ name }) => hasMisconfiguredApiServer(name, cluster));
     return {
       // Without a quorum, another finding reports the outage.
       severity: isOutage && cluster.quorum === 'kept' ? 'critical' : 'warning',
       rule: 'operation-open',
       what: `operation ${operation.id} is not finished: ${operation.title}`,
       where: group.map(({ name }) => name),
+      // Resuming would fail again, so the operation counts as a client, and comes after the API server's own finding.
+      ...(waitsForRepair && { part: 'clients' }),
       evidence: [
         `started by ${operation.by}${group.some(({ undoing }) => undoing) ? '; it is being rolled back' : ''}`,
         ...(stoppedApiServers.length === 0
@@ -222,6 +226,11 @@ export const unfinishedOperationRule: Rule = (cluster) => {
     };
   });
 };
+
+function hasMisconfiguredApiServer(node: string, cluster: Cluster): boolean {
+  const { components = [] } = reachableNode(cluster, node)?.controlPlane ?? {};
+  return components.some((component) => component.role === 'kube-apiserver' && isMisconfigured(component));
+}
 
 /** Passes on the agents' warnings, except those that other rules cover. */
 export const agentWarningsRule: Rule = (cluster) =>

@@ -95,6 +95,15 @@ test('an unfinished operation is critical once it has stopped every API server',
   expect(rulesIn(inspected([stopped, stopped, stopped]))).toEqual(['critical operation-open cp1,cp2,cp3']);
 });
 
+test('a mistyped API server flag comes before the operation that it has stopped', () => {
+  const openOperation = { id: 'r-1', title: 't', by: 'b', undoing: false, hasStoppedApiServer: true };
+  const apiServer = { ...exiting, error: 'unknown flag: --mistake', earlier: edited };
+  const controlPlane = controlPlaneOf({ 'kube-apiserver': apiServer }, { stalledOperation: 'r-1' });
+  const { findings } = diagnose(onAll(controlPlane, { ...apiDown, openOperation })).diagnosis;
+  expect(findings[0]?.rule).toBe('api-server-not-ready');
+  expect(findings.at(-1)).toMatchObject({ rule: 'operation-open', severity: 'critical' });
+});
+
 test("blames a load balancer only if the cluster's address is silent", () => {
   const endpoint = { url: 'https://front:8443', why: 'refused' };
   expect(rulesIn(onAll(controlPlaneOf({ 'load-balancer': exiting })))).toEqual([]);
