@@ -179,6 +179,8 @@ export const damagedFiles: readonly Disaster[] = [...ofOne, ...ofTwo, ...ofOnly]
 async function untilRemembered(scene: Scene, holds: (knownMember: LastKnownMember) => boolean): Promise<void> {
   if (!scene.hasAgents) return;
   const look = async () => {
+    // An entry is recorded only once later ones show that it was committed. Kubernetes never stops writing either.
+    await scene.write(1);
     const known = await readLastKnownMember(scene.path('n3', 'state'));
     return (known !== undefined && holds(known)) || JSON.stringify(known);
   };
