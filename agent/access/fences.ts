@@ -2,7 +2,7 @@ import type { BroadcastReply } from '../../core/cluster/access/messages.ts';
 import {
   type FormerMemberRecord,
   emptyRegistry,
-  activeFences,
+  fencesOfNode,
   upsertClusterRecord,
   type FenceRecord,
 } from '../../core/cluster/access/register.ts';
@@ -36,7 +36,7 @@ export function createFencedNodeRegistry({ access, peers }: PeerAccess): FencedN
   return {
     isEnrolled: () => access.isEnrolled,
     all: () => access.register.fences ?? [],
-    ownFences: () => activeFences(access.register).filter(({ node }) => node === access.node),
+    ownFences: () => fencesOfNode(access.register, access.node),
     marksOf: (operation) => [
       ...(access.register.formerMembers ?? []).filter((record) => record.operation === operation),
       { clusterUid: access.register.cluster?.uid },

@@ -98,7 +98,7 @@ export class FenceEnforcer {
   }
 
   /**
-   * This node's active fence. If the registry is unreadable, falls back to the fence saved on disk, unless that fence
+   * This node's oldest active fence. If the registry is unreadable, falls back to the fence saved on disk, unless that fence
    * was lifted.
    */
   get fence(): { readonly operation: string } | undefined {
@@ -167,7 +167,9 @@ export class FenceEnforcer {
     if (fence !== undefined) {
       await this.#assertNotOtherCluster(fence.operation);
       await this.#stopAll(fence.operation);
-      await this.#dependencies.closeOperation(fence.operation);
+      for (const { operation } of new Set([fence, ...this.#dependencies.fences.ownFences()])) {
+        await this.#dependencies.closeOperation(operation);
+      }
     } else {
       this.#hasStoppedAll = false;
       // Record that the fence was lifted now, without waiting for etcd to run again. After a restart, the agent may

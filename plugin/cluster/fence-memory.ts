@@ -6,7 +6,7 @@ import { readFile, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import * as v from 'valibot';
 import type { AccessState } from '../../core/cluster/access/messages.ts';
-import { activeFences, fenceKey } from '../../core/cluster/access/register.ts';
+import { activeFences, fenceKey, fencesOfNode } from '../../core/cluster/access/register.ts';
 import { SerialQueue } from '../../core/base/async/serial-queue.ts';
 import { accessApi } from '../../core/api/routes/access.ts';
 import { agentApi } from '../../core/api/routes/agent.ts';
@@ -50,7 +50,7 @@ export async function findMissedFence(
 ): Promise<MissedFence | undefined> {
   const { access, file, remembered } = (await learnFences(session, signal).catch(() => undefined)) ?? {};
   if (access === undefined || file === undefined || remembered === undefined) return undefined;
-  const fence = activeFences(remembered).find(({ node }) => node === access.node);
+  const [fence] = fencesOfNode(remembered, access.node);
   if (fence === undefined) return undefined;
   const options = { timeoutMs: timeoutMsOf('data'), signal };
   const [memberList, details] = await Promise.all([

@@ -348,6 +348,16 @@ export function activeFences({ fences = [] }: Pick<AgentRegistry, 'fences'>): Fe
 }
 
 /**
+ * A node's active fences, oldest first. Each repair that leaves the node out adds one, but only the first knew the
+ * cluster that the node's data belongs to.
+ */
+export function fencesOfNode(registry: Pick<AgentRegistry, 'fences'>, node: string): FenceRecord[] {
+  return activeFences(registry)
+    .filter((fence) => fence.node === node)
+    .toSorted((a, b) => Date.parse(a.at) - Date.parse(b.at));
+}
+
+/**
  * Whether the node has an enrolled agent, which the other agents can tell about a fence. A fence has no effect on a
  * node without an agent.
  */

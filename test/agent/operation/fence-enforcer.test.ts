@@ -116,6 +116,14 @@ describe('the fence keeper', () => {
     expect(() => keeper.assertNotFenced()).not.toThrow();
   });
 
+  test('reports the first of two fences, and closes what either has left open', async () => {
+    fences = [fence, { ...fence, operation: 'v-6789', at: '2026-11-22T00:00:00.000Z' }];
+    const keeper = startAgent();
+    await until(() => left.includes('v-6789'));
+    expect(left.slice(0, 2)).toEqual(['r-2345', 'v-6789']);
+    expect(keeper.fence?.operation).toBe('r-2345');
+  });
+
   test('applies an existing fence at startup: moves the manifests aside and leaves the data alone', async () => {
     fences = [fence];
     const keeper = startAgent();

@@ -7,7 +7,7 @@ import { type Reply, matchRoute, type Route } from '../../../core/api/server/rou
 import {
   emptyRegistry,
   mergeRegistries,
-  activeFences,
+  fencesOfNode,
   type FenceRecord,
   type AgentRegistry,
 } from '../../../core/cluster/access/register.ts';
@@ -144,7 +144,7 @@ export class Agent {
   readonly #fences: FencedNodeRegistry = {
     isEnrolled: () => true,
     all: () => this.register.fences ?? [],
-    ownFences: () => activeFences(this.register).filter(({ node }) => node === this.node),
+    ownFences: () => fencesOfNode(this.register, this.node),
     put: async (records: readonly FenceRecord[]) => {
       this.merge({ ...emptyRegistry, fences: [...records] });
       await this.#world.clock.sleep(5);

@@ -9,6 +9,7 @@ import {
   pruneRegistry,
   agentRegistry as registerSchema,
   activeFences,
+  fencesOfNode,
   activeStoresOrSchedules,
   upsertClusterRecord,
   upsertStoreOrSchedule,
@@ -118,6 +119,19 @@ describe('merging two access registers', () => {
       }),
     );
   });
+});
+
+test.each([
+  ['v-2345', 'v-6789'],
+  ['v-6789', 'v-2345'],
+])("a node's oldest fence comes first, whatever the operations' IDs: %s, then %s", (first, second) => {
+  const fences = [
+    { node: 'cp3', operation: second, at: '2026-11-22T00:00:00.000Z', by: 'anna' },
+    { node: 'cp3', operation: first, at: '2026-11-21T00:00:00.000Z', by: 'anna' },
+    { node: 'cp2', operation: 'r-2345', at: '2026-11-20T00:00:00.000Z', by: 'anna' },
+  ];
+  const merged = mergeRegistries(emptyRegistry, { ...emptyRegistry, fences });
+  expect(fencesOfNode(merged, 'cp3').map(({ operation }) => operation)).toEqual([first, second]);
 });
 
 test("merging doesn't reinstate a node's lifted fence, and keeps another operation's fence on that node", () => {
