@@ -30,13 +30,19 @@ function formatNodeNames(voters: readonly { readonly node: string }[]): string {
 
 export const clusterReachable: Guard = (viaNode, context) => {
   const voters = remainingVoters(viaNode, context);
-  const arePeerPortsClosed = ({ state, peerUrls }: (typeof voters)[number]) =>
+  const isClosed = (url: string, state: PartialNodeState) =>
+    state.data?.peers.some((probe) => probe.url === url && probe.result === 'closed') === true;
+  // A member that runs on a copy of another node's data is listed at that node's URL, where another etcd may answer.
+  const isAnotherNodes = (url: string, state: PartialNodeState) =>
+    state.etcd?.peerUrls.includes(url) === false && context.nodeStates.some(({ etcd }) => etcd?.peerUrls.includes(url));
+  const isListedWrongly = ({ state, peerUrls }: (typeof voters)[number]) =>
+    state !== undefined &&
     peerUrls.length > 0 &&
-    peerUrls.every((url) => state?.data?.peers.some((probe) => probe.url === url && probe.result === 'closed'));
-  if (voters.length === 0 || !voters.every(arePeerPortsClosed)) return [];
+    peerUrls.every((url) => isClosed(url, state) || isAnotherNodes(url, state));
+  if (voters.length === 0 || !voters.every(isListedWrongly)) return [];
   return refuse({
     reason: 'peer-url-dead',
-    what: `a new member would look for the cluster at ${voters.flatMap(({ peerUrls }) => peerUrls).join(', ')}, where etcd does not listen`,
+    what: `a new member would look for the cluster at ${voters.flatMap(({ peerUrls }) => peerUrls).join(', ')}, where its members do not listen`,
     next: advise`correct the member list first: $ kubectl etcd readdress`,
   });
 };

@@ -12,6 +12,7 @@ import { fitsClusterVersion, fitsOwnData } from '../../../plugin/safety/version-
 import { copy, members, type Copy } from '../repairs/nodes-with-data.ts';
 import { describeGuard, nothing } from './describe-guard.ts';
 import {
+  alone,
   inStep,
   up,
   down,
@@ -45,9 +46,30 @@ const joining = { 'copy-from': ['cp1'], 'replace-data': ['cp3'] };
 const closed = (at: number) => probed(up(at), 'closed');
 const twoUrls = members.map((member) => ({ ...member, peerUrls: [...member.peerUrls, 'https://10.9.9.9:2380'] }));
 const noUrls = members.map((member) => ({ ...member, peerUrls: [] }));
+/** cp1 as the only member, with this URL in its flags. */
+const onlyVoterAt = (url: string) =>
+  withEtcd(up(0, { members: alone }, { ...inStep(0), members: alone }), { peerUrls: [url] });
 describeGuard('clusterReachable', copyGuards.clusterReachable, [
   ['no voter listens at its peer URL', [closed(0), closed(1)], /^refuse peer-url-dead: /, joining],
   ['the only voter that listens leaves', [closed(0), closed(1), up(2)], /^refuse peer-url-dead: /, { leave: ['cp3'] }],
+  [
+    "the only voter is listed at another node's URL",
+    [onlyVoterAt(peerUrl(1)), withEtcd(down(1), { peerUrls: [peerUrl(0)] })],
+    /^refuse peer-url-dead: /,
+    joining,
+  ],
+  [
+    'the only voter is listed at a URL that no node has, as behind NAT',
+    [onlyVoterAt('https://10.9.9.9:2380')],
+    nothing,
+    joining,
+  ],
+  [
+    "another node has a copy of the only voter's configuration",
+    [onlyVoterAt(peerUrl(0)), withEtcd(down(1), { peerUrls: [peerUrl(0)] })],
+    nothing,
+    joining,
+  ],
   ['one voter listens', [closed(0), probed(up(1), 'answers')], nothing, joining],
   [
     "only another member's port is closed",
