@@ -17,7 +17,10 @@ testRows<[string, RegExp]>({
     ['1 late-agents: stop n1', /ran: member start n1/],
     ['3 late-agents: force-and-undo n1', /ran: member rejoin n1/],
     ['3 backup: force n2 + change-value n1 + move-data-away n2 n3 > recover', /corrupt value/],
-    ['3 founded-together late-agents idle: restore-with-wrong-flags n1 n2 n3', /ran: readdress[^]*ran: member rejoin/],
+    [
+      '3 founded-together late-agents idle: restore-with-wrong-flags n1 n2 n3',
+      /ran: readdress[^]*(?:ran:|\$ kubectl etcd) member rejoin/,
+    ],
     ['3: restore-with-wrong-flags n1 n2 n3', /there are 3 clusters[^]*the writes that only n\d has/],
     ['3 late-agents: misspell-flag n3; zero-page n3', /correct n3's flag[^]*ran: member rejoin n3/],
     ['3 late-agents idle: stop n3', /ran: member start n3/],
@@ -26,8 +29,12 @@ testRows<[string, RegExp]>({
     ['3 late-agents: move-peer-port n1 n2 n3', /peer-urls-differ/],
     ['3 late-agents: start-anew n2 n3 + zero-page n1', /cluster-started-empty/],
     ['3 late-agents: zero-page n3 + wipe n1', /ran: recover/],
-    ['3 late-agents: restore-as-member n1', /ran: member rejoin n1/],
-    ['3: restore-as-member n3; expire-certificates n1 n2 n3', /etcd on n3 stays stopped[^]*ran: member rejoin n3/],
+    // Only the user knows whether a restore by hand is still wanted, so --fix leaves that rejoin to them.
+    ['3 late-agents: restore-as-member n1', /^(?![^]*ran: )[^]*restore-unfinished[^]*\$ kubectl etcd member rejoin n1/],
+    [
+      '3: restore-as-member n3; expire-certificates n1 n2 n3',
+      /etcd on n3 stays stopped[^]*restore-unfinished[^]*\$ kubectl etcd member rejoin n3/,
+    ],
     ['3: force n3; expire-certificates n1 n2 n3', /n1 stay stopped/],
     ['3 founded-together late-agents: cut-log n1 n2 n3', /ran: (?:recover|salvage)/],
     ['3 late-agents: change-address n2 + copy-data n3', /ran: readdress \(loses nothing\)\n/],
@@ -42,7 +49,10 @@ testRows<[string, RegExp]>({
     ['3 late-agents: zero-page n1 n2 n3; expire-certificates n1 n2 n3; wipe n1 n2 n3', /^(?![^]*FAILED)/],
     ['1 late-agents idle: restore-with-wrong-flags n1 + zero-meta-pages n1', /^(?![^]*would be left out)/],
     ['3: force n3; force-and-undo n3; expire-certificates n3', /ran: member rejoin n3/],
-    ['3: restore-alone n3; stop n3 + expire-certificates n3', /ran: member rejoin n3/],
+    [
+      '3: restore-alone n3; stop n3 + expire-certificates n3',
+      /restore-unfinished[^]*\$ kubectl etcd member rejoin n3 --allow-data-loss/,
+    ],
     ['3 late-agents: stop n1 + reset-disk n2 n3; cut-database n1 n2 n3', /the writes that only n1 has/],
     ['3 late-agents: stop n1 + reset-disk n2 n3; stop n2 n3', /ran: recover \(loses/],
     ['3 late-agents: change-value n2 n3', /ran: member rejoin n1 \(loses the data in which/],
