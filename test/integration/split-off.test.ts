@@ -83,11 +83,16 @@ testAll(
     expect(existsSync(join(work, 'which.db'))).toBe(false);
     expectCode(await plugin('snapshot', 'save', 'n2.db', '--from', 'n2'), 0);
     expect(manifestOf('n2.db').outside).toMatch(/there are 3 clusters/);
+
+    // doctor also reads the disks, which show that n1's cluster came first. Giving up the others needs consent.
     const { stdout } = expectCode(await plugin('doctor'), 1);
-    const choice =
-      /if you want only the data of (n\d):\s+kubectl etcd snapshot save --node \1 .*\s+kubectl etcd restore \1-/g;
-    expect([...stdout.matchAll(choice)].map(([, node]) => node)).toEqual(['n1', 'n2', 'n3']);
-    expect(stdout.replaceAll(choice, '')).not.toMatch(/member rejoin|recover|restore|--fix can run/);
+    const losses = [...stdout.matchAll(/member rejoin (n\d) .*--allow-data-loss \(loses the writes that only \1 has/g)];
+    expect(losses.map(([, node]) => node)).toEqual(['n2', 'n3']);
+    const stopped = await plugin('doctor', '--fix', '--yes', '--cluster-name', 'local');
+    expect(stopped).toMatchObject({ code: 5, stderr: expect.stringContaining('--allow-data-loss') });
+    for (const name of ['n1', 'n2', 'n3']) {
+      expect(cluster.etcdctl(name, ['get', '--prefix', '--keys-only', '/registry/']).trim()).toBe(`/registry/${name}`);
+    }
   },
   60_000,
 );
