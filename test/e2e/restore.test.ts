@@ -214,7 +214,9 @@ describe('restore', () => {
     caseMs,
   );
 
-  // Last, because it leaves the nodes changed.
+  testEndsWhole(() => ({ lab: stage.lab, run: stage.plugin }), { usual: true });
+
+  // Last, because it leaves copies of manifests, which doctor warns about, and a WAL that a reboot would erase.
   testAll(
     'handles symlinked and mounted data directories, a WAL on another file system, and odd or copied manifests',
     async () => {
@@ -259,8 +261,6 @@ describe('restore', () => {
     },
     caseMs,
   );
-
-  testEndsWhole(() => ({ lab: stage.lab, run: stage.plugin }), { usual: true });
 
   /** Deletes etcd's data on all nodes, so that no API server can become ready. */
   async function wipeAll(): Promise<void> {

@@ -4,7 +4,7 @@
  */
 import { describe, expect } from '@jest/globals';
 import { basename, join } from 'node:path';
-import { run } from '../lab/command.ts';
+import { run, until } from '../lab/command.ts';
 import { testAll } from '../support/local/tier.ts';
 import { becomesUnit, variables } from './as-unit.ts';
 import { expectStopped } from './injuries.ts';
@@ -104,6 +104,8 @@ describe('etcd under systemd', () => {
     caseMs,
   );
 
+  testEndsWhole(() => ({ lab: stage.lab, run: stage.plugin }));
+
   // Last, because it leaves cp3 without Kubernetes.
   testAll(
     'replaces a reinstalled member, including its systemd setup, after being killed halfway',
@@ -131,9 +133,17 @@ describe('etcd under systemd', () => {
       ]) {
         expect(text).toMatch(line);
       }
+      await stage.lab.happens('power-cut', 'cp3');
+      await stage.lab.happens('boot', 'cp3');
+      await until(
+        'all three members to be healthy after the reboot of cp3',
+        async () => {
+          const { code, stderr } = await stage.lab.etcdctl('cp1', ['endpoint', 'health', '--cluster']);
+          return code === 0 || stderr;
+        },
+        { timeoutMs: 60_000 },
+      );
     },
     caseMs,
   );
-
-  testEndsWhole(() => ({ lab: stage.lab, run: stage.plugin }));
 });
