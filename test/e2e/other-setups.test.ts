@@ -126,7 +126,7 @@ describe('three nodes with non-standard setups', () => {
     'diagnoses and defragments the events etcd with --etcd',
     async () => {
       const events = ['--etcd', 'etcd-events.yaml'];
-      expect((await past('doctor', ...events)).stdout).toMatch(/-etcd-events: .*\(1 of 1 members? votes?\)/);
+      expect((await past('doctor', ...events)).stdout).toMatch(/-etcd-events: .*\(1 voting member\)/);
       const inode = async (name: string) => await stage.shell('cp2', `stat -c %i /var/lib/${name}/member/snap/db`);
       const before = await Promise.all([inode('etcd'), inode('etcd-events')]);
       done(await past('defrag', 'cp2', ...events, '--yes', '--cluster-name', `${clusterName}-etcd-events`));
