@@ -1,4 +1,4 @@
-/** The guards of a member that copies its data from the cluster, on both sides of each of their conditions. */
+/** Tests the guards for a member that copies its data from the cluster, on both sides of each condition. */
 import type { NodeState } from '../../../core/cluster/operation/messages.ts';
 import * as copyGuards from '../../../plugin/safety/copy-guards.ts';
 import { members } from '../repairs/nodes-with-data.ts';
