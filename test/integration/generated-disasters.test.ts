@@ -28,8 +28,8 @@ testRows<[string, RegExp]>({
     ['1 late-agents: add-voter n1; stop n1', /ran: recover/],
     ['3 late-agents: move-peer-port n1 n2 n3', /peer-urls-differ/],
     ['3 late-agents: start-anew n2 n3 + zero-page n1', /cluster-started-empty/],
-    // The wiped n1 gets its old IDs again, so n2 may send it its log. etcd on n1 then either joins, or exits with a mix
-    // of two histories. In that case only the user may choose.
+    // The wiped n1 gets its old IDs again, so n2 sometimes takes it back. Then etcd on n1 either joins or exits with
+    // "member unknown". If it exits, doctor leaves the choice of data to the user.
     [
       '3 late-agents: zero-page n3 + wipe n1',
       /ran: recover|serving: \{n1 n2\}[^]*ran: member rejoin n3|cluster-unclear[^]*member unknown[^]*\$ kubectl etcd recover --node n2/,
