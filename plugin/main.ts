@@ -62,7 +62,7 @@ async function main(): Promise<void> {
       finalExitCode = reportError(error);
     }
   }
-  process.exitCode = finalExitCode;
+  process.exitCode = terminal.exitCodeAfterDoubts(finalExitCode);
   // Don't let closing connections delay the exit; all output has been flushed.
   setImmediate(() => process.exit());
 }

@@ -20,6 +20,7 @@ export function withForbiddenExitCode(exits: ExitCodeDescriptions): ExitCodeDesc
 const commonExitCodes = {
   failed: 'failed; standard error says what, why and what to do next',
   usage: 'wrong usage',
+  degraded: 'the result may be wrong or incomplete; a warning says why',
   interrupted: 'interrupted',
 } as const;
 

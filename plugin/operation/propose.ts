@@ -3,7 +3,7 @@
  * commands, `doctor` and other repairs can all safely request a proposal.
  */
 import type { Message } from '../../core/base/errors/advice.ts';
-import { catchFailure, type ExitCode, Failure } from '../../core/base/errors/failure.ts';
+import { advise, catchFailure, type ExitCode, Failure } from '../../core/base/errors/failure.ts';
 import type { NodeAssumption } from '../../core/cluster/operation/assumptions.ts';
 import type { Plan } from '../../core/cluster/operation/plan.ts';
 import type { Cluster } from '../cluster/cluster.ts';
@@ -79,6 +79,8 @@ interface DraftOutput extends PlanText {
   readonly report?: string | undefined;
   /** Notes that are printed to standard error before the plan's text. */
   readonly notes?: readonly Message[] | undefined;
+  /** Doubts about the plan's input (see `Terminal.doubt`). They count only if this plan is shown. */
+  readonly doubts?: readonly Message[] | undefined;
 }
 
 /** A plan that the agents run and journal. */
@@ -131,7 +133,7 @@ export interface ActionDraft extends DraftOutput {
   readonly run: (runContext: RunContext) => Promise<ExitCode>;
 }
 
-export interface Refusal extends Pick<DraftOutput, 'notes' | 'report'> {
+export interface Refusal extends Pick<DraftOutput, 'notes' | 'doubts' | 'report'> {
   readonly is: 'refusal';
   readonly failure: Failure;
   /** The effects that the refused plan would have had. Undefined if no plan was made. */
@@ -166,11 +168,13 @@ export function defineRepair<Request>(
   return async (request, sources) => {
     const { environment, signal, prompts } = sources;
     const notes: Message[] = [];
+    const doubts: Message[] = [];
     let isPlanning = true;
     // Collect notes during planning, and print later notes directly. Later notes occur if a snapshot has to be fetched
     // again while the repair runs.
     const note = (message: Message) => (isPlanning ? notes.push(message) : prompts?.note(message));
-    const context = { environment, signal, terminal: { note, prompts } };
+    const doubt = (message: Message) => (isPlanning ? doubts.push(message) : note(advise`warning: ${message}`));
+    const context = { environment, signal, terminal: { note, doubt, prompts } };
     const draftOrFailure = await catchFailure(planner(request, { ...sources, context }));
     const outcome =
       draftOrFailure instanceof Failure ? draftOrFailure : await catchFailure(reviewDraft(draftOrFailure, sources));
@@ -181,9 +185,9 @@ export function defineRepair<Request>(
         effects: effectsOfDraft(draftOrFailure),
         report: draftOrFailure.report,
       };
-      return { is: 'refusal', failure: outcome, notes, ...draftDetails };
+      return { is: 'refusal', failure: outcome, notes, doubts, ...draftDetails };
     }
-    return { ...outcome, notes: [...notes, ...(outcome.notes ?? [])] };
+    return { ...outcome, notes: [...notes, ...(outcome.notes ?? [])], doubts: [...doubts, ...(outcome.doubts ?? [])] };
   };
 }
 

@@ -11,7 +11,7 @@ import { Progress } from '../report/progress.ts';
 import type { Terminal } from '../report/terminal.ts';
 import { countRows } from '../report/text.ts';
 import type { Effect } from '../safety/effects.ts';
-import type { Doubt, DoubtFlags } from '../safety/guard.ts';
+import type { DoubtFlags } from '../safety/guard.ts';
 import { type Consent, unsettledDoubts } from '../safety/review.ts';
 import { lockOutLines } from './coordination/only-api-server.ts';
 import {
@@ -104,7 +104,10 @@ export async function runRepair<Request>(
     if (proposal.is === 'action') return await proposal.run(runContext);
     try {
       const exit = await runConfirmed(proposal, runContext, recheck);
-      return reportDoubts(unsettledDoubts(proposal.objections, consent), exit, terminal);
+      for (const { ifUnsettled } of unsettledDoubts(proposal.objections, consent)) {
+        if ('warning' in ifUnsettled) terminal.doubt(ifUnsettled.warning);
+      }
+      return exit;
     } catch (error) {
       if (!(error instanceof Failure)) throw error;
       const isUntouched = error.reason === 'cluster-changed' && error.exit === exitCode.refused;
@@ -153,19 +156,9 @@ function printReportAndNotes(proposal: Proposal | Refusal, { context: { terminal
     else terminal.note(proposal.report.trimEnd());
   }
   for (const note of proposal.notes ?? []) terminal.note(note, { isPlan: true });
+  for (const doubt of proposal.doubts ?? []) terminal.doubt(doubt);
   if (proposal.is === 'refusal' || proposal.is === 'operation') return;
   for (const warning of proposal.warnings) terminal.note(advise`warning: ${warning}`);
-}
-
-/**
- * Prints a warning for the doubts that are still unresolved.
- * @returns the exit code, which is never 0 if there are such doubts.
- */
-function reportDoubts(doubts: readonly Doubt[], exit: ExitCode, terminal: Terminal): ExitCode {
-  for (const { ifUnsettled } of doubts) {
-    if ('warning' in ifUnsettled) terminal.note(advise`warning: ${ifUnsettled.warning}`);
-  }
-  return exit === exitCode.done && doubts.length > 0 ? exitCode.degraded : exit;
 }
 
 function printDryRun(proposal: Proposal, { context: { terminal }, format }: RunContext, isWide: boolean): ExitCode {

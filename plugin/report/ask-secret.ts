@@ -10,7 +10,10 @@ import type { Dialog, Terminal } from './terminal.ts';
  */
 export async function askSecret(
   question: string,
-  { terminal: { prompts }, signal }: { readonly terminal: Dialog; readonly signal: AbortSignal },
+  {
+    terminal: { prompts },
+    signal,
+  }: { readonly terminal: Pick<Dialog, 'note' | 'prompts'>; readonly signal: AbortSignal },
 ): Promise<string | undefined> {
   if (prompts?.canAsk !== true) return undefined;
   signal.throwIfAborted();

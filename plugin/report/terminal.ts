@@ -5,7 +5,7 @@
 import { once } from 'node:events';
 import type { Readable, Writable } from 'node:stream';
 import { type Message, partsOf, splitLines } from '../../core/base/errors/advice.ts';
-import { Failure, messageOf, systemErrorCode } from '../../core/base/errors/failure.ts';
+import { advise, exitCode, Failure, messageOf, systemErrorCode } from '../../core/base/errors/failure.ts';
 import { adaptGlyphsToLocale } from './glyphs.ts';
 import { fitAdvice, type RunningCommand } from './running-command.ts';
 import { FullScreenDisplay } from './screen.ts';
@@ -49,6 +49,8 @@ export type Prompts = Pick<Terminal, 'canAsk' | 'input' | 'takeInput' | 'holdLiv
 /** The part of the terminal for code that prints no results. */
 export interface Dialog {
   readonly note: (message: Message) => void;
+  /** See `Terminal.doubt`. */
+  readonly doubt: (message: Message) => void;
   /** Absent if there is no user to ask. */
   readonly prompts?: Prompts | undefined;
 }
@@ -68,6 +70,7 @@ export class Terminal {
    */
   runningCommand: RunningCommand | undefined;
   readonly #printedNotes = new Set<string>();
+  readonly #doubts = new Set<string>();
   readonly #getStdin: () => InputStream;
   readonly #openKeyboard: TerminalOptions['openKeyboard'];
   #keyboard: InputStream | undefined;
@@ -219,6 +222,26 @@ export class Terminal {
   noteOnce(text: Message): void {
     if (!this.#printedNotes.has(String(text))) this.note(text);
     this.#printedNotes.add(String(text));
+  }
+
+  /**
+   * Reports something that could make the command's answer wrong or incomplete, such as a skipped file or a member
+   * without a quorum. Each doubt is printed once, as a warning, and the command can't exit with 0 afterwards. For a
+   * remark that can't affect the answer, use `note`.
+   */
+  doubt(message: Message): void {
+    this.#doubts.add(String(message));
+    this.noteOnce(advise`warning: ${message}`);
+  }
+
+  /** The doubts reported so far. */
+  get doubts(): readonly string[] {
+    return [...this.#doubts];
+  }
+
+  /** The exit code of a command whose work has ended with `exit`. */
+  exitCodeAfterDoubts(exit: number): number {
+    return exit === exitCode.done && this.#doubts.size > 0 ? exitCode.degraded : exit;
   }
 
   /** Writes a prompt to standard error, without a newline. */

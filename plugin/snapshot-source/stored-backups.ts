@@ -123,7 +123,7 @@ export function newestBackupsIn(
     const { name, manifest } = latestSnapshotOf(catalog, {
       ...selector,
       isAutomatic: true,
-      terminal: { note: () => undefined },
+      terminal: { note: () => undefined, doubt: () => undefined },
     });
     latestBackup = manifest && { name, manifest };
   } catch (error) {

@@ -115,7 +115,7 @@ export class Stage implements AsyncDisposable {
       ({ exit } = error);
     }
     await terminal.flush();
-    return `${written.stdout}${written.stderr}exit ${exit}`;
+    return `${written.stdout}${written.stderr}exit ${terminal.exitCodeAfterDoubts(exit)}`;
   }
 
   async observe(action: () => Promise<unknown>): Promise<{ readonly output: string; readonly changes: string }> {

@@ -37,7 +37,7 @@ export async function withFallbackBackupHint(
         cluster: requestedManifest.cluster,
         beforeMs: Date.parse(requestedManifest.time),
         trust,
-        terminal: { note: () => undefined },
+        terminal: { note: () => undefined, doubt: () => undefined },
       },
     );
     const next = `use the newest backup that does not need this file: ${userCommand`${name}`}, from ${manifest?.time}`;

@@ -45,7 +45,7 @@ export interface LatestOptions {
 }
 
 interface ChoiceOptions extends LatestOptions {
-  readonly terminal: Pick<Terminal, 'note'>;
+  readonly terminal: Pick<Terminal, 'note' | 'doubt'>;
 }
 
 interface SkippedBackup {
@@ -453,7 +453,11 @@ function foreignBackupsBetween(afterMs: number, beforeMs: number, entries: Catal
 
 const maxWarnings = 5;
 
-function warnOfSkipped(skipped: readonly SkippedBackup[], storeName: string, terminal: Pick<Terminal, 'note'>): void {
+function warnOfSkipped(
+  skipped: readonly SkippedBackup[],
+  storeName: string,
+  terminal: Pick<Terminal, 'note' | 'doubt'>,
+): void {
   for (const { name, why } of skipped.slice(0, maxWarnings)) {
     terminal.note(`warning: skipping ${name}, which is newer: ${why}`);
   }

@@ -128,7 +128,7 @@ export async function findStoredSnapshot(
   }: Pick<LatestOptions, 'differentCluster' | 'isForRestore' | 'isAutomatic' | 'allowsForeign'> & {
     readonly cluster: () => Promise<ClusterSelector>;
     readonly trust: SignatureChecker;
-    readonly terminal: Pick<Terminal, 'note'>;
+    readonly terminal: Pick<Terminal, 'note' | 'doubt'>;
     readonly signal: AbortSignal;
   },
 ): Promise<StoredSnapshot> {

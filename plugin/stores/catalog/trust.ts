@@ -144,7 +144,7 @@ export function enforceSnapshotSignature(
   options: {
     readonly trust: SignatureChecker;
     readonly rejectedVerdicts: SignatureVerdictsToReject;
-    readonly terminal: Pick<Terminal, 'note'>;
+    readonly terminal: Pick<Terminal, 'note' | 'doubt'>;
   },
 ): SignatureVerdict['verdict'] {
   const signature = options.trust.check(manifest);

@@ -45,7 +45,7 @@ test.each([
     cluster: { ...prod, history: emptyHistory },
     trust,
     isForRestore: true,
-    terminal: { note: () => undefined },
+    terminal: { note: () => undefined, doubt: () => undefined },
   };
   expect(await told(() => latestSnapshotOf(catalogOf(...entries), options))).toBe(expected);
 });

@@ -40,7 +40,7 @@ async function latest(
       isForRestore: true,
       ...how,
       cluster: () => Promise.resolve(cluster),
-      terminal: { note: (text) => notes.push(String(text)) },
+      terminal: { note: (text) => notes.push(String(text)), doubt: (text) => notes.push(`warning: ${String(text)}`) },
       signal,
     });
     return [name, ...notes];

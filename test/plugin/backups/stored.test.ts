@@ -1,5 +1,6 @@
 /** Decisions about stored snapshots: which is the latest, which to trust, and which may be deleted. */
 import { describe, expect, test } from '@jest/globals';
+import type { Message } from '../../../core/base/errors/advice.ts';
 import { emptyHistory } from '../../../core/data/snapshot/lineage.ts';
 import {
   dayMs,
@@ -121,7 +122,7 @@ describe('resolving "latest"', () => {
     ],
     ['fails if the store is empty', catalogOf(), prod, 'no-verified-snapshot'],
   ])('%s', async (_what, catalog, cluster, expected) => {
-    const terminal = { note: () => undefined };
+    const terminal = { note: () => undefined, doubt: () => undefined };
     expect(await told(() => latestSnapshotOf(catalog, { cluster, trust, terminal }))).toBe(expected);
     if (cluster === undefined) return;
     // The result is the same when the store's listing is read lazily.
@@ -154,7 +155,10 @@ describe('resolving "latest"', () => {
       failuresByNode: new Map([['cp2', new Failure({ reason: 'agent-silent', what: 'the agent does not answer' })]]),
     };
     const notes: string[] = [];
-    const terminal = { note: (text: string) => void notes.push(text) };
+    const terminal = {
+      note: (text: string) => void notes.push(text),
+      doubt: (text: Message) => void notes.push(`warning: ${String(text)}`),
+    };
     expect(latestSnapshotOf(catalog, { cluster: prod, trust, terminal })).toMatchObject({ name: '11:00' });
     expect(notes).toEqual([
       'warning: cp2 may have a newer snapshot: the agent does not answer',
@@ -183,7 +187,10 @@ describe('increments', () => {
   const third = increment('10:15', second);
   const latest = (entries: Catalog['entries'], beforeMs = Infinity) => {
     const notes: string[] = [];
-    const terminal = { note: (line: string) => void notes.push(line) };
+    const terminal = {
+      note: (line: string) => void notes.push(line),
+      doubt: (text: Message) => void notes.push(`warning: ${String(text)}`),
+    };
     const found = latestSnapshotOf(catalogOf(...entries), { cluster: prod, beforeMs, trust, terminal });
     return { name: found.name, links: found.links?.map(({ name }) => name), notes };
   };
@@ -280,7 +287,10 @@ describe('manifest signatures', () => {
   test("rejects an unsigned manifest only when the cluster's CA is known", () => {
     const admitted = (isKnown: boolean, rejectedVerdicts: SignatureVerdictsToReject) => {
       const notes: string[] = [];
-      const terminal = { note: (text: string) => void notes.push(text) };
+      const terminal = {
+        note: (text: string) => void notes.push(text),
+        doubt: (text: Message) => void notes.push(`warning: ${String(text)}`),
+      };
       const check = () => ({ verdict: 'unsigned', by: null, why: null }) as const;
       enforceSnapshotSignature('x', manifestOf(prod), { trust: { isKnown, check }, rejectedVerdicts, terminal });
       return notes;

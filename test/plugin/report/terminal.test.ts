@@ -264,3 +264,13 @@ test.each([
     expect(written).toEqual({ stdout: expected, stderr: expected });
   }
 });
+
+test('prints a doubt once, and turns only exit code 0 into 3', () => {
+  const { terminal, written } = openScreen();
+  terminal.note('a remark');
+  expect(terminal.exitCodeAfterDoubts(0)).toBe(0);
+  terminal.doubt('cp2 was not asked');
+  terminal.doubt('cp2 was not asked');
+  expect(written).toEqual({ stdout: '', stderr: 'a remark\nwarning: cp2 was not asked\n' });
+  expect([0, 1, 4, 5].map((exit) => terminal.exitCodeAfterDoubts(exit))).toEqual([3, 1, 4, 5]);
+});

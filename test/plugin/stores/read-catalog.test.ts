@@ -45,7 +45,7 @@ test('reads only the entries that could be the newest', async () => {
   const wanted = {
     cluster: () => Promise.resolve(prod),
     trust: signatureChecker,
-    terminal: { note: () => undefined },
+    terminal: { note: () => undefined, doubt: () => undefined },
     signal,
   };
   const stores = new StoreConnections([{ ...store, list }], unnamed);

@@ -349,7 +349,7 @@ export class Judge {
     const found = await findStoredSnapshot(stores, 'latest', {
       cluster: () => Promise.resolve(selector),
       trust: this.#trustIn(anchors),
-      terminal: { note: () => undefined },
+      terminal: { note: () => undefined, doubt: () => undefined },
       isForRestore: true,
       // The plugin advises --allow-unsigned then.
       allowsForeign: cluster === this.#world.production && this.#isNewInstallation,
