@@ -28,7 +28,11 @@ import {
 } from './new-control-plane.ts';
 import type { RestorableNode } from './restorable-node.ts';
 import { restoreWarnings, uncomparedDataLosses, uncomparedValueWarnings } from './show-plan.ts';
-import { snapshotOriginWarning, type ClusterIdentityEvidence, type SnapshotClusterMatch } from './snapshot-origin.ts';
+import {
+  snapshotOriginWarning,
+  type ClusterIdentityEvidence,
+  type SnapshotClusterMatch,
+} from '../../snapshot-source/snapshot-origin.ts';
 
 /** The cluster as it was inspected, and the snapshot that is to replace its data. */
 export interface RestoreSurvey {

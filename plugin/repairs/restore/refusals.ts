@@ -19,7 +19,7 @@ import type { NodesByRole, InspectedNodes } from './api-server-nodes.ts';
 import { noEtcdInstalledRefusal } from './bare-machines.ts';
 import type { NodeSelection } from './node-selection.ts';
 import { toRestorableNode, type RestorableNode } from './restorable-node.ts';
-import { snapshotOriginRefusals, type ClusterIdentityEvidence } from './snapshot-origin.ts';
+import { snapshotOriginRefusals, type ClusterIdentityEvidence } from '../../snapshot-source/snapshot-origin.ts';
 
 export interface RestoreInspection
   extends ClusterIdentityEvidence, Pick<InspectedNodes, 'nodeStates' | 'unreachableNodes'> {

@@ -49,7 +49,7 @@ import {
   needsNamingHistory,
   identifySnapshotCluster,
   type ClusterIdentityEvidence,
-} from './snapshot-origin.ts';
+} from '../../snapshot-source/snapshot-origin.ts';
 
 export interface RestoreRequest extends SnapshotSourceFlags {
   /** A file, a snapshot URL, or with `store` a name or `latest`. */

@@ -23,7 +23,7 @@ import { imageEvictionWarnings } from '../image-risk.ts';
 import { describeMixedVersions } from '../mixed-versions.ts';
 import { describeLeftOut } from './node-selection.ts';
 import type { RestorableNode } from './restorable-node.ts';
-import type { SnapshotClusterMatch } from './snapshot-origin.ts';
+import type { SnapshotClusterMatch } from '../../snapshot-source/snapshot-origin.ts';
 
 const maxBriefPermissionItems = 6;
 

@@ -6,7 +6,7 @@ import {
   snapshotOriginRefusals,
   identifySnapshotCluster,
   type ClusterIdentityEvidence,
-} from '../../../../plugin/repairs/restore/snapshot-origin.ts';
+} from '../../../../plugin/snapshot-source/snapshot-origin.ts';
 import { manifestOf, prod, snapshotWith, test7 } from './facts.ts';
 
 const snapshot = snapshotWith({ clusterUid: prod.uid, authorities: ['prod-ca'], manifest: undefined });

@@ -1,16 +1,16 @@
 /** Decides whether a snapshot is from this cluster. */
-import { readAuthorityOrigin } from '../../../core/cluster/access/read-certificate.ts';
-import { defaultClusterName } from '../../../core/cluster/access/register.ts';
-import { inLines } from '../../../core/base/errors/advice.ts';
-import type { SnapshotFacts } from '../../../core/backups/examine.ts';
-import { accessApi } from '../../../core/api/routes/access.ts';
-import { advise, refusalFailure, nothingTouched, offeredFlags, Failure } from '../../../core/base/errors/failure.ts';
-import type { ClusterIdentifiers } from '../../../core/base/protocol/cluster-identifiers.ts';
-import { unknownEtcdClusterId } from '../../../core/data/snapshot/confirmed.ts';
-import type { SnapshotManifest } from '../../../core/data/snapshot/manifest.ts';
-import { contentsText } from '../../../core/backups/survey/contents.ts';
-import { askEachAgent } from '../../connect/agent/ask-agents.ts';
-import type { ClusterConnection } from '../../connect/agent/connection.ts';
+import { readAuthorityOrigin } from '../../core/cluster/access/read-certificate.ts';
+import { defaultClusterName } from '../../core/cluster/access/register.ts';
+import { inLines } from '../../core/base/errors/advice.ts';
+import type { SnapshotFacts } from '../../core/backups/examine.ts';
+import { accessApi } from '../../core/api/routes/access.ts';
+import { advise, refusalFailure, nothingTouched, offeredFlags, Failure } from '../../core/base/errors/failure.ts';
+import type { ClusterIdentifiers } from '../../core/base/protocol/cluster-identifiers.ts';
+import { unknownEtcdClusterId } from '../../core/data/snapshot/confirmed.ts';
+import type { SnapshotManifest } from '../../core/data/snapshot/manifest.ts';
+import { contentsText } from '../../core/backups/survey/contents.ts';
+import { askEachAgent } from '../connect/agent/ask-agents.ts';
+import type { ClusterConnection } from '../connect/agent/connection.ts';
 
 export interface SnapshotOriginEvidence {
   readonly cluster: { readonly name: string; readonly uid: string | undefined };
