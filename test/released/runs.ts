@@ -27,7 +27,7 @@ import { checkRememberedFiles } from './remembered-files.ts';
 import { samples, Trial, has } from './trial.ts';
 
 export interface Found {
-  /** The printed fields, as lines of surface.txt. */
+  /** The printed fields, in the form of offered.ts. */
   readonly lines: ReadonlySet<string>;
   /** One line for each incompatibility. */
   readonly breaks: readonly string[];

@@ -1,11 +1,9 @@
-/** Lists everything that scripts may rely on, one item per line. Run this file to print the list. */
+/** Lists the names that the checkout offers to scripts, one per line. */
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
-import { basename, dirname, join, resolve } from 'node:path';
+import { basename, join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { parse, parseAllDocuments } from 'yaml';
-import type { EndpointAddress } from '../../core/api/routes/endpoint.ts';
 import { checkout } from './cluster.ts';
-import { runAll } from './runs.ts';
 
 interface Option {
   readonly short?: string;
@@ -31,9 +29,9 @@ interface Command {
 }
 
 /** The items that can be read from the source. Output fields need real runs: see runs.ts. */
-export async function sourceSurface(): Promise<Set<string>> {
+export async function offeredBySource(): Promise<Set<string>> {
   const parts = await Promise.all(
-    [commands, routes, variables, objects, chartValues, metrics, words].map((part) => Promise.resolve(part())),
+    [commands, variables, objects, chartValues, metrics, words].map((part) => Promise.resolve(part())),
   );
   return new Set(parts.flat());
 }
@@ -94,40 +92,6 @@ function itemsOf(command: Command, path: string, help: string): string[] {
 function defaultOf(value: unknown): string {
   if (value === undefined || value === false || (Array.isArray(value) && value.length === 0)) return '';
   return `, by default ${Array.isArray(value) ? value.join(',') : (value as string | number | boolean)}`;
-}
-
-/** Finds the endpoints that have a handler, such as `route(storeApi.test`, and resolves them through the file's imports. */
-async function routes(): Promise<string[]> {
-  const found: string[] = [];
-  // The loop also visits the files that it adds: the handlers that the agent shares with the plugin.
-  const files = new Set(filesIn(join(checkout, 'agent')));
-  for (const file of files) {
-    const text = readFileSync(file, 'utf8');
-    for (const [, from = ''] of text.matchAll(/^import \{[^}]*\} from '(\.[^']+)'/gm)) {
-      const imported = resolve(dirname(file), from);
-      if (imported.startsWith(join(checkout, 'core/api/member/'))) files.add(imported);
-    }
-    for (const [, name = ''] of text.matchAll(/(?:\broute\(|\bendpoint:)\s*(\w+Api\.\w+)/g)) {
-      const endpoint = await importedEndpoint(file, text, name);
-      if (endpoint === undefined) continue;
-      const path = endpoint.path.replace(':id', 'ID').replace(/\/:\w+$/, '');
-      found.push(endpoint.method === 'any' ? `agent: any method ${path}*` : `agent: ${endpoint.method} ${path}`);
-    }
-    if (file.endsWith('agent/main.ts')) {
-      for (const [, command] of text.matchAll(/case '(\w+)':/g)) found.push(`kubectl-etcd-agent ${command}`);
-    }
-  }
-  return found;
-}
-
-async function importedEndpoint(file: string, text: string, name: string): Promise<EndpointAddress | undefined> {
-  const [group = '', field = ''] = name.split('.');
-  for (const [, names = '', from = ''] of text.matchAll(/^import \{([^}]*)\} from '(\.[^']+)'/gm)) {
-    if (!names.split(',').some((candidate) => candidate.trim() === group)) continue;
-    const groups = (await load(resolve(dirname(file), from))) as Record<string, Record<string, EndpointAddress>>;
-    return groups[group]?.[field];
-  }
-  return undefined;
 }
 
 /** Environment variables that the code reads or the docs name. */
@@ -243,27 +207,10 @@ async function load(file: string): Promise<unknown> {
   return await import(pathToFileURL(file).href);
 }
 
-function filesIn(folder: string, ending = '.ts'): string[] {
+export function filesIn(folder: string, ending = '.ts'): string[] {
   if (!existsSync(folder)) return [];
   return readdirSync(folder, { recursive: true, encoding: 'utf8' })
     .filter((name) => name.endsWith(ending) && !name.includes('generated'))
     .sort()
     .map((name) => join(folder, name));
-}
-
-if (import.meta.main) {
-  const { lines, breaks } = await runAll();
-  for (const each of breaks) process.stderr.write(`${each}\n`);
-  const all = new Set([...(await sourceSurface()), ...lines]);
-  // Drop the `null` line of a field whose real type is known.
-  const types = ['string', 'number', 'boolean', 'array'];
-  const isSaid = (line: string) => line.endsWith(' null') && types.some((type) => all.has(line.replace(/null$/, type)));
-  process.stdout.write(
-    [...all]
-      .filter((line) => !isSaid(line))
-      .sort()
-      .map((line) => `${line}\n`)
-      .join(''),
-  );
-  process.exitCode = breaks.length === 0 ? 0 : 1;
 }
