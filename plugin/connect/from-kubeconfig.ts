@@ -78,10 +78,10 @@ export async function connectToKubeconfigCluster(
       signal,
     );
     if (podlessConnection !== undefined) return { ...podlessConnection, apiServer, localAccess };
-    // Warn that the access file has expired. Agents without pods can only be found through that file, so they would
+    // Say that the access file has expired. Agents without pods can only be found through that file, so they would
     // seem not to be installed.
     if (expiryFailure !== undefined && apiConnection.nodes.every(({ agent }) => agent === undefined)) {
-      terminal.noteOnce(advise`warning: ${failureAsHint(expiryFailure)}`);
+      terminal.noteOnce(failureAsHint(expiryFailure));
     }
     const known = localNode?.state.register.cluster ?? accessFile?.access.cluster;
     const named = (open: ClusterConnection['open']) =>

@@ -86,7 +86,7 @@ export async function checkCluster(
 
   if (lacksPodNetwork && !expectedNodes.needsNetwork) {
     terminal.note(
-      `warning: the new nodes are NotReady, because they have no network plugin. ${isRehearsal ? 'That is usual on isolated machines' : 'The old nodes had none either'}.`,
+      `The new nodes are NotReady, because they have no network plugin. ${isRehearsal ? 'That is usual on isolated machines' : 'The old nodes had none either'}.`,
     );
   }
   if (problems.length === 0) {

@@ -25,7 +25,7 @@ export async function adviceForDeadKubeconfig(
     const url = serverUrls.find((candidate) => !isLoopback(candidate)) ?? 'https://ADDRESS:6443';
     const fileFlag = flags.kubeconfig === undefined ? [] : ['--kubeconfig', flags.kubeconfig];
     const command = quotedCommand`kubectl ${[...fileFlag, 'config', 'set-cluster', cluster.name]} --server ${url}`;
-    return advise`warning: your kubeconfig points to ${deadNode.name}, which was left out; to use a node that remains: $ ${command}`;
+    return advise`Still to do: your kubeconfig points to ${deadNode.name}, which was left out; to use a node that remains: $ ${command}`;
   } catch (error) {
     // The cluster was reached without a kubeconfig.
     if (error instanceof Failure) return undefined;

@@ -61,6 +61,9 @@ function baseDocument({ plan, journals }: Journaled, outcome: string, elapsedMs 
   };
 }
 
+/** These steps report the state of the data that was replaced. A warning of any other step means unfinished work. */
+const stepsOnOldData: ReadonlySet<string> = new Set(['safeguard', 'force-new-cluster']);
+
 /** Prints the timings and warnings of a finished operation. */
 export function printReport(
   options: Journaled & {
@@ -74,10 +77,17 @@ export function printReport(
 ): void {
   const { plan, journals, isRecorded = true, terminal, format, elapsedMs } = options;
   const document = baseDocument(options, 'done', elapsedMs);
-  const results = [...journals.values()].flat().flatMap((record) => (record.event === 'done' ? [record.result] : []));
-  const defragmentedMembers = results.flatMap((result) => (v.is(defragResult, result) ? result.members : []));
-  const warnings = [...results.flatMap(warningsOfResult), ...defragmentedMembers.flatMap(quotaWarning)];
+  const doneSteps = [...journals.values()].flat().filter((record) => record.event === 'done');
+  const defragmentedMembers = doneSteps.flatMap(({ result }) => (v.is(defragResult, result) ? result.members : []));
+  const describesOldData = (id: string) =>
+    allSteps(plan).some((step) => step.id === id && stepsOnOldData.has(step.does.kind));
+  const warningsOfSteps = (areOnOldData: boolean) =>
+    doneSteps.flatMap(({ step, result }) => (describesOldData(step) === areOnOldData ? warningsOfResult(result) : []));
+  const doubts = warningsOfSteps(false);
+  const remarks = [...warningsOfSteps(true), ...defragmentedMembers.flatMap(quotaWarning)];
+  const warnings = [...doubts, ...remarks];
   if (format === 'json' || format === 'yaml') {
+    for (const doubt of doubts) terminal.doubt(doubt);
     terminal.print(
       formatValue(
         {
@@ -110,7 +120,8 @@ export function printReport(
   for (const { name, beforeBytes, afterBytes } of defragmentedMembers) {
     terminal.print(`  ${name}: ${formatSize(afterBytes)}, was ${formatSize(beforeBytes)}\n`);
   }
-  for (const warning of warnings) terminal.note(advise`warning: ${warning}`);
+  for (const doubt of doubts) terminal.doubt(doubt);
+  for (const remark of remarks) terminal.note(remark);
   for (const { what, next } of plan.aftermath ?? []) {
     terminal.note(advise`Still to do: ${what}${next === undefined ? '' : advise`: ${next}`}`);
   }

@@ -30,9 +30,7 @@ export async function runAlarmList({ flags, context, open }: CommandInput): Prom
   const { connection, alarms, quorum } = await inspectAlarms({ ...context, open, progress });
   progress.end();
   if (quorum !== 'kept') {
-    context.terminal.note(
-      'warning: no quorum was confirmed, so these are only the alarms that the answering members know',
-    );
+    context.terminal.doubt('no quorum was confirmed, so these are only the alarms that the answering members know');
   }
   printAlarms(
     { connection, alarms, context, format },

@@ -1,7 +1,7 @@
 import type { UnreachableNode } from '../../core/cluster/access/messages.ts';
 import type { Terminal } from './terminal.ts';
 
-/** Prints a warning for each unreached node, with the consequence and the reason. */
+/** Reports a doubt for each unreached node, with the consequence and the reason. */
 export function warnOfUnreachableNodes(
   terminal: Terminal,
   nodes: readonly UnreachableNode[],
@@ -9,6 +9,6 @@ export function warnOfUnreachableNodes(
 ): void {
   for (const { node, failure } of nodes) {
     const why = [failure.what, failure.why].filter((part) => part !== undefined).join(': ');
-    terminal.note(`warning: ${node} ${consequence}: ${why}`);
+    terminal.doubt(`${node} ${consequence}: ${why}`);
   }
 }

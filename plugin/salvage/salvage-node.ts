@@ -56,7 +56,7 @@ export async function salvageNode(
   if (connectionFailure !== undefined) throw connectionFailure;
   refuseIfServing(node, cluster, request.restore === true);
   for (const [otherNode, { message }] of unreachableNodes) {
-    context.terminal.note(`warning: not using ${otherNode}: ${message}`);
+    context.terminal.note(`Not using ${otherNode}: ${message}`);
   }
   // Don't fill gaps from members with a different history, because they have different values under the same revisions.
   const group = memberGroupOfNode(node, view);
@@ -156,7 +156,7 @@ async function openNewestBackup(
   }
   const adviceSuffix = localSnapshot.advice === undefined ? '' : advise`\n  next  ${localSnapshot.advice}`;
   context.terminal.note(
-    advise`warning: not using the backup ${newestBackup.displayName}: ${localSnapshot.message}${adviceSuffix}`,
+    advise`Not using the backup ${newestBackup.displayName}: ${localSnapshot.message}${adviceSuffix}`,
   );
   return undefined;
 }
@@ -185,7 +185,7 @@ async function fetchSalvageFiles(
     );
     context.signal.throwIfAborted();
     if (fetchedFiles instanceof Failure) {
-      context.terminal.note(`warning: not using ${otherNode}: ${fetchedFiles.message}`);
+      context.terminal.note(`Not using ${otherNode}: ${fetchedFiles.message}`);
     } else if (fetchedFiles.names.length > 0) {
       donors.push(
         await openFallbackDatabase(

@@ -32,7 +32,7 @@ export async function reconnectWorkers(
   });
   if (report === undefined || report instanceof Failure) {
     const why = signal.aborted ? 'interrupted' : formatFailureSummary(report);
-    terminal.note(advise`warning: the workers were not checked (${why}); check them: $ kubectl etcd doctor`);
+    terminal.doubt(advise`the workers were not checked (${why}); check them: $ kubectl etcd doctor`);
     signal.throwIfAborted();
     return (connection.ssh?.workers.length ?? 0) > 0 ? 'failed' : 'left-to-user';
   }
@@ -76,11 +76,8 @@ async function renewAndWait(
   );
   progress.end();
   for (const outcome of outcomes) {
-    terminal.note(
-      outcome instanceof Failure
-        ? `warning: ${outcome.message}`
-        : `${outcome}: its kubelet has new credentials, and was restarted`,
-    );
+    if (outcome instanceof Failure) terminal.doubt(outcome.message);
+    else terminal.note(`${outcome}: its kubelet has new credentials, and was restarted`);
   }
   return { ...report, outcomes };
 }

@@ -46,7 +46,7 @@ test('doctor --fix recovers once the nodes are declared dead', async () => {
 
 test('the same --ssh still works afterwards, except to repair workers', async () => {
   const [doctor, workers] = await Promise.all([withAllNodes('doctor'), withAllNodes('certs', 'workers')]);
-  expect(expectCode(doctor, 0).stderr).toContain('warning: cannot reach deploy@ssh-cp3');
+  expect(expectCode(doctor, 0).stderr).toContain('cannot reach deploy@ssh-cp3');
   expect(doctor.stdout).toMatch(/not checked[^]*deploy@ssh-cp3/i);
   expect(expectCode(workers, 1).stderr).toContain('leave it out of --ssh');
   // The lost machines still have Nodes, but they aren't workers.

@@ -103,12 +103,12 @@ async function isStoreName(name: string, storeContext: CommandInput<ClusterAcces
   const storeNames = definitions.map((store) => store.name);
   progress.end();
   if (storeNames.includes(name)) return true;
-  if (storeNames.length > 0) {
-    storeContext.context.terminal.note(
-      `warning: there is no store named ${name} (defined: ${storeNames.join(', ')}); saving to the file ./${name}`,
-    );
-  }
-  return false;
+  if (storeNames.length === 0 || (await isFolder(name))) return false;
+  // A mistyped store would otherwise get no backup, and leave every Secret in the current folder.
+  throw wrongUsage(
+    `there is no store named ${name} (defined: ${storeNames.join(', ')})`,
+    advise`to save to a file of that name: $ kubectl etcd snapshot save ${`./${name}`}`,
+  );
 }
 
 async function isFolder(path: string): Promise<boolean> {

@@ -23,5 +23,5 @@ export async function runScheduleRemove({
   if (format === 'json' || format === 'yaml') terminal.print(formatValue({ name, ...reply }, format));
   else terminal.print(`Removed schedule ${name} on ${reply.told.join(', ')}; its snapshots stay\n`);
   warnOfUnreachableNodes(terminal, reply.unreached, 'is not updated yet; it catches up when it is back');
-  return reply.unreached.length === 0 ? exitCode.done : exitCode.degraded;
+  return exitCode.done;
 }

@@ -39,7 +39,7 @@ export async function runStoreRemove(
   if (format === 'json' || format === 'yaml') terminal.print(formatValue({ name, ...reply }, format));
   else terminal.print(`Removed store ${name} on ${reply.told.join(', ')}\n`);
   warnOfUnreachableNodes(terminal, reply.unreached, 'is not updated yet; it catches up when it is back');
-  return reply.unreached.length === 0 ? exitCode.done : exitCode.degraded;
+  return exitCode.done;
 }
 
 function storeInUseFailure(name: string, schedules: readonly string[]): Failure {

@@ -40,11 +40,11 @@ export async function runGet({
   const members = results.filter((result): result is MemberSettings => !(result instanceof Failure));
   const failures = results.filter((result) => result instanceof Failure);
   if (members.length === 0 && failures[0] !== undefined) throw failures[0];
+  for (const { message } of failures) terminal.doubt(message);
   terminal.print(
     format === 'table' ? renderSettings(names, members) : formatValue(buildDocument(names, members, failures), format),
   );
-  for (const { message } of failures) terminal.note(`warning: ${message}`);
-  return failures.length === 0 ? exitCode.done : exitCode.degraded;
+  return exitCode.done;
 }
 
 /** @param fallbackVersion the version to assume for a member that is down, since defaults depend on the version. */

@@ -83,6 +83,8 @@ export async function changeMember(call: EtcdctlCall, does: MemberChange['does']
       signal,
       progress: (text) => progress.wait(text),
       note: (message) => terminal.note(message),
+      // etcdctl doesn't look at alarms, so they must not change its exit code.
+      doubt: (message) => terminal.note(message),
     }),
   );
   progress.end();

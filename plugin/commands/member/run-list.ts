@@ -102,7 +102,7 @@ async function fetchMembership(
   const connection = await open();
   const { hiddenMembers } = connection;
   if (hiddenMembers !== undefined && etcdctlFormat !== undefined) {
-    terminal.note(`warning: ${hiddenMembers.what}, so this is a list of proxies`);
+    terminal.doubt(`${hiddenMembers.what}, so this is a list of proxies`);
     const reply = { node: '', etcdClusterId: '0', memberId: '0', members: [...hiddenMembers.proxies], alarms: [] };
     return { members: [], clusterId: '0', leader: '0', reply };
   }
@@ -122,9 +122,8 @@ async function fetchMembership(
     if (!(error instanceof Failure) || !isOneOf(error.reason, 'no-quorum', 'two-clusters', 'etcd-wants-user')) {
       throw error;
     }
-    terminal.note(`warning: ${error.message}`);
     const membership = await longestMemberList(cluster, connection, signal);
-    terminal.note('warning: this list comes from one member and may be out of date');
+    terminal.doubt(`this list comes from one member and may be out of date: ${error.message}`);
     return membership;
   }
 }

@@ -26,6 +26,7 @@ export async function runStoreTest(
     await Promise.all([testFromThisMachine(resolvedStore, context), testFromNodes(resolvedStore, storeContext)])
   ).flat();
   progress.end();
+  for (const doubt of doubtsOf(rows)) terminal.doubt(doubt);
   if (format === 'json' || format === 'yaml') terminal.print(formatValue(buildJsonOutput(resolvedStore, rows), format));
   else terminal.print(formatResultTable(rows, context));
   for (const [adviceText, affectedRows] of Map.groupBy(rows, ({ failure }) => failure?.next)) {
@@ -39,7 +40,7 @@ export async function runStoreTest(
   return exitCodeFor(rows);
 }
 
-/** Lists test files that couldn't be deleted. This is only a warning, because a store may be append-only on purpose. */
+/** Lists test files that couldn't be deleted. That is no failure, because a store may be append-only on purpose. */
 function leftoverFileNotes(rows: readonly StoreTestRow[]): string[] {
   const leftoverFiles = rows.flatMap(({ from, result }) =>
     result?.leftBehind ? [{ from, ...result.leftBehind }] : [],
@@ -47,23 +48,25 @@ function leftoverFileNotes(rows: readonly StoreTestRow[]): string[] {
   const [firstLeftover] = leftoverFiles;
   if (firstLeftover === undefined) return [];
   return [
-    `warning: deleting failed, so old backups cannot be removed either. That is expected if the store is append-only: ${firstLeftover.why}`,
+    `Deleting failed, so old backups cannot be removed either. That is expected if the store is append-only: ${firstLeftover.why}`,
     `These test files are still in the store: ${leftoverFiles.map(({ name, otherName, from }) => `${name}${otherName === undefined ? '' : ` and ${otherName}`} (from ${from})`).join(', ')}`,
   ];
 }
 
+function doubtsOf(rows: readonly StoreTestRow[]): string[] {
+  return rows.flatMap(({ result }) => [
+    ...(result?.whyNoCleanUp === undefined
+      ? []
+      : [`unfinished uploads cannot be listed, so schedules cannot delete old backups: ${result.whyNoCleanUp}`]),
+    ...(result?.isTooSlowToTest === true
+      ? ['a file of 16 MiB took more than 30 s, so large uploads are untested. Take a backup to test them']
+      : []),
+  ]);
+}
+
 function limitationNotes(rows: readonly StoreTestRow[]): string[] {
   const results = rows.flatMap(({ result }) => result ?? []);
-  const [whyNoCleanUp] = results.flatMap((result) => result.whyNoCleanUp ?? []);
   const notes: string[] = [];
-  if (whyNoCleanUp !== undefined) {
-    notes.push(`warning: unfinished uploads cannot be listed, so schedules cannot delete old backups: ${whyNoCleanUp}`);
-  }
-  if (results.some(({ isTooSlowToTest }) => isTooSlowToTest === true)) {
-    notes.push(
-      'warning: a file of 16 MiB took more than 30 s, so large uploads are untested. Take a backup to test them',
-    );
-  }
   if (results.some(({ isVersioned }) => isVersioned === true)) {
     notes.push(
       'This bucket has versioning, so a deleted backup is only hidden behind a delete marker. Retention frees no space unless a lifecycle rule expires noncurrent versions',

@@ -87,7 +87,7 @@ export async function connectToEndpoints(
   const hiddenMembers = answers.every((answer) => answer.hiddenMembers) ? firstAnswer.hiddenMembers : undefined;
   if (hiddenMembers !== undefined && flags.allMembers === true) throw hiddenMembers;
   for (const failure of isStandIn ? [] : failures.values()) {
-    terminal.noteOnce(`warning: ${formatFailureSummary(failure)}`);
+    terminal.noteOnce(formatFailureSummary(failure));
   }
 
   const members = toMembers(answers, failures);

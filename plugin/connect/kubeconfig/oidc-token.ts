@@ -41,7 +41,7 @@ async function logIn(file: string, name: string, context: LoginContext) {
   try {
     await writeSettings(file, name, newTokens);
   } catch (error) {
-    context.terminal?.note(`warning: cannot write your new login to ${file}: ${messageOf(error)}`);
+    context.terminal?.note(`Cannot write your new login to ${file}: ${messageOf(error)}`);
   }
   return { credentials: { token: newTokens['id-token'] }, expiresAtMs: expiryOf(newTokens['id-token']) };
 }

@@ -102,7 +102,7 @@ export function formerNodeName(
 
 async function warnIfUnreachable(login: Promise<unknown>, { terminal }: CommandContext): Promise<void> {
   const outcome = await login.catch(() => undefined);
-  if (isUnreachable(outcome)) terminal.noteOnce(`warning: ${formatFailureSummary(outcome)}`);
+  if (isUnreachable(outcome)) terminal.noteOnce(formatFailureSummary(outcome));
 }
 
 /** Removes duplicates, because the user may have given both the name and the address of one machine. */

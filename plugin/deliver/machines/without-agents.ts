@@ -61,9 +61,10 @@ export async function findLocalFallbackDestination(
       clusterMatch === 'this' ||
       (clusterMatch === 'unknown' && failure !== undefined && options.isDiagnosis === true)
     ) {
-      const caveat = clusterMatch === 'this' ? '' : ', which may not be in the cluster that you mean';
-      if (failure !== undefined && (clusterMatch !== 'this' || !isClusterUnreachable(failure))) {
-        context.terminal.noteOnce(`warning: ${failure.what}; using this node, ${hostname()}${caveat}`);
+      if (failure !== undefined) {
+        const choice = `${failure.what}; using this node, ${hostname()}`;
+        if (clusterMatch !== 'this') context.terminal.doubt(`${choice}, which may not be in the cluster that you mean`);
+        else if (!isClusterUnreachable(failure)) context.terminal.noteOnce(choice);
       }
       // Add --ssh to the commands that we suggest, because they wouldn't guess by themselves that the user means this
       // node's cluster.

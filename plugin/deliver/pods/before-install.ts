@@ -243,7 +243,7 @@ class TemporaryPods implements AsyncDisposable {
     if (failure === undefined) return;
     const command = advise`$ kubectl -n ${podNamespace} delete job ${this.#name}`;
     this.#context.terminal.note(
-      advise`warning: ${formatFailureSummary(failure)}\nThe temporary pods expire in a minute. To delete them now: ${command}`,
+      advise`${formatFailureSummary(failure)}\nThe temporary pods expire in a minute. To delete them now: ${command}`,
     );
   }
 

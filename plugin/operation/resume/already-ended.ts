@@ -40,7 +40,7 @@ export function reportAlreadyDone(operation: MergedOperation, format: OutputForm
   terminal.note(`${plan.id} already finished at ${formatCloseTime(operation)}; this command has changed nothing.`);
   printReport({ plan, journals, terminal, format, elapsedMs: 0 });
   for (const node of unreachableNodes.keys()) {
-    terminal.note(`warning: ${node} cannot be reached; it has nothing left to do, but may still have ${plan.id} open`);
+    terminal.note(`${node} cannot be reached; it has nothing left to do, but may still have ${plan.id} open`);
   }
   return exitCode.done;
 }

@@ -34,7 +34,7 @@ export async function runAbandon(options: OperationCommandInput<ConfirmationFlag
   );
   for (const failure of failures.values()) throw failure;
   for (const node of operation.unreached.keys()) {
-    terminal.note(`warning: ${node} was not reached, and still has ${id} open`);
+    terminal.doubt(`${node} was not reached, and still has ${id} open`);
   }
   terminal.print(`Abandoned ${id}.\n`);
   return exitCode.done;

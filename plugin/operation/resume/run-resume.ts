@@ -127,9 +127,7 @@ async function draftResume({ id, dead: deadNodes = [] }: ResumeRequest, sources:
     const { terminal } = context;
     const skippedNodes = skippableUnreachableNodes(operation, neededNodes, deadNodes);
     for (const node of skippedNodes) {
-      terminal.note(
-        `warning: ${node} cannot be reached; it has nothing left to do, but may keep ${id} open afterwards`,
-      );
+      terminal.note(`${node} cannot be reached; it has nothing left to do, but may keep ${id} open afterwards`);
     }
     const assertUnchanged = async () => {
       if (!(await isSafetySnapshotCurrent(connection, operation, signal))) throw clusterWrittenRefusal();

@@ -202,6 +202,7 @@ interface ChangeContext {
   readonly signal: AbortSignal;
   readonly progress: (text: string) => void;
   readonly note: (message: Message) => void;
+  readonly doubt: (message: Message) => void;
 }
 
 /**
@@ -303,15 +304,15 @@ async function send(
 /** Never throws: the member is gone by now, and a script that sees a failure would try to remove it again. */
 export async function clearLeftoverAlarms(
   { id, name }: Pick<ListedMember, 'id' | 'name'>,
-  context: Pick<ChangeContext, 'note'> & { readonly etcd: () => Promise<MemberEndpoint> },
+  context: Pick<ChangeContext, 'note' | 'doubt'> & { readonly etcd: () => Promise<MemberEndpoint> },
 ): Promise<void> {
   try {
     for (const alarm of await disarmAlarmsOf(id, context)) {
       context.note(`cleared the ${alarm} alarm of ${name}, because etcd keeps the alarms of removed members`);
     }
   } catch (error) {
-    context.note(
-      advise`warning: ${name} was removed, but its alarms could not be checked or cleared (${messageOf(error)}): $ kubectl etcd alarm list`,
+    context.doubt(
+      advise`${name} was removed, but its alarms could not be checked or cleared (${messageOf(error)}): $ kubectl etcd alarm list`,
     );
   }
 }

@@ -31,6 +31,7 @@ export const proposeChange: Propose<MemberChange> = defineRepair(async (change, 
       signal,
       progress: (text) => running.wait(text),
       note: (message) => terminal.note(message),
+      doubt: (message) => terminal.doubt(message),
     });
     running.end();
     const { changed, clusterId: etcdClusterId, members } = outcome;

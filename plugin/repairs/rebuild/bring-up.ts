@@ -51,7 +51,7 @@ export async function pullMissingImages({ machines, backup }: RebuildInputs, con
       const failure = await pullImage(machine, image, context);
       if (failure === undefined) continue;
       if (optionalImages.includes(image) || hasCredentialProvider || machine.hasRegistryLogin) {
-        context.terminal.note(`warning: ${failure.message}; the kubelet will try again`);
+        context.terminal.note(`${failure.message}; the kubelet will try again`);
       } else refusals.push(failure);
     }
   });

@@ -28,7 +28,7 @@ interface FinishDependencies {
 
 /**
  * Reconnects the workers, takes a first backup, and prints the remaining manual steps.
- * @returns 3 if there is no backup yet, or a worker lacks its new credentials.
+ * @returns 3 if a worker lacks its new credentials.
  */
 export async function finishRebuild(rebuild: RebuildInputs, dependencies: FinishDependencies): Promise<ExitCode> {
   const { terminal } = dependencies.context;
@@ -39,11 +39,11 @@ export async function finishRebuild(rebuild: RebuildInputs, dependencies: Finish
       advise`Still to do: ${unjoinedWorkers.join(', ')} must join again. On a control-plane node, print the command for that: $ kubeadm token create --print-join-command`,
     );
   }
-  const isBackupSaved = await takeFirstBackup(dependencies);
+  await takeFirstBackup(dependencies);
   if (!rebuild.backup.snapshot.hasAgents) {
     terminal.note(advise`Next, let Kubernetes manage the agents: $ kubectl etcd install`);
   }
-  return isBackupSaved && areWorkersConnected && unjoinedWorkers.length === 0 ? exitCode.done : exitCode.degraded;
+  return areWorkersConnected && unjoinedWorkers.length === 0 ? exitCode.done : exitCode.degraded;
 }
 
 export function finishRehearsal({ name, machines }: RebuildInputs, { terminal }: CommandContext): ExitCode {
@@ -111,7 +111,7 @@ export async function finishWorkers(
 }
 
 /** Runs one of the old cluster's backup schedules now. Later runs happen automatically. */
-async function takeFirstBackup({ connection, context }: FinishDependencies): Promise<boolean> {
+async function takeFirstBackup({ connection, context }: FinishDependencies): Promise<void> {
   const { terminal, signal } = context;
   using progress = new Progress(terminal, 'saving a first backup');
   let suggestedCommand = 'kubectl etcd schedule status';
@@ -121,10 +121,10 @@ async function takeFirstBackup({ connection, context }: FinishDependencies): Pro
     const schedule = schedules.find(({ paused }) => paused !== true);
     if (schedule === undefined) {
       progress.end();
-      terminal.note(
-        advise`warning: no schedule makes backups; to set one up: $ kubectl etcd install --backup-to s3://BUCKET/PREFIX --every 2h`,
+      terminal.doubt(
+        advise`no schedule makes backups; to set one up: $ kubectl etcd install --backup-to s3://BUCKET/PREFIX --every 2h`,
       );
-      return false;
+      return;
     }
     suggestedCommand = quotedCommand`kubectl etcd schedule run ${schedule.name}`;
     const request = scheduleApi.run.request({ body: { schedule: schedule.name, by: defaultAccessFileOwner() } });
@@ -135,13 +135,11 @@ async function takeFirstBackup({ connection, context }: FinishDependencies): Pro
     terminal.note(
       advise`Saved ${name} to ${schedule.store}; scheduled backups continue: $ kubectl etcd schedule status`,
     );
-    return true;
   } catch (error) {
     signal.throwIfAborted();
     if (!(error instanceof Failure)) throw error;
     progress.end();
     const why = formatFailureSummary(error);
-    terminal.note(`warning: the cluster is up, but has no backup yet: ${why}\nOnce that works: ${suggestedCommand}`);
-    return false;
+    terminal.doubt(`the cluster is up, but has no backup yet: ${why}\nOnce that works: ${suggestedCommand}`);
   }
 }

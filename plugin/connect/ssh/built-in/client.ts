@@ -277,7 +277,7 @@ async function checkHostKey(
     (onUnknownHost === 'accept' || (onUnknownHost === 'ask' && (await prompter.confirm(question))));
   if (!isAccepted) throw hostKeyFailure(settings, state, `the server presents ${keyDescription}`);
   await recordHostKey(file, `${knownHostsName} ${keyTypeOf(key)} ${key.toString('base64')}\n`).catch((error: unknown) =>
-    prompter.note(`warning: cannot write the host key of ${host} to ${file}: ${messageOf(error)}`),
+    prompter.note(`Cannot write the host key of ${host} to ${file}: ${messageOf(error)}`),
   );
 }
 

@@ -30,7 +30,7 @@ test('resume prints the result of an operation that is done, and changes nothing
   await expect(runRollback(parts(plan.id))).rejects.toMatchObject(closed);
   expect(await journals()).toEqual(before);
   await agents.stopOne('n2');
-  expect((await outputOf(() => runResume(withFlags({})))).stderr).toContain('warning: n2 cannot be reached');
+  expect((await outputOf(() => runResume(withFlags({})))).stderr).toContain('n2 cannot be reached');
 });
 
 test('a second rollback succeeds, unless a silent node may have been left out of the first', async () => {

@@ -121,11 +121,14 @@ test("etcd's metrics decide only about the members that we couldn't ask", () => 
   expect(outcomeOf(remove('n2'), 'up up down', ['a2', 'a3'])).toBe('would-lose-quorum');
 });
 
-test("only warns if a removed member's alarms can't be checked", async () => {
-  const notes: string[] = [];
+test("reports a doubt, and no failure, if a removed member's alarms can't be checked", async () => {
+  const doubts: string[] = [];
   const etcd = () => Promise.reject(new Error('no answer'));
-  await clearLeftoverAlarms({ id: 'a2', name: 'n2' }, { etcd, note: (message) => notes.push(String(message)) });
-  expect(notes).toEqual([expect.stringMatching(/^warning: n2 was removed.*no answer/)]);
+  await clearLeftoverAlarms(
+    { id: 'a2', name: 'n2' },
+    { etcd, note: () => undefined, doubt: (message) => doubts.push(String(message)) },
+  );
+  expect(doubts).toEqual([expect.stringMatching(/^n2 was removed.*no answer/)]);
 });
 
 test.each([
