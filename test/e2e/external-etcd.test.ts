@@ -208,11 +208,11 @@ describe.each(externalSetups)('external etcd (%s)', (externalEtcd) => {
   });
 
   story('uninstall names the etcd machines, and removes their agents through SSH', async () => {
-    expect(await plugin('uninstall')).toMatchObject({
+    expect(await plugin('uninstall', ...consent)).toMatchObject({
       code: 3,
       stderr: expect.stringContaining('uninstall --ssh root@10.99.0.21'),
     });
-    await run('uninstall', '--ssh', 'deploy@ssh-etcd1,deploy@ssh-etcd2');
+    await run('uninstall', '--ssh', 'deploy@ssh-etcd1,deploy@ssh-etcd2', ...consent);
     for (const node of ['cp1', 'etcd1', 'etcd2']) await stage.shell(node, 'test ! -e /var/lib/kubectl-etcd/access');
   });
 });

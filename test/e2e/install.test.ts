@@ -33,7 +33,7 @@ describe('install and uninstall', () => {
       '-o',
       'name',
     );
-  const uninstall = () => stage.plugin(['uninstall']);
+  const uninstall = () => stage.plugin(['uninstall', '--yes', '--cluster-name', clusterName]);
 
   test(
     'install starts an agent on every node, under a name that is unique to the cluster',
@@ -87,6 +87,7 @@ describe('install and uninstall', () => {
   test(
     'uninstall removes everything, including files on the nodes, and does nothing the second time',
     async () => {
+      expect(expectCode(await stage.plugin(['uninstall']), 5).stderr).toContain('no terminal');
       // Simulate the agent writing to its directory just before it stops.
       const writtenLate = stage.shell(
         'cp1',

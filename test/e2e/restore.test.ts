@@ -146,7 +146,7 @@ describe('restore', () => {
     'suggests install after restoring a snapshot from before the agents were installed',
     async () => {
       const own = restoring.snapshot;
-      done(await stage.plugin(['uninstall']));
+      done(await stage.plugin(['uninstall', ...consent]));
       const etcdctl =
         'ETCDCTL_API=3 /opt/lab/etcdctl --cacert=/etc/kubernetes/pki/etcd/ca.crt --cert=/etc/kubernetes/pki/etcd/server.crt ' +
         '--key=/etc/kubernetes/pki/etcd/server.key --endpoints=https://127.0.0.1:2379 snapshot save /root/older.db > /dev/null && base64 /root/older.db';

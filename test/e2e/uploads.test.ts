@@ -93,16 +93,16 @@ story('each node gets an upload if a firewall drops the connections between them
 story('temporary pods send one copy, which install reuses and uninstall removes', async () => {
   await expireAll();
   expect(copiesIn(await bytesThroughApi('status', '--temporary-pods'))).toBe(1);
-  expect(copiesIn(await bytesThroughApi('install'))).toBe(0);
+  expect(copiesIn(await bytesThroughApi('install', '--name', 'prod'))).toBe(0);
   expect(await keptCounts()).toEqual([1, 1, 1]);
-  done(await user.plugin(['uninstall']));
+  done(await user.plugin(['uninstall', '--yes', '--cluster-name', 'prod']));
   expect(await keptCounts()).toEqual([0, 0, 0]);
 });
 
 story('install sends one copy, through pods and over SSH, and keeps no archive', async () => {
-  expect(copiesIn(await bytesThroughApi('install'))).toBe(1);
+  expect(copiesIn(await bytesThroughApi('install', '--name', 'prod'))).toBe(1);
   await expectNoListener();
-  done(await user.plugin(['uninstall']));
+  done(await user.plugin(['uninstall', '--yes', '--cluster-name', 'prod']));
   expect(copiesIn(await bytesOverSsh('install'))).toBe(1);
   await expectNoListener();
   expect(await keptCounts()).toEqual([0, 0, 0]);

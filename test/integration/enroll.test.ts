@@ -146,7 +146,7 @@ test("doesn't give a new node a key without confirmation", async () => {
   expect((await state()).authority).toBeUndefined();
   expect((await run(both(first, later), { yes: true, clusterName: 'local' })).addedNodes).toEqual(['worker1']);
   expect((await state()).authority).toBeDefined();
-  // A reinstalled node is asked about too, but scripts have never needed --yes for it.
+  // A reinstalled node is asked about too.
   await using again = await LoneAgent.start({}, 'worker1');
   const declined = await run(both(first, again), { yes: true, clusterName: 'other' });
   expect(declined.failures.get('worker1')).toMatchObject({ reason: 'not-confirmed' });
@@ -155,7 +155,8 @@ test("doesn't give a new node a key without confirmation", async () => {
   expect((await run(both(first, again))).addedNodes).toEqual([]);
   expect(String(nobody.stderr.read())).toMatch(/worker1 now belongs to a machine with another identity[^]*key[^]*Type/);
   canAsk.mockRestore();
-  expect((await run(both(first, again))).addedNodes).toEqual(['worker1']);
+  expect((await run(both(first, again))).addedNodes).toEqual([]);
+  expect((await run(both(first, again), { yes: true, clusterName: 'local' })).addedNodes).toEqual(['worker1']);
 }, 30_000);
 
 test('replace-ca invalidates old access files and keeps the stores, also after an interrupted attempt', async () => {

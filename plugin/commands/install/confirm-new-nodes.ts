@@ -5,8 +5,7 @@ import { confirmDestructiveAction, type ConfirmationFlags } from '../../report/a
 
 /**
  * Asks the user before new nodes get the CA's key. Otherwise, anyone who can label nodes could obtain the key by adding
- * a machine. Scripts have never needed `--yes` for a reinstalled node, nor for machines that they name in --ssh. Without
- * a terminal, those are therefore enrolled after a warning.
+ * a machine. Naming a machine in --ssh counts as consent, unless that machine takes an enrolled node's name.
  * @returns the confirmation callback for the enrollment, which throws if the user declines.
  */
 export function confirmNewNodes(
@@ -18,15 +17,15 @@ export function confirmNewNodes(
     const isNamed = (flags.ssh ?? []).length > 0;
     if (isNamed && nodes.reused.length === 0) return;
     if (flags.yes !== true) terminal.note(describeNewNodes(nodes, clusterName));
-    if (flags.yes !== true && !terminal.canAsk && (isNamed || nodes.unknown.length === 0)) return;
     try {
       await confirmDestructiveAction(flags, { terminal, cluster: clusterName, signal });
     } catch (error) {
       if (!(error instanceof Failure) || error.reason !== 'not-confirmed') throw error;
+      const sshArguments = isNamed ? ['--ssh', (flags.ssh ?? []).join()] : [];
       throw new Failure({
         reason: 'not-confirmed',
         what: 'this machine is new, and enrolling it needs your confirmation',
-        next: advise`if it is a control-plane node of yours: $ kubectl etcd install --yes --cluster-name ${clusterName}`,
+        next: advise`if it is a control-plane node of yours: $ kubectl etcd install ${[...sshArguments, '--yes', '--cluster-name', clusterName]}`,
         exit: error.exit,
         cause: error,
       });

@@ -1,3 +1,5 @@
+import { existsSync } from 'node:fs';
+import { dirname } from 'node:path';
 import { advise, exitCode, type ExitCode, formatFailureSummary } from '../../../core/base/errors/failure.ts';
 import { withSshFallback } from '../../connect/connect.ts';
 import type { ConnectionFlags, CommandContext, UnconnectedInput } from '../../connect/context.ts';
@@ -17,6 +19,7 @@ import {
 import { withSshConnections } from '../../deliver/ssh-machines.ts';
 import { validateConfirmationFlags, confirmDestructiveAction, type ConfirmationFlags } from '../../report/ask.ts';
 import { Progress } from '../../report/progress.ts';
+import { resolveKeyIndexOptions } from '../../snapshot-source/read-flags.ts';
 import type { UninstallFlags } from './flags.ts';
 import { askWhatStays, describeLeftovers, findLocalFiles } from '../../deliver/pods/leftovers.ts';
 import { parseTimeoutFlag } from './timeout-flag.ts';
@@ -67,7 +70,8 @@ export async function runUninstall(options: UnconnectedInput<ConnectionFlags & U
     );
   }
   const localFiles = warning === undefined ? [] : await findLocalFiles(fullConnection);
-  const leftovers = describeLeftovers({ ...keptByAgents, keptFiles, keptNamespace, localFiles });
+  const cacheFolder = warning === undefined ? undefined : findCacheFolder(context.environment);
+  const leftovers = describeLeftovers({ ...keptByAgents, keptFiles, keptNamespace, localFiles, cacheFolder });
   if (leftovers !== undefined) terminal.note(leftovers);
   if (externalMachines.length > 0) {
     terminal.note(
@@ -82,8 +86,15 @@ export async function runUninstall(options: UnconnectedInput<ConnectionFlags & U
   return failures.size === 0 ? exitCode.done : exitCode.degraded;
 }
 
+/** The folder with the plugin's compiled code and key indexes, if it exists. */
+function findCacheFolder(environment: NodeJS.ProcessEnv): string | undefined {
+  const { indexDirectory } = resolveKeyIndexOptions({ index: true }, { environment });
+  const folder = indexDirectory && dirname(indexDirectory);
+  return folder !== undefined && existsSync(folder) ? folder : undefined;
+}
+
 /**
- * Prints the warning, and asks for confirmation if there is a terminal. Scripts can uninstall without --yes.
+ * Prints the warning, and asks for confirmation.
  * @throws {Failure} `not-confirmed`, exit code 5.
  */
 export async function confirmUninstall(
@@ -97,5 +108,5 @@ export async function confirmUninstall(
   const { cluster, flags, context } = options;
   const { terminal, signal } = context;
   terminal.note(warning);
-  if (terminal.canAsk || flags.yes === true) await confirmDestructiveAction(flags, { terminal, cluster, signal });
+  await confirmDestructiveAction(flags, { terminal, cluster, signal });
 }

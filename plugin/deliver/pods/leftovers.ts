@@ -24,6 +24,7 @@ export interface Leftovers {
   readonly keptFiles: ReadonlyMap<string, readonly string[]>;
   readonly keptNamespace: KeptNamespace | undefined;
   readonly localFiles: readonly string[];
+  readonly cacheFolder?: string | undefined;
 }
 
 /** Asks the agents while they are still there. An agent that doesn't answer is reported when its removal fails. */
@@ -52,7 +53,7 @@ export async function findLocalFiles({ apiServer, localAccess, cluster }: Cluste
 
 /** Undefined if nothing is left. */
 export function describeLeftovers(leftovers: Leftovers): Message | undefined {
-  const { storeUrls, oldData, keptFiles, keptNamespace, localFiles } = leftovers;
+  const { storeUrls, oldData, keptFiles, keptNamespace, localFiles, cacheFolder } = leftovers;
   const nodeLines = [...new Set([...oldData.keys(), ...keptFiles.keys()])].flatMap((node) => {
     const paths = [
       ...(keptFiles.get(node) ?? []).map((name) => `${stateDirectory}/${name}`),
@@ -68,6 +69,9 @@ export function describeLeftovers(leftovers: Leftovers): Message | undefined {
         ? `  on this machine, the key that you need to restore the backups: ${path}`
         : `  on this machine, the access file, with the stores' credentials: ${path}`,
     ),
+    ...(cacheFolder === undefined
+      ? []
+      : [`  on this machine, the plugin's cache, which is safe to delete: ${cacheFolder}`]),
     ...(keptNamespace === undefined ? [] : describeNamespace(keptNamespace)),
   ];
   return lines.length === 0 ? undefined : inLines(['Left in place:', ...lines]);

@@ -4,7 +4,8 @@ import type { ConfirmationFlags } from '../../../../plugin/report/ask.ts';
 import { openScreen } from '../../report/screen.ts';
 
 test.each<[when: string, typed: string | undefined, flags: ConfirmationFlags, outcome: string]>([
-  ['without a terminal', undefined, {}, 'continues'],
+  ['without a terminal', undefined, {}, 'not-confirmed'],
+  ['if a script names the cluster', undefined, { yes: true, clusterName: 'prod' }, 'continues'],
   ['if the name is typed', 'prod', {}, 'continues'],
   ['if nothing is typed', '', {}, 'not-confirmed'],
   ['if a script names another cluster', undefined, { yes: true, clusterName: 'staging' }, 'not-confirmed'],

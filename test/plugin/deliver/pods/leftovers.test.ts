@@ -68,11 +68,13 @@ test('names stores, files on the nodes and files on this machine, and says nothi
     oldData: new Map([['cp1', ['/var/lib/etcd/old/member', '/var/lib/kubectl-etcd/operations/r-2222/before.db']]]),
     keptFiles: new Map([['cp1', ['operations']]]),
     localFiles: ['/home/anna/prod.agekey'],
+    cacheFolder: '/home/anna/.cache/kubectl-etcd',
   });
   expect(String(text).split('\n')).toEqual([
     'Left in place:',
     '  the backups in node:///var/backups',
     '  on cp1, old data from repairs or files of your own: /var/lib/kubectl-etcd/operations, /var/lib/etcd/old/member',
     '  on this machine, the key that you need to restore the backups: /home/anna/prod.agekey',
+    "  on this machine, the plugin's cache, which is safe to delete: /home/anna/.cache/kubectl-etcd",
   ]);
 });
