@@ -45,7 +45,7 @@ const save = defineCommand({
   name: 'save',
   summary: 'Save a new access file',
   details:
-    'The file has mode 0600. The plugin uses it automatically when the API server of its cluster does not answer. If you save it elsewhere, name it with --access.',
+    'The file has mode 0600. The plugin uses it automatically when the API server of its cluster does not answer. If you save it elsewhere, name it with --access.\n\nWith --overwrite, the file keeps its owner, role and validity period, unless you change them with flags.',
   arguments: { '[file]': 'File to write; default: ~/.kube/kubectl-etcd/CLUSTER.json' },
   flags: saveFlags,
   examples: {
@@ -54,7 +54,7 @@ const save = defineCommand({
     'Save one that can only take backups': 'kubectl etcd access save backup.json --name backup-job --role backup',
     'Renew a file that is still valid': 'kubectl etcd access save --overwrite',
   },
-  exits: { done: 'saved', refused: 'refused, because the file exists; nothing was changed' },
+  exits: { done: 'saved', refused: 'refused, because the file exists or its role cannot be read; nothing was changed' },
   run: async (input, { file }) => (await import('./run-save.ts')).runAccessSave({ ...input, file }),
 });
 

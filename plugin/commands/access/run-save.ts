@@ -1,11 +1,19 @@
+import { stat } from 'node:fs/promises';
 import { dirname, relative, resolve } from 'node:path';
 import { isSameAuthority, readCertificate } from '../../../core/cluster/access/read-certificate.ts';
 import { accessRoleOf, type AccessRole } from '../../../core/cluster/access/roles.ts';
 import { type Message, inLines } from '../../../core/base/errors/advice.ts';
 import { accessApi } from '../../../core/api/routes/access.ts';
-import { catchFailure, Failure, advise, exitCode, type ExitCode } from '../../../core/base/errors/failure.ts';
+import {
+  catchFailure,
+  Failure,
+  advise,
+  exitCode,
+  refusalFailure,
+  type ExitCode,
+} from '../../../core/base/errors/failure.ts';
 import { isFileAt } from '../../../core/base/files/file-kind.ts';
-import { accessDirectory, defaultAccessPath, defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
+import { accessDirectory, defaultAccessPath } from '../../connect/agent/access-directory.ts';
 import type { NetworkAccessFile } from '../../connect/agent/access-file-format.ts';
 import { readAccessFile } from '../../connect/agent/access-file.ts';
 import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
@@ -13,8 +21,8 @@ import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import { asSuccessorOf } from '../../connect/agent/local-access.ts';
 import { connectToCluster } from '../../connect/connect.ts';
 import type { CommandInput } from '../../connect/context.ts';
-import { issueAccessFile, assertFileAbsent, writeAccessFile } from '../../deliver/enroll/issue-access.ts';
-import { parseLifetime } from '../../deliver/enroll/life-flag.ts';
+import { issueAccessFile, assertFileAbsent, termsOf, writeAccessFile } from '../../deliver/enroll/issue-access.ts';
+import { parseLifeFlag } from '../../deliver/enroll/life-flag.ts';
 import { formatCount } from '../../report/format-count.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
@@ -30,16 +38,18 @@ export async function runAccessSave(options: SaveInput): Promise<ExitCode> {
   const { file, flags, context } = options;
   const { terminal, signal } = context;
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
-  const lifeSeconds = parseLifetime(flags.life);
+  const chosenLifeSeconds = parseLifeFlag(flags.life);
   using progress = new Progress(terminal, 'connecting to the cluster');
   const connection = (await connectToRenew(options)) ?? (await options.open());
   const { apiServer } = connection;
   const overwriteMode = flags.force === true ? 'always' : 'never';
   // Check first, so that we don't issue a certificate that can't be saved.
-  await assertFileAbsent(file ?? defaultAccessPath(connection.cluster.name), overwriteMode);
+  const oldPath = file ?? defaultAccessPath(connection.cluster.name);
+  await assertFileAbsent(oldPath, overwriteMode);
+  const oldTerms = termsOf(await readFileToRenew(oldPath, flags));
   progress.wait('requesting a certificate');
-  const holder = flags.name ?? defaultAccessFileOwner();
-  const { role } = flags;
+  const { name: holder = oldTerms.holder, role = oldTerms.role } = flags;
+  const lifeSeconds = chosenLifeSeconds ?? oldTerms.lifeSeconds;
   const { access, unreached } = await issueAccessFile({ connection, holder, lifeSeconds, role, apiServer, signal });
   const path = file ?? defaultAccessPath(access.cluster.name);
   await writeAccessFile(path, asSuccessorOf(await tryReadNetworkAccessFile(path), access), overwriteMode);
@@ -78,6 +88,23 @@ async function connectToRenew({ file, flags, context }: SaveInput): Promise<Clus
   const state = await catchFailure(askAnyAgent(connection, request, context.signal));
   const hasSameCa = !(state instanceof Failure) && isSameAuthority(state.authority?.certificate, oldAccess.authority);
   return hasSameCa ? connection : undefined;
+}
+
+/**
+ * Reads the file that --overwrite replaces. Undefined if there is none, or only an empty one, as from mktemp.
+ * @throws {Failure} `file-exists` if its role is unknown and no flag names one, since the default is the widest role.
+ */
+async function readFileToRenew(path: string, { role }: SaveFlags): Promise<NetworkAccessFile | undefined> {
+  if (!(await isFileAt(path)) || (await stat(path)).size === 0) return undefined;
+  const oldAccess = await catchFailure(readAccessFile(path));
+  if (!(oldAccess instanceof Failure)) return 'authority' in oldAccess ? oldAccess : undefined;
+  if (role !== undefined) return undefined;
+  throw refusalFailure({
+    reason: 'file-exists',
+    what: `cannot tell which role ${path} has, so it was not renewed`,
+    why: oldAccess.message,
+    next: 'repeat the command with --role, and with the --name and --life that the new file should have',
+  });
 }
 
 /** Reads a network access file. Returns undefined for anything else, such as a pipe, which can be read only once. */

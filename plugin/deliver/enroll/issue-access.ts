@@ -3,7 +3,7 @@ import { generatePemKeyPair } from '../../../core/cluster/access/certificates.ts
 import type { UnreachableNode } from '../../../core/cluster/access/messages.ts';
 import { readCertificate } from '../../../core/cluster/access/read-certificate.ts';
 import type { ApiServerRecord, NodeRecord } from '../../../core/cluster/access/register.ts';
-import { certificateRoleNames, type AccessRole } from '../../../core/cluster/access/roles.ts';
+import { accessRoleOf, certificateRoleNames, type AccessRole } from '../../../core/cluster/access/roles.ts';
 import { omitUndefined } from '../../../core/base/encoding/defined.ts';
 import { accessApi } from '../../../core/api/routes/access.ts';
 import type { BodyOf } from '../../../core/api/routes/endpoint.ts';
@@ -14,11 +14,28 @@ import { accessFileVersion, type NetworkAccessFile } from '../../connect/agent/a
 import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import { replaceAccessFile } from '../../connect/agent/replace-access-file.ts';
+import { defaultLifetime, minLifeSeconds, parseLifetime } from './life-flag.ts';
 
 export interface IssuedAccessFile {
   readonly access: NetworkAccessFile;
   /** Unreachable agents, which will learn of the certificate once they are back. */
   readonly unreached: readonly UnreachableNode[];
+}
+
+export interface AccessTerms {
+  readonly holder: string;
+  readonly role: AccessRole;
+  readonly lifeSeconds: number;
+}
+
+/** The terms on which a file is renewed, so that a renewal never widens its rights. Without a file, the defaults. */
+export function termsOf(oldAccess: NetworkAccessFile | undefined): AccessTerms {
+  if (oldAccess === undefined) {
+    return { holder: defaultAccessFileOwner(), role: 'admin', lifeSeconds: parseLifetime(defaultLifetime) };
+  }
+  const { holder, certificate, issuedAt, expiresAt } = oldAccess;
+  const lifeSeconds = Math.max(minLifeSeconds, Math.round((Date.parse(expiresAt) - Date.parse(issuedAt)) / 1000));
+  return { holder, role: accessRoleOf(readCertificate(certificate).role), lifeSeconds };
 }
 
 /**
