@@ -1,7 +1,11 @@
 import type { RunRecord } from '../../core/backups/node-state.ts';
 import { failedPruneIn } from '../../core/backups/assess.ts';
 import { scheduledTimeOf } from '../../core/backups/restorable.ts';
-import { defaultTimeLimitSeconds, type ScheduleRecord } from '../../core/backups/schedule.ts';
+import {
+  defaultTimeLimitSeconds,
+  rulesWithoutDefaultMaxAge,
+  type ScheduleRecord,
+} from '../../core/backups/schedule.ts';
 import { messageOf } from '../../core/base/errors/failure.ts';
 import { failureToRecord } from '../../core/base/protocol/failure-record.ts';
 import { whyForeignSnapshot } from '../../core/backups/retention/ownership.ts';
@@ -15,7 +19,7 @@ import { markBackupIfDamaged } from './damage.ts';
 import { settingsOf, withNewerSettings } from './newer-settings.ts';
 import type { StoreHandle } from './node-stores.ts';
 import type { PeerBackupState } from './peer-states.ts';
-import { applyRetention, deleteBackupLeftovers, snapshotNameOf } from './retain.ts';
+import { applyRetention, deleteBackupLeftovers, makeRoom, snapshotNameOf } from './retain.ts';
 import type { BackupSpec } from './run-backup.ts';
 
 /** Each schedule's last catalog. We keep these references only so that the manifests stay cached. */
@@ -26,13 +30,14 @@ const lastCatalogs = new WeakMap<ScheduleRecord, readonly CatalogEntry[]>();
  * Retention follows a failed backup only if the store is full, since no backup could succeed otherwise.
  * @param options.keepsAll skips retention.
  * @param options.stopSignal aborted when the schedule changes or the agent stops, which isn't a failure.
+ * @returns the names of the backups that retention has deleted.
  */
 export async function cleanUpAfterBackup(
   backups: BackupService,
   schedule: ScheduleRecord,
   options: { readonly backupRun: RunRecord; readonly keepsAll?: boolean; readonly stopSignal: AbortSignal },
   signal: AbortSignal,
-): Promise<void> {
+): Promise<string[]> {
   const isStoreFull = options.backupRun.failure?.reason === 'store-full';
   const appliesRetention = options.keepsAll !== true && (options.backupRun.result === 'done' || isStoreFull);
   const startedAt = new Date().toISOString();
@@ -56,16 +61,17 @@ export async function cleanUpAfterBackup(
       limitMs,
       signal,
     });
-    if (!appliesRetention) return;
+    if (!appliesRetention) return [];
 
     const context = { backups, schedule, openedStore, cluster, signal };
     const inputs = await prepareRetention(context, { tick: scheduledTimeOf(options.backupRun), isStoreFull });
-    if (inputs === undefined) return;
-    const outcome = await deleteExpiredBackups(context, inputs);
-    if (outcome === undefined) return;
+    if (inputs === undefined) return [];
+    const outcome = await deleteExpiredBackups(context, inputs, isStoreFull);
+    if (outcome === undefined) return [];
     await backups.records.append({ ...recordFields, endedAt: new Date().toISOString(), ...outcome });
+    return outcome.removed ?? [];
   } catch (error) {
-    if (options.stopSignal.aborted) return;
+    if (options.stopSignal.aborted) return [];
     const failure = failureToRecord(error, backups.node);
     backups.dependencies.log(`cannot clean up ${schedule.store}: ${messageOf(error)}`);
     // Record the error only if retention was due. After a failed backup, the backup's own record already reports an
@@ -73,6 +79,7 @@ export async function cleanUpAfterBackup(
     if (appliesRetention) {
       await backups.records.append({ ...recordFields, endedAt: new Date().toISOString(), result: 'failed', failure });
     }
+    return [];
   }
 }
 
@@ -134,8 +141,9 @@ async function prepareRetention(
 async function deleteExpiredBackups(
   { backups, schedule, openedStore: { store }, cluster, signal }: RetentionContext,
   { catalog, filesInUse, peers }: RetentionInputs,
+  isStoreFull: boolean,
 ): Promise<Pick<RunRecord, 'result' | 'failure' | 'removed'> | undefined> {
-  const { remove, deleteFailure, warning } = await applyRetention({
+  const options = {
     store,
     owner: backups.owner(cluster),
     schedule: schedule.name,
@@ -144,7 +152,13 @@ async function deleteExpiredBackups(
     dryRun: false,
     signal,
     filesInUse,
-  });
+  };
+  const expired = await applyRetention(options);
+  const needsRoom = isStoreFull && schedule.hasDefaultMaxAge === true && expired.remove.length === 0;
+  const { remove, deleteFailure, warning } =
+    needsRoom && expired.deleteFailure === undefined
+      ? await makeRoom({ ...options, rules: rulesWithoutDefaultMaxAge(schedule) })
+      : expired;
   if (warning !== undefined) backups.dependencies.log(`schedule ${schedule.name}: ${warning}`);
   // Record a success that follows a failure, even if there was nothing to delete.
   const runs = [...backups.records.all, ...peers.flatMap(({ state }) => state.runs)];

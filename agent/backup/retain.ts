@@ -88,6 +88,22 @@ export async function applyRetention({
   };
 }
 
+/** One backup isn't enough, because the next may be larger. */
+const backupsDeletedForRoom = 2;
+
+/**
+ * Deletes the oldest few of the backups that the rules don't keep. The default two days must yield to a full store:
+ * they count back from the newest backup, so nothing would expire, and backups would stop for good.
+ */
+export async function makeRoom(options: ApplyRetentionOptions): Promise<PruneResult> {
+  const { remove } = await applyRetention({ ...options, dryRun: true });
+  const spared = remove
+    .filter(({ snapshot }) => snapshot.entry.manifest.increment === undefined)
+    .slice(0, -backupsDeletedForRoom)
+    .map(({ snapshot }) => fileInUseKey(options.store.url, snapshot.name));
+  return await applyRetention({ ...options, filesInUse: new Set([...options.filesInUse, ...spared]) });
+}
+
 /**
  * Deletes snapshots oldest first, since the oldest object locks expire first.
  * @returns the store's refusals, by name.

@@ -106,12 +106,13 @@ export function backupRoutes(backups: BackupService): Routes {
         const { limitSeconds = defaultTimeLimitSeconds } = schedule;
         using cleanupDeadline = backupDeadline(name, 'backup', limitSeconds * 1000);
         const keepsAll = isExtra || body.keepsAll === true;
-        await cleanUpAfterBackup(
+        const names = await cleanUpAfterBackup(
           backups,
           schedule,
           { backupRun: record, keepsAll, stopSignal: neverAborted },
           cleanupDeadline.signal,
         );
+        if (names.length > 0) emit({ event: 'deleted', names });
       });
     }),
   ];

@@ -82,6 +82,8 @@ export const backupEvent = v.variant('event', [
     verifyMs: v.optional(v.number()),
   }),
   v.object({ event: v.literal('failed'), tookMs: v.number(), failure: failureRecord }),
+  /** The backups that retention has deleted. Follows the outcome of a schedule's backup. */
+  v.object({ event: v.literal('deleted'), names: v.array(v.string()) }),
 ]);
 export type BackupEvent = v.InferOutput<typeof backupEvent>;
 

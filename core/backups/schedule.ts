@@ -1,6 +1,7 @@
 /** A schedule defines automatic backups. It is stored on the nodes' disks, not in etcd. */
 import * as v from 'valibot';
 import { activeStoresOrSchedules, type AgentRegistry } from '../cluster/access/register.ts';
+import { omitUndefined } from '../base/encoding/defined.ts';
 import { describeIssue } from '../base/protocol/decode.ts';
 import { shortText, isoTimeString } from '../base/protocol/values.ts';
 import { retentionRules } from './retention/rules.ts';
@@ -49,6 +50,11 @@ const scheduleFields = {
   store: storeOrScheduleName,
   ...backupEncodingSettings.entries,
   keep: retentionRules,
+  /**
+   * Whether `keep.withinSeconds` is our default, which yields to the user's own rules and to a full store. Set to false
+   * only if the user's rules could be mistaken for the defaults; see `withDefaultMaxAge`.
+   */
+  hasDefaultMaxAge: v.optional(v.boolean()),
   /**
    * The maximum delay after the scheduled time, so that clusters with the same schedule don't all hit the store at
    * once. All agents compute the same delay.
@@ -111,6 +117,35 @@ export function scheduleStartMs({ at, since = at }: Pick<ScheduleRecord, 'at' | 
   return isInFuture(since, nowMs) ? 0 : Date.parse(since);
 }
 
+type Retention = Pick<ScheduleSpec, 'keep' | 'hasDefaultMaxAge'>;
+
+/** The name of the schedule that `install` creates. */
+const defaultScheduleName = 'main';
+
+/** The retention of the schedule that `install` creates. */
+export const defaultRetention = {
+  keep: { last: 3, hourly: 24, daily: 7, weekly: 4, withinSeconds: 2 * 86_400 },
+  hasDefaultMaxAge: true,
+} as const satisfies Retention;
+
+/** Whether a schedule has the default rules for recent backups, but lacks the two days, as `install` 0.4.0 wrote it. */
+export function lacksDefaultMaxAge({ name, keep }: Pick<ScheduleSpec, 'name' | 'keep'>): boolean {
+  const { last, hourly } = defaultRetention.keep;
+  const hasMaximum = (keep.withinSeconds ?? keep.totalBytes) !== undefined;
+  return name === defaultScheduleName && keep.last === last && keep.hourly === hourly && !hasMaximum;
+}
+
+function withDefaultMaxAge(schedule: ScheduleRecord): ScheduleRecord {
+  if (schedule.hasDefaultMaxAge === false || !lacksDefaultMaxAge(schedule)) return schedule;
+  const { withinSeconds } = defaultRetention.keep;
+  return { ...schedule, keep: { ...schedule.keep, withinSeconds }, hasDefaultMaxAge: true };
+}
+
+/** The rules without the maximum age, if that is only our default. */
+export function rulesWithoutDefaultMaxAge({ keep, hasDefaultMaxAge }: Retention): ScheduleSpec['keep'] {
+  return hasDefaultMaxAge === true ? omitUndefined({ ...keep, withinSeconds: undefined }) : keep;
+}
+
 /** Parses a registry's schedules. `unreadable` lists those from a newer version that this version can't parse. */
 export function readSchedules({ schedules }: Pick<AgentRegistry, 'schedules'>): {
   readonly schedules: readonly ScheduleRecord[];
@@ -121,7 +156,7 @@ export function readSchedules({ schedules }: Pick<AgentRegistry, 'schedules'>): 
     result: v.safeParse(scheduleRecord, record),
   }));
   return {
-    schedules: parsedRecords.flatMap(({ result }) => (result.success ? [result.output] : [])),
+    schedules: parsedRecords.flatMap(({ result }) => (result.success ? [withDefaultMaxAge(result.output)] : [])),
     unreadable: parsedRecords.flatMap(({ record: { name }, result }) =>
       result.success ? [] : [{ name, why: describeIssue(result.issues) }],
     ),

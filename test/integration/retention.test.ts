@@ -7,8 +7,9 @@ import { backupApi, scheduleApi } from '../../core/api/routes/backups.ts';
 import type { BodyOf } from '../../core/api/routes/endpoint.ts';
 import { storeApi } from '../../core/api/routes/stores.ts';
 import { shrinkId } from '../../core/data/snapshot/answers.ts';
-import { connectByAccessFile } from '../../plugin/connect/agent/access-file.ts';
+import { connectByAccessFile, type NetworkAccessFile } from '../../plugin/connect/agent/access-file.ts';
 import type { ClusterConnection } from '../../plugin/connect/agent/connection.ts';
+import { termsOf } from '../../plugin/deliver/enroll/issue-access.ts';
 import { asking, lastOf } from '../support/local/ask-agents.ts';
 import { done as succeeded, expectCode } from '../support/local/expect-code.ts';
 import type { LocalCluster } from '../support/local/local-cluster.ts';
@@ -83,8 +84,9 @@ describe('a backup that holds far less data than the previous one', () => {
     await ask('n1', scheduleApi.set.request({ body: { schedule } }));
     const backUpWithout = async (prefix: string) => {
       etcdctl(['del', prefix, '--prefix']);
-      const done = await lastOf(events('n1', scheduleApi.run.request({ body: { schedule: 'main' } })));
-      if (done?.event !== 'done') throw new Error(JSON.stringify(done));
+      const told = await Array.fromAsync(events('n1', scheduleApi.run.request({ body: { schedule: 'main' } })));
+      const done = told.find((event) => event.event === 'done');
+      if (done === undefined) throw new Error(JSON.stringify(told));
       return done;
     };
     for (const under of ['/flood/a', '/flood/b', '/flood/c']) putForty(under);
@@ -97,7 +99,9 @@ describe('a backup that holds far less data than the previous one', () => {
     expect(await plugin('schedule', 'run', 'main', '--accept', id)).toMatchObject({ code: 0 });
     expect(await plugin('schedule', 'status')).toMatchObject({ code: 0 });
     expect(snapshotFilesIn(folder)).toContain(large.name);
-    await backUpWithout('/nothing/');
+    const { stdout, stderr } = succeeded(await plugin('schedule', 'run', 'main', '-o', 'json'));
+    expect(JSON.parse(stdout)).toMatchObject({ deleted: expect.arrayContaining([large.name]) });
+    expect(stderr).toContain(`\n  ${large.name}`);
     expect(snapshotFilesIn(folder)).not.toContain(large.name);
     expect(readFileSync(join(cluster.member('n1').directory, 'agent.log'), 'utf8')).toContain(
       `schedule main: backup ${large.name} saved to accepted`,
@@ -116,6 +120,20 @@ test('`schedule set` asks for --store if there are several stores', async () => 
 describe('`snapshot prune` of a directory', () => {
   const plugin = (...argv: string[]) => runPlugin(argv, { environment: cluster.environment, cwd: work });
   const keepOne = ['--keep-last=1', '--yes', '--cluster-name=local'];
+
+  test("renewing the example CronJob's access file keeps its name, role and lifetime", async () => {
+    const save = (...flags: string[]) => plugin('access', 'save', 'renewed.json', '-o', 'json', ...flags);
+    const termsAfter = async (...flags: string[]) => {
+      succeeded(await save(...flags));
+      return termsOf(JSON.parse(readFileSync(join(work, 'renewed.json'), 'utf8')) as NetworkAccessFile);
+    };
+    const terms = await termsAfter('--name', 'renewed', '--role', 'backup', '--life', '2d');
+    expect(terms).toEqual({ holder: 'renewed', role: 'backup', lifeSeconds: 2 * 86_400 });
+    expect(await termsAfter('--overwrite')).toEqual(terms);
+    writeFileSync(join(work, 'renewed.json'), '{ "cut short');
+    expect(expectCode(await save('--overwrite'), 5).stderr).toContain('cannot tell which role');
+    expect(await termsAfter('--overwrite', '--role', 'read-only')).toMatchObject({ role: 'read-only' });
+  }, 60_000);
 
   test('deletes the old snapshots of the example CronJob, whose role cannot sign them', async () => {
     succeeded(await plugin('access', 'save', 'job.json', '--name', 'job', '--role', 'backup'));

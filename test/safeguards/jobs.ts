@@ -35,13 +35,14 @@ const backUp = (changes: Partial<BackupSpec>) => async (stage: Stage) => {
   return (await runBackup(backups, spec, signal, () => undefined)).failure?.reason;
 };
 
-const cleanUpAfter = (outcome: Partial<RunRecord>, keepsAll = false) =>
+const cleanUpAfter = (outcome: Partial<RunRecord>, keepsAll = false, retention: Partial<ScheduleRecord> = {}) =>
   logOf((agent) => {
     const backupRun = { ...(agent.backups.records.all.find(({ kind }) => kind === 'backup') as RunRecord), ...outcome };
-    const schedule = { ...scheduleOf(agent), keep: { last: 1 } };
+    const schedule = { ...scheduleOf(agent), keep: { last: 1 }, ...retention };
     return cleanUpAfterBackup(agent.backups, schedule, { backupRun, keepsAll, stopSignal: signal }, signal);
   });
 const failed = (reason: 'store-full' | 'etcd-silent') => ({ result: 'failed', failure: { reason, what: '' } }) as const;
+const keepsCentury = { last: 1, withinSeconds: 100 * 365 * 86_400 };
 const deletesOldest = /^deleted n1\/backups\/prod-nightly-2025/;
 
 /** Keeps the file's size, so that only reading it shows the damage. */
@@ -132,6 +133,20 @@ export const jobs: Readonly<Record<string, Row>> = {
     run: cleanUpAfter(failed('store-full')),
     acts: deletesOldest,
     guards: { 'if the newest backup is damaged': [/^/, newestDamaged, { changes: /^wrote \S+\.damaged [^\n]*$/ }] },
+  },
+  'schedules (the default maximum age in a full store)': {
+    given: keepBackups,
+    run: cleanUpAfter(failed('store-full'), false, { keep: keepsCentury, hasDefaultMaxAge: true }),
+    acts: deletesOldest,
+    guards: { 'if the newest backup is damaged': [/^/, newestDamaged, { changes: /^wrote \S+\.damaged [^\n]*$/ }] },
+  },
+  'schedules (the default maximum age)': {
+    run: cleanUpAfter({}, false, { keep: keepsCentury, hasDefaultMaxAge: true }),
+    guards: { 'while the store has room': [/^$/] },
+  },
+  "schedules (the user's maximum age)": {
+    run: cleanUpAfter(failed('store-full'), false, { keep: keepsCentury }),
+    guards: { 'even in a full store': [/^$/] },
   },
   'schedules (after a failed backup)': { run: cleanUpAfter(failed('etcd-silent')), guards: { always: [/^$/] } },
   'schedules (after an extra backup)': { run: cleanUpAfter({}, true), guards: { always: [/^$/] } },

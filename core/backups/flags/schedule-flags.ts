@@ -8,7 +8,15 @@ import { storeNamePattern, validateStoreName } from '../store/store-name.ts';
 import { formatDurationFlag, parseDurationFlag, parseDuration } from '../../base/time/time-flag.ts';
 import { CronSchedule } from '../cron.ts';
 import { isNotifyUrl } from '../notify-url.ts';
-import { incrementalIntervalsSeconds, maxWaitSeconds, scheduleSpec, type ScheduleSpec } from '../schedule.ts';
+import {
+  defaultRetention,
+  incrementalIntervalsSeconds,
+  lacksDefaultMaxAge,
+  maxWaitSeconds,
+  rulesWithoutDefaultMaxAge,
+  scheduleSpec,
+  type ScheduleSpec,
+} from '../schedule.ts';
 import { parseRetentionFlags, type RetentionFlags } from './retention-flags.ts';
 import { parseBackupEncodingFlags, type BackupEncodingFlagValues } from './encoding-flags.ts';
 
@@ -28,6 +36,8 @@ export interface SetFlags extends RetentionFlags, BackupEncodingFlagValues {
   readonly jitter?: string;
   readonly timeout?: string;
   readonly keepAll?: boolean;
+  /** Set by `install`: a new schedule gets the default retention, instead of keeping everything. */
+  readonly usesDefaultRetention?: boolean;
   readonly withPki?: boolean;
   readonly suspend?: boolean;
   /** False with --no-notify. */
@@ -67,7 +77,7 @@ export async function scheduleSpecFromFlags(
     store: validateStoreName(store),
     compress: compress ?? previous?.compress,
     encryptTo: encryptTo ?? previous?.encryptTo,
-    keep: { ...(flags.keepAll === true ? {} : previous?.keep), ...parseRetentionFlags(flags) },
+    ...mergeRetention(name, flags, previous),
     jitterSeconds: jitter === undefined ? previous?.jitterSeconds : parseJitterFlag(jitter),
     limitSeconds: timeout === undefined ? previous?.limitSeconds : parseWaitFlag('--timeout', timeout),
     ...parseIncrementsFlag(flags.increments, previous),
@@ -88,6 +98,21 @@ export async function scheduleSpecFromFlags(
     what: `--${field.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)} has too many values, or one that is too long`,
     why: `expected ${issue.expected ?? 'less'}`,
   });
+}
+
+/**
+ * A rule of the user's about recent backups replaces the default two days, which would otherwise override it. A daily,
+ * weekly or monthly rule leaves them alone.
+ */
+function mergeRetention(name: string, flags: SetFlags, previous: ScheduleSpec | undefined) {
+  const before = previous ?? (flags.usesDefaultRetention === true ? defaultRetention : { keep: {} });
+  const base: Pick<ScheduleSpec, 'keep' | 'hasDefaultMaxAge'> = flags.keepAll === true ? { keep: {} } : before;
+  const rules = parseRetentionFlags(flags);
+  if ((rules.last ?? rules.hourly ?? rules.withinSeconds ?? rules.totalBytes) === undefined) {
+    return { keep: { ...base.keep, ...rules }, hasDefaultMaxAge: base.hasDefaultMaxAge };
+  }
+  const keep = { ...rulesWithoutDefaultMaxAge(base), ...rules };
+  return { keep, hasDefaultMaxAge: lacksDefaultMaxAge({ name, keep }) ? false : undefined };
 }
 
 function parseJitterFlag(text: string): number {

@@ -2,6 +2,7 @@ import type { BackupEvent } from '../../../core/backups/messages.ts';
 import type { StoreReference } from '../../../core/backups/store-messages.ts';
 import { backupApi } from '../../../core/api/routes/backups.ts';
 import type { AgentRequest, BodyOf } from '../../../core/api/routes/endpoint.ts';
+import type { Failure } from '../../../core/base/errors/failure.ts';
 import { failureFromRecord } from '../../../core/base/protocol/failure-record.ts';
 import { truncatedResponseFailure, parseJsonLines } from '../../../core/base/protocol/json-lines.ts';
 import type { BackupEncodingOptions } from '../../../core/backups/seal/seal.ts';
@@ -46,7 +47,11 @@ export async function requestBackup(
  * disconnecting would abort that cleanup.
  */
 export async function requestBackupWithProgress(
-  options: NodeCall & { readonly request: AgentRequest<'stream'> },
+  options: NodeCall & {
+    readonly request: AgentRequest<'stream'>;
+    /** Called with the backups that retention has deleted, even if the backup failed. */
+    readonly onDeleted?: (names: readonly string[]) => void;
+  },
 ): Promise<StoreSaveResult> {
   const { connection, node, request, progress, signal } = options;
   using session = await openSession(connection, node, signal);
@@ -54,6 +59,7 @@ export async function requestBackupWithProgress(
   const events = parseJsonLines(bytes, backupApi.take.lines, { what: "the agent's backup report", node: node.name });
   let phase = '';
   let result: StoreSaveResult | undefined;
+  let failure: Failure | undefined;
   try {
     for await (const event of events) {
       switch (event.event) {
@@ -70,14 +76,20 @@ export async function requestBackupWithProgress(
           progress.wait('deleting expired snapshots');
           break;
         case 'failed':
-          throw failureFromRecord(event.failure, node.name);
+          failure = failureFromRecord(event.failure, node.name);
+          // The agent goes on to make room in a full store.
+          if (failure.reason !== 'store-full') throw failure;
+          break;
+        case 'deleted':
+          options.onDeleted?.(event.names);
+          break;
       }
     }
   } catch (error) {
     signal.throwIfAborted();
     // Once the backup is stored, later errors don't matter.
-    if (result === undefined) throw error;
+    if (result === undefined) throw failure ?? error;
   }
-  if (result === undefined) throw truncatedResponseFailure('the backup', node.name);
+  if (result === undefined) throw failure ?? truncatedResponseFailure('the backup', node.name);
   return result;
 }

@@ -56,9 +56,14 @@ export async function runScheduledBackupNow({
   const request = scheduleApi.run.request({
     body: { schedule: name, keepsAll: idsToAccept.length > 0, by: defaultAccessFileOwner() },
   });
+  const deleted: string[] = [];
+  const onDeleted = (names: readonly string[]) => {
+    deleted.push(...names);
+    terminal.note([`Retention deleted from ${schedule.store}:`, ...names].join('\n  '));
+  };
   const takeBackup = () =>
     saveFromUndamagedMember({ connection, withPki: schedule.withPki, context }, (node) =>
-      requestBackupWithProgress({ connection, node, request, progress, signal }),
+      requestBackupWithProgress({ connection, node, request, progress, onDeleted, signal }),
     );
   // Retry once if the file name is taken. After a key change, an agent starts its own backup, which gets the same name
   // if it starts in the same second.
@@ -69,7 +74,9 @@ export async function runScheduledBackupNow({
   progress.end();
   const { manifest, storedBytes } = result;
   if (format === 'json' || format === 'yaml') {
-    terminal.print(formatValue({ schedule: name, store: schedule.store, name: result.name, ...manifest }, format));
+    terminal.print(
+      formatValue({ schedule: name, store: schedule.store, name: result.name, ...manifest, deleted }, format),
+    );
   } else if (format === 'name') terminal.print(formatNames('snapshot', [result.name]));
   else {
     terminal.print(

@@ -27,7 +27,7 @@ const runCommand = defineCommand({
   name: 'run',
   summary: 'Run a scheduled backup now',
   details:
-    'With --accept, first answers a question from schedule status: whether earlier backups are yours, or whether a loss of data was intended. The new backup records the answer, and nothing is deleted.',
+    'Afterwards applies the retention rules, and names the backups that they delete.\n\nWith --accept, first answers a question from schedule status: whether earlier backups are yours, or whether a loss of data was intended. The new backup records the answer, and nothing is deleted.',
   arguments: scheduleArgument,
   flags: {
     '--accept <id>': multiValueFlag('Answer a question about the backups, with an ID from schedule status'),

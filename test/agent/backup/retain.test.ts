@@ -1,5 +1,11 @@
 import { describe, expect, test } from '@jest/globals';
-import { findScheduledSnapshot, applyRetention, deleteBackupLeftovers } from '../../../agent/backup/retain.ts';
+import {
+  findScheduledSnapshot,
+  applyRetention,
+  deleteBackupLeftovers,
+  makeRoom,
+} from '../../../agent/backup/retain.ts';
+import { defaultRetention, rulesWithoutDefaultMaxAge } from '../../../core/backups/schedule.ts';
 import { Failure } from '../../../core/base/errors/failure.ts';
 import type { SnapshotOwner } from '../../../core/backups/retention/ownership.ts';
 import type { SnapshotManifest } from '../../../core/data/snapshot/manifest.ts';
@@ -232,6 +238,22 @@ describe('applying retention rules to a store', () => {
       what: '1 expired snapshot could not be deleted from file://s',
     });
     expect(await stored.names()).toEqual([locked, `${locked}.json`, newest, `${newest}.json`]);
+  });
+
+  test('keeps every backup of an hour by default, and gives up only the oldest two for a full store', async () => {
+    await using stored = await storedBackups();
+    const minutes = ['16', '15', '14', '13', '12', '11', '10'];
+    const nameAt = (minute: string) => `prod-daily-20261127T10${minute}00Z.db`;
+    for (const minute of minutes) {
+      const [name, time] = [nameAt(minute), `2026-11-27T10:${minute}:00.000Z`];
+      await stored.put(name, ours.sign(manifestOf(name, { time, schedule: { name: 'daily', tick: time } })));
+    }
+    const options = { store: stored.store, owner: ours.own, filesInUse: new Set<string>(), dryRun: false, signal };
+    expect((await applyRetention({ ...options, rules: defaultRetention.keep })).remove).toEqual([]);
+    for (const expected of [['11', '10'], ['13', '12'], []]) {
+      const { remove } = await makeRoom({ ...options, rules: rulesWithoutDefaultMaxAge(defaultRetention) });
+      expect(remove.map(({ snapshot }) => snapshot.name)).toEqual(expected.map(nameAt));
+    }
   });
 
   test('stops at the first error if the store is unreachable', async () => {

@@ -65,7 +65,14 @@ export class GrowingStore implements AsyncDisposable {
       settings: {
         cluster: this.identity,
         store: { name: 'offsite', url, options: {}, compress: 'none' },
-        schedule: { name: 'main', store: 'offsite', cron: '0 * * * *', incrementMinutes: 5, keep },
+        schedule: {
+          name: 'main',
+          store: 'offsite',
+          cron: '0 * * * *',
+          incrementMinutes: 5,
+          keep,
+          hasDefaultMaxAge: false,
+        },
       },
     });
   }

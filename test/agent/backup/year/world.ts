@@ -116,7 +116,7 @@ export class World implements Disposable {
       cluster: { name: 'prod', uid: firstData.uid },
       store: { ...encoding, name: 'offsite', url: this.url, options: {}, credentials },
       // The simulation receives the messages, so nothing is sent or run.
-      schedule: { ...schedule, name: 'main', store: 'offsite', notify: ['exec://unused'] },
+      schedule: { ...schedule, name: 'main', store: 'offsite', hasDefaultMaxAge: false, notify: ['exec://unused'] },
     };
     const { id, uid, etcdClusterId } = firstData;
     const data = new EtcdData({ id, uid, etcdClusterId });

@@ -1,7 +1,8 @@
 import { describe, expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import { parseRetentionFlags } from '../../../../core/backups/flags/retention-flags.ts';
-import { scheduleSpecFromFlags } from '../../../../core/backups/flags/schedule-flags.ts';
+import { scheduleSpecFromFlags, type SetFlags } from '../../../../core/backups/flags/schedule-flags.ts';
+import { readSchedules, type ScheduleSpec } from '../../../../core/backups/schedule.ts';
 import { Failure } from '../../../../core/base/errors/failure.ts';
 import { parseSizeFlag, parseDurationFlag, formatDurationFlag } from '../../../../core/base/time/time-flag.ts';
 import { formatRetentionRules } from '../../../../plugin/backups/rule-flags.ts';
@@ -182,5 +183,47 @@ describe('a schedule', () => {
     const error: unknown = await scheduleSpecFromFlags(name, flags).catch((failure: unknown) => failure);
     expect(error).toBeInstanceOf(Failure);
     expect(error).toMatchObject({ reason, exit: 2 });
+  });
+});
+
+describe('the default two days', () => {
+  const timing = { every: '2h', store: 'main' };
+  const withoutTwoDays = 'last 3, hourly 24, daily 7, weekly 4';
+  const stored = (spec: ScheduleSpec) =>
+    readSchedules({ schedules: [{ ...spec, version: 1, by: 'anna', at: '2026-11-01T00:00:00Z' }] }).schedules[0];
+  const rulesOf = (spec: ScheduleSpec) => formatRetentionRules(stored(spec)?.keep ?? {});
+  const released = {
+    name: 'main',
+    cron: '0 */2 * * *',
+    store: 'main',
+    keep: { last: 3, hourly: 24, daily: 7, weekly: 4 },
+  };
+
+  test.each<[SetFlags, string]>([
+    [{}, `${withoutTwoDays}, within 2d`],
+    [{ keepWeekly: '8' }, 'last 3, hourly 24, daily 7, weekly 8, within 2d'],
+    [{ keepLast: '1' }, 'last 1, hourly 24, daily 7, weekly 4'],
+    [{ keepLast: '3' }, withoutTwoDays],
+    [{ maxAge: '6h' }, `${withoutTwoDays}, within 6h`],
+    [{ keepAll: true }, 'everything'],
+  ])('after the flags %j, a new or a released default schedule keeps %s', async (flags, rules) => {
+    const installed = await scheduleSpecFromFlags('main', { ...timing, usesDefaultRetention: true });
+    for (const schedule of [installed, released]) {
+      const changed = await scheduleSpecFromFlags('main', flags, stored(schedule));
+      expect(rulesOf(changed)).toBe(rules);
+      const reinstalled = await scheduleSpecFromFlags('main', { usesDefaultRetention: true }, stored(changed));
+      expect(rulesOf(reinstalled)).toBe(rules);
+    }
+  });
+
+  test("aren't added to the user's own schedules", async () => {
+    const flags = { ...timing, keepLast: '3', keepHourly: '24', keepDaily: '7', keepWeekly: '4' };
+    expect(rulesOf(await scheduleSpecFromFlags('main', flags))).toBe(withoutTwoDays);
+    expect(rulesOf({ ...released, name: 'other' })).toBe(withoutTwoDays);
+  });
+
+  test("a maximum age of the user's own survives other changes", async () => {
+    const own = await scheduleSpecFromFlags('main', { maxAge: '2d' }, stored(released));
+    expect(rulesOf(await scheduleSpecFromFlags('main', { keepLast: '5' }, stored(own)))).toContain('within 2d');
   });
 });
