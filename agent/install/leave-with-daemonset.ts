@@ -87,6 +87,7 @@ async function requestAgentRemoval(socketPath: string, keepKeys: boolean, signal
   await askAgentOnSocket(socketPath, agentApi.remove.request({ query: { keepKeys }, body: undefined }), signal);
 }
 
+/** Only the DaemonSet can allow deleting the keys. One that a restore has brought back may lack the variable. */
 function shouldKeepKeys({ variables }: AgentConfiguration): boolean {
   return variables['KUBECTL_ETCD_KEEP_KEYS'] !== 'false';
 }

@@ -41,8 +41,8 @@ agent:
   # Resource limits for an agent on the host, such as {memory: 2Gi, cpu: 1}. Restores and drills count towards them.
   limits: {}
   # Keeps the agents' CA and settings on the nodes when the DaemonSet is deleted, so that deploying it again gives the
-  # same installation. The settings include the stores' credentials.
-  keepKeys: true
+  # same installation. This leaves the CA's key and the stores' credentials on every node.
+  keepKeys: false
 
 # The port for access files and for the other nodes' agents.
 port: 2378

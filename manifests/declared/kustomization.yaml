@@ -17,6 +17,9 @@ patches:
                 env:
                   - name: KUBECTL_ETCD_DECLARED
                     value: 'true'
+                  # Deleting the DaemonSet also deletes the CA's key and the stores' credentials from the nodes.
+                  - name: KUBECTL_ETCD_KEEP_KEYS
+                    value: 'false'
                   - name: POD_NAME
                     valueFrom:
                       fieldRef:

@@ -122,7 +122,6 @@ export async function expectFirstBackup(sinceMs: number): Promise<void> {
 
 const keysFolder = '/var/lib/kubectl-etcd/access';
 /** Lets the next story start from nothing. */
-export const deleteKeys = () => onEachNode(`rm -r ${keysFolder} /var/lib/kubectl-etcd/backup`);
 
 export async function expectNoService({ hasKeys }: { readonly hasKeys: boolean }): Promise<void> {
   const left =
@@ -171,7 +170,7 @@ export async function sync(...flags: string[]): Promise<string> {
   return await outcome();
 }
 
-export async function expectNoAgents(options = { hasKeys: true }): Promise<void> {
+export async function expectNoAgents(options = { hasKeys: false }): Promise<void> {
   await expectNoService(options);
   await eventually(async () =>
     expect(await stage.kubectl(...inNamespace, 'get', 'pods', '-o', 'name')).not.toContain('agent'),

@@ -25,7 +25,6 @@ import {
   chart,
   closeChartStage,
   openChartStage,
-  deleteKeys,
   expectFirstBackup,
   expectNoAgents,
   expectNoService,
@@ -189,12 +188,14 @@ describe('with Helm', () => {
   );
 
   testAll(
-    'after a prune and a redeploy, an earlier backup restores without extra flags',
+    'with agent.keepKeys, after a prune and a redeploy, an earlier backup restores without extra flags',
     async () => {
+      await upgrade(valuesFor('helm'), '--set', 'agent.keepKeys=true');
+      done(await helmTest());
       const [authority, [earlier]] = [await authorities(), await backups()];
       done(await helm('uninstall', 'kubectl-etcd', '--wait', '--cascade', 'foreground'));
-      await expectNoAgents();
-      const redeploy = () => upgrade(valuesFor('helm'), '--set', 'agent.keepKeys=false,agent.limits.memory=2Gi');
+      await expectNoAgents({ hasKeys: true });
+      const redeploy = () => upgrade(valuesFor('helm'), '--set', 'agent.limits.memory=2Gi');
       await redeploy();
       done(await helmTest());
       expect(await authorities()).toEqual(authority);
@@ -216,10 +217,10 @@ describe('with Helm', () => {
   testEndsWhole(() => ({ lab: stage.lab, run: stage.plugin }));
 
   testAll(
-    'uninstall with agent.keepKeys=false removes the service and the keys',
+    'uninstall removes the service and the keys',
     async () => {
       done(await helm('uninstall', 'kubectl-etcd', '--wait'));
-      await expectNoAgents({ hasKeys: false });
+      await expectNoAgents();
     },
     caseMs,
   );
@@ -239,7 +240,6 @@ testAll(
     expect(await stage.kubectl(...inNamespace, 'get', 'daemonset', '-o', 'jsonpath={..generation}')).toBe('1');
     await stage.kubectl('delete', '-f', file('applied.yaml', objects));
     await expectNoAgents();
-    await deleteKeys();
   },
   caseMs,
 );
@@ -282,7 +282,6 @@ describe('as Argo CD deploys it', () => {
       await stage.kubectl(...inNamespace, 'delete', 'pods', '--all', '--force');
       await expectNoAgents();
       await onEachNode('journalctl -u kubectl-etcd-agent | grep "removes itself"');
-      await deleteKeys();
     },
     caseMs,
   );
@@ -307,7 +306,6 @@ testAll(
     expect(done(await stage.plugin(['status'])).stdout).toContain(clusterName);
     await stage.kubectl('delete', '-k', folder);
     await expectNoAgents();
-    await deleteKeys();
   },
   caseMs,
 );

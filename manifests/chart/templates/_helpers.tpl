@@ -59,7 +59,7 @@
   {{- if $limits }}{{ fail "agent.limits is for an agent on the host; with agent.runIn: pod, use resources.limits" }}{{ end }}
 KUBECTL_ETCD_RUN_IN: pod
 {{- end }}
-{{- if eq (toString $agent.keepKeys) "false" }}
+{{- if ne (toString $agent.keepKeys) "true" }}
 KUBECTL_ETCD_KEEP_KEYS: 'false'
 {{- end }}
 {{- with $limits.memory }}

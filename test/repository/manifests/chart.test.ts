@@ -183,6 +183,12 @@ test("the agent's limits reach its unit and its static pod", async () => {
   });
 });
 
+test('a removal deletes the keys from the nodes, unless agent.keepKeys is set', async () => {
+  const deletesKeys = expect.arrayContaining([{ name: 'KUBECTL_ETCD_KEEP_KEYS', value: 'false' }]);
+  expect(podOf(await rendered())?.spec.containers[0]?.env).toEqual(deletesKeys);
+  expect(podOf(await rendered('--set', 'agent.keepKeys=true'))?.spec.containers[0]?.env).not.toEqual(deletesKeys);
+});
+
 test('renders the same without the defaults that --reuse-values drops', async () => {
   expect(await rendered('--set', 'agent=null,argoCd=null,affinity=null,monitoring.absentAlert=null')).toEqual(
     await rendered(),
