@@ -1,33 +1,8 @@
 # Backs up to a PersistentVolumeClaim with a CronJob that runs the plugin, instead of an agent schedule. Its access file
-# can only take backups, and the pod has no Kubernetes permissions. Install the agents first (kubectl etcd install),
-# then:
-#   kubectl apply -f manifests/examples/cronjob-to-pvc.yaml
-#   kubectl etcd access save backup.json --name etcd-backup --role backup
-#   kubectl -n etcd-backup create secret generic etcd-backup --from-file=access.json=backup.json
-#   kubectl -n etcd-backup create job --from=cronjob/etcd-backup etcd-backup-now
-# First set --cluster-name below to the name chosen at install. The access file is valid for a year. To renew it, or
-# after reinstalling the agents, save it again with --overwrite and replace the Secret. The pod must be able to reach
-# port 2378 on the control-plane nodes. Before Kubernetes 1.21, use batch/v1beta1.
+# can only take backups, and the pod has no Kubernetes permissions. docs/guides/cronjob.md has the steps.
 #
-# WARNING: a snapshot contains every Secret in the cluster. Anyone who can read this Secret or the volume, or create
-# pods in this namespace, can read them all. An agent schedule (kubectl etcd schedule set) can encrypt its backups.
-# Deleting this namespace, as `kubectl delete -f` does, deletes the claim and usually the backups on it.
-apiVersion: v1
-kind: Namespace
-metadata:
-  name: etcd-backup
----
-apiVersion: v1
-kind: PersistentVolumeClaim
-metadata:
-  name: etcd-backup
-  namespace: etcd-backup
-spec:
-  accessModes: [ReadWriteOnce]
-  resources:
-    requests:
-      storage: 20Gi
----
+# Fill in --cluster-name and --encrypt-to below, and apply cronjob-volume.yaml first. Before Kubernetes 1.21, use
+# batch/v1beta1.
 apiVersion: batch/v1
 kind: CronJob
 metadata:
@@ -55,13 +30,25 @@ spec:
             fsGroup: 65532
             seccompProfile:
               type: RuntimeDefault
-          # The first container saves and the second prunes. The image has no shell, and pruning must not run if the
-          # save failed.
           initContainers:
-            - name: save
+            # Prunes first, so that lowering the rules frees a full volume. The newest verified backup always stays. A
+            # failure here must not stop the backup, so the script ignores the exit code; the image has no shell.
+            - name: make-room
               image: ghcr.io/kubectl-etcd/kubectl-etcd-agent:v0.4.0
-              command: [/usr/local/bin/node, /usr/local/lib/kubectl-etcd/kubectl-etcd.cjs]
-              args: [snapshot, save, /backups/]
+              command:
+                - /usr/local/bin/node
+                - --eval
+                - "child_process.spawnSync(process.execPath, process.argv.slice(1), {stdio: 'inherit'})"
+                - /usr/local/lib/kubectl-etcd/kubectl-etcd.cjs
+              args: &prune
+                - snapshot
+                - prune
+                - /backups
+                - --keep-last=12
+                - --keep-daily=7
+                - --keep-weekly=4
+                - --yes
+                - --cluster-name=prod-eu1
               env: &env
                 - name: HOME
                   value: /tmp
@@ -80,19 +67,19 @@ spec:
                 - name: access
                   mountPath: /access
                   readOnly: true
+            - name: save
+              image: ghcr.io/kubectl-etcd/kubectl-etcd-agent:v0.4.0
+              command: [/usr/local/bin/node, /usr/local/lib/kubectl-etcd/kubectl-etcd.cjs]
+              # The public key from `age-keygen -o key.txt`. The job fails until you fill it in.
+              args: [snapshot, save, /backups/, --encrypt-to=YOUR-AGE-RECIPIENT]
+              env: *env
+              securityContext: *confined
+              volumeMounts: *mounts
           containers:
             - name: prune
               image: ghcr.io/kubectl-etcd/kubectl-etcd-agent:v0.4.0
               command: [/usr/local/bin/node, /usr/local/lib/kubectl-etcd/kubectl-etcd.cjs]
-              args:
-                - snapshot
-                - prune
-                - /backups
-                - --keep-last=12
-                - --keep-daily=7
-                - --keep-weekly=4
-                - --yes
-                - --cluster-name=prod-eu1
+              args: *prune
               env: *env
               securityContext: *confined
               volumeMounts: *mounts

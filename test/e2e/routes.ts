@@ -295,28 +295,29 @@ export const withHelm: OpenRoute = async (scene, cleanup) => {
         '--timeout=60s',
       );
     },
-    stays: ['access', 'backup', 'closed-operations.jsonl'].map((name) => `${stateDirectory}/${name}`),
     reinstall: async () => {
       await plugin('install');
-      return fromBucket(keyFile);
+      return [...fromBucket(keyFile), '--allow-unsigned'];
     },
   };
 };
 
-/** The comment in manifests/examples/cronjob-to-pvc.yaml. */
+/** docs/guides/cronjob.md */
 export const withCronJob: OpenRoute = async ({ stage, plugin, file }) => {
   const folder = '/var/lib/etcd-backup';
   const onHost = join(nodeNumber(1).root, folder);
   const kubectl = (...argv: string[]) => stage.kubectl('-n', 'etcd-backup', ...argv);
+  const identity = await generateIdentity();
+  const keyFile = file('key.txt', `${identity}\n`);
   const files = () =>
     Promise.resolve(readdirSync(onHost).map((name) => ({ name, sizeBytes: statSync(join(onHost, name)).size })));
   const newest = () => {
     const name =
       readdirSync(onHost)
-        .filter((candidate) => candidate.endsWith('.db'))
+        .filter((candidate) => /\.db(\.\w+)?\.age$/.test(candidate))
         .sort()
         .at(-1) ?? '';
-    return Promise.resolve([join(onHost, name)]);
+    return Promise.resolve([join(onHost, name), '--identity', keyFile]);
   };
   // The job needs the image, although the agents don't.
   await loadAgentImage(undefined);
@@ -328,7 +329,11 @@ export const withCronJob: OpenRoute = async ({ stage, plugin, file }) => {
     connections: () => onEachNode(stage, 'pgrep -a -u 65532; true'),
     setUp: async (keepLast) => {
       await plugin('install', '--name', clusterName);
-      await stage.kubectl('apply', '-f', file('cronjob.json', exampleForLab(keepLast, folder)));
+      await stage.kubectl(
+        'apply',
+        '-f',
+        file('cronjob.json', exampleForLab(keepLast, folder, await identityToRecipient(identity))),
+      );
       await plugin('access', 'save', 'backup.json', '--name', 'etcd-backup', '--role', 'backup');
       await kubectl(
         'create',
@@ -360,9 +365,12 @@ export const withCronJob: OpenRoute = async ({ stage, plugin, file }) => {
   };
 };
 
-/** Besides the name, the rules and the time, changes only what the lab lacks: a pod network and a storage class. */
-function exampleForLab(keepLast: number, folder: string): string {
-  const text = readFileSync(join(checkout, 'manifests/examples/cronjob-to-pvc.yaml'), 'utf8')
+/** Besides the name, the key, the rules and the time, changes only what the lab lacks: a pod network and a storage class. */
+function exampleForLab(keepLast: number, folder: string, recipient: string): string {
+  const text = ['cronjob-volume.yaml', 'cronjob-to-pvc.yaml']
+    .map((name) => readFileSync(join(checkout, 'manifests/examples', name), 'utf8'))
+    .join('---\n')
+    .replace('YOUR-AGE-RECIPIENT', recipient)
     .replace('prod-eu1', clusterName)
     .replace('0 */2 * * *', distantCron())
     .replace('--keep-last=12', `--keep-last=${keepLast}`)

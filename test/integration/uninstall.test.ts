@@ -40,7 +40,9 @@ testAll(
   async () => {
     await applyManifests();
     // Up to 0.2.0, the example had no namespace of its own.
-    const example = readFileSync(join(checkout, 'manifests/examples/cronjob-to-pvc.yaml'), 'utf8');
+    const example = ['cronjob-volume.yaml', 'cronjob-to-pvc.yaml']
+      .map((name) => readFileSync(join(checkout, 'manifests/examples', name), 'utf8'))
+      .join('---\n');
     const released = example
       .slice(example.indexOf('\n---\n'))
       .replaceAll('namespace: etcd-backup', 'namespace: kubectl-etcd');
