@@ -80,9 +80,9 @@ spec:
             # off.
             - name: KUBECTL_ETCD_METRICS
               value: 127.0.0.1:2382
-            # Whether the agents enroll a new control-plane node that can write to etcd. Set by install --auto-enroll.
+            # Whether the agents enroll a new control-plane node that can write to etcd. Any other value turns it off.
             - name: KUBECTL_ETCD_AUTO_ENROLL
-              value: 'false'
+              value: 'true'
             # When `kubectl etcd install` last changed this DaemonSet. An older one, brought back by a restore, must not
             # replace newer agents.
             - name: KUBECTL_ETCD_INSTALLED

@@ -181,7 +181,9 @@ async function startAutoEnrollment(
   const { runEnrollmentLoop } = await import('./auto-enrollment/auto-enrollment.ts');
   const { Founder } = await import('./auto-enrollment/founder.ts');
   const founder = configuration.isDeclared === true ? new Founder({ access, configuration, log }) : undefined;
-  void runEnrollmentLoop({ ...dependencies, cluster, founder }, signal);
+  const { AgentsNamespace } = await import('../api-server/agents-namespace.ts');
+  const clusterUid = () => new AgentsNamespace(configuration).clusterUid(signal).catch(() => undefined);
+  void runEnrollmentLoop({ ...dependencies, cluster, clusterUid, founder }, signal);
 }
 
 const pollIntervalMs = 60_000;

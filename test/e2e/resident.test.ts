@@ -64,9 +64,9 @@ describe('the agent as a host service', () => {
   );
 
   testAll(
-    'with --auto-enroll, a new node gets the program and the CA by itself',
+    'a new node gets the program and the CA by itself',
     async () => {
-      const install = ['install', '--name', clusterName, '--yes', '--cluster-name', clusterName, '--auto-enroll'];
+      const install = ['install', '--name', clusterName, '--yes', '--cluster-name', clusterName];
       expectCode(await stage.plugin(install), 0);
       const oldPod = await agentPod(stage, 'cp3');
       await stage.shell('cp3', wipe);

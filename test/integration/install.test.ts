@@ -130,16 +130,16 @@ testAll('--dry-run creates nothing, and prints objects that the API server accep
   expect(await kubernetes.kubectl('apply', '-f', 'objects.yaml')).toContain('kubectl-etcd-agent created');
 });
 
-testAll('--auto-enroll stays on until --no-auto-enroll, and is refused with --ssh', async () => {
+testAll('automatic enrollment is on until --no-auto-enroll, and its flags are refused with --ssh', async () => {
   await withOnlyNode({ labels: controlPlane });
   const objectsWith = async (...flags: string[]) =>
     (await kubernetes.plugin('install', '--name', 'prod', '--dry-run', '-o', 'yaml', ...flags)).stdout;
   const settingIn = (yaml: string) => /name: KUBECTL_ETCD_AUTO_ENROLL\s+value: "(\w+)"/.exec(yaml)?.[1];
-  expect(settingIn(await objectsWith())).toBe('false');
-  writeFileSync(join(kubernetes.directory, 'objects.yaml'), await objectsWith('--auto-enroll'));
-  await kubernetes.kubectl('apply', '-f', 'objects.yaml');
   expect(settingIn(await objectsWith())).toBe('true');
-  expect(settingIn(await objectsWith('--no-auto-enroll'))).toBe('false');
+  writeFileSync(join(kubernetes.directory, 'objects.yaml'), await objectsWith('--no-auto-enroll'));
+  await kubernetes.kubectl('apply', '-f', 'objects.yaml');
+  expect(settingIn(await objectsWith())).toBe('never');
+  expect(settingIn(await objectsWith('--auto-enroll'))).toBe('true');
   const bySsh = await kubernetes.plugin('install', '--auto-enroll', '--ssh', 'root@127.0.0.1');
   expectCode(bySsh, 2);
   expect(bySsh.stderr).toContain('--auto-enroll cannot be combined with --ssh');

@@ -37,6 +37,8 @@ export interface EnrollmentDependencies extends PeerAccess {
   readonly history: Promise<SharedHistory>;
   /** The name given at install. */
   readonly cluster: string;
+  /** Reads the UID of kube-system from this node's API server. Undefined if that fails. */
+  readonly clusterUid?: () => Promise<string | undefined>;
   /** Set if the agents create their own CA, because nobody runs `install`. */
   readonly founder?: Founder | undefined;
   readonly etcd: LocalEtcdAccessor;
@@ -78,7 +80,7 @@ export async function runEnrollmentLoop(dependencies: EnrollmentDependencies, si
 export async function requestEnrollment(
   mailbox: EnrollmentMailbox,
   { request, identity }: { readonly request: EnrollmentRequest; readonly identity: string },
-  { access, history, log }: EnrollmentDependencies,
+  { access, history, clusterUid, log }: EnrollmentDependencies,
 ): Promise<void> {
   const reply = await mailbox.readReply(request, identity);
   if (reply === undefined) {
@@ -90,6 +92,12 @@ export async function requestEnrollment(
   // requires client certificates.
   const anonymousAccessFailure = await mailbox.whyUnguarded();
   if (anonymousAccessFailure !== undefined) throw anonymousAccessFailure;
+  const [ownUid, grantedUid] = [await clusterUid?.(), reply.granted.register.cluster?.uid];
+  if (ownUid !== undefined && ownUid !== (grantedUid ?? ownUid)) {
+    // Delete the reply, so that this cluster's agents can answer the next request.
+    await mailbox.withdraw(request);
+    throw otherClusterFailure(ownUid, grantedUid);
+  }
   // Merge the history before enrolling, because enrolling starts the schedules, which need it. Merge again afterwards,
   // because only an enrolled agent saves the history.
   const sharedHistory = await history;
@@ -98,6 +106,15 @@ export async function requestEnrollment(
   await sharedHistory.merge(emptyHistory);
   log('automatic enrollment: this node is enrolled');
   await mailbox.withdraw(request);
+}
+
+function otherClusterFailure(ownUid: string, grantedUid: string | undefined): Failure {
+  return refusalFailure({
+    reason: 'not-enrolled',
+    what: 'the agents of another cluster with the same name have answered, so this agent is not enrolled automatically',
+    why: `their kube-system UID is ${grantedUid}, but this node's is ${ownUid}`,
+    next: advise`if two clusters share this etcd, give this one a name of its own: $ kubectl etcd install --name NAME`,
+  });
 }
 
 export async function answerRequests(mailbox: EnrollmentMailbox, dependencies: EnrollmentDependencies): Promise<void> {

@@ -1,5 +1,5 @@
 # Copies the agent's program to a new control-plane node from another node's pod, with this node's own kubectl and
-# administrator's kubeconfig. Runs in a waiting pod (without-image.yaml) after install --auto-enroll. The other pods are
+# administrator's kubeconfig. Runs in a waiting pod (without-image.yaml) for automatic enrollment. The other pods are
 # not trusted: any node with a control-plane label has one. Arguments: the folder of programs, this program's name, and
 # for each architecture MACHINE:SHA256 of its checksum list. Kubernetes would turn a double dollar sign into a single one.
 set -eu

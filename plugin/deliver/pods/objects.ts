@@ -11,6 +11,7 @@ import {
   agentBinaryLabelKey,
   podTemplateLabelKey,
   versionLabel,
+  type InstalledSettings,
   type NodePlatform,
 } from '../../connect/kubeconfig/cluster.ts';
 import type { KubernetesObject } from '../../connect/kubeconfig/connection.ts';
@@ -62,6 +63,18 @@ const daemonSetSchema = v.looseObject({
   }),
 });
 
+/** Records --no-auto-enroll. `false` can't do that, because `install` 0.4.0 wrote it without being asked. */
+const autoEnrollDeclined = 'never';
+
+/** Whether automatic enrollment is on if no flag decides. Plain manifests keep their own setting. */
+export function autoEnrollsByDefault(
+  installation: Pick<InstalledSettings, 'template' | 'variables' | 'autoEnroll'> | undefined,
+): boolean {
+  if (installation === undefined) return true;
+  if (installation.template === undefined) return installation.autoEnroll;
+  return installation.variables.get(autoEnrollVariable) !== autoEnrollDeclined;
+}
+
 export interface InstallationChoices {
   readonly clusterName: string;
   /** An image that contains the program. */
@@ -75,7 +88,7 @@ export interface InstallationChoices {
   readonly port?: number | undefined;
   /** The agents' metrics address. Default: the manifest's. */
   readonly metrics?: string | undefined;
-  /** Whether the agents enroll new control-plane nodes by themselves. */
+  /** Whether the agents enroll new control-plane nodes by themselves. Default: true. */
   readonly autoEnroll?: boolean | undefined;
   readonly isOpenShift?: boolean | undefined;
   /** Someone else has created the namespace. It doesn't get our label then, so that `uninstall` leaves it. */
@@ -118,7 +131,7 @@ function buildAgentDaemonSet(options: InstallationChoices): KubernetesObject {
   const environmentValues = new Map([
     ['KUBECTL_ETCD_CLUSTER_NAME', options.clusterName],
     ['KUBECTL_ETCD_IMAGE', options.hostProgram === undefined ? container.image : ''],
-    [autoEnrollVariable, String(options.autoEnroll ?? false)],
+    [autoEnrollVariable, options.autoEnroll === false ? autoEnrollDeclined : 'true'],
     ...(options.port === undefined ? [] : [['KUBECTL_ETCD_PORT', String(options.port)] as const]),
     ...(options.metrics === undefined ? [] : [['KUBECTL_ETCD_METRICS', options.metrics] as const]),
     ...(options.installedAt === undefined ? [] : [['KUBECTL_ETCD_INSTALLED', options.installedAt] as const]),

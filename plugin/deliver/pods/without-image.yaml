@@ -34,7 +34,7 @@ command:
       until [ -x "$programs/$PROGRAM/node" ]; do
         sleep 1
         waited=$((waited + 1))
-        # After install --auto-enroll, the arguments are fetch-program.sh and the checksums. Only a new node needs them.
+        # For automatic enrollment, the arguments are fetch-program.sh and the checksums. Only a new node needs them.
         if [ $# != 0 ] && [ $((waited % 10)) = 0 ] && [ ! -e "$programs/current" ]; then
           /bin/sh -c "$1" fetch-program "$programs" "$PROGRAM" $2
         fi

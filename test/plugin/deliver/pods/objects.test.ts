@@ -2,6 +2,7 @@ import { describe, expect, test } from '@jest/globals';
 import { loadYaml } from '@kubernetes/client-node';
 import { programVersion } from '../../../../core/base/versions/version.ts';
 import {
+  autoEnrollsByDefault,
   validateClusterName,
   installationObjects,
   podTemplateLabelValue,
@@ -85,4 +86,18 @@ describe('installationObjects', () => {
   test.each(['', '-a', 'a-', '.', '..', 'a/b', 'a b', 'ä', 'a'.repeat(64)])('rejects the cluster name "%s"', (name) => {
     expect(() => validateClusterName(name)).toThrow(expect.objectContaining({ reason: 'bad-cluster-name', exit: 2 }));
   });
+});
+
+test('automatic enrollment is on, unless --no-auto-enroll or plain manifests have turned it off', () => {
+  const written = (autoEnroll?: boolean) =>
+    /AUTO_ENROLL","value":"(\w+)"/.exec(JSON.stringify(installationObjects({ clusterName: 'prod', autoEnroll })))?.[1];
+  const staysOn = (value = '', template?: string) => {
+    const variables = new Map([['KUBECTL_ETCD_AUTO_ENROLL', value]]);
+    return autoEnrollsByDefault({ template, variables, autoEnroll: value === 'true' });
+  };
+  expect([written(), autoEnrollsByDefault(undefined)]).toEqual(['true', true]);
+  expect(staysOn(written(false), 'hash')).toBe(false);
+  // This is what `install` 0.4.0 wrote by default.
+  expect(staysOn('false', 'hash')).toBe(true);
+  expect([staysOn('false'), staysOn('true')]).toEqual([false, true]);
 });
