@@ -36,6 +36,14 @@ const context: CommandContext = {
   run: async (action) => {
     finalExitCode = await action();
   },
+  runCommand: async (args, stepTerminal) => {
+    const { runningCommand } = stepTerminal;
+    await using stepResources = new AsyncDisposableStack();
+    stepResources.defer(() => void (stepTerminal.runningCommand = runningCommand));
+    const run: CommandContext['run'] = async (action) => void (await action());
+    const stepContext = { ...context, terminal: stepTerminal, resources: stepResources, run };
+    await kubectlEtcd(stepContext, args).parseAsync(args, { from: 'user' });
+  },
 };
 
 for (const signalName of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) {

@@ -13,17 +13,23 @@ import { type DialCredentials, dialAgent, type DialTarget } from '../../core/clu
 import type { UnreachableNode } from '../../core/cluster/access/messages.ts';
 import { activeNodeRecords, type NodeRecord, type AgentRegistry } from '../../core/cluster/access/register.ts';
 import { Deadline } from '../../core/base/time/deadline.ts';
-import type { AgentRequest } from '../../core/api/routes/endpoint.ts';
+import { type AgentRequest, needsSameProtocol } from '../../core/api/routes/endpoint.ts';
 import { readErrorReply, readReply } from '../../core/api/routes/read-reply.ts';
 import { advise, Failure, messageOf } from '../../core/base/errors/failure.ts';
 import { ChunkQueue } from '../../core/base/protocol/chunk-queue.ts';
 import { failureFromRecord, failureToRecord } from '../../core/base/protocol/failure-record.ts';
 import type { RelayConnections } from './relays.ts';
+import {
+  announcingProtocol,
+  assertSameProtocol,
+  awaitAgentProtocol,
+  protocolNumber,
+} from '../../core/base/protocol/protocol-number.ts';
 
 /** Overall timeout for asking other agents. Those that haven't replied by then are reported as silent. */
 const peersTimeoutMs = 2_500;
 
-interface PeerRequest {
+interface PeerRequest extends Pick<AgentRequest, 'worksAcrossVersions'> {
   readonly method: string;
   readonly path: string;
   readonly body?: Buffer | AsyncIterable<Buffer> | undefined;
@@ -94,9 +100,10 @@ export class PeerAgentClient {
       port: record.port,
       tunnel: this.#relays?.tunnelTo(node),
     };
-    const { method, target: path, json, bytes } = request;
+    const { method, target: path, json, bytes, worksAcrossVersions } = request;
     const body = json === undefined ? bytes : Buffer.from(JSON.stringify(json));
-    const reply = await sendPeerRequest({ target, credentials: this.#getCredentials(), method, path, body, signal });
+    const credentials = this.#getCredentials();
+    const reply = await sendPeerRequest({ target, credentials, method, path, body, worksAcrossVersions, signal });
     if (!reply.isRelayed) this.#onReached?.(record);
     return reply;
   }
@@ -182,7 +189,8 @@ interface PeerReply {
 
 /**
  * Sends one request to another node's agent, over a new connection.
- * @throws {Failure} errors from dialAgent; `agent-unreachable` if the connection breaks; the signal's reason.
+ * @throws {Failure} errors from dialAgent and assertSameProtocol; `agent-unreachable` if the connection breaks; the
+ * signal's reason.
  */
 export async function sendPeerRequest(
   options: PeerRequest & {
@@ -199,6 +207,8 @@ export async function sendPeerRequest(
   signal.addEventListener('abort', stop, { once: true });
   session.once('close', () => signal.removeEventListener('abort', stop));
   try {
+    const agent = needsSameProtocol(options) ? await awaitAgentProtocol(session) : undefined;
+    if (agent !== undefined) assertSameProtocol({ agent, caller: protocolNumber }, target.node);
     const stream = session.request({ ':method': method, ':path': path }, { endStream: body === undefined });
     stream.on('error', () => undefined);
     if (Buffer.isBuffer(body)) stream.end(body);
@@ -223,7 +233,7 @@ export async function sendPeerRequest(
 function openSession(socket: TLSSocket): ClientHttp2Session {
   const session = connect('https://agent', {
     createConnection: () => socket,
-    settings: { initialWindowSize: windowBytes, enablePush: false },
+    ...announcingProtocol({ initialWindowSize: windowBytes, enablePush: false }),
   });
   session.on('error', () => undefined);
   // `initialWindowSize` applies only to streams. The connection's own window would allow 64 KiB per round trip.

@@ -10,6 +10,13 @@ import { bodyOf, callerOf, readJsonRequestBody } from '../../core/api/server/req
 import { assertCallerAuthorized } from '../../core/api/server/permissions.ts';
 import { matchRoute, type Routes } from '../../core/api/server/route.ts';
 import { isSocketListening } from '../runtime/socket.ts';
+import { needsSameProtocol } from '../../core/api/routes/endpoint.ts';
+import {
+  announcingProtocol,
+  assertSameProtocol,
+  protocolIn,
+  protocolNumber,
+} from '../../core/base/protocol/protocol-number.ts';
 
 /** The flow-control window per stream and connection. It limits how much the agent buffers for a slow reader. */
 const windowBytes = 1024 * 1024;
@@ -17,12 +24,12 @@ const windowBytes = 1024 * 1024;
 /** An HTTP/2 server for `routes` that isn't listening yet. Pass it connections, or call `listenOnSocket`. */
 export function createAgentServer(routes: Routes, node: string): Http2Server {
   const server = createServer({
-    settings: {
+    ...announcingProtocol({
       initialWindowSize: windowBytes,
       maxConcurrentStreams: 32,
       enablePush: false,
       maxHeaderListSize: 16_384,
-    },
+    }),
     maxHeaderListPairs: 64,
     // Limit what one connection can cost through rapid stream resets and invalid frames.
     streamResetBurst: 200,
@@ -83,6 +90,9 @@ async function handleRequest(request: RawRequest): Promise<void> {
     const url = new URL(request.target ?? '/', 'http://agent');
     const route = matchRoute(request.routes, request.method ?? '', url);
     if (route === undefined) throw new UnknownRequest(request.method, url.pathname);
+    if (needsSameProtocol({ ...route.endpoint, method: request.method ?? '' })) {
+      assertSameProtocol({ agent: protocolNumber, caller: protocolIn(stream.session?.remoteSettings) }, node);
+    }
     const reply = await route.handle({
       method: request.method ?? '',
       rest: route.rest,

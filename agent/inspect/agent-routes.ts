@@ -3,7 +3,7 @@ import type { CommonQuery } from '../../core/api/routes/query.ts';
 import { Failure } from '../../core/base/errors/failure.ts';
 import { failureToRecord } from '../../core/base/protocol/failure-record.ts';
 import type { AgentReport, UnfinishedOperation } from '../../core/base/protocol/messages.ts';
-import { protocolVersion } from '../../core/base/protocol/paths.ts';
+import { protocolNumber } from '../../core/base/protocol/protocol-number.ts';
 import { programBuild, programVersion } from '../../core/base/versions/version.ts';
 import { inspectMembers } from '../../core/cluster/etcd/inspect-member.ts';
 import { route, type Routes } from '../../core/api/server/route.ts';
@@ -66,7 +66,7 @@ export function agentRoutes(etcd: LocalEtcdAccessor, node: string, agentState = 
 async function buildAgentReport(etcd: LocalEtcdAccessor, node: string, agentState: AgentState): Promise<AgentReport> {
   const stopReason = agentState.keptStopped();
   const baseReport = {
-    protocol: protocolVersion,
+    protocol: protocolNumber,
     version: programVersion,
     build: programBuild,
     node,

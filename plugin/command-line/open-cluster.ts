@@ -197,6 +197,9 @@ export async function withCluster(
   const outcome = await catchFailure(runCommand(open));
   if (lastConnection === undefined && options.hasWriteOut === true) warnOfIgnoredVariables(undefined, context);
   if (outcome === exitCode.done) return outcome;
+  if (outcome instanceof Failure && isUnexplainedMismatch(outcome) && lastConnection !== undefined) {
+    throw await (await import('./offer-upgrade.ts')).offerUpgradeAfter(outcome, lastConnection, options);
+  }
   const containerHint = lastConnection && (await containerAdvice(lastConnection, context.signal));
   const hint = containerHint ?? lastConnection?.toInstall?.hint();
   if (outcome instanceof Failure) {
@@ -212,6 +215,11 @@ export async function withCluster(
   }
   if (hint !== undefined && (containerHint !== undefined || terminal.hasShownCommand)) terminal.note(advise`\n${hint}`);
   return outcome;
+}
+
+/** Whether one older agent has blocked a change. Its session doesn't know which upgrade fits the cluster. */
+function isUnexplainedMismatch({ reason, node, exit }: Failure): boolean {
+  return reason === 'agent-too-old' && node !== undefined && exit === exitCode.refused;
 }
 
 /**

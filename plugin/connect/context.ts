@@ -30,6 +30,8 @@ export interface CommandContext {
   readonly resources?: AsyncDisposableStack;
   /** What to do if an operation stops half-way and can be rolled back. Default: leave it open. */
   readonly onFailure?: 'roll-back' | 'ask' | 'ask-if-interrupted' | undefined;
+  /** Runs another of our commands, which the user has accepted as a step of this one. @throws its Failure. */
+  readonly runCommand?: (args: readonly string[], terminal: Terminal) => Promise<void>;
   /** Runs a command's action and records its exit code. */
   readonly run: (action: () => Promise<ExitCode>) => Promise<void>;
 }

@@ -19,6 +19,7 @@ import { probeClosedAgentPorts, saveSshLogins } from './closed-ports.ts';
 import { enrollNodesAndSaveAccessFile, type EnrollmentResult } from './enroll/enroll-and-save.ts';
 import type { EnrollOptions } from './enroll/enroll.ts';
 import { chooseApiServerToRecord } from './node-api-server.ts';
+import { assertAnyAgentUpgraded } from './not-upgraded.ts';
 import { startAgents, type FailedMachine, type StartedAgent, type StartOptions } from './start-agents.ts';
 
 interface DeployOptions extends StartOptions {
@@ -71,6 +72,12 @@ export async function deployAgents(options: DeployOptions): Promise<DeployedAgen
 
   progress.wait('enrolling the nodes');
   const newAgentsConnection = connectToAgents(agents, firstAgent);
+  const reports = await askEachAgent(
+    { ...newAgentsConnection, sharedSession: (node) => lendSession(agents, node) },
+    agentApi.report.request(),
+    signal,
+  );
+  assertAnyAgentUpgraded({ connection: newAgentsConnection, reports });
   const installation = await chooseInstallation(agents, newAgentsConnection, options);
   const { cluster, apiServer } = identifyCluster(agents, installation, options);
   const connection = { ...withInstallationNodes(newAgentsConnection, installation), cluster };

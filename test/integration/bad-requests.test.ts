@@ -12,6 +12,7 @@ import { agentPaths, queryParamNames } from '../support/local/raw-endpoints.ts';
 import { runPlugin } from '../support/local/run-plugin.ts';
 import { testEach } from '../support/local/tier.ts';
 import { useLocalCluster } from '../support/local/use-cluster.ts';
+import { announcingProtocol } from '../../core/base/protocol/protocol-number.ts';
 
 interface Route {
   readonly method: string;
@@ -41,6 +42,7 @@ async function send(
 ): Promise<number | undefined> {
   // Use one connection per request, because the agent closes a connection that cancels too many.
   const session: ClientHttp2Session = connect('http://agent', {
+    ...announcingProtocol(),
     createConnection: () => connectSocket(cluster.member('n1').socketPath),
   });
   const stream = session.request({ ':method': method, ':path': path }, { endStream: false });

@@ -19,6 +19,7 @@ import { RemoteSession } from '../../plugin/connect/agent/agent-session.ts';
 import { askAnyAgent } from '../../plugin/connect/agent/ask-agents.ts';
 import { LoneAgent, type Person } from '../support/local/lone-agent.ts';
 import { expectInTime } from '../support/local/time-limits.ts';
+import { announcingProtocol } from '../../core/base/protocol/protocol-number.ts';
 
 /**
  * How quickly a valid client must be served. This is shorter than the timeout for silent connections, so the test fails
@@ -291,7 +292,10 @@ describe('keeps serving with bounded memory despite', () => {
   }, 20_000);
 
   test('an endless request body from an authenticated client', async () => {
-    const session = connectHttp2('https://agent', { createConnection: () => connectTls(secure(anna)) });
+    const session = connectHttp2('https://agent', {
+      ...announcingProtocol(),
+      createConnection: () => connectTls(secure(anna)),
+    });
     session.on('error', () => undefined);
     const stream = session.request({ ':method': 'POST', ':path': accessApi.issueCertificate.path });
     stream.on('error', () => undefined);

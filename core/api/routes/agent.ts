@@ -52,6 +52,7 @@ export const agentApi = {
     method: 'DELETE',
     path: '/v1/agent',
     role: 'admin',
+    worksAcrossVersions: 'installing',
     query: { keepKeys: booleanParam('keepKeys') },
     body: v.optional(emptyMessage),
     reply: agentRemovalReply,

@@ -14,11 +14,23 @@ export type RequiredRole = 'read-only' | 'backup' | 'admin';
 export interface EndpointAddress {
   /** The HTTP method. With `any`, all methods match, and `path` is treated as a prefix. */
   readonly method: Method | 'any';
-  /** Starts with the protocol version, so an agent of another major version returns 404. `:name` is a parameter. */
+  /** `:name` is a parameter. The `/v1` at its start stays the same when the protocol number changes. */
   readonly path: string;
   readonly role: RequiredRole;
   /** Lets a temporary agent serve a method other than GET. Only for requests that store nothing on the node. */
   readonly isStateless?: true;
+  /**
+   * Why a method other than GET may be used although the two ends have different protocol numbers. Leave it out if the
+   * request changes the cluster or its settings, or only prepares such a change.
+   */
+  readonly worksAcrossVersions?: 'reading' | 'saving' | 'syncing' | 'installing' | undefined;
+}
+
+/** Whether both ends must have the same protocol number. Both the caller and the agent check that. */
+export function needsSameProtocol(
+  request: { readonly method: string } & Pick<EndpointAddress, 'worksAcrossVersions'>,
+): boolean {
+  return request.method !== 'GET' && request.worksAcrossVersions === undefined;
 }
 
 /** JSON that matches a schema, or a stream of bytes. */
@@ -34,7 +46,7 @@ export interface EndpointDeclaration extends EndpointAddress {
 }
 
 /** A request that is ready to be sent by any client. */
-export interface AgentRequest<Reply extends Payload = Payload> {
+export interface AgentRequest<Reply extends Payload = Payload> extends Pick<EndpointAddress, 'worksAcrossVersions'> {
   readonly method: Method;
   /** The path with the query. */
   readonly target: string;
@@ -103,9 +115,10 @@ function buildRequest(
   declaration: EndpointDeclaration,
   { params = {}, query = {}, body, ...upload }: AnyArguments = {},
 ): AgentRequest {
-  const { method, reply } = declaration;
+  const { method, reply, worksAcrossVersions } = declaration;
   const path = declaration.path.replace(/:(\w+)/g, (_, name: string) => encodeURIComponent(params[name] ?? ''));
-  return { method, target: withQuery(path, declaration.query ?? {}, query), json: body, ...upload, reply };
+  const target = withQuery(path, declaration.query ?? {}, query);
+  return { method, target, json: body, ...upload, reply, worksAcrossVersions };
 }
 
 /**

@@ -77,6 +77,7 @@ export const memberApi = {
     method: 'POST',
     path: '/v1/addresses',
     role: 'admin',
+    worksAcrossVersions: 'reading',
     isStateless: true,
     body: addressesRequest,
     reply: addressesReply,

@@ -18,7 +18,8 @@ export const reasons = [
   'endpoint-is-proxy', 'endpoint-login-refused', 'endpoint-unreachable', 'endpoint-untrusted', 'endpoint-wrong-scheme',
   'endpoints-differ', 'needs-node',
   // The agents
-  'agent-defect', 'agent-gone', 'agent-not-answering', 'agent-silent', 'agent-too-old', 'agent-unreachable',
+  'agent-defect', 'agent-gone', 'agent-not-answering', 'agent-silent', 'agent-too-old', 'plugin-too-old',
+  'agent-unreachable',
   'host-command-failed', 'link-lost', 'no-agent', 'no-agents', 'no-control-plane-nodes', 'no-pod', 'no-residence',
   'not-gone', 'protocol-mismatch', 'resident-silent', 'socket-in-use', 'unknown-component', 'unknown-file',
   'unknown-node', 'unknown-request', 'unknown-step', 'unsupported-cluster', 'wrong-node',

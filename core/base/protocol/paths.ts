@@ -1,8 +1,5 @@
 /** The protocol's constants and query types, without schemas. The endpoints are in core/api/routes. */
 
-/** The version number that appears in each endpoint's path. */
-export const protocolVersion = 1;
-
 /** Response header of a snapshot: a SnapshotSource as JSON. */
 export const snapshotSourceHeader = 'x-snapshot-source';
 /** Response header of a key listing: a KeyListingSource as JSON. */

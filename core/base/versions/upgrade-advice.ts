@@ -19,6 +19,13 @@ export const upgradeAgentsAdvice: Message = joinAdvice([
 /** Advice for when the agents are newer than the plugin. Running `install` would downgrade them. */
 export const upgradePluginAdvice = "upgrade this plugin to the agents' build";
 
+/** Every installed agent comes with the plugin of its own build. */
+export const matchingPluginPath = '/var/lib/kubectl-etcd/program/current/kubectl-etcd';
+
+export const matchingPluginAdvice: Message = joinAdvice([
+  { note: 'or use the matching plugin, which is on each node', run: `sudo ${matchingPluginPath} COMMAND` },
+]);
+
 /** Completes "the agent is ... this plugin". */
 export const buildOrderText: Readonly<Record<BuildOrder, string>> = {
   older: 'older than',

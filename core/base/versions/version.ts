@@ -8,7 +8,7 @@ export const programVersion: string = packageFile.version;
  * Orders builds that have the same version. Increase it whenever agents should be upgraded without a version change. It
  * can't be derived from git, because the image and source archives are built without git.
  */
-const buildNumber = 1;
+const buildNumber = 2;
 
 /** The built programs' entry files set this global variable to a hash of their code. It is unset when run from source. */
 export const codeHashGlobal = 'kubectlEtcdCodeHash';

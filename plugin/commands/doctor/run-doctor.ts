@@ -34,9 +34,13 @@ export async function runDoctor(input: Input): Promise<ExitCode> {
     earlierCluster = result.inspection;
     return result;
   };
+  const upgradeAgents = async () => {
+    const { upgradeBeforeRepair } = await import('../../command-line/offer-upgrade.ts');
+    return await upgradeBeforeRepair(await input.open(), { flags, context: { ...context, terminal } });
+  };
   const fixResult =
     flags.fix === true
-      ? await applyRemedies({ ...input, terminal, repairer, inspectAndDiagnose: diagnoseAgain })
+      ? await applyRemedies({ ...input, terminal, repairer, inspectAndDiagnose: diagnoseAgain, upgradeAgents })
       : undefined;
   const diagnoseAndCheck = async () => {
     const result = await diagnoseAgain();
@@ -61,7 +65,7 @@ export async function runDoctor(input: Input): Promise<ExitCode> {
     offersFix: fixResult === undefined && flags.temporaryPods !== true,
   });
   context.terminal.printAdvice(output, format);
-  if (fixResult?.dataLossRefusal !== undefined) throw fixResult.dataLossRefusal;
+  if (fixResult?.refusal !== undefined) throw fixResult.refusal;
   if (fixResult?.attemptedRemedies.length === 0 && diagnosis.critical > 0) {
     context.terminal.note('--fix has repaired nothing: you have to run the steps in the report yourself.');
   }

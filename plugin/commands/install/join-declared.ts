@@ -8,6 +8,7 @@ import { fetchEnrolledName } from '../../connect/enrolled-name.ts';
 import type { KubernetesClusterClient } from '../../connect/kubeconfig/cluster.ts';
 import { probeClosedAgentPorts } from '../../deliver/closed-ports.ts';
 import { enrollNodesAndSaveAccessFile } from '../../deliver/enroll/enroll-and-save.ts';
+import { assertAnyAgentUpgraded } from '../../deliver/not-upgraded.ts';
 import { awaitSelfEnrollment } from '../../deliver/pods/roll-out.ts';
 import { assertPodsCanMountHost } from '../../deliver/wait-for-agents.ts';
 import type { Progress } from '../../report/progress.ts';
@@ -38,6 +39,7 @@ export async function joinDeclaredAgents(options: {
   const connection = await awaitSelfEnrollment(cluster, signal);
   assertPodsCanMountHost(connection);
   const reports = await fetchAgentReports(connection, connection.nodes, signal);
+  assertAnyAgentUpgraded({ connection, reports });
   const clusterName =
     flags.name ?? (await fetchEnrolledName(connection, declaredName, signal)) ?? connection.cluster.name;
   const confirmEnrollment = confirmNewNodes(flags, context, clusterName);

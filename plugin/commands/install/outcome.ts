@@ -13,6 +13,7 @@ import type { AgentRolloutStatus } from '../../deliver/wait-for-agents.ts';
 import { Progress } from '../../report/progress.ts';
 import { renderTable } from '../../report/table.ts';
 import type { Terminal } from '../../report/terminal.ts';
+import { isOlderThanPlugin } from '../../deliver/not-upgraded.ts';
 
 /** @returns whether every agent responds and is reachable without the API server. */
 export async function printInstallResult(
@@ -37,9 +38,11 @@ export async function printInstallResult(
   for (const line of renderNodeTable(connection, reports)) terminal.print(`${line}\n`);
   for (const [node, report] of reports) {
     if (isAgentReport(report)) {
-      for (const warning of [...buildMismatchWarnings(report, outcome.isDeclared), ...(report.warnings ?? [])]) {
-        terminal.note(`warning: ${node}: ${warning}`);
+      for (const warning of buildMismatchWarnings(report, outcome.isDeclared)) {
+        if (isOlderThanPlugin(report)) terminal.doubt(`${node}: ${warning}`);
+        else terminal.note(`warning: ${node}: ${warning}`);
       }
+      for (const warning of report.warnings ?? []) terminal.note(`warning: ${node}: ${warning}`);
     }
   }
   for (const [node, { what, why, advice: next }] of access.failures) {

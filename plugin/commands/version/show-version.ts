@@ -1,19 +1,20 @@
-import type { Message } from '../../../core/base/errors/advice.ts';
+import { joinAdvice, type Message } from '../../../core/base/errors/advice.ts';
 import { agentApi } from '../../../core/api/routes/agent.ts';
 import { advise, exitCode, Failure, type ExitCode } from '../../../core/base/errors/failure.ts';
 import type { MemberWithStatus } from '../../../core/base/protocol/messages.ts';
-import { upgradeAgentsAdvice, upgradePluginAdvice } from '../../../core/base/versions/upgrade-advice.ts';
+import { upgradePluginAdvice } from '../../../core/base/versions/upgrade-advice.ts';
 import { compareBuilds, programBuild, type BuildOrder, programVersion } from '../../../core/base/versions/version.ts';
 import { inspectCluster, localMemberOfAgent, memberListOf } from '../../cluster/inspect-cluster.ts';
 import { mapMembersToNodes } from '../../cluster/member-nodes.ts';
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
 import { nodesWithAgent } from '../../connect/agent/connection.ts';
-import type { CommandInput } from '../../connect/context.ts';
+import type { ClusterAccessFlags, CommandInput } from '../../connect/context.ts';
 import { formatCount } from '../../report/format-count.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { renderTable } from '../../report/table.ts';
 import { joinWithNewlines } from '../../report/text.ts';
+import { once } from '../../../core/base/async/once.ts';
 
 interface NodeVersions {
   readonly node: string;
@@ -29,14 +30,15 @@ interface NodeVersions {
 
 /** Prints the plugin's version, and each node's agent and etcd versions. */
 export async function showVersion(
-  options: CommandInput<{ readonly client?: boolean; readonly output?: string }>,
+  options: CommandInput<ClusterAccessFlags & { readonly client?: boolean; readonly output?: string }>,
 ): Promise<ExitCode> {
   const { flags, context } = options;
   const { terminal } = context;
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
+  const open = once(options.open);
   let nodes: readonly NodeVersions[] | undefined;
   try {
-    if (flags.client !== true) nodes = await fetchNodeVersions(options);
+    if (flags.client !== true) nodes = await fetchNodeVersions({ context, open });
   } catch (error) {
     if (!(error instanceof Failure) || error.reason !== 'no-kubeconfig') throw error;
     // Replace the usual advice, which assumes an outage. This user has probably just installed the plugin.
@@ -47,15 +49,24 @@ export async function showVersion(
     // The plugin's version is printed even if the cluster is unreachable.
     terminal.print(formatVersions(nodes, format, terminal.widthColumns));
   }
-  const advice = adviceFor(nodes ?? []);
+  const advice = await adviceFor(nodes ?? [], { ...options, open });
   if (advice !== undefined) terminal.note(advise`\n${advice}`);
   return advice === undefined ? exitCode.done : exitCode.degraded;
 }
 
-function adviceFor(nodes: readonly NodeVersions[]): Message | undefined {
+async function adviceFor(
+  nodes: readonly NodeVersions[],
+  input: CommandInput<ClusterAccessFlags>,
+): Promise<Message | undefined> {
   const buildComparisons = new Set(nodes.map(({ compared }) => compared));
   if (buildComparisons.has('newer')) return upgradePluginAdvice;
-  if (buildComparisons.has('older') || buildComparisons.has('different')) return upgradeAgentsAdvice;
+  const outdated = nodes.flatMap(({ node, compared }) =>
+    compared === 'older' || compared === 'different' ? node : [],
+  );
+  if (outdated.length > 0) {
+    const { findUpgradeSteps } = await import('../../command-line/offer-upgrade.ts');
+    return joinAdvice(await findUpgradeSteps(await input.open(), outdated, input));
+  }
   if (nodes.some(({ agent }) => agent !== programVersion)) {
     return advise`to install missing agents and update the others to this version: $ kubectl etcd install`;
   }

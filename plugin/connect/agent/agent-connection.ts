@@ -1,6 +1,7 @@
 import { connect, type ClientHttp2Session } from 'node:http2';
 import type { Duplex } from 'node:stream';
 import { advise, Failure, messageOf } from '../../../core/base/errors/failure.ts';
+import { announcingProtocol, awaitAgentProtocol } from '../../../core/base/protocol/protocol-number.ts';
 
 /** The HTTP/2 flow-control window, both per stream and for the whole session. */
 const windowBytes = 4 * 1024 * 1024;
@@ -16,6 +17,8 @@ export class AgentConnection {
   /** The node name used in error messages. It may be a host name until the agent has identified itself. */
   node: string;
   readonly http2: ClientHttp2Session;
+  /** The agent's protocol number. Undefined if the connection broke before the agent announced it. */
+  readonly protocol: Promise<number | undefined>;
   /** Why the connection broke. */
   disconnectFailure: Failure | undefined;
   readonly #duplex: Duplex;
@@ -28,8 +31,9 @@ export class AgentConnection {
     duplex.on('error', (error) => (this.disconnectFailure ??= this.failure(error)));
     this.http2 = connect('http://agent', {
       createConnection: () => duplex,
-      settings: { initialWindowSize: windowBytes, enablePush: false },
+      ...announcingProtocol({ initialWindowSize: windowBytes, enablePush: false }),
     });
+    this.protocol = awaitAgentProtocol(this.http2);
     // Close the HTTP/2 session when the stream is destroyed. On a stream that isn't a socket, HTTP/2 notices errors and
     // the end of the stream by itself, but not `destroy()`.
     duplex.once('close', () => this.http2.destroy());

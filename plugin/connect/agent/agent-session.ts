@@ -1,9 +1,10 @@
 import { constants, type ClientHttp2Stream, type IncomingHttpHeaders } from 'node:http2';
 import { once } from 'node:events';
 import type { Duplex } from 'node:stream';
+import { aborted } from 'node:util';
 import type * as v from 'valibot';
 import { Deadline } from '../../../core/base/time/deadline.ts';
-import type { AgentRequest } from '../../../core/api/routes/endpoint.ts';
+import { type AgentRequest, needsSameProtocol } from '../../../core/api/routes/endpoint.ts';
 import { commonQuery, withQuery } from '../../../core/api/routes/query.ts';
 import { readErrorReply, readReply } from '../../../core/api/routes/read-reply.ts';
 import { advise, Failure } from '../../../core/base/errors/failure.ts';
@@ -13,6 +14,7 @@ import { sendChunk } from '../../../core/base/protocol/send-chunk.ts';
 import { decode } from '../../../core/base/protocol/decode.ts';
 import { isAgentTooOld, withUpgradeAdvice } from '../../../core/base/protocol/older-agents.ts';
 import { AgentConnection } from './agent-connection.ts';
+import { assertSameProtocol, protocolNumber } from '../../../core/base/protocol/protocol-number.ts';
 
 export interface StreamingResponse {
   readonly headers: IncomingHttpHeaders;
@@ -62,6 +64,9 @@ export abstract class AgentSession implements Disposable {
    */
   abstract stream(request: AgentRequest, signal: AbortSignal): Promise<StreamingResponse>;
 
+  /** @throws {Failure} `agent-too-old` or `plugin-too-old`, unless this plugin may change things through the agent. */
+  abstract assertSameProtocol(signal: AbortSignal): Promise<void>;
+
   /** Creates a second session on the same connection. Disposing of the new session cancels only its own requests. */
   abstract lend(): AgentSession;
 
@@ -102,6 +107,7 @@ export class RemoteSession extends AgentSession {
   }
 
   async stream(request: AgentRequest, signal: AbortSignal): Promise<StreamingResponse> {
+    if (needsSameProtocol(request)) await this.assertSameProtocol(signal);
     signal.throwIfAborted();
     if (!this.isOpen) throw this.#rootCause(new Error('it is closed'), signal);
     const { method, json, bytes } = request;
@@ -127,6 +133,12 @@ export class RemoteSession extends AgentSession {
       stream.close();
       throw this.#rootCause(error, signal);
     }
+  }
+
+  async assertSameProtocol(signal: AbortSignal): Promise<void> {
+    const agent = await Promise.race([this.#connection.protocol, aborted(signal, this)]);
+    if (agent === undefined) throw this.#rootCause(new Error('it is closed'), signal);
+    assertSameProtocol({ agent, caller: protocolNumber }, this.node);
   }
 
   lend(): AgentSession {

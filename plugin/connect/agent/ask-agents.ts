@@ -1,9 +1,10 @@
 import type * as v from 'valibot';
-import type { TimedRequest } from '../../../core/api/routes/endpoint.ts';
-import { advise, Failure } from '../../../core/base/errors/failure.ts';
+import { needsSameProtocol, type TimedRequest } from '../../../core/api/routes/endpoint.ts';
+import { advise, Failure, isOneOf } from '../../../core/base/errors/failure.ts';
 import type { Reason } from '../../../core/base/errors/reasons.ts';
 import { isAgentTooOld } from '../../../core/base/protocol/older-agents.ts';
 import { nodesWithAgent, openShortRequestSession, type ClusterNodeInfo, type ClusterConnection } from './connection.ts';
+import { Deadline } from '../../../core/base/time/deadline.ts';
 
 /** Long enough for an agent that forwards the request, which may wait 2.5 s for its peers up to twice. */
 const defaultTimeoutMs = 8_000;
@@ -30,14 +31,15 @@ export async function askAgent<Schema extends v.GenericSchema>(
 
 /**
  * Asks all agents in parallel, and returns each one's answer or failure.
- * @throws {Failure} `role-forbids`. It is thrown rather than returned because it isn't specific to a node, and callers
- * would mistake it for an outage.
+ * @throws {Failure} `role-forbids`, `agent-too-old` and `plugin-too-old`. They are thrown rather than returned because
+ * callers would mistake them for an outage.
  */
 export async function askEachAgent<Schema extends v.GenericSchema>(
   connection: ClusterConnection,
   request: TimedRequest<Schema>,
   signal: AbortSignal,
 ): Promise<Map<string, v.InferOutput<Schema> | Failure>> {
+  if (needsSameProtocol(request)) await assertAgentsMatch(connection, signal);
   return await askEachNode(connection, signal, (node) => askAgent(connection, node, request, signal));
 }
 
@@ -53,7 +55,7 @@ export async function askEachNode<Answer>(
         return [node.name, await ask(node)];
       } catch (error) {
         signal.throwIfAborted();
-        if (!(error instanceof Failure) || isForbidden(error)) throw error;
+        if (!(error instanceof Failure) || isForbidden(error) || isOtherProtocol(error)) throw error;
         return [node.name, error];
       }
     }),
@@ -64,6 +66,31 @@ export async function askEachNode<Answer>(
 /** Whether an agent refused the request because of the access file's role. Every other agent would refuse it too. */
 export function isForbidden(error: unknown): error is Failure & { readonly reason: 'role-forbids' } {
   return error instanceof Failure && error.reason === 'role-forbids';
+}
+
+function isOtherProtocol(error: unknown): boolean {
+  return error instanceof Failure && isOneOf(error.reason, 'agent-too-old', 'plugin-too-old');
+}
+
+/** As long as an agent waits for its peers when it passes a setting on. */
+const matchTimeoutMs = 2_500;
+
+/**
+ * Checks the protocol of every agent that answers. Each session checks its own agent anyway, but a change that involves
+ * several agents would then stop halfway, and a setting would spread from one agent to those that misunderstand it.
+ * @throws {Failure} `agent-too-old`; `plugin-too-old`.
+ */
+export async function assertAgentsMatch(connection: ClusterConnection, signal: AbortSignal): Promise<void> {
+  using deadline = new Deadline(matchTimeoutMs, signal);
+  const outcomes = await Promise.allSettled(
+    nodesWithAgent(connection).map(async (node) => {
+      using session = await openShortRequestSession(connection, node, deadline.signal);
+      await session.assertSameProtocol(deadline.signal);
+    }),
+  );
+  signal.throwIfAborted();
+  for (const outcome of outcomes)
+    if (outcome.status === 'rejected' && isOtherProtocol(outcome.reason)) throw outcome.reason;
 }
 
 /** Failures specific to one agent, such as being unreachable or not enrolled. Another agent may succeed. */
@@ -90,6 +117,7 @@ export async function askAnyAgent<Schema extends v.GenericSchema>(
   request: TimedRequest<Schema>,
   signal: AbortSignal,
 ): Promise<v.InferOutput<Schema>> {
+  if (needsSameProtocol(request)) await assertAgentsMatch(connection, signal);
   let lastFailure: Failure | undefined;
   for (const node of nodesWithAgent(connection)) {
     try {

@@ -11,6 +11,12 @@ import type { AgentSession } from './agent-session.ts';
 import { getIdleConnectionPool } from './idle-connections.ts';
 import type { LocalAccess } from './local-access.ts';
 
+/**
+ * What has deployed the agents' pods, and so has to upgrade them: `install`, `install --image`, plain manifests, or a
+ * tool such as Helm that declares the agents' settings.
+ */
+export type AgentDeployer = 'install' | 'image' | 'manifests' | 'declaration';
+
 /** A node and its agent, as listed by the API server or by the description of a local cluster. */
 export interface ClusterNodeInfo extends NodeAddresses {
   /** Set for an etcd machine that isn't a Kubernetes node, when connected through the API server. */
@@ -28,6 +34,8 @@ export interface ClusterNodeInfo extends NodeAddresses {
     readonly template?: string | undefined;
     /** The program that `install` must copy to the node; absent if the pod's image contains it. */
     readonly program?: string | undefined;
+    /** Absent if the API server didn't list the pod. */
+    readonly deployedBy?: AgentDeployer | undefined;
     readonly reason?: string;
     /** Set if we already know that this command can't reach the node. */
     readonly isUnreachable?: boolean;

@@ -55,6 +55,11 @@ export class InPluginSession extends AgentSession {
     }
   }
 
+  /** The routes are this plugin's own. */
+  assertSameProtocol(): Promise<void> {
+    return Promise.resolve();
+  }
+
   lend(): AgentSession {
     return new InPluginSession(this.#routes, this.node);
   }

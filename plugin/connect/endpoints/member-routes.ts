@@ -21,7 +21,7 @@ import { snapshotRoute } from '../../../core/api/member/snapshot-route.ts';
 import { authRequiredDetails, isAuthErrorText } from '../../../core/base/protocol/auth-required.ts';
 import { failureToRecord } from '../../../core/base/protocol/failure-record.ts';
 import type { LocalMemberInfo } from '../../../core/base/protocol/inspection.ts';
-import { protocolVersion } from '../../../core/base/protocol/paths.ts';
+import { protocolNumber } from '../../../core/base/protocol/protocol-number.ts';
 import { route, type Route, type Routes } from '../../../core/api/server/route.ts';
 import { jsonLinesReply, keysReply } from '../../../core/api/server/stream-replies.ts';
 import { programBuild, programVersion } from '../../../core/base/versions/version.ts';
@@ -49,7 +49,7 @@ export function memberRoutes(member: MemberEndpoint, node: string): Routes {
       return reply;
     }),
     route(agentApi.keys, async ({ signal }) => keysReply(await openLiveKeyStream(member, { node, signal }), node)),
-    route(agentApi.report, () => ({ protocol: protocolVersion, version: programVersion, build: programBuild, node })),
+    route(agentApi.report, () => ({ protocol: protocolNumber, version: programVersion, build: programBuild, node })),
     route(inspectionApi.details, async ({ signal }) => {
       const receivedAt = new Date().toISOString();
       const info = await describeMember(member, node, signal);

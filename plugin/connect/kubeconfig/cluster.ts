@@ -7,7 +7,7 @@ import { Deadline } from '../../../core/base/time/deadline.ts';
 import { advise, Failure, catchFailure, messageOf, refusalFailure } from '../../../core/base/errors/failure.ts';
 import { ApiStatusError, httpStatusOf, ignoreNotFound } from '../../../core/data/kubernetes/api-status.ts';
 import { clusterName } from '../../../core/base/protocol/names.ts';
-import type { ClusterNodeInfo } from '../agent/connection.ts';
+import type { AgentDeployer, ClusterNodeInfo } from '../agent/connection.ts';
 import type { ExecTarget } from '../agent/exec-stream.ts';
 import { containerEngineOf, type ContainerEngine } from '../container-nodes.ts';
 import { etcdEmptyFailure, etcdUnresponsiveFailure, isEtcdFailing } from '../api-server-etcd.ts';
@@ -346,9 +346,16 @@ function toNodeInfo(name: string, node: Node, pods: readonly Pod[]): ClusterNode
       version: pod.metadata.labels?.[versionLabel],
       template: pod.metadata.labels?.[podTemplateLabelKey],
       program: pod.metadata.labels?.[agentBinaryLabelKey],
+      deployedBy: deployerOf(pod),
       ...(isReady(pod) ? {} : { reason: describePod(pod) }),
     },
   };
+}
+
+function deployerOf({ metadata }: Pod): AgentDeployer {
+  if (metadata?.annotations?.[declarationAnnotation] !== undefined) return 'declaration';
+  if (metadata?.labels?.[podTemplateLabelKey] === undefined) return 'manifests';
+  return metadata.labels[agentBinaryLabelKey] === undefined ? 'image' : 'install';
 }
 
 function describePod({ status }: Pod): string {

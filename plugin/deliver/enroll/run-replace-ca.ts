@@ -13,9 +13,8 @@ import {
   nothingTouched,
   formatFailureSummary,
 } from '../../../core/base/errors/failure.ts';
-import { tooOldFailure } from '../../../core/base/protocol/older-agents.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
-import { askAgent, askEachAgent } from '../../connect/agent/ask-agents.ts';
+import { askAgent, askEachAgent, assertAgentsMatch } from '../../connect/agent/ask-agents.ts';
 import { getNodeByName, type ClusterNodeInfo } from '../../connect/agent/connection.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { guessSshDestinations } from '../../connect/ssh/guess-destinations.ts';
@@ -60,6 +59,8 @@ export async function runReplaceCa(
   // A node that isn't enrolled is no failure: it gets the new CA when it is enrolled.
   for (const [node, { reason }] of failures) if (reason === 'not-enrolled') failures.delete(node);
 
+  await assertAgentsMatch(connection, signal);
+
   const nodeList = [...currentCaByNode.keys()].join(', ');
   terminal.note(
     `This replaces the CA on ${nodeList}. All access files stop working; stores, schedules and fences stay. You get a new access file.`,
@@ -84,9 +85,7 @@ export async function runReplaceCa(
       updatedNodes.push(node);
     } catch (error) {
       if (!(error instanceof Failure) || signal.aborted) throw error;
-      // An older agent ignores `replaces`.
-      const failure = error.reason === 'other-authority' ? tooOldFailure('replaceCa', node, { cause: error }) : error;
-      if (updatedNodes.length === 0) throw failure;
+      if (updatedNodes.length === 0) throw error;
       failures.set(node, error);
     }
   }

@@ -21,6 +21,7 @@ import { connectThroughApi } from '../../connect/through-api-server.ts';
 import type { Progress } from '../../report/progress.ts';
 import { defaultClusterName } from '../agent-flags.ts';
 import type { InstalledBuild } from '../downgrade.ts';
+import { assertAnyAgentUpgraded } from '../not-upgraded.ts';
 import type { PodProgramUploader } from '../program/pod-uploader.ts';
 import type { ProgramCache } from '../program/program-cache.ts';
 import { assertPodsCanMountHost, waitForAgents, type AgentRolloutStatus } from '../wait-for-agents.ts';
@@ -155,6 +156,7 @@ export async function rollOutAgents(rollout: Rollout, nameChoice: NameChoice) {
       installedAt: nextInstallTime(hasNewerAgents ? newestTimestamp : installedAt),
     });
   }
+  assertAnyAgentUpgraded(agents);
   return { agents, clusterName };
 }
 
@@ -287,6 +289,7 @@ export async function updateAppliedAgents(
   });
   assertPodsCanMountHost(agents.connection);
   assertAnyAppliedAgentAnswers(agents);
+  assertAnyAgentUpgraded(agents);
   return agents;
 }
 

@@ -18,12 +18,15 @@ import type { Effect } from '../../safety/effects.ts';
 import { askPlanner, checkRemedies } from './check-remedies.ts';
 import { assertStillBest, diagnoseWhenSettled } from './diagnose-again.ts';
 import type { Repairer } from './repairer.ts';
+import { protocolNumber } from '../../../core/base/protocol/protocol-number.ts';
 
 export interface FixContext {
   readonly flags: ConfirmationFlags & { readonly allowDataLoss?: boolean };
   readonly context: Pick<CommandContext, 'terminal' | 'signal' | 'resources'>;
   readonly repairer: Repairer;
   readonly inspectAndDiagnose: () => Promise<DiagnosisResult>;
+  /** Upgrades agents of an older protocol. Returns the refusal if the user has to do that. */
+  readonly upgradeAgents?: () => Promise<Failure | undefined>;
   /** For the output of the remedies. */
   readonly terminal: Terminal;
 }
@@ -37,8 +40,8 @@ export interface FixResult {
   /** The last diagnosis, without the remedies that were tried or that their planners refuse. */
   readonly diagnosis: DiagnosisResult;
   readonly attemptedRemedies: readonly AttemptedRemedy[];
-  /** Set if the next remedy loses writes, and the flags don't allow that. */
-  readonly dataLossRefusal?: Failure;
+  /** Set if the next remedy loses writes, and the flags don't allow that, or if it needs newer agents. */
+  readonly refusal?: Failure;
 }
 
 /** A remedy that runs this long before failing is assumed to have timed out. */
@@ -51,11 +54,20 @@ const assumedTimeoutMs = scaledDelayMs(60_000);
 export async function applyRemedies(fixContext: FixContext): Promise<FixResult> {
   const { context, terminal } = fixContext;
   try {
+    // Try the upgrade only once. If an agent stays older, the planners refuse the remedies that need it.
+    let { upgradeAgents } = fixContext;
     for (const history: Round[] = []; ;) {
-      const { look, step } = await whileLoginsFinish(context, () => prepareStep(history, fixContext));
+      const mayUpgrade = upgradeAgents !== undefined;
+      const { look, step } = await whileLoginsFinish(context, () => prepareStep(history, fixContext, mayUpgrade));
+      if (step.does === 'upgrade') {
+        const refusal = await upgradeAgents?.();
+        if (refusal !== undefined) return { ...(await resultOf(look, history, fixContext)), refusal };
+        upgradeAgents = undefined;
+        continue;
+      }
       if (step.does === 'stop' || step.does === 'refuse') {
         const result = await resultOf(look, history, fixContext);
-        if (step.does === 'refuse') return { ...result, dataLossRefusal: step.failure };
+        if (step.does === 'refuse') return { ...result, refusal: step.failure };
         for (const note of step.notes) terminal.note(note);
         return result;
       }
@@ -72,7 +84,7 @@ export async function applyRemedies(fixContext: FixContext): Promise<FixResult> 
  * Looks at the cluster, and asks the planners until the next step is known. Changes nothing in the cluster, so it can
  * start over if a silent machine answers after all.
  */
-async function prepareStep(history: readonly Round[], fixContext: FixContext) {
+async function prepareStep(history: readonly Round[], fixContext: FixContext, mayUpgrade: boolean) {
   const { flags, repairer } = fixContext;
   const { inspection, findings } = await diagnoseWhenSettled(fixContext, attemptsIn(history).length > 0);
   // Without --yes, the user agrees to a loss by confirming the plan.
@@ -84,6 +96,9 @@ async function prepareStep(history: readonly Round[], fixContext: FixContext) {
       if ('remedy' in step) await announceRemedy(step, look, fixContext);
       if (step.does === 'run' && step.savesFirst) await saveSafetySnapshot(inspection, fixContext);
       return { look, step };
+    }
+    if (mayUpgrade && inspection.nodes.some(({ report }) => report !== undefined && report.protocol < protocolNumber)) {
+      return { look, step: { does: 'upgrade' } as const };
     }
     const newAnswers = step.remedies.map(async (remedy) => ({
       ...(await askPlanner(remedy, inspection, repairer)),

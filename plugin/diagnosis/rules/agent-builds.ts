@@ -1,13 +1,14 @@
 /** Rules for agents of another build, and for the checks that an agent couldn't make. */
 import { withCondition, type Advice } from '../../../core/base/errors/advice.ts';
 import { factNames, facts } from '../../../core/api/facts.ts';
-import { buildOrderText, upgradeOverSshStep, upgradePluginAdvice } from '../../../core/base/versions/upgrade-advice.ts';
+import { buildOrderText, upgradePluginAdvice } from '../../../core/base/versions/upgrade-advice.ts';
 import { compareBuilds } from '../../../core/base/versions/version.ts';
 import { isAgentTooOld } from '../../../core/base/protocol/older-agents.ts';
 import { reachableNodes, type Cluster } from '../../cluster/cluster.ts';
 import { hasReadyApiServer } from '../../cluster/control-plane.ts';
 import { describeApiServerView, adviceWithoutAgents } from '../../cluster/not-installed.ts';
 import type { Finding, Rule } from '../finding.ts';
+import { upgradeSteps } from '../../cluster/upgrade-steps.ts';
 
 export const agentVersionMismatchRule: Rule = (cluster) => {
   const { nodes, pluginVersion, unsupportedChecks = [] } = cluster;
@@ -24,7 +25,7 @@ export const agentVersionMismatchRule: Rule = (cluster) => {
       order: skippedChecks.length > 0 && order !== 'newer' ? 'older' : order,
     };
   });
-  const upgradeSteps = upgradeAgentsSteps(cluster);
+  const steps = upgradeAgentsSteps(cluster);
   const hasNewerAgent = agents.some(({ order }) => order === 'newer');
   return (['older', 'different', 'newer'] as const).flatMap((order): Finding[] => {
     const matchingAgents = agents.filter((agent) => agent.order === order);
@@ -36,9 +37,7 @@ export const agentVersionMismatchRule: Rule = (cluster) => {
     const skippedChecksText =
       skippedChecks.length === 0 ? '' : `, so doctor could not check ${skippedChecks.join(' or ')}`;
     const agentSteps =
-      order === 'older'
-        ? upgradeSteps
-        : upgradeSteps.map((step) => withCondition('if this plugin is the newer build', step));
+      order === 'older' ? steps : steps.map((step) => withCondition('if this plugin is the newer build', step));
     return [
       {
         severity: 'warning',
@@ -54,18 +53,15 @@ export const agentVersionMismatchRule: Rule = (cluster) => {
   });
 };
 
-/**
- * The steps to upgrade the agents. Uses --ssh unless an API server can accept writes, which a plain `install` needs.
- */
+/** The steps that upgrade the agents that answer. */
 export function upgradeAgentsSteps(cluster: Cluster): Advice[] {
   const nodes = reachableNodes(cluster);
-  const note = 'upgrade the agents';
   const mayHaveApiServer = nodes.length === 0 || nodes.some(hasReadyApiServer);
-  if (cluster.quorum === 'kept' && mayHaveApiServer) return [{ note, args: ['install'] }];
-  const guessedDestinations = (nodes.length === 0 ? cluster.nodes : nodes).map(
-    ({ name, addresses }) => `root@${addresses[0] ?? name}`,
-  );
-  return [{ note: `${note} without the API server`, ...upgradeOverSshStep(cluster.sshLogins ?? guessedDestinations) }];
+  return upgradeSteps({
+    nodes: nodes.length === 0 ? cluster.nodes : nodes,
+    hasApiServer: cluster.quorum === 'kept' && mayHaveApiServer,
+    sshLogins: cluster.sshLogins,
+  });
 }
 
 /** Reports nodes on which the search for backups failed. Otherwise it would look as if they had no backups. */

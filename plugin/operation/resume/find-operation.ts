@@ -12,7 +12,7 @@ import {
   Failure,
 } from '../../../core/base/errors/failure.ts';
 import { inspect } from '../../cluster/inspect.ts';
-import { askEachAgent, askAnyAgent } from '../../connect/agent/ask-agents.ts';
+import { askEachAgent, askAnyAgent, assertAgentsMatch } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
 import { formatCount } from '../../report/format-count.ts';
@@ -43,14 +43,23 @@ export async function connectAndReadOperation<Result>(
 /** Reads one operation's current state from its nodes. @throws {Failure} `unknown-operation`. */
 export async function findOperation({ id, context, open }: Pick<OperationCommandInput, 'id' | 'context' | 'open'>) {
   using progress = new Progress(context.terminal, 'connecting to the nodes');
-  return await readOperation(id, { open, progress, signal: context.signal });
+  return await lookUpOperation(id, { open, progress, signal: context.signal });
 }
 
-/** Like `findOperation`, for a planner. */
-export async function readOperation(
-  id: string,
-  { open, progress, signal }: Pick<RepairSources, 'open' | 'progress' | 'signal'>,
-) {
+type LookupSources = Pick<RepairSources, 'open' | 'progress' | 'signal'>;
+
+/**
+ * Like `findOperation`, for a planner that continues the operation.
+ * @throws {Failure} `agent-too-old` or `plugin-too-old`, so that the user isn't first asked to confirm.
+ */
+export async function readOperation(id: string, sources: LookupSources) {
+  const { operation, connection } = await lookUpOperation(id, sources);
+  const nodes = connection.nodes.filter(({ name }) => operation.open && operation.journals.has(name));
+  await assertAgentsMatch({ ...connection, nodes }, sources.signal);
+  return { operation, connection };
+}
+
+async function lookUpOperation(id: string, { open, progress, signal }: LookupSources) {
   const connection = await open();
   progress.wait(`asking ${formatCount(connection.nodes.length, 'node')}`);
   return { operation: await fetchMergedOperation(connection, id, signal), connection };

@@ -22,6 +22,7 @@ import type { Routes } from '../../../core/api/server/route.ts';
 import { issueCredentials } from '../../support/local/agent-credentials.ts';
 import { listenLocally } from '../../support/local/listen-locally.ts';
 import { stubRoute } from '../../support/local/raw-endpoints.ts';
+import { announcingProtocol } from '../../../core/base/protocol/protocol-number.ts';
 
 const caller = (role: Role): Caller => ({ by: 'network', role, name: 'anna', serial: '01', expiresAtMs: Infinity });
 const may = (who: Caller, method: string, target: string): boolean => {
@@ -119,7 +120,7 @@ describe("the agent's server", () => {
     const openSession = async () => {
       if (role === 'socket') {
         await listenLocally(stack.use(http2));
-        return connect(`http://127.0.0.1:${(http2.address() as AddressInfo).port}`);
+        return connect(`http://127.0.0.1:${(http2.address() as AddressInfo).port}`, announcingProtocol());
       }
       const own = issueCredentials(authority, 'agent');
       const options = { node: 'cp1', host: '127.0.0.1', port: 0, http2 };
@@ -129,7 +130,7 @@ describe("the agent's server", () => {
       while (listener.port === undefined) await sleep(5);
       const target = { node: 'cp1', addresses: ['127.0.0.1'], port: listener.port };
       const socket = await dialAgent(target, issueCredentials(authority, role), AbortSignal.timeout(20_000));
-      return connect('https://agent', { createConnection: () => socket });
+      return connect('https://agent', { ...announcingProtocol(), createConnection: () => socket });
     };
     const session = stack.adopt(await openSession(), (session) => session.destroy());
     const replies: { readonly reason?: string }[] = [];

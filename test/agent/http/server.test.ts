@@ -8,6 +8,7 @@ import type { Routes } from '../../../core/api/server/route.ts';
 import { createAgentServer } from '../../../agent/http/server.ts';
 import { listenLocally } from '../../support/local/listen-locally.ts';
 import { stubRoute } from '../../support/local/raw-endpoints.ts';
+import { announcingProtocol } from '../../../core/base/protocol/protocol-number.ts';
 
 test('lets a client upload a megabyte per round trip, instead of the default 64 KiB', async () => {
   await using server = createAgentServer([stubRoute('/v1/n', () => Promise.resolve({ json: 1 }))], 'cp1').listen(
@@ -38,7 +39,7 @@ test('frees a bulk upload as it is read, and leaves the connection usable', asyn
     }),
   ];
   await using server = createAgentServer(routes, 'cp1');
-  const client = connect(`http://127.0.0.1:${await listenLocally(server)}`);
+  const client = connect(`http://127.0.0.1:${await listenLocally(server)}`, announcingProtocol());
   const send = () => text(client.request({ ':method': 'PUT', ':path': '/v1/n' }).end(upload));
   const expected = JSON.stringify({ sha256: createHash('sha256').update(upload).digest('hex'), firstChunkBytes: 0 });
   try {

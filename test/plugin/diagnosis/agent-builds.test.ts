@@ -28,6 +28,17 @@ test('advises a plain install while the API server works', () => {
   expect(found(inspected([], builds('0.1.0')))).toMatchObject([{ advice: [{ args: ['install'] }] }]);
 });
 
+test.each([
+  ['declaration', /helm upgrade or in your Git repository$/],
+  ['manifests', /^apply the manifests/],
+  ['image', /kubectl etcd install --image IMAGE$/],
+] as const)('advises the upgrade that fits pods from %s', (deployedBy, advice) => {
+  const ofNodes = [{ agentVersion: '0.1.0', agent: { pod: 'a', ready: true, deployedBy } }];
+  expect(found(inspected([], { pluginVersion, ofNodes }))).toMatchObject([
+    { commands: [expect.stringMatching(advice)] },
+  ]);
+});
+
 test('never advises an install that would downgrade an agent', () => {
   const findings = found(inspected([], builds('0.1.0', '0.1.0+3.bbbb')));
   expect(findings.map(({ where }) => where)).toEqual([['cp1'], ['cp2']]);

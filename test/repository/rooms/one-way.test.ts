@@ -1,6 +1,5 @@
 /** Keeps second implementations out of the source, where the first one has a safeguard that is easy to forget. */
 import { expect, test } from '@jest/globals';
-import { basename } from 'node:path';
 import { files, read } from './import-graph.ts';
 
 test("every restart of the kubelet first resets systemd's start limit", () => {
@@ -48,13 +47,4 @@ test("steps reach other members only through their context, which the preflight'
   expect(steps.length).toBeGreaterThan(10);
   const ownWays = /peerMemberEndpoint|whyNotServing|createMemberReach|ownEndpointOf/;
   expect(steps.filter((file) => ownWays.test(read(file)))).toEqual([]);
-});
-
-test("only the files named older-agents.ts know an older agent's reasons, and agents only send them", () => {
-  const mentions = (file: string) =>
-    (file.startsWith('agent/') ? /(?<!reason: )'unknown-request'/ : /'(unknown-request|agent-too-old)'/).test(
-      read(file),
-    );
-  const names = files.filter(mentions).map((file) => basename(file));
-  expect([...new Set(names)].sort()).toEqual(['older-agents.ts', 'reasons.ts']);
 });

@@ -10,8 +10,9 @@ export async function killInPhase(
   argv: readonly string[],
   env: NodeJS.ProcessEnv,
   cwd?: string,
+  program = pluginProgram,
 ): Promise<void> {
-  const child = spawn(pluginProgram, argv, {
+  const child = spawn(program, argv, {
     env: { ...env, ...pluginCoordinates },
     cwd,
     stdio: ['ignore', 'ignore', 'pipe'],

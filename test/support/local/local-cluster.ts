@@ -271,11 +271,14 @@ export class LocalCluster implements AsyncDisposable {
     await killDescribed(join(this.member(name).directory, 'etcd.json'));
   }
 
-  /** @param environment added to the agent's default environment. */
-  async restartAgent(name: string, environment: NodeJS.ProcessEnv = {}): Promise<void> {
+  /**
+   * @param environment added to the agent's default environment.
+   * @param program another build of the agent.
+   */
+  async restartAgent(name: string, environment: NodeJS.ProcessEnv = {}, program = agentProgram): Promise<void> {
     const member = this.member(name);
     this.#poweredOff.delete(name);
-    await this.#startAgent(name, member.directory, environment);
+    await this.#startAgent(name, member.directory, environment, program);
     await untilSocket(member.socketPath);
   }
 
@@ -319,7 +322,12 @@ export class LocalCluster implements AsyncDisposable {
     return etcd;
   }
 
-  async #startAgent(name: string, directory: string, more: NodeJS.ProcessEnv = {}): Promise<void> {
+  async #startAgent(
+    name: string,
+    directory: string,
+    more: NodeJS.ProcessEnv = {},
+    program = agentProgram,
+  ): Promise<void> {
     const environment = {
       NODE_NAME: name,
       KUBECTL_ETCD_SOCKET: join(directory, 'agent.sock'),
@@ -331,7 +339,7 @@ export class LocalCluster implements AsyncDisposable {
     };
     this.#agents.set(
       name,
-      await start(this.#onMachine(name, [agentProgram, 'serve']), environment, join(directory, 'agent.log')),
+      await start(this.#onMachine(name, [program, 'serve']), environment, join(directory, 'agent.log')),
     );
   }
 

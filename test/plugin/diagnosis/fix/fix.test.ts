@@ -46,7 +46,7 @@ test('doctor --fix always terminates, saves a snapshot first, never runs a refus
           return outcomeOf(repair) === 'fails' ? Promise.reject(failure) : Promise.resolve(exitCode.done);
         },
       };
-      const { dataLossRefusal } = await applyRemedies({
+      const { refusal } = await applyRemedies({
         ...fixing(repairer, { allowDataLoss }),
         inspectAndDiagnose: () => Promise.resolve({ inspection, findings: [{ ...finding, remedies }] }),
       });
@@ -54,7 +54,7 @@ test('doctor --fix always terminates, saves a snapshot first, never runs a refus
       const allowed = accepted.filter(({ isLossy }) => allowDataLoss || !isLossy).map(({ name }) => name);
       expect(new Set(calls.slice(1))).toEqual(new Set(allowed));
       expect(calls[0]).toBe(allowed.length === 0 ? undefined : 'save');
-      expect(dataLossRefusal !== undefined).toBe(allowed.length < accepted.length);
+      expect(refusal !== undefined).toBe(allowed.length < accepted.length);
     }),
   );
 });
@@ -210,16 +210,16 @@ test.each([
   const failure = isRefused
     ? new Failure({ reason: 'no-survivor', what: 'no member has usable data' })
     : new Failure({ reason: 'disk-full', what: 'the disk is full' });
-  const { dataLossRefusal } = await applyRemedies({
+  const { refusal } = await applyRemedies({
     ...fixing({
       ask: async (repair, cluster) => (isRefused && repair.kind === 'recover' ? { failure } : accepts(repair, cluster)),
       run: ({ kind }) => (kind === 'recover' ? Promise.reject(failure) : Promise.resolve(exitCode.done)),
     }),
     inspectAndDiagnose: () => Promise.resolve({ inspection: inspected(), findings: [{ ...finding, remedies }] }),
   });
-  expect(dataLossRefusal).toMatchObject({ reason: 'would-lose-writes', exit: 5 });
-  expect(dataLossRefusal?.why).toMatch(why);
-  expect(dataLossRefusal?.next).toMatch(next);
+  expect(refusal).toMatchObject({ reason: 'would-lose-writes', exit: 5 });
+  expect(refusal?.why).toMatch(why);
+  expect(refusal?.next).toMatch(next);
 });
 
 test.each([
@@ -301,4 +301,20 @@ test.each([
   await expect(outcome).rejects.toBe(failure);
   expect(fix.said()).toContain('More may need repair');
   expect(fix.said().includes('run this command again')).toBe(advisesRerun);
+});
+
+test.each([
+  ['upgrades older agents before the first remedy', true, undefined, ['upgrade', 'save', 'start']],
+  ['runs nothing if the user has to upgrade them', true, timedOut, ['upgrade']],
+  ['leaves older agents alone if there is nothing to repair', false, undefined, []],
+])('doctor --fix %s', async (_what, isBroken, upgradeRefusal, expected) => {
+  const inspection = inspected([], { ofNodes: [{ report: { node: 'cp1', protocol: 1, version: '0.4.0' } }] });
+  const findings = isBroken ? [{ ...finding, remedies: [{ kind: 'start' as const, node: 'cp1' }] }] : [];
+  const calls: string[] = [];
+  const { refusal } = await applyRemedies({
+    ...fixing({ run: ({ kind }) => Promise.resolve(calls.push(kind)).then(() => exitCode.done) }),
+    inspectAndDiagnose: () => Promise.resolve({ inspection, findings }),
+    upgradeAgents: () => Promise.resolve(calls.push('upgrade')).then(() => upgradeRefusal),
+  });
+  expect({ calls, refusal }).toEqual({ calls: expected, refusal: upgradeRefusal });
 });
