@@ -114,21 +114,30 @@ export function clientCertificateLocations(apiServer: ApiServerTls | undefined):
   return [{ role: 'apiserver-etcd-client', file, keyFile }, ...caLocations];
 }
 
-/** Finds a CA's key next to its certificate, under the usual names. The key need not be on the node. */
+/**
+ * Finds a CA's key: the file next to the certificate that matches it, or any certificate in a bundle. If none matches,
+ * returns the file with the usual name, so that the caller can report it as wrong. The key need not be on the node.
+ * @param includeMissing if there is no such file either, returns the path at which the key would belong.
+ */
 export async function findCaKey(
   file: string,
   root: HostFilesystem,
   includeMissing: boolean,
 ): Promise<string | undefined> {
-  const [dotKeyFile, dashKeyFile] = [
-    file.replace(/\.(?:crt|pem)$/, '.key'),
-    file.replace(/\.(?:crt|pem)$/, '-key.pem'),
-  ];
-  for (const name of [dotKeyFile, dashKeyFile]) {
-    if (name !== file && (await pathExists(await root.localPath(name)))) return name;
+  const endings = file.endsWith('.pem') ? ['-key.pem', '.key'] : ['.key', '-key.pem'];
+  const usualFiles = endings.map((ending) => file.replace(/\.(?:crt|pem)$/, ending)).filter((name) => name !== file);
+  const folder = posix.dirname(file);
+  const keyFiles = ((await root.namesIn(folder).catch(() => undefined)) ?? [])
+    .filter((name) => /\.key$|key.*\.pem$/.test(name))
+    .map((name) => posix.join(folder, name))
+    .sort();
+  const existingUsualFiles = usualFiles.filter((name) => keyFiles.includes(name));
+  const certificates = (await readCaCertificates(file, root)) ?? [];
+  for (const keyFile of certificates.length === 0 ? [] : new Set([...existingUsualFiles, ...keyFiles])) {
+    const key = await root.readText(keyFile).catch(() => undefined);
+    if (certificates.some((certificate) => keyStatusOf(key, certificate) === 'matches')) return keyFile;
   }
-  const defaultKeyFile = file.endsWith('.pem') ? dashKeyFile : dotKeyFile;
-  return includeMissing && defaultKeyFile !== file ? defaultKeyFile : undefined;
+  return existingUsualFiles[0] ?? (includeMissing ? usualFiles[0] : undefined);
 }
 
 /** Reads a certificate and checks it against its requirements. Never fails: read errors go into the report. */

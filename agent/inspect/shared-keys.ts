@@ -1,5 +1,7 @@
 /** Finds the key pairs that all control-plane nodes share: the CAs, and the key that signs service account tokens. */
 import { createHash, createPublicKey, X509Certificate } from 'node:crypto';
+import { findCertificateForKey } from '../../core/cluster/certificates/authority.ts';
+import { parseCertificates } from '../../core/cluster/certificates/identity.ts';
 import { omitUndefined } from '../../core/base/encoding/defined.ts';
 import type { SharedKey } from '../../core/base/protocol/inspection.ts';
 import type { DetectedApiServerConfig } from '../api-server/api-server.ts';
@@ -39,10 +41,11 @@ async function inspectPair(
   for (const file of new Set([certFile, keyFile])) {
     if (!(await pathExists(await root.localPath(file)))) missingFiles.push(file);
   }
-  const pemTexts = await Promise.all(
+  const [publicPem = '', key = ''] = await Promise.all(
     [certFile, keyFile].map(async (file) => (await root.readTextIfExists(file)) ?? ''),
   );
-  const publicKeyHashes = pemTexts.flatMap((text) => publicKeyHashOf(text) ?? []);
+  const certificate = certificateFor(key, publicPem);
+  const publicKeyHashes = [certificate, key].flatMap((text) => publicKeyHashOf(text) ?? []);
   return [
     {
       role,
@@ -50,9 +53,18 @@ async function inspectPair(
       keyFile,
       missing: missingFiles,
       publicKeys: publicKeyHashes,
-      ...omitUndefined({ fingerprint: fingerprintOf(pemTexts[0] ?? '') }),
+      ...omitUndefined({ fingerprint: fingerprintOf(certificate) }),
     },
   ];
+}
+
+/** The certificate in a bundle that belongs to `key`, or else the first. Returns any other text as it is. */
+export function certificateFor(key: string, pem: string): string {
+  try {
+    return findCertificateForKey(parseCertificates(pem), key)?.toString() ?? pem;
+  } catch {
+    return pem;
+  }
 }
 
 /** The sha256 of the first certificate in `pem` or, if there is none, of its public key. */

@@ -3,12 +3,13 @@ import { readFile, rm, rmdir } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import * as v from 'valibot';
 import type { CertificateAndKey } from '../../../core/cluster/access/sign-certificate.ts';
+import { pemBlock } from '../../../core/cluster/certificates/identity.ts';
 import { advise, Failure, catchFailure, refusalFailure } from '../../../core/base/errors/failure.ts';
 import type { StepOfKind } from '../../../core/cluster/operation/plan.ts';
 import { decodeJson } from '../../../core/base/protocol/decode.ts';
 import { writeDurably, syncDirectoryIfExists } from '../../../core/base/files/durable.ts';
 import { pathExists } from '../../host/fs/paths.ts';
-import { fingerprintOf, publicKeyHashOf } from '../../inspect/shared-keys.ts';
+import { certificateFor, fingerprintOf, publicKeyHashOf } from '../../inspect/shared-keys.ts';
 import type { StepContext, StepDriver } from './step.ts';
 
 type Authority = StepOfKind<'fetch-authority'>['authorities'][number];
@@ -84,7 +85,7 @@ export async function deleteCopiedCaFiles({ root, folder }: Pick<StepContext, 'r
 async function hasAuthority(authority: Authority, { root, node }: StepContext): Promise<boolean> {
   const { certFile, keyFile } = authority;
   const [certificate, key] = await Promise.all([root.readTextIfExists(certFile), root.readTextIfExists(keyFile)]);
-  if (certificate !== undefined && fingerprintOf(certificate) !== authority.fingerprint) {
+  if (certificate !== undefined && !containsAuthority(certificate, authority)) {
     throw foreignAuthorityFailure(certFile, node);
   }
   if (certificate === undefined || key === undefined) return false;
@@ -103,8 +104,14 @@ async function assertKeyMatches(certificate: string, authority: Authority, { roo
   }
 }
 
-function matchesAuthority({ certificate, key }: CertificateAndKey, { fingerprint }: Authority): boolean {
-  return fingerprintOf(certificate) === fingerprint && publicKeyHashOf(key) === publicKeyHashOf(certificate);
+/** @param pem a certificate, a bundle of them, or a public key. */
+function containsAuthority(pem: string, { fingerprint }: Authority): boolean {
+  return (pem.match(pemBlock) ?? [pem]).some((block) => fingerprintOf(block) === fingerprint);
+}
+
+function matchesAuthority({ certificate, key }: CertificateAndKey, authority: Authority): boolean {
+  const ownCertificate = certificateFor(key, certificate);
+  return containsAuthority(ownCertificate, authority) && publicKeyHashOf(key) === publicKeyHashOf(ownCertificate);
 }
 
 /** Records the files before they are written. Only listed files count as copied by us. */

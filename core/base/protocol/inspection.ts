@@ -83,7 +83,7 @@ export const certificateReport = v.object({
 export type CertificateReport = v.InferOutput<typeof certificateReport>;
 
 /** A key pair that is the same on all control-plane nodes. Contains no secrets. */
-const sharedKey = v.object({
+export const sharedKey = v.object({
   /** The role of a CA, or `service-account`. */
   role: v.string(),
   /** The certificate or, for service accounts, the public key. */
@@ -97,6 +97,15 @@ const sharedKey = v.object({
   publicKeys: v.array(v.string()),
 });
 export type SharedKey = v.InferOutput<typeof sharedKey>;
+
+/** Whether the node has the private key, and that key matches the certificate. */
+export function hasPrivateKey(key: SharedKey | undefined): boolean {
+  return key?.publicKeys.length === 2 && key.publicKeys[0] === key.publicKeys[1];
+}
+
+export function isKeyOfEtcd({ role }: SharedKey): boolean {
+  return role.startsWith('etcd-');
+}
 
 /** A Prometheus histogram with cumulative buckets. `total` is the +Inf bucket. */
 export const histogram = v.object({

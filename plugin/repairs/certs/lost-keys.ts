@@ -1,8 +1,15 @@
 /** Finds the shared keys that a node has lost, and another node of the same cluster that still has them. Pure. */
 import { isIP } from 'node:net';
+import { posix } from 'node:path';
 import type { CertificateProfile } from '../../../core/cluster/operation/certificate-profile.ts';
 import type { StepOfKind } from '../../../core/cluster/operation/plan.ts';
-import type { CertificateReport, NodeDetails, SharedKey } from '../../../core/base/protocol/inspection.ts';
+import {
+  type CertificateReport,
+  hasPrivateKey,
+  isKeyOfEtcd,
+  type NodeDetails,
+  type SharedKey,
+} from '../../../core/base/protocol/inspection.ts';
 import { hostOf } from '../../../core/base/network/url.ts';
 import { reachableNodes, type ReachableNode, type Cluster, reachableNode } from '../../cluster/cluster.ts';
 import { allCertificates } from '../../cluster/certificate-problems.ts';
@@ -13,11 +20,14 @@ import { allCertificates } from '../../cluster/certificate-problems.ts';
  */
 export function findLostKeys(node: ReachableNode, cluster: Cluster): SharedKey[] {
   const intactNodes = otherNodes(node, cluster).filter(({ details }) => !lacksFiles(details));
-  return (node.details.sharedKeys ?? []).filter(({ role, certFile, missing }) => {
+  return (node.details.sharedKeys ?? []).filter(({ role, certFile, keyFile, missing }) => {
     if (missing.length === 0) return false;
     if (role === 'service-account' || missing.includes(certFile)) return true;
     const peerKeys = intactNodes.flatMap(({ details }) => findSharedKey(role, details) ?? []);
-    return peerKeys.length >= 2 && peerKeys.every(isCompleteKeyPair);
+    // The name of a missing key is only derived from its certificate's. If no other node has a key of that name, the
+    // certificate is a copy or a bundle, and such a file never existed.
+    const isNameKnown = peerKeys.some((key) => posix.basename(key.keyFile) === posix.basename(keyFile));
+    return isNameKnown && peerKeys.length >= 2 && peerKeys.every(hasPrivateKey);
   });
 }
 
@@ -29,7 +39,7 @@ export function planKeyCopy(
 ): StepOfKind<'fetch-authority'> | string {
   const peerNodes = otherNodes(node, cluster);
   const nodesWithKeys = peerNodes.filter(({ details }) =>
-    lostKeys.every(({ role }) => isCompleteKeyPair(findSharedKey(role, details))),
+    lostKeys.every(({ role }) => hasPrivateKey(findSharedKey(role, details))),
   );
   if (nodesWithKeys.length === 0) return 'no other node that answers has all of these keys';
   const [source, ...otherSources] = nodesWithKeys.filter(({ details }) => isSameCluster(node.details, details));
@@ -67,10 +77,6 @@ export function keyCopyFor(
   const lostKeys = findLostKeys(node, cluster).filter((key) => all || isKeyOfEtcd(key));
   const stepOrReason = lostKeys.length === 0 ? undefined : planKeyCopy(node, lostKeys, cluster);
   return typeof stepOrReason === 'string' ? undefined : stepOrReason;
-}
-
-export function isKeyOfEtcd({ role }: SharedKey): boolean {
-  return role.startsWith('etcd-');
 }
 
 /** The node as it will be once its lost keys are copied. */
@@ -177,8 +183,4 @@ function otherNodes({ name }: ReachableNode, cluster: Cluster): ReachableNode[] 
 
 function findSharedKey(role: string, { sharedKeys = [] }: NodeDetails): SharedKey | undefined {
   return sharedKeys.find((key) => key.role === role);
-}
-
-function isCompleteKeyPair(key: SharedKey | undefined): boolean {
-  return key?.publicKeys.length === 2 && key.publicKeys[0] === key.publicKeys[1];
 }

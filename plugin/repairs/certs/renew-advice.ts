@@ -1,11 +1,12 @@
 /** Recommends a renewal, but only if the planner would be able to renew the certificates involved. Pure. */
+import { isKeyOfEtcd } from '../../../core/base/protocol/inspection.ts';
 import type { AdviceStep } from '../../../core/base/errors/advice.ts';
 import { Failure } from '../../../core/base/errors/failure.ts';
 import { reachableNodes, type Cluster, reachableNode } from '../../cluster/cluster.ts';
 import { minimalRenewalScope, type RenewScope } from '../../cluster/renew-command.ts';
 import { repairStep } from '../repair.ts';
 import { planCaValidityExtensions } from './extended-authorities.ts';
-import { findLostKeys, isKeyOfEtcd, keyCopyFor } from './lost-keys.ts';
+import { findLostKeys, keyCopyFor } from './lost-keys.ts';
 import { controlPlaneRenewalFiles } from './renewed-control-plane.ts';
 
 /**

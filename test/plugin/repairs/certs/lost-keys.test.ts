@@ -1,12 +1,14 @@
 /** Tests which keys are copied to a node that has lost its own, on the real files of three nodes. @posix */
-import { cpSync, rmSync, writeFileSync } from 'node:fs';
+import { cpSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { beforeEach, expect, test } from '@jest/globals';
 import { findApiServer } from '../../../../agent/api-server/api-server.ts';
 import { controlPlaneCertificates } from '../../../../agent/api-server/control-plane-certificates.ts';
+import { findCaKey } from '../../../../agent/config-files/read-certificates.ts';
 import { HostFilesystem } from '../../../../agent/host/fs/root.ts';
 import { inspectSharedKeys } from '../../../../agent/inspect/shared-keys.ts';
 import { readManifests } from '../../../../agent/runtime/manifest-directory.ts';
+import { hasPrivateKey } from '../../../../core/base/protocol/inspection.ts';
 import { pki, writeKubeadmPki } from '../../../support/local/kubeadm-pki.ts';
 import { temporaryFolder } from '../../../support/local/temporary-folder.ts';
 import { diagnose } from '../../diagnosis/checked.ts';
@@ -75,4 +77,30 @@ test("doesn't spread a CA's key that only one node has", async () => {
   expect(await findLoss()).toBeUndefined();
   lose('cp1');
   expect((await findLoss())?.remedies).toEqual([]);
+});
+
+/** Points cp1's --client-ca-file at a bundle, in which its own CA comes last. */
+function useBundle(): void {
+  writeFileSync(
+    at('cp1', 'both.crt'),
+    ['foreign', 'cp1'].map((node) => readFileSync(at(node, 'ca.crt'), 'utf8')).join('\n'),
+  );
+  const manifest = at('cp1', '../manifests/kube-apiserver.yaml');
+  writeFileSync(manifest, readFileSync(manifest, 'utf8').replace(`${pki}/ca.crt`, `${pki}/both.crt`));
+}
+
+test("finds a CA's key because it matches, whatever the files are called", async () => {
+  useBundle();
+  cpSync(at('cp1', 'apiserver.key'), at('cp1', 'both.key'));
+  const on = { root: new HostFilesystem(join(disks, 'cp1')), node: 'cp1' };
+  expect(await findCaKey(`${pki}/both.crt`, on.root, true)).toBe(`${pki}/ca.key`);
+  const [key] = await inspectSharedKeys({}, await findApiServer(await readManifests(on.root), on), on.root);
+  expect([key?.certFile, hasPrivateKey(key)]).toEqual([`${pki}/both.crt`, true]);
+});
+
+test('invents no lost key for a bundle of CAs', async () => {
+  useBundle();
+  expect(await findLoss()).toBeUndefined();
+  lose('cp1', 'ca.key');
+  expect(await findLoss()).toBeUndefined();
 });
