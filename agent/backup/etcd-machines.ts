@@ -1,5 +1,6 @@
 /** Gets the files of an external etcd's machines into the recovery bundle of a control-plane node. */
 import { buffer } from 'node:stream/consumers';
+import { listCaKeys } from '../../core/backups/bundle/authorities.ts';
 import { encodeBundle, type BundleFile } from '../../core/backups/bundle/bundle.ts';
 import { etcdMachineBundlePath, whyMachineCannotBeSetUp } from '../../core/backups/bundle/etcd-machines.ts';
 import type { EtcdMachineBundle } from '../../core/backups/messages.ts';
@@ -7,6 +8,7 @@ import { omitUndefined } from '../../core/base/encoding/defined.ts';
 import { backupApi } from '../../core/api/routes/backups.ts';
 import { Failure } from '../../core/base/errors/failure.ts';
 import { whyAgentFailed } from '../../core/base/protocol/older-agents.ts';
+import type { BundleCaKeys } from '../../core/data/snapshot/manifest.ts';
 import type { InstallationClient } from '../access/installation.ts';
 import { bytesByPath, collectSettledBundle, type BundleSource } from './collect-bundle.ts';
 
@@ -20,6 +22,7 @@ export async function sealEtcdMachine(
   const bytes = await buffer(copied(encodeBundle(files, { encryptTo, at: new Date() }).bytes));
   return {
     base64: bytes.toString('base64'),
+    caKeys: listCaKeys(bytesByPath(files)),
     ...omitUndefined({ whyUnusable: whyMachineCannotBeSetUp(bytesByPath(files)) }),
   };
 }
@@ -37,6 +40,7 @@ export interface EtcdMachineFiles {
   readonly gaps: readonly string[];
   /** The machines that sent nothing. One of them may be the only one with the key of etcd's CA. */
   readonly missing: readonly string[];
+  readonly caKeys: readonly BundleCaKeys[];
 }
 
 /** A busy agent can miss the short timeout between agents. */
@@ -69,5 +73,8 @@ export async function fetchEtcdMachines(
     gaps.push("etcd's CA and settings are not included: its machines have no agents");
   }
   const missing = [...replies].flatMap(([node, reply]) => (hasFailed(reply) ? [node] : []));
-  return { files, nodes, gaps, missing };
+  const caKeys = [...replies.values()].flatMap((reply) =>
+    reply instanceof Failure ? [] : [reply.bundle?.caKeys ?? {}],
+  );
+  return { files, nodes, gaps, missing, caKeys };
 }

@@ -5,6 +5,7 @@ import { publishSnapshot, type PublishedSnapshot } from '../../core/backups/publ
 import { verifyByReadingBack } from '../../core/backups/read-back.ts';
 import { ensureReadme } from '../../core/backups/readme.ts';
 import { assessBackup, hasExternalEtcd } from '../../core/backups/bundle/assess-backup.ts';
+import { listCaKeys, mergeCaKeys } from '../../core/backups/bundle/authorities.ts';
 import { encodeBundle } from '../../core/backups/bundle/bundle.ts';
 import { damageFromError, type PageCheckListener } from '../../core/data/database/check-pages.ts';
 import { SnapshotHasher, type FileHashes } from '../../core/data/database/checksum.ts';
@@ -413,7 +414,8 @@ export async function writeRecoveryBundle(options: {
     const [defect, ...others] = whyNoKeys === undefined ? defects : [];
     const whyIncomplete = others.length === 0 ? defect : `${defect} (and ${others.length} more)`;
     const hasAllFiles = whyIncomplete === undefined ? undefined : assessBackup(files).defects.length === 0;
-    const bundle = { name, ...stored, ...omitUndefined({ scope, whyNoKeys, whyIncomplete, hasAllFiles }) };
+    const caKeys = mergeCaKeys([listCaKeys(files), ...(etcd?.caKeys ?? [])]);
+    const bundle = { name, ...stored, caKeys, ...omitUndefined({ scope, whyNoKeys, whyIncomplete, hasAllFiles }) };
     return { bundle, lacks: [...why, ...warnings] };
   } catch (error) {
     await store.delete(name, AbortSignal.timeout(10_000)).catch(() => undefined);

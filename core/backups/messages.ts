@@ -5,7 +5,7 @@ import { failureRecord, snapshotSource } from '../base/protocol/messages.ts';
 import { nodeName } from '../base/protocol/names.ts';
 import { answerIds } from '../data/snapshot/answers.ts';
 import { backupHistory } from '../data/snapshot/lineage.ts';
-import { snapshotManifest } from '../data/snapshot/manifest.ts';
+import { bundleCaKeys, snapshotManifest } from '../data/snapshot/manifest.ts';
 import { storeOrScheduleName, scheduleRecord, scheduleSpec, backupEncodingSettings } from './schedule.ts';
 import { nonNegativeInt, shortText } from '../base/protocol/values.ts';
 import { storeReference } from './store-messages.ts';
@@ -90,7 +90,11 @@ export type BackupEvent = v.InferOutput<typeof backupEvent>;
 export const etcdMachineRequest = v.object({ encryptTo: v.array(v.string()) });
 
 /** The encrypted recovery bundle of an external etcd's machine, and why `restore` couldn't set the machine up from it. */
-const etcdMachineBundle = v.object({ base64: v.string(), whyUnusable: v.optional(v.string()) });
+const etcdMachineBundle = v.object({
+  base64: v.string(),
+  whyUnusable: v.optional(v.string()),
+  caKeys: v.optional(bundleCaKeys),
+});
 export type EtcdMachineBundle = v.InferOutput<typeof etcdMachineBundle>;
 
 /** A node without etcd has no bundle to contribute. */

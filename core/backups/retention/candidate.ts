@@ -1,3 +1,4 @@
+import type { BundleCaKeys } from '../../data/snapshot/manifest.ts';
 import type { SnapshotContentStats } from '../../data/snapshot/size-drop.ts';
 
 /** A complete snapshot as retention sees it: facts from its manifest, and its size in the store. */
@@ -26,6 +27,7 @@ export interface RetentionCandidate {
   readonly contentStats: SnapshotContentStats;
   /** Undefined if the snapshot has no recovery bundle. */
   readonly isBundleComplete?: boolean | undefined;
+  readonly caKeys?: BundleCaKeys | undefined;
   /** The timeline number, which increases with each restore, recovery or rebuild. */
   readonly timeline?: number | undefined;
   /**

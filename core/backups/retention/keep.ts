@@ -86,6 +86,11 @@ function findSafeguards(newestFirst: readonly RetentionCandidate[]): ReadonlyMap
   // older data.
   const [newest, newestConfirmed] = [bestSnapshots[0], bestSnapshots.find(({ confirmed }) => confirmed)];
   const safeguards = new Map<RetentionCandidate, string>();
+  // Only the CAs that are still in use count, so that the key of a replaced CA expires with its backups.
+  for (const identity of Object.keys(bestSnapshots.find(({ caKeys }) => caKeys !== undefined)?.caKeys ?? {})) {
+    const newestWithKey = bestSnapshots.find(({ caKeys }) => caKeys?.[identity] === true);
+    if (newestWithKey !== undefined) safeguards.set(newestWithKey, "the newest whose recovery bundle has a CA's key");
+  }
   const newestComplete =
     newest?.isBundleComplete === false ? bestSnapshots.find(({ isBundleComplete }) => isBundleComplete) : undefined;
   if (newestComplete !== undefined) safeguards.set(newestComplete, 'the newest with a complete recovery bundle');
@@ -147,6 +152,7 @@ export function findDuplicateScheduledBackups<Snapshot extends RetentionCandidat
         Number(b.verified) - Number(a.verified) ||
         Number(b.confirmed) - Number(a.confirmed) ||
         Number(isFarSmaller(a, b)) - Number(isFarSmaller(b, a)) ||
+        countCaKeys(b) - countCaKeys(a) ||
         (b.orderMs ?? 0) - (a.orderMs ?? 0) ||
         (a.name < b.name ? -1 : 1),
     );
@@ -156,6 +162,10 @@ export function findDuplicateScheduledBackups<Snapshot extends RetentionCandidat
         !context.inUse.has(duplicate.name) && !isFromOtherTime(duplicate, keptSnapshot ?? duplicate, otherTicks()),
     );
   });
+}
+
+function countCaKeys({ caKeys = {} }: RetentionCandidate): number {
+  return Object.values(caKeys).filter(Boolean).length;
 }
 
 /**

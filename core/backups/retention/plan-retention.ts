@@ -328,6 +328,7 @@ function toCandidate<Entry extends CatalogSnapshot>({
     contentStats: manifest,
     isBundleComplete:
       bundle && (bundle.whyNoKeys ?? bundle.whyIncomplete ?? bundle.scope?.missingEtcdMachines) === undefined,
+    caKeys: bundle?.caKeys,
     timeline: manifest.lineage?.timeline,
     schedule: manifest.schedule,
   };

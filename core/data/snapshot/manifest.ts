@@ -67,6 +67,10 @@ export const dataLoss = v.object({
   since: v.optional(v.string()),
 });
 
+/** Whether a bundle has the private key of each CA that its certificates come from, by `caIdentityOf`. */
+export const bundleCaKeys = v.record(v.string(), v.boolean());
+export type BundleCaKeys = v.InferOutput<typeof bundleCaKeys>;
+
 /** What a backup is enough for, besides a restore. */
 export const backupScope = v.object({
   /** Whether `rebuild` accepts the backup with nothing else. */
@@ -180,6 +184,8 @@ const manifestFieldsSchema = v.object({
       hasAllFiles: v.optional(v.boolean()),
       /** Older versions don't record this. */
       scope: v.optional(backupScope),
+      /** Older versions don't record this. */
+      caKeys: v.optional(bundleCaKeys),
     }),
   ),
   /** The schedule and the tick (RFC 3339, UTC) that the backup was taken for. */

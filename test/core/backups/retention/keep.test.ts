@@ -336,3 +336,14 @@ describe('for any snapshots and rules', () => {
     );
   });
 });
+
+test.each<[string, RetentionCandidate['caKeys'][], number[]]>([
+  ["keeps the last bundle with a CA's key", [{ a: false }, { a: false }, { a: true }, { a: true }], [0, 2]],
+  ['keeps it after a backup without a bundle', [undefined, { a: false }, { a: true }], [0, 2]],
+  ['keeps no older one while the newest has the key', [{ a: true }, { a: true }], [0]],
+  ['lets the key of a replaced CA expire', [{ b: true }, { a: true }], [0]],
+])('%s', (_, caKeys, expected) => {
+  const all = snapshots('21 v; 20 v; 19 v; 18 v').map((snapshot, at) => ({ ...snapshot, caKeys: caKeys[at] }));
+  const { keep } = selectRetained(all, { last: 1 }, { nowMs, cluster, inUse: new Set() });
+  expect(keep.map(({ snapshot }) => all.indexOf(snapshot))).toEqual(expected);
+});
