@@ -21,8 +21,13 @@ function normalizedLines(text: string): string[] {
     .map((line) => line.trim().replace(/^-\s+|\s*\\$/g, ''))
     .filter((line) => !line.startsWith('#'))
     .flatMap((line) => line.split(/[\s"',]+(?=--\w)/))
-    .map((line) => (line.startsWith('--') ? line.replace(/["',]+$/, '') : line))
+    .map((line) => (line.startsWith('--') ? withoutListQuotes(line) : line))
     .filter((line) => line !== '');
+}
+
+/** Drops what ends a list item or a quoted command line, but keeps a quote that belongs to the flag's own value. */
+function withoutListQuotes(flag: string): string {
+  return /^--[\w-]+=(["'])(?:(?!\1).)+\1(?=["',]*$)/.exec(flag)?.[0] ?? flag.replace(/["',]+$/, '');
 }
 
 function subtractLines(lines: readonly string[], linesToRemove: readonly string[]): string[] {

@@ -14,6 +14,8 @@ const harmlessPatterns = [
   /^(?:kube-[a-z-]+|kubelet|etcd|containerd|systemd|cgroupfs|Kind|apiVersion|REDACTED|(?:Create|Start|Kill)(?:Container|PodSandbox))$/,
   /^system:(?:anonymous|kube-[a-z-]+|(?:node|serviceaccount):[a-z\d:.-]+)$/,
   /^\\?.$/,
+  // A cipher suite. A stray quote or space around it is a common mistake, which the user has to see.
+  /^["' ]*TLS_(?:(?:ECDHE?|DHE|RSA|ECDSA|WITH|AES|128|256|GCM|CBC|CCM|RC4|3DES|EDE|CHACHA20|POLY1305|SHA(?:256|384)?)_?)+["' ]*$/,
   // How systemd says that a process ended.
   /^(?:exited|killed|dumped|exit-code|signal|core-dump|oom-kill|timeout|watchdog|start-limit-hit|\d{1,3}\/(?:[A-Z_]{2,23}[12]?|n\/a))$/,
 ];

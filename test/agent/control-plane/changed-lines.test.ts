@@ -76,3 +76,11 @@ test.each([
 ])('finds the reason for an exit in %j', (line, reason) => {
   expect(exitReasonFromLog([line, 'goroutine 1 [running]:'])).toBe(reason);
 });
+
+test.each([
+  ['    - --cipher-suites="A,B"', '--cipher-suites="A,B"'],
+  ['    - "--cipher-suites=A,B"', '--cipher-suites=A,B'],
+  [`command: ['--cipher-suites="A"',`, '--cipher-suites="A"'],
+])('keeps only the quotes that the program gets from %s', (line, flag) => {
+  expect(changedLines('', line).added).toContain(flag);
+});

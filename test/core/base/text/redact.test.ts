@@ -89,6 +89,8 @@ test.each([
   ['--license-code=swordfish', '--license-code=(hidden)'],
   ['--token-auth-file=swordfish', '--token-auth-file=(hidden)'],
   ['VAULT_ROLE_NAME=swordfish', 'VAULT_ROLE_NAME=(hidden)'],
+  ['--cipher-suites="TLS_AES_128_GCM_SHA256,TLS_AES_256', '--cipher-suites="TLS_AES_128_GCM_SHA256,TLS_AES_256'],
+  ['--cipher-suites="TLS_SWORDFISH', '--cipher-suites=(hidden)'],
   ['--hsm-pin=1234', '--hsm-pin=(hidden)'],
   ['value: "1234"', 'value: "(hidden)"'],
   ['LICENSE=/swordfish', 'LICENSE=(hidden)'],
