@@ -25,6 +25,8 @@ export interface LoginResult {
   readonly failure?: Pick<ProblemOf<'login'>, 'trouble' | 'why' | 'uncovered'>;
   /** Why the login couldn't be tested. */
   readonly unchecked?: string;
+  /** Set if the login is of a kind that we can't test. */
+  readonly isUntestable?: true;
   /** The test requests that the API server forbade. Set only for an administrator's kubeconfig. */
   readonly denied?: readonly string[];
 }
@@ -46,7 +48,8 @@ export async function tryLogin(file: string, options: Options): Promise<LoginRes
     const isMissing = error instanceof Failure && error.reason === 'host-file-missing';
     return { trouble: isMissing ? 'missing' : 'unusable', why: messageOf(error) } as const;
   });
-  if (login === undefined) return { unchecked: `${file} uses a login method or setting that the agent cannot test` };
+  if (login === undefined)
+    return { unchecked: `${file} uses a login method or setting that the agent cannot test`, isUntestable: true };
   if ('trouble' in login) return { failure: login };
   const { server, identity, ...tls } = login;
   using deadline = new Deadline(requestTimeoutMs, options.signal);

@@ -128,7 +128,7 @@ export function findOutdatedCache(
     const createFailure = (what: string) => new Failure({ reason: 'api-server-not-ready', what, node });
     const server = await findApiServer(await readManifests(root), host);
     if (server === undefined || !(await readEtcdUrls(flags, host)).usesLocalEtcd) {
-      throw createFailure("the API server's etcd is on other machines");
+      throw new Failure({ reason: 'etcd-external', what: "the API server's etcd is on other machines", node });
     }
     const api = createKubernetesClient(
       server.endpoint,

@@ -1,10 +1,12 @@
 /** Asks systemd or the container runtime whether a component runs, and reads its last error if it doesn't. */
 import { omitUndefined } from '../../core/base/encoding/defined.ts';
+import { catchFailure, Failure } from '../../core/base/errors/failure.ts';
 import type { Component, ComponentSupervisor } from '../../core/base/protocol/control-plane.ts';
 import { keepPolling, pollUntil } from '../../core/base/time/poll.ts';
 import type { HostNode } from '../host/fs/root.ts';
 import type { HostCommandRunner } from '../host/host-commands.ts';
 import { readProcessStartTime } from '../host/proc.ts';
+import { openRuntime } from '../runtime/cri.ts';
 import { containerLogFile, readContainerState } from '../runtime/etcd-container.ts';
 import { findKubeletCommandLine } from '../runtime/kubelet.ts';
 import { lastErrorInLog } from '../runtime/logs/last-error.ts';
@@ -15,7 +17,10 @@ import { isEditPending, lastEditMs } from './edits.ts';
 import { readJournal } from './journal.ts';
 import { errorForPod, exitReasonFromLog } from './log-errors.ts';
 
-export type ProcessState = Pick<Component, 'state' | 'startedAt' | 'error' | 'isDisabled' | 'hasPendingEdit'> & {
+export type ProcessState = Pick<
+  Component,
+  'state' | 'startedAt' | 'error' | 'isDisabled' | 'hasPendingEdit' | 'cutShort'
+> & {
   /** The restart count, as reported by the kubelet or systemd. */
   readonly restarts?: number | undefined;
   readonly exitCode?: number;
@@ -126,7 +131,13 @@ async function readPodState(
       return container.state === 'created' && !hasTimedOut() ? keepPolling : container;
     },
   );
-  if (state === 'unknown') return { state };
+  if (state === 'unknown') {
+    // A runtime that we can't talk to at all, such as Docker, never has an answer. That isn't a failed check.
+    const runtime = await catchFailure(openRuntime(host.root));
+    if (runtime instanceof Failure) return { state };
+    runtime[Symbol.dispose]();
+    return { state, cutShort: lastError };
+  }
   if (state === 'running') {
     const hasPendingEdit = await isEditPending({ ...pod, pid, startedMs: Date.parse(startedAt ?? '') }, host.root);
     return {

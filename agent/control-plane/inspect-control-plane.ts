@@ -85,7 +85,7 @@ async function describeComponent(
   // Don't offer a revert if the component hasn't failed with its current files: either its error predates a change, or
   // its unit was merely stopped.
   const isUntried = isOutdated || (runsAs.by === 'systemd' && state === 'stopped' && faults.length === 0);
-  const { failingProbes, cgroupMismatch, isLoading } = observation;
+  const { failingProbes, cgroupMismatch, isLoading, cutShort } = observation;
   const isStoppedExternally =
     failingProbes === undefined &&
     faults.length === 0 &&
@@ -125,6 +125,7 @@ async function describeComponent(
       cgroupMismatch,
       lastLines,
       isLoading,
+      cutShort,
       slowSyncs:
         role === 'etcd' ? findSlowSyncs(await readRecentLog(observation, host).catch(() => []), Date.now()) : undefined,
       wouldFailAgain: (await wouldFailAgain(observation, host)) || undefined,

@@ -3,8 +3,9 @@ import { createPublicKey, X509Certificate } from 'node:crypto';
 import * as v from 'valibot';
 import { omitUndefined } from '../../core/base/encoding/defined.ts';
 import { parseVersion } from '../../core/base/versions/etcd-versions.ts';
-import { messageOf } from '../../core/base/errors/failure.ts';
+import { Failure, messageOf } from '../../core/base/errors/failure.ts';
 import { parseBoundedYaml } from '../../core/base/files/bounded-yaml.ts';
+import { ApiStatusError } from '../../core/data/kubernetes/api-status.ts';
 import { getStringAtPath, getValueAtPath } from '../../core/data/kubernetes/fields.ts';
 import { adminGrant, grants, kubeletClientGrant, type Grant } from '../../core/data/kubernetes/grants.ts';
 import type { ApiServerEndpoint } from '../../core/cluster/operation/plan.ts';
@@ -64,10 +65,25 @@ export async function runKubernetesChecks(inputs: Inputs): Promise<NodeCheck[]> 
         for await (const problem of check(context)) problems.push(problem);
         return { name, problems };
       } catch (error) {
-        return { name, problems, unchecked: redactMessage(messageOf(error)) };
+        return {
+          name,
+          problems,
+          unchecked: redactMessage(messageOf(error)),
+          ...(isCutShort(error) && { isCutShort: true }),
+        };
       }
     }),
   );
+}
+
+/** Ends a check that can't be made on this cluster, however healthy it is. */
+class NotApplicable extends Error {}
+
+/** Whether an error has kept a check from finishing, although the check applies and the agent may run it. */
+export function isCutShort(error: unknown): boolean {
+  if (!(error instanceof Failure)) return !(error instanceof NotApplicable);
+  const isForbidden = error.cause instanceof ApiStatusError && [401, 403].includes(error.cause.code);
+  return !isForbidden && error.reason !== 'etcd-external';
 }
 
 function componentOf(componentRole: ComponentRole, { components }: Inputs): ConfiguredComponent | undefined {
@@ -99,9 +115,11 @@ async function tryLogins(inputs: Inputs): Promise<Login[]> {
 
 function* checkLogins({ logins }: Context): Iterable<KubernetesProblem> {
   for (const { holder, file, failure } of logins) if (failure) yield { kind: 'login', holder, file, ...failure };
-  const unchecked =
-    logins.length === 0 ? 'no kubeconfig was found' : logins.find((login) => login.unchecked)?.unchecked;
-  if (unchecked !== undefined) throw new Error(unchecked);
+  if (logins.length === 0) throw new NotApplicable('no kubeconfig was found');
+  const untested = logins.filter(({ unchecked }) => unchecked !== undefined);
+  const unanswered = untested.find(({ isUntestable }) => isUntestable !== true);
+  if (unanswered !== undefined) throw new Error(unanswered.unchecked);
+  if (untested[0] !== undefined) throw new NotApplicable(untested[0].unchecked);
 }
 
 async function* checkPermissions(context: Context): Problems {
@@ -212,7 +230,7 @@ async function* checkNode(context: Context): Problems {
     // A missing Node is a problem only with kubeadm. Other installers may run the control plane on machines that aren't
     // Nodes.
     if (!isKubeadm(context) || logins.every(({ holder }) => holder !== 'kubelet')) {
-      throw new Error(`${name} is not a Node`);
+      throw new NotApplicable(`${name} is not a Node`);
     }
     yield { kind: 'node', trouble: 'unregistered', why: `there is no Node ${name}` };
     return;
@@ -251,10 +269,11 @@ async function* checkNode(context: Context): Problems {
  */
 export function* checkKubeletResponse({ status, body }: ApiResponse): Iterable<KubernetesProblem> {
   if (/failed calling webhook|denied (?:the )?request/.test(body)) {
-    throw new Error('an admission webhook or policy blocks requests to the kubelet');
+    throw new NotApplicable('an admission webhook or policy blocks requests to the kubelet');
   }
   const why = `a request through the API server to the kubelet's /healthz returned ${status} ${redactMessage(statusMessageOf(body)).slice(0, 300)}`;
-  if (status === 429 || why.includes('cannot get resource')) throw new Error(why);
+  if (why.includes('cannot get resource')) throw new NotApplicable(why);
+  if (status === 429) throw new Error(why);
   if (status !== 200) yield { kind: 'node', trouble: 'unreachable', why };
 }
 

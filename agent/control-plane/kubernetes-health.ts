@@ -20,7 +20,7 @@ import { readManifests } from '../runtime/manifest-directory.ts';
 import type { ApiServerHost } from './api-server-faults.ts';
 import { findComponents, type ConfiguredComponent } from './components.ts';
 import { readKubeadmConfig } from './kubeadm-config.ts';
-import { runKubernetesChecks } from './kubernetes-checks.ts';
+import { isCutShort, runKubernetesChecks } from './kubernetes-checks.ts';
 
 /** The checks have their own timeout, so that a slow API server doesn't make the whole report fail. */
 const checksTimeoutMs = 15_000;
@@ -33,11 +33,11 @@ export async function inspectKubernetes(host: ApiServerHost, signal: AbortSignal
   if (server === undefined) return { writes: [], leaders: [], unchecked: 'there is no API server here' };
   const createFailure = (what: string) => new Failure({ reason: 'api-server-not-ready', what, node });
   const api = createKubernetesClient(server.endpoint, { root, signal }, createFailure);
-  let unchecked: string | undefined;
+  const failures: Failure[] = [];
   const resultOrUndefined = async <Result>(promise: Promise<Result>) => {
     const result = await catchFailure(promise);
     if (!(result instanceof Failure)) return result;
-    unchecked ??= result.what;
+    failures.push(result);
     return undefined;
   };
   const components = (await resultOrUndefined(findComponents(host))) ?? [];
@@ -75,7 +75,8 @@ export async function inspectKubernetes(host: ApiServerHost, signal: AbortSignal
     lostBindings,
     ...kubelets,
     ...kubeadmConfig,
-    ...omitUndefined({ unchecked }),
+    ...omitUndefined({ unchecked: (failures.find(isCutShort) ?? failures[0])?.what }),
+    ...(failures.some(isCutShort) && { isCutShort: true }),
   };
 }
 

@@ -3,10 +3,11 @@ import type { AccessState } from '../../core/cluster/access/messages.ts';
 import { Deadline } from '../../core/base/time/deadline.ts';
 import { accessApi } from '../../core/api/routes/access.ts';
 import { agentApi } from '../../core/api/routes/agent.ts';
-import { asFailure, Failure } from '../../core/base/errors/failure.ts';
+import { asFailure, Failure, isOneOf } from '../../core/base/errors/failure.ts';
 import { connectionCauseOf } from '../../core/base/errors/system-errors.ts';
 import type { AgentReport, MembersReply } from '../../core/base/protocol/messages.ts';
 import { isAuthErrorText, authRequiredDetails } from '../../core/base/protocol/auth-required.ts';
+import { isAgentTooOld } from '../../core/base/protocol/older-agents.ts';
 import type { AgentSession } from '../connect/agent/agent-session.ts';
 import { withAgentSession } from '../connect/agent/first-answer.ts';
 import type { ClusterNodeInfo, ClusterConnection } from '../connect/agent/connection.ts';
@@ -79,4 +80,15 @@ export function noAnswerFailure(error: unknown, node: string, timeoutMs = report
   const details = { reason: 'agent-silent', what, node } as const;
   // A timeout's own message would only repeat ours.
   return connectionCauseOf(error) === 'timeout' ? new Failure({ ...details, cause: error }) : asFailure(error, details);
+}
+
+/**
+ * Whether a request timed out or failed, so that its check hasn't passed. False if the caller's role may not ask, or if
+ * the node has nothing to check.
+ */
+export function isCheckFailure(failure: Failure): boolean {
+  return (
+    !isAgentTooOld(failure) &&
+    !isOneOf(failure.reason, 'role-forbids', 'etcd-external', 'etcd-not-found', 'needs-node', 'not-enrolled')
+  );
 }

@@ -25,6 +25,7 @@ import {
   type MemberRow,
   type NodeAgent,
   type Quorum,
+  type SkippedCheck,
   type StatusDocument,
   type BackupsSummary,
 } from './document.ts';
@@ -112,7 +113,9 @@ function summarizeStatus(members: readonly MemberRow[], context: StatusContext):
   const nodesWithoutMember = hasMemberList ? nodeNames.filter(lacksMember) : [];
   const hasMissingVoter = nodesWithoutMember.length > 0 || members.some(({ learner }) => learner);
   return {
-    health: ambiguousView?.verdict ?? healthOf(members, quorum, hasClusterFault(context, hasMissingVoter)),
+    health:
+      ambiguousView?.verdict ??
+      healthOf(members, quorum, hasClusterFault(context, hasMissingVoter) || listGaps(members, context).length > 0),
     cluster: {
       name: identity.name,
       uid: identity.uid ?? null,
@@ -152,13 +155,20 @@ const degradingRules: readonly Verdict['rule'][] = [
 
 /** Whether the cluster is degraded even if every listed member is healthy. */
 function hasClusterFault(context: StatusContext, hasMissingVoter: boolean): boolean {
-  const { verdicts, stoppedApiServers = [], notChecked = [] } = context;
+  const { verdicts, stoppedApiServers = [] } = context;
   // After an interrupted recovery or join, all listed members may be healthy even though some voters are still missing.
   const degrades = ({ rule }: Verdict) =>
     degradingRules.includes(rule) || (rule === 'operation-open' && hasMissingVoter);
   const mayLackApiServer = stoppedApiServers === 'unknown' || stoppedApiServers.length > 0;
   const hasOldMembers = runningFormerMembers(context).length > 0 || missedFencesOf(context).length > 0;
-  return verdicts.some(degrades) || hasOldMembers || mayLackApiServer || notChecked.some(({ timedOut }) => timedOut);
+  return verdicts.some(degrades) || hasOldMembers || mayLackApiServer;
+}
+
+/** The checks that timed out or failed, so that health isn't proven. A machine without a member has nothing to check. */
+function listGaps(members: readonly MemberRow[], { notChecked = [] }: StatusContext): SkippedCheck[] {
+  return notChecked.filter(
+    ({ node, isForbidden }) => isForbidden !== true && (node === undefined || members.some((row) => row.node === node)),
+  );
 }
 
 function runningFormerMembers({ nodes }: StatusContext) {
@@ -172,7 +182,7 @@ function usesExternalEtcd(node: string, { reply, agentReports }: StatusContext):
 
 /** @param rows the member rows before `withHiddenFault`, because those faults are listed as separate problems. */
 function listProblems(summary: StatusSummary, rows: readonly MemberRow[], context: StatusContext): Problem[] {
-  const { nodes, access, agentReports, notChecked = [] } = context;
+  const { nodes, access, agentReports } = context;
   const formerMembers = runningFormerMembers(context);
   const fenceProblems = fencedNodeProblems(access, agentReports, summary.members);
   // Don't report a missing member or agent for a fenced node. The fence's problem already says what to do, and
@@ -199,8 +209,8 @@ function listProblems(summary: StatusSummary, rows: readonly MemberRow[], contex
     }),
     ...backupProblems(summary.backups),
   ];
-  const unexplainedGaps = notChecked.filter(({ node, timedOut }) =>
-    node === undefined ? timedOut : problems.every((problem) => problem.node !== node),
+  const unexplainedGaps = listGaps(rows, context).filter(
+    ({ node }) => node === undefined || problems.every((problem) => problem.node !== node),
   );
   return [
     ...problems,

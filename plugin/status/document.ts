@@ -50,10 +50,12 @@ export interface SkippedCheck {
   /** `restarts`: whether a member keeps restarting, or has restarted with data missing. */
   readonly what: 'backups' | 'restarts';
   readonly why: string;
-  /** Set if only this node's part is missing. Like any silent agent, that is a problem, but doesn't affect health. */
+  /** Set if only this node's part is missing. */
   readonly node?: string;
-  /** Set if the answer came too late. The cluster is then `degraded`, because its health isn't proven. */
+  /** Set if the answer came too late. */
   readonly timedOut?: true;
+  /** Set if the caller's role may not ask. */
+  readonly isForbidden?: true;
 }
 
 export interface BackupsSummary {

@@ -9,13 +9,13 @@ import { forwardedToAll, forwardedTo } from '../../core/api/routes/forwarding.ts
 import { inspectionApi } from '../../core/api/routes/inspection.ts';
 import { Failure, asFailure } from '../../core/base/errors/failure.ts';
 import type { MembersReply } from '../../core/base/protocol/messages.ts';
-import { isAgentTooOld } from '../../core/base/protocol/older-agents.ts';
 import { Deadline } from '../../core/base/time/deadline.ts';
 import { versionWithoutBuild } from '../../core/base/versions/version.ts';
 import {
   fetchAccessState,
   fetchMembers,
   fetchAgentReports,
+  isCheckFailure,
   memberListTimeoutMs,
   queryNodeAgent,
 } from '../cluster/ask-agent.ts';
@@ -191,23 +191,44 @@ async function askFirstAgent(session: AgentSession, connection: ClusterConnectio
   );
   const limitedSignal = AbortSignal.any([signal, cancellation.signal]);
   const notChecked: SkippedCheck[] = [];
+  const skip = (what: SkippedCheck['what'], failure: Failure, more: Pick<SkippedCheck, 'node' | 'timedOut'>) => {
+    if (!isCheckFailure(failure) && failure.reason !== 'role-forbids') return;
+    notChecked.push({
+      what,
+      why: failure.what,
+      ...more,
+      ...(failure.reason === 'role-forbids' && { isForbidden: true }),
+    });
+  };
   const askAll = async <Schema extends v.GenericSchema>(what: SkippedCheck['what'], request: AgentRequest<Schema>) => {
     try {
       const options = { timeoutMs: 2 * checksTimeoutMs, signal: limitedSignal };
       const { answers, unreached } = await session.ask(forwardedToAll(request), options);
-      for (const { node, failure } of unreached) {
-        if (failure.reason === 'agent-silent') notChecked.push({ what, why: failure.what, node });
-      }
-      return new Map(
+      const replies = new Map(
         answers.flatMap(({ node, reply }) => {
           const { success, output } = v.safeParse(request.reply, reply);
+          if (!success) notChecked.push({ what, why: "the agent's reply is not valid", node });
           return success ? [[node, output] as const] : [];
         }),
       );
+      // This machine may reach an agent that its peers can't, for example behind a closed port.
+      const askDirectly = async (node: ClusterNodeInfo) => {
+        const reply = await queryNodeAgent(connection, node, limitedSignal, (ownSession, requestSignal) =>
+          ownSession.ask(request, { ...options, signal: requestSignal }),
+        );
+        if (reply instanceof Failure) skip(what, reply, { node: node.name });
+        else replies.set(node.name, reply);
+      };
+      await Promise.all(
+        nodesWithAgent(connection)
+          .filter(({ name }) => unreached.some(({ node }) => node === name))
+          .map(askDirectly),
+      );
+      return replies;
     } catch (error) {
       const timedOut = limitedSignal.aborted;
       const failure = asFailure(timedOut ? limitedSignal.reason : error, notAskedFailure(session.node));
-      if (!isAgentTooOld(failure)) notChecked.push({ what, why: failure.what, ...(timedOut && { timedOut }) });
+      skip(what, failure, { ...(timedOut && { timedOut }) });
       return undefined;
     }
   };

@@ -69,14 +69,17 @@ export interface ProbeResult {
   readonly why?: string;
 }
 
-/** Sends all supported probes in parallel. Takes about a second at most, and never rejects. */
-export async function sendProbes(probes: readonly ConfiguredProbe[]): Promise<ProbeResult[]> {
+/** Sends all supported probes in parallel. Never rejects. */
+export async function sendProbes(
+  probes: readonly ConfiguredProbe[],
+  timeoutMs = responseTimeoutMs,
+): Promise<ProbeResult[]> {
   const pendingResults = new Map<string, ReturnType<typeof sendProbe>>();
   return await Promise.all(
     probes.flatMap((probe) => {
       if (probe.request === undefined) return [];
       const key = JSON.stringify(probe.request);
-      const pendingResult = pendingResults.get(key) ?? sendProbe(probe.request);
+      const pendingResult = pendingResults.get(key) ?? sendProbe(probe.request, timeoutMs);
       pendingResults.set(key, pendingResult);
       return pendingResult.then((result) => ({ probe, ...result }));
     }),
@@ -106,16 +109,16 @@ export async function findAnsweringUrl(
 
 const closedResult = { result: 'closed', why: 'the connection is refused' } as const;
 
-async function sendProbe({
-  url,
-  headers,
-}: NonNullable<ConfiguredProbe['request']>): Promise<Omit<ProbeResult, 'probe'>> {
+async function sendProbe(
+  { url, headers }: NonNullable<ConfiguredProbe['request']>,
+  timeoutMs = responseTimeoutMs,
+): Promise<Omit<ProbeResult, 'probe'>> {
   if (url.startsWith('tcp:')) {
     const fault = await connectionFault(url);
     return fault?.result === 'closed' ? closedResult : { result: fault === undefined ? 'passed' : 'unknown' };
   }
   try {
-    const signal = AbortSignal.timeout(responseTimeoutMs);
+    const signal = AbortSignal.timeout(timeoutMs);
     const response = await sendRequest(url, { headers, agent: false, rejectUnauthorized: false, signal });
     const { statusCode: status = 0 } = response.destroy();
     if (status < 400) return { result: 'passed' };

@@ -21,7 +21,7 @@ import { findAnsweringUrl, probesOf, sendProbes, type ConfiguredProbe, type Prob
 
 export interface ComponentHistory extends Pick<
   Component,
-  'restartLoop' | 'failingProbes' | 'lastLines' | 'isLoading' | 'cgroupMismatch'
+  'restartLoop' | 'failingProbes' | 'lastLines' | 'isLoading' | 'cgroupMismatch' | 'cutShort'
 > {
   /** Set if a startup or liveness probe didn't pass, even if the failure may be temporary. */
   readonly isUnproven?: boolean;
@@ -72,7 +72,7 @@ async function readPodHistory(
     bootMs(host),
     lastEditMs(runsAs.file, root),
   ]);
-  if (endedRuns instanceof Failure) return {};
+  if (endedRuns instanceof Failure) return { cutShort: endedRuns.what };
   const sinceMs = Math.max(editedMs, bootedMs);
   const runs = recentRuns(endedRuns, sinceMs);
   const [lastRun] = runs;
@@ -145,12 +145,13 @@ function findFatalError(log: readonly string[], { role }: ObservedComponent, exi
 interface ProbeCheck {
   readonly probes: readonly ConfiguredProbe[];
   readonly results: readonly ProbeResult[];
-  readonly verdict: Pick<Component, 'failingProbes' | 'isLoading'> & { readonly isUnproven?: boolean };
+  readonly verdict: Pick<Component, 'failingProbes' | 'isLoading' | 'cutShort'> & { readonly isUnproven?: boolean };
 }
 
 /** The controller-manager and the scheduler open their ports within this time, even on a busy node. */
 const portOpenTimeoutMs = 45_000;
 const responseTimeoutMs = 1_000;
+const busyResponseTimeoutMs = 4_000;
 
 const canKillContainer = ({ probe, result }: ProbeResult) => probe.kind !== 'readiness' && result !== 'passed';
 
@@ -170,9 +171,18 @@ async function checkProbes(
   // Don't probe a container that has exited, or whose manifest was edited after it started. The manifest's probes may
   // then differ from the container's.
   if (state === 'exiting' || hasPendingEdit === true) return { probes, results: [], verdict: {} };
-  const firstResults = await sendProbes(probes.filter(({ kind }) => kind !== 'readiness'));
+  // A working program answers in the end, even on a busy node. etcd and load balancers don't during an outage.
+  const timeoutMs = state === 'working' && role.startsWith('kube') ? busyResponseTimeoutMs : responseTimeoutMs;
+  const firstResults = await sendProbes(
+    probes.filter(({ kind }) => kind !== 'readiness'),
+    timeoutMs,
+  );
   if (firstResults.every(({ result }) => result === 'passed' || result === 'unknown')) {
-    return { probes, results: firstResults, verdict: { isUnproven: firstResults.some(canKillContainer) } };
+    return {
+      probes,
+      results: firstResults,
+      verdict: { isUnproven: firstResults.some(canKillContainer), ...describeUnanswered(firstResults) },
+    };
   }
   const isSettled = ageMs(startedAt) > portOpenTimeoutMs;
   const isServing =
@@ -183,7 +193,7 @@ async function checkProbes(
     ? flags.get('listen-client-urls')?.split(',')[0]
     : await findAnsweringUrl(role, flags);
   // Probe again, because the component may have opened its port since the first attempt.
-  const results = await sendProbes(probes);
+  const results = await sendProbes(probes, timeoutMs);
   const isPersistentFailure = ({ result }: ProbeResult) =>
     result === 'rejected' ||
     (isServing && result === 'closed') ||
@@ -198,10 +208,16 @@ async function checkProbes(
     probe.kind === 'startup' && result === 'closed' && ageMs(startedAt) < Math.min(probe.allowsMs, longestLoopMs);
   const verdict = {
     isUnproven: results.some(canKillContainer),
+    ...describeUnanswered(results),
     ...reportIfFatal(failures, answersAt),
     ...(role === 'etcd' && !isServing && results.some(isStartupPending) ? { isLoading: true } : {}),
   };
   return { probes, results, verdict };
+}
+
+function describeUnanswered(results: readonly ProbeResult[]): Pick<Component, 'cutShort'> {
+  const unanswered = results.filter(canKillContainer).find(({ result }) => result === 'unknown');
+  return unanswered === undefined ? {} : { cutShort: `its ${unanswered.probe.kind} probe got no answer in time` };
 }
 
 /**

@@ -171,6 +171,8 @@ const componentSchema = v.object({
   restartLoop: v.optional(restartLoop),
   /** Set if any failing probes will make the kubelet kill the container. */
   failingProbes: v.optional(v.array(failingProbe)),
+  /** Why the component's state or probes couldn't be checked. It may then be broken, although it looks healthy. */
+  cutShort: v.optional(quotedText),
   /**
    * The kubelet and the runtime use different cgroup drivers. Set on the affected static pods or, if none is affected,
    * on the first static pod.

@@ -122,11 +122,19 @@ export type NodeCheckName =
   | 'discovery'
   | 'kubeadm';
 
+/** Set if `unchecked` is a timeout or an error. Absent if the check doesn't apply, or the agent may not run it. */
+const isCutShort = v.optional(v.boolean());
+
 /**
  * The result of one check. `unchecked` says why the check didn't finish. The check has passed if `problems` is empty
  * and `unchecked` is absent.
  */
-const nodeCheck = v.object({ name: v.string(), problems: v.array(problemSchema), unchecked: v.optional(quotedText) });
+const nodeCheck = v.object({
+  name: v.string(),
+  problems: v.array(problemSchema),
+  unchecked: v.optional(quotedText),
+  isCutShort,
+});
 export type NodeCheck = v.InferOutput<typeof nodeCheck>;
 
 /** What kubeadm would write into etcd's manifest on one node. Has `data-dir` and the settings of `config set`. */
@@ -157,6 +165,7 @@ export const kubernetesHealth = v.object({
   lostBindings: v.optional(v.array(v.picklist(leaderRoles))),
   /** Why the webhooks or leases could not be read. */
   unchecked: v.optional(v.string()),
+  isCutShort,
 });
 export type KubernetesHealth = v.InferOutput<typeof kubernetesHealth>;
 

@@ -1,5 +1,5 @@
 import { expect, test } from '@jest/globals';
-import { checkKubeletResponse } from '../../../agent/control-plane/kubernetes-checks.ts';
+import { checkKubeletResponse, isCutShort } from '../../../agent/control-plane/kubernetes-checks.ts';
 
 const judge = (status: number, message: string) => [
   ...checkKubeletResponse({ status, body: JSON.stringify({ message }) }),
@@ -15,4 +15,16 @@ test.each([
 
 test('reports a kubelet that refuses the connection', () => {
   expect(judge(503, 'error trying to reach service: connection refused')).toMatchObject([{ trouble: 'unreachable' }]);
+});
+
+test.each([
+  [429, 'too many requests', true],
+  [403, 'User "kube-apiserver" cannot get resource "nodes/proxy"', false],
+  [400, 'admission webhook "guard" denied the request: no proxies', false],
+])('a check that ends with %d %s is cut short: %s', async (status, message, expected) => {
+  await expect(
+    Promise.resolve()
+      .then(() => judge(status, message))
+      .catch(isCutShort),
+  ).resolves.toBe(expected);
 });

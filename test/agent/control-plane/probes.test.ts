@@ -4,13 +4,15 @@ import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { parseManifest } from '../../../agent/config-files/static-manifest.ts';
 import { findAnsweringUrl, probesOf, sendProbes } from '../../../agent/control-plane/history/probes.ts';
+import { readHistory } from '../../../agent/control-plane/history/read-history.ts';
 import { listenLocally } from '../../support/local/listen-locally.ts';
 
 const server = createServer(({ url = '', headers }, response) => {
+  if (url === '/hangs') return;
   response.writeHead(headers.authorization === 'secret' ? 200 : Number(url.slice(1).replace('health', '200'))).end();
 });
 beforeAll(() => listenLocally(server));
-afterAll(() => void server.close());
+afterAll(() => void server.close().closeAllConnections());
 
 async function send(livenessProbe: unknown, { port } = server.address() as AddressInfo) {
   const containers = [{ name: 'etcd', ports: [{ name: 'probe-port', containerPort: port }], livenessProbe }];
@@ -52,4 +54,22 @@ test("finds where a component answers, by the component's own flags", async () =
   const { port } = server.address() as AddressInfo;
   const flags = new Map([['listen-metrics-urls', `http://0.0.0.0:${port}`]]);
   expect(await findAnsweringUrl('etcd', flags)).toBe(`http://127.0.0.1:${port}/health`);
+});
+
+test.each([
+  ['/hangs', 'its liveness probe got no answer in time'],
+  ['/200', undefined],
+])('a probe of %s is cut short: %s', async (path, cutShort) => {
+  const { port } = server.address() as AddressInfo;
+  const containers = [{ name: 'etcd', livenessProbe: { httpGet: { ...address, port, path } } }];
+  const component = {
+    role: 'etcd',
+    state: 'working',
+    startedAt: new Date(0).toISOString(),
+    runsAs: { by: 'static-pod' },
+    flags: new Map(),
+    manifest: { pod: { spec: { containers } }, container: { name: 'etcd' } },
+  };
+  const [observed, host] = [component, {}] as unknown as Parameters<typeof readHistory>;
+  expect((await readHistory(observed, host, 0)).cutShort).toBe(cutShort);
 });

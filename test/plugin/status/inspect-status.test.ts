@@ -146,6 +146,29 @@ describe('asking any agent', () => {
     expect((await inspection).notChecked).toEqual(expected);
   });
 
+  test.each([
+    ['asks a node directly if its peers cannot reach it', true, []],
+    ['names a node that nobody can reach', false, [{ what: 'restarts', node: 'cp2' }]],
+  ])('%s', async (_, isReachable, expected) => {
+    const json = { node: 'cp1', etcdClusterId: 'e', memberId: 'a001', members: listed(['cp1']), alarms: [] };
+    const unreached = [{ node: 'cp2', failure: { reason: 'agent-unreachable', what: 'the port is closed' } }];
+    const request = agentApi.dataRegression.request();
+    const routes = {
+      cp1: [
+        stubRoute(agentApi.members, () => Promise.resolve({ json })),
+        stubRoute(forwardedToAll(request).target, () => Promise.resolve({ json: { answers: [], unreached } })),
+      ],
+      cp2: [stubRoute(agentApi.dataRegression, () => Promise.resolve({ json: {} }))],
+    };
+    const open = ({ name }: { readonly name: string }) => {
+      if (name === 'cp2' && !isReachable) return Promise.reject(new Error('no route'));
+      const [ours, theirs] = duplexPair();
+      createAgentServer(name === 'cp1' ? routes.cp1 : routes.cp2, name).emit('connection', theirs);
+      return Promise.resolve(ours);
+    };
+    expect((await inspectStatus({ ...reachOf({ cp1: 0, cp2: 0 }), open }, never)).notChecked).toMatchObject(expected);
+  });
+
   test('includes failures in the inspection instead of throwing', async () => {
     const { reply, nodes } = await inspectStatus(reachOf({ cp1: 0, cp2: 'none' }), never);
     expect(reply).toMatchObject({ reason: 'link-lost' });

@@ -35,8 +35,10 @@ test.each([
 
 test.each([
   ['an answer comes too late', { timedOut: true }, 3, 'backups were not checked: late'],
-  ["one node's agent is silent", { node: 'cp1' }, 0, 'backups were not checked: late'],
-  ['the role may not ask', {}, 0, undefined],
+  ["one node's agent is silent", { node: 'cp1' }, 3, 'backups were not checked: late'],
+  ['the request fails', {}, 3, 'backups were not checked: late'],
+  ['a machine without a member is silent', { node: 'cp9' }, 0, undefined],
+  ['the role may not ask', { isForbidden: true }, 0, undefined],
 ] as const)('a check is skipped because %s', (_, more, code, problem) => {
   const notChecked = [{ what: 'backups', why: 'late', ...more } as const];
   const { document, exit } = assessed({ ...inspected(membersOf(['cp1 leader']), nodesNamed(['cp1'])), notChecked });
