@@ -45,6 +45,7 @@ import { etcdVersionOf, type VersionSources } from './etcd-version.ts';
 import { readRaftState } from './inspect-raft.ts';
 import { mountPoints, validateSeparateWalDir } from './mounts.ts';
 import { findRunningKubeadm } from './running-kubeadm.ts';
+import { inspectSharedKeys } from './shared-keys.ts';
 import { listControlPlaneWorkloads, isSamePod, listEtcdAndControlPlane, retainedFilesFolderName } from './workloads.ts';
 
 const requestTimeoutMs = 2_000;
@@ -125,6 +126,7 @@ export async function inspectNodeState(dependencies: NodeStateDependencies): Pro
       ...tools,
       etcd,
       places: directories,
+      sharedKeys: await inspectSharedKeys({ etcd, tls }, apiServer, dependencies.root),
       workloads: currentWorkloads,
       configuration,
       ...omitUndefined({ etcdFlagsFixed: flagsNotEditableReason }),
@@ -144,7 +146,10 @@ export async function inspectNodeState(dependencies: NodeStateDependencies): Pro
     if (!(error instanceof Failure)) throw error;
     const controlPlaneState =
       error.reason === 'etcd-external'
-        ? await inspectWithoutEtcd(manifests, apiServer?.certificates, dependencies)
+        ? {
+            ...(await inspectWithoutEtcd(manifests, apiServer?.certificates, dependencies)),
+            sharedKeys: await inspectSharedKeys({}, apiServer, dependencies.root),
+          }
         : omitUndefined({ bare: await findBareMachine(error, dependencies.root) });
     return { ...baseState, workloads: [], obstacles: [], ...controlPlaneState, noEtcd: failureToRecord(error, node) };
   }
@@ -238,9 +243,14 @@ async function fetchLiveMembership({
   }
 }
 
-async function inspectEncryption({ root, node }: NodeStateDependencies): Promise<Pick<NodeState, 'encryption'>> {
+async function inspectEncryption({
+  root,
+  node,
+}: NodeStateDependencies): Promise<Pick<NodeState, 'encryption' | 'encryptionSha256'>> {
   const encryption = await catchFailure(readEncryptionConfiguration({ root, node }));
-  return encryption instanceof Failure ? {} : { encryption: encryption ?? null };
+  if (encryption instanceof Failure) return {};
+  if (encryption === undefined) return { encryption: null };
+  return { encryption, ...omitUndefined({ encryptionSha256: await fileHash(encryption.file, { root }) }) };
 }
 
 function etcdCertificateFiles(tls: TlsFiles | undefined): string[] {

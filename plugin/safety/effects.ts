@@ -1,7 +1,7 @@
 /** What a plan does to etcd and its data, whichever command made it. Pure. */
 import { type Plan, allSteps } from '../../core/cluster/operation/plan.ts';
 import type { Step, StepKind } from '../../core/cluster/operation/steps.ts';
-import { isEtcd } from '../../core/cluster/operation/workload.ts';
+import { isApiServer, isEtcd } from '../../core/cluster/operation/workload.ts';
 import type { Cluster } from '../cluster/cluster.ts';
 
 export type EffectKind =
@@ -25,12 +25,20 @@ export type EffectKind =
   | 'recover-from'
   /** A new cluster starts from this node's data, corrected from its log and from the other members. */
   | 'salvage-from'
+  /** The node's member is removed, and the node gets no new one. */
+  | 'retire-member'
+  /** The node's API server is stopped, and no later step starts it. */
+  | 'retire-api-server'
+  | 'start-api-server'
+  /** Another node gets a copy of this node's `keyFile`. */
+  | 'hand-over-key'
   /** The plan corrects this kind of fault on the node, so the guards don't object to the fault. */
   | `correct-${'settings' | 'force-flag' | 'addresses' | 'certificates'}`;
 
 export interface Effect {
   readonly does: EffectKind;
   readonly node: string;
+  readonly keyFile?: string;
 }
 
 export function effectsOf(plan: Plan, { nodeStates }: Cluster): Effect[] {
@@ -48,6 +56,11 @@ export function effectsOf(plan: Plan, { nodeStates }: Cluster): Effect[] {
     if (step.kind === 'kubeadm-join') {
       effects.push(...expectedEffects({ 'change-members': [step.from], 'copy-from': [step.from] }));
     }
+    if (step.kind === 'fetch-authority') {
+      for (const { source } of step.authorities) {
+        effects.push({ does: 'hand-over-key', node: step.from, keyFile: source.keyFile });
+      }
+    }
     if (step.kind !== 'member-remove') continue;
     // Find the removed member's node by name and ID. If a copy has taken over the member, the plan has no step on the
     // original node.
@@ -58,6 +71,7 @@ export function effectsOf(plan: Plan, { nodeStates }: Cluster): Effect[] {
       effects.push(
         { does: 'discard-data', node: memberNode },
         ...(hasJoined ? [] : [{ does: 'leave', node: memberNode } as const]),
+        ...(replacedNodes.includes(memberNode) ? [] : [{ does: 'retire-member', node: memberNode } as const]),
       );
     }
   }
@@ -66,7 +80,18 @@ export function effectsOf(plan: Plan, { nodeStates }: Cluster): Effect[] {
     does === 'start-on-own-data' || does === 'defragment'
       ? replacedNodes.includes(node)
       : isNewCluster && (does === 'discard-data' || does === 'copy-from');
-  return effects.filter((effect) => !concernsNewData(effect));
+  return [...effects.filter((effect) => !concernsNewData(effect)), ...apiServerEffects(plan)];
+}
+
+/** The last step that stops or starts a node's API server decides whether it runs afterwards. */
+function apiServerEffects(plan: Plan): Effect[] {
+  const lastEffects = new Map<string, EffectKind>();
+  for (const { node, does: step } of allSteps(plan)) {
+    const hasApiServer = 'workloads' in step && step.kind !== 'rehearse' && step.workloads.some(isApiServer);
+    if (!hasApiServer && step.kind !== 'kubeadm-join') continue;
+    lastEffects.set(node, step.kind === 'stop' ? 'retire-api-server' : 'start-api-server');
+  }
+  return [...lastEffects].map(([node, does]) => ({ does, node }));
 }
 
 function issuersOf(step: Step, node: string): string[] {

@@ -7,6 +7,7 @@ import { clockNotAhead } from './clock-guard.ts';
 import { clusterReachable, leaderUndamaged, peersNotForced, writesApplied } from './copy-guards.ts';
 import { type Effect, type EffectKind, effectsOf } from './effects.ts';
 import { type Guard, type Objection, type Doubt, type DoubtFlags, refuse, type GuardContext } from './guard.ts';
+import { lastOfRefusals } from './last-of.ts';
 import {
   dataWasRead,
   sourceUndamaged,
@@ -40,8 +41,12 @@ const guardsByEffect: Readonly<Record<EffectKind, readonly Guard[]>> = {
   'copy-from': [clusterReachable, writesApplied, leaderUndamaged, peersNotForced],
   'recover-from': [sourceUndamaged, fitsOwnData, writesKeptBySource, valuesKeptBySource],
   'salvage-from': [writesKeptBySource],
-  // These effects have no guards. They only give context to the guards above.
+  // These effects have no guards. They only give context to the guards above, and to `lastOfRefusals`.
   leave: [],
+  'retire-member': [],
+  'retire-api-server': [],
+  'start-api-server': [],
+  'hand-over-key': [],
   'declare-dead': [],
   'change-members': [],
   'correct-settings': [],
@@ -64,6 +69,7 @@ export function objectionsTo(effects: readonly Effect[], cluster: Cluster): Obje
   return [
     ...runningKubeadmRefusals(context),
     ...(effects.length === 0 ? [] : unfencedNodeRefusals(cluster)),
+    ...lastOfRefusals(effects, context),
     ...new Map(objections.map((objection) => [objectionText(objection), objection])).values(),
   ];
 }

@@ -83,6 +83,7 @@ export const reasons = [
   'larger-cluster', 'leader-not-moved', 'learner-left', 'member-exists', 'member-gone', 'member-name-taken',
   'member-health-unknown',
   'member-not-in-sync', 'member-not-well', 'membership-refused', 'membership-unclear', 'no-member-here', 'not-a-voter',
+  'last-api-server', 'last-key',
   'only-member', 'peer-unreachable', 'peer-url-dead', 'peer-url-taken', 'two-clusters', 'wal-dir-mounted',
   'writes-dropped',
   // Files

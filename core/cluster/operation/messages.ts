@@ -10,6 +10,7 @@ import {
   type FailureRecord,
   nodeFields,
 } from '../../base/protocol/messages.ts';
+import { sharedKey } from '../../base/protocol/inspection.ts';
 import { nodeName } from '../../base/protocol/names.ts';
 import { type NodeData, detachedData } from '../../base/protocol/node-data.ts';
 import { nonNegativeInt, shortText } from '../../base/protocol/values.ts';
@@ -195,6 +196,10 @@ export const nodeStateReply = v.object({
    * unreadable.
    */
   encryption: v.nullish(encryptionConfiguration),
+  /** The sha256 of the file in `encryption`. Keys of the same name may have different secrets on two nodes. */
+  encryptionSha256: v.optional(v.string()),
+  /** The CAs and the service account key, and whether the node has their private keys. */
+  sharedKeys: v.optional(v.array(sharedKey)),
   /** The etcd and control-plane configuration files that an operation may move or edit. */
   configuration: v.optional(v.array(v.object({ path: v.string(), sha256: v.string() }))),
   /** The operation that is open on this node. */

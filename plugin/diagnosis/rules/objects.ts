@@ -1,5 +1,6 @@
 import type { Advice } from '../../../core/base/errors/advice.ts';
 import type { UnreadableObjects } from '../../../core/base/protocol/inspection.ts';
+import type { Cluster } from '../../cluster/cluster.ts';
 import { drasticStep, justifiedBy, type JustifiedStep } from '../../repairs/justification.ts';
 import { formatCount } from '../../report/format-count.ts';
 import { toSingleLine } from '../../report/text.ts';
@@ -15,7 +16,7 @@ const maxExamples = 3;
  * A single unreadable object makes every list of its resource fail. There is no automatic remedy: only a person can
  * decide to delete it.
  */
-export const objectsUnreadableRule: Rule = ({ nodes }) => {
+export const objectsUnreadableRule: Rule = ({ nodes, nodeStates }) => {
   const { name: node = '', unreadableObjects: report } = nodes.find((node) => node.unreadableObjects) ?? {};
   if (report === undefined || report.count === 0) return [];
   const { objects, count, isComplete, encryption } = report;
@@ -29,19 +30,23 @@ export const objectsUnreadableRule: Rule = ({ nodes }) => {
     encryption?.configuredFile !== undefined &&
     encryption.isSearchComplete &&
     encryption.keyFiles.length === 0;
+  const differentFiles = encryptedObjects.length === 0 ? [] : describeDifferentFiles(nodeStates);
+  const doFilesDiffer = differentFiles.length > 0;
   return {
-    severity: 'warning',
+    severity: doFilesDiffer ? 'critical' : 'warning',
     rule: 'objects-unreadable',
     what: toSingleLine(
-      `the API server cannot read ${isComplete ? '' : 'at least '}${formatCount(count, 'object')}, so it cannot list ${resources}`,
+      `${doFilesDiffer ? "the nodes' encryption configurations differ: " : ''}the API server cannot read ${isComplete ? '' : 'at least '}${formatCount(count, 'object')}, so it cannot list ${resources}`,
     ),
     ...(encryption === undefined ? { where: [] } : { where: [node], component: 'kube-apiserver' }),
     evidence: [
+      ...differentFiles,
       ...describeEncryptionKeys(node, encryption),
       ...[...damagedObjects, ...encryptedObjects.slice(0, maxExamples)].map(describeObject),
     ],
     commands: [
-      ...(encryptedObjects.length === 0 ? [] : keyAdvice(node, encryption)),
+      ...(doFilesDiffer ? mergeKeysAdvice : []),
+      ...(encryptedObjects.length === 0 || doFilesDiffer ? [] : keyAdvice(node, encryption)),
       ...damagedObjects.map((object) => ({ note: 'to delete the unreadable object', ...deletionStep(object) })),
       ...(mayKeyBeLost ? encryptedObjects : []).map((object) => ({
         when: 'only if its key is lost for good',
@@ -50,6 +55,23 @@ export const objectsUnreadableRule: Rule = ({ nodes }) => {
     ],
   };
 };
+
+/** Which nodes have the same encryption configuration. Empty if all have, or if at most one has any. */
+function describeDifferentFiles(nodeStates: Cluster['nodeStates']): string[] {
+  const encryptingNodes = nodeStates.filter(({ encryptionSha256 }) => encryptionSha256 !== undefined);
+  const groups = [...Map.groupBy(encryptingNodes, ({ encryptionSha256 }) => encryptionSha256)];
+  if (groups.length < 2) return [];
+  return groups.map(
+    ([sha256 = '', states]) =>
+      `${states.map(({ node }) => node).join(', ')}: ${states[0]?.encryption?.file ?? ''} has the sha256 ${sha256.slice(0, 8)}...`,
+  );
+}
+
+const mergeKeysAdvice: readonly Advice[] = [
+  'keep a copy of each file, because it may have the only key to some objects',
+  'write one file with the keys of all files, each under its old name, even if two have the same name',
+  'put that file on every control-plane node, and restart each API server',
+];
 
 function describeObject({ key, why }: UnreadableObject): string {
   return toSingleLine(`${key}: ${why}`);

@@ -15,7 +15,8 @@ import { operationDirectories, planHeader, type PlanOrigin } from '../../operati
 import type { RejoinCheckResult } from './check-rejoin.ts';
 import { filterMembersByNode, type MemberOnNode } from './membership.ts';
 import { preparationPhases, buildRejoinPhases } from './plan-rejoin.ts';
-import { watchPhases, retiredMachineAdvice } from './plan-remove.ts';
+import { keyHandOverPhases, leavingNodeFollowUp, retiredMachineAdvice } from './leaving-node.ts';
+import { watchPhases } from './plan-remove.ts';
 import { buildReplacementPhases, type LeavingMember } from './plan-replace.ts';
 import { electionWaitPhases } from './election-wait.ts';
 import { planEtcdServersUpdate, type EtcdServersUpdate, usesOtherMember } from './update-etcd-servers.ts';
@@ -68,7 +69,14 @@ export function planJoin(
   if (leavingMember === undefined) {
     phases.push(...buildRejoinPhases(planInput), ...updates.flatMap((update) => update.phases));
   } else {
+    const { fetch: keyCopy } = planInput.setup ?? {};
+    const copiedFiles =
+      keyCopy?.from === leavingMember.node ? keyCopy.authorities.map(({ source }) => source.keyFile) : [];
+    const otherStates = inspection.nodeStates.filter(
+      ({ node, fencedBy }) => fencedBy === undefined && node !== leavingMember.node && node !== joiningNode,
+    );
     phases.push(
+      ...keyHandOverPhases(leavingMember, otherStates, copiedFiles),
       ...buildReplacementPhases(planInput, leavingMember, serversUpdate.phases),
       ...watchPhases(leavingMember, { by, viaNodeStates }),
       ...initialClusterUpdate.phases,
@@ -84,7 +92,9 @@ export function planJoin(
     aftermath: [
       ...divergenceWarnings.map((what) => ({ what, next: compareOldDataAdvice(id, checkResult.planInput.node) })),
       ...checkResult.aftermath,
-      ...(leavingMember === undefined ? [] : leavingNodeFollowUps(leavingMember, isExternalEtcd)),
+      ...(leavingMember === undefined
+        ? []
+        : [leavingNodeFollowUp(leavingMember) ?? unreachedNodeFollowUp(leavingMember.node, isExternalEtcd)]),
       ...updates.flatMap(({ aftermath }) => aftermath),
     ],
   };
@@ -162,15 +172,16 @@ function planPeerUpdates({
   return {
     serversUpdate: planEtcdServersUpdate(
       { before: members, after: [...remainingMembers, newMember], isRejoin: kind === 'rejoin' },
-      // Skip the leaving node, whose API server is stopped along with its member.
       {
         id,
         startedNode: joiningNode,
         touches: true,
         servesNewData: true,
-        nodeStates: inspection.nodeStates.filter(
-          ({ node, fencedBy }) => node === joiningNode || (fencedBy === undefined && node !== leavingMember?.node),
-        ),
+        nodeStates: inspection.nodeStates
+          .filter(
+            ({ node, fencedBy }) => node === joiningNode || (fencedBy === undefined && node !== leavingMember?.node),
+          )
+          .concat(leavingMember?.keptControlPlane ?? []),
       },
     ),
     initialClusterUpdate: planInitialClusterUpdate({
@@ -186,25 +197,12 @@ function planPeerUpdates({
   };
 }
 
-function leavingNodeFollowUps(
-  { node, nodeState }: LeavingMember,
-  isExternalEtcd: boolean,
-): NonNullable<Plan['aftermath']> {
-  if (isExternalEtcd) return [retiredMachineAdvice(node)];
-  if (nodeState === undefined) {
-    return [
-      {
-        what: `${node} was not stopped, so make sure that it stays off. Its member has left the cluster and cannot return`,
-        next: advise`$ kubectl delete node ${node}`,
-      },
-    ];
-  }
-  return [
-    {
-      what: `the control plane on ${node} is stopped for good, because its API server used only the removed member`,
-      next: advise`to retire the node, run there: $ kubeadm reset; or: $ kubectl delete node ${node}`,
-    },
-  ];
+function unreachedNodeFollowUp(node: string, isExternalEtcd: boolean): NonNullable<Plan['aftermath']>[number] {
+  if (isExternalEtcd) return retiredMachineAdvice(node);
+  return {
+    what: `${node} was not stopped, so make sure that it stays off. Its member has left the cluster and cannot return`,
+    next: advise`$ kubectl delete node ${node}`,
+  };
 }
 
 function compareOldDataAdvice(operationId: string, { name, places }: RejoinCheckResult['planInput']['node']): Message {

@@ -1,5 +1,5 @@
 /** Plans the permanent removal of a member. Pure. */
-import { advise, refusalFailure, wrongUsageFailure, type Failure } from '../../../core/base/errors/failure.ts';
+import { refusalFailure, wrongUsageFailure, type Failure } from '../../../core/base/errors/failure.ts';
 import type { NodeState } from '../../../core/cluster/operation/messages.ts';
 import type { Phase, Plan } from '../../../core/cluster/operation/plan.ts';
 import type { Step } from '../../../core/cluster/operation/steps.ts';
@@ -30,6 +30,7 @@ import {
   quorumLossRefusal,
 } from './membership.ts';
 import { electionWaitPhases } from './election-wait.ts';
+import { describeLeavingNode, keyHandOverPhases, type LeavingNode, leavingNodeFollowUp } from './leaving-node.ts';
 import { planEtcdServersUpdate } from './update-etcd-servers.ts';
 import { initialClusterEntry, planInitialClusterUpdate } from './update-initial-cluster.ts';
 
@@ -52,7 +53,7 @@ export function planRemove(target: string, { checkResult, inspection, now, id, b
   // rolled back.
   const serversUpdate = planEtcdServersUpdate(
     { before: members, after: remainingMembers },
-    { id, nodeStates: otherStates, touches: true },
+    { id, nodeStates: otherStates.concat(checkResult.keptControlPlane ?? []), touches: true },
   );
   const initialClusterUpdate = planInitialClusterUpdate({
     before: members,
@@ -72,6 +73,7 @@ export function planRemove(target: string, { checkResult, inspection, now, id, b
       .sort(),
     phases: withAssumptions(
       [
+        ...keyHandOverPhases(checkResult, otherStates),
         ...serversUpdate.phases,
         ...buildRemovalPhases(id, checkResult),
         ...watchPhases(checkResult, { by, viaNodeStates }),
@@ -80,16 +82,7 @@ export function planRemove(target: string, { checkResult, inspection, now, id, b
       checkResult,
     ),
     aftermath: [
-      ...(leavingNode === undefined
-        ? []
-        : [
-            otherStates.some(({ noEtcd }) => noEtcd?.reason === 'etcd-external')
-              ? retiredMachineAdvice(leavingNode)
-              : {
-                  what: `the control plane on ${leavingNode} is stopped for good, because its API server used only the removed member`,
-                  next: advise`to add a member again: $ ${`kubectl etcd member add ${leavingNode}`}; to retire the node, run there: $ kubeadm reset; or: $ ${`kubectl delete node ${leavingNode}`}`,
-                },
-          ]),
+      ...[leavingNodeFollowUp(checkResult) ?? []].flat(),
       ...serversUpdate.aftermath,
       ...initialClusterUpdate.aftermath,
     ],
@@ -109,14 +102,6 @@ export function watchPhases(
     .map(({ id, name, node = name, peerUrls }) => ({ node, id, name, peerUrls: [...peerUrls] }));
   const phase = fencePhase({ leftOut: [], formerMembers, by }, viaNodeStates);
   return phase.steps.length === 0 ? [] : [{ ...phase, servesNewData: true }];
-}
-
-/** Advice for a machine of an external etcd that has lost its member. */
-export function retiredMachineAdvice(node: string): NonNullable<Plan['aftermath']>[number] {
-  return {
-    what: `${node} has no member any more, but is still registered with the other agents`,
-    next: advise`power the node off; then install again, which unregisters the node: $ kubectl etcd install`,
-  };
 }
 
 /** Until the member has left, assumes that the member list is unchanged and the remaining members keep serving. */
@@ -200,11 +185,10 @@ export function stopAndRetainDataPhases(
   ].filter(({ steps }) => steps.length > 0);
 }
 
-export interface RemoveCheckResult {
+/** `nodeState` is never that of a node that also runs a remaining member. */
+export interface RemoveCheckResult extends LeavingNode {
   readonly members: readonly MemberOnNode[];
   readonly membership: Membership;
-  /** The node to stop, if it answers. Never a node that also runs a remaining member. */
-  readonly nodeState: NodeState | undefined;
   /** Whether a rollback must leave etcd stopped on the leaving node, because starting it would split the cluster. */
   readonly wouldSplit: boolean;
   readonly removeFirst: boolean;
@@ -252,7 +236,10 @@ export function checkRemove(target: string, cluster: Cluster): RemoveCheckResult
   return {
     members: leavingMembers,
     membership,
-    nodeState,
+    ...describeLeavingNode(
+      nodeState,
+      members.filter((member) => !leavingMembers.includes(member)),
+    ),
     wouldSplit: nodeState !== undefined && wouldSplitCluster(nodeState, cluster.view),
     removeFirst: leavingMembers.some(({ learner }) => !learner) && healthyCount < quorumSize(voters.length),
     warnings: [

@@ -1,19 +1,17 @@
 /** The extra phases for replacing a member with one on another node. Pure. */
 import { advise, refusalFailure, nothingTouched } from '../../../core/base/errors/failure.ts';
-import type { NodeState } from '../../../core/cluster/operation/messages.ts';
 import type { Phase } from '../../../core/cluster/operation/plan.ts';
 import { wouldSplitCluster } from '../../safety/start-guard.ts';
+import { describeLeavingNode, type LeavingNode } from './leaving-node.ts';
 import { filterMembersByNode, readMembership, type MemberOnNode } from './membership.ts';
 import { buildRejoinPhases, type RejoinPlanInput } from './plan-rejoin.ts';
 import { stopAndRetainDataPhases, memberRemovalPhase } from './plan-remove.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 
 /** The member being replaced, and its node. */
-export interface LeavingMember {
+export interface LeavingMember extends LeavingNode {
   readonly node: string;
   readonly members: readonly MemberOnNode[];
-  /** Set if the node must be stopped: its agent answers and it isn't fenced. */
-  readonly nodeState: NodeState | undefined;
   /** True if the old member is healthy. It then stays until the new one is a voter, so the cluster never shrinks. */
   readonly leavesAfterJoin: boolean;
   readonly wouldSplit: boolean;
@@ -21,7 +19,8 @@ export interface LeavingMember {
 
 /** @throws {Failure} `no-member-here`; `node-not-reached` if the node is silent and not declared dead. */
 export function findLeavingMember(node: string, cluster: Cluster, dead: readonly string[]): LeavingMember {
-  const members = filterMembersByNode(readMembership(cluster, node).members, node);
+  const { members: allMembers } = readMembership(cluster, node);
+  const members = filterMembersByNode(allMembers, node);
   if (members.length === 0) {
     throw refusalFailure({
       reason: 'no-member-here',
@@ -46,7 +45,10 @@ export function findLeavingMember(node: string, cluster: Cluster, dead: readonly
   return {
     node,
     members,
-    nodeState,
+    ...describeLeavingNode(
+      nodeState,
+      allMembers.filter((member) => !members.includes(member)),
+    ),
     wouldSplit,
     leavesAfterJoin: members.every(({ isHealthy, learner }) => isHealthy && !learner),
   };

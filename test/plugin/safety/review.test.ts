@@ -148,14 +148,14 @@ describe('the effects of', () => {
       .join(', ');
   };
   const table: readonly (readonly [StepKind, fields: object, effects: string])[] = [
-    ['stop', etcdAndMore, 'stop cp1'],
-    ['stop', onlyApiServer, ''],
-    ['start', etcdAndMore, 'start-on-own-data cp1'],
-    ['start', onlyApiServer, ''],
+    ['stop', etcdAndMore, 'stop cp1, retire-api-server cp1'],
+    ['stop', onlyApiServer, 'retire-api-server cp1'],
+    ['start', etcdAndMore, 'start-on-own-data cp1, start-api-server cp1'],
+    ['start', onlyApiServer, 'start-api-server cp1'],
     [
       'list-members',
       { ...etcdAndMore, etcdFlags: { 'force-new-cluster': null } },
-      'correct-force-flag cp1, start-on-own-data cp1',
+      'correct-force-flag cp1, start-on-own-data cp1, start-api-server cp1',
     ],
     ['start-component', { startsEtcdOn: '/data' }, 'start-on-own-data cp1'],
     ['start-component', {}, ''],
@@ -175,8 +175,9 @@ describe('the effects of', () => {
     ['force-new-cluster', {}, 'recover-from cp1'],
     ['defragment', {}, 'defragment cp1'],
     ['member-add', {}, 'change-members cp1, copy-from cp1'],
-    ['kubeadm-join', { from: 'cp2' }, 'change-members cp2, copy-from cp2'],
-    ['member-remove', removeCp3, 'change-members cp1, discard-data cp3, leave cp3'],
+    ['kubeadm-join', { from: 'cp2' }, 'change-members cp2, copy-from cp2, start-api-server cp1'],
+    ['fetch-authority', { from: 'cp2', authorities: [{ source: {} }] }, 'hand-over-key cp2'],
+    ['member-remove', removeCp3, 'change-members cp1, discard-data cp3, leave cp3, retire-member cp3'],
     ['member-remove', { member: { id: 'a009', name: 'cp3' } }, 'change-members cp1'],
   ];
 
@@ -195,7 +196,7 @@ describe('the effects of', () => {
     [
       'a removal after a join',
       [{ kind: 'member-add' }, removeCp3],
-      'change-members cp1, copy-from cp1, change-members cp1, discard-data cp3',
+      'change-members cp1, copy-from cp1, change-members cp1, discard-data cp3, retire-member cp3',
     ],
     ['a defragmentation of new data', [{ kind: 'catch-up' }, { kind: 'defragment' }], 'replace-data cp1'],
     ['a join of a new cluster', [{ kind: 'exchange' }, { kind: 'member-add' }], 'replace-data cp1, change-members cp1'],

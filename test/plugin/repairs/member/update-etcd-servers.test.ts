@@ -75,8 +75,8 @@ describe("updating the API servers' --etcd-servers", () => {
 
   test('updates API servers one at a time before a member leaves, while rollback is still possible', () => {
     const plan = remove(explicit(list(1, 2, 3), 3));
-    expect(order(plan)).toEqual(['api-server-cp1', 'api-server-cp2', 'stop', 'remove']);
-    expect(lists(plan)).toEqual(['cp1', 'cp2'].map((node) => [node, list(1, 2)]));
+    expect(order(plan)).toEqual(['api-server-cp1', 'api-server-cp2', 'api-server-cp3', 'stop', 'remove']);
+    expect(lists(plan)).toEqual(['cp1', 'cp2', 'cp3'].map((node) => [node, list(1, 2)]));
     const [first] = plan.phases;
     expect(first?.steps.map(({ does }) => does.kind)).toEqual(['stop', 'start']);
     expect(first).toMatchObject({ touches: true });
@@ -110,8 +110,14 @@ describe("updating the API servers' --etcd-servers", () => {
     const leavingMember = findLeavingMember('cp3', inspection, []);
     const checkResult = checkRejoin('cp4', inspection, { replaces: leavingMember });
     const plan = planJoin({ kind: 'replace', leavingMember }, { ...common, checkResult, inspection });
-    expect(order(plan).slice(2, 6)).toEqual(['start-control-plane', 'api-server-cp1', 'api-server-cp2', 'remove']);
-    expect(lists(plan)).toEqual(['cp4', 'cp1', 'cp2'].map((node) => [node, list(1, 2, 4)]));
+    expect(order(plan).slice(2, 7)).toEqual([
+      'start-control-plane',
+      'api-server-cp1',
+      'api-server-cp2',
+      'api-server-cp3',
+      'remove',
+    ]);
+    expect(lists(plan)).toEqual(['cp4', 'cp1', 'cp2', 'cp3'].map((node) => [node, list(1, 2, 4)]));
   });
 
   test("reports a list that can't be edited, and refuses if that list would be left with no member", () => {
