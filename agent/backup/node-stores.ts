@@ -1,7 +1,5 @@
 import * as v from 'valibot';
 import { activeStoresOrSchedules } from '../../core/cluster/access/register.ts';
-import { describeDestination, type Destination } from '../../core/backups/encoding.ts';
-import { readSchedules } from '../../core/backups/schedule.ts';
 import type { StoreReference } from '../../core/backups/store-messages.ts';
 import { advise, refusalFailure, wrongUsageFailure, type Failure } from '../../core/base/errors/failure.ts';
 import { decode } from '../../core/base/protocol/decode.ts';
@@ -109,15 +107,6 @@ export class BackupStoreManager {
       node,
       next: advise`show the key's fingerprint on the server: $ ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub; then add the store with --host-key SHA256:..., or put the key into your known_hosts`,
     });
-  }
-
-  /**
-   * Looks up the encryption settings for a manual backup's destination. The agent has to do this because older plugins
-   * send no key if the user named the store by its URL.
-   */
-  destinationOf({ definition }: StoreHandle): Destination {
-    const { schedules } = readSchedules(this.#dependencies.installation.register());
-    return describeDestination(definition, { stores: this.definitions(), schedules });
   }
 
   /** Protects a file from retention until disposed, on this node and on the nodes that can reach it. */

@@ -89,15 +89,9 @@ export async function runBackup(
   }
 }
 
-/**
- * @throws {Failure} `pki-needs-encryption`, before anything is read from etcd; or any error from `chooseEncoding`.
- */
+/** @throws {Failure} `pki-needs-encryption`, before anything is read from etcd. */
 function encodingFor(backups: BackupService, spec: BackupSpec, openedStore: StoreHandle): TakeBackupOptions['seal'] {
-  const { store, otherKeyHolders } =
-    spec.schedule === undefined
-      ? backups.stores.destinationOf(openedStore)
-      : { store: openedStore.definition, otherKeyHolders: [] };
-  const encoding = chooseEncoding(spec, store, otherKeyHolders);
+  const encoding = chooseEncoding(spec, openedStore.definition);
   if (spec.withPki === true && encoding.encryptTo.length === 0) throw unencryptedPkiFailure(backups.node);
   return encoding;
 }

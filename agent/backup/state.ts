@@ -1,4 +1,5 @@
 import { CronSchedule, type CronSpec } from '../../core/backups/cron.ts';
+import { storesAwaitingChoice } from '../../core/backups/encoding.ts';
 import type { BackupState, RestorePoint, RunRecord } from '../../core/backups/node-state.ts';
 import { redactedSchedule } from '../../core/backups/notify-url.ts';
 import { newestRestorePoint, restorePointOf } from '../../core/backups/restorable.ts';
@@ -55,6 +56,10 @@ export async function backupStateOf(backups: BackupService, maxRuns = maxReplyRu
   );
   const attempts = await backups.attempts.all();
   const damage = await dependencies.etcd.damage?.current();
+  const storesWithoutKey = storesAwaitingChoice({ stores: stores.definitions(), schedules }).map(({ name, url }) => ({
+    name,
+    url,
+  }));
   return {
     node,
     now: new Date(nowMs).toISOString(),
@@ -75,6 +80,7 @@ export async function backupStateOf(backups: BackupService, maxRuns = maxReplyRu
     ...(backups.bundleKeys.areMissing ? { lacksKeys: true } : {}),
     ...(damage === undefined ? {} : { damage }),
     ...(attempts.length === 0 ? {} : { attempts }),
+    ...(storesWithoutKey.length === 0 ? {} : { storesWithoutKey }),
     reading: [...stores.filesInUse()],
     unreadable: [...unreadable],
   };

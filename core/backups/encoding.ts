@@ -1,6 +1,6 @@
 /** Decides how a backup is compressed and who can decrypt it. Used for every write to a store. Pure. */
-import { refusalFailure } from '../base/errors/failure.ts';
 import type { BackupEncodingOptions, Compression } from './seal/seal.ts';
+import { parseStoreUrl } from './store/parse-store-url.ts';
 import { storesAt, type StoreTarget } from './store/same-location.ts';
 
 /**
@@ -9,7 +9,10 @@ import { storesAt, type StoreTarget } from './store/same-location.ts';
  */
 export interface EncodingSettings {
   readonly compress?: Compression | undefined;
-  /** age recipients. From a command or schedule, an empty list is an explicit choice not to encrypt. */
+  /**
+   * age recipients. An empty list records that the owner has chosen plain text. A store lacks the field only if it was
+   * added by version 0.4.0 or earlier, and its owner hasn't chosen yet.
+   */
   readonly encryptTo?: readonly string[] | undefined;
 }
 
@@ -20,22 +23,14 @@ export interface KeyHolder {
   readonly encryptTo: readonly string[];
 }
 
-/**
- * Takes each setting from the command or schedule that writes the backup, or else from the store. If neither has an
- * encryption key, uses the key of `otherKeyHolders`, so that encryption can only be turned off explicitly. The default
- * is zstd without encryption.
- * @throws {Failure} `store-has-several-keys`, exit code 5, if `otherKeyHolders` are needed and have different keys.
- */
+/** Takes each setting from the command or schedule that writes the backup, or else from the store. */
 export function chooseEncoding(
   writerSettings: EncodingSettings,
   storeSettings: EncodingSettings | undefined,
-  otherKeyHolders: readonly KeyHolder[] = [],
 ): BackupEncodingOptions {
-  const storeRecipients = storeSettings?.encryptTo ?? [];
   return {
     compress: writerSettings.compress ?? storeSettings?.compress ?? 'zstd',
-    encryptTo:
-      writerSettings.encryptTo ?? (storeRecipients.length > 0 ? storeRecipients : sharedRecipients(otherKeyHolders)),
+    encryptTo: writerSettings.encryptTo ?? storeSettings?.encryptTo ?? [],
   };
 }
 
@@ -47,65 +42,87 @@ export function hasSameRecipients(left: readonly string[], right: readonly strin
   return left.every((recipient) => right.includes(recipient)) && right.every((recipient) => left.includes(recipient));
 }
 
-function sharedRecipients(holders: readonly KeyHolder[]): readonly string[] {
-  const recipients = holders[0]?.encryptTo ?? [];
-  if (holders.every(({ encryptTo }) => hasSameRecipients(encryptTo, recipients))) return recipients;
-  throw refusalFailure({
-    reason: 'store-has-several-keys',
-    what: 'cannot tell which key to encrypt to',
-    why: holders.map(({ title, encryptTo }) => `${title} encrypts to ${encryptTo.join(', ')}`).join('\n'),
-    next: 'choose the key with --encrypt-to age1..., or pass --no-encryption',
-  });
-}
-
 /** A cluster's stores and schedules, as far as they matter for encoding. */
 export interface EncodingDefinitions {
   readonly stores: readonly (EncodingSettings & StoreTarget & { readonly name: string })[];
   readonly schedules: readonly (EncodingSettings & { readonly name: string; readonly store: string })[];
 }
 
-/** The arguments of `chooseEncoding` that describe where a backup goes. */
-export interface Destination {
-  /** The store's settings. Undefined if no store is defined at the destination. */
-  readonly store: EncodingSettings | undefined;
-  readonly otherKeyHolders: readonly KeyHolder[];
-}
+/** A store that is given by its name and definition, or by its URL alone. */
+export type Destination = StoreTarget & { readonly name?: string | undefined };
+
+export type DefaultEncryption =
+  /** The key that is already used at the destination. */
+  | { readonly kind: 'key'; readonly holder: KeyHolder }
+  /** The destination has no key, and the cluster uses only this one. */
+  | { readonly kind: 'cluster-key'; readonly holder: KeyHolder }
+  /** The owner has said `--no-encryption` for the destination. */
+  | { readonly kind: 'plain' }
+  /** Plain text that nobody has chosen: a local directory, or an old store without a key. */
+  | { readonly kind: 'tolerated' }
+  /** The user must choose. There is one holder for each candidate key, so either none or several. */
+  | { readonly kind: 'undecided'; readonly holders: readonly KeyHolder[] };
 
 /**
- * Finds the settings of a store, whether it is given by its name or by any spelling of its URL. `otherKeyHolders` are
- * the stores that encrypt at that location or, if there are none, the schedules that do.
+ * Decides how to encrypt if no flag says so. Every new store, schedule and upload goes through here.
+ * @param options.continuesBackups true for a write that an old store without a key has always accepted. Refusing it
+ * would let an upgrade stop backups, and encrypting it would switch them to a key that the owner didn't choose.
  */
-export function describeDestination(
-  target: StoreTarget & { readonly name?: string | undefined },
-  { stores, schedules }: EncodingDefinitions,
-): Destination {
-  const matchingStores = storesAt(target, stores);
-  const storeKeyHolders = keyHolders('store', matchingStores);
-  const matchingSchedules = schedules.filter(({ store }) => matchingStores.some(({ name }) => name === store));
-  // For a URL, take only the compression from the first matching store. Several stores may match, so the key comes from
-  // `otherKeyHolders`.
-  const urlSettings = matchingStores[0] && { compress: matchingStores[0].compress };
-  return {
-    store: stores.find(({ name }) => name === target.name) ?? urlSettings,
-    otherKeyHolders: storeKeyHolders.length > 0 ? storeKeyHolders : keyHolders('schedule', matchingSchedules),
-  };
+export function defaultEncryption(
+  destination: Destination,
+  definitions: EncodingDefinitions,
+  { continuesBackups }: { readonly continuesBackups: boolean },
+): DefaultEncryption {
+  const { stores, schedules } = definitions;
+  const schedulesOf = (someStores: typeof stores) =>
+    schedules.filter(({ store }) => someStores.some(({ name }) => name === store));
+
+  // Use the store's own key, or else that of the other stores there, or else that of their schedules.
+  const matchingStores = storesAt(destination, stores);
+  const namedStores = stores.filter(({ name }) => name === destination.name);
+  const localHolders = [
+    keyHolders('store', namedStores),
+    keyHolders('store', matchingStores),
+    keyHolders('schedule', schedulesOf(matchingStores)),
+  ].find((holders) => holders.length > 0);
+  if (localHolders !== undefined) return onlyKeyOf('key', localHolders);
+
+  // `storesAt` matches a bare URL loosely. That isn't enough to allow plain text, so the server must match too.
+  const sameStores = storesAt({ ...destination, name: destination.name ?? '' }, stores);
+  const isPlain = ({ encryptTo }: EncodingSettings) => encryptTo?.length === 0;
+  if (sameStores.some(isPlain)) return { kind: 'plain' };
+  if (continuesBackups && sameStores.length > 0) {
+    return { kind: schedulesOf(sameStores).some(isPlain) ? 'plain' : 'tolerated' };
+  }
+  if (parseStoreUrl(destination.url).kind === 'file') return { kind: 'tolerated' };
+  return onlyKeyOf('cluster-key', allKeyHolders(definitions));
 }
 
-/** Whether a store at this place, or a schedule that writes there, was set up with `--no-encryption`. */
-export function isEncryptionTurnedOff(
-  target: StoreTarget & { readonly name?: string | undefined },
-  { stores, schedules }: EncodingDefinitions,
-): boolean {
-  const matchingStores = storesAt(target, stores);
-  const matchingSchedules = schedules.filter(({ store }) => matchingStores.some(({ name }) => name === store));
-  return [...matchingStores, ...matchingSchedules].some(({ encryptTo }) => encryptTo?.length === 0);
+function onlyKeyOf(kind: 'key' | 'cluster-key', allHolders: readonly KeyHolder[]): DefaultEncryption {
+  const holders = allHolders.filter(
+    (holder) => allHolders.find(({ encryptTo }) => hasSameRecipients(encryptTo, holder.encryptTo)) === holder,
+  );
+  const [holder] = holders;
+  return holder !== undefined && holders.length === 1 ? { kind, holder } : { kind: 'undecided', holders };
 }
 
-export function keyHolders(
+export function allKeyHolders({ stores, schedules }: EncodingDefinitions): KeyHolder[] {
+  return [...keyHolders('store', stores), ...keyHolders('schedule', schedules)];
+}
+
+function keyHolders(
   kind: 'store' | 'schedule',
   definitions: readonly (EncodingSettings & { readonly name: string })[],
 ): KeyHolder[] {
   return definitions.flatMap(({ name, encryptTo = [] }) =>
     encryptTo.length === 0 ? [] : [{ title: `${kind} ${name}`, encryptTo }],
   );
+}
+
+/** The old stores that get plain text although their owner hasn't chosen it, in the store or in all of its schedules. */
+export function storesAwaitingChoice({ stores, schedules }: EncodingDefinitions): EncodingDefinitions['stores'] {
+  return stores.filter(({ name, encryptTo }) => {
+    const writers = schedules.filter(({ store }) => store === name);
+    return encryptTo === undefined && (writers.length === 0 || writers.some((one) => one.encryptTo === undefined));
+  });
 }

@@ -269,6 +269,8 @@ export const backupState = v.object({
     }),
   ),
   attempts: v.optional(v.array(workAttempt)),
+  /** Stores that get plain text although their owner hasn't chosen it. See `storesAwaitingChoice`. */
+  storesWithoutKey: v.optional(v.array(v.object({ name: v.string(), url: v.string() }))),
   /** The files that this node is reading, as `URL NAME`. They must not be deleted. */
   reading: v.array(v.string()),
   /** Schedules from a newer version that this version can't parse. */

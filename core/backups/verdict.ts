@@ -13,6 +13,7 @@ import {
   type ScheduleAssessment,
 } from './assess.ts';
 import { heldBackAfterBackups, heldBackRenewals } from './held-back.ts';
+import { missingKeyProblems } from './missing-keys.ts';
 import type { BackupChainStatus, BackupState, RestorePoint, RunRecord } from './node-state.ts';
 import { questionAboutShrink, questionsAboutLines } from './questions.ts';
 import { currentChecks } from './restorable.ts';
@@ -33,6 +34,7 @@ export type BackupProblemKind =
   | 'backup-other-writer'
   | 'backup-set-back'
   | 'backup-left-behind'
+  | 'backup-not-encrypted'
   | 'backup-retention-failed'
   | 'drill-failed'
   | 'work-held-back';
@@ -110,6 +112,7 @@ export function judgeBackups(
       activeSchedules.flatMap((schedule) => findScheduleProblems(schedule, { states, nowMs })),
     ),
     ...(only === undefined ? heldBackRenewals(states) : []),
+    ...missingKeyProblems(states, only === undefined ? undefined : schedules),
   ];
   const healthyVerdict = activeSchedules.some(({ recent }) => recent) ? 'restorable' : 'pending';
   return {
@@ -122,7 +125,7 @@ export function judgeBackups(
 }
 
 export function endangersBackups({ kind }: BackupProblem): boolean {
-  return kind !== 'work-held-back' && kind !== 'backup-left-behind';
+  return kind !== 'work-held-back' && kind !== 'backup-left-behind' && kind !== 'backup-not-encrypted';
 }
 
 /**

@@ -1,32 +1,22 @@
-/**
- * Decides how to encrypt and compress a snapshot. Gathers the destination store's settings and passes them to
- * `chooseEncoding`.
- */
+/** Decides how to encrypt and compress a snapshot that a command writes, from the settings and content of its store. */
 import * as v from 'valibot';
 import {
   chooseEncoding,
-  describeDestination,
+  defaultEncryption,
   hasSameRecipients,
-  isEncryptionTurnedOff,
   type EncodingDefinitions,
   type EncodingSettings,
 } from '../../core/backups/encoding.ts';
 import { Deadline } from '../../core/base/time/deadline.ts';
 import { scheduleApi } from '../../core/api/routes/backups.ts';
 import { storeApi } from '../../core/api/routes/stores.ts';
-import {
-  catchFailure,
-  exitCode,
-  Failure,
-  refusalFailure,
-  advise,
-  wrongUsageFailure,
-} from '../../core/base/errors/failure.ts';
+import { catchFailure, Failure, refusalFailure, advise, wrongUsageFailure } from '../../core/base/errors/failure.ts';
 import type { BackupEncodingOptions } from '../../core/backups/seal/seal.ts';
 import type { SnapshotManifest, NamedBackup } from '../../core/data/snapshot/manifest.ts';
 import { parseBackupFileName } from '../../core/data/snapshot/store-names.ts';
 import { storeDefinition } from '../../core/backups/store/definition.ts';
 import { parseStoreUrl } from '../../core/backups/store/parse-store-url.ts';
+import { storesAt } from '../../core/backups/store/same-location.ts';
 import { askAnyAgent } from '../connect/agent/ask-agents.ts';
 import { resolveAccessFile } from '../connect/find-access.ts';
 import {
@@ -37,45 +27,49 @@ import {
   type StoreContext,
 } from '../stores/store-connections.ts';
 import type { StoreConnection } from '../stores/store-connection.ts';
+import { chooseRecipients } from './choose-key.ts';
 
 /**
- * Chooses the encoding of a snapshot that a command writes to `target`. Uses the agents' store definitions, or the
- * access file's if no agent answers. Also checks the store's newest backups, unless an up-to-date definition has a key
- * or turns encryption off. We never adopt a key from those backups, because anyone who can write to the store could
- * plant one.
- * @param stores the open store, if the caller has it.
- * @throws {Failure} `store-is-encrypted`, `store-has-several-keys`; exit code 5.
+ * Chooses the encoding of a snapshot that a command writes to `target`. Uses the agents' definitions, or the access
+ * file's if no agent answers. Unless an up-to-date definition settles the matter, also checks the store's newest
+ * backups. We never adopt a key from those backups, because anyone who can write to the store could plant one.
+ * @throws {Failure} `store-is-encrypted`, exit code 5; the failures of `chooseRecipients`; the store's failure.
  */
 export async function chooseEncodingFor(
   target: ResolvedStore,
-  options: {
+  options: StoreLookupOptions & {
     readonly encoding: EncodingSettings;
-    readonly storeContext: StoreContext;
-    readonly stores?: StoreConnections;
+    /** True if the snapshot comes from an encrypted backup, which an old store without a key must not decrypt. */
+    readonly wasEncrypted?: boolean;
   },
 ): Promise<BackupEncodingOptions> {
-  const { encoding: requestedEncoding, storeContext } = options;
-  const { terminal } = storeContext.context;
-  const definitions = await loadEncodingDefinitions(storeContext);
-  const { store, otherKeyHolders } = describeDestination(target.definition ?? target.config, definitions);
-  const encoding = chooseEncoding(requestedEncoding, store, otherKeyHolders);
-  if (requestedEncoding.encryptTo !== undefined) return encoding;
-  const keyHolder = otherKeyHolders.find(({ encryptTo }) => hasSameRecipients(encryptTo, encoding.encryptTo));
-  if (keyHolder !== undefined && (target.definition?.encryptTo ?? []).length === 0) {
-    terminal.note(`Encrypting to the key of ${keyHolder.title}: ${keyHolder.encryptTo.join(', ')}`);
+  const { encoding: requested, storeContext } = options;
+  const { context } = storeContext;
+  const { definition, title } = target;
+  const destination = definition ?? target.config;
+  const { isCurrent, ...known } = await loadEncodingDefinitions(storeContext);
+  const isListed = definition === undefined || known.stores.some(({ name }) => name === definition.name);
+  const stores = isListed ? known.stores : [...known.stores, definition];
+  const storesThere = storesAt(destination, stores);
+  const { compress } = chooseEncoding(requested, definition ?? storesThere[0]);
+  if (requested.encryptTo !== undefined) return { compress, encryptTo: requested.encryptTo };
+
+  // The access file's other keys may have been withdrawn, or belong to another cluster than `--endpoints` names.
+  const definitions = isCurrent ? { ...known, stores } : { stores: storesThere, schedules: [] };
+  const decision = defaultEncryption(destination, definitions, { continuesBackups: options.wasEncrypted !== true });
+  const encryptTo = await chooseRecipients(decision, definition === undefined ? title : `store ${title}`, context);
+  if (decision.kind === 'tolerated' || (decision.kind === 'plain' && !isCurrent)) {
+    await refusePlainAmongEncrypted(target, { ...options, what: 'this snapshot' });
   }
-  if (encoding.encryptTo.length === 0) {
-    const isTurnedOff = definitions.isCurrent && isEncryptionTurnedOff(target.definition ?? target.config, definitions);
-    if (!isTurnedOff) await refusePlainAmongEncrypted(target, { ...options, what: 'this snapshot' });
-  } else if (store === undefined || !definitions.isCurrent) {
+  if (decision.kind === 'key' && !isCurrent) {
     const [newestBackup] = await findEncryptedBackups(target, options);
-    if (newestBackup !== undefined && !hasSameRecipients(recipientsIn(newestBackup.manifest), encoding.encryptTo)) {
-      terminal.note(
-        `warning: the access file's key for ${target.title} may be outdated: ${describeKeyOf(newestBackup)}. To choose the key, pass --encrypt-to age1...`,
+    if (newestBackup !== undefined && !hasSameRecipients(recipientsIn(newestBackup.manifest), encryptTo)) {
+      context.terminal.doubt(
+        `the access file's key for ${title} may be outdated: ${describeKeyOf(newestBackup)}. To choose the key, pass --encrypt-to age1...`,
       );
     }
   }
-  return encoding;
+  return { compress, encryptTo };
 }
 
 interface StoreLookupOptions {
@@ -85,11 +79,12 @@ interface StoreLookupOptions {
 }
 
 /**
- * Call before writing unencrypted backups, unless the user passed `--no-encryption`. A store may hold encrypted backups
+ * Call before writing plain text that the user hasn't chosen with `--no-encryption`. A store may hold encrypted backups
  * even if its definition has no key: the definition may use another name for the same server, or belong to a second
  * installation.
  * @param options.what what would be stored, for the message.
- * @throws {Failure} `store-is-encrypted`, exit code 5, if one of the store's newest backups is encrypted.
+ * @throws {Failure} `store-is-encrypted`, exit code 5, if one of the store's newest backups is encrypted; the
+ * store's failure, if that can't be checked.
  */
 export async function refusePlainAmongEncrypted(
   target: ResolvedStore,
@@ -98,7 +93,7 @@ export async function refusePlainAmongEncrypted(
   const encryptedBackups = await findEncryptedBackups(target, options);
   const [newestBackup] = encryptedBackups;
   if (newestBackup === undefined) return;
-  // A user's local directory may well mix encrypted and plain backups, so only warn, unless a schedule writes there.
+  // A user's local directory may well mix encrypted and plain backups, so allow that, unless a schedule writes there.
   const isPersonalDirectory =
     parseStoreUrl(target.config.url).kind === 'file' &&
     encryptedBackups.every(({ manifest }) => manifest.schedule === undefined);
@@ -110,12 +105,10 @@ export async function refusePlainAmongEncrypted(
       next: 'add --encrypt-to age1... with your public key, or --no-encryption to store every Secret in plain text',
     });
   }
-  options.storeContext.context.terminal.note(
-    `warning: ${options.what} is not encrypted, although ${describeKeyOf(newestBackup)}`,
-  );
+  options.storeContext.context.terminal.note(`Not encrypting ${options.what}, although ${describeKeyOf(newestBackup)}`);
 }
 
-export function describeKeyOf({ name, manifest }: RecentBackup): string {
+function describeKeyOf({ name, manifest }: RecentBackup): string {
   return `${name} is encrypted to ${recipientsIn(manifest).join(', ')}`;
 }
 
@@ -152,50 +145,64 @@ async function loadEncodingDefinitions({
 }
 
 /**
- * Returns those of the store's newest backups that are encrypted, newest first. A store that can't be listed may still
- * accept a snapshot, so a failure here is only a warning.
+ * Returns those of the store's newest backups that are encrypted, newest first.
+ * @throws {Failure} if the store can't be listed now. One that forbids listing counts as empty, because it never will
+ * be listed and still accepts backups. So does a broken local directory, which the write that follows reports.
  */
-export async function findEncryptedBackups(
+async function findEncryptedBackups(
   target: ResolvedStore,
   { storeContext, stores }: StoreLookupOptions,
 ): Promise<readonly RecentBackup[]> {
-  const { terminal, signal } = storeContext.context;
-  const listBackups = async () => {
-    const isOpen = stores?.all.every(({ node }) => node === undefined) === true;
-    const connection = target.definition === undefined || isOpen ? undefined : await catchFailure(storeContext.open());
-    if (connection !== undefined && !(connection instanceof Failure)) {
-      return await listRecentWithTimeout(connectThroughAgents(target, connection), signal);
-    }
+  const { signal } = storeContext.context;
+  const listThroughAgents = async () =>
+    await listRecentInTime(target, connectThroughAgents(target, await storeContext.open()), signal);
+  const listFromHere = async () => {
     await using cleanup = new AsyncDisposableStack();
-    return await listRecentBackups(stores ?? cleanup.use(await connectToStore(target, storeContext)), signal);
+    return await listRecentInTime(target, stores ?? cleanup.use(await connectToStore(target, storeContext)), signal);
   };
-  const backups = await catchFailure(listBackups());
+  // Ask the agents first, because this machine may not reach a store that was defined for the nodes.
+  const isOpen = stores?.all.every(({ node }) => node === undefined) === true;
+  const fromAgents = target.definition === undefined || isOpen ? undefined : await catchFailure(listThroughAgents());
+  const isSettled = fromAgents !== undefined && !(fromAgents instanceof Failure && fromAgents.reason !== 'store-hangs');
+  const backups = isSettled ? fromAgents : await catchFailure(listFromHere());
   signal.throwIfAborted();
   if (!(backups instanceof Failure)) return backups.filter(({ manifest }) => recipientsIn(manifest).length > 0);
-  // Don't warn about an invalid URL: the write that follows reports it.
-  if (backups.exit !== exitCode.usage) {
-    terminal.note(`warning: cannot check whether the backups in ${target.title} are encrypted: ${backups.what}`);
-  }
-  return [];
+  const isForbidden = [fromAgents, backups].some((one) => one instanceof Failure && one.reason === 'store-forbidden');
+  const isLocal = parseStoreUrl(target.config.url).kind === 'file';
+  if (isForbidden || (isLocal && backups.reason !== 'store-hangs')) return [];
+  throw backups;
 }
 
-/** Kept short, so that an unreachable store or node doesn't delay a command that can work without it. */
-const listTimeoutMs = 3_000;
+const listTimeoutMs = 120_000;
+/** How long the other nodes get once one has listed its directory, so that a hung node doesn't delay a backup. */
+const otherNodesTimeoutMs = 3_000;
 
-/**
- * Like `listRecentBackups`, but ignores agents that don't reply in time. For a shared store, the first reply is enough.
- */
-async function listRecentWithTimeout({ all }: StoreConnections, signal: AbortSignal): Promise<RecentBackup[]> {
-  const abortOnFirstReply = new AbortController();
-  using deadline = new Deadline(listTimeoutMs, AbortSignal.any([signal, abortOnFirstReply.signal]));
+/** Like `listRecentBackups`, with a time limit. For a shared store, the first reply is enough. */
+async function listRecentInTime(
+  { title }: ResolvedStore,
+  { all }: StoreConnections,
+  signal: AbortSignal,
+): Promise<RecentBackup[]> {
+  const afterFirstReply = new AbortController();
+  using timers = new DisposableStack();
+  const deadline = timers.use(new Deadline(listTimeoutMs, AbortSignal.any([signal, afterFirstReply.signal])));
   const listStore = async (store: StoreConnection) => {
     try {
       const backups = await listRecentBackups({ all: [store] }, deadline.signal);
-      if (store.node === undefined) abortOnFirstReply.abort();
+      const waitMs = store.node === undefined ? 0 : otherNodesTimeoutMs;
+      timers.adopt(
+        setTimeout(() => afterFirstReply.abort(), waitMs),
+        clearTimeout,
+      );
       return backups;
     } catch (error) {
       if (!deadline.signal.aborted) throw error;
-      throw new Failure({ reason: 'store-unreachable', what: `no answer within ${listTimeoutMs / 1000} s` });
+      throw refusalFailure({
+        reason: 'store-hangs',
+        what: `cannot check whether the backups in ${title} are encrypted`,
+        why: `they were not listed within ${listTimeoutMs / 1000} s`,
+        next: 'try again, or choose with --encrypt-to age1... or --no-encryption',
+      });
     }
   };
   return mergeLists(await Promise.all(all.map((store) => catchFailure(listStore(store)))));

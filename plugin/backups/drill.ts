@@ -38,11 +38,13 @@ function isThirdPartyFormat(name: string): boolean {
 
 /**
  * Whether the node can read the backup without this machine's help. False with --identity, because private keys stay
- * here, and for directory stores, which may not exist on that node.
+ * here, as do this machine's credentials. Also false for directory stores, which may not exist on that node.
  */
-function canNodeReadStore({ config }: ResolvedStore, { identity = [] }: DrillOptions): boolean {
+function canNodeReadStore({ config, usesLocalCredentials }: ResolvedStore, { identity = [] }: DrillOptions): boolean {
   const { kind } = parseStoreUrl(config.url);
-  return identity.length === 0 && ['s3', 'azure', 'google', 'sftp', 'exec'].includes(kind);
+  return (
+    identity.length === 0 && usesLocalCredentials !== true && ['s3', 'azure', 'google', 'sftp', 'exec'].includes(kind)
+  );
 }
 
 function identityNeededFailure({ reason, what, why }: Failure): Failure {

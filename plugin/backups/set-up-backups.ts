@@ -1,17 +1,20 @@
-import { mkdir, readdir } from 'node:fs/promises';
-import { dirname, join } from 'node:path';
+import { existsSync } from 'node:fs';
+import { mkdir } from 'node:fs/promises';
+import { join, resolve } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { newestVerifiedRestorePoint } from '../../core/backups/assess.ts';
-import { chooseEncoding, hasSameRecipients } from '../../core/backups/encoding.ts';
+import { allKeyHolders, chooseEncoding, hasSameRecipients } from '../../core/backups/encoding.ts';
 import { intervalToCron } from '../../core/backups/flags/schedule-flags.ts';
 import { omitUndefined } from '../../core/base/encoding/defined.ts';
 import { scheduleApi } from '../../core/api/routes/backups.ts';
 import {
   wrongUsage,
   advise,
+  asFailure,
+  isOneOf,
+  refusalFailure,
   exitCode,
   Failure,
-  systemErrorCode,
   wrongUsageFailure,
   type ExitCode,
   catchFailure,
@@ -26,13 +29,18 @@ import { runScheduledBackupNow } from './schedule/run-run.ts';
 import { runScheduleSet } from './schedule/run-set.ts';
 import { runStoreAdd } from './store/run-add.ts';
 import { fetchBackupStates } from '../cluster/backup-states.ts';
-import { accessDirectory, keyFileExtension } from '../connect/agent/access-directory.ts';
+import { accessDirectory, keyFileExtension, listSavedAgeKeyFiles } from '../connect/agent/access-directory.ts';
 import { askAnyAgent } from '../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../connect/agent/connection.ts';
 import type { CommandContext, CommandInput } from '../connect/context.ts';
 import { readIdentityFile } from '../snapshot-source/identity-file.ts';
 import { loadKnownStores } from '../stores/known-stores.ts';
-import { connectToStore, toResolvedStore, type StoreContext } from '../stores/store-connections.ts';
+import {
+  connectThroughAgents,
+  connectToStore,
+  toResolvedStore,
+  type StoreContext,
+} from '../stores/store-connections.ts';
 
 /** The name of both the store and the schedule that `install` creates. */
 const mainName = 'main';
@@ -40,23 +48,24 @@ const defaultInterval = '2h';
 /** Hourly backups for a day, daily for a week, weekly for a month. */
 const defaultRetention = { keepLast: '3', keepHourly: '24', keepDaily: '7', keepWeekly: '4' };
 
-export type BackupFlags = Partial<Record<'backupTo' | 'every' | 'credentialsFile' | 'credentialsSecret', string>> & {
-  readonly encryptTo?: readonly string[];
-  readonly encryption?: boolean;
-};
+export type BackupFlags = Partial<
+  Record<'backupTo' | 'every' | 'credentialsFile' | 'credentialsSecret' | 'backupKey', string>
+> & { readonly credentialsEnv?: boolean; readonly encryptTo?: readonly string[]; readonly encryption?: boolean };
 
 /**
  * Validates the backup flags. Call this before installing anything.
  * @throws {Failure} exit code 2
  */
 export function checkBackupFlags({ backupTo, every, ...otherFlags }: BackupFlags): void {
+  const { credentialsFile, credentialsSecret, credentialsEnv, encryptTo, backupKey } = otherFlags;
   if (backupTo !== undefined) {
     if (parseStoreUrl(backupTo).kind === 'file') throw localStoreFailure(backupTo);
     intervalToCron(every ?? defaultInterval);
-    return;
+    if (backupKey === undefined || (encryptTo === undefined && otherFlags.encryption !== false)) return;
+    throw wrongUsage('--backup-key cannot be used with --encrypt-to or --no-encryption', 'omit one of them');
   }
-  const { credentialsFile, credentialsSecret, encryptTo } = otherFlags;
-  if ([every, credentialsFile, credentialsSecret, encryptTo].every((flag) => flag === undefined)) return;
+  const backupFlags = [every, credentialsFile, credentialsSecret, credentialsEnv, encryptTo, backupKey];
+  if (backupFlags.every((flag) => flag === undefined)) return;
   throw wrongUsage(
     'no destination given for the backups',
     advise`$ kubectl etcd install --backup-to s3://BUCKET/PREFIX --every 2h`,
@@ -72,8 +81,47 @@ function localStoreFailure(url: string): Failure {
 }
 
 /**
- * Sets up the store, the schedule and encryption, and takes the first backup. If no recipient is given, generates a
- * key, whose only copy is saved beside the access file.
+ * Refuses to create a key for a script that hasn't named its place. Nobody would read where the key is, and it would be
+ * lost with the script's home directory. Call this before installing anything on a cluster that has no key yet.
+ * @throws {Failure} `store-needs-key`, exit code 5.
+ */
+export function assertKeyHasPlace(
+  flags: BackupFlags,
+  {
+    clusterName,
+    terminal,
+    directory = accessDirectory(),
+  }: {
+    readonly clusterName: string;
+    readonly terminal: Pick<CommandContext['terminal'], 'canAsk'>;
+    readonly directory?: string;
+  },
+): void {
+  if (flags.backupTo === undefined || choosesEncryption(flags) || terminal.canAsk) return;
+  if (existsSync(defaultKeyPath(directory, clusterName))) return;
+  throw refusalFailure({
+    reason: 'store-needs-key',
+    what: 'the backups need a key',
+    why: 'without a terminal, install creates a key only in a file that you name, because losing the key loses every backup',
+    next: [
+      'add --encrypt-to age1... with your public key',
+      'or add --backup-key FILE to create a key there, and keep that file',
+      'or pass --no-encryption to store every Secret in plain text',
+    ],
+  });
+}
+
+function choosesEncryption({ encryptTo, encryption, backupKey }: BackupFlags): boolean {
+  return encryptTo !== undefined || encryption === false || backupKey !== undefined;
+}
+
+function defaultKeyPath(directory: string, clusterName: string): string {
+  return join(directory, `${clusterName}${keyFileExtension}`);
+}
+
+/**
+ * Sets up the store, the schedule and encryption, and takes the first backup. If neither the flags nor the cluster have
+ * a key, generates one at a terminal, whose only copy is saved beside the access file.
  */
 export async function setUpBackups(options: {
   readonly url: string;
@@ -85,8 +133,8 @@ export async function setUpBackups(options: {
   readonly directory?: string;
 }): Promise<ExitCode> {
   const { flags, clusterName, connection, context, directory = accessDirectory() } = options;
-  const { terminal, environment, signal } = context;
-  const { url, kind } = parseStoreUrl(options.url);
+  const { terminal, signal } = context;
+  const { url } = parseStoreUrl(options.url);
   const storeContext = { flags: {}, context, open: () => Promise.resolve(connection) };
   const loadStore = async () => (await loadKnownStores(storeContext)).stores.find((store) => store.name === mainName);
   const loadSchedule = async () => {
@@ -94,36 +142,35 @@ export async function setUpBackups(options: {
     return schedules.find((schedule) => schedule.name === mainName);
   };
 
-  // Define the store. An existing store is changed only by explicit flags, never by credentials that happen to be in
-  // the environment.
-  const existingStore = await loadStore();
+  // Define the store. It gets only the credentials that a flag names, and an existing one is changed only by flags.
+  const { stores } = await loadKnownStores(storeContext);
+  const { schedules } = await askAnyAgent(connection, scheduleApi.list.request(), signal);
+  const existingStore = stores.find(({ name }) => name === mainName);
   const isSameStore = existingStore?.url === url;
-  const { credentialsFile, credentialsSecret, encryptTo } = flags;
-  const credentialFlags = omitUndefined(credentialsFile === undefined ? { credentialsSecret } : { credentialsFile });
-  const encryptionFlags = omitUndefined(
-    encryptTo === undefined && flags.encryption === false ? { encryption: false } : { encryptTo },
-  );
-  const keyFile =
-    existingStore === undefined && isEmpty(encryptionFlags) ? await ensureKeyFile(directory, clusterName) : undefined;
-  const shellKeyId = kind === 's3' && isEmpty(credentialFlags) ? (environment['AWS_ACCESS_KEY_ID'] ?? '') : '';
+  const { credentialsFile, credentialsSecret, credentialsEnv, encryptTo, backupKey } = flags;
+  const credentialFlags = omitUndefined({ credentialsFile, credentialsSecret, credentialsEnv });
+  if (existingStore === undefined && isEmpty(credentialFlags)) await assertNodesHaveAccess(url, connection, signal);
+  const needsFirstKey =
+    existingStore === undefined && !choosesEncryption(flags) && allKeyHolders({ stores, schedules }).length === 0;
+  if (needsFirstKey) {
+    assertKeyHasPlace({ backupTo: url }, { clusterName, terminal, directory });
+    await mkdir(directory, { recursive: true, mode: 0o700 });
+  }
+  const keyPath = needsFirstKey ? defaultKeyPath(directory, clusterName) : backupKey && resolve(backupKey);
+  const keyFile = keyPath === undefined ? undefined : await ensureKeyFile(keyPath, existingStore);
+  const isKeyInUse = keyFile !== undefined && existingStore?.encryptTo?.includes(keyFile.recipient) === true;
   const storeFlags = {
     ...credentialFlags,
-    ...encryptionFlags,
-    ...(keyFile === undefined ? {} : { encryptTo: [keyFile.recipient] }),
-    ...(shellKeyId !== '' && !isSameStore ? { credentialsEnv: true } : {}),
+    ...omitUndefined(encryptTo === undefined && flags.encryption === false ? { encryption: false } : { encryptTo }),
+    ...(keyFile === undefined || isKeyInUse ? {} : { encryptTo: [keyFile.recipient] }),
   };
   const shouldDefineStore = !isSameStore || !isEmpty(storeFlags);
   const storeExitCode = shouldDefineStore
     ? await runStoreAdd({ ...storeContext, name: mainName, url, flags: { ...storeFlags, replace: isSameStore } })
     : exitCode.done;
-  if (isSameStore && shellKeyId !== '' && !hasShellCredentials(existingStore, environment)) {
-    terminal.note(
-      advise`Store ${mainName} keeps its credentials. To replace them with this shell's: $ kubectl etcd store add ${mainName} ${url} --overwrite --credentials-env`,
-    );
-  }
 
   // Set the schedule. Keep an existing one's retention: our defaults could delete the user's older backups.
-  const existingSchedule = await loadSchedule();
+  const existingSchedule = schedules.find(({ name }) => name === mainName);
   const isScheduled = existingSchedule !== undefined;
   const retentionFlags = isScheduled ? {} : defaultRetention;
   const intervalFlags = isScheduled && flags.every === undefined ? {} : { every: flags.every ?? defaultInterval };
@@ -145,15 +192,7 @@ export async function setUpBackups(options: {
   let keyExitCode: ExitCode = exitCode.done;
   if ((shouldDefineStore || !hasVerifiedBackup) && store !== undefined && schedule !== undefined) {
     const { encryptTo: recipients } = chooseEncoding(schedule, store);
-    const newKeyPath = keyFile?.isNew === true ? keyFile.path : undefined;
-    keyExitCode = await checkAndReportKey({
-      store,
-      schedule: mainName,
-      recipients,
-      directory,
-      newKeyPath,
-      storeContext,
-    });
+    keyExitCode = await checkAndReportKey({ store, schedule: mainName, recipients, directory, keyFile, storeContext });
     if (keyFile !== undefined && !recipients.includes(keyFile.recipient)) {
       terminal.note(
         `Snapshots that you save to store ${mainName} by hand are encrypted to the key in ${keyFile.path}, which was not checked.`,
@@ -169,12 +208,25 @@ function isEmpty(flags: object): boolean {
   return Object.keys(flags).length === 0;
 }
 
-function hasShellCredentials({ credentials }: StoreDefinition, environment: NodeJS.ProcessEnv): boolean {
-  return (
-    credentials?.kind === 's3' &&
-    credentials.accessKeyId === environment['AWS_ACCESS_KEY_ID'] &&
-    credentials.secretAccessKey === environment['AWS_SECRET_ACCESS_KEY']
-  );
+/**
+ * Checks that the nodes can open a bucket with their own identity. Other failures are left to the first backup.
+ * @throws {Failure} `store-credentials-missing`, exit code 5.
+ */
+async function assertNodesHaveAccess(url: string, connection: ClusterConnection, signal: AbortSignal): Promise<void> {
+  if (!['s3', 'azure', 'google'].includes(parseStoreUrl(url).kind)) return;
+  const store = { title: url, definition: undefined, config: { url }, reference: { definition: { url } } };
+  const failure = await catchFailure(listRecentBackups(connectThroughAgents(store, connection), signal));
+  if (!(failure instanceof Failure)) return;
+  if (!isOneOf(failure.reason, 'store-credentials-missing', 'store-credentials-refused', 'store-forbidden')) return;
+  throw refusalFailure({
+    reason: 'store-credentials-missing',
+    what: `the nodes have no credentials for ${url}, so no backups were set up`,
+    why: failure.why ?? failure.what,
+    next: [
+      'add --credentials-file FILE or --credentials-secret NAMESPACE/NAME, which every node and admin access file will hold',
+      "or add --credentials-env, to save this shell's credentials there",
+    ],
+  });
 }
 
 /** A definition without the fields that change each time it is sent. */
@@ -199,19 +251,35 @@ async function takeFirstBackup(input: CommandInput): Promise<ExitCode> {
   }
 }
 
-/** Creates a key file in age-keygen's format. An existing key is reused, because older backups are encrypted to it. */
-async function ensureKeyFile(directory: string, clusterName: string) {
-  const path = join(directory, `${clusterName}${keyFileExtension}`);
-  try {
-    await mkdir(dirname(path), { recursive: true, mode: 0o700 });
-    const { text, recipient } = await generateAgeIdentity();
-    await createDurably(path, text);
-    return { path, recipient, isNew: true };
-  } catch (error) {
-    if (systemErrorCode(error) !== 'EEXIST') throw error;
+interface KeyFile {
+  readonly path: string;
+  readonly recipient: string;
+  readonly isNew: boolean;
+}
+
+/**
+ * Creates a key file in age-keygen's format. An existing key is reused, because older backups are encrypted to it.
+ * @throws {Failure} `identity-unreadable` if the store has a key and the file is missing. A job that starts in an empty
+ * directory would otherwise replace the key on every run.
+ */
+async function ensureKeyFile(path: string, store: StoreDefinition | undefined): Promise<KeyFile> {
+  if (existsSync(path)) {
     const [recipient = ''] = await recipientsOf(await readIdentityFile(path));
     return { path, recipient, isNew: false };
   }
+  if (store?.encryptTo !== undefined && store.encryptTo.length > 0) {
+    throw refusalFailure({
+      reason: 'identity-unreadable',
+      what: `${path} does not exist, but store ${store.name} already has a key`,
+      why: `its backups are encrypted to ${store.encryptTo.join(', ')}`,
+      next: advise`put that key's file back, or omit --backup-key; if the key is lost, create one and install again: $ age-keygen -o ${path}`,
+    });
+  }
+  const { text, recipient } = await generateAgeIdentity();
+  await createDurably(path, text).catch((error: unknown) => {
+    throw asFailure(error, { reason: 'file-unwritable', what: `cannot create the key file ${path}` });
+  });
+  return { path, recipient, isNew: true };
 }
 
 interface KeyCheck {
@@ -221,8 +289,8 @@ interface KeyCheck {
   readonly recipients: readonly string[];
   /** The directory with the saved keys. */
   readonly directory: string;
-  /** The key file that this run created, if any. */
-  readonly newKeyPath: string | undefined;
+  /** The key file that this run has created or was given, if any. */
+  readonly keyFile: KeyFile | undefined;
   readonly storeContext: StoreContext;
 }
 
@@ -249,7 +317,7 @@ async function checkAndReportKey(check: KeyCheck): Promise<ExitCode> {
   }
   const backup = await catchFailure(openNewestBackup(key, check));
   signal.throwIfAborted();
-  const keyDescription = `key in ${key.path}${key.path === check.newKeyPath ? ', which is new,' : ''}`;
+  const keyDescription = `key in ${key.path}${key.path === check.keyFile?.path && check.keyFile.isNew ? ', which is new,' : ''}`;
   const keepAdvice = 'keep a copy outside this machine and this cluster';
   if (backup instanceof Failure || backup === undefined) {
     terminal.note(`The ${keyDescription} is meant to decrypt the backups: ${keepAdvice}.`);
@@ -273,10 +341,8 @@ async function checkAndReportKey(check: KeyCheck): Promise<ExitCode> {
  * Finds a saved key that matches one of the recipients. Skips key files that are unreadable or need a passphrase, since
  * they may belong to other clusters.
  */
-async function findSavedKey({ directory, recipients }: KeyCheck): Promise<SavedKey | undefined> {
-  const names = await readdir(directory).catch(() => []);
-  for (const name of names.filter((name) => name.endsWith(keyFileExtension))) {
-    const path = join(directory, name);
+async function findSavedKey({ directory, keyFile, recipients }: KeyCheck): Promise<SavedKey | undefined> {
+  for (const path of [...(keyFile === undefined ? [] : [keyFile.path]), ...(await listSavedAgeKeyFiles(directory))]) {
     const identities = await catchFailure(readIdentityFile(path));
     if (identities instanceof Failure) continue;
     if ((await recipientsOf(identities)).some((candidate) => recipients.includes(candidate))) {

@@ -139,7 +139,14 @@ const checkDefinitions: readonly CheckDefinition[] = [
     (rule) =>
       rule === 'behind-backup' ||
       (partOf(rule) === 'backups' &&
-        !isRule(rule, 'backup-of-another-cluster', 'pki-not-saved', 'drill-failed', 'work-held-back')),
+        !isRule(
+          rule,
+          'backup-of-another-cluster',
+          'backup-not-encrypted',
+          'pki-not-saved',
+          'drill-failed',
+          'work-held-back',
+        )),
   ),
   {
     name: 'components',

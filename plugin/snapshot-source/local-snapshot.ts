@@ -187,7 +187,7 @@ export async function findTrustedBackup(
   const resources = cleanup.move();
   return {
     ...storedSnapshot,
-    reference: stores.reference,
+    reference: stores.downloadReference,
     verdict,
     identities,
     explain,

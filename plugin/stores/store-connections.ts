@@ -4,7 +4,6 @@ import { advise, exitCode, Failure, wrongUsageFailure } from '../../core/base/er
 import { iterateSnapshots } from '../../core/backups/catalog.ts';
 import { filesOfSnapshot } from '../../core/data/snapshot/store-names.ts';
 import { readCaBundle } from '../../core/backups/store/credentials/ca-bundle.ts';
-import type { StoreUrlNeedingCredentials } from '../../core/backups/store/credentials/read-credentials.ts';
 import type { StoreConnectionConfig, StoreDefinition } from '../../core/backups/store/definition.ts';
 import { openStore } from '../../core/backups/store/open-store.ts';
 import { parseStoreUrl } from '../../core/backups/store/parse-store-url.ts';
@@ -33,8 +32,10 @@ export interface ResolvedStore {
   readonly title: string;
   readonly definition: StoreDefinition | undefined;
   readonly config: StoreConnectionConfig;
-  /** How the store is identified to an agent. */
+  /** How the store is identified to an agent. Never holds this machine's credentials. */
   readonly reference: StoreReference;
+  /** True for a URL that this machine opens with its own cloud credentials. The data then passes through here. */
+  readonly usesLocalCredentials?: boolean;
 }
 
 /**
@@ -51,8 +52,9 @@ export async function findStore(
     const config = await storeDefinitionFromUrl(location.url, storeContext.context.environment);
     const parsed = parseStoreUrl(config.url);
     const title = parsed.kind === 'file' ? parsed.directory : parsed.url;
-    const reference = { definition: await storeDefinitionForAgent(config, storeContext.context.environment) };
-    return { title, definition: undefined, config, reference };
+    const reference = { definition: await withKnownHostKeys(config) };
+    const usesLocalCredentials = await hasLocalCredentials(config, storeContext.context.environment);
+    return { title, definition: undefined, config, reference, usesLocalCredentials };
   }
   const { stores, fallback } = await loadKnownStores(storeContext);
   if (location.kind === 'only') return toResolvedStore(requireSingleStore(stores, howToName));
@@ -114,12 +116,16 @@ export class StoreConnections implements AsyncDisposable {
   readonly name: string | undefined;
   /** How to name the store to an agent; undefined for a directory on this machine. */
   readonly reference: StoreReference | undefined;
+  /** Like `reference`, but also undefined if only this machine has the credentials to download the files. */
+  readonly downloadReference: StoreReference | undefined;
 
   constructor(
     all: readonly StoreConnection[],
-    { definition, reference }: Pick<ResolvedStore, 'definition'> & { readonly reference?: StoreReference },
+    { definition, reference, usesLocalCredentials }: Pick<ResolvedStore, 'definition'> & Partial<ResolvedStore>,
   ) {
     this.reference = all.some(({ url }) => url.startsWith('file:')) ? undefined : reference;
+    const isOpenOnlyHere = usesLocalCredentials === true && all.every(({ viaNode }) => viaNode === undefined);
+    this.downloadReference = isOpenOnlyHere ? undefined : this.reference;
     this.all = all;
     this.name = definition?.name;
     this.isDefined = definition !== undefined;
@@ -312,65 +318,50 @@ async function storeDefinitionFromUrl(url: string, environment: NodeJS.ProcessEn
   };
 }
 
-/**
- * Adds this machine's credentials, so that an agent can open the store. They are sent to the agent but never saved. If
- * this machine has none, the node may still have access through its own cloud role.
- * @throws {Failure} `bad-credentials` if the configured credentials don't exist; exit code 2.
- */
-async function storeDefinitionForAgent(
-  store: StoreConnectionConfig,
-  environment: NodeJS.ProcessEnv,
-): Promise<StoreConnectionConfig> {
+/** Lets an agent that has an SSH key of its own trust the server that this machine knows. */
+async function withKnownHostKeys(store: StoreConnectionConfig): Promise<StoreConnectionConfig> {
   const storeUrl = parseStoreUrl(store.url);
-  if (storeUrl.kind === 'sftp') {
-    // Send the host keys, but never the user's private key. If the node has no key of its own, this machine does the
-    // transfer.
-    const { readKnownHostsFingerprints } = await import('../../core/backups/store/sftp/sftp-credentials.ts');
-    const hostKeys = await readKnownHostsFingerprints(storeUrl);
-    return hostKeys.length === 0 ? store : { ...store, options: { hostKeys } };
-  }
+  if (storeUrl.kind !== 'sftp') return store;
+  const { readKnownHostsFingerprints } = await import('../../core/backups/store/sftp/sftp-credentials.ts');
+  const hostKeys = await readKnownHostsFingerprints(storeUrl);
+  return hostKeys.length === 0 ? store : { ...store, options: { hostKeys } };
+}
+
+/**
+ * Whether this machine has cloud credentials for the store. If it has none, a node may still have access through its
+ * own cloud role.
+ * @throws {Failure} `bad-credentials` if the configured credentials are incomplete or don't exist; exit code 2.
+ */
+async function hasLocalCredentials(store: StoreConnectionConfig, environment: NodeJS.ProcessEnv): Promise<boolean> {
+  const storeUrl = parseStoreUrl(store.url);
+  if (storeUrl.kind !== 's3' && storeUrl.kind !== 'azure' && storeUrl.kind !== 'google') return false;
+  const checkVariables = async (variables: NodeJS.ProcessEnv) => {
+    const { readCredentials } = await import('../../core/backups/store/credentials/read-credentials.ts');
+    const flagOptions = store.options ?? {};
+    await readCredentials(storeUrl, { source: { kind: 'environment' }, flagOptions, environment: variables });
+    return true;
+  };
   if (storeUrl.kind === 'azure') {
     const { azureCredentialsFromEnv } = await import('../../core/backups/store/azure/azure-settings.ts');
-    return azureCredentialsFromEnv(environment) === undefined
-      ? store
-      : await withEnvCredentials(store, storeUrl, environment);
+    return azureCredentialsFromEnv(environment) !== undefined && (await checkVariables(environment));
   }
   if (storeUrl.kind === 'google') {
-    return environment['GOOGLE_APPLICATION_CREDENTIALS']
-      ? await withEnvCredentials(store, storeUrl, environment)
-      : store;
+    return Boolean(environment['GOOGLE_APPLICATION_CREDENTIALS']) && (await checkVariables(environment));
   }
-  if (storeUrl.kind !== 's3') return store;
   const profile = environment['AWS_PROFILE'];
   // Read these variables ourselves, because the AWS SDK would silently ignore an incomplete key pair and use other
   // credentials.
   if ((environment['AWS_ACCESS_KEY_ID'] || environment['AWS_SECRET_ACCESS_KEY']) && !profile) {
     const variables = Object.entries(environment).filter(([name]) => /^AWS_(.*_KEY(_ID)?|.*_TOKEN)$/.test(name));
-    return await withEnvCredentials(store, storeUrl, Object.fromEntries(variables));
+    return await checkVariables(Object.fromEntries(variables));
   }
   const { loadDefaultAwsCredentials } = await import('../../core/backups/store/s3/aws-defaults.ts');
-  const awsKeys = await loadDefaultAwsCredentials();
-  if (awsKeys !== undefined) return { ...store, credentials: { kind: 's3', ...awsKeys } };
-  if (!profile) return store;
+  if ((await loadDefaultAwsCredentials()) !== undefined) return true;
+  if (!profile) return false;
   throw wrongUsageFailure({
     reason: 'bad-credentials',
     what: `the AWS profile ${profile} (AWS_PROFILE) provides no credentials`,
     why: 'it is not in ~/.aws/credentials or ~/.aws/config, or its login has expired',
     next: advise`$ aws configure list-profiles; $ aws sso login --profile ${profile}`,
   });
-}
-
-async function withEnvCredentials(
-  store: StoreConnectionConfig,
-  storeUrl: StoreUrlNeedingCredentials,
-  environment: NodeJS.ProcessEnv,
-): Promise<StoreConnectionConfig> {
-  const { readCredentials } = await import('../../core/backups/store/credentials/read-credentials.ts');
-  const flagOptions = store.options ?? {};
-  const { credentials, options } = await readCredentials(storeUrl, {
-    source: { kind: 'environment' },
-    flagOptions,
-    environment,
-  });
-  return { ...store, credentials, options: { ...options, ...flagOptions } };
 }

@@ -16,7 +16,7 @@ export async function measureBackup(bench: LocalBench): Promise<Table> {
   const agentBytes = [];
   for (const place of places.all) {
     const { name, upload, environment } = place;
-    const seal = upload === undefined ? ['--compress', 'none'] : ['--encrypt-to', recipient];
+    const seal = upload === undefined ? ['--compress', 'none', '--no-encryption'] : ['--encrypt-to', recipient];
     await pluginOf(bench, { ...cluster.environment, ...environment })(['store', 'add', name, ...place.flags, ...seal]);
     const { ours, theirs } = await inTurns(bench, {
       ours: () => measure(['snapshot', 'save', name]).finally(place.empty),

@@ -136,7 +136,17 @@ story('snapshot save sends the named member to a store through this machine', as
     await mkdir(keys, { recursive: true });
     await writeFile(join(keys, 'id_ed25519'), server.privateKey, { mode: 0o600 });
     await writeFile(join(keys, 'known_hosts'), `[${server.address}]:${server.port} ${server.hostKey}\n`);
-    const ran = await user.plugin(['snapshot', 'save', server.url('backups'), '--node', 'cp2', flag, '-o', 'json']);
+    const ran = await user.plugin([
+      'snapshot',
+      'save',
+      server.url('backups'),
+      '--node',
+      'cp2',
+      '--no-encryption',
+      flag,
+      '-o',
+      'json',
+    ]);
     expectCode(ran, 0);
     expect(ran.stderr).toContain('saving from cp2');
     expect(JSON.parse(ran.stdout)).toHaveProperty('verified');

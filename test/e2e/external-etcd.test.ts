@@ -47,7 +47,7 @@ describe.each(externalSetups)('external etcd (%s)', (externalEtcd) => {
   };
 
   const scheduledBackup = async (name: string, ...nodes: string[]) => {
-    await run('store', 'add', name, `node:///var/backups/${name}`);
+    await run('store', 'add', name, `node:///var/backups/${name}`, '--no-encryption');
     await run('schedule', 'set', name, '--store', name, '--cron', '* * * * *', '--jitter', '1s');
     const isStored = async (node: string) =>
       (await stage.shell(node, `ls /var/backups/${name} || :`)).includes('.json');

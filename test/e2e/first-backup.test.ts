@@ -31,10 +31,10 @@ testAll(
       AWS_ENDPOINT_URL_S3: swift.endpoint,
       AWS_REGION: swift.region,
     };
-    const backups = ['--backup-to', 's3://backups/prod', '--every', '2h'];
+    const key = join(stage.work, 'backup-key.txt');
+    const backups = ['--backup-to', 's3://backups/prod', '--every', '2h', '--credentials-env', '--backup-key', key];
     done(await stage.plugin(['install', '--name', clusterName, ...backups], { environment }));
 
-    const key = join(stage.work, `home/.kube/kubectl-etcd/${clusterName}.agekey`);
     // rclone fails if AWS_CA_BUNDLE is set, although this server uses plain HTTP.
     const withoutUs = `set -eo pipefail; cd ${stage.work}; unset AWS_CA_BUNDLE; export RCLONE_CONFIG=rclone.conf
       rclone --s3-env-auth --s3-provider Other --s3-endpoint "$AWS_ENDPOINT_URL_S3" --s3-region "$AWS_REGION" \\

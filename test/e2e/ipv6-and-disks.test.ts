@@ -39,7 +39,13 @@ testAll(
 testAll(
   'install takes a first backup, and restore brings it back',
   async () => {
-    done(await user.plugin(['install', '--name', clusterName, '--backup-to', 'node:///var/backups/etcd', ...consent]));
+    const backups = [
+      '--backup-to',
+      'node:///var/backups/etcd',
+      '--backup-key',
+      user.accessFile.replace(/json$/, 'agekey'),
+    ];
+    done(await user.plugin(['install', '--name', clusterName, ...backups, ...consent]));
     await user.kubectl('create', 'configmap', 'later');
     done(await user.plugin(['restore', 'latest', ...consent]));
     await user.lab.untilHealthy({ timeoutMs: 150_000 });

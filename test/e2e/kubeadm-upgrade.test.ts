@@ -58,7 +58,8 @@ useOwnLab(
 testAll(
   'doctor raises no warning after a restore',
   async () => {
-    done(await user.plugin(['install', '--name', 'kubernetes', '--backup-to', 'node:///var/backups', ...confirmed]));
+    const backups = ['--backup-to', 'node:///var/backups', '--backup-key', user.accessFile.replace(/json$/, 'agekey')];
+    done(await user.plugin(['install', '--name', 'kubernetes', ...backups, ...confirmed]));
     const everyMinute = ['--cron', '* * * * *', '--jitter', '1s', '--keep-last', '60'];
     expect(await asAdmin('schedule', 'set', 'main', ...everyMinute)).toContain('exit code 0');
     oldBackup = await newestBackup();

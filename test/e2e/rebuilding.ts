@@ -61,7 +61,7 @@ export async function openRebuilding(size: Partial<Pick<LabShape, 'count' | 'vir
     /** Saves a snapshot with its bundle, and returns what `drill --rebuild` says about them. */
     backUp: async (): Promise<string> => {
       const recipient = await identityToRecipient(identity);
-      done(await plugin('store', 'add', 'own', 'node:///var/backups/etcd'));
+      done(await plugin('store', 'add', 'own', 'node:///var/backups/etcd', '--no-encryption'));
       done(await plugin('snapshot', 'save', '--store', 'own', '--with-pki', '--encrypt-to', recipient));
       done(await plugin('snapshot', 'copy', 'latest', '--store', 'own', './copies/'));
       return done(await plugin('drill', 'latest', '--store', './copies/', '--rebuild', '--identity', 'key.txt')).stdout;

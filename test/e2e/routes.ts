@@ -201,7 +201,16 @@ async function withSchedule(
     ...shared,
     setUp: async (keepLast) => {
       const credentials = file('s3.env', envFileText(bucketVariables(swift)));
-      await install('--backup-to', storeUrl, '--every', '2h', '--credentials-file', credentials);
+      await install(
+        '--backup-to',
+        storeUrl,
+        '--every',
+        '2h',
+        '--credentials-file',
+        credentials,
+        '--backup-key',
+        keyFile,
+      );
       await plugin('schedule', 'set', 'main', '--cron', distantCron(), '--keep-all', '--keep-last', String(keepLast));
     },
     newest: () => Promise.resolve(['latest']),

@@ -74,7 +74,7 @@ testAll(
 testAll(
   'undelete restores the namespace from a full backup and its increments, including a later change',
   async () => {
-    await plugin('store add undelete node:///var/backups/undelete');
+    await plugin('store add undelete node:///var/backups/undelete --no-encryption');
     await plugin('schedule set undelete --store undelete --every 1d --increments 1m');
     await plugin('schedule run undelete');
     // A full backup taken after the deletion would make the increments unnecessary.

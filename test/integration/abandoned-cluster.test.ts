@@ -51,7 +51,7 @@ useLocalCluster({ tls: true }, async (ready) => {
   ({ cluster, work } = ready);
   await put('n1', 'before');
   await mkdir(join(work, 'store'));
-  await plugin('anna', `store add disk node://${join(work, 'store')}`, 0);
+  await plugin('anna', `store add disk node://${join(work, 'store')} --no-encryption`, 0);
   await plugin('anna', 'schedule set main --store disk --every 24h --keep-last 5', 0);
   await plugin('anna', 'access save cron.json --role backup --name cron', 0);
   await powerOff(...oldNodes);

@@ -214,7 +214,6 @@ describe('access files', () => {
     const credentials = join(work, 'credentials');
     writeFileSync(credentials, '[default]\naws_access_key_id = key\naws_secret_access_key = secret\n', { mode: 0o600 });
     const add = ['store', 'add', 'offsite', 's3://bucket/etcd', '--credentials-file', credentials];
-    // Without the flag, the agents would list the bucket.
     expect(await plugin([...add, '--no-encryption'])).toMatchObject({ code: 0 });
     const revoked = await plugin(['access', 'revoke', 'carl']);
     expectCode(revoked, 0);

@@ -316,7 +316,10 @@ describe('stores and schedules', () => {
     for (let write = 0; write < 24; write += 1) putMebibyte('/overwritten');
     compact();
     const path = directory('ticks');
-    await ask('n1', storeApi.set.request({ body: { store: { name: 'volume', url: `node://${path}` } } }));
+    await ask(
+      'n1',
+      storeApi.set.request({ body: { store: { name: 'volume', url: `node://${path}`, encryptTo: [] } } }),
+    );
     const schedule = {
       name: 'often',
       cron: '* * * * *',

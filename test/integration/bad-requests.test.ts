@@ -145,7 +145,7 @@ testStores('the agent survives well-formed requests for the unusable store %s', 
 });
 
 testStores('snapshot save %s fails with a specific error', async (url) => {
-  const { code, stderr } = await plugin('snapshot', 'save', url.replace('WORK', work));
+  const { code, stderr } = await plugin('snapshot', 'save', url.replace('WORK', work), '--no-encryption');
   expect(code).not.toBe(0);
   expect(stderr).toMatch(/^error: .*(?:missing|below|no-such-program)/m);
 });

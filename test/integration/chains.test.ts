@@ -75,7 +75,10 @@ async function increment(name: string): Promise<string> {
 async function chain(name: string, more: Partial<ScheduleSpec> = {}) {
   const { ask, events } = asking(() => connection);
   mkdirSync(join(work, name));
-  await ask('n1', storeApi.set.request({ body: { store: { name, url: `node://${join(work, name)}` } } }));
+  await ask(
+    'n1',
+    storeApi.set.request({ body: { store: { name, url: `node://${join(work, name)}`, encryptTo: [] } } }),
+  );
   const schedule = { name, cron: '0 0 29 2 *', store: name, keep: {}, paused: true, ...more };
   await ask('n1', scheduleApi.set.request({ body: { schedule } }));
   await lastOf(events('n1', scheduleApi.run.request({ body: { schedule: name } })));
@@ -254,7 +257,7 @@ testAll('starts a new chain at once when the key is changed or removed, or the s
   done(await plugin('snapshot', 'verify', await increment('keys'), '--store', 'keys'));
 
   mkdirSync(join(work, 'other'));
-  done(await plugin('store', 'add', 'other', `node://${join(work, 'other')}`));
+  done(await plugin('store', 'add', 'other', `node://${join(work, 'other')}`, '--no-encryption'));
   expect(await nextFull('keys', '--store', 'other')).toMatchObject({ store: 'other' });
 });
 

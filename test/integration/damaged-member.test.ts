@@ -105,7 +105,7 @@ beforeAll(async () => {
   // Large enough that the agents read the member's file, as they do on a real cluster.
   for (let round = 0; round < 5; round += 1) await putHundred(`/things/${round}/`, 10_000);
   mkdirSync(join(work, 'backups'));
-  done(await plugin('store', 'add', 'disk', `node://${work}/backups`));
+  done(await plugin('store', 'add', 'disk', `node://${work}/backups`, '--no-encryption'));
   const notify = ['--notify', `http://127.0.0.1:${(webhook.address() as AddressInfo).port}/`];
   done(
     await plugin('schedule', 'set', 'main', '--cron', '0 0 1 1 *', '--store', 'disk', '--keep-last', '1', ...notify),
@@ -134,7 +134,10 @@ test('a burst of writes and a compaction raise no alarm, and retention deletes t
 });
 
 testAll('a store whose parent directory is missing is an error, and the agent keeps running', async () => {
-  const ran = expectCode(await plugin('snapshot', 'save', `node://${work}/missing/parent/dir`, '--from', 'n1'), 1);
+  const ran = expectCode(
+    await plugin('snapshot', 'save', `node://${work}/missing/parent/dir`, '--no-encryption', '--from', 'n1'),
+    1,
+  );
   expect(ran.stderr).toContain('there is no directory');
   done(await plugin('snapshot', 'save', 'alive.db', '--from', 'n1'));
   expect(cluster.member('n1').agent.exitCode).toBeNull();

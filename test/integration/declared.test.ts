@@ -160,7 +160,7 @@ test(
       'backups.schedules.main',
     );
     expect(expectCode(await plugin('schedule', 'remove', 'main'), 5).stderr).toContain('backups.schedules.main');
-    const overwrite = ['store', 'add', 'main', `node://${pathOf('other')}`, '--overwrite'];
+    const overwrite = ['store', 'add', 'main', `node://${pathOf('other')}`, '--overwrite', '--no-encryption'];
     expect(expectCode(await plugin(...overwrite), 5).stderr).toContain('backups.stores.main');
     expect(definitions()).toEqual(before);
   },

@@ -169,7 +169,7 @@ test('replace-ca invalidates old access files and keeps the stores, also after a
   writeFileSync(file, JSON.stringify({ formatVersion: 1, cluster: { name: 'local' }, nodes }), { mode: 0o600 });
   const old = join(work, 'old.json');
   await plugin(['access', 'save', old, '--access', file]);
-  await plugin(['store', 'add', 'nas', 'node:///mnt/nas', '--access', file]);
+  await plugin(['store', 'add', 'nas', 'node:///mnt/nas', '--no-encryption', '--access', file]);
   const replace = ['access', 'replace-ca', '--yes', '--cluster-name', 'local'];
   const network = await plugin([...replace, '--access', old]);
   expect(network).toMatchObject({ code: 5, stderr: expect.stringContaining('nothing was touched') as unknown });

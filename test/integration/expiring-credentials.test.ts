@@ -89,7 +89,7 @@ beforeAll(async () => {
   await cluster.restartAgent('n2', { KUBECTL_ETCD_METRICS: `127.0.0.1:${metricsPort}` });
   await listenLocally(webhook);
   mkdirSync(join(work, 'backups'));
-  await plugin(`store add disk node://${work}/backups`);
+  await plugin(`store add disk node://${work}/backups --no-encryption`);
   const url = `http://127.0.0.1:${(webhook.address() as AddressInfo).port}/`;
   await plugin(`schedule set main --store disk --every 24h --keep-last 5 --notify ${url}`);
   await plugin('access save bob.json --name bob --life 1d');

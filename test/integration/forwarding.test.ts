@@ -57,7 +57,7 @@ useLocalCluster({ members: 2, tls: true }, async (ready) => {
   });
   for (const line of [
     `store add s3 s3://etcd/a --endpoint http://127.0.0.1:${await freePort()} --region r --credentials-file aws --no-encryption`,
-    `store add nas node://${work}/store`,
+    `store add nas node://${work}/store --no-encryption`,
     `schedule set main --every 1d --store nas --suspend --notify http://127.0.0.1:${await freePort()}/${secrets.webhook}`,
     ...roles.map((role) => `access save ${role}.json --name ${role} --role ${role}`),
   ]) {

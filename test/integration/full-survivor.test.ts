@@ -32,7 +32,7 @@ testAll(
     };
     try {
       etcdctl('put /early x');
-      done(await plugin(`store add disk node://${join(work, 'store')}`));
+      done(await plugin(`store add disk node://${join(work, 'store')} --no-encryption`));
       done(await plugin('schedule set daily --every 1d --store disk'));
       done(await plugin('schedule run daily'));
       for (let at = 0; at < 4; at += 1) etcdctl(`put /late/${at}`, 'x'.repeat(1024 ** 2));

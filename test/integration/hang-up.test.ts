@@ -38,7 +38,7 @@ describe('the agents survive a plugin killed at any moment', () => {
   testRows<[what: string, argv: (at: number) => string[]]>({
     usual: [['snapshot save', (at: number) => ['snapshot', 'save', `${at}.db`]]],
     others: [
-      ['snapshot save to a node', () => ['snapshot', 'save', `node://${join(work, 'backups')}`]],
+      ['snapshot save to a node', () => ['snapshot', 'save', `node://${join(work, 'backups')}`, '--no-encryption']],
       ['snapshot diff', () => ['snapshot', 'diff', 'good.db']],
       ['status', () => ['status']],
       ['doctor', () => ['doctor']],

@@ -21,7 +21,7 @@ testAll(
     await using cluster = await startLocalCluster({ directory: join(work, 'c'), etcdDirectory, tls: true });
     const plugin = (...argv: string[]) => runPlugin(argv, { environment: cluster.environment, cwd: work });
     mkdirSync(join(work, 'backups'));
-    done(await plugin('store', 'add', 'disk', `node://${join(work, 'backups')}`));
+    done(await plugin('store', 'add', 'disk', `node://${join(work, 'backups')}`, '--no-encryption'));
     // n1 falls behind, a backup is saved, the other two lose their data, and n1 moves.
     await cluster.killEtcd('n1');
     await cluster.untilHealthy('n2', 'n3');

@@ -20,7 +20,7 @@ const plugin = (...argv: string[]) => runPlugin(argv, { environment: cluster.env
 useLocalCluster({ tls: true }, async (ready) => {
   ({ cluster, work } = ready);
   mkdirSync(join(work, 'disk/backups'), { recursive: true });
-  done(await plugin('store', 'add', 'disk', `node://${join(work, 'disk/backups')}`));
+  done(await plugin('store', 'add', 'disk', `node://${join(work, 'disk/backups')}`, '--no-encryption'));
   await cluster.killEtcd('n1');
   await until(
     'the other two take a write',

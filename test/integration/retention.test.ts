@@ -79,7 +79,10 @@ describe('a backup that holds far less data than the previous one', () => {
   test('can be accepted without a deletion, and the answer covers no further loss', async () => {
     const plugin = (...argv: string[]) => runPlugin(argv, { environment: cluster.environment, cwd: work });
     const folder = directory('accepted');
-    await ask('n1', storeApi.set.request({ body: { store: { name: 'accepted', url: `node://${folder}` } } }));
+    await ask(
+      'n1',
+      storeApi.set.request({ body: { store: { name: 'accepted', url: `node://${folder}`, encryptTo: [] } } }),
+    );
     const schedule = { name: 'main', cron: '0 0 29 2 *', store: 'accepted', keep: { last: 1 } };
     await ask('n1', scheduleApi.set.request({ body: { schedule } }));
     const backUpWithout = async (prefix: string) => {
@@ -112,7 +115,9 @@ describe('a backup that holds far less data than the previous one', () => {
 
 test('`schedule set` asks for --store if there are several stores', async () => {
   const plugin = (...argv: string[]) => runPlugin(argv, { environment: cluster.environment, cwd: work });
-  for (const name of ['left', 'right']) succeeded(await plugin('store', 'add', name, `node://${directory(name)}`));
+  for (const name of ['left', 'right']) {
+    succeeded(await plugin('store', 'add', name, `node://${directory(name)}`, '--no-encryption'));
+  }
   const { stderr } = expectCode(await plugin('schedule', 'set', 'unplaced', '--every', '2h', '--keep-last', '2'), 2);
   expect(stderr).toMatch(/name a store with --store NAME$/m);
 }, 60_000);

@@ -57,9 +57,14 @@ const allowed: Readonly<Record<(typeof roles)[number], Readonly<Record<string, R
 };
 
 const onlyForAdmins = [
-  ...['save nas', 'save node:///backups', 'list', 'list node:///backups', 'copy a.db nas', 'import a.db nas'].map(
-    (line) => `snapshot ${line}`,
-  ),
+  ...[
+    'save nas',
+    'save node:///backups --no-encryption',
+    'list',
+    'list node:///backups',
+    'copy a.db nas',
+    'import a.db nas',
+  ].map((line) => `snapshot ${line}`),
   ...['verify', 'status', 'objects', 'keys', 'usage'].map((name) => `snapshot ${name} latest`),
   'snapshot get latest cm/a',
   'snapshot open a.db',
@@ -159,7 +164,7 @@ useLocalCluster({ tls: true }, async (ready) => {
   mkdirSync(join(work, 'store'));
   for (const line of [
     `put /k v ${yes}`,
-    `store add nas node://${work}/store`,
+    `store add nas node://${work}/store --no-encryption`,
     'schedule set main --every 1d --store nas',
     'schedule run main',
     'snapshot save a.db',

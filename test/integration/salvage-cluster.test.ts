@@ -26,7 +26,7 @@ useLocalCluster({ members: 3, tls: true }, async (ready) => {
   done(await scene.plugin('snapshot', 'save', 'first.db'));
   done(await scene.plugin('restore', 'first.db', ...consent));
   await scene.write(10);
-  done(await scene.plugin('store', 'add', 'main', `node://${work}/backups`));
+  done(await scene.plugin('store', 'add', 'main', `node://${work}/backups`, '--no-encryption'));
   done(await scene.plugin('snapshot', 'save', 'main', '--node', 'n1'));
   await scene.write(10);
   for (const node of scene.nodes) await scene.flushed(node);

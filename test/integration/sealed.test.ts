@@ -166,7 +166,7 @@ describe('on the nodes', () => {
   });
 
   test("import writes to a node's disk", async () => {
-    const ran = await plugin('snapshot', 'import', 'plain.db', `${url()}-imported`, '-o', 'json');
+    const ran = await plugin('snapshot', 'import', 'plain.db', `${url()}-imported`, '--no-encryption', '-o', 'json');
     expectCode(ran, 0);
     expect(JSON.parse(ran.stdout)).toMatchObject({ onNode: 'n1', revision: 3 });
     expect(snapshotFilesIn(`${folder()}-imported`)).toHaveLength(2);

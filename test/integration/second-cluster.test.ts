@@ -63,7 +63,7 @@ test('the second cluster shows in doctor, status, the metrics and a notification
   await listenLocally(stack.use(webhook));
   const folder = join(world.scene.cluster.directory, 'backups');
   await mkdir(folder);
-  await world.scene.plugin('store', 'add', 'disk', `node://${folder}`);
+  await world.scene.plugin('store', 'add', 'disk', `node://${folder}`, '--no-encryption');
   await plugin(
     `schedule set main --store disk --every 24h --keep-last 1 --notify http://127.0.0.1:${(webhook.address() as AddressInfo).port}/`,
     0,

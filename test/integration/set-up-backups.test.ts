@@ -3,7 +3,7 @@
  * store. The cases build on each other. @slow
  */
 import { expect, test } from '@jest/globals';
-import { mkdirSync, readdirSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, readdirSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import { join } from 'node:path';
 import { PassThrough } from 'node:stream';
@@ -27,21 +27,25 @@ import { useLocalCluster } from '../support/local/use-cluster.ts';
 
 /** Where install saves its key, below the home directory. */
 const keys = '.kube/kubectl-etcd';
+const shell = { AWS_ACCESS_KEY_ID: 'AKIAPERSONAL', AWS_SECRET_ACCESS_KEY: 'personal-secret' };
 let work: string;
 let cluster: LocalCluster;
 useLocalCluster({ members: 1, tls: true }, (ready) => ({ cluster, work } = ready));
 
-async function setUp(flags: BackupFlags): Promise<{ readonly exit: number; readonly said: string }> {
+async function setUp(
+  flags: BackupFlags,
+  url = `node://${work}/store`,
+): Promise<{ readonly exit: number; readonly said: string }> {
   const { signal } = new AbortController();
   const [stdout, stderr] = [new PassThrough(), new PassThrough()];
   const terminal = new Terminal({ stdin: new PassThrough(), stdout, stderr, env: {} });
   const exit = await setUpBackups({
-    url: `node://${work}/store`,
+    url,
     flags,
     clusterName: 'prod',
     directory: join(work, keys),
     connection: await connectByAccessFile(cluster.accessFile, signal),
-    context: { terminal, signal, environment: {}, run: () => Promise.resolve() },
+    context: { terminal, signal, environment: shell, run: () => Promise.resolve() },
   });
   await terminal.flush();
   stdout.end();
@@ -52,8 +56,19 @@ const plugin = (...argv: string[]) =>
   runPlugin(argv, { environment: { ...cluster.environment, HOME: work }, cwd: work });
 const key = () => readFileSync(join(work, keys, 'prod.agekey'), 'utf8');
 
+test("gives a script no key that it didn't ask for, and the nodes no credentials from the shell", async () => {
+  await expect(setUp({})).rejects.toMatchObject({ reason: 'store-needs-key', exit: 5 });
+  await expect(setUp({ encryption: false }, 's3://bucket/prod')).rejects.toMatchObject({
+    reason: 'store-credentials-missing',
+    exit: 5,
+  });
+  expect(existsSync(join(work, keys))).toBe(false);
+  expect((await plugin('store', 'list', '-o', 'name')).stdout).toBe('');
+}, 60_000);
+
 test('takes an encrypted backup right away, which commands open without --identity', async () => {
-  const { exit, said } = await setUp({ every: '2h' });
+  mkdirSync(join(work, keys), { recursive: true });
+  const { exit, said } = await setUp({ every: '2h', backupKey: join(work, keys, 'prod.agekey') });
   expect(exit).toBe(0);
   expect(said).toMatch(/Schedule main is set: 0 \*\/2 \* \* \*[^]*Only the key in \S+prod\.agekey, which is new,/);
   expect(said).toMatch(/Checked: it opens \S+\.db\.zst\.age/);
@@ -82,6 +97,17 @@ test('a second run with a new interval updates the schedule and keeps the store 
   expect((await plugin('schedule', 'list')).stdout).toMatch(/^main +\*\/30 \* \* \* \*/m);
   expect((await plugin('store', 'list', '-o', 'json')).stdout).toContain(/age1\w+/.exec(before)?.[0]);
   expect(key()).toBe(before);
+}, 60_000);
+
+test("a job that has lost the key's file doesn't replace the key", async () => {
+  const backupKey = join(work, 'lost.txt');
+  await expect(setUp({ backupKey })).rejects.toMatchObject({
+    exit: 5,
+    what: expect.stringContaining('already has a key'),
+  });
+  expect(existsSync(backupKey)).toBe(false);
+  writeFileSync(backupKey, key(), { mode: 0o600 });
+  expect(await setUp({ backupKey })).toMatchObject({ exit: 0, said: expect.not.stringContaining('Saved') });
 }, 60_000);
 
 test('a run without an interval preserves changes made to the schedule since the first run', async () => {

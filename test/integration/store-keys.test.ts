@@ -3,8 +3,11 @@ import { expect, jest, test } from '@jest/globals';
 import { globSync, readdirSync, readFileSync, rmSync, statSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { Decrypter } from 'age-encryption';
+import { storeApi } from '../../core/api/routes/stores.ts';
 import { generateAgeIdentity } from '../../core/backups/seal/new-identity.ts';
 import type { SnapshotManifest } from '../../core/data/snapshot/manifest.ts';
+import { connectByAccessFile } from '../../plugin/connect/agent/access-file.ts';
+import { askAnyAgent } from '../../plugin/connect/agent/ask-agents.ts';
 import { until } from '../lab/command.ts';
 import { expectCode } from '../support/local/expect-code.ts';
 import type { LocalCluster } from '../support/local/local-cluster.ts';
@@ -64,6 +67,35 @@ useLocalCluster({ members: 1, tls: true }, async (ready) => {
   await done('snapshot', 'save', 'plain.db');
 });
 
+/** Adds a store as version 0.4.0 did by default. */
+async function addWithoutKey(name: string): Promise<void> {
+  const { signal } = new AbortController();
+  const request = storeApi.set.request({ body: { store: { name, url: url(name) } } });
+  await askAnyAgent(await connectByAccessFile(cluster.accessFile, signal), request, signal);
+}
+
+test("new stores and uploads get the cluster's key, but a local folder stays plain", async () => {
+  await done('store', 'add', 'offsite', url('offsite'));
+  await done('schedule', 'set', 'second', ...yearly, '--store', 'offsite');
+  expect(await recipientsAfter('schedule', 'run', 'second')).toEqual([first]);
+  expect(await recipientsAfter('snapshot', 'save', url('once'))).toEqual([first]);
+  expect(await recipientsAfter('snapshot', 'import', 'plain.db', url('imported'))).toEqual([first]);
+  expect(await recipientsAfter('snapshot', 'copy', 'plain.db', url('copied'))).toEqual([first]);
+  expect(await recipientsAfter('snapshot', 'import', 'plain.db', './local')).toEqual([]);
+});
+
+test('an old store without a key goes on in plain text, and is reported until its owner chooses', async () => {
+  await addWithoutKey('legacy');
+  await done('store', 'add', 'legacy', url('legacy'), '--overwrite');
+  expect(await recipientsAfter('snapshot', 'save', 'legacy')).toEqual([]);
+  const encrypted = ['snapshot', 'import', `${url('once')}/latest`, 'legacy', '--identity', 'first.txt'];
+  expect(await recipientsAfter(...encrypted)).toEqual([first]);
+  const { stdout } = await plugin('schedule', 'status');
+  expect(stdout).toContain('store legacy has no key');
+  await done(...(/kubectl etcd (store add legacy .* --no-encryption)/.exec(stdout)?.[1] ?? '').split(' '));
+  expect((await plugin('schedule', 'status')).stdout).not.toContain('has no key');
+});
+
 test("save and import use the store's key, however the store is spelled", async () => {
   expect(await recipientsAfter('snapshot', 'import', 'plain.db', `${url('main')}/`)).toEqual([first]);
   rmSync(join(work, 'main'), { recursive: true });
@@ -72,7 +104,7 @@ test("save and import use the store's key, however the store is spelled", async 
 });
 
 test('copy encrypts an unencrypted snapshot and keeps it signed, unless a flag says otherwise', async () => {
-  await done('snapshot', 'save', url('open'));
+  await done('snapshot', 'save', url('open'), '--no-encryption');
   await done('store', 'add', 'copies', url('copies'), '--encrypt-to', first);
   const copy = ['snapshot', 'copy', 'latest', '--store', url('open'), 'copies'];
   expect(await recipientsAfter(...copy)).toEqual([first]);
@@ -81,7 +113,7 @@ test('copy encrypts an unencrypted snapshot and keeps it signed, unless a flag s
 });
 
 test('a change of key names the schedule that keeps the old one, and its advice works', async () => {
-  await done('store', 'add', 'moved', url('moved'));
+  await addWithoutKey('moved');
   await done('schedule', 'set', 'nightly', ...yearly, '--store', 'main');
   expect((await done('schedule', 'set', 'nightly', '--store', 'moved')).stderr).toContain(first);
   expect(await recipientsAfter('snapshot', 'save', 'moved')).toEqual([first]);
@@ -94,20 +126,19 @@ test('a change of key names the schedule that keeps the old one, and its advice 
   expect(await recipientsAfter('schedule', 'run', 'nightly')).toEqual([second]);
 });
 
-test('a store that is defined without a key takes no plain text among encrypted backups, unless a flag says so', async () => {
+test('an old store without a key takes no plain text among encrypted backups, unless a flag says so', async () => {
   await done('snapshot', 'save', url('old'), '--encrypt-to', first);
-  expect((await done('store', 'add', 'old', url('old'))).stderr).toContain('store old has no key');
+  await addWithoutKey('old');
   const set = ['schedule', 'set', 'plain', ...yearly, '--store', 'old', '--suspend'];
-  for (const argv of [['snapshot', 'save', '--store', 'old'], set]) {
-    expect(expectCode(await plugin(...argv), 5).stderr).toContain('holds encrypted backups');
-  }
+  expect(expectCode(await plugin('snapshot', 'save', '--store', 'old'), 5).stderr).toContain('holds encrypted backups');
+  expect(expectCode(await plugin(...set), 5).stderr).toContain('cannot tell which key');
   await done('store', 'add', 'old', url('old'), '--overwrite', '--no-encryption');
   await done(...set);
   expect(await recipientsAfter('snapshot', 'save', '--store', 'old')).toEqual([]);
 });
 
 testAll('copy encrypts a chain of increments', async () => {
-  await done('store', 'add', 'chain', url('chain'));
+  await done('store', 'add', 'chain', url('chain'), '--no-encryption');
   await done('schedule', 'set', 'often', ...yearly, '--store', 'chain', '--increments', '10s', '--jitter', '0');
   await done('schedule', 'run', 'often');
   const increments = () => readdirSync(join(work, 'chain')).filter((name) => /\.inc.*json$/.test(name));

@@ -84,7 +84,10 @@ exec unshare --mount sh -c '. ${mounts} && exec sh -c "$SSH_ORIGINAL_COMMAND"'`,
   });
 
   testAll('a command whose result the agent would have to remember is refused', async () => {
-    const { stderr } = expectCode(await plugin(['store', 'add', 'disk', `node://${work}/backups`]), 5);
+    const { stderr } = expectCode(
+      await plugin(['store', 'add', 'disk', `node://${work}/backups`, '--no-encryption']),
+      5,
+    );
     expect(stderr).toMatch(/kubectl etcd install\n/);
     expect(readdirSync(varLib())).toEqual([]);
   });

@@ -114,7 +114,7 @@ afterAll(async () => {
 test('takes every scheduled backup, but never from a member that has formed its own cluster', async () => {
   const path = join(work, 'backups');
   mkdirSync(path);
-  await ask('n2', storeApi.set.request({ body: { store: { name: 'nas', url: `node://${path}` } } }));
+  await ask('n2', storeApi.set.request({ body: { store: { name: 'nas', url: `node://${path}`, encryptTo: [] } } }));
   const schedule = { name: 'often', cron: '*/15 * * * *', store: 'nas', keep: {}, jitterSeconds: 0 };
   await ask('n2', scheduleApi.set.request({ body: { schedule } }));
   const firstMs = Math.ceil(Date.now() / tickMs) * tickMs;

@@ -23,6 +23,7 @@ import {
   recipient,
   type Row,
   type SetUp,
+  storeWithoutKey,
   widgetDefinitions,
   widgets,
   wrongManifest,
@@ -258,15 +259,18 @@ export const commands: Readonly<Record<string, Row>> = {
     },
   },
   'snapshot save node:///sealed --node n1': {
-    guards: { 'if the store holds encrypted backups': [/store-is-encrypted/, encryptedBackupIn('sealed')] },
-  },
-  'schedule set plain --store locked --cron @yearly': {
     guards: {
-      'if the store holds encrypted backups': [
+      'if no key was chosen': [/store-needs-key/],
+      'if an old store without a key holds encrypted backups': [
         /store-is-encrypted/,
-        all(encryptedBackupIn('locked'), (stage) => stage.run('store add locked node:///locked')),
+        all(encryptedBackupIn('locked'), storeWithoutKey('locked')),
+        { line: 'snapshot save locked --node n1' },
       ],
     },
+  },
+  'snapshot import now.db node:///sealed': { guards: { 'if no key was chosen': [/store-needs-key/] } },
+  'schedule set plain --store keyless --cron @yearly': {
+    guards: { 'if no key was chosen': [/store-needs-key/, storeWithoutKey('keyless')] },
   },
   'snapshot save disk --node n1': {
     given: keepBackups,
@@ -307,6 +311,7 @@ export const commands: Readonly<Record<string, Row>> = {
     guards: {
       'if another file has that name': [/exit [135]$/, file('work/out/now.db')],
       'if the source is damaged': [/exit [15]$/, (stage) => stage.damage('work/now.db')],
+      'if no key was chosen for an upload': [/store-needs-key/, asIs, { line: 'snapshot copy now.db node:///sealed' }],
       "if the source to encrypt doesn't match its manifest": [
         /snapshot-altered/,
         wrongManifest,
@@ -331,6 +336,7 @@ export const commands: Readonly<Record<string, Row>> = {
   'store add spare node:///spare --no-encryption': {
     acts: /register\.json/,
     guards: {
+      'if no key was chosen': [/store-needs-key/, asIs, { line: 'store add other node:///other' }],
       'if the name is taken': [/already exists/, asIs, { line: 'store add disk node:///other --no-encryption' }],
     },
   },
@@ -398,7 +404,7 @@ export const harmlessCommands: readonly string[] = Object.values({
     ['etcdctl endpoint status', 'etcdctl endpoint hashkv'],
   ],
   'they work on temporary data': ['check', 'drill', 'snapshot open', 'store test'],
-  'they only add files': ['snapshot import', 'bundle extract', 'schedule run'],
+  'they only add files': ['bundle extract', 'schedule run'],
   'they change a setting, and lose no data': ['schedule remove', 'certs auto', 'certs workers', 'access revoke'],
   'scripts rely on them to do just what etcdctl does': ['put', 'del', 'compaction', 'alarm disarm'].map(
     (name) => `etcdctl ${name}`,

@@ -80,6 +80,19 @@ export const { recipient } = await generateAgeIdentity();
 export const encryptedBackupIn = (folder: string) => (stage: Stage) =>
   stage.run(`snapshot save node:///${folder} --encrypt-to ${recipient}`);
 
+/** A store as version 0.4.0 added it by default, until the test ends. */
+export const storeWithoutKey = (name: string) => async (stage: Stage) => {
+  const record = { name, by: 'anna', at: new Date().toISOString() };
+  for (const { backups, signal } of stage.agents.slice(0, 1)) {
+    const put = (fields: object) =>
+      backups.dependencies.installation.put('stores', name, () => ({ ...record, ...fields }), signal);
+    await put({ url: `node:///${name}` });
+    stage.undo.defer(async () => {
+      await put({ removed: true });
+    });
+  }
+};
+
 /** Saves other.db, with the manifest of another snapshot. */
 export const wrongManifest: SetUp = (stage) => {
   const manifest = JSON.parse(readFileSync('now.db.json', 'utf8')) as object;

@@ -75,7 +75,7 @@ export async function startEtcdNode(): Promise<VirtualNode> {
     for (const [name, path] of Object.entries(files)) {
       await writeFile(join(node.directory, name), await node.shell(`cat ${path}`), { mode: 0o600 });
     }
-    done(await node.plugin(['store', 'add', 'disk', `node://${storeFolder}`]));
+    done(await node.plugin(['store', 'add', 'disk', `node://${storeFolder}`, '--no-encryption']));
     await node.shell(`rm -r ${program}`);
     return node;
   } catch (error) {

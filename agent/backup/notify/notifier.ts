@@ -188,7 +188,8 @@ export function backupNoticeFor(
   const wasReported = ({ kind }: BackupProblem) =>
     reportedKinds.some((candidate) => topicOf(candidate) === topicOf(kind));
   const scheduleProblems = allProblems.filter(
-    ({ schedule, kind }) => (schedule ?? name) === name && kind !== 'backup-left-behind',
+    ({ schedule, kind }) =>
+      (schedule ?? name) === name && kind !== 'backup-left-behind' && kind !== 'backup-not-encrypted',
   );
   const problems = scheduleProblems.filter((problem) => problem.isSettling !== true || wasReported(problem));
   // Don't report the lack of an active schedule on a suspected clone. We advise suspending a clone's schedules, and it

@@ -97,7 +97,7 @@ export const storeDefinition = v.object({
   url: shortText,
   credentials: v.optional(storeCredentials),
   options: v.optional(storeOptions, {}),
-  /** age recipients (age1...), any of whom can decrypt the backups. Without any, backups are unencrypted. */
+  /** age recipients (age1...), any of whom can decrypt the backups. Empty if the owner has chosen plain text. */
   encryptTo: v.optional(v.pipe(v.array(v.pipe(v.string(), v.maxLength(4_000))), v.maxLength(100))),
   compress: v.optional(v.picklist(['zstd', 'gzip', 'none'])),
   /** Tombstone: the record stays so that an older version can't bring the store back. */

@@ -104,7 +104,7 @@ export const reasons = [
   'store-credentials-expired', 'store-credentials-missing', 'store-credentials-refused', 'store-directory-missing',
   'store-elsewhere', 'store-exists', 'store-failed', 'store-file-archived', 'store-file-exists', 'store-file-missing', 'store-forbidden',
   'store-full', 'store-gateway', 'store-hangs', 'store-has-several-keys', 'store-host-key', 'store-in-use',
-  'store-interrupted', 'store-is-encrypted', 'store-not-mounted', 'store-program-missing', 'store-program-unsafe',
+  'store-interrupted', 'store-is-encrypted', 'store-needs-key', 'store-not-mounted', 'store-program-missing', 'store-program-unsafe',
   'store-unreachable', 'store-would-lose-encryption', 'store-wrong-region', 'too-many-definitions', 'unknown-store',
   // Backups and schedules
   'backup-altered', 'backup-of-other-cluster', 'backup-too-slow', 'bad-declaration', 'cannot-sign-now',

@@ -11,6 +11,7 @@ import { formatNames, formatValue, parseOutputFormat } from '../../report/output
 import { Progress } from '../../report/progress.ts';
 import { formatDuration, formatSize } from '../../report/units.ts';
 import type { DecryptionKeyFlags } from '../../snapshot-source/flags.ts';
+import { loadDecryptionKeys } from '../../snapshot-source/identities.ts';
 import { buildImportedManifest } from '../../snapshot-source/imported-manifest.ts';
 import { resolveLocalSnapshot } from '../../snapshot-source/local-snapshot.ts';
 import { readSnapshotFacts } from '../../snapshot-source/snapshot-facts.ts';
@@ -36,10 +37,21 @@ export async function runSnapshotImport(
   const storeContext = { flags, context, open: once(options.open) };
   const startedMs = performance.now();
   using progress = new Progress(terminal, `reading ${options.file}`);
+  // Saved keys are loaded only when encrypted data turns up, so that shows whether the source was encrypted.
+  const keys = await loadDecryptionKeys(flags.identity, context);
+  let wasEncrypted = typeof keys !== 'function';
+  const identities: typeof keys =
+    typeof keys === 'function'
+      ? (header) => {
+          wasEncrypted = true;
+          return keys(header);
+        }
+      : keys;
   await using localSnapshot = await resolveLocalSnapshot(options.file, {
     flags,
     storeContext,
     progress,
+    identities,
     rejectedVerdicts: [],
   });
   const facts = await readSnapshotFacts(localSnapshot.file, { ...localSnapshot, progress, signal });
@@ -47,7 +59,7 @@ export async function runSnapshotImport(
   await using stores = await connectToStore(target, storeContext);
   const { files: store, node } = chooseStoreForWriting(stores, flags.node);
   const title = node === undefined ? target.title : `${target.title} on ${node}`;
-  const chosenEncoding = await chooseEncodingFor(target, { encoding, storeContext, stores });
+  const chosenEncoding = await chooseEncodingFor(target, { encoding, storeContext, stores, wasEncrypted });
   const reusedManifest = reusableManifestFields(facts.manifest, localSnapshot.verdict);
   const manifest =
     reusedManifest ??

@@ -61,10 +61,14 @@ function saveFromMember(
   const pendingOutsideReason =
     from === undefined ? Promise.resolve(undefined) : whyMemberOutsideCluster(connection, node, signal);
   const source = { connection, node, outside: pendingOutsideReason, progress };
-  // A temporary agent doesn't write to stores, so relay its snapshot through this machine. Never relay with --with-pki:
-  // the PKI must not pass through here.
+  // Relay the snapshot through this machine if the credentials are here, or if the agent is temporary and so doesn't
+  // write to stores. Never relay with --with-pki: the PKI must not pass through here.
   const isTemporaryAgent = connection.toInstall?.nodes.includes(node.name) === true || node.agent?.isInPlugin === true;
-  const isRelayed = storeKind === 'file' || (isTemporaryAgent && storeKind !== 'node' && withPki !== true);
+  const isRelayed =
+    storeKind === 'file' ||
+    ((isTemporaryAgent || command.resolvedStore.usesLocalCredentials === true) &&
+      storeKind !== 'node' &&
+      withPki !== true);
   return isRelayed ? saveThroughThisMachine(command, source) : saveThroughAgent(command, source);
 }
 

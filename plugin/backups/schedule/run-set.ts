@@ -2,10 +2,8 @@ import type { Message } from '../../../core/base/errors/advice.ts';
 import { CronSchedule, type CronSpec } from '../../../core/backups/cron.ts';
 import {
   chooseEncoding,
-  describeDestination,
+  defaultEncryption,
   isEncrypted,
-  isEncryptionTurnedOff,
-  keyHolders,
   type EncodingDefinitions,
 } from '../../../core/backups/encoding.ts';
 import { cronOf, scheduleSpecFromFlags, type SetFlags } from '../../../core/backups/flags/schedule-flags.ts';
@@ -29,6 +27,7 @@ import { warnOfUnreachableNodes } from '../../report/unreachable-nodes.ts';
 import { loadKnownStores } from '../../stores/known-stores.ts';
 import { parseStoreLocation } from '../../stores/location.ts';
 import { findStore } from '../../stores/store-connections.ts';
+import { chooseRecipients } from '../choose-key.ts';
 import { refusePlainAmongEncrypted, unencryptedPkiFailure } from '../destination.ts';
 import { differentKeyNotes } from '../other-keys.ts';
 import { formatRetentionRules } from '../rule-flags.ts';
@@ -56,15 +55,11 @@ export async function runScheduleSet(
   const { definition, title } = resolvedStore;
   const spec = await scheduleSpecFromFlags(options.name, { ...flags, store: title }, existingSchedule);
   const { stores } = await loadKnownStores({ flags, context, open });
-  const specWithKey = existingSchedule?.store === title ? spec : withInheritedKey(spec, { stores, schedules });
+  const specWithKey = existingSchedule?.store === title ? spec : await withKey(spec, { stores, schedules }, context);
   const usesEncryption = isEncrypted(specWithKey, definition);
   if (specWithKey.withPki === true && !usesEncryption) throw unencryptedPkiFailure();
-  const startsWriting =
-    existingSchedule?.store !== title || (existingSchedule.paused === true && specWithKey.paused !== true);
-  const isEncryptionChosen =
-    specWithKey.encryptTo !== undefined ||
-    isEncryptionTurnedOff(definition ?? resolvedStore.config, { stores, schedules });
-  if (startsWriting && !usesEncryption && !isEncryptionChosen) {
+  const isResumed = existingSchedule?.paused === true && specWithKey.paused !== true;
+  if (isResumed && (specWithKey.encryptTo ?? definition?.encryptTo) === undefined) {
     progress.wait(`looking at the backups in ${title}`);
     const what = `the backups of schedule ${specWithKey.name}`;
     await refusePlainAmongEncrypted(resolvedStore, { storeContext: { flags, context, open }, what });
@@ -91,7 +86,7 @@ export async function runScheduleSet(
       for (const line of describeScheduleChanges(existingSchedule, schedule)) terminal.print(`  ${line}\n`);
     }
   }
-  if (specWithKey.encryptTo !== spec.encryptTo) {
+  if (specWithKey.encryptTo !== spec.encryptTo && usesEncryption) {
     terminal.note(`Store ${title} has no key, so the schedule has its own: ${specWithKey.encryptTo?.join(', ') ?? ''}`);
   }
   if (definition !== undefined && flags.encryption !== false) {
@@ -130,26 +125,26 @@ export async function runScheduleSet(
 }
 
 /**
- * Keeps a new or moved schedule encrypted if neither it nor its store has a key. The schedule inherits the key that it
- * used before, or else the key of the store's other writers. We record that key in the schedule, because agents look
- * only at the schedule and its store.
+ * Gives a new or moved schedule a key if neither it nor its store has one. A moved schedule keeps the key that it used
+ * before. We record the result in the schedule, because agents look only at the schedule and its store.
  * @param definitions the definitions before the change.
+ * @throws {Failure} the failures of `chooseRecipients`.
  */
-export function withInheritedKey(spec: ScheduleSpec, definitions: EncodingDefinitions): ScheduleSpec {
+export async function withKey(
+  spec: ScheduleSpec,
+  definitions: EncodingDefinitions,
+  context: Pick<CommandContext, 'terminal' | 'signal'>,
+): Promise<ScheduleSpec> {
   const storeOf = ({ store }: { readonly store: string }) => definitions.stores.find(({ name }) => name === store);
   const store = storeOf(spec);
-  const previousKeyHolders = keyHolders(
-    'schedule',
-    definitions.schedules
-      .filter(({ name }) => name === spec.name)
-      .map((previous) => ({ name: previous.name, ...chooseEncoding(previous, storeOf(previous)) })),
-  );
-  const otherKeyHolders =
-    previousKeyHolders.length > 0 || store === undefined
-      ? previousKeyHolders
-      : describeDestination(store, definitions).otherKeyHolders;
-  const { encryptTo } = chooseEncoding(spec, store, otherKeyHolders);
-  return encryptTo.length === 0 || isEncrypted(spec, store) ? spec : { ...spec, encryptTo: [...encryptTo] };
+  if (spec.encryptTo !== undefined || store === undefined || isEncrypted({}, store)) return spec;
+  const previous = definitions.schedules.find(({ name }) => name === spec.name);
+  const previousKey = previous === undefined ? [] : chooseEncoding(previous, storeOf(previous)).encryptTo;
+  const decision = defaultEncryption(store, definitions, { continuesBackups: false });
+  const encryptTo =
+    previousKey.length > 0 ? previousKey : await chooseRecipients(decision, `schedule ${spec.name}`, context);
+  // Leave the choice of plain text in the store, so that the schedule follows if the store gets a key.
+  return encryptTo.length === 0 && store.encryptTo !== undefined ? spec : { ...spec, encryptTo: [...encryptTo] };
 }
 
 /**

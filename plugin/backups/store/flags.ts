@@ -28,8 +28,8 @@ export const addFlags = {
     'S3 server-side encryption to ask for, if the bucket requires it: AES256, aws:kms or aws:kms:KEY-ID',
   '--ca-bundle <file>': "CA certificates of the server; default: the system's",
   '--host-key <key>': multiValueFlag('SSH host key, as in known_hosts ("ssh-ed25519 AAAA...")', splitHostKeys),
-  ...encryptToFlag('Encrypt snapshots to this age recipient (age1...)'),
-  ...noEncryptionFlag('Stop encrypting; needs --overwrite'),
+  ...encryptToFlag("Encrypt snapshots to this age recipient (age1...); default: the cluster's key"),
+  ...noEncryptionFlag('Do not encrypt snapshots, although they contain every Secret'),
   '--compress <method>': 'Compression: zstd, gzip or none; default: zstd',
   '--overwrite': {
     text: 'Replace an existing store; omitted settings are kept, except access settings if the URL changes',

@@ -3,10 +3,10 @@ import * as v from 'valibot';
 import type { Message } from '../../../core/base/errors/advice.ts';
 import {
   chooseEncoding,
+  defaultEncryption,
   hasSameRecipients,
   isEncrypted,
-  keyHolders,
-  type KeyHolder,
+  type EncodingDefinitions,
   type EncodingSettings,
 } from '../../../core/backups/encoding.ts';
 import { parseBackupEncodingFlags } from '../../../core/backups/flags/encoding-flags.ts';
@@ -36,7 +36,6 @@ import {
 } from '../../../core/backups/store/definition.ts';
 import { endpointProblem, redactedEndpoint } from '../../../core/backups/store/endpoint.ts';
 import { parseStoreUrl, type StoreUrl } from '../../../core/backups/store/parse-store-url.ts';
-import { storesAt } from '../../../core/backups/store/same-location.ts';
 import { validateStoreName } from '../../../core/backups/store/store-name.ts';
 import { refuseUnworkableSettings } from '../../../core/backups/store/unworkable-settings.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
@@ -48,8 +47,7 @@ import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { warnOfUnreachableNodes } from '../../report/unreachable-nodes.ts';
 import { loadKnownStores } from '../../stores/known-stores.ts';
-import { toResolvedStore } from '../../stores/store-connections.ts';
-import { describeKeyOf, findEncryptedBackups } from '../destination.ts';
+import { chooseRecipients } from '../choose-key.ts';
 import { otherKeyWarnings } from '../other-keys.ts';
 import type { AddFlags, StoreFlags } from './flags.ts';
 
@@ -80,20 +78,16 @@ export async function runStoreAdd(options: StoreAddInput): Promise<ExitCode> {
     options: storeOptions,
     notes: accessNotes,
   } = inheritStoreAccess(access, existingStore?.url === url ? existingStore : undefined);
-  const otherKeyHolders =
-    existingStore?.url === url ? [] : keyHolders('store', storesAt({ name, url, options: storeOptions }, stores));
-  const { seal: encoding, notes } = inheritEncodingSettings(requestedEncoding, {
-    previous: existingStore,
-    otherKeyHolders,
-  });
   const credentialFields = credentials === undefined || flags.credentials === false ? {} : { credentials };
-  const store = { name, url, options: storeOptions, ...credentialFields, ...encoding };
-  // Agents check this too, but older ones don't.
-  refuseUnworkableSettings(store);
-  const encryptionFields = flags.encryption === false ? { withoutEncryption: true } : {};
-  const request = storeApi.set.request({ body: { store, by: defaultAccessFileOwner(), ...encryptionFields } });
+  const place = { name, url, options: storeOptions, ...credentialFields };
+  refuseUnworkableSettings(place);
   const connection = await open();
   const { schedules } = await askAnyAgent(connection, scheduleApi.list.request(), signal);
+  const encryptTo = requestedEncoding.encryptTo ?? (await recipientsWithoutFlag(place, { stores, schedules }, context));
+  const { seal: encoding, notes } = inheritEncodingSettings(requestedEncoding, { previous: existingStore, encryptTo });
+  const store = { ...place, ...encoding };
+  const encryptionFields = flags.encryption === false ? { withoutEncryption: true } : {};
+  const request = storeApi.set.request({ body: { store, by: defaultAccessFileOwner(), ...encryptionFields } });
   const pkiSchedule = schedules.find(
     (schedule) => schedule.store === name && schedule.withPki === true && !isEncrypted(schedule, store),
   );
@@ -101,15 +95,6 @@ export async function runStoreAdd(options: StoreAddInput): Promise<ExitCode> {
   const reply = await askAnyAgent(connection, request, signal);
   // Reading the stores back updates the access file. The store is defined even if this fails.
   const updatedStores = await loadKnownStores({ flags, context, open }).catch(() => undefined);
-  const definition = updatedStores?.stores.find((store) => store.name === name);
-  const isDeliberatelyUnencrypted =
-    flags.encryption === false || (existingStore?.url === url && encoding.encryptTo !== undefined);
-  // Warn if a store without a key already holds encrypted backups. We don't refuse, because during an outage people add
-  // an old bucket just to restore from it.
-  const [encryptedBackup] =
-    definition === undefined || isEncrypted({}, store) || isDeliberatelyUnencrypted
-      ? []
-      : await findEncryptedBackups(toResolvedStore(definition), { storeContext: { flags, context, open } });
   progress.end();
   if (format === 'json' || format === 'yaml') terminal.print(formatValue(reply, format));
   else terminal.print(`Store ${name} is defined: ${url}, on ${reply.told.join(', ')}\n`);
@@ -117,11 +102,6 @@ export async function runStoreAdd(options: StoreAddInput): Promise<ExitCode> {
   const keyWarnings = isNewKey || isEncrypted({}, store) ? otherKeyWarnings(store, { stores, schedules }) : [];
   for (const note of [...accessNotes, ...credentialNotes(existingStore, store), ...notes, ...keyWarnings]) {
     terminal.note(note);
-  }
-  if (encryptedBackup !== undefined) {
-    terminal.note(
-      advise`warning: store ${name} has no key, although ${describeKeyOf(encryptedBackup)}. Restoring needs no change. Before you write backups there: $ kubectl etcd store add ${name} ${url} --overwrite --encrypt-to age1...`,
-    );
   }
   warnOfUnreachableNodes(terminal, reply.unreached, 'is not updated yet; it catches up when it is back');
   if (updatedStores?.isInAccessFile !== true && runsOutsideCluster(connection)) {
@@ -204,33 +184,42 @@ export function inheritStoreAccess(
 }
 
 /**
- * Keeps the previous encryption and compression unless the flags override them, so that renewing credentials doesn't
- * silently turn encryption off.
- * @param otherKeyHolders other encrypting stores at the same location. Their key is inherited, so that adding the
- * location under a second name doesn't bypass encryption.
+ * The recipients of a store if no flag names them. A replaced store keeps its key. It keeps the lack of one only at the
+ * same URL, so that renewing credentials changes nothing, while a new place is decided like a new store.
+ * @returns undefined for an old store whose owner still hasn't chosen.
+ */
+export async function recipientsWithoutFlag(
+  store: EncodingDefinitions['stores'][number],
+  { stores, schedules }: EncodingDefinitions,
+  context: Pick<CommandContext, 'terminal' | 'signal'>,
+): Promise<readonly string[] | undefined> {
+  const previous = stores.find(({ name }) => name === store.name);
+  if (previous?.url === store.url || isEncrypted({}, previous)) return previous?.encryptTo;
+  const definitions = { stores: stores.filter((other) => other !== previous), schedules };
+  const decision = defaultEncryption(store, definitions, { continuesBackups: false });
+  return await chooseRecipients(decision, `store ${store.name}`, context);
+}
+
+/**
+ * Keeps the previous compression unless a flag overrides it, and describes what changes for the backups.
+ * @param options.encryptTo the store's recipients from now on.
  */
 export function inheritEncodingSettings(
   requestedEncoding: EncodingSettings,
-  {
-    previous,
-    otherKeyHolders,
-  }: { readonly previous: StoreDefinition | undefined; readonly otherKeyHolders: readonly KeyHolder[] },
+  options: { readonly previous: StoreDefinition | undefined; readonly encryptTo: readonly string[] | undefined },
 ): { readonly seal: EncodingSettings; readonly notes: readonly Message[] } {
-  const { compress, encryptTo } = chooseEncoding(requestedEncoding, previous, otherKeyHolders);
+  const { previous, encryptTo = [] } = options;
+  const { compress } = chooseEncoding(requestedEncoding, previous);
   const wasEncrypted = isEncrypted({}, previous);
   const notes: Message[] = [];
-  if (requestedEncoding.encryptTo === undefined && encryptTo.length > 0) {
-    notes.push(
-      wasEncrypted
-        ? `Encryption is unchanged: ${encryptTo.join(', ')}`
-        : `Encrypting to the key of ${otherKeyHolders[0]?.title ?? ''}, which is the same place: ${encryptTo.join(', ')}`,
-    );
+  if (requestedEncoding.encryptTo === undefined && wasEncrypted) {
+    notes.push(`Encryption is unchanged: ${encryptTo.join(', ')}`);
   }
   if (requestedEncoding.compress === undefined && previous?.compress !== undefined) {
     notes.push(`Compression is unchanged: ${compress}`);
   }
   if (wasEncrypted && encryptTo.length === 0) {
-    notes.push('warning: new snapshots there are not encrypted: every Secret is stored in plain text');
+    notes.push('New snapshots there are not encrypted: every Secret is stored in plain text');
   } else if (previous !== undefined && !wasEncrypted && encryptTo.length > 0) {
     notes.push(
       advise`Existing backups are not changed, so unencrypted ones stay unencrypted. To find them: $ kubectl etcd snapshot list ${previous.name}`,
@@ -241,12 +230,11 @@ export function inheritEncodingSettings(
     );
   }
   // Save only the settings that a user chose, now or earlier. Defaults are left out.
-  const isChosen = (field: keyof EncodingSettings) =>
-    requestedEncoding[field] !== undefined || previous?.[field] !== undefined;
+  const isCompressionChosen = (requestedEncoding.compress ?? previous?.compress) !== undefined;
   return {
     seal: {
-      ...(isChosen('compress') ? { compress } : {}),
-      ...(isChosen('encryptTo') || encryptTo.length > 0 ? { encryptTo: [...encryptTo] } : {}),
+      ...(isCompressionChosen ? { compress } : {}),
+      ...(options.encryptTo === undefined ? {} : { encryptTo: [...encryptTo] }),
     },
     notes,
   };

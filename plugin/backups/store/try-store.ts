@@ -47,10 +47,14 @@ export async function testFromThisMachine(
 }
 
 export async function testFromNodes(
-  { config, reference }: ResolvedStore,
+  { config, reference, usesLocalCredentials }: ResolvedStore,
   { context, open }: { readonly context: CommandContext; readonly open: () => Promise<ClusterConnection> },
 ): Promise<StoreTestRow[]> {
   if (parseStoreUrl(config.url).kind === 'file') return [];
+  if (usesLocalCredentials === true) {
+    const skipped = "this machine's credentials stay here; add the store to test it from the nodes";
+    return [{ from: 'the nodes', result: undefined, failure: undefined, skipped }];
+  }
   const { signal } = context;
   let connection: ClusterConnection;
   try {
@@ -68,12 +72,12 @@ export async function testFromNodes(
 }
 
 /**
- * Bases the exit code on the nodes' results, because the nodes make the backups. For a local directory, which no node
- * tests, uses this machine's result.
+ * Bases the exit code on the nodes' results, because the nodes make the backups. If no node tests the store, as with a
+ * local directory, uses this machine's result.
  */
 export function exitCodeFor(rows: readonly StoreTestRow[]): ExitCode {
-  const nodeRows = rows.filter(({ from }) => from !== 'this machine');
-  const decisiveRows = nodeRows.length === 0 ? rows : nodeRows;
+  const nodeRows = rows.filter(({ from, skipped }) => from !== 'this machine' && skipped === undefined);
+  const decisiveRows = nodeRows.length === 0 ? rows.filter(({ from }) => from === 'this machine') : nodeRows;
   const failedCount = decisiveRows.filter(({ failure }) => failure !== undefined).length;
   if (failedCount === 0) return exitCode.done;
   return failedCount === decisiveRows.length ? exitCode.failed : exitCode.degraded;

@@ -20,7 +20,9 @@ export const installFlags = {
   '--credentials-file <file>':
     "The store's credentials on this machine: an AWS credentials file, a private key or a password",
   '--credentials-secret <secret>': "Secret with the store's credentials (NAMESPACE/NAME); read once",
-  ...encryptToFlag('Encrypt backups to this age recipient; default: a new key'),
+  '--credentials-env': "Save this shell's AWS_ACCESS_KEY_ID, AZURE_STORAGE_KEY and so on as the store's credentials",
+  ...encryptToFlag("Encrypt backups to this age recipient; default: the cluster's key, or at a terminal a new one"),
+  '--backup-key <file>': 'Encrypt backups to the key in this file, which is created if it does not exist',
   ...noEncryptionFlag('Do not encrypt backups, although they contain every Secret'),
   '--port <number>': 'Port on which the agents listen for access files and each other; default: 2378',
   '--metrics <address>':

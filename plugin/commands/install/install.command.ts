@@ -32,7 +32,9 @@ export const install = defineCommand({
   examples: {
     'Install the agents': 'kubectl etcd install --name prod-eu1',
     'Install them and back up to a bucket every two hours':
-      'kubectl etcd install --backup-to s3://backups/prod-eu1 --every 2h',
+      'kubectl etcd install --backup-to s3://backups/prod-eu1 --every 2h --credentials-file s3.env',
+    'Do the same in a script, with a key that you already have':
+      'kubectl etcd install --backup-to s3://backups/prod-eu1 --credentials-file s3.env --encrypt-to age1...',
     'Install them while the API server is down': 'kubectl etcd install --ssh root@cp1,root@cp2,root@cp3',
     'Add the machines of an external etcd': 'kubectl etcd install --ssh root@etcd1,root@etcd2,root@etcd3',
     'Keep the backups going when Cluster API replaces the machines': 'kubectl etcd install --auto-enroll',
@@ -44,7 +46,8 @@ export const install = defineCommand({
     done: 'every agent answers and is enrolled',
     degraded:
       'installed, but an agent does not answer or is not enrolled, or the first backup failed or could not be opened',
-    refused: 'refused, for example because the agents are newer, or a flag would change what Helm has deployed',
+    refused:
+      'refused, for example because the agents are newer, the backups lack a key or credentials, or a flag would change what Helm has deployed',
   },
   run: async ({ flags, context }) => {
     const { ssh: destinations } = flags;

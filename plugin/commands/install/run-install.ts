@@ -43,7 +43,7 @@ import type { InstallFlags } from './flags.ts';
 import { namespaceOrigin } from '../../deliver/pods/namespace.ts';
 import { validateClusterName, installationObjects, type InstallationChoices } from '../../deliver/pods/objects.ts';
 import { printInstallResult } from './outcome.ts';
-import { checkBackupFlags, setUpBackups } from '../../backups/set-up-backups.ts';
+import { assertKeyHasPlace, checkBackupFlags, setUpBackups } from '../../backups/set-up-backups.ts';
 import { parseTimeoutFlag } from './timeout-flag.ts';
 
 type InstallInput = UnconnectedInput<InstallFlags>;
@@ -69,6 +69,7 @@ export async function runInstall(input: InstallInput): Promise<ExitCode> {
 
   // Start the agents, unless plain manifests have already done so.
   const nameChoice = await chooseClusterName(target, input);
+  if (installation === undefined) assertKeyHasPlace(flags, { clusterName: nameChoice.name, terminal });
   const autoEnroll = flags.autoEnroll ?? installation?.autoEnroll ?? false;
   const settings = { clusterName: nameChoice.name, image: flags.image, port, metrics, autoEnroll };
   const request = { target, nameChoice, settings, format, progress, timeoutMs };

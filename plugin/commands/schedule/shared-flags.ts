@@ -18,8 +18,8 @@ export const setCommandFlags = {
   '--no-increments': 'Take only full backups',
   '--store <name>': 'Store to back up to; default: the only one',
   '--time-zone <zone>': 'Time zone of the expressions, such as Europe/Berlin; default: UTC',
-  ...encryptToFlag("Encrypt to this age recipient; default: the store's"),
-  ...noEncryptionFlag('Stop encrypting'),
+  ...encryptToFlag("Encrypt to this age recipient; default: the store's key, or the cluster's"),
+  ...noEncryptionFlag('Do not encrypt backups, although they contain every Secret'),
   '--compress <method>': "Compression: zstd, gzip or none; default: the store's",
   '--with-pki':
     "Also save the control plane's PKI and configuration, to rebuild the cluster on new machines; default for a new schedule that encrypts",

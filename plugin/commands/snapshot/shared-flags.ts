@@ -32,8 +32,8 @@ export const salvageFlag = { '--salvage': 'Read past damaged pages, and say what
 export const copyFlags = {
   ...sourceStoreFlag,
   ...targetNodeFlag,
-  ...encryptToFlag("Encrypt an unencrypted snapshot to this age recipient; default: the store's"),
-  ...noEncryptionFlag('Leave an unencrypted snapshot as it is, even if the store encrypts'),
+  ...encryptToFlag("Encrypt an unencrypted snapshot to this age recipient; default: the store's key, or the cluster's"),
+  ...noEncryptionFlag('Leave an unencrypted snapshot as it is'),
   ...outputFlag('json, yaml or name'),
 } as const;
 

@@ -33,7 +33,7 @@ const saveCommand = defineCommand({
 
 Every page of the database is checked. If a member is damaged, another one is used, unless --node names it.
 
-A snapshot contains every Secret of the cluster. Files have mode 0600; use --encrypt-to to encrypt them.`,
+A snapshot contains every Secret of the cluster. In a store it is encrypted, unless you pass --no-encryption. A local file has mode 0600, and is encrypted only with --encrypt-to.`,
   arguments: {
     '[to]':
       'File, directory, name of a store, s3://BUCKET/PREFIX, azure://ACCOUNT/CONTAINER/PREFIX, gs://BUCKET/PREFIX, sftp://USER@HOST/PATH or node:///DIR; default: CLUSTER-YYYYMMDDTHHMMSSZ.db',
@@ -54,7 +54,7 @@ A snapshot contains every Secret of the cluster. Files have mode 0600; use --enc
   exits: {
     done: 'saved and verified',
     degraded: 'saved with --allow-damaged, and damaged: it cannot be restored',
-    refused: 'refused, because the file exists or the disk is full; nothing was changed',
+    refused: 'refused, because the file exists, the disk is full, or no key was chosen; nothing was changed',
   },
   run: async (input, { to }) => (await import('../../backups/save/run-save.ts')).runSave({ ...input, to }),
 });
@@ -101,7 +101,7 @@ const copyCommand = defineCommand({
   name: 'copy',
   summary: 'Copy a snapshot to another store',
   details:
-    'Copies the snapshot as it is, with its manifest. An encrypted one stays encrypted and needs no key. An unencrypted one is encrypted if the store encrypts.',
+    'Copies the snapshot as it is, with its manifest. An encrypted one stays encrypted and needs no key. An unencrypted one is encrypted, unless it goes to a local directory or to a store that was added with --no-encryption.',
   arguments: { '<snapshot>': 'File, URL (s3://BUCKET/PREFIX/NAME), name in --store, or latest', ...targetArgument },
   flags: copyFlags,
   examples: {

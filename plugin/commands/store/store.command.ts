@@ -6,7 +6,7 @@ const addCommand = defineCommand({
   name: 'add',
   summary: 'Add a store on all nodes',
   details:
-    "Credentials go over the encrypted connection to the nodes' disks (mode 0600), never into etcd. No listing shows them.",
+    "Credentials go over the encrypted connection to the nodes' disks (mode 0600), never into etcd. No listing shows them.\n\nSnapshots are encrypted to the key that the cluster's other stores use. If there is none or more than one, choose with --encrypt-to.",
   arguments: {
     '<name>': 'Name of the new store',
     '<url>':
@@ -29,7 +29,7 @@ const addCommand = defineCommand({
   exits: {
     done: 'added on all nodes',
     degraded: 'added, but an agent is not updated yet, or a schedule does not use the new key; the output names it',
-    refused: 'refused, because the name is taken, snapshots would no longer be encrypted, or backups could not work',
+    refused: 'refused, because the name is taken, no key was chosen, or backups could not work',
   },
   run: async (input, { name, url }) =>
     (await import('../../backups/store/run-add.ts')).runStoreAdd({ ...input, name, url }),

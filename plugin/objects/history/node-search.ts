@@ -27,7 +27,7 @@ export class RemoteBackupSearch {
     this.#defaultNode = defaultNode;
   }
 
-  add({ all, reference }: StoreConnections): void {
+  add({ all, downloadReference: reference }: StoreConnections): void {
     if (reference !== undefined) for (const store of all) this.#storeReferences.set(store, reference);
   }
 

@@ -2,7 +2,6 @@
 import { beforeEach, expect, test } from '@jest/globals';
 import { createCertificateAuthority } from '../../../core/cluster/access/certificates.ts';
 import { emptyRegistry } from '../../../core/cluster/access/register.ts';
-import { chooseEncoding } from '../../../core/backups/encoding.ts';
 import { scheduleReply } from '../../../core/backups/messages.ts';
 import { scheduleApi } from '../../../core/api/routes/backups.ts';
 import type { EndpointAddress } from '../../../core/api/routes/endpoint.ts';
@@ -124,12 +123,6 @@ test("refuses a schedule that would store the cluster's private keys without enc
   await put({ store });
   const withPki = schedule({ name: 'main', store: store.name, cron: '0 * * * *', keep: {}, withPki: true });
   await expect(withPki).rejects.toMatchObject({ reason: 'pki-needs-encryption' });
-});
-
-test("doesn't guess the key if a store's schedules encrypt to different ones", () => {
-  const holders = ['age1a', 'age1b'].map((recipient) => ({ title: 'a schedule', encryptTo: [recipient] }));
-  expect(() => chooseEncoding({}, undefined, holders)).toThrow('cannot tell which key to encrypt to');
-  expect(chooseEncoding({}, undefined, holders.slice(1)).encryptTo).toEqual(['age1b']);
 });
 
 test.each<[what: string, body: object, endpoint: EndpointAddress]>([

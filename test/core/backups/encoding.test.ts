@@ -1,9 +1,9 @@
 import { expect, test } from '@jest/globals';
 import {
   chooseEncoding,
-  describeDestination,
+  defaultEncryption,
+  storesAwaitingChoice,
   type EncodingDefinitions,
-  type EncodingSettings,
 } from '../../../core/backups/encoding.ts';
 
 const server = (endpoint: string) => ({ options: { endpoint } });
@@ -25,36 +25,74 @@ const known: EncodingDefinitions = {
     { name: 'nightly', store: 'nas', encryptTo: ['nightly'] },
   ],
 };
-function encodingAt(given: string, writer: EncodingSettings = {}, more = {}) {
-  const target = known.stores.find(({ name }) => name === given) ?? { url: given, ...more };
-  const { store, otherKeyHolders } = describeDestination(target, known);
-  return chooseEncoding(writer, store, otherKeyHolders);
+function encryptionAt(given: string, { definitions = known, continuesBackups = true, more = {} } = {}) {
+  const target = definitions.stores.find(({ name }) => name === given) ?? { url: given, ...more };
+  const decision = defaultEncryption(target, definitions, { continuesBackups });
+  return 'holder' in decision ? decision.holder.encryptTo.join() : `(${decision.kind})`;
 }
 
 test.each([
-  ['main', ['main']],
-  ['alias', ['main']],
-  ['S3://bucket//prod/', ['main']],
-  ['s3://bucket/prod2', []],
-  ['third', []],
-  ['https://account.blob.core.windows.net/etcd/prod', ['azure']],
-  ['ssh://anna@VAULT:22/backups/', ['vault']],
-  ['sftp://etcd@vault/~/backups', ['home']],
-  ['sftp://anna@vault/~/backups', []],
-  ['nas', ['nightly']],
-  ['node:///mnt/./nas/', ['nightly']],
-])('a write to %s is encrypted to %j', (given, recipients) => {
-  expect(encodingAt(given).encryptTo).toEqual(recipients);
+  ['main', 'main'],
+  ['alias', 'main'],
+  ['S3://bucket//prod/', 'main'],
+  ['s3://bucket/prod2', '(undecided)'],
+  ['third', '(tolerated)'],
+  ['https://account.blob.core.windows.net/etcd/prod', 'azure'],
+  ['ssh://anna@VAULT:22/backups/', 'vault'],
+  ['sftp://etcd@vault/~/backups', 'home'],
+  ['sftp://anna@vault/~/backups', '(undecided)'],
+  ['nas', 'nightly'],
+  ['node:///mnt/./nas/', 'nightly'],
+])('a write to %s is encrypted to %s', (given, recipients) => {
+  expect(encryptionAt(given)).toEqual(recipients);
 });
 
 test("the writer's settings come first, then the store's", () => {
-  expect(encodingAt('s3://bucket/prod')).toEqual({ compress: 'gzip', encryptTo: ['main'] });
-  expect(encodingAt('main', { compress: 'none', encryptTo: [] })).toEqual({ compress: 'none', encryptTo: [] });
-  expect(chooseEncoding({}, undefined)).toEqual({ compress: 'zstd', encryptTo: [] });
+  const store = { compress: 'gzip', encryptTo: ['main'] } as const;
+  expect(chooseEncoding({}, store)).toEqual(store);
+  expect(chooseEncoding({ compress: 'none', encryptTo: [] }, store)).toEqual({ compress: 'none', encryptTo: [] });
 });
 
-test('refuses to guess between two keys, unless the endpoint or a flag decides', () => {
-  expect(() => encodingAt('s3://twice/prod')).toThrow('which key');
-  expect(encodingAt('s3://twice/prod', {}, server('https://two:443')).encryptTo).toEqual(['second']);
-  expect(encodingAt('s3://twice/prod', { encryptTo: ['own'] }).encryptTo).toEqual(['own']);
+test("doesn't guess between two keys, unless the endpoint decides", () => {
+  expect(encryptionAt('s3://twice/prod')).toBe('(undecided)');
+  expect(encryptionAt('s3://twice/prod', { more: server('https://two:443') })).toBe('second');
+});
+
+const withOneKey: EncodingDefinitions = {
+  stores: [
+    { name: 'main', url: 's3://bucket/main', encryptTo: ['a', 'spare'] },
+    { name: 'copy', url: 's3://bucket/copy', encryptTo: ['spare', 'a'] },
+    { name: 'plain', url: 's3://bucket/plain', ...server('https://inside'), encryptTo: [] },
+    { name: 'old', url: 's3://bucket/old' },
+    { name: 'unused', url: 's3://bucket/unused' },
+    { name: 'settled', url: 's3://bucket/settled' },
+  ],
+  schedules: [
+    { name: 'nightly', store: 'old' },
+    { name: 'chosen', store: 'settled', encryptTo: [] },
+  ],
+};
+
+test.each([
+  ['s3://bucket/new', 'a,spare', 'a,spare'],
+  ['node:///mnt/new', 'a,spare', 'a,spare'],
+  ['./folder', '(tolerated)', '(tolerated)'],
+  ['plain', '(plain)', '(plain)'],
+  // The same bucket name on another server.
+  ['s3://bucket/plain', 'a,spare', 'a,spare'],
+  ['old', '(tolerated)', 'a,spare'],
+  ['s3://bucket/old', '(tolerated)', 'a,spare'],
+  ['settled', '(plain)', 'a,spare'],
+])('in a cluster with one key, %s gets %s for its usual backups, and %s for new ones', (given, usual, added) => {
+  expect(
+    [true, false].map((continuesBackups) => encryptionAt(given, { definitions: withOneKey, continuesBackups })),
+  ).toEqual([usual, added]);
+});
+
+test('without any key, the user must choose', () => {
+  expect(encryptionAt('s3://bucket/new', { definitions: { stores: [], schedules: [] } })).toBe('(undecided)');
+});
+
+test('a store awaits a choice until it, or each of its schedules, has a key or is set to plain text', () => {
+  expect(storesAwaitingChoice(withOneKey).map(({ name }) => name)).toEqual(['old', 'unused']);
 });

@@ -124,6 +124,19 @@ test.each<[what: string, more: Partial<BackupState>, kind: BackupProblemKind]>([
   expect(backupNoticeFor(schedule, assessment, undefined)?.text).toContain(what);
 });
 
+test('an old store without a key is reported, but fails no deployment and notifies nobody', () => {
+  const backups = state({ storesWithoutKey: [{ name: 'old', url: 's3://b/old' }] });
+  // An agent that hasn't been upgraded doesn't report the store.
+  const assessment = judgeBackups([state({ node: 'cp2' }), backups], nowMs);
+  expect(assessment).toMatchObject({ verdict: 'restorable', problems: [{ kind: 'backup-not-encrypted' }] });
+  const lines = formatScheduleStatus(assessment, nowMs, { widthColumns: undefined, paint: (_style, text) => text });
+  expect(String(lines)).toMatch(/store old has no key[^]*store add old s3:\/\/b\/old --overwrite --no-encryption/);
+  const { findings } = diagnose(inspected([{}, {}, {}], { ofNodes: [{ backups }] })).diagnosis;
+  expect(findings).toContainEqual(expect.objectContaining({ rule: 'backup-not-encrypted', severity: 'warning' }));
+  expect(backupNoticeFor(schedule, assessment, undefined)).toBeUndefined();
+  expect(judgeBackups([backups], nowMs, { only: schedule.name }).problems).toEqual([]);
+});
+
 test.each<[what: string, states: BackupState[], verdict: string]>([
   ['a recent backup is in the store', [state()], 'restorable'],
   [

@@ -146,7 +146,7 @@ export class Scene {
     }
     const folder = join(this.cluster.directory, 'disk/backups');
     await mkdir(folder, { recursive: true });
-    done(await this.plugin('store', 'add', 'disk', `node://${folder}`));
+    done(await this.plugin('store', 'add', 'disk', `node://${folder}`, '--no-encryption'));
     done(await this.plugin('snapshot', 'save', '--store', 'disk'));
   }
 

@@ -73,7 +73,7 @@ export class Scene {
     for (const folder of ['store', 'saves']) mkdirSync(this.#path(folder));
     mkdirSync(programFolder, { recursive: true });
     writeFileSync(this.#program, storeProgram(this.cluster.directory), { mode: 0o755 });
-    done(await this.plugin(['store', 'add', 'offsite', `exec://${basename(this.#program)}`]));
+    done(await this.plugin(['store', 'add', 'offsite', `exec://${basename(this.#program)}`, '--no-encryption']));
     const inTwelveHours = `0 ${(new Date().getUTCHours() + 12) % 24} * * *`;
     await this.setSchedule('--cron', inTwelveHours, '--jitter', '0', '--keep-last', '1', '--compress', 'none');
     done(await this.plugin(['schedule', 'run', 'main']));

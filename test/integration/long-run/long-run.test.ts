@@ -50,8 +50,8 @@ beforeAll(async () => {
   writeFileSync(join(work, 'key'), server.privateKey, { mode: 0o600 });
   const plugin = async (...args: string[]) =>
     expectCode(await runPlugin(args, { environment: { ...cluster.environment, HOME: work }, cwd: work }), 0);
-  await plugin('store', 'add', 'vault', server.url('backups'), '--credentials-file', 'key');
-  await plugin('store', 'add', 'disk', `node://${nodeFolder()}`);
+  await plugin('store', 'add', 'vault', server.url('backups'), '--credentials-file', 'key', '--no-encryption');
+  await plugin('store', 'add', 'disk', `node://${nodeFolder()}`, '--no-encryption');
   const schedule = (...args: string[]) => plugin('schedule', 'set', ...args, '--keep-last', '3', '--jitter', '1s');
   await schedule('full', '--store', 'vault', '--cron', '* * * * *');
   await schedule('often', '--store', 'disk', '--cron', '*/2 * * * *', '--increments', '10s');

@@ -75,6 +75,12 @@ test('saves an encrypted snapshot to a bucket, lists, verifies and copies it, an
   expect(readdirSync(join(work, 'tmp'))).toEqual([]);
 }, 180_000);
 
+test("tests a URL only from this machine, because the nodes don't get its credentials", async () => {
+  const { code, stdout } = await plugin('store', 'test', bucket);
+  expect(code).toBe(0);
+  expect(stdout).toMatch(/this machine .* works\nthe nodes .*credentials stay here/);
+}, 60_000);
+
 test('fails for a bucket that does not exist', async () => {
   expect(await plugin('snapshot', 'list', 's3://nothing-here/x')).toMatchObject({ code: 1, stdout: '' });
 });

@@ -33,7 +33,7 @@ afterAll(async () => {
 });
 
 const options = () => ({ environment: { ...cluster.environment, HOME: work }, cwd: work });
-const add = () => ['store', 'add', 'vault', server.url('backups'), '--credentials-file', 'locked'];
+const add = () => ['store', 'add', 'vault', server.url('backups'), '--credentials-file', 'locked', '--no-encryption'];
 
 test("prompts for a key's passphrase, and refuses the key without a terminal", async () => {
   const alone = await runPlugin(add(), options());
@@ -64,7 +64,7 @@ testAll(
   "saves to a URL with this machine's key, without giving the key to the nodes",
   async () => {
     writeFileSync(join(work, '.ssh/id_ed25519'), server.privateKey, { mode: 0o600 });
-    const saved = await runPlugin(['snapshot', 'save', server.url('mine')], options());
+    const saved = await runPlugin(['snapshot', 'save', server.url('mine'), '--no-encryption'], options());
     expect(saved).toMatchObject({ code: 0, stderr: expect.stringContaining('saving via this machine') as unknown });
     expect(snapshotFilesIn(join(server.files, 'mine'))).toHaveLength(2);
     // The first lines of all OpenSSH keys are alike.

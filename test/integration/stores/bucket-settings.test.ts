@@ -65,10 +65,10 @@ test('store add refuses an archive class and an unknown SFTP server, and accepts
   expect(expectCode(await addBucket('cold', minio.endpoint, '--storage-class', 'GLACIER'), 2).stderr).toContain(
     'GLACIER_IR',
   );
-  const addServer = ['store', 'add', 'vault', 'sftp://etcd@127.0.0.1:9/backups'];
+  const addServer = ['store', 'add', 'vault', 'sftp://etcd@127.0.0.1:9/backups', '--no-encryption'];
   expect(expectCode(await plugin(...addServer), 5).stderr).toContain('--host-key');
   expect((await plugin('store', 'list')).stdout).not.toMatch(/cold|vault/);
-  done(await addBucket('cold', minio.endpoint, '--storage-class', 'GLACIER_IR'));
+  done(await addBucket('cold', minio.endpoint, '--storage-class', 'GLACIER_IR', '--no-encryption'));
   done(await plugin(...addServer, '--host-key', `SHA256:${'A'.repeat(43)}`));
 }, 60_000);
 
@@ -86,13 +86,13 @@ test('store test fails if only uploads in parts are refused', async () => {
   await using stack = new AsyncDisposableStack();
   const proxy = stack.adopt(await startHttpProxy(minio.endpoint), (started) => started.stop());
   proxy.fault = (line) => (/^POST .*\?uploads/.test(line) ? { answer: 403, code: 'AccessDenied' } : undefined);
-  done(await addBucket('small', proxy.endpoint));
+  done(await addBucket('small', proxy.endpoint, '--no-encryption'));
   expect(expectCode(await plugin('store', 'test', 'small'), 1).stdout).toContain('no permission to write');
   expect((await s3.listObjectsV2({ Bucket, Prefix: 'small/' })).Contents).toBeUndefined();
 }, 60_000);
 
 test('a locked backup that was deleted by name is back once its delete markers are removed, as advised', async () => {
-  done(await addBucket('hidden', minio.endpoint));
+  done(await addBucket('hidden', minio.endpoint, '--no-encryption'));
   expect(done(await plugin('store', 'test', 'hidden')).stderr).toContain('lifecycle rule');
   const name = nameIn(done(await plugin('snapshot', 'save', '--store', 'hidden', '-o', 'name')));
   for (const file of [name, `${name}.json`]) await s3.deleteObject({ Bucket, Key: `hidden/${file}` });
@@ -126,6 +126,7 @@ testAll(
         endpoint,
         '--credentials-file',
         'azure.txt',
+        '--no-encryption',
       ),
     );
     done(await plugin('schedule', 'set', 'main', '--store', 'azure', ...farAway, '--keep-last', '2'));

@@ -39,6 +39,8 @@ const backupFindings: Record<BackupProblemKind, string> = {
     'The store has later backups than the agents remember, as after a machine is reverted to an image.',
   'backup-left-behind':
     'Backups from an earlier installation or history never expire. The current backups are not affected.',
+  'backup-not-encrypted':
+    'A store has no key, and nobody has chosen plain text for it. Its backups go on, [unencrypted](encryption.md#stores-without-a-key).',
   'backup-of-other-cluster':
     'The schedules have stopped because etcd now holds a different cluster, for example after a new `kubeadm init`.',
   'backup-declaration-ignored':

@@ -64,7 +64,7 @@ export class GrowingStore implements AsyncDisposable {
       data: firstData,
       settings: {
         cluster: this.identity,
-        store: { name: 'offsite', url, options: {}, compress: 'none' },
+        store: { name: 'offsite', url, options: {}, compress: 'none', encryptTo: [] },
         schedule: {
           name: 'main',
           store: 'offsite',

@@ -111,7 +111,7 @@ export class World implements Disposable {
       },
     };
     const credentials = { kind: 's3', accessKeyId: this.faults.accessKeyId, secretAccessKey: 'secret' } as const;
-    const encoding = { compress: 'none' as const, ...(storeKey && { encryptTo: [storeKey.recipient] }) };
+    const encoding = { compress: 'none' as const, encryptTo: storeKey ? [storeKey.recipient] : [] };
     const settings: Settings = {
       cluster: { name: 'prod', uid: firstData.uid },
       store: { ...encoding, name: 'offsite', url: this.url, options: {}, credentials },

@@ -6,13 +6,10 @@ import { readSchedules, type ScheduleSpec } from '../../../../core/backups/sched
 import { Failure } from '../../../../core/base/errors/failure.ts';
 import { parseSizeFlag, parseDurationFlag, formatDurationFlag } from '../../../../core/base/time/time-flag.ts';
 import { formatRetentionRules } from '../../../../plugin/backups/rule-flags.ts';
-import {
-  withInheritedKey,
-  describeScheduleChanges,
-  frequentCronWarning,
-} from '../../../../plugin/backups/schedule/run-set.ts';
+import { withKey, describeScheduleChanges, frequentCronWarning } from '../../../../plugin/backups/schedule/run-set.ts';
 import { parseTimeoutFlag } from '../../../../plugin/commands/install/timeout-flag.ts';
 import { parseLifetime } from '../../../../plugin/deliver/enroll/life-flag.ts';
+import { openScreen } from '../../report/screen.ts';
 
 test.each([
   ['15d', 15 * 86_400],
@@ -140,15 +137,25 @@ describe('a schedule', () => {
       { name: 'other', url: 's3://other', encryptTo: ['age1other'] },
     ];
     const before = await scheduleSpecFromFlags('main', { ...base, store: 'sealed' });
+    const context = { terminal: openScreen().terminal, signal: new AbortController().signal };
     const moved = async (flags: { readonly store: string; readonly encryption?: boolean }) =>
-      withInheritedKey(await scheduleSpecFromFlags('main', flags, before), { schedules: [before], stores }).encryptTo;
+      (await withKey(await scheduleSpecFromFlags('main', flags, before), { schedules: [before], stores }, context))
+        .encryptTo;
     expect(await moved({ store: 'open' })).toEqual(['age1before']);
     expect(await moved({ store: 'other' })).toBeUndefined();
     expect(await moved({ store: 'open', encryption: false })).toEqual([]);
     const second = await scheduleSpecFromFlags('second', { ...base, store: 'open' });
-    expect(withInheritedKey(second, { stores, schedules: [before] }).encryptTo).toBeUndefined();
+    await expect(withKey(second, { stores, schedules: [before] }, context)).rejects.toMatchObject({
+      reason: 'store-has-several-keys',
+    });
+    expect((await withKey(second, { stores: stores.slice(0, 2), schedules: [] }, context)).encryptTo).toEqual([
+      'age1before',
+    ]);
+    // The schedule records nothing if its store has chosen plain text, and so follows when the store gets a key.
+    const plain = { name: 'open', url: 's3://open', encryptTo: [] };
+    expect(await withKey(second, { stores: [plain], schedules: [] }, context)).toBe(second);
     const pinned = { ...before, store: 'open', encryptTo: ['age1own'] };
-    expect(withInheritedKey(second, { stores, schedules: [pinned] }).encryptTo).toEqual(['age1own']);
+    expect((await withKey(second, { stores, schedules: [pinned] }, context)).encryptTo).toEqual(['age1own']);
   });
 
   test('gets a warning if it runs dozens of times an hour', async () => {

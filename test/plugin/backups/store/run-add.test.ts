@@ -6,15 +6,17 @@ import type { AddFlags } from '../../../../plugin/backups/store/flags.ts';
 import {
   inheritStoreAccess,
   inheritEncodingSettings,
+  recipientsWithoutFlag,
   storeAccessFromFlags,
 } from '../../../../plugin/backups/store/run-add.ts';
 import type { CommandContext } from '../../../../plugin/connect/context.ts';
 import { asText } from '../../../support/local/as-text.ts';
+import { openScreen } from '../../report/screen.ts';
 
 const before: StoreDefinition = {
   name: 'offsite',
   version: 3,
-  url: 's3://b/prod',
+  url: 's3://bucket/prod',
   options: {},
   by: 'anna',
   at: '2026-11-20T08:00:00.000Z',
@@ -22,6 +24,7 @@ const before: StoreDefinition = {
   compress: 'gzip',
 };
 const without = { ...before, encryptTo: [] };
+const undecided = { ...before, encryptTo: undefined };
 
 test.each<
   [what: string, before: StoreDefinition | undefined, EncodingSettings, expected: EncodingSettings, notes: RegExp[]]
@@ -41,11 +44,11 @@ test.each<
     [/keep the old key/],
   ],
   [
-    'warns when encryption is turned off',
+    'says when encryption is turned off',
     before,
     { compress: 'none', encryptTo: [] },
     { encryptTo: [], compress: 'none' },
-    [/warning: .*not encrypted/],
+    [/not encrypted/],
   ],
   [
     'adds no note if the store was never encrypted',
@@ -61,20 +64,33 @@ test.each<
     { encryptTo: ['age1new'], compress: 'zstd' },
     [/stay unencrypted/],
   ],
-  ['sets no encryption or compression for a new store without flags', undefined, {}, {}, []],
+  ['records the choice of plain text', undefined, { encryptTo: [] }, { encryptTo: [] }, []],
+  [
+    'records no choice for an old store without a key',
+    undecided,
+    {},
+    { compress: 'gzip' },
+    [/Compression is unchanged/],
+  ],
 ])('store add %s', (_what, known, asked, expected, notes) => {
-  const found = inheritEncodingSettings(asked, { previous: known, otherKeyHolders: [] });
+  const found = inheritEncodingSettings(asked, { previous: known, encryptTo: asked.encryptTo ?? known?.encryptTo });
   expect(found.seal).toEqual(expected);
   expect(found.notes).toHaveLength(notes.length);
   found.notes.forEach((note, index) => expect(asText(note)).toMatch(notes[index] ?? ''));
 });
 
-test('a second name for an encrypting store gets its key', () => {
-  const otherKeyHolders = [{ title: 'store main', encryptTo: ['age1old'] }];
-  expect(asText(inheritEncodingSettings({}, { previous: undefined, otherKeyHolders }))).toEqual({
-    seal: { encryptTo: ['age1old'] },
-    notes: [expect.stringContaining('key of store main')],
-  });
+const main = { name: 'main', url: 's3://bucket/main', encryptTo: ['age1main'] };
+test.each<[what: string, previous: StoreDefinition[], url: string, expected: string[] | undefined]>([
+  ["a new store gets the cluster's key", [], before.url, ['age1main']],
+  ['a moved store keeps its key', [before], 's3://bucket/moved', ['age1old']],
+  ['a replaced store keeps the choice of plain text', [without], before.url, []],
+  ['renewing the credentials of an old store without a key gives it none', [undecided], before.url, undefined],
+  ["the choice of plain text doesn't move to another place", [without], 's3://bucket/moved', ['age1main']],
+  ["nor does an old store's lack of a key", [undecided], 's3://bucket/moved', ['age1main']],
+])('without a flag, %s', async (_what, previous, url, expected) => {
+  const context = { terminal: openScreen().terminal, signal: new AbortController().signal };
+  const definitions = { stores: [main, ...previous], schedules: [] };
+  expect(await recipientsWithoutFlag({ name: before.name, url }, definitions, context)).toEqual(expected);
 });
 
 test('keeps the endpoint when the credentials are replaced', () => {
