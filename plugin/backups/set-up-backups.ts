@@ -45,8 +45,6 @@ import {
 /** The name of both the store and the schedule that `install` creates. */
 const mainName = 'main';
 const defaultInterval = '2h';
-/** Hourly backups for a day, daily for a week, weekly for a month. */
-const defaultRetention = { keepLast: '3', keepHourly: '24', keepDaily: '7', keepWeekly: '4' };
 
 export type BackupFlags = Partial<
   Record<'backupTo' | 'every' | 'credentialsFile' | 'credentialsSecret' | 'backupKey', string>
@@ -172,12 +170,11 @@ export async function setUpBackups(options: {
   // Set the schedule. Keep an existing one's retention: our defaults could delete the user's older backups.
   const existingSchedule = schedules.find(({ name }) => name === mainName);
   const isScheduled = existingSchedule !== undefined;
-  const retentionFlags = isScheduled ? {} : defaultRetention;
   const intervalFlags = isScheduled && flags.every === undefined ? {} : { every: flags.every ?? defaultInterval };
   const scheduleExitCode = await runScheduleSet({
     ...storeContext,
     name: mainName,
-    flags: { ...intervalFlags, store: mainName, ...retentionFlags },
+    flags: { ...intervalFlags, store: mainName, usesDefaultRetention: true },
   });
 
   // Take a backup, unless the settings are unchanged and a verified backup already exists.

@@ -23,7 +23,7 @@ import { assertAnyAgentUpgraded } from './not-upgraded.ts';
 import { startAgents, type FailedMachine, type StartedAgent, type StartOptions } from './start-agents.ts';
 
 interface DeployOptions extends StartOptions {
-  readonly lifeSeconds: number;
+  readonly lifeSeconds?: number | undefined;
   /** The UID of kube-system, used if no machine knows it. */
   readonly clusterUid?: string | undefined;
   /**

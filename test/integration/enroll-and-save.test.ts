@@ -1,7 +1,8 @@
 import { copyFileSync, mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
-import { join } from 'node:path';
+import { basename, join } from 'node:path';
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { emptyRegistry, upsertNodeRecord } from '../../core/cluster/access/register.ts';
+import type { AccessRole } from '../../core/cluster/access/roles.ts';
 import { accessApi } from '../../core/api/routes/access.ts';
 import { checkSignature, signManifest } from '../../core/backups/seal/sign.ts';
 import { loadSigningCredentials } from '../../plugin/backups/save/upload-to-store.ts';
@@ -10,6 +11,7 @@ import { askAnyAgent } from '../../plugin/connect/agent/ask-agents.ts';
 import type { CommandContext } from '../../plugin/connect/context.ts';
 import { assertNoOtherInstallation } from '../../plugin/deliver/deploy-agents.ts';
 import { enrollNodesAndSaveAccessFile, chooseAccessFilePath } from '../../plugin/deliver/enroll/enroll-and-save.ts';
+import { issueAccessFile, termsOf } from '../../plugin/deliver/enroll/issue-access.ts';
 import { findOldNodesThatAnswer } from '../../plugin/repairs/rebuild/prepare-rebuild.ts';
 import { LoneAgent } from '../support/local/lone-agent.ts';
 import { manifestOf } from '../plugin/repairs/restore/facts.ts';
@@ -141,6 +143,21 @@ test('replaces an access file that is two thirds through its lifetime', async ()
   writeFileSync(path, JSON.stringify({ ...before, issuedAt: new Date(Date.now() - 3 * 3_600_000).toISOString() }));
   expect(await run()).toMatchObject({ wasWritten: true, file: { path } });
   expect(read(path).certificate).not.toBe(before.certificate);
+});
+
+test('a renewal keeps the owner and the lifetime, and never replaces a file with a limited role', async () => {
+  const common = { connection: reachOf('uid-1'), apiServer, signal: AbortSignal.timeout(10_000) };
+  const renewAfter = async (role: AccessRole) => {
+    const folder = temporaryFolder();
+    const { access } = await issueAccessFile({ ...common, holder: 'on-call', role, lifeSeconds: 600 });
+    const expired = { ...access, issuedAt: '2026-01-01T00:00:00.000Z', expiresAt: '2026-01-02T00:00:00.000Z' };
+    writeFileSync(join(folder, 'prod.json'), JSON.stringify(expired), { mode: 0o600 });
+    const { file } = await enrollNodesAndSaveAccessFile({ ...common, clusterName: 'prod', directory: folder });
+    return { name: basename(file.path), first: termsOf(read(join(folder, 'prod.json'))) };
+  };
+  const terms = { holder: 'on-call', lifeSeconds: 86_400 };
+  expect(await renewAfter('admin')).toEqual({ name: 'prod.json', first: { ...terms, role: 'admin' } });
+  expect(await renewAfter('backup')).toEqual({ name: 'prod-uid-1.json', first: { ...terms, role: 'backup' } });
 });
 
 test('replaces a revoked access file', async () => {

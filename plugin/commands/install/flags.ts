@@ -27,11 +27,10 @@ export const installFlags = {
   '--port <number>': 'Port on which the agents listen for access files and each other; default: 2378',
   '--metrics <address>':
     'Where each agent serves metrics: :2382 for everyone, or none. k3s, RKE2 and kOps get port 2388; default: 127.0.0.1:2382',
-  '--auto-enroll':
-    'Enroll new control-plane nodes automatically if they can write to etcd; stays on until --no-auto-enroll',
-  '--no-auto-enroll': 'Stop enrolling new nodes automatically',
+  '--auto-enroll': 'Enroll new control-plane nodes automatically if they can write to etcd; this is the default',
+  '--no-auto-enroll': 'Stop enrolling new nodes automatically; stays off until --auto-enroll',
   '--allow-downgrade': 'Replace agents that are newer than this plugin without asking',
-  '--life <time>': { text: 'Validity period of the access file: 90d, 1y', default: '365d' },
+  '--life <time>': "Validity period of the access file: 90d, 1y; default: the old file's, or 365d",
   '--timeout <time>': { text: 'How long to wait for the next agent: 5m, or a number of seconds', default: '120' },
   '--dry-run': 'Show the Kubernetes objects that would be applied, and change nothing',
   ...outputFlag('yaml or json; needs --dry-run'),

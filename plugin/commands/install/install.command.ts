@@ -6,7 +6,7 @@ export const uninstall = defineCommand({
   name: 'uninstall',
   summary: 'Remove the agents from all nodes',
   details:
-    'Scheduled backups stop. Also deletes the DaemonSet and RBAC, and the namespace if install created it and it holds nothing else. Does not touch etcd or snapshots, and lists everything that it leaves. At a terminal, asks for confirmation first.',
+    'Scheduled backups stop. Also deletes the DaemonSet and RBAC, and the namespace if install created it and it holds nothing else. Does not touch etcd or snapshots, and lists everything that it leaves.',
   connect: 'api-server',
   flags: uninstallFlags,
   examples: { 'Remove the agents': 'kubectl etcd uninstall' },
@@ -26,7 +26,7 @@ export const install = defineCommand({
   name: 'install',
   summary: 'Install an agent on every control-plane node',
   details:
-    "Needs no image, registry or internet access. Run it again after an upgrade, or when a control-plane node has joined: it names nodes that are new and asks before it enrolls them. If Helm, kustomize or plain manifests have deployed the agents, it leaves their objects alone.\n\nAlso writes an access file, which the plugin uses to reach the agents while the API server is down. Anyone who has this file, or can exec into the agents' pods, is root on the control plane.",
+    "Needs no image, registry or internet access. Run it again after an upgrade. The agents enroll new control-plane nodes automatically; if they could not, it asks before it enrolls those nodes. If Helm, kustomize or plain manifests have deployed the agents, it leaves their objects alone.\n\nAlso writes an access file, which the plugin uses to reach the agents while the API server is down. Anyone who has this file, or can exec into the agents' pods, is root on the control plane.",
   connect: 'api-server',
   flags: installFlags,
   examples: {
@@ -37,7 +37,6 @@ export const install = defineCommand({
       'kubectl etcd install --backup-to s3://backups/prod-eu1 --credentials-file s3.env --encrypt-to age1...',
     'Install them while the API server is down': 'kubectl etcd install --ssh root@cp1,root@cp2,root@cp3',
     'Add the machines of an external etcd': 'kubectl etcd install --ssh root@etcd1,root@etcd2,root@etcd3',
-    'Keep the backups going when Cluster API replaces the machines': 'kubectl etcd install --auto-enroll',
     'Print the objects for review or for a policy engine': 'kubectl etcd install --dry-run -o yaml',
     'Use an image from your own registry':
       'kubectl etcd install --name prod-eu1 --image registry.example.com/kubectl-etcd-agent:v0.4.0',

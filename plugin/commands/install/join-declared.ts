@@ -22,7 +22,7 @@ export async function joinDeclaredAgents(options: {
   readonly context: CommandContext;
   readonly cluster: KubernetesClusterClient;
   readonly apiServer: ApiServerRecord;
-  readonly lifeSeconds: number;
+  readonly lifeSeconds: number | undefined;
   readonly progress: Progress;
 }): Promise<ExitCode> {
   const { flags, context, cluster, apiServer, lifeSeconds, progress } = options;

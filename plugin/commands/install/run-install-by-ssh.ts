@@ -14,7 +14,7 @@ import type { UnconnectedInput } from '../../connect/context.ts';
 import { SshLoginPool } from '../../connect/ssh/agent-over-ssh.ts';
 import { deployAgents } from '../../deliver/deploy-agents.ts';
 import { confirmDowngrade } from '../../deliver/downgrade.ts';
-import { parseLifetime } from '../../deliver/enroll/life-flag.ts';
+import { parseLifeFlag } from '../../deliver/enroll/life-flag.ts';
 import { toAgentDeployTargets, assertNoExistingAgents } from '../../deliver/machines/connect.ts';
 import { findMachines } from '../../deliver/machines/find-machines.ts';
 import { suggestedSshFlag } from '../../deliver/machines/connection-advice.ts';
@@ -102,7 +102,7 @@ function checkFlags(flags: InstallFlags, refusalReason: string): void {
 async function installOnMachines(options: InstallInput & ReturnType<typeof toAgentDeployTargets>): Promise<ExitCode> {
   const { destinations, flags, context } = options;
   const { terminal, signal } = context;
-  const lifeSeconds = parseLifetime(flags.life);
+  const lifeSeconds = parseLifeFlag(flags.life);
   using progress = new Progress(terminal, `logging in to ${destinations.join(', ')}`);
   const deployment = await deployAgents({
     ...options,

@@ -12,7 +12,7 @@ import { parseMetricsFlag, parsePortFlag } from '../../deliver/agent-flags.ts';
 import { probeClosedAgentPorts } from '../../deliver/closed-ports.ts';
 import { confirmDowngrade } from '../../deliver/downgrade.ts';
 import { enrollNodesAndSaveAccessFile } from '../../deliver/enroll/enroll-and-save.ts';
-import { parseLifetime } from '../../deliver/enroll/life-flag.ts';
+import { parseLifeFlag } from '../../deliver/enroll/life-flag.ts';
 import {
   assertAnyAgentStarted,
   chooseClusterName,
@@ -41,7 +41,12 @@ import { confirmNewNodes } from './confirm-new-nodes.ts';
 import { dryRunFormat, showDryRun } from './dry-run.ts';
 import type { InstallFlags } from './flags.ts';
 import { namespaceOrigin } from '../../deliver/pods/namespace.ts';
-import { validateClusterName, installationObjects, type InstallationChoices } from '../../deliver/pods/objects.ts';
+import {
+  autoEnrollsByDefault,
+  validateClusterName,
+  installationObjects,
+  type InstallationChoices,
+} from '../../deliver/pods/objects.ts';
 import { printInstallResult } from './outcome.ts';
 import { assertKeyHasPlace, checkBackupFlags, setUpBackups } from '../../backups/set-up-backups.ts';
 import { parseTimeoutFlag } from './timeout-flag.ts';
@@ -70,7 +75,7 @@ export async function runInstall(input: InstallInput): Promise<ExitCode> {
   // Start the agents, unless plain manifests have already done so.
   const nameChoice = await chooseClusterName(target, input);
   if (installation === undefined) assertKeyHasPlace(flags, { clusterName: nameChoice.name, terminal });
-  const autoEnroll = flags.autoEnroll ?? installation?.autoEnroll ?? false;
+  const autoEnroll = flags.autoEnroll ?? autoEnrollsByDefault(installation);
   const settings = { clusterName: nameChoice.name, image: flags.image, port, metrics, autoEnroll };
   const request = { target, nameChoice, settings, format, progress, timeoutMs };
   const isApplied = isAppliedFromManifests(installation);
@@ -95,7 +100,11 @@ export async function runInstall(input: InstallInput): Promise<ExitCode> {
 
   const outcome = { clusterName, agents, access, closedPortNodes, isDeclared: isApplied };
   const isComplete = await printInstallResult({ terminal, signal }, outcome);
-  if (autoEnroll) terminal.note('New control-plane nodes are enrolled automatically; --no-auto-enroll turns that off.');
+  if (autoEnroll) {
+    terminal.note(
+      'New control-plane nodes are enrolled automatically if etcd requires client certificates; --no-auto-enroll turns that off.',
+    );
+  }
   await warnOfMissingPods(cluster, connection, terminal);
   if (!isComplete) {
     printNextSteps(agents, terminal);
@@ -184,7 +193,7 @@ async function useAppliedAgents(
 /** @throws {Failure} exit code 2 */
 function parseInstallFlags(flags: InstallFlags) {
   const timeoutMs = parseTimeoutFlag(flags.timeout);
-  const lifeSeconds = parseLifetime(flags.life);
+  const lifeSeconds = parseLifeFlag(flags.life);
   const port = flags.port === undefined ? undefined : parsePortFlag(flags.port);
   const metrics = flags.metrics === undefined ? undefined : parseMetricsFlag(flags.metrics);
   if (flags.name !== undefined) validateClusterName(flags.name);

@@ -7,18 +7,13 @@ import { activeNodeRecords, type AgentRegistry } from '../../../core/cluster/acc
 import { accessRoleOf } from '../../../core/cluster/access/roles.ts';
 import { omitUndefined } from '../../../core/base/encoding/defined.ts';
 import type { Failure } from '../../../core/base/errors/failure.ts';
-import {
-  accessDirectory,
-  loadAccessFiles,
-  defaultAccessFileOwner,
-  type LoadedAccessFile,
-} from '../../connect/agent/access-directory.ts';
+import { accessDirectory, loadAccessFiles, type LoadedAccessFile } from '../../connect/agent/access-directory.ts';
 import type { NetworkAccessFile } from '../../connect/agent/access-file-format.ts';
 import { mergeReportedNodes } from '../../connect/agent/sync-access-file.ts';
 import type { ClusterConnection } from '../../connect/agent/connection.ts';
 import { asSuccessorOf } from '../../connect/agent/local-access.ts';
 import { enrollNodes, type EnrollOptions } from './enroll.ts';
-import { issueAccessFile, agentAddressesOf, writeAccessFile } from './issue-access.ts';
+import { issueAccessFile, agentAddressesOf, termsOf, writeAccessFile } from './issue-access.ts';
 
 export interface EnrollmentResult {
   /** Nodes that are now reachable without the API server. */
@@ -31,12 +26,12 @@ export interface EnrollmentResult {
 
 /**
  * The last step of `install`: enrolls the nodes and makes sure the user has a valid access file. A file past two thirds
- * of its lifetime is replaced; a newer file is updated with the agents' current addresses. Another cluster's file with
- * the same name is left alone.
+ * of its lifetime is renewed on its old terms; a newer file is updated with the agents' current addresses. Another
+ * cluster's file with the same name is left alone, and so is a file with a limited role.
  * @throws {Failure} `two-authorities`; failures of issueAccessFile and writeAccessFile.
  */
 export async function enrollNodesAndSaveAccessFile(
-  options: EnrollOptions & { readonly lifeSeconds: number; readonly directory?: string },
+  options: EnrollOptions & { readonly lifeSeconds?: number | undefined; readonly directory?: string },
 ): Promise<EnrollmentResult> {
   const { connection, apiServer, lifeSeconds, signal, directory = accessDirectory() } = options;
   const { authority, register: registry, failures } = await enrollNodes(options);
@@ -52,15 +47,15 @@ export async function enrollNodesAndSaveAccessFile(
     return { enrolledNodes, failures, file: { path: reusableFile.path, access }, wasWritten: false };
   }
 
+  const path = chooseAccessFilePath({ authority, cluster: registry.cluster ?? connection.cluster }, files, directory);
+  const oldAccess = files.find((file) => file.path === path)?.access;
   const issuedFile = await issueAccessFile({
     connection,
-    holder: defaultAccessFileOwner(),
-    lifeSeconds,
+    ...termsOf(oldAccess),
+    ...omitUndefined({ lifeSeconds }),
     apiServer,
     signal,
   });
-  const path = chooseAccessFilePath(issuedFile.access, files, directory);
-  const oldAccess = files.find((file) => file.path === path)?.access;
   // Keep the old file's SSH logins even if the CA has changed, in which case `asSuccessorOf` drops them.
   const access = { ...asSuccessorOf(oldAccess, issuedFile.access), ...omitUndefined({ ssh: oldAccess?.ssh }) };
   await writeAccessFile(path, access, 'always');
@@ -102,11 +97,14 @@ function withCurrentAddresses(
 }
 
 /**
- * Picks a path that is unused, or that holds this cluster's access file. Never picks an unreadable file, because it may
+ * Picks a path that is unused, or that holds this cluster's admin file. Never picks an unreadable file, because it may
  * be the user's only access to another cluster.
  */
 export function chooseAccessFilePath(
-  access: NetworkAccessFile,
+  access: {
+    readonly authority: string;
+    readonly cluster: { readonly name: string; readonly uid?: string | undefined };
+  },
   files: readonly LoadedAccessFile[],
   directory: string,
 ): string {
@@ -120,6 +118,6 @@ export function chooseAccessFilePath(
     const isSameCluster =
       isSameAuthority(existingAccess?.authority, access.authority) ||
       (uid !== undefined && existingAccess?.cluster.uid === uid);
-    if (isSameCluster || !existsSync(path)) return path;
+    if ((isSameCluster && termsOf(existingAccess).role === 'admin') || !existsSync(path)) return path;
   }
 }

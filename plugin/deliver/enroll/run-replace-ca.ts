@@ -19,7 +19,6 @@ import { getNodeByName, type ClusterNodeInfo } from '../../connect/agent/connect
 import type { CommandInput } from '../../connect/context.ts';
 import { guessSshDestinations } from '../../connect/ssh/guess-destinations.ts';
 import { enrollNodesAndSaveAccessFile } from './enroll-and-save.ts';
-import { parseLifetime, defaultLifetime } from './life-flag.ts';
 import { withSshConnections } from '../ssh-machines.ts';
 import { confirmDestructiveAction, type ConfirmationFlags } from '../../report/ask.ts';
 import { Progress } from '../../report/progress.ts';
@@ -93,7 +92,6 @@ export async function runReplaceCa(
     connection: { ...connection, nodes: connection.nodes.filter(({ name }) => updatedNodes.includes(name)) },
     clusterName: connection.cluster.name,
     apiServer: connection.apiServer,
-    lifeSeconds: parseLifetime(defaultLifetime),
     coversAllNodes: false,
     signal,
   });

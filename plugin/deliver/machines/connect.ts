@@ -153,7 +153,6 @@ async function assertProgramsMayRun(machines: readonly Machine[]): Promise<void>
   });
 }
 
-const accessLifetimeSeconds = 365 * 86_400;
 const probeTimeoutMs = 1_500;
 
 /**
@@ -180,7 +179,6 @@ async function installMissingAgents(
   const deployment = await deployAgents({
     ...toAgentDeployTargets(unenrolledMachines),
     flags: { ...flags, name: connection.cluster.name },
-    lifeSeconds: accessLifetimeSeconds,
     ...(enrolledNodes.length === 0 ? {} : { findInstallation: () => Promise.resolve(installation) }),
     progress,
     context,

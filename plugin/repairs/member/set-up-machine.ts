@@ -26,7 +26,6 @@ import { SshLoginPool, type SshLogin } from '../../connect/ssh/logins.ts';
 import { withResumeHintOnInterrupt } from '../../connect/ssh/resumable.ts';
 import { runRemoteScript } from '../../connect/ssh/send-script.ts';
 import { deployAgents, checkDeployedAgents } from '../../deliver/deploy-agents.ts';
-import { parseLifetime } from '../../deliver/enroll/life-flag.ts';
 import { withFiles } from '../../deliver/send-files.ts';
 import type { RepairSources, Draft, PreparationDraft, RunContext } from '../../operation/propose.ts';
 import { confirmDestructiveAction } from '../../report/ask.ts';
@@ -126,7 +125,6 @@ export async function draftMachineSetup(
         logIn: () => Promise.resolve(login),
         nodeNames: new Map(needsOwnName ? [] : [[ssh, target]]),
         flags: { name: connection.cluster.name },
-        lifeSeconds: parseLifetime('365d'),
         findInstallation: () =>
           connectToAgentsCa({ connect, logIn: unattendedLogins.logIn, ssh, enrolledNodes, onWait, signal }),
         progress,

@@ -16,7 +16,6 @@ import { rememberWorkingDestination } from '../../connect/ssh/guess-destinations
 import { logInTo } from '../../deliver/machines/machines.ts';
 import { runRemoteScript } from '../../connect/ssh/send-script.ts';
 import { deployAgents, checkDeployedAgents, type DeployedAgents } from '../../deliver/deploy-agents.ts';
-import { parseLifetime } from '../../deliver/enroll/life-flag.ts';
 import { withFiles } from '../../deliver/send-files.ts';
 import { Progress } from '../../report/progress.ts';
 import { combineRefusals } from '../../safety/refusals.ts';
@@ -100,14 +99,13 @@ export async function provisionMachines(
   };
   for (const machine of machines) rememberWorkingDestination(machine.name, machine.destination);
   await Promise.all(machines.map((machine) => retireTemporaryAgent(machine, context)));
-  const installFlags = { name, ...(port === undefined ? {} : { port }), timeout: '120', life: '365d' };
+  const installFlags = { name, ...(port === undefined ? {} : { port }), timeout: '120' };
   const deployedAgents = await deployAgents({
     destinations: machines.map(({ destination }) => destination),
     logIn: (destination) => logInTo(destination, context),
     flags: installFlags,
     // Use the same variables as the restored DaemonSet. Otherwise it would restart the agents during the first backup.
     variables: cluster.agentVariables,
-    lifeSeconds: parseLifetime(installFlags.life),
     progress,
     context,
     clusterUid: snapshot.clusterUid,
