@@ -202,7 +202,8 @@ export interface Cluster extends InspectionResults {
 
 export function clusterOf<Input extends InspectionResults>(readings: Input): Input & Cluster {
   const { nodes, deadNodes = [] } = readings;
-  const nodeStates = nodes.flatMap(({ state }) => state ?? []);
+  const installedUid = readings.identity.uid;
+  const nodeStates = nodes.flatMap(({ state }) => (state === undefined ? [] : { ...state, installedUid }));
   const unreachableNodes = new Map(
     nodes.flatMap(({ name, unread: { details, state } }) => {
       const failure = details ?? (state?.reason === 'role-forbids' ? undefined : state);
@@ -214,11 +215,11 @@ export function clusterOf<Input extends InspectionResults>(readings: Input): Inp
     nodes,
   );
   const statesWithFences = nodes.flatMap(({ state, missedFence }) =>
-    state === undefined ? [] : { ...state, fencedBy: state.fencedBy ?? missedFence?.fence.operation },
+    state === undefined ? [] : { ...state, installedUid, fencedBy: state.fencedBy ?? missedFence?.fence.operation },
   );
   const view =
     observations.length > 0
-      ? buildClusterView(observations)
+      ? buildClusterView(observations, installedUid)
       : clusterViewFromStates(statesWithFences, unreachableNodes);
   return {
     ...readings,

@@ -12,12 +12,12 @@ import {
 } from '../../base/protocol/messages.ts';
 import { sharedKey } from '../../base/protocol/inspection.ts';
 import { nodeName } from '../../base/protocol/names.ts';
-import { type NodeData, detachedData } from '../../base/protocol/node-data.ts';
+import { type NodeData, detachedData, memberFolder } from '../../base/protocol/node-data.ts';
 import { nonNegativeInt, shortText } from '../../base/protocol/values.ts';
 import { addOn } from './add-ons.ts';
 import { journalRecord } from './journal.ts';
 import { apiServerEndpoint } from './locations.ts';
-import { plan } from './plan.ts';
+import { plan, type Plan } from './plan.ts';
 import { workload } from './workload.ts';
 
 /** An operation as stored on one node. */
@@ -112,6 +112,8 @@ export const nodeStateReply = v.object({
     }),
   ),
   noRaft: v.optional(failureRecord),
+  /** The old data of a fenced node, which reports no `data`. */
+  fencedCopy: v.optional(memberFolder),
   detached: v.optional(detachedData),
   /**
    * What can still be read when `noRaft` is set: the database if its pages are intact, and the last log entry if it is
@@ -249,6 +251,10 @@ export type NodeState = NodeStateReply & {
   /** Why `data` could not be read. Not set if the agent is simply too old to provide it. */
   readonly noData?: Pick<FailureRecord, 'what' | 'why'> | undefined;
   readonly process?: EtcdProcess | undefined;
+  /** The kube-system UID of the cluster that the agents were installed for. */
+  readonly installedUid?: string | undefined;
+  /** The plan of `fencedBy`, if it was looked up. Null if no node has it any more. */
+  readonly fencingPlan?: Plan | null | undefined;
 };
 
 /** The part of a `NodeState` that the agent sends. */

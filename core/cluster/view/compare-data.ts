@@ -229,6 +229,22 @@ export function mayBeLeftover(
   return Math.min(...gapsMs) >= sameIncidentWindowMs;
 }
 
+/**
+ * Whether `copy` is left over from an earlier cluster, while `currentCopy` belongs to the cluster that the agents were
+ * installed for. A lone member may be a wiped node that got its agent afterwards, so it counts only if the other data was
+ * out of use before it began.
+ */
+export function isLeftover(
+  copy: MemberDataCopy,
+  currentCopy: MemberDataCopy,
+  installedUid: string | undefined,
+): boolean {
+  if (installedUid === undefined || currentCopy.uid !== installedUid || copy.uid === installedUid) return false;
+  if (!isFromNewerCluster(currentCopy, copy) && !wasFoundedAfter(currentCopy, copy)) return false;
+  const idleMs = Date.parse(currentCopy.createdAt ?? currentCopy.firstRanAt ?? '') - Date.parse(copy.writtenAt ?? '');
+  return (currentCopy.members?.length ?? 0) > 1 || idleMs >= sameIncidentWindowMs;
+}
+
 /** Whether the cluster of `copy` was founded after the other one. False if the order is unknown. */
 export function wasFoundedAfter(copy: MemberDataCopy, other: MemberDataCopy): boolean {
   const isAfter = (time = '', otherTime = '') => Date.parse(time) > Date.parse(otherTime);

@@ -2,7 +2,7 @@
 import type { MemberStatus } from '../../base/protocol/messages.ts';
 import type { MemberDataCopy } from '../../base/protocol/node-data.ts';
 import { quorumSize } from './majority.ts';
-import { isFromNewerCluster, mayShareRaftHistory } from './compare-data.ts';
+import { isFromNewerCluster, isLeftover, mayBeLeftover, mayShareRaftHistory } from './compare-data.ts';
 import { nodeOfMember } from './node-of-member.ts';
 import type { KnownMember, Membership, NodeObservation } from './observation.ts';
 
@@ -111,6 +111,24 @@ export function votersOf({ members }: Pick<MemberGroup, 'members'>): readonly Kn
 /** Whether the group started empty, while the other has an earlier cluster's data. False if the disks weren't read. */
 export function isNewerGroup({ copies }: MemberGroup, other: MemberGroup): boolean {
   return copies.length > 0 && copies.every((copy) => other.copies.some((older) => isFromNewerCluster(copy, older)));
+}
+
+/** Whether the group started empty by accident, so that the other group's earlier data is wanted back. */
+export function isAccidentalGroup(group: MemberGroup, other: MemberGroup, installedUid: string | undefined): boolean {
+  const isWantedBack = (older: MemberDataCopy) =>
+    group.copies.every((copy) => !mayBeLeftover(older, copy, installedUid));
+  return isNewerGroup(group, other) && other.copies.some(isWantedBack);
+}
+
+/** Whether the group is left over from before the other one, which the agents were installed for. */
+export function isLeftoverGroup(
+  { copies }: MemberGroup,
+  other: MemberGroup,
+  installedUid: string | undefined,
+): boolean {
+  return (
+    copies.length > 0 && copies.every((copy) => other.copies.some((current) => isLeftover(copy, current, installedUid)))
+  );
 }
 
 export function hasMajority(group: MemberGroup): boolean {

@@ -6,7 +6,7 @@ import type { Failure } from '../../base/errors/failure.ts';
 import type { NodeState } from '../operation/messages.ts';
 import { quorumSize } from './majority.ts';
 import { isDataSubset } from './compare-data.ts';
-import { memberGroupsOf, type MemberGroup, hasMajority, isNewerGroup } from './member-groups.ts';
+import { memberGroupsOf, type MemberGroup, hasMajority, isAccidentalGroup, isLeftoverGroup } from './member-groups.ts';
 import { findCloneSourceNode } from './node-of-member.ts';
 import type { NodeObservation } from './observation.ts';
 import { buildQuorumView, type QuorumView, type QuorumState } from './quorum.ts';
@@ -44,7 +44,8 @@ interface ClusterViewBase {
   readonly unknown: readonly { readonly node: string; readonly why: string }[];
 }
 
-export function buildClusterView(allObservations: readonly NodeObservation[]): ClusterView {
+/** @param installedUid the kube-system UID of the cluster that the agents were installed for, if known. */
+export function buildClusterView(allObservations: readonly NodeObservation[], installedUid?: string): ClusterView {
   const observations = preferDirectObservations(allObservations).map((observation): NodeObservation =>
     observation.etcd.state === 'answering' && findCloneSourceNode(observation, allObservations) !== undefined
       ? { ...observation, etcd: { state: 'stopped', holds: 'data' } }
@@ -54,7 +55,7 @@ export function buildClusterView(allObservations: readonly NodeObservation[]): C
   const unknownNodes = observations.flatMap(({ node, etcd }) =>
     etcd.state === 'unknown' ? [{ node, why: etcd.why }] : [],
   );
-  const choice = chooseAuthoritativeGroup(groups);
+  const choice = chooseAuthoritativeGroup(groups, installedUid);
   const likeliest = typeof choice === 'string' ? undefined : choice;
   const cluster = likeliest?.members.length === 1 && observations.some(mayHoldCluster) ? 'unknown' : choice;
   const otherGroups = groups.filter((group) => group !== cluster);
@@ -107,7 +108,10 @@ export function clusterViewFromStates(
     node,
     etcd: { state: 'unknown', why },
   }));
-  return buildClusterView([...nodeStates.map(observationFromState), ...unknownObservations]);
+  return buildClusterView(
+    [...nodeStates.map(observationFromState), ...unknownObservations],
+    nodeStates[0]?.installedUid,
+  );
 }
 
 /** Finds the member group that this node's data belongs to. */
@@ -146,8 +150,23 @@ export function hasQuorumNow({ quorum }: ClusterView, nodeStates: readonly NodeS
 
 // Chooses the group that is the cluster. Returns `divided` or `unknown` if there is no clear choice.
 
-function chooseAuthoritativeGroup(groups: readonly MemberGroup[]): MemberGroup | 'divided' | 'unknown' {
-  const candidates = groups.filter(({ members }) => members.length > 0);
+function chooseAuthoritativeGroup(
+  groups: readonly MemberGroup[],
+  installedUid: string | undefined,
+): MemberGroup | 'divided' | 'unknown' {
+  const leftovers = groups.filter((group) => groups.some((other) => isLeftoverGroup(group, other, installedUid)));
+  const choice = chooseAmong(
+    groups.filter((group) => group.members.length > 0 && !leftovers.includes(group)),
+    installedUid,
+  );
+  // Somebody may have brought back an earlier cluster on purpose, if it serves and the agents' cluster doesn't.
+  return typeof choice !== 'string' && !hasMajority(choice) && leftovers.some(hasMajority) ? 'divided' : choice;
+}
+
+function chooseAmong(
+  candidates: readonly MemberGroup[],
+  installedUid: string | undefined,
+): MemberGroup | 'divided' | 'unknown' {
   const [strongestGroup, runnerUp] = candidates
     .filter((group) => hasSeveralMembers(group) && hasMajority(group))
     .toSorted((a, b) => b.backedBy - a.backedBy);
@@ -156,7 +175,7 @@ function chooseAuthoritativeGroup(groups: readonly MemberGroup[]): MemberGroup |
   const hasDiskData = candidates.every(({ copies }) =>
     copies.some(({ writtenAt, log }) => (writtenAt ?? log) !== undefined),
   );
-  const [winner, ...rivals] = hasDiskData ? candidatesByData(candidates) : candidatesBySize(candidates);
+  const [winner, ...rivals] = hasDiskData ? candidatesByData(candidates, installedUid) : candidatesBySize(candidates);
   return winner === undefined || rivals.length > 0 ? 'divided' : winner;
 }
 
@@ -165,7 +184,7 @@ function hasSeveralMembers({ members }: MemberGroup): boolean {
 }
 
 /** The groups whose data no other group supersedes. */
-function candidatesByData(groups: readonly MemberGroup[]): MemberGroup[] {
+function candidatesByData(groups: readonly MemberGroup[], installedUid: string | undefined): MemberGroup[] {
   const rankedGroups = groups.toSorted(
     (a, b) =>
       Number(hasMajority(b)) - Number(hasMajority(a)) ||
@@ -175,7 +194,7 @@ function candidatesByData(groups: readonly MemberGroup[]): MemberGroup[] {
   const containsDataOf = (group: MemberGroup, subset: MemberGroup) =>
     subset.copies.every((copy) => group.copies.some((keptCopy) => isDataSubset(copy, keptCopy)));
   const yieldsTo = (group: MemberGroup, other: MemberGroup) => {
-    if (isNewerGroup(group, other)) return true;
+    if (isAccidentalGroup(group, other, installedUid)) return true;
     if (!containsDataOf(other, group)) return false;
     if (containsDataOf(group, other)) return rankedGroups.indexOf(other) < rankedGroups.indexOf(group);
     // A group that has a majority doesn't yield to newer data in a group without one. Someone has restored or forced

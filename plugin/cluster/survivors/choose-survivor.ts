@@ -1,7 +1,12 @@
 /** Chooses the member to recover the cluster from, or explains why there is none. Pure. */
 import { inLines, type Message } from '../../../core/base/errors/advice.ts';
 import { mayShareRaftHistory } from '../../../core/cluster/view/compare-data.ts';
-import { isNewerGroup, type MemberGroup } from '../../../core/cluster/view/member-groups.ts';
+import {
+  isAccidentalGroup,
+  isLeftoverGroup,
+  isNewerGroup,
+  type MemberGroup,
+} from '../../../core/cluster/view/member-groups.ts';
 import { type ClusterView, clusterViewFromStates, memberGroupOfNode } from '../../../core/cluster/view/view.ts';
 import { advise, refusalFailure, type Failure } from '../../../core/base/errors/failure.ts';
 import type { NodeState } from '../../../core/cluster/operation/messages.ts';
@@ -87,12 +92,16 @@ function candidatesOfOneCluster(
 function originalGroup(view: ClusterView, candidates: readonly SurvivorCandidate[]): MemberGroup | undefined {
   const { cluster } = view;
   if (cluster === undefined) return undefined;
-  const olderGroups = [...view.others, ...view.stopped].filter(
-    (group) => isNewerGroup(cluster, group) && candidates.some(({ node }) => group.holders.includes(node)),
-  );
+  const installedUid = candidates[0]?.nodeState.installedUid;
+  const olderGroups = [...view.others, ...view.stopped]
+    .filter((group) => isNewerGroup(cluster, group) && !isLeftoverGroup(group, cluster, installedUid))
+    .filter((group) => candidates.some(({ node }) => group.holders.includes(node)));
   if (olderGroups.length === 0) return cluster;
   const oldestGroups = olderGroups.filter((group) => !olderGroups.some((other) => isNewerGroup(group, other)));
-  return oldestGroups.length === 1 ? oldestGroups[0] : undefined;
+  const [oldest, ...rivals] = oldestGroups;
+  return oldest !== undefined && rivals.length === 0 && isAccidentalGroup(cluster, oldest, installedUid)
+    ? oldest
+    : undefined;
 }
 
 /**

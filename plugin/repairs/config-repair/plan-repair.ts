@@ -116,7 +116,9 @@ export function planRepair(input: RepairPlanInput): Plan {
     // operation is stalled, include only the target, because that operation already locks the other nodes.
     nodes: (report.stalledOperation === undefined ? nodeStates : [targetState])
       .flatMap((state) =>
-        state === targetState || (state.fencedBy === undefined && state.data !== undefined) ? [state.node] : [],
+        state.node === targetState.node || (state.fencedBy === undefined && state.data !== undefined)
+          ? [state.node]
+          : [],
       )
       .sort(),
     ...(etcdToStart(input) === undefined || hasQuorumNow(input.view, nodeStates) ? {} : { beganWithoutQuorum: true }),

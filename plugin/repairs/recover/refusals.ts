@@ -1,5 +1,4 @@
 /** Finds every reason to refuse a recovery before anything is touched, and reports them together. Pure. */
-import { isFromNewerCluster, mayBeLeftover } from '../../../core/cluster/view/compare-data.ts';
 import { buildQuorumView } from '../../../core/cluster/view/quorum.ts';
 import { memberGroupOfNode } from '../../../core/cluster/view/view.ts';
 import { canUseData, minorOf } from '../../../core/base/versions/etcd-versions.ts';
@@ -103,7 +102,6 @@ export function checkRecoverable(
   // Report all obstacles together.
   const refusals = [
     ...quorumExistsRefusals(survivor, cluster),
-    ...(request.from === undefined ? otherClusterRefusals(survivor, cluster) : []),
     ...roles.refusals,
     ...selection.refusals.filter(
       ({ node, reason }) => reason !== 'left-out-node-answers' || !configRefusals.has(node ?? ''),
@@ -194,24 +192,6 @@ export function quorumExistsRefusals(survivor: SurvivorCandidate | undefined, cl
         missingVoters.length === 0
           ? advise`$ kubectl etcd status`
           : advise`bring back what is missing (${missingVoters.join(', ')}); to see how: $ kubectl etcd doctor`,
-    }),
-  ];
-}
-
-/** Refuses to go back to an earlier cluster's data unasked, if the newer cluster may be new on purpose. */
-function otherClusterRefusals(survivor: SurvivorCandidate | undefined, { view, identity }: Cluster): Failure[] {
-  const { holders = [], copies = [] } = view.cluster ?? {};
-  const olderCopy = survivor?.nodeState.data?.own;
-  if (survivor === undefined || olderCopy === undefined || holders.includes(survivor.node)) return [];
-  if (!copies.some((copy) => isFromNewerCluster(copy, olderCopy) && mayBeLeftover(olderCopy, copy, identity.uid))) {
-    return [];
-  }
-  return [
-    refusalFailure({
-      reason: 'clusters-differ',
-      what: `${survivor.node} has the data of an older cluster than ${holders.join(', ')}, and it is unclear which to use`,
-      why: 'the newer cluster started empty, but may have been set up on purpose',
-      next: advise`to see how to keep either: $ kubectl etcd doctor`,
     }),
   ];
 }

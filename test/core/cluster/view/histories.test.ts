@@ -179,6 +179,39 @@ test.each<[string, NodeObservation, string]>([
   expect(view.cluster?.holders.join() ?? view.verdict).toBe(expected);
 });
 
+const [longAgo, today] = ['2026-01-01T00:00:00Z', '2026-04-01T00:00:00Z'];
+const earlierOn = (node: string, writtenAt = longAgo, more: Partial<MemberDataCopy> = {}) =>
+  copy(node, { 2: 900 }, { uid: 'earlier', createdAt: '2025-01-01T00:00:00Z', writtenAt, ...more });
+const laterOn = (node: string, more: Partial<MemberDataCopy> = {}) =>
+  copy(node, { 2: 50 }, { uid: 'later', createdAt: today, writtenAt: today, ...more }, { firstRequest: 8 });
+const laterPair = (state: typeof stopped) => ['n1', 'n2'].map((node) => state(node, laterOn(node)));
+const laterAlone = stopped('n1', laterOn('n1', alone));
+const earlier = stopped('n3', earlierOn('n3'));
+const earlierAlone = serving('n3', earlierOn('n3', today, { clusterId: 'c0', members: [memberOn('n3')] }));
+
+test.each<[string, installedFor: string | undefined, NodeObservation[], string]>([
+  ['both are stopped', 'later', [...laterPair(stopped), earlier], 'n1,n2'],
+  ['both are stopped', 'earlier', [...laterPair(stopped), earlier], 'n3'],
+  ['both are stopped', undefined, [...laterPair(stopped), earlier], 'divided'],
+  [
+    'the earlier one was in use until then',
+    undefined,
+    [...laterPair(stopped), stopped('n3', earlierOn('n3', today))],
+    'n3',
+  ],
+  ['the later one has one member', 'later', [laterAlone, earlier], 'n1'],
+  ['the later one may be a wiped node', 'later', [laterAlone, stopped('n3', earlierOn('n3', today))], 'divided'],
+  ['the later one is empty', undefined, [stopped('n1', refounded({})), earlier], 'n3'],
+  ['only the earlier one serves', 'later', [...laterPair(stopped), earlierAlone], 'divided'],
+  ['both serve', 'later', [...laterPair(serving), earlierAlone], 'n1,n2'],
+])(
+  'chooses between two clusters if %s, and the agents are for the %s one',
+  (_, installedUid, observations, expected) => {
+    const view = buildClusterView(observations, installedUid);
+    expect(view.cluster?.holders.join() ?? view.verdict).toBe(expected);
+  },
+);
+
 test.each<[string, MemberDataCopy, RegExp]>([
   ['is only behind', copy('n1', { 2: 90 }), /^none$/],
   ['was forced', forced({ 2: 100 }), /lists n2, n3 as removed/],

@@ -5,6 +5,7 @@ import type { MemberDataCopy, WalSummary } from '../../../../core/base/protocol/
 import { uncomparedData } from '../../../../plugin/repairs/recover/method.ts';
 import { needsRestoreMethod } from '../../../../plugin/repairs/recover/method.ts';
 import { planRecover } from '../../../../plugin/repairs/recover/plan-recover.ts';
+import { chooseSurvivor } from '../../../../plugin/cluster/survivors/choose-survivor.ts';
 import { checkRecoverable } from '../../../../plugin/repairs/recover/refusals.ts';
 import { review } from '../../../../plugin/safety/review.ts';
 import { clusterWith } from '../../cluster/clusters.ts';
@@ -89,5 +90,17 @@ test("doesn't replace the running cluster that the agents were installed for wit
   });
   const nodeStates = [endingAt('cp1', 7, 9_000, { uid: 'older' }), ofNewCluster('cp2'), ofNewCluster('cp3')];
   const cluster = clusterWith({ nodes: known, nodeStates, unreachableNodes: new Map() });
-  expect(() => checkRecoverable({ from: undefined, dead: [] }, cluster)).toThrow('the data of an older cluster');
+  expect(() => checkRecoverable({ from: undefined, dead: [] }, cluster)).toThrow('quorum is not lost');
+});
+
+test.each([
+  ['the later cluster', '91fe22b0', 'older', 'cp2'],
+  ['the earlier cluster', 'later', '91fe22b0', 'cp1'],
+  ['neither cluster', 'later', 'older', undefined],
+])('of two stopped clusters, if the agents were installed for %s', (_, laterUid, earlierUid, survivor) => {
+  const [createdAt, writtenAt] = ['2026-04-01T00:00:00Z', '2026-01-01T00:00:00Z'];
+  const later = (node: string) => endingAt(node, 2, 2_000, { uid: laterUid, createdAt }, { origin: 'empty' });
+  const states = [endingAt('cp1', 7, 9_000, { uid: earlierUid, writtenAt }), later('cp2'), later('cp3')];
+  const { nodeStates } = clusterWith({ nodes: known, nodeStates: states, unreachableNodes: new Map() });
+  expect(chooseSurvivor(nodeStates, undefined).survivor?.node).toBe(survivor);
 });
